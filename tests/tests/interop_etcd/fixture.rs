@@ -1,13 +1,13 @@
 //! A server, and clients that share a lock path.
 
-use std::path::Path;
-use std::process::Stdio;
 use std::time::Duration;
 
 use leasehold_core::{ClientLayout, Coordinator, ForeignPath};
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
 use leasehold_testkit::process::Worker;
 use leasehold_testkit::servers::{EtcdServer, ServerOptions};
+use leasehold_tests::build_peer;
+pub(crate) use leasehold_tests::request;
 use tokio::process::Command;
 
 pub(crate) const TTL: Duration = Duration::from_secs(2);
@@ -26,11 +26,8 @@ pub(crate) async fn foreign_path(server: &EtcdServer) -> ForeignPath {
 
 /// Starts the Go peer and waits until it is connected.
 pub(crate) async fn go(server: &EtcdServer) -> Worker {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../ci/go-peer.sh");
-    let built = Command::new(script).stderr(Stdio::inherit()).output().await.expect("ci/go-peer.sh is there");
-    assert!(built.status.success(), "ci/go-peer.sh failed; see its output");
-    let program = String::from_utf8(built.stdout).unwrap();
-    let mut worker = Worker::start(program.trim(), [server.endpoint(), TTL.as_secs().to_string()]);
+    let program = build_peer("go-peer.sh", &[]).await;
+    let mut worker = Worker::start(program, [server.endpoint(), TTL.as_secs().to_string()]);
     worker.expect("ready").await;
     worker
 }
@@ -55,10 +52,4 @@ pub(crate) async fn etcdctl_version() -> String {
     let output = output.expect("etcdctl (Debian package etcd-client)");
     let text = String::from_utf8(output.stdout).unwrap();
     text.lines().next().and_then(|line| line.rsplit(' ').next()).expect("a version").to_owned()
-}
-
-/// Sends a command to the peer and returns the reply.
-pub(crate) async fn request(worker: &mut Worker, line: &str) -> String {
-    worker.send(line).await;
-    worker.line().await.expect("the peer is running")
 }

@@ -36,7 +36,7 @@ async fn lock_passes_from_killed_peer_to_leasehold(layout: ClientLayout) {
     let mutex = ours.at(layout, &path).mutex().unwrap();
     assert_eq!(peer.request(&format!("acquire mutex {path} 0")).await, "got");
     let waiting = tokio::spawn(async move { mutex.lock().await.unwrap() });
-    peer.kill().await;
+    peer.worker.kill().await;
     let guard = soon(waiting).await.unwrap();
     interop.add_acquisitions(2);
     guard.release().await.unwrap();
@@ -60,7 +60,7 @@ async fn leadership_passes_from_killed_peer_to_leasehold(layout: ClientLayout) {
     assert_eq!(peer.request("lead 10000").await, "leading");
     let theirs = election.leader().await.unwrap().expect("it leads").fencing_token();
     let standing = tokio::spawn(async move { election.campaign("ours").await.unwrap() });
-    peer.kill().await;
+    peer.worker.kill().await;
     let leadership = soon(standing).await.unwrap();
     assert!(leadership.fencing_token() > theirs);
     leadership.resign().await.unwrap();
@@ -96,9 +96,9 @@ async fn paused_peer_loses_its_lock(layout: ClientLayout) {
     // The reverse: the peer is paused, and leasehold takes over.
     let waiting = spawn_lock(mutex.clone());
     sleep(Duration::from_millis(200)).await;
-    peer.pause();
+    peer.worker.pause();
     let guard = soon(waiting).await.unwrap().unwrap();
-    peer.resume();
+    peer.worker.resume();
     sleep(Duration::from_millis(300)).await;
     assert!(guard.is_held());
     guard.release().await.unwrap();
@@ -126,8 +126,8 @@ mod semaphore {
             let semaphore = semaphore.clone();
             async move { semaphore.acquire().await.unwrap() }
         });
-        waits.kill().await;
-        holds.kill().await;
+        waits.worker.kill().await;
+        holds.worker.kill().await;
         let permit = soon(waiting).await.unwrap();
         permit.release().await.unwrap();
         interop.add_acquisitions(2);

@@ -93,23 +93,8 @@ pub(crate) fn matches_layout(layout: ClientLayout, name: &str, word: &str) -> bo
 /// Generates each test for both Curator and kazoo, in separate modules.
 macro_rules! with_both {
     ($($case:ident),+ $(,)?) => {
-        mod curator {
-            $(
-                #[tokio::test]
-                async fn $case() {
-                    super::$case(leasehold::ClientLayout::Curator).await;
-                }
-            )+
-        }
-
-        mod kazoo {
-            $(
-                #[tokio::test]
-                async fn $case() {
-                    super::$case(leasehold::ClientLayout::Kazoo).await;
-                }
-            )+
-        }
+        leasehold_tests::test_module!(curator, leasehold::ClientLayout::Curator, $($case)+);
+        leasehold_tests::test_module!(kazoo, leasehold::ClientLayout::Kazoo, $($case)+);
     };
 }
 pub(crate) use with_both;

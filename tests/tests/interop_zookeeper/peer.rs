@@ -1,11 +1,9 @@
 //! The Curator and kazoo peer processes.
 
-use std::path::Path;
-use std::process::Stdio;
-
 use leasehold::ClientLayout;
 use leasehold_testkit::interop::{self, InteropRecorder};
 use leasehold_testkit::process::Worker;
+use leasehold_tests::{build_peer, request};
 use tokio::process::Command;
 
 use crate::fixture::{TTL, path, server};
@@ -26,7 +24,7 @@ pub(crate) async fn start_sharing(
 pub(crate) struct Peer {
     library: &'static str,
     version: String,
-    worker: Worker,
+    pub(crate) worker: Worker,
 }
 
 impl Peer {
@@ -34,7 +32,7 @@ impl Peer {
         let timeout = TTL.as_millis().to_string();
         let (library, mut worker) = match layout {
             ClientLayout::Curator => {
-                let class_path = run_build_script("curator-peer.sh").await;
+                let class_path = build_peer("curator-peer.sh", &[]).await;
                 // The process runs for seconds, so full JIT compilation costs more CPU than it
                 // saves.
                 let options = ["-Xmx64m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData"];
@@ -45,12 +43,9 @@ impl Peer {
                 ("Curator (Java)", Worker::spawn(command))
             }
             ClientLayout::Kazoo => {
-                let interpreter = run_build_script("python-venv.sh").await;
-                let program = here().join("tests/interop_zookeeper/kazoo_peer.py");
-                (
-                    "kazoo (Python)",
-                    Worker::start(interpreter, [program.to_str().unwrap(), endpoint, &timeout]),
-                )
+                let interpreter = build_peer("python-venv.sh", &[]).await;
+                let program = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/interop_zookeeper/kazoo_peer.py");
+                ("kazoo (Python)", Worker::start(interpreter, [program, endpoint, &timeout]))
             }
             other => panic!("{other} is not a ZooKeeper layout"),
         };
@@ -73,32 +68,6 @@ impl Peer {
 
     /// Sends a command and returns the reply.
     pub(crate) async fn request(&mut self, line: &str) -> String {
-        self.send(line).await;
-        self.line().await
+        request(&mut self.worker, line).await
     }
-
-    pub(crate) async fn kill(&mut self) {
-        self.worker.kill().await;
-    }
-
-    pub(crate) fn pause(&self) {
-        self.worker.pause();
-    }
-
-    pub(crate) fn resume(&self) {
-        self.worker.resume();
-    }
-}
-
-fn here() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-}
-
-/// Runs a script in `ci` and returns the path it prints.
-async fn run_build_script(script: &str) -> String {
-    let script = here().join("../ci").join(script);
-    let made = Command::new(&script).stderr(Stdio::inherit()).output().await;
-    let made = made.unwrap_or_else(|error| panic!("{}: {error}", script.display()));
-    assert!(made.status.success(), "{} failed; see its output", script.display());
-    String::from_utf8(made.stdout).unwrap().trim().to_owned()
 }

@@ -24,39 +24,33 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 pub(crate) struct Service {
     /// The URL without the TTL.
     url: String,
-    _server: RunningServer,
-}
-
-enum RunningServer {
-    Etcd { _server: EtcdServer },
-    ZooKeeper { _server: ZooKeeperServer },
-    Redis { _server: RedisServer },
-    Postgres { _server: PostgresServer },
+    /// Dropping the server stops it.
+    _server: Box<dyn Send + Sync>,
 }
 
 impl Service {
     pub(crate) async fn etcd() -> Self {
         let server = EtcdServer::start(ServerOptions::default()).await;
         let url = format!("etcd://{}?", server.endpoint());
-        Self { url, _server: RunningServer::Etcd { _server: server } }
+        Self { url, _server: Box::new(server) }
     }
 
     pub(crate) async fn zookeeper() -> Self {
         let server = ZooKeeperServer::start(ServerOptions::default()).await;
         let url = format!("zookeeper://{}?tick=500ms&", server.endpoint());
-        Self { url, _server: RunningServer::ZooKeeper { _server: server } }
+        Self { url, _server: Box::new(server) }
     }
 
     pub(crate) async fn redis() -> Self {
         let server = RedisServer::start(ServerOptions::default()).await;
         let url = format!("redis://{}?", server.endpoint());
-        Self { url, _server: RunningServer::Redis { _server: server } }
+        Self { url, _server: Box::new(server) }
     }
 
     pub(crate) async fn postgres() -> Self {
         let server = PostgresServer::start(ServerOptions::default()).await;
         let url = format!("{}&", server.url("processes"));
-        Self { url, _server: RunningServer::Postgres { _server: server } }
+        Self { url, _server: Box::new(server) }
     }
 
     /// Returns the URL with a TTL of `ttl` seconds.
@@ -213,32 +207,9 @@ pub(crate) fn is_expiry(outcome: &str) -> bool {
 /// Generates each test for every service. Each test has its own server.
 macro_rules! on_every_service {
     ($($case:ident),+ $(,)?) => {
-        mod etcd {
-            $(
-                #[tokio::test]
-                async fn $case() {
-                    super::$case($crate::process::Service::etcd().await).await;
-                }
-            )+
-        }
-
-        mod zookeeper {
-            $(
-                #[tokio::test]
-                async fn $case() {
-                    super::$case($crate::process::Service::zookeeper().await).await;
-                }
-            )+
-        }
-
-        mod redis {
-            $(
-                #[tokio::test]
-                async fn $case() {
-                    super::$case($crate::process::Service::redis().await).await;
-                }
-            )+
-        }
+        leasehold_tests::test_module!(etcd, $crate::process::Service::etcd().await, $($case)+);
+        leasehold_tests::test_module!(zookeeper, $crate::process::Service::zookeeper().await, $($case)+);
+        leasehold_tests::test_module!(redis, $crate::process::Service::redis().await, $($case)+);
     };
 }
 

@@ -27,12 +27,7 @@ async fn acquire_with_lost_reply_succeeds_on_retry() {
         let lock = lock.clone();
         async move { lock.try_lock().await }
     });
-    soon(async {
-        while server.command_calls("set").await == claims {
-            sleep(Duration::from_millis(5)).await;
-        }
-    })
-    .await;
+    until(async || server.command_calls("set").await != claims).await;
     assert_ne!(token(&server).await, "", "the claim has arrived");
     proxy.heal();
     let guard = soon(claiming).await.unwrap().unwrap().expect("the key has no other holder");
@@ -51,12 +46,7 @@ async fn timeout_after_a_busy_reply_reports_busy() {
     let asked = server.command_calls("evalsha").await;
     let waiting = tokio::spawn(async move { waiter.try_lock_for(Duration::from_secs(1)).await });
     // A second attempt proves that the first got a reply.
-    soon(async {
-        while server.command_calls("evalsha").await < asked + 2 {
-            sleep(Duration::from_millis(5)).await;
-        }
-    })
-    .await;
+    until(async || server.command_calls("evalsha").await >= asked + 2).await;
     proxy.hold_requests();
     assert!(soon(waiting).await.unwrap().unwrap().is_none());
     held.release().await.unwrap();
@@ -73,22 +63,12 @@ async fn acquire_arriving_after_its_cleanup_is_still_undone() {
     assert_eq!((error.kind(), error.name()), (ErrorKind::Indeterminate, Some(KEY)), "{error}");
     // The cleanup uses a new, undelayed connection, and repeatedly finds no key.
     let removals = server.command_calls("evalsha").await;
-    soon(async {
-        while server.command_calls("evalsha").await < removals + 2 {
-            sleep(Duration::from_millis(10)).await;
-        }
-    })
-    .await;
+    until(async || server.command_calls("evalsha").await >= removals + 2).await;
     assert_eq!(token(&server).await, "");
     let claims = server.command_calls("set").await;
     proxy.close_clients();
     proxy.release();
-    soon(async {
-        while server.command_calls("set").await == claims {
-            sleep(Duration::from_millis(5)).await;
-        }
-    })
-    .await;
+    until(async || server.command_calls("set").await != claims).await;
     until_free(&server).await;
 }
 

@@ -8,7 +8,7 @@ use leasehold_testkit::interop::{self, InteropRecorder};
 use leasehold_testkit::process::Worker;
 use leasehold_testkit::servers::{RedisServer, ServerOptions};
 pub(crate) use leasehold_testkit::soon;
-use tokio::process::Command;
+pub(crate) use leasehold_tests::{build_peer, request, until};
 
 pub(crate) const TTL: Duration = Duration::from_secs(2);
 
@@ -36,14 +36,6 @@ pub(crate) fn record_interop() -> InteropRecorder {
     interop::record_interop("redis-py", version.expect("redis is pinned"), "lock on one key")
 }
 
-/// Runs a script of `ci/` and returns the printed path.
-pub(crate) async fn build_peer(script: &str, arguments: &[&str]) -> String {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../ci").join(script);
-    let made = Command::new(path).args(arguments).output().await.unwrap();
-    assert!(made.status.success(), "{script} failed: {}", String::from_utf8_lossy(&made.stderr));
-    String::from_utf8(made.stdout).unwrap().trim().to_owned()
-}
-
 /// Starts the Python peer and waits until it is ready.
 pub(crate) async fn python(server: &RedisServer, database: u32) -> Worker {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
@@ -55,12 +47,6 @@ pub(crate) async fn python(server: &RedisServer, database: u32) -> Worker {
     let mut worker = Worker::start(&interpreter, arguments);
     worker.expect("ready").await;
     worker
-}
-
-/// Sends a command to the Python peer and returns the reply.
-pub(crate) async fn request(python: &mut Worker, line: &str) -> String {
-    python.send(line).await;
-    python.line().await.expect("the peer is running")
 }
 
 /// Returns the key's value, or an empty string if the key is absent.
@@ -75,10 +61,5 @@ pub(crate) async fn remaining_ms(server: &RedisServer) -> i64 {
 
 /// Waits until a background release has deleted the key.
 pub(crate) async fn until_free(server: &RedisServer) {
-    soon(async {
-        while !token(server).await.is_empty() {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    })
-    .await;
+    until(async || token(server).await.is_empty()).await;
 }

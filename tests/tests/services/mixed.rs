@@ -7,6 +7,7 @@ use leasehold::fencing::FencedRegister;
 use leasehold::{LossReason, MultiLock, QuorumLock, Recipe};
 use leasehold_testkit::servers::{EtcdServer, RedisServer, ServerOptions, ZooKeeperServer};
 use leasehold_testkit::soon;
+use leasehold_tests::until;
 use tokio::time::sleep;
 
 #[tokio::test]
@@ -52,12 +53,7 @@ async fn a_mixed_quorum_excludes_and_is_lost_with_its_majority() {
 
     let guard = lock.lock().await.unwrap();
     for (removed, (_, member)) in members[..2].iter().enumerate() {
-        soon(async {
-            while guard.members().iter().filter(|member| member.is_held).count() != 3 - removed {
-                sleep(Duration::from_millis(5)).await;
-            }
-        })
-        .await;
+        until(async || guard.members().iter().filter(|member| member.is_held).count() == 3 - removed).await;
         assert!(guard.is_held());
         member.admin().grace(Duration::ZERO).force_release(Recipe::Mutex, "x", "test").await.unwrap();
     }
