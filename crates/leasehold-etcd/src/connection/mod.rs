@@ -34,6 +34,9 @@
 //! [listens](Connection::register_listener) for changes, the active endpoint gets a status request
 //! every [`HEALTH_CHECK_INTERVAL`].
 //!
+//! **Size.** The futures of a failover are boxed. They contain whole clients, and would make the
+//! future of every request several times larger.
+//!
 //! **Cancellation.** [`Connection::call`] can be dropped at any time, but the request may have been
 //! sent. A dropped check unlocks `last_check` for the next check.
 
@@ -424,7 +427,7 @@ impl Connection {
             let Some(failed) = failed else { continue };
             let may_be_repeated = match failed.class {
                 ErrorClass::NotSent | ErrorClass::WrongServer => {
-                    retries_left > 0 && self.fail_over(&active).await
+                    retries_left > 0 && Box::pin(self.fail_over(&active)).await
                 }
                 ErrorClass::Unanswered => retries_left > 0 && effect == Idempotency::ReadOnly,
                 _ => false,
@@ -461,7 +464,7 @@ impl Connection {
         let check_delay = FAILOVER_CHECK_DELAY.min(self.timeouts.request / 4);
         loop {
             sleep(check_delay).await;
-            if !self.check_active(active).await {
+            if !Box::pin(self.check_active(active)).await {
                 return pending().await;
             }
         }
@@ -549,4 +552,14 @@ where
 {
     let response = active.server.request(request).await;
     (active, response)
+}
+
+#[cfg(test)]
+#[tokio::test]
+async fn the_future_of_a_request_is_small() {
+    let source = ClientSource::new(EtcdConfig::new(["127.0.0.1:1"])).unwrap();
+    let connection = Connection::open(source, FAILOVER_GRACE, FAILOVER_GRACE).await.unwrap();
+    let call =
+        connection.call("read", Idempotency::ReadOnly, |_| pending::<Result<etcd_client::GetResponse, _>>());
+    assert!(size_of_val(&call) < 2_000, "{} bytes", size_of_val(&call));
 }
