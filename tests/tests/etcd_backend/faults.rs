@@ -263,6 +263,24 @@ async fn a_silent_connection_is_left_for_a_new_one() {
     timeout(SOON, queue.changed(entry_interest(ahead))).await.expect("the removal was missed").unwrap();
 }
 
+/// In a rolling restart, a starting member accepts connections long before it replies.
+#[tokio::test]
+async fn a_failover_does_not_wait_for_a_silent_endpoint() {
+    let server = EtcdServer::start(ServerOptions::default()).await;
+    let (active, silent) = (Proxy::start(&server.endpoint()).await, Proxy::start(&server.endpoint()).await);
+    silent.black_hole();
+    let backend = EtcdBackend::new(EtcdConfig::new([active.endpoint(), silent.endpoint()])).unwrap();
+    let long = SOON * 10;
+    let options = SessionOptions { connect_timeout: long, request_timeout: long, ..options(long) };
+    let session = backend.open_session(options).await.unwrap();
+    let (queue, accepted) = (session.queue(&lock("a")), silent.counts().accepted);
+    active.cut();
+    silent.wait_until(|counts| counts.accepted > accepted).await;
+    active.heal();
+    // An unanswered HTTP/2 ping would end the silent probe after 10 s.
+    timeout(Duration::from_secs(7), contenders(&*queue)).await.expect("the recovered endpoint serves");
+}
+
 /// A busy service replies late. A retry must not discard the reply to an earlier renewal.
 #[tokio::test]
 async fn renewals_that_are_answered_late_count() {

@@ -5,8 +5,10 @@
 //! A [`Connection`] sends a session's requests and streams to a single endpoint, the
 //! [`ActiveServer`]. There are two reasons to fail over:
 //!
-//! 1. The active endpoint is unreachable or cannot serve requests, and another endpoint can
-//!    ([`Connection::fail_over`]).
+//! 1. The active endpoint is unreachable or refuses a request ([`Connection::fail_over`]). Every
+//!    other endpoint gets a probe. In a rolling restart, one member can fail it during an election,
+//!    while a starting member stays silent for seconds. So after [`FAILOVER_CHECK_DELAY`], all
+//!    endpoints are also probed repeatedly, as long as a first probe is pending.
 //! 2. The active endpoint is silent, and another endpoint replies
 //!    ([`Connection::fail_over_when_silent`]). A request starts this check after waiting for
 //!    [`FAILOVER_CHECK_DELAY`]. A session runs one check at a time. The active endpoint is probed
@@ -48,7 +50,7 @@ pub(crate) mod txn_batcher;
 pub(crate) mod watch_mux;
 
 use std::convert::Infallible;
-use std::future::{Future, pending};
+use std::future::{Future, pending, ready};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -186,6 +188,14 @@ impl ClientSource {
 pub(crate) struct Timeouts {
     connect: Duration,
     request: Duration,
+}
+
+/// How often a failover probes an endpoint.
+#[derive(Clone, Copy)]
+enum Probe {
+    Once,
+    /// Until the endpoint serves.
+    Repeatedly,
 }
 
 /// The connection currently used for requests.
@@ -439,24 +449,28 @@ impl Connection {
         }
     }
 
-    /// Fails over to a serving endpoint, unless `refused` was already replaced. Returns `false` if
-    /// no alternative serves.
+    /// Replaces `refused` with a new connection to a serving endpoint, possibly the same endpoint.
+    /// Returns `false` if `refused` stays active, because all first probes have failed.
     pub(crate) async fn fail_over(&self, refused: &ActiveServer) -> bool {
         let _one = self.last_check.lock().await;
         if !self.is_active(refused) {
             return true;
         }
-        let mut others: FuturesUnordered<_> = self
-            .other_endpoints(refused)
-            .map(|index| self.connect_and_probe(index, ServerConnection::probe))
-            .collect();
-        while let Some(other) = others.next().await {
-            if let Some((index, server)) = other {
-                self.set_active(refused, index, server);
-                return true;
-            }
-        }
-        false
+        let retried = async {
+            sleep(FAILOVER_CHECK_DELAY).await;
+            let found = self.first_serving(0..self.endpoints.len(), Probe::Repeatedly).await;
+            // Prefer a first probe: a leader with a slow disk serves reads but refuses renewals.
+            sleep(FAILOVER_GRACE).await;
+            found
+        };
+        let found = tokio::select! {
+            biased;
+            found = self.first_serving(self.other_endpoints(refused), Probe::Once) => found,
+            Some(found) = retried => Some(found),
+        };
+        let Some((index, server)) = found else { return false };
+        self.set_active(refused, index, server);
+        true
     }
 
     /// Fails over when `active` is silent and another connection replies. Never returns.
@@ -494,16 +508,10 @@ impl Connection {
             1 => vec![active.index],
             _ => self.other_endpoints(active).collect(),
         };
-        let until_it_serves = async |server: &ServerConnection| {
-            server.wait_until_serving().await;
-            true
-        };
-        let mut others: FuturesUnordered<_> =
-            indexes.into_iter().map(|index| self.connect_and_probe(index, until_it_serves)).collect();
         let other = tokio::select! {
             biased;
             () = &mut serves => return true,
-            Some(Some(other)) = others.next() => other,
+            Some(other) = self.first_serving(indexes, Probe::Repeatedly) => other,
         };
         if timeout(begun.elapsed().max(FAILOVER_GRACE), serves).await.is_ok() {
             return true;
@@ -517,14 +525,22 @@ impl Connection {
         (0..self.endpoints.len()).filter(move |index| *index != active.index)
     }
 
-    /// Returns a new connection to an endpoint if `test` passes.
-    async fn connect_and_probe(
+    /// Opens a new connection for each of `indexes`, and returns the first that passes a probe.
+    async fn first_serving(
         &self,
-        index: usize,
-        test: impl AsyncFn(&ServerConnection) -> bool,
+        indexes: impl IntoIterator<Item = usize>,
+        probe: Probe,
     ) -> Option<(usize, ServerConnection)> {
-        let server = self.endpoints[index].connect(self.timeouts, &self.cluster).await.ok()?;
-        test(&server).await.then_some((index, server))
+        let connect_and_probe = |index: usize| async move {
+            let server = self.endpoints[index].connect(self.timeouts, &self.cluster).await.ok()?;
+            match probe {
+                Probe::Once => server.probe().await.then_some(())?,
+                Probe::Repeatedly => server.wait_until_serving().await,
+            }
+            Some((index, server))
+        };
+        let probes: FuturesUnordered<_> = indexes.into_iter().map(connect_and_probe).collect();
+        probes.filter_map(ready).next().await
     }
 
     fn is_active(&self, active: &ActiveServer) -> bool {
