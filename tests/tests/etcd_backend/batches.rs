@@ -7,7 +7,6 @@ use std::time::Duration;
 use futures::future::join_all;
 use leasehold_core::{AttemptIds, Coordinator, EnqueueOutcome, NewEntry};
 use leasehold_testkit::polls::poll_times;
-use leasehold_testkit::proxy::Proxy;
 use leasehold_testkit::servers::{EtcdServer, ServerOptions};
 use tokio::task::{JoinSet, yield_now};
 use tokio::time::timeout;
@@ -19,8 +18,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 #[tokio::test]
 async fn many_locks_at_once_share_requests() {
     const LOCKS: u64 = 1_000;
-    let server = EtcdServer::start(ServerOptions::default()).await;
-    let proxy = Proxy::start(&server.endpoint()).await;
+    let (server, proxy) = server_behind_proxy().await;
     let coordinator = coordinator(&proxy.endpoint()).await;
     // Batches form only if requests arrive faster than the service replies.
     proxy.delay(Duration::from_millis(50));

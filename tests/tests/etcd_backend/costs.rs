@@ -6,7 +6,6 @@ use std::time::Duration;
 use etcd_client::WatchOptions;
 use leasehold_core::{AttemptIds, BackendErrorKind, EnqueueOutcome, EnqueueStatus, NewEntry};
 use leasehold_testkit::conformance::record_behaviours;
-use leasehold_testkit::proxy::Proxy;
 use leasehold_testkit::servers::{EtcdServer, Metrics, ServerOptions};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -74,8 +73,7 @@ async fn a_thousand_waiters_share_one_connection_one_stream_and_one_watch() {
     // A session also watches its own key, over the same stream.
     const WATCHES: usize = 2;
     const WAITERS: usize = 1_000;
-    let server = EtcdServer::start(ServerOptions::default()).await;
-    let proxy = Proxy::start(&server.endpoint()).await;
+    let (server, proxy) = server_behind_proxy().await;
     let (session, queue, ids) = open_queue(&proxy.endpoint(), TTL).await;
     let mut attempts = Vec::new();
     for _ in 0..WAITERS {

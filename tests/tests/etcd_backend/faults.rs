@@ -32,8 +32,7 @@ async fn refused_connection_is_reported_immediately() {
 
 #[tokio::test]
 async fn a_silent_endpoint_is_given_up_after_the_connect_time_out() {
-    let server = EtcdServer::start(ServerOptions::default()).await;
-    let proxy = Proxy::start(&server.endpoint()).await;
+    let (_server, proxy) = server_behind_proxy().await;
     proxy.black_hole();
     let options = SessionOptions { connect_timeout: Duration::from_secs(1), ..options(TTL) };
     let opened = timeout(SOON, backend(&proxy.endpoint()).open_session(options)).await.expect("given up");
@@ -135,8 +134,7 @@ async fn waiting_survives_compaction_and_restarts() {
 #[tokio::test]
 async fn changes_during_a_broken_watch_are_not_missed() {
     let _cited = record_behaviours("etcd", &[68]);
-    let server = EtcdServer::start(ServerOptions::default()).await;
-    let proxy = Proxy::start(&server.endpoint()).await;
+    let (server, proxy) = server_behind_proxy().await;
     let (holder, waiter) = (open(&server.endpoint(), TTL).await, open(&proxy.endpoint(), TTL).await);
     let ids = AttemptIds::new().unwrap();
     let name = lock("a");
@@ -158,8 +156,7 @@ async fn changes_during_a_broken_watch_are_not_missed() {
 /// An enqueue still in flight when its attempt is withdrawn must not create an entry.
 #[tokio::test]
 async fn a_late_enqueue_of_a_withdrawn_attempt_leaves_nothing() {
-    let server = EtcdServer::start(ServerOptions::default()).await;
-    let proxy = Proxy::start(&server.endpoint()).await;
+    let (server, proxy) = server_behind_proxy().await;
     let (session, queue, ids) = open_queue(&proxy.endpoint(), Duration::from_secs(3)).await;
     enqueue(&*queue, &ids).await;
     let attempt = ids.next();
@@ -188,8 +185,7 @@ async fn a_late_enqueue_of_a_withdrawn_attempt_leaves_nothing() {
 /// The reply to an enqueue is lost. The retry keeps the queue position.
 #[tokio::test]
 async fn a_repeated_enqueue_finds_its_place() {
-    let server = EtcdServer::start(ServerOptions::default()).await;
-    let proxy = Proxy::start(&server.endpoint()).await;
+    let (_server, proxy) = server_behind_proxy().await;
     let (session, queue, ids) = open_queue(&proxy.endpoint(), Duration::from_secs(3)).await;
     let attempt = ids.next();
     proxy.drop_replies();
@@ -229,8 +225,7 @@ async fn enqueue_reports_an_ended_session() {
 
 #[tokio::test]
 async fn a_session_outlives_its_ttl_and_a_short_outage() {
-    let server = EtcdServer::start(ServerOptions::default()).await;
-    let proxy = Proxy::start(&server.endpoint()).await;
+    let (_server, proxy) = server_behind_proxy().await;
     let ttl = Duration::from_secs(6);
     let session = open(&proxy.endpoint(), ttl).await;
     assert_eq!(session.ttl(), ttl);
@@ -245,8 +240,7 @@ async fn a_session_outlives_its_ttl_and_a_short_outage() {
 #[tokio::test]
 async fn a_silent_connection_is_left_for_a_new_one() {
     let _cited = record_behaviours("etcd", &[67]);
-    let server = EtcdServer::start(ServerOptions::default()).await;
-    let proxy = Proxy::start(&server.endpoint()).await;
+    let (server, proxy) = server_behind_proxy().await;
     let ttl = Duration::from_secs(6);
     let session = open(&proxy.endpoint(), ttl).await;
     let (rival, ids) = (open(&server.endpoint(), TTL).await, AttemptIds::new().unwrap());
@@ -275,7 +269,8 @@ async fn a_failover_does_not_wait_for_a_silent_endpoint() {
     let session = backend.open_session(options).await.unwrap();
     let (queue, accepted) = (session.queue(&lock("a")), silent.counts().accepted);
     active.cut();
-    silent.wait_until(|counts| counts.accepted > accepted).await;
+    // The watch on the session's key starts the failover.
+    timeout(SOON, silent.wait_until(|counts| counts.accepted > accepted)).await.expect("a probe");
     active.heal();
     // An unanswered HTTP/2 ping would end the silent probe after 10 s.
     timeout(Duration::from_secs(7), contenders(&*queue)).await.expect("the recovered endpoint serves");
@@ -285,8 +280,7 @@ async fn a_failover_does_not_wait_for_a_silent_endpoint() {
 #[tokio::test]
 async fn renewals_that_are_answered_late_count() {
     let _cited = record_behaviours("etcd", &[67]);
-    let server = EtcdServer::start(ServerOptions::default()).await;
-    let proxy = Proxy::start(&server.endpoint()).await;
+    let (_server, proxy) = server_behind_proxy().await;
     let ttl = Duration::from_secs(6);
     let session = open(&proxy.endpoint(), ttl).await;
     // The round trip exceeds TTL / 6, after which a parallel renewal is sent.
@@ -299,8 +293,7 @@ async fn renewals_that_are_answered_late_count() {
 /// The TTL starts with the lease grant, before the session's key is written.
 #[tokio::test]
 async fn a_session_that_is_opened_slowly_is_renewed_in_time() {
-    let server = EtcdServer::start(ServerOptions::default()).await;
-    let proxy = Proxy::start(&server.endpoint()).await;
+    let (_server, proxy) = server_behind_proxy().await;
     proxy.delay(Duration::from_millis(800));
     let patient = Duration::from_secs(30);
     let ttl = Duration::from_secs(6);
@@ -313,8 +306,7 @@ async fn a_session_that_is_opened_slowly_is_renewed_in_time() {
 #[tokio::test]
 async fn the_loss_is_signalled_before_the_entry_is_gone() {
     let _cited = record_behaviours("etcd", &[67]);
-    let server = EtcdServer::start(ServerOptions::default()).await;
-    let proxy = Proxy::start(&server.endpoint()).await;
+    let (server, proxy) = server_behind_proxy().await;
     let session = open(&proxy.endpoint(), Duration::from_secs(2)).await;
     let (observer, ids) = (open(&server.endpoint(), TTL).await, AttemptIds::new().unwrap());
     let name = lock("a");
@@ -421,8 +413,7 @@ async fn after_a_change_of_leader_the_loss_is_still_signalled_first() {
 
 #[tokio::test]
 async fn an_application_s_client_serves_as_well() {
-    let server = EtcdServer::start(ServerOptions::default()).await;
-    let proxy = Proxy::start(&server.endpoint()).await;
+    let (_server, proxy) = server_behind_proxy().await;
     let client = etcd_client::Client::connect([proxy.endpoint()], None).await.unwrap();
     let backend = EtcdBackend::from_client(client);
     let mut sessions = Vec::new();

@@ -6,10 +6,17 @@ use std::time::Duration;
 use etcd_client::{Client, CompactionOptions, GetOptions};
 use leasehold_core::{AttemptIds, Coordinator, LockBackend, Queue, Session, SessionOptions};
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
-use leasehold_testkit::servers::{EtcdServer, Metrics};
+use leasehold_testkit::proxy::Proxy;
+use leasehold_testkit::servers::{EtcdServer, Metrics, ServerOptions};
 pub(crate) use leasehold_tests::contract::*;
 
 pub(crate) const TTL: Duration = Duration::from_secs(15);
+
+pub(crate) async fn server_behind_proxy() -> (EtcdServer, Proxy) {
+    let server = EtcdServer::start(ServerOptions::default()).await;
+    let proxy = Proxy::start(&server.endpoint()).await;
+    (server, proxy)
+}
 
 pub(crate) fn backend(endpoint: &str) -> EtcdBackend {
     EtcdBackend::new(EtcdConfig::new([endpoint])).unwrap()

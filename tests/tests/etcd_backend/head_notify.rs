@@ -11,7 +11,6 @@ use leasehold_core::{
 };
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
 use leasehold_testkit::conformance::record_behaviours;
-use leasehold_testkit::proxy::Proxy;
 use leasehold_testkit::servers::{EtcdServer, Metrics, ServerOptions};
 use leasehold_testkit::soon;
 use leasehold_tests::{spawn_lock, until};
@@ -339,8 +338,7 @@ async fn notification_of_a_withdrawn_waiter_is_passed_on() {
 /// The notification is sent while the waiter is disconnected.
 #[tokio::test]
 async fn missed_notification_is_read_after_reconnect() {
-    let server = EtcdServer::start(ServerOptions::default()).await;
-    let proxy = Proxy::start(&server.endpoint()).await;
+    let (server, proxy) = server_behind_proxy().await;
     let (a, b) = (Waiter::enter(&server.endpoint()).await, Waiter::enter(&proxy.endpoint()).await);
     assert_eq!((a.predecessor().await, b.predecessor().await), (None, Some(a.attempt)));
     let waits = tokio::spawn(async move { (b.wait_until_first().await, b) });

@@ -5,7 +5,8 @@ use std::time::Duration;
 use etcd_client::{Client, LockOptions, ProclaimOptions, ResignOptions};
 use leasehold_testkit::interop::{handover_rounds, record_interop};
 use leasehold_testkit::process::Worker;
-use tokio::time::{sleep, timeout};
+use leasehold_tests::until_within;
+use tokio::time::timeout;
 
 use crate::fixture::*;
 
@@ -71,12 +72,7 @@ async fn leadership_alternates_with_go() {
 
 /// Waits until the second contender has enqueued.
 async fn until_there_are_two(mut count: impl AsyncFnMut() -> usize) {
-    let two = async {
-        while count().await < 2 {
-            sleep(Duration::from_millis(1)).await;
-        }
-    };
-    timeout(SOON, two).await.expect("the second contender enqueues");
+    until_within(SOON, async || count().await >= 2).await;
 }
 
 #[tokio::test]

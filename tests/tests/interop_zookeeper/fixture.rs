@@ -7,7 +7,7 @@ use leasehold::{ClientLayout, Coordinator};
 use leasehold_core::AttemptIds;
 use leasehold_testkit::servers::{ServerOptions, ZooKeeperServer};
 pub(crate) use leasehold_testkit::soon;
-use leasehold_tests::until;
+pub(crate) use leasehold_tests::until;
 use leasehold_zookeeper::ZooKeeperBackend;
 use tokio::sync::OnceCell;
 use tokio::time::sleep;

@@ -46,12 +46,7 @@ async fn cancellation_at_any_moment_leaves_no_node() {
         drop((granted, acquiring));
         wait_for_semaphore_nodes(&outside, &path, 0, 0).await;
     }
-    let all_counted = async {
-        while semaphore.stats().acquisitions() + semaphore.stats().cancelled < 41 {
-            sleep(Duration::from_millis(10)).await;
-        }
-    };
-    soon(all_counted).await;
+    until(async || semaphore.stats().acquisitions() + semaphore.stats().cancelled >= 41).await;
     assert!(semaphore.stats().cancelled > 0, "{:?}", semaphore.stats());
 }
 

@@ -122,12 +122,7 @@ async fn limit_of_three_is_reached_and_never_exceeded() {
     let semaphore = coordinator(&endpoint).await.at(CURATOR, &path).semaphore(3).unwrap();
     let (third, file) = (semaphore.acquire().await.unwrap(), dir.path().join("third"));
     std::fs::write(&file, "").unwrap();
-    soon(async {
-        while two.iter().any(|file| file.exists()) {
-            sleep(Duration::from_millis(2)).await;
-        }
-    })
-    .await;
+    until(async || !two.iter().any(|file| file.exists())).await;
     std::fs::remove_file(&file).unwrap();
     third.release().await.unwrap();
     let mut tasks = JoinSet::new();

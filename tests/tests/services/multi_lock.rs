@@ -9,6 +9,7 @@ use leasehold::memory::MemoryService;
 use leasehold::{Coordinator, ErrorKind, MultiLock};
 use leasehold_testkit::servers::{EtcdServer, ServerOptions, ZooKeeperServer};
 use leasehold_testkit::soon;
+use leasehold_tests::until;
 use tokio::time::timeout;
 
 /// Runs tasks with separate connections that lock both members, listed in either order.
@@ -239,13 +240,11 @@ async fn a_migration_loses_no_update_and_accepts_nothing_stale() {
     }
     let (old, new) = (open(0).await.unwrap(), open(1).await.unwrap());
     let progress = async |rounds: u64| {
-        let until = accepted.load(Ordering::SeqCst) + rounds;
-        while accepted.load(Ordering::SeqCst) < until {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
+        let goal = accepted.load(Ordering::SeqCst) + rounds;
+        until(async || accepted.load(Ordering::SeqCst) >= goal).await;
     };
     for step in 1..STEPS.len() as u64 {
-        soon(progress(60)).await;
+        progress(60).await;
         if STEPS[step as usize] == Step::New {
             // All workers have reached `BothByFence`. Hand over the fence while holding both locks.
             let both = MultiLock::new()
@@ -255,17 +254,12 @@ async fn a_migration_loses_no_update_and_accepts_nothing_stale() {
             let [from, to] = ["old", "new"].map(|label| guard.token(label, "the number").unwrap());
             store.hand_over(from, to).unwrap();
             guard.release().await.unwrap();
-            soon(progress(60)).await;
+            progress(60).await;
         }
         most.0.send(step).unwrap();
-        let all_there = async {
-            while at.iter().any(|at| at.load(Ordering::SeqCst) < step) {
-                tokio::time::sleep(Duration::from_millis(1)).await;
-            }
-        };
-        soon(all_there).await;
+        until(async || at.iter().all(|at| at.load(Ordering::SeqCst) >= step)).await;
     }
-    soon(progress(60)).await;
+    progress(60).await;
     stop.store(true, Ordering::SeqCst);
     for worker in workers {
         soon(worker).await.unwrap();
