@@ -63,12 +63,12 @@ async fn a_lock_is_taken_from_a_process_that_is_stopped(service: Service) {
     let first = a.acquire("m mutex lock users").await;
     b.send("m mutex lock users").await;
     c.wait_for_queue("mutex", "users", &[a.holder_label(), b.waiter_label()]).await;
-    a.pause();
+    a.worker.pause();
     c.request_expecting("x admin force_release mutex users ops", "released ByForce").await;
     let second = b.expect_grant("m").await;
     assert!(second > first);
     a.send("m write position late").await;
-    a.resume();
+    a.worker.resume();
     let (lost, late) = a.expect_loss("m").await;
     assert!(is_forced_loss(&lost), "{lost}");
     assert!(late.starts_with("error Lost "), "{late}");

@@ -31,11 +31,11 @@ async fn leader_paused_past_its_ttl_is_notified(service: Service) {
     let first = a.acquire("l election campaign one alice").await;
     b.send("l election campaign one bob").await;
     b.wait_for_queue("election", "one", &[a.holder_label(), b.waiter_label()]).await;
-    a.pause();
+    a.worker.pause();
     let second = b.expect_grant("l").await;
     assert!(second > first);
     a.send("l proclaim late").await;
-    a.resume();
+    a.worker.resume();
     let (lost, late) = a.expect_loss("l").await;
     assert!(is_expiry(&lost), "{lost}");
     assert!(late.starts_with("error Lost "), "{late}");

@@ -26,11 +26,11 @@ async fn members_are_seen_to_come_and_go(service: Service) {
     assert_eq!(c.receive("seen").await, "left alicia");
     b.request_expecting("x group members workers", "members bob").await;
     // A member paused beyond its TTL leaves the group, and is notified on resuming.
-    b.pause();
+    b.worker.pause();
     assert_eq!(c.receive("seen").await, "left bob");
     c.request_expecting("x group members workers", "members").await;
     b.send("m set_value late").await;
-    b.resume();
+    b.worker.resume();
     let (lost, late) = b.expect_loss("m").await;
     assert!(is_expiry(&lost), "{lost}");
     assert!(late.starts_with("error Lost "), "{late}");

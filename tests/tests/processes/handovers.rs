@@ -34,12 +34,12 @@ async fn a_paused_holder_is_fenced_off(service: Service) {
     let [mut a, mut b] = service.processes(SHORT_TTL).await;
     let store = FencedRegister::new("");
     let token = a.acquire("m mutex lock job").await;
-    a.pause();
+    a.worker.pause();
     let highest = b.acquire("m mutex lock job").await;
     store.write(highest, "b").unwrap();
     // The question is the worker's first input after resuming.
     a.send("m is_held").await;
-    a.resume();
+    a.worker.resume();
     let (lost, is_held) = a.expect_loss("m").await;
     assert!(is_expiry(&lost) && is_held == "false", "{lost}, {is_held}");
     assert_eq!(store.write(token, "late"), Err(StaleToken { token, highest }));

@@ -56,10 +56,10 @@ async fn waiter_runs_when_the_runner_is_killed(service: Service) {
 async fn a_runner_that_was_stopped_too_long_records_nothing(service: Service) {
     let [mut a, mut b] = service.processes(SHORT_TTL).await;
     running(&a.request("o once run billing monday by-a").await);
-    a.pause();
+    a.worker.pause();
     running(&b.request("o once run billing monday by-b").await);
     a.send("o finish").await;
-    a.resume();
+    a.worker.resume();
     let late = a.receive("o").await;
     let reason = late.strip_prefix("error Lost ").and_then(|rest| rest.split(':').next());
     assert!(reason.is_some_and(|reason| is_expiry(&format!("lost {reason}"))), "{late}");

@@ -79,7 +79,7 @@ impl Service {
 
 /// A worker and its unread output.
 pub(crate) struct Process {
-    worker: Worker,
+    pub(crate) worker: Worker,
     pid: u32,
     unread: VecDeque<String>,
 }
@@ -176,16 +176,6 @@ impl Process {
     /// Kills the process with SIGKILL.
     pub(crate) async fn kill(mut self) {
         self.worker.kill().await;
-    }
-
-    /// Pauses the process with SIGSTOP.
-    pub(crate) fn pause(&self) {
-        self.worker.pause();
-    }
-
-    /// Resumes the process.
-    pub(crate) fn resume(&self) {
-        self.worker.resume();
     }
 }
 

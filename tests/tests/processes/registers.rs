@@ -76,13 +76,13 @@ async fn a_holder_that_was_stopped_too_long_writes_nothing(service: Service) {
     let [mut a, mut b] = service.processes(SHORT_TTL).await;
     let first = a.acquire("m mutex lock job").await;
     let before = version(&a.request("m write position first").await);
-    a.pause();
+    a.worker.pause();
     let second = b.acquire("m mutex lock job").await;
     assert!(second > first);
     b.request_expecting("r register read position", &format!("value first {before}")).await;
     // The write is the worker's first action after resuming.
     a.send("m write position late").await;
-    a.resume();
+    a.worker.resume();
     let (lost, late) = a.expect_loss("m").await;
     assert!(is_expiry(&lost), "{lost}");
     assert!(late.starts_with("error Lost "), "{late}");
