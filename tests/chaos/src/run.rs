@@ -109,6 +109,12 @@ pub(crate) const STALLED: &str = "machine-stalled";
 /// The request timeout of the workers.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The shortest fault phase, however long the servers took to start.
+const MIN_FAULT_PHASE: Duration = Duration::from_secs(10);
+
+/// A short fault phase may be repeated within this total time.
+const REPEAT_WITHIN: Duration = Duration::from_secs(60);
+
 /// Executes a run.
 ///
 /// # Errors
@@ -143,12 +149,11 @@ pub async fn run(options: &Options) -> Result<Verdict, String> {
     let bound = verdict::progress_bound(options, &exemptions);
     // Long enough to reveal a stuck operation, plus time to release.
     let calm = bound + Duration::from_secs(3);
-    let until =
-        start + options.time.saturating_sub(calm + Duration::from_secs(6)).max(Duration::from_secs(10));
-    let disturbed_for = until.saturating_duration_since(Instant::now());
+    let remaining = options.time.saturating_sub(start.elapsed() + calm + Duration::from_secs(6));
+    let disturbed_for = remaining.max(MIN_FAULT_PHASE);
     let mut leak_monitor = LeakMonitor::default();
     let disturbed = async {
-        inject_faults(&context, options, faults, until).await;
+        inject_faults(&context, options, faults, disturbed_for).await;
         context.service.servers().ready().await;
         sleep(calm).await;
         // Wait for any server replacement in progress.
@@ -260,31 +265,32 @@ async fn start_workers(
     WorkerPool::start(&programs, plans.collect(), &service.servers().endpoints(), recorder).await
 }
 
-/// Runs the fault phase.
+/// Runs the fault phase. A disturbed service may expire no session during a short phase. The phase
+/// is then repeated, with all its faults, within [`REPEAT_WITHIN`].
 async fn inject_faults(
     context: &FaultContext,
     options: &Options,
     faults: Vec<Vec<Box<dyn Fault>>>,
-    until: Instant,
+    phase: Duration,
 ) {
-    let pauses: Vec<Box<dyn Fault>> = registry::by_name("pause")
-        .ok()
-        .filter(|_| options.workload.pauses)
-        .map(|make| make())
-        .into_iter()
-        .collect();
-    let pauses = run_fault_loop(
-        context,
-        pauses,
-        SeededRng::for_actor(options.seed, "pauses"),
-        FaultInterval { min_ms: 50, max_ms: 500 },
-        until,
-    );
-    let fault_loops = faults.into_iter().enumerate().map(|(number, faults)| {
-        let rng = SeededRng::for_actor(options.seed, &format!("strand {number}"));
-        run_fault_loop(context, faults, rng, FaultInterval { min_ms: 500, max_ms: 3500 }, until)
-    });
-    tokio::join!(pauses, futures_util::future::join_all(fault_loops));
+    let rng = |actor: &str| SeededRng::for_actor(options.seed, actor);
+    let pause = registry::by_name("pause").ok().filter(|_| options.workload.pauses).map(|make| make());
+    let mut loops = vec![(Vec::from_iter(pause), rng("pauses"), FaultInterval { min_ms: 50, max_ms: 500 })];
+    for (number, faults) in faults.into_iter().enumerate() {
+        loops.push((faults, rng(&format!("strand {number}")), FaultInterval { min_ms: 500, max_ms: 3500 }));
+    }
+    let (start, needs_expiry) = (Instant::now(), (options.min_expiries)(phase) > 0);
+    loop {
+        let until = Instant::now() + phase;
+        let running =
+            loops.iter_mut().map(|(faults, rng, pace)| run_fault_loop(context, faults, rng, *pace, until));
+        futures_util::future::join_all(running).await;
+        let is_enough = !needs_expiry || !context.event_log.expired().is_empty();
+        if is_enough || start.elapsed() + phase > REPEAT_WITHIN {
+            return;
+        }
+        eprintln!("no session has expired, so the fault phase is repeated");
+    }
 }
 
 /// Waits until the service keeps nothing of the workers, including killed workers. Records any

@@ -34,8 +34,8 @@ pub struct FaultInterval {
 /// loops may run concurrently.
 pub async fn run_fault_loop(
     context: &FaultContext,
-    mut faults: Vec<Box<dyn Fault>>,
-    mut rng: SeededRng,
+    faults: &mut [Box<dyn Fault>],
+    rng: &mut SeededRng,
     pace: FaultInterval,
     until: Instant,
 ) {
@@ -50,7 +50,7 @@ pub async fn run_fault_loop(
         }
         sleep(rest).await;
         let number = rng.below(faults.len());
-        inject_once(context, faults[number].as_mut(), &mut rng, until).await;
+        inject_once(context, faults[number].as_mut(), rng, until).await;
     }
 }
 
