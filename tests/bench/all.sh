@@ -9,7 +9,7 @@ bench() { cargo run --locked --release --package leasehold-bench -- run "$@"; }
 
 rm -f tests/bench/results/*.jsonl
 bench all --held none "$@"
-for service in redis etcd zookeeper; do
+for service in redis etcd zookeeper postgres; do
     idle=("$service" --repetitions 0 --locks none --contenders none)
     bench "${idle[@]}" --held 500 --only leasehold
     for locks in 10000 100000; do

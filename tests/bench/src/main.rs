@@ -10,6 +10,7 @@ mod machine;
 mod measure;
 mod options;
 mod peers;
+mod postgres;
 mod process;
 mod redis;
 mod report;

@@ -13,16 +13,18 @@ pub(crate) enum Service {
     Redis,
     Etcd,
     ZooKeeper,
+    Postgres,
 }
 
 impl Service {
-    const ALL: [Self; 3] = [Self::Redis, Self::Etcd, Self::ZooKeeper];
+    const ALL: [Self; 4] = [Self::Redis, Self::Etcd, Self::ZooKeeper, Self::Postgres];
 
     pub(crate) fn name(self) -> &'static str {
         match self {
             Service::Redis => "redis",
             Service::Etcd => "etcd",
             Service::ZooKeeper => "zookeeper",
+            Service::Postgres => "postgres",
         }
     }
 }
@@ -38,7 +40,7 @@ pub(crate) struct Options {
     #[arg(value_name = "COMMAND", value_parser = ["run"])]
     _command: String,
     /// `all` measures each service, in memory and on disk
-    #[arg(value_parser = ["redis", "etcd", "zookeeper", "all"])]
+    #[arg(value_parser = ["redis", "etcd", "zookeeper", "postgres", "all"])]
     service: String,
     /// Store the server's data on disk instead of in memory
     #[arg(long)]

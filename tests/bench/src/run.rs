@@ -9,8 +9,9 @@ use tokio::time::sleep;
 use crate::measure::{ContentionResult, Cost};
 use crate::options::{Options, Service};
 use crate::peers::{Leasehold, OneCohort, Peer};
+use crate::process::ServerUsage;
 use crate::results::{MissingPeer, Results, Run, Sample, Work};
-use crate::{Failure, etcd, machine, process, redis, zookeeper};
+use crate::{Failure, etcd, machine, postgres, process, redis, zookeeper};
 
 /// The duration of idle holds as a multiple of the contention time: two TTLs by default.
 const HELD: u32 = 15;
@@ -43,10 +44,12 @@ pub(crate) struct Setup {
     target: Box<dyn Target>,
     /// The server's actual storage medium.
     storage: Storage,
-    pid: Option<u32>,
+    pid: u32,
     server_facts: machine::Facts,
     pub(crate) peers: Vec<Box<dyn Peer>>,
     missing: Vec<MissingPeer>,
+    /// The pause before each contention, in which the load of the previous peer ends.
+    pub(crate) rest: Duration,
 }
 
 impl Setup {
@@ -54,8 +57,18 @@ impl Setup {
     where
         Server<S>: Target,
     {
-        let (storage, pid) = (server.storage(), server.pid());
-        Self { target: Box::new(server), storage, pid, server_facts, peers: Vec::new(), missing: Vec::new() }
+        Self::with_target(server, server_facts, |server| server)
+    }
+
+    /// Like `new`, for counters that need more than the server. `wrap` creates the target.
+    pub(crate) fn with_target<S: servers::Service, T: Target + 'static>(
+        server: Server<S>,
+        server_facts: machine::Facts,
+        wrap: impl FnOnce(Server<S>) -> T,
+    ) -> Self {
+        let (storage, pid) = (server.storage(), server.pid().expect("the server runs"));
+        let (target, peers, missing) = (Box::new(wrap(server)), Vec::new(), Vec::new());
+        Self { target, storage, pid, server_facts, peers, missing, rest: Duration::ZERO }
     }
 
     /// Adds all variants of leasehold.
@@ -79,10 +92,11 @@ impl Setup {
 /// Measures everything on one server.
 pub(crate) async fn run(options: &Options, service: Service, storage: Storage) -> Result<Results, Failure> {
     let watch = machine::LoadMonitor::begin();
-    let Setup { target, storage, pid, server_facts, mut peers, missing } = match service {
+    let Setup { target, storage, pid, server_facts, mut peers, missing, rest } = match service {
         Service::Redis => redis::set_up(storage).await?,
         Service::Etcd => etcd::set_up(storage).await?,
         Service::ZooKeeper => zookeeper::set_up(storage, options.warm).await?,
+        Service::Postgres => postgres::set_up(storage).await?,
     };
     for only in &options.only {
         if !peers.iter().any(|peer| peer.name() == *only) {
@@ -106,7 +120,7 @@ pub(crate) async fn run(options: &Options, service: Service, storage: Storage) -
     run.uncontended(&mut peers).await?;
     run.at_once(&mut peers).await?;
     run.held(&mut peers).await?;
-    run.contended(&mut peers).await?;
+    run.contended(&mut peers, rest).await?;
     let samples = run.samples;
     let mut facts = machine::facts();
     facts.extend(server_facts);
@@ -126,7 +140,7 @@ fn command_line() -> String {
 struct Runner<'a> {
     options: &'a Options,
     target: &'a dyn Target,
-    server_pid: Option<u32>,
+    server_pid: u32,
     run: u64,
     storage: &'static str,
     samples: Vec<Sample>,
@@ -134,7 +148,7 @@ struct Runner<'a> {
 
 struct CounterSnapshot {
     counts: Counts,
-    server: Duration,
+    server: ServerUsage,
     client: Duration,
 }
 
@@ -198,11 +212,11 @@ impl Runner<'_> {
         let time = self.options.time * HELD;
         for &number in &self.options.held {
             for peer in peers.iter_mut() {
-                let memory = process::memory(self.server_pid)?;
+                let memory = process::server_memory(self.server_pid)?;
                 let Some(held) = peer.hold(number).await? else { continue };
                 sleep(self.options.time * SETTLED + SETTLED_PER_LOCK * u32::try_from(number)?).await;
                 self.wait_for_watches(&**peer).await?;
-                let memory = process::memory(self.server_pid)?.saturating_sub(memory);
+                let memory = process::server_memory(self.server_pid)?.saturating_sub(memory);
                 let before = self.read(&**peer).await?;
                 sleep(time).await;
                 let mut values = self.since(&before, &**peer, time.as_secs_f64() / 60.0).await?;
@@ -229,7 +243,7 @@ impl Runner<'_> {
         Err("the watches of the held locks keep opening".into())
     }
 
-    async fn contended(&mut self, peers: &mut [Box<dyn Peer>]) -> Result<(), Failure> {
+    async fn contended(&mut self, peers: &mut [Box<dyn Peer>], rest: Duration) -> Result<(), Failure> {
         for repetition in 1..=self.options.contentions {
             for &contenders in &self.options.contenders {
                 let mut turn: Vec<_> = peers.iter_mut().filter(|peer| peer.contends(contenders)).collect();
@@ -240,6 +254,7 @@ impl Runner<'_> {
                 for peer in turn {
                     let name = peer.name();
                     peer.prepare(contenders).await?;
+                    sleep(rest).await;
                     let before = self.read(&**peer).await?;
                     let time = if contenders > FEW { self.options.time * 4 } else { self.options.time };
                     let contended = peer.contend(contenders, time).await?;
@@ -263,8 +278,8 @@ impl Runner<'_> {
     async fn read(&self, peer: &dyn Peer) -> Result<CounterSnapshot, Failure> {
         Ok(CounterSnapshot {
             counts: self.target.counts(peer).await?,
-            server: process::processor_time(self.server_pid)?,
-            client: process::processor_time(peer.pid())?,
+            server: ServerUsage::read(self.server_pid)?,
+            client: client_time(peer)?,
         })
     }
 
@@ -275,16 +290,23 @@ impl Runner<'_> {
         peer: &dyn Peer,
         number: f64,
     ) -> Result<Vec<(String, f64)>, Failure> {
-        let after = self.read(peer).await?;
+        // The reverse order of `read`, so the times exclude the requests for the counters.
+        let after = CounterSnapshot {
+            client: client_time(peer)?,
+            server: ServerUsage::read(self.server_pid)?,
+            counts: self.target.counts(peer).await?,
+        };
         let each = |total: f64| total / number;
         let counted = before.counts.iter().zip(&after.counts);
         let mut values: Vec<(String, f64)> =
             counted.map(|((name, before), (_, after))| ((*name).to_owned(), each(after - before))).collect();
-        for (name, before, after) in
-            [("client µs", before.client, after.client), ("server µs", before.server, after.server)]
+        let server = after.server.since(&before.server);
+        for (name, time) in
+            [("client µs", after.client.saturating_sub(before.client)), ("server µs", server.time)]
         {
-            values.push((name.into(), each(after.saturating_sub(before).as_secs_f64() * 1e6)));
+            values.push((name.into(), each(time.as_secs_f64() * 1e6)));
         }
+        values.push(("server wake-ups".into(), each(server.wake_ups as f64)));
         Ok(values)
     }
 
@@ -294,6 +316,10 @@ impl Runner<'_> {
         let storage = self.storage.to_owned();
         self.samples.push(Sample { run: self.run, storage, work, who: name.to_owned(), values });
     }
+}
+
+fn client_time(peer: &dyn Peer) -> Result<Duration, Failure> {
+    process::processor_time(peer.pid().unwrap_or_else(std::process::id))
 }
 
 fn contention_metrics(contended: &ContentionResult) -> [(String, f64); 5] {

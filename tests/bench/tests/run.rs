@@ -110,10 +110,22 @@ fn zookeeper_run_measures_every_peer() {
 }
 
 #[test]
+fn postgres_run_measures_every_peer() {
+    let written = RunOutput::by("postgres");
+    written.assert_shows(&["pg_advisory_lock"]);
+    // Two requests each. Only the advisory lock writes nothing.
+    for (who, commits) in [("the floor", 2.0), ("leasehold", 2.0), ("pg_advisory_lock", 0.0)] {
+        let row = written.row(&[who]).unwrap();
+        let counts = [&row[3], &row[4]].map(|count| count.parse::<f64>().unwrap().floor());
+        assert_eq!(counts, [2.0, commits], "{}", written.page);
+    }
+}
+
+#[test]
 fn invalid_arguments_are_reported() {
     for arguments in [
         &["run"][..],
-        &["run", "postgres"],
+        &["run", "consul"],
         &["run", "redis", "--rounds", "0"],
         &["run", "redis", "--contenders", "a"],
         &["run", "redis", "--locks", "0"],

@@ -12,11 +12,9 @@ use crate::Failure;
 use crate::measure::{self, ContentionResult, Cost, Stopwatch};
 use crate::peers::Peer;
 
-macro_rules! script {
+macro_rules! source {
     ($($file:literal),+) => {
-        Script::new(concat!($(
-            include_str!(concat!("../../../../crates/leasehold-redis/src/scripts/", $file, ".lua"))
-        ),+))
+        concat!($(include_str!(concat!("../../../../crates/leasehold-redis/src/scripts/", $file, ".lua"))),+)
     };
 }
 
@@ -24,23 +22,37 @@ macro_rules! script {
 const SESSION: &str = "f100000000000000000000000000000f";
 const VALUE: &[u8] = b"host=a%2Dserver%2Din%2Da%2Drack&pid=12345&since=1764181234567&purpose=";
 
-/// Scripts that do less than leasehold's, to show where the server's time goes. They are not locks.
-/// Each has a name, and replacements for the two scripts.
-const REDUCED: [(&str, &str, &str); 2] = [
-    ("two empty scripts", "return { 'alone' }", "return { 'removed' }"),
-    // No check of the session or of a tombstone, no clock, and no notification.
-    (
-        "two scripts with 6 of the 18 commands",
-        "redis.call('ZLEXCOUNT', KEYS[2], '[' .. ARGV[2] .. '/', '(' .. ARGV[2] .. '0')
-        redis.call('INCR', KEYS[1])
-        redis.call('HSET', KEYS[3], ARGV[3], ARGV[1], '=' .. ARGV[3], ARGV[5])
-        redis.call('ZADD', KEYS[2], '0', ARGV[2] .. '/' .. ARGV[3], '0', '!' .. ARGV[1] .. ARGV[3])
-        return { 'alone' }",
-        "redis.call('ZREM', KEYS[2], ARGV[2] .. '/' .. ARGV[3], '!' .. ARGV[1] .. ARGV[3])
-        redis.call('HDEL', KEYS[3], ARGV[3], '=' .. ARGV[3])
-        return { 'removed' }",
-    ),
-];
+/// Returns scripts that do less than leasehold's, to show where the server's time goes. They are
+/// not locks. Each entry has a name, and replacements for the two scripts.
+fn reduced_scripts() -> [(&'static str, String, String); 3] {
+    let silent = |script: &str| {
+        let lines: Vec<_> = script.lines().filter(|line| !line.contains("'PUBLISH'")).collect();
+        lines.join("\n").replace(" and call('HEXISTS', entries, '!' .. attempt) == 0", "")
+    };
+    [
+        ("two empty scripts", "return { 'alone' }".into(), "return { 'removed' }".into()),
+        // No check of the session or of a tombstone, no clock, and no notification.
+        (
+            "two scripts with 6 of the 18 commands",
+            "redis.call('ZLEXCOUNT', KEYS[2], '[' .. ARGV[2] .. '/', '(' .. ARGV[2] .. '0')
+            redis.call('INCR', KEYS[1])
+            redis.call('HSET', KEYS[3], ARGV[3], ARGV[1], '=' .. ARGV[3], ARGV[5])
+            redis.call('ZADD', KEYS[2], '0', ARGV[2] .. '/' .. ARGV[3], '0', '!' .. ARGV[1] .. ARGV[3])
+            return { 'alone' }"
+                .into(),
+            "redis.call('ZREM', KEYS[2], ARGV[2] .. '/' .. ARGV[3], '!' .. ARGV[1] .. ARGV[3])
+            redis.call('HDEL', KEYS[3], ARGV[3], '=' .. ARGV[3])
+            return { 'removed' }"
+                .into(),
+        ),
+        // leasehold's fast paths, without notifications and without the check for a tombstone.
+        (
+            "two scripts with 13 of the 18 commands",
+            silent(source!("enqueue_alone")),
+            silent(source!("withdraw_alone")),
+        ),
+    ]
+}
 
 pub(crate) struct RedisFloor {
     name: &'static str,
@@ -73,12 +85,12 @@ impl RedisFloor {
         Self::over("bare, with a thread for the connection", given.await??).await
     }
 
-    /// Opens a floor for each pair of [`REDUCED`] scripts.
+    /// Opens a floor for each pair of [`reduced_scripts`].
     pub(crate) async fn open_reduced(endpoint: &str) -> Result<Vec<Self>, Failure> {
         let mut floors = Vec::new();
-        for (name, enqueue, withdraw) in REDUCED {
+        for (name, enqueue, withdraw) in reduced_scripts() {
             let mut floor = Self::over(name, connect(endpoint.to_owned()).await?).await?;
-            (floor.enqueue, floor.withdraw) = (Script::new(enqueue), Script::new(withdraw));
+            (floor.enqueue, floor.withdraw) = (Script::new(&enqueue), Script::new(&withdraw));
             floor.load_scripts().await?;
             floors.push(floor);
         }
@@ -96,12 +108,12 @@ impl RedisFloor {
         let keys = ["seq", "index", "entries", "sessions", &format!("session:{SESSION}")]
             .map(|name| format!("{{bare/floor}}:{name}"));
         let (enqueue, withdraw) = (
-            script!("enqueue_alone", "prelude", "enqueue"),
-            script!("withdraw_alone", "prelude", "withdraw"),
+            Script::new(source!("enqueue_alone", "prelude", "enqueue")),
+            Script::new(source!("withdraw_alone", "prelude", "withdraw")),
         );
         // The fast path needs the counter. In leasehold, storing the format version creates it.
         redis::cmd("INCR").arg(&keys[0]).exec_async(&mut connection).await?;
-        let open = script!("prelude", "expiry", "open");
+        let open = Script::new(source!("prelude", "expiry", "open"));
         let mut opening = open.prepare_invoke();
         opening.key(&keys).arg(SESSION).arg(3_600_000);
         expect(opening.invoke_async(&mut connection).await?, "ok")?;
@@ -180,5 +192,17 @@ fn expect(reply: Vec<Vec<u8>>, word: &str) -> Result<(), Failure> {
     match reply.first() {
         Some(first) if first == word.as_bytes() => Ok(()),
         _ => Err(format!("a script of the floor did not answer {word}").into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn script_names_give_the_number_of_commands() {
+        let commands = |enqueue: &str, withdraw: &str| [enqueue, withdraw].concat().matches("call('").count();
+        assert_eq!(commands(source!("enqueue_alone"), source!("withdraw_alone")), 18);
+        assert_eq!(reduced_scripts().map(|(_, enqueue, withdraw)| commands(&enqueue, &withdraw)), [0, 6, 13]);
     }
 }

@@ -6,6 +6,7 @@ use async_trait::async_trait;
 use leasehold::{Cohort, CohortMutex, Coordinator};
 
 use super::Peer;
+use super::leasehold::builder;
 use crate::Failure;
 use crate::measure::{self, Contender, ContentionResult, Cost, Stopwatch};
 
@@ -15,7 +16,7 @@ pub(crate) struct OneCohort {
 
 impl OneCohort {
     pub(crate) async fn connect(url: &str) -> Result<Self, Failure> {
-        Ok(Self { coordinator: leasehold::connect(url).await? })
+        Ok(Self { coordinator: builder(url)?.connect().await? })
     }
 
     /// Returns a cohort with unlimited turns and the default time limit.

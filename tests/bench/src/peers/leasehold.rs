@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::{StreamExt, TryStreamExt, stream};
-use leasehold::{Coordinator, CoordinatorBuilder, Mutex, MutexGuard};
+use leasehold::{Connector, Coordinator, CoordinatorBuilder, Mutex, MutexGuard};
+use leasehold_postgres::PostgresScheme;
 use tokio::runtime::Handle;
 
 use super::Peer;
@@ -17,6 +18,14 @@ const BATCH_SIZE: usize = 100;
 /// A ZooKeeper session can watch about this many held locks, so more locks get more sessions.
 const LOCKS_PER_ZOOKEEPER_SESSION: usize = 900;
 
+/// A PostgreSQL session runs its requests in order. In a larger burst, the last requests time out.
+const MAX_POSTGRES_BURST: usize = 1_000;
+
+/// Returns the builder for a URL of any measured service.
+pub(super) fn builder(url: &str) -> Result<CoordinatorBuilder, Failure> {
+    Ok(Connector::new().with_scheme(PostgresScheme)?.builder(url)?)
+}
+
 pub(crate) struct Leasehold {
     name: &'static str,
     builder: CoordinatorBuilder,
@@ -24,31 +33,41 @@ pub(crate) struct Leasehold {
     coordinators: Vec<Coordinator>,
     shared: bool,
     locks_per_session: usize,
+    max_burst: usize,
 }
 
 impl Leasehold {
     pub(crate) async fn connect(url: &str) -> Result<Self, Failure> {
-        Self::of("leasehold", leasehold::builder(url)?, false).await
+        Self::of("leasehold", builder(url)?, false).await
     }
 
     /// All contenders are tasks of one process.
     pub(crate) async fn in_one_process(url: &str) -> Result<Self, Failure> {
-        let mut peer = Self::of("leasehold, one process", leasehold::builder(url)?, true).await?;
+        let mut peer = Self::of("leasehold, one process", builder(url)?, true).await?;
         if url.starts_with("zookeeper") {
             peer.locks_per_session = LOCKS_PER_ZOOKEEPER_SESSION;
+        } else if url.starts_with("postgres") {
+            peer.max_burst = MAX_POSTGRES_BURST;
         }
         Ok(peer)
     }
 
     /// Saves two thread switches, but the application must not block its runtime.
     pub(crate) async fn on_this_runtime(url: &str) -> Result<Self, Failure> {
-        let builder = leasehold::builder(url)?.runtime(Handle::current());
+        let builder = builder(url)?.runtime(Handle::current());
         Self::of("leasehold, on this runtime", builder, false).await
     }
 
     async fn of(name: &'static str, builder: CoordinatorBuilder, shared: bool) -> Result<Self, Failure> {
         let alone = builder.clone().connect().await?;
-        Ok(Self { name, builder, coordinators: vec![alone], shared, locks_per_session: usize::MAX })
+        Ok(Self {
+            name,
+            builder,
+            coordinators: vec![alone],
+            shared,
+            locks_per_session: usize::MAX,
+            max_burst: usize::MAX,
+        })
     }
 
     async fn connect_up_to(&mut self, sessions: usize) -> Result<(), Failure> {
@@ -82,7 +101,7 @@ impl Peer for Leasehold {
     }
 
     async fn at_once(&mut self, locks: usize) -> Result<Option<Cost>, Failure> {
-        if !self.shared {
+        if !self.shared || locks > self.max_burst {
             return Ok(None);
         }
         self.connect_up_to(locks.div_ceil(self.locks_per_session)).await?;

@@ -5,6 +5,7 @@ mod etcd_lock;
 mod leasehold;
 mod program;
 mod rslock;
+mod sql_lock;
 mod zookeeper_client;
 
 use std::time::Duration;
@@ -16,6 +17,7 @@ pub(crate) use self::etcd_lock::EtcdLock;
 pub(crate) use self::leasehold::{HeldLocks, Leasehold};
 pub(crate) use self::program::Program;
 pub(crate) use self::rslock::Rslock;
+pub(crate) use self::sql_lock::SqlLock;
 pub(crate) use self::zookeeper_client::{Release, ZooKeeperClient};
 use crate::Failure;
 use crate::measure::{ContentionResult, Cost};
