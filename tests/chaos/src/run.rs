@@ -265,8 +265,8 @@ async fn start_workers(
     WorkerPool::start(&programs, plans.collect(), &service.servers().endpoints(), recorder).await
 }
 
-/// Runs the fault phase. A disturbed service may expire no session during a short phase. The phase
-/// is then repeated, with all its faults, within [`REPEAT_WITHIN`].
+/// Runs the fault phase. A disturbed service might not expire any session in a short phase. The
+/// phase is then repeated, with all its faults, within [`REPEAT_WITHIN`].
 async fn inject_faults(
     context: &FaultContext,
     options: &Options,
