@@ -36,37 +36,6 @@ names() {
     done
 }
 
-# claims MUTANT: prints a line per killing case: expected result (fails, hangs), executable, case.
-claims() {
-    header "$1" Killed-by | sed 's/^/fails /'
-    header "$1" Killed-by-time-out | sed 's/^/hangs /'
-}
-
-# row MUTANT: prints the mutant's table row.
-row() {
-    local behaviour=${1%%-*} killers
-    # shellcheck disable=SC2016 # not expressions
-    killers=$(claims "$1" | sed -e 's/^[a-z]* \(.*\)$/`\1`/' | paste -sd, | sed 's/,/, /g')
-    behaviour=$(sed -e 's/^0//' -e 's/[a-z]$//' <<<"$behaviour")
-    # shellcheck disable=SC2016 # not expressions
-    printf '| %s | %s | %s | `%s` | %s |\n' \
-        "$behaviour" "$(header "$1" Peer)" "$(header "$1" Breaks)" "$1" "$killers"
-}
-
-# Checks that the table's rows match the mutants.
-check_table() {
-    local name
-    for name in $(names); do
-        [ -n "$(header "$name" Breaks)" ] || fail "$name: its header does not say what it breaks"
-        [ -n "$(claims "$name")" ] || fail "$name: its header names no case that kills it"
-        grep -qFx -- "$(row "$name")" "$mutants/README.md" ||
-            fail "$mutants/README.md lacks the row of $name, which is: $(row "$name")"
-    done
-    # shellcheck disable=SC2016 # not an expression
-    [ "$(grep -c '^|.*| `[0-9r][^ ]*` |' "$mutants/README.md")" -eq "$(names | wc -l)" ] ||
-        fail "$mutants/README.md has rows of mutants that are not there"
-}
-
 # placed PATCH: prints the patch, adjusted for moved files. A moved file is found by its longest
 # line in the patch.
 placed() {
@@ -108,7 +77,7 @@ build() {
     for library in chaos history memory postgres redis simulation testkit tls; do
         targets+=(--exclude "leasehold-$library")
     done
-    executables=$(for name in $(names); do claims "$name"; done | cut -d' ' -f2 | sort -u)
+    executables=$(for name in $(names); do header "$name" Killed-by; done | cut -d' ' -f1 | sort -u)
     for executable in $executables; do
         [[ $executable == leasehold_* ]] || targets+=(--test "$executable")
     done
@@ -149,31 +118,25 @@ run() {
     local name baseline=$1
     shift
     for name in "$@"; do
-        claims "$name" | cut -d' ' -f2- | sed "s/^/${baseline:-$name} /"
+        header "$name" Killed-by | sed "s/^/${baseline:-$name} /"
     done | sort -u |
         xargs -P "$at_once" -L 1 "${BASH_SOURCE[0]}" --judge
 }
 
-case ${1:-} in
-    # Internal.
-    --judge)
-        echo "$2 $3 $4 $(judge "$2" "$3" "$4")"
-        exit
-        ;;
-    # Prints the table's rows for copying.
-    --rows)
-        for name in $(names); do row "$name"; done
-        exit
-        ;;
-esac
+# For `run`, which starts this script for each case.
+if [ "${1:-}" = --judge ]; then
+    echo "$2 $3 $4 $(judge "$2" "$3" "$4")"
+    exit
+fi
 
 chosen=("$@")
 [ ${#chosen[@]} -gt 0 ] || mapfile -t chosen < <(names)
 for name in "${chosen[@]}"; do
     [ -e "$mutants/$name.patch" ] || fail "there is no mutant $name"
+    [ -n "$(header "$name" Breaks)" ] || fail "$name: its header does not say what it breaks"
+    [ -n "$(header "$name" Killed-by)" ] || fail "$name: its header names no case that kills it"
 done
 
-check_table
 copy_and_break
 started=$SECONDS
 build
@@ -191,12 +154,11 @@ killed=0
 for name in "${chosen[@]}"; do
     how=killed
     by=
-    while read -r ends executable case; do
+    while read -r executable case; do
         verdict=$(sed -n "s/^$name $executable $case //p" "$work/log/verdicts")
-        [ "$verdict" = "$ends" ] || how=SURVIVED
-        [ "$ends $verdict" != 'hangs hangs' ] || verdict='time-out'
+        [ "$verdict" = fails ] || how=SURVIVED
         by+="${by:+, }$executable $case ($verdict)"
-    done < <(claims "$name")
+    done < <(header "$name" Killed-by)
     [ "$how" = SURVIVED ] || killed=$((killed + 1))
     printf '%-8s %s: %s\n' "$how" "$name" "$by" | tee -a "$work/log/report"
 done
