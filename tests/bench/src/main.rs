@@ -59,8 +59,8 @@ fn save_results(options: &Options, service: Service, found: Results) -> Result<(
     results.write(&kept)?;
     let page = report::page(service, &results);
     println!("{page}");
-    for (name, chart) in report::charts(service, &results) {
-        fs::write(dir.join(name), chart)?;
+    if let Some(chart) = report::chart(&results) {
+        fs::write(dir.join(report::chart_name(service)), chart)?;
     }
     let path = dir.join(format!("{}.md", service.name()));
     fs::write(&path, page)?;

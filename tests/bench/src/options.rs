@@ -33,7 +33,7 @@ impl Service {
 type Numbers = Vec<usize>;
 
 /// Starts a server, measures all peers on it, and prints a page. Writes the page to
-/// `results/<service>.md`, with its charts and samples. A partial run replaces only its results.
+/// `results/<service>.md`, with its chart and samples. A partial run replaces only its results.
 #[derive(clap::Parser)]
 #[command(args_override_self = true)]
 pub(crate) struct Options {

@@ -1,4 +1,4 @@
-//! The page and its charts.
+//! The page and its chart.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -8,20 +8,15 @@ use crate::measure::Spread;
 use crate::options::Service;
 use crate::results::{MissingPeer, Results, Run, Sample, Work};
 
+/// The storage that the chart shows. The tables show both storages.
+const CHARTED_STORAGE: &str = "tmpfs";
+
 /// Returns the page as Markdown, also readable in a terminal.
 pub(crate) fn page(service: Service, results: &Results) -> String {
     let mut page = String::new();
     // Writing to a string does not fail.
     let _ = write(&mut page, service, results);
     page
-}
-
-/// Returns the file name and content of each chart.
-pub(crate) fn charts(service: Service, results: &Results) -> Vec<(String, String)> {
-    let storages = storages(results).into_iter();
-    let charts =
-        storages.filter_map(|storage| Some((chart_name(service, storage), chart_of(results, storage)?)));
-    charts.collect()
 }
 
 /// Replaces the service's table in the overview. Two comments with the service's name enclose the
@@ -55,18 +50,20 @@ pub(crate) fn update_overview(overview: &str, service: Service, results: &Result
     Some(format!("{before}{marker}{summary}{marker}{after}"))
 }
 
-/// Returns `true` for a lock with a session per client. Charts and the overview show only these.
+/// Returns `true` for a lock with a session per client. The chart and the overview show only these.
 fn is_compared(who: &str) -> bool {
     !who.starts_with("the floor") && !who.starts_with("leasehold, one ")
 }
 
-fn chart_name(service: Service, storage: &str) -> String {
-    format!("{}-{storage}.svg", service.name())
+pub(crate) fn chart_name(service: Service) -> String {
+    format!("{}.svg", service.name())
 }
 
-fn chart_of(results: &Results, storage: &str) -> Option<String> {
+/// Returns the chart of handoffs as SVG. Returns `None` unless [`CHARTED_STORAGE`] has results for
+/// two numbers of clients.
+pub(crate) fn chart(results: &Results) -> Option<String> {
     let contended = |sample: &Sample| matches!(sample.work, Work::Contended(_)) && is_compared(&sample.who);
-    let of_storage = || results.samples.iter().filter(move |s| s.storage == storage && contended(s));
+    let of_storage = || results.samples.iter().filter(move |s| s.storage == CHARTED_STORAGE && contended(s));
     let lines = distinct(of_storage().map(|sample| sample.who.as_str()));
     let lines = lines.into_iter().map(|who| {
         let points = numbers(of_storage().filter(|sample| sample.who == who)).into_iter().map(|clients| {
@@ -77,15 +74,12 @@ fn chart_of(results: &Results, storage: &str) -> Option<String> {
     });
     let lines: Vec<Line> = lines.collect();
     let is_any = lines.iter().any(|line| line.points.len() > 1);
-    is_any.then(|| chart::svg(&format!("Owner changes a second, {}", medium(storage)), "contenders", &lines))
+    let title = format!("Owner changes a second, {}", medium(CHARTED_STORAGE));
+    is_any.then(|| chart::svg(&title, "contenders", &lines))
 }
 
 fn medium(storage: &str) -> &str {
     if storage == "disk" { "data on a disk" } else { "data in memory (tmpfs)" }
-}
-
-fn storages(results: &Results) -> Vec<&str> {
-    distinct(results.samples.iter().map(|sample| sample.storage.as_str()))
 }
 
 /// Removes duplicates, keeping the order.
@@ -111,7 +105,7 @@ fn write(page: &mut String, service: Service, results: &Results) -> std::fmt::Re
         "Made by `cargo run --release --package leasehold-bench -- run {name}`. All rows of a run were measured on one server, in turns. \
          Figures are medians of the repetitions (least–most), counts are means.\n"
     )?;
-    for storage in storages(results) {
+    for storage in distinct(results.samples.iter().map(|sample| sample.storage.as_str())) {
         let samples: Vec<&Sample> = results.samples.iter().filter(|s| s.storage == storage).collect();
         let title = medium(storage);
         writeln!(page, "## {}{}\n", title[..1].to_uppercase(), &title[1..])?;
@@ -145,8 +139,8 @@ fn write(page: &mut String, service: Service, results: &Results) -> std::fmt::Re
             ];
             rows(page, &contended, &shown, Some("clients"))?;
         }
-        if chart_of(results, storage).is_some() {
-            writeln!(page, "\n![owner changes a second]({})", chart_name(service, storage))?;
+        if storage == CHARTED_STORAGE && chart(results).is_some() {
+            writeln!(page, "\n![owner changes a second]({})", chart_name(service))?;
         }
         writeln!(page)?;
     }
@@ -305,9 +299,7 @@ mod tests {
         assert!(updated.ends_with("| 7 / –     | 5 / –     |\n<!-- redis -->\nb"), "{updated}");
         assert!(!updated.contains("stale"), "{updated}");
         assert_eq!(update_overview(overview, Service::Etcd, &results), None);
-        let charts = charts(Service::Redis, &results);
-        assert_eq!(charts.len(), 1);
-        assert!(page.contains(&format!("({})", charts[0].0)), "{page}");
-        assert!(charts[0].1.contains("theirs"), "{}", charts[0].1);
+        assert!(page.contains("(redis.svg)"), "{page}");
+        assert!(chart(&results).unwrap().contains("theirs"));
     }
 }

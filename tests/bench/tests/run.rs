@@ -90,9 +90,7 @@ fn etcd_run_measures_every_peer() {
         assert_eq!(ranges.floor(), 3.0, "{}", written.page);
     }
     assert!(written.row(&["2", "the floor"]).is_some() && written.row(&["3", "the floor"]).is_none());
-    assert!(
-        std::fs::read_to_string(written.dir.join("etcd-tmpfs.svg")).unwrap().contains("concurrency.Mutex")
-    );
+    assert!(std::fs::read_to_string(written.dir.join("etcd.svg")).unwrap().contains("concurrency.Mutex"));
 }
 
 /// Also checks that a partial run replaces only its own results.
