@@ -1,8 +1,8 @@
 //! A worker process that acquires a lock in another client's layout and prints `held`. Holds the
 //! lock until the process is killed or its standard input is closed.
 //!
-//! Usage: `leasehold-test-foreign-path-worker URL LAYOUT PATH [RECIPE]`. RECIPE is `mutex` (the
-//! default), `semaphore` (with one permit) or `election` (with the value `ours`).
+//! Usage: `leasehold-test-foreign-path-worker URL LAYOUT PATH RECIPE`. RECIPE is `mutex`,
+//! `semaphore` (with one permit) or `election` (with the value `ours`).
 
 use std::error::Error;
 use std::io;
@@ -11,12 +11,12 @@ use std::time::Duration;
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [url, layout, path, recipe @ ..] = arguments.as_slice() else {
-        return Err("usage: leasehold-test-foreign-path-worker URL LAYOUT PATH [RECIPE]".into());
+    let [url, layout, path, recipe] = arguments.as_slice() else {
+        return Err("usage: leasehold-test-foreign-path-worker URL LAYOUT PATH RECIPE".into());
     };
     let coordinator = leasehold::connect(url).await?;
     let at = coordinator.at(layout.parse()?, path);
-    match recipe.first().map_or("mutex", String::as_str) {
+    match recipe.as_str() {
         "mutex" => {
             let guard = at.mutex()?.lock().await?;
             hold();

@@ -12,8 +12,8 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
+use leasehold_testkit::process::commands;
 use leasehold_tests::FencedFile;
-use tokio::sync::oneshot;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
@@ -26,7 +26,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let register = FencedFile::open(Path::new(file));
     let coordinator = leasehold::connect(url).await?;
     println!("ready");
-    started().await?;
+    commands().recv().await;
     let mutex = coordinator.mutex(lock);
     for round in 0..times {
         if round % 50 == 0 {
@@ -49,18 +49,4 @@ async fn main() -> Result<(), Box<dyn Error>> {
     coordinator.shutdown(Duration::from_secs(10)).await?;
     println!("done");
     Ok(())
-}
-
-/// Waits for the first input line. Exits the process when the input ends, since the test is over.
-async fn started() -> Result<(), oneshot::error::RecvError> {
-    let (first, started) = oneshot::channel();
-    std::thread::spawn(move || {
-        let mut lines = io::stdin().lines();
-        if let Some(Ok(_)) = lines.next() {
-            let _ = first.send(());
-        }
-        while let Some(Ok(_)) = lines.next() {}
-        std::process::exit(1);
-    });
-    started.await
 }

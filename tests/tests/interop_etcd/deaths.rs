@@ -24,9 +24,7 @@ async fn holder(server: &EtcdServer, recipe: &str) -> Worker {
 
 #[tokio::test]
 async fn lock_passes_from_killed_go_client_to_leasehold() {
-    let mut met = record_interop("Go concurrency", go_version(), "mutex");
-    let server = server().await;
-    let mut go = go(&server).await;
+    let (mut met, server, mut go) = start_sharing_with_go("mutex").await;
     go.request(&format!("lock {PATH}"), "locked ").await;
     let mutex = foreign_path(&server).await.mutex().unwrap();
     let waiting = tokio::spawn(async move { mutex.lock().await.unwrap() });
@@ -38,9 +36,7 @@ async fn lock_passes_from_killed_go_client_to_leasehold() {
 
 #[tokio::test]
 async fn lock_passes_from_killed_leasehold_to_go_client() {
-    let mut met = record_interop("Go concurrency", go_version(), "mutex");
-    let server = server().await;
-    let mut go = go(&server).await;
+    let (mut met, server, mut go) = start_sharing_with_go("mutex").await;
     let mut ours = holder(&server, "mutex").await;
     assert_eq!(request(&mut go, &format!("try {PATH}")).await, "busy");
     go.send(&format!("lock {PATH}")).await;
@@ -53,9 +49,7 @@ async fn lock_passes_from_killed_leasehold_to_go_client() {
 /// After the pause, the process sends requests for an expired session.
 #[tokio::test]
 async fn paused_peer_loses_its_lock() {
-    let mut met = record_interop("Go concurrency", go_version(), "mutex");
-    let server = server().await;
-    let mut go = go(&server).await;
+    let (mut met, server, mut go) = start_sharing_with_go("mutex").await;
     let mut stopped = holder(&server, "mutex").await;
     go.send(&format!("lock {PATH}")).await;
     stopped.pause();
@@ -83,9 +77,7 @@ async fn paused_peer_loses_its_lock() {
 
 #[tokio::test]
 async fn leadership_passes_from_killed_go_client_to_leasehold() {
-    let mut met = record_interop("Go concurrency", go_version(), "election");
-    let server = server().await;
-    let mut go = go(&server).await;
+    let (mut met, server, mut go) = start_sharing_with_go("election").await;
     let election = foreign_path(&server).await.election().unwrap();
     let revision: u64 = go.request(&format!("campaign {PATH} theirs"), "leading ").await.parse().unwrap();
     let standing = tokio::spawn({
@@ -102,9 +94,7 @@ async fn leadership_passes_from_killed_go_client_to_leasehold() {
 
 #[tokio::test]
 async fn leadership_passes_from_killed_leasehold_to_go_client() {
-    let mut met = record_interop("Go concurrency", go_version(), "election");
-    let server = server().await;
-    let mut go = go(&server).await;
+    let (mut met, server, mut go) = start_sharing_with_go("election").await;
     let mut ours = holder(&server, "election").await;
     let leader = request(&mut go, &format!("leader {PATH}")).await;
     assert!(leader.starts_with("leader ours "), "{leader}");

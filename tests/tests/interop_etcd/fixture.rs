@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use leasehold_core::{ClientLayout, Coordinator, ForeignPath};
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
+use leasehold_testkit::interop::{InteropRecorder, record_interop};
 use leasehold_testkit::process::Worker;
 use leasehold_testkit::servers::{EtcdServer, ServerOptions};
 use leasehold_tests::build_peer;
@@ -32,8 +33,21 @@ pub(crate) async fn go(server: &EtcdServer) -> Worker {
     worker
 }
 
+/// Records that the test shares `recipe` with Go's client, and starts a server and the Go peer.
+pub(crate) async fn start_sharing_with_go(recipe: &str) -> (InteropRecorder, EtcdServer, Worker) {
+    let interop = record_go_interop(recipe);
+    let server = server().await;
+    let peer = go(&server).await;
+    (interop, server, peer)
+}
+
+/// Records that this test shares `recipe` with Go's client. Call at the start of the test.
+pub(crate) fn record_go_interop(recipe: &str) -> InteropRecorder {
+    record_interop("Go concurrency", go_version(), recipe)
+}
+
 /// Returns the Go client's version from `tests/peers/go/go.mod`.
-pub(crate) fn go_version() -> &'static str {
+fn go_version() -> &'static str {
     let module = include_str!("../../peers/go/go.mod");
     let line = module.lines().find(|line| line.contains("go.etcd.io/etcd/client/v3 "));
     line.and_then(|line| line.rsplit_once(" v")).expect("go.mod lists the client").1

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold::LossReason;
-use leasehold_testkit::interop::{handover_rounds, record_interop};
+use leasehold_testkit::interop::handover_rounds;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -13,9 +13,7 @@ const SOON: Duration = Duration::from_secs(20);
 
 #[tokio::test]
 async fn clients_exclude_each_other_and_token_is_the_revision() {
-    let mut met = record_interop("Go concurrency", go_version(), "mutex");
-    let server = server().await;
-    let mut go = go(&server).await;
+    let (mut met, server, mut go) = start_sharing_with_go("mutex").await;
     let mutex = foreign_path(&server).await.mutex().unwrap();
     let mut last = 0;
     for _ in 0..20 {
@@ -39,7 +37,7 @@ async fn clients_exclude_each_other_and_token_is_the_revision() {
 #[tokio::test]
 async fn no_increment_is_lost_between_both() {
     let times = handover_rounds() / 2;
-    let mut met = record_interop("Go concurrency", go_version(), "mutex");
+    let mut met = record_go_interop("mutex");
     let server = server().await;
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("number");
@@ -75,9 +73,7 @@ async fn no_increment_is_lost_between_both() {
 
 #[tokio::test]
 async fn holds_of_both_clients_can_be_removed_by_force() {
-    let mut met = record_interop("Go concurrency", go_version(), "mutex");
-    let server = server().await;
-    let mut go = go(&server).await;
+    let (mut met, server, mut go) = start_sharing_with_go("mutex").await;
     let mutex = foreign_path(&server).await.mutex().unwrap();
     go.request(&format!("lock {PATH}"), "locked ").await;
     assert_eq!(request(&mut go, &format!("owner {PATH}")).await, "true");

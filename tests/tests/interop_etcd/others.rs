@@ -14,9 +14,7 @@ const SOON: Duration = Duration::from_secs(20);
 
 #[tokio::test]
 async fn leaders_are_seen_by_both_sides() {
-    let mut met = record_interop("Go concurrency", go_version(), "election");
-    let server = server().await;
-    let mut go = go(&server).await;
+    let (mut met, server, mut go) = start_sharing_with_go("election").await;
     let election = foreign_path(&server).await.election().unwrap();
     assert_eq!(request(&mut go, &format!("leader {PATH}")).await, "nobody");
     let leadership = election.campaign("ours").await.unwrap();
@@ -45,9 +43,7 @@ async fn leaders_are_seen_by_both_sides() {
 
 #[tokio::test]
 async fn leadership_alternates_with_go() {
-    let mut met = record_interop("Go concurrency", go_version(), "election");
-    let server = server().await;
-    let mut go = go(&server).await;
+    let (mut met, server, mut go) = start_sharing_with_go("election").await;
     let election = foreign_path(&server).await.election().unwrap();
     let mut leadership = election.campaign("ours").await.unwrap();
     for _ in 0..handover_rounds() {

@@ -21,11 +21,16 @@ with_both!(
 /// The peers' acquisition timeout, in milliseconds.
 const PEER_TIMEOUT_MS: u32 = 30_000;
 
-/// Starts a leasehold process and waits until it holds the lock.
-async fn holder(endpoint: &str, layout: ClientLayout, path: &str, recipe: &str) -> Worker {
+/// Starts a leasehold process that acquires the lock.
+fn contender(endpoint: &str, layout: ClientLayout, path: &str, recipe: &str) -> Worker {
     let program = env!("CARGO_BIN_EXE_leasehold-test-foreign-path-worker");
     let url = format!("zookeeper://{endpoint}/leasehold?ttl={}ms", TTL.as_millis());
-    let mut ours = Worker::start(program, [url.as_str(), &layout.to_string(), path, recipe]);
+    Worker::start(program, [url.as_str(), &layout.to_string(), path, recipe])
+}
+
+/// Starts a leasehold process and waits until it holds the lock.
+async fn holder(endpoint: &str, layout: ClientLayout, path: &str, recipe: &str) -> Worker {
+    let mut ours = contender(endpoint, layout, path, recipe);
     ours.expect("held").await;
     ours
 }
@@ -35,9 +40,9 @@ async fn lock_passes_from_killed_peer_to_leasehold(layout: ClientLayout) {
     let ours = coordinator(&endpoint).await;
     let mutex = ours.at(layout, &path).mutex().unwrap();
     assert_eq!(peer.request(&format!("acquire mutex {path} 0")).await, "got");
-    let waiting = tokio::spawn(async move { mutex.lock().await.unwrap() });
+    let waiting = spawn_lock(mutex);
     peer.worker.kill().await;
-    let guard = soon(waiting).await.unwrap();
+    let guard = soon(waiting).await.unwrap().unwrap();
     interop.add_acquisitions(2);
     guard.release().await.unwrap();
 }
@@ -107,25 +112,19 @@ async fn paused_peer_loses_its_lock(layout: ClientLayout) {
 
 mod semaphore {
     use super::*;
-
-    const CURATOR: ClientLayout = ClientLayout::Curator;
+    use crate::semaphores::{CURATOR, waiting};
 
     #[tokio::test]
     async fn permit_passes_from_killed_peers_to_leasehold() {
-        let endpoint = server().await.endpoint();
-        let (mut holds, mut waits) =
-            (Peer::start(CURATOR, &endpoint).await, Peer::start(CURATOR, &endpoint).await);
-        let (mut interop, path) = (holds.record_interop("semaphore"), path());
+        let (endpoint, path, mut holds, mut interop) = start_sharing(CURATOR, "semaphore").await;
+        let mut waits = Peer::start(CURATOR, &endpoint).await;
         let (ours, outside) = (coordinator(&endpoint).await, raw_client(&endpoint).await);
         let semaphore = ours.at(CURATOR, &path).semaphore(1).unwrap();
         assert_eq!(holds.request(&format!("acquire semaphore-1 {path} 0")).await, "got");
         // The waiting peer is between the two steps: it holds the gate lock and has a permit node.
         waits.send(&format!("acquire semaphore-1 {path} 20000")).await;
         wait_for_semaphore_nodes(&outside, &path, 1, 2).await;
-        let waiting = tokio::spawn({
-            let semaphore = semaphore.clone();
-            async move { semaphore.acquire().await.unwrap() }
-        });
+        let waiting = waiting(&semaphore);
         waits.worker.kill().await;
         holds.worker.kill().await;
         let permit = soon(waiting).await.unwrap();
@@ -135,14 +134,10 @@ mod semaphore {
 
     #[tokio::test]
     async fn permit_passes_from_killed_leasehold_to_peer() {
-        let endpoint = server().await.endpoint();
-        let (mut peer, path) = (Peer::start(CURATOR, &endpoint).await, path());
-        let mut interop = peer.record_interop("semaphore");
+        let (endpoint, path, mut peer, mut interop) = start_sharing(CURATOR, "semaphore").await;
         let outside = raw_client(&endpoint).await;
         let mut holds = holder(&endpoint, CURATOR, &path, "semaphore").await;
-        let program = env!("CARGO_BIN_EXE_leasehold-test-foreign-path-worker");
-        let url = format!("zookeeper://{endpoint}/leasehold?ttl={}ms", TTL.as_millis());
-        let mut waits = Worker::start(program, [url.as_str(), "curator", &path, "semaphore"]);
+        let mut waits = contender(&endpoint, CURATOR, &path, "semaphore");
         // The waiter holds the gate lock but has no permit node.
         wait_for_semaphore_nodes(&outside, &path, 1, 1).await;
         assert_eq!(peer.request(&format!("acquire semaphore-1 {path} 200")).await, "busy");

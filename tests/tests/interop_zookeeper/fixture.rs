@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use leasehold::zookeeper::ZooKeeperConfig;
-use leasehold::{ClientLayout, Coordinator};
+use leasehold::{ClientLayout, Coordinator, ErrorKind};
 use leasehold_core::AttemptIds;
 use leasehold_testkit::servers::{ServerOptions, ZooKeeperServer};
 pub(crate) use leasehold_testkit::soon;
 pub(crate) use leasehold_tests::until;
+use leasehold_tests::until_within;
 use leasehold_zookeeper::ZooKeeperBackend;
 use tokio::sync::OnceCell;
-use tokio::time::sleep;
 use zookeeper_client::{Acls, Client, CreateMode, Error};
 
 pub(crate) const TTL: Duration = Duration::from_secs(4);
@@ -58,24 +58,29 @@ pub(crate) async fn children(outside: &Client, path: &str) -> Vec<String> {
 }
 
 /// Waits until a Curator semaphore has `locks` gate lock nodes and `leases` permit nodes.
-pub(crate) async fn wait_for_semaphore_nodes(outside: &Client, path: &str, locks: usize, leases: usize) {
-    let is_so = async {
-        loop {
-            let at = async |directory| children(outside, &format!("{path}/{directory}")).await.len();
-            if (at("locks").await, at("leases").await) == (locks, leases) {
-                return;
-            }
-            sleep(Duration::from_millis(10)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(10), is_so)
-        .await
-        .unwrap_or_else(|_| panic!("expected {locks} gate lock nodes and {leases} permit nodes"));
+#[track_caller]
+pub(crate) fn wait_for_semaphore_nodes(
+    outside: &Client,
+    path: &str,
+    locks: usize,
+    leases: usize,
+) -> impl Future<Output = ()> {
+    until_within(Duration::from_secs(10), async move || {
+        children(outside, &format!("{path}/locks")).await.len() == locks
+            && children(outside, &format!("{path}/leases")).await.len() == leases
+    })
 }
 
 /// Waits until a directory has `count` nodes.
 pub(crate) async fn wait_for_children(outside: &Client, path: &str, count: usize) {
     until(async || children(outside, path).await.len() == count).await;
+}
+
+/// Asserts that the error has `kind`, names the lock at `path`, and mentions `text`.
+#[track_caller]
+pub(crate) fn assert_error(error: &leasehold::Error, kind: ErrorKind, path: &str, text: &str) {
+    assert_eq!((error.kind(), error.name()), (kind, Some(path)), "{error:?}");
+    assert!(error.to_string().contains(text), "{error}");
 }
 
 /// Returns `true` if a node's name follows the layout.

@@ -70,7 +70,6 @@ def resign():
 commands = {
     "acquire": acquire,
     "release": lambda kind, path: "released" if lock(kind, path).release() else "not held",
-    "contenders": lambda kind, path: " ".join(lock(kind, path).contenders()),
     "increment": increment,
     "stand": stand,
     "lead": lambda patience: "leading" if leads.wait(int(patience) / 1000) else "waiting",

@@ -34,8 +34,7 @@ async fn foreign_node_is_named_in_the_error_and_no_entry_stays() {
         for error in
             [mutex.lock().await.map(drop).unwrap_err(), mutex.try_lock().await.map(drop).unwrap_err()]
         {
-            assert_eq!((error.kind(), error.name()), (ErrorKind::Corrupt, Some(path.as_str())), "{error:?}");
-            assert!(error.to_string().contains(stranger), "{error}");
+            assert_error(&error, ErrorKind::Corrupt, &path, stranger);
         }
         assert_eq!(children(&outside, &path).await, [stranger]);
         // The lock works once the foreign node is deleted.

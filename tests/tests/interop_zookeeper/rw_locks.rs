@@ -56,11 +56,8 @@ async fn readers_share_and_writers_do_not(layout: ClientLayout) {
 }
 
 async fn readers_stand_behind_a_writer_that_waits(layout: ClientLayout) {
-    let endpoint = server().await.endpoint();
-    let (mut reads, mut writes) =
-        (Peer::start(layout, &endpoint).await, Peer::start(layout, &endpoint).await);
-    let mut interop = writes.record_interop("read/write lock");
-    let path = path();
+    let (endpoint, path, mut writes, mut interop) = start_sharing(layout, "read/write lock").await;
+    let mut reads = Peer::start(layout, &endpoint).await;
     let (ours, outside) = (coordinator(&endpoint).await, raw_client(&endpoint).await);
     let lock = ours.at(layout, &path).rw_lock().unwrap();
 

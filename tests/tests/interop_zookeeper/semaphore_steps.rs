@@ -149,8 +149,7 @@ async fn foreign_node_in_either_directory_is_named_in_the_error() {
             semaphore.acquire().await.map(drop).unwrap_err(),
             semaphore.try_acquire().await.map(drop).unwrap_err(),
         ] {
-            assert_eq!((error.kind(), error.name()), (ErrorKind::Corrupt, Some(path.as_str())), "{error:?}");
-            assert!(error.to_string().contains(stranger), "{error}");
+            assert_error(&error, ErrorKind::Corrupt, &path, stranger);
         }
         assert_eq!(children(&outside, &at).await, [stranger]);
         outside.delete(&format!("{at}/{stranger}"), None).await.unwrap();

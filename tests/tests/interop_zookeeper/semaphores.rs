@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use zookeeper_client::Client;
 
 use crate::fixture::*;
-use crate::peer::Peer;
+use crate::peer::{Peer, start_sharing};
 
 pub(crate) const CURATOR: ClientLayout = ClientLayout::Curator;
 const RECIPE: &str = "semaphore";
@@ -26,9 +26,8 @@ pub(crate) struct SharedSemaphore {
 
 impl SharedSemaphore {
     pub(crate) async fn new(limit: u32) -> Self {
-        let endpoint = server().await.endpoint();
-        let (peer, path) = (Peer::start(CURATOR, &endpoint).await, path());
-        let (interop, outside) = (peer.record_interop(RECIPE), raw_client(&endpoint).await);
+        let (endpoint, path, peer, interop) = start_sharing(CURATOR, RECIPE).await;
+        let outside = raw_client(&endpoint).await;
         let semaphore = coordinator(&endpoint).await.at(CURATOR, &path).semaphore(limit).unwrap();
         Self { semaphore, path, peer, interop, outside }
     }
@@ -164,10 +163,8 @@ async fn max_concurrent_holders(semaphore: Semaphore, dir: PathBuf, file: PathBu
 
 #[tokio::test]
 async fn first_come_first_served_across_clients() {
-    let endpoint = server().await.endpoint();
-    let (mut first, mut last) =
-        (Peer::start(CURATOR, &endpoint).await, Peer::start(CURATOR, &endpoint).await);
-    let (mut interop, path) = (first.record_interop(RECIPE), path());
+    let (endpoint, path, mut first, mut interop) = start_sharing(CURATOR, RECIPE).await;
+    let mut last = Peer::start(CURATOR, &endpoint).await;
     let (ours, outside) = (coordinator(&endpoint).await, raw_client(&endpoint).await);
     let semaphore = ours.at(CURATOR, &path).semaphore(1).unwrap();
     let held = semaphore.acquire().await.unwrap();
@@ -213,8 +210,7 @@ async fn permits_are_acquired_only_singly() {
         semaphore.acquire_many(2).await.map(drop).unwrap_err(),
         semaphore.try_acquire_many(3).await.map(drop).unwrap_err(),
     ] {
-        assert_eq!((error.kind(), error.name()), (ErrorKind::Unsupported, Some(path.as_str())), "{error:?}");
-        assert!(error.to_string().contains("one by one"), "{error}");
+        assert_error(&error, ErrorKind::Unsupported, &path, "one by one");
     }
     let error = semaphore.acquire_many(0).await.map(drop).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::InvalidArgument);

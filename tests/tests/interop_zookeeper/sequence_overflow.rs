@@ -33,8 +33,7 @@ async fn server_at(path: &str, counter: i32) -> ZooKeeperServer {
 }
 
 fn assert_refused(error: Error, path: &str) {
-    assert_eq!((error.kind(), error.name()), (ErrorKind::Unsupported, Some(path)), "{error:?}");
-    assert!(error.to_string().contains("sequence"), "{error}");
+    assert_error(&error, ErrorKind::Unsupported, path, "sequence");
 }
 
 async fn node_with_overflowed_sequence_blocks_the_lock(layout: ClientLayout) {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::process::{LONG_TTL, Process, QUIET, SHORT_TTL, Service, on_every_service};
+use crate::process::{LONG_TTL, Process, QUIET, SHORT_TTL, Service, on_every_service, value_after};
 
 on_every_service!(
     parties_enter_and_leave_together,
@@ -13,8 +13,7 @@ on_every_service!(
 const ENTER: &str = "d double_barrier enter step 3";
 
 fn entered(outcome: &str) -> u64 {
-    let round = outcome.strip_prefix("entered ").and_then(|round| round.parse().ok());
-    round.unwrap_or_else(|| panic!("not inside: {outcome}"))
+    value_after("entered ", outcome)
 }
 
 /// Makes all processes enter, and returns their common round.

@@ -1,6 +1,6 @@
 //! The election.
 
-use crate::process::{SHORT_TTL, Service, is_expiry, on_every_service};
+use crate::process::{SHORT_TTL, Service, on_every_service};
 
 on_every_service!(
     a_leader_is_observed_and_followed_when_it_is_killed,
@@ -36,9 +36,7 @@ async fn leader_paused_past_its_ttl_is_notified(service: Service) {
     assert!(second > first);
     a.send("l proclaim late").await;
     a.worker.resume();
-    let (lost, late) = a.expect_loss("l").await;
-    assert!(is_expiry(&lost), "{lost}");
-    assert!(late.starts_with("error Lost "), "{late}");
+    a.expect_expiry_and_refusal("l").await;
     b.request_expecting("now election leader one", &format!("leader bob {second}")).await;
     // The former leader can campaign again with a new session.
     a.request_expecting_error("l release", "Lost").await;

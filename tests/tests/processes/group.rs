@@ -1,6 +1,6 @@
 //! The group.
 
-use crate::process::{SHORT_TTL, Service, is_expiry, on_every_service};
+use crate::process::{SHORT_TTL, Service, on_every_service};
 
 on_every_service!(members_are_seen_to_come_and_go);
 
@@ -31,8 +31,6 @@ async fn members_are_seen_to_come_and_go(service: Service) {
     c.request_expecting("x group members workers", "members").await;
     b.send("m set_value late").await;
     b.worker.resume();
-    let (lost, late) = b.expect_loss("m").await;
-    assert!(is_expiry(&lost), "{lost}");
-    assert!(late.starts_with("error Lost "), "{late}");
+    b.expect_expiry_and_refusal("m").await;
     c.request_expecting("x group members workers", "members").await;
 }

@@ -2,7 +2,7 @@
 
 use leasehold::FencingToken;
 
-use crate::process::{LONG_TTL, SHORT_TTL, Service, is_expiry, on_every_service};
+use crate::process::{LONG_TTL, SHORT_TTL, Service, is_expiry, on_every_service, value_after};
 
 on_every_service!(
     completion_is_visible_to_all_processes,
@@ -11,8 +11,7 @@ on_every_service!(
 );
 
 fn running(outcome: &str) -> FencingToken {
-    let token = outcome.strip_prefix("running ").and_then(|token| token.parse().ok());
-    token.unwrap_or_else(|| panic!("not running: {outcome}"))
+    value_after("running ", outcome)
 }
 
 async fn completion_is_visible_to_all_processes(service: Service) {

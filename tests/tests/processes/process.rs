@@ -1,6 +1,7 @@
 //! Handles for the services and worker processes of these tests.
 
 use std::collections::VecDeque;
+use std::str::FromStr;
 use std::time::Duration;
 
 use leasehold::FencingToken;
@@ -128,18 +129,25 @@ impl Process {
 
     /// Sends a line and expects a grant.
     pub(crate) async fn acquire(&mut self, line: &str) -> FencingToken {
-        granted(&self.request(line).await)
+        value_after("granted ", &self.request(line).await)
     }
 
     /// Expects a grant as the next outcome of `id`.
     pub(crate) async fn expect_grant(&mut self, id: &str) -> FencingToken {
-        granted(&self.receive(id).await)
+        value_after("granted ", &self.receive(id).await)
     }
 
     /// Returns the loss event and the last command's outcome, which may arrive in either order.
     pub(crate) async fn expect_loss(&mut self, id: &str) -> (String, String) {
         let (one, other) = (self.receive(id).await, self.receive(id).await);
         if one.starts_with("lost ") { (one, other) } else { (other, one) }
+    }
+
+    /// Asserts that the session of `id` has expired, and that the last command failed as `Lost`.
+    pub(crate) async fn expect_expiry_and_refusal(&mut self, id: &str) {
+        let (lost, late) = self.expect_loss(id).await;
+        assert!(is_expiry(&lost), "{lost}");
+        assert!(late.starts_with("error Lost "), "{late}");
     }
 
     /// Asserts that `id` has no unread outcome and reports none within `time`.
@@ -184,9 +192,10 @@ fn outcome_for_id<'a>(line: &'a str, id: &str) -> Option<&'a str> {
     line.strip_prefix(id)?.strip_prefix(' ')
 }
 
-fn granted(outcome: &str) -> FencingToken {
-    let token = outcome.strip_prefix("granted ").and_then(|token| token.parse().ok());
-    token.unwrap_or_else(|| panic!("no grant: {outcome}"))
+/// Parses the rest of an outcome that must start with `prefix`.
+pub(crate) fn value_after<T: FromStr>(prefix: &str, outcome: &str) -> T {
+    let value = outcome.strip_prefix(prefix).and_then(|value| value.parse().ok());
+    value.unwrap_or_else(|| panic!("expected {prefix:?} and a value, found {outcome:?}"))
 }
 
 /// Returns `true` for a session expiry, detected either locally or by the service.

@@ -1,6 +1,6 @@
 //! Registers, counters, and writes that require a held lock.
 
-use crate::process::{LONG_TTL, SHORT_TTL, Service, is_expiry, on_every_service};
+use crate::process::{LONG_TTL, SHORT_TTL, Service, on_every_service, value_after};
 
 on_every_service!(
     every_addition_is_counted_once,
@@ -68,8 +68,7 @@ async fn one_of_two_writes_on_a_version_wins(service: Service) {
 }
 
 fn version(outcome: &str) -> u64 {
-    let version = outcome.strip_prefix("version ").and_then(|version| version.parse().ok());
-    version.unwrap_or_else(|| panic!("no version: {outcome}"))
+    value_after("version ", outcome)
 }
 
 async fn a_holder_that_was_stopped_too_long_writes_nothing(service: Service) {
@@ -83,9 +82,7 @@ async fn a_holder_that_was_stopped_too_long_writes_nothing(service: Service) {
     // The write is the worker's first action after resuming.
     a.send("m write position late").await;
     a.worker.resume();
-    let (lost, late) = a.expect_loss("m").await;
-    assert!(is_expiry(&lost), "{lost}");
-    assert!(late.starts_with("error Lost "), "{late}");
+    a.expect_expiry_and_refusal("m").await;
     b.request_expecting("r register read position", &format!("value first {before}")).await;
     let after = version(&b.request("m write position second").await);
     assert!(after > before);

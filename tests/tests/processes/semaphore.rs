@@ -1,6 +1,6 @@
 //! The semaphore.
 
-use crate::process::{LONG_TTL, Process, QUIET, SHORT_TTL, Service, on_every_service};
+use crate::process::{LONG_TTL, Process, QUIET, SHORT_TTL, Service, on_every_service, value_after};
 
 on_every_service!(
     permits_are_counted_across_processes,
@@ -57,8 +57,7 @@ async fn a_limit_is_reached_and_never_exceeded(service: Service) {
     }
     let mut reached = 0;
     for process in &mut processes {
-        let outcome = process.receive("s").await;
-        let most: u32 = outcome.strip_prefix("done ").and_then(|most| most.parse().ok()).expect(&outcome);
+        let most: u32 = value_after("done ", &process.receive("s").await);
         reached = reached.max(most);
     }
     assert_eq!(reached, 3);

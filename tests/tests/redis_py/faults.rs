@@ -4,8 +4,10 @@
 use std::time::Duration;
 
 use leasehold::{ErrorKind, LossReason};
+use leasehold_redis::SingleKeyLock;
 use leasehold_testkit::polls::drop_at_every_poll;
 use leasehold_testkit::proxy::Proxy;
+use leasehold_testkit::servers::RedisServer;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -14,13 +16,19 @@ use crate::fixture::*;
 /// A TTL long enough that no key expires during a test.
 const LONG_TTL: Duration = Duration::from_secs(60);
 
-#[tokio::test]
-async fn acquire_with_lost_reply_succeeds_on_retry() {
-    let server = server().await;
+/// Returns a proxy for the server, and a lock with `LONG_TTL` that connects through the proxy.
+async fn lock_behind_proxy(server: &RedisServer) -> (Proxy, SingleKeyLock) {
     let proxy = Proxy::start(&server.endpoint()).await;
     let lock = lock(&proxy.endpoint()).await.ttl(LONG_TTL);
     // Load the scripts into the server's cache.
     lock.lock().await.unwrap().release().await.unwrap();
+    (proxy, lock)
+}
+
+#[tokio::test]
+async fn acquire_with_lost_reply_succeeds_on_retry() {
+    let server = server().await;
+    let (proxy, lock) = lock_behind_proxy(&server).await;
     proxy.drop_replies();
     let claims = server.command_calls("set").await;
     let claiming = tokio::spawn({
@@ -55,9 +63,7 @@ async fn timeout_after_a_busy_reply_reports_busy() {
 #[tokio::test]
 async fn acquire_arriving_after_its_cleanup_is_still_undone() {
     let server = server().await;
-    let proxy = Proxy::start(&server.endpoint()).await;
-    let lock = lock(&proxy.endpoint()).await.ttl(LONG_TTL);
-    lock.lock().await.unwrap().release().await.unwrap();
+    let (proxy, lock) = lock_behind_proxy(&server).await;
     proxy.hold_requests();
     let error = lock.try_lock_for(Duration::from_millis(200)).await.map(drop).unwrap_err();
     assert_eq!((error.kind(), error.name()), (ErrorKind::Indeterminate, Some(KEY)), "{error}");
@@ -116,9 +122,7 @@ async fn a_silent_server_loses_the_hold_before_the_key_expires() {
 #[tokio::test]
 async fn release_with_lost_reply_is_confirmed_by_retry() {
     let server = server().await;
-    let proxy = Proxy::start(&server.endpoint()).await;
-    let lock = lock(&proxy.endpoint()).await.ttl(LONG_TTL);
-    lock.lock().await.unwrap().release().await.unwrap();
+    let (proxy, lock) = lock_behind_proxy(&server).await;
     let guard = lock.lock().await.unwrap();
     proxy.drop_replies();
     let release = tokio::spawn(guard.release());

@@ -63,7 +63,6 @@ mod once;
 mod registers;
 
 use std::collections::HashMap;
-use std::io;
 use std::process::exit;
 
 use tokio::sync::mpsc;
@@ -80,7 +79,7 @@ async fn main() {
         Err(error) => exit_with_error(&format!("{error:?}")),
     };
     println!("ready");
-    let mut lines = lines();
+    let mut lines = leasehold_testkit::process::commands();
     let mut actors: HashMap<String, mpsc::UnboundedSender<String>> = HashMap::new();
     while let Some(line) = lines.recv().await {
         let Some((id, command)) = line.trim().split_once(' ') else {
@@ -102,18 +101,4 @@ async fn main() {
 fn exit_with_error(why: &str) -> ! {
     eprintln!("recipe worker: {why}");
     exit(2);
-}
-
-/// Returns the lines of standard input. Exits the process when the test closes the input or dies.
-fn lines() -> mpsc::UnboundedReceiver<String> {
-    let (sender, receiver) = mpsc::unbounded_channel();
-    std::thread::spawn(move || {
-        for line in io::stdin().lines().map_while(Result::ok) {
-            if sender.send(line).is_err() {
-                break;
-            }
-        }
-        exit(0);
-    });
-    receiver
 }
