@@ -122,8 +122,7 @@ impl TestService for PostgresTestService {
     /// prefix is literal. Rows of expired sessions are omitted: they stay until the next sweep, and
     /// a test may have no session left to sweep.
     async fn list_keys(&self, prefix: &str) -> Vec<String> {
-        let everything = "WITH living AS (SELECT id FROM leasehold.sessions
-                WHERE expires_at > clock_timestamp() AND id <> 'stranger')
+        let everything = "WITH living AS (SELECT id FROM leasehold.sessions WHERE expires_at > clock_timestamp())
             SELECT line FROM (
                 SELECT queue || '/' || attempt AS line FROM leasehold.entries JOIN living ON id = session
                 UNION ALL SELECT queue || '/!' || attempt FROM leasehold.tombstones JOIN living ON id = session
