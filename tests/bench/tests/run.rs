@@ -33,11 +33,11 @@ impl RunOutput {
 
     /// Asserts that the page shows the variants of leasehold and the `others`.
     fn assert_shows(&self, others: &[&str]) {
-        for who in ["leasehold", "leasehold, one process", "leasehold, one cohort"].iter().chain(others) {
+        for peer in ["leasehold", "leasehold, one process", "leasehold, one cohort"].iter().chain(others) {
             for clients in ["2", "3"] {
                 assert!(
-                    self.row(&[clients, who]).is_some(),
-                    "{clients} of {who} did not contend: {}",
+                    self.row(&[clients, peer]).is_some(),
+                    "{clients} of {peer} did not contend: {}",
                     self.page
                 );
             }
@@ -85,8 +85,8 @@ fn etcd_run_measures_every_peer() {
     let written = RunOutput::by("etcd");
     written.assert_shows(&["etcd's lock call", "Go's concurrency.Mutex"]);
     // The floor with leasehold's conditions must read as many ranges as leasehold.
-    for who in ["leasehold", "the floor, with leasehold's conditions"] {
-        let ranges: f64 = written.row(&[who]).unwrap()[6].parse().unwrap();
+    for peer in ["leasehold", "the floor, with leasehold's conditions"] {
+        let ranges: f64 = written.row(&[peer]).unwrap()[6].parse().unwrap();
         assert_eq!(ranges.floor(), 3.0, "{}", written.page);
     }
     assert!(written.row(&["2", "the floor"]).is_some() && written.row(&["3", "the floor"]).is_none());
@@ -112,8 +112,8 @@ fn postgres_run_measures_every_peer() {
     let written = RunOutput::by("postgres");
     written.assert_shows(&["pg_advisory_lock"]);
     // Two requests each. Only the advisory lock writes nothing.
-    for (who, commits) in [("the floor", 2.0), ("leasehold", 2.0), ("pg_advisory_lock", 0.0)] {
-        let row = written.row(&[who]).unwrap();
+    for (peer, commits) in [("the floor", 2.0), ("leasehold", 2.0), ("pg_advisory_lock", 0.0)] {
+        let row = written.row(&[peer]).unwrap();
         let counts = [&row[3], &row[4]].map(|count| count.parse::<f64>().unwrap().floor());
         assert_eq!(counts, [2.0, commits], "{}", written.page);
     }
