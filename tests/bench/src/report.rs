@@ -273,6 +273,7 @@ mod tests {
                     "ours",
                     &[("µs", 20.0), ("of the floor's speed", 1.0), ("requests", 3.0)],
                 ),
+                Sample { storage: "disk".into(), ..contended(2, "disk peer", 1.0) },
                 contended(8, "theirs", 5.0),
                 contended(2, "theirs", 7.0),
                 sample(Work::AtOnce(50), "ours", &[("locks/s", 900.0), ("of the floor's speed", 3.0)]),
@@ -299,7 +300,8 @@ mod tests {
         assert!(updated.ends_with("| 7 / –     | 5 / –     |\n<!-- redis -->\nb"), "{updated}");
         assert!(!updated.contains("stale"), "{updated}");
         assert_eq!(update_overview(overview, Service::Etcd, &results), None);
-        assert!(page.contains("(redis.svg)"), "{page}");
-        assert!(chart(&results).unwrap().contains("theirs"));
+        assert_eq!(page.matches("(redis.svg)").count(), 1, "{page}");
+        let chart = chart(&results).unwrap();
+        assert!(chart.contains("theirs") && !chart.contains("disk peer"), "{chart}");
     }
 }
