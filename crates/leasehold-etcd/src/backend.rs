@@ -98,7 +98,6 @@ impl LockBackend for EtcdBackend {
 
     fn capabilities(&self) -> Capabilities {
         let mut promised = Capabilities::full(MIN_TTL, MAX_VALUE_BYTES);
-        promised.direct_requests = false;
         promised.client_layouts =
             &[(ClientLayout::EtcdV3, Kind::Lock), (ClientLayout::EtcdV3, Kind::Election)];
         promised

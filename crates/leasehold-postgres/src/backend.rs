@@ -105,7 +105,6 @@ impl LockBackend for PostgresBackend {
         let mut capabilities = Capabilities::full(MIN_TTL, MAX_VALUE_BYTES);
         capabilities.durable_tokens = self.config.has_synchronous_replicas();
         capabilities.safe_deadline = false;
-        capabilities.direct_requests = false;
         capabilities
     }
 

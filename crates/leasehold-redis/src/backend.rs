@@ -115,10 +115,6 @@ impl LockBackend for RedisBackend {
         let mut capabilities = Capabilities::full(MIN_TTL, MAX_VALUE_BYTES);
         capabilities.durable_tokens = false;
         capabilities.safe_deadline = false;
-        #[cfg(feature = "tls")]
-        if self.dialer.config().tls_config().is_some() {
-            capabilities.direct_requests = false;
-        }
         capabilities
     }
 

@@ -322,7 +322,6 @@ impl LockBackend for ZooKeeperBackend {
     fn capabilities(&self) -> Capabilities {
         // The minimum TTL is two ticks, but the tick is unknown before connecting.
         let mut capabilities = Capabilities::full(Duration::ZERO, MAX_VALUE_BYTES);
-        capabilities.direct_requests = false;
         capabilities.client_layouts = layout::SUPPORTED_LAYOUTS;
         capabilities
     }

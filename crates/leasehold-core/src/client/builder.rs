@@ -268,7 +268,6 @@ impl CoordinatorBuilder {
             last_error: None,
         };
         let engine = Arc::new(Engine {
-            direct_requests: self.backend.capabilities().direct_requests,
             backend_name: backend,
             options: SessionOptions {
                 namespace: self.namespace,

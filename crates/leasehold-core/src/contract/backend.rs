@@ -491,11 +491,6 @@ pub struct Capabilities {
     pub fifo: bool,
     /// `true` if the service can make a register write conditional on an attempt still holding.
     pub conditional_writes: bool,
-    /// `true` if the calling thread sends requests itself, without a client task in between.
-    ///
-    /// If so, an acquisition starts inside the caller's future. Otherwise it runs on the driver,
-    /// next to the client task, which saves thread switches.
-    pub direct_requests: bool,
     /// The smallest TTL that the service grants, or zero if unknown in advance.
     pub min_ttl: Duration,
     /// The largest value of an entry or a register, in bytes.
@@ -508,15 +503,13 @@ pub struct Capabilities {
 impl Capabilities {
     /// Returns capabilities with all guarantees and no client layouts.
     ///
-    /// A backend clears the guarantees it cannot give. It also clears
-    /// [`direct_requests`](Self::direct_requests) if its client sends requests through a task.
+    /// A backend clears the guarantees it cannot give.
     pub const fn full(min_ttl: Duration, max_value_bytes: usize) -> Self {
         Self {
             durable_tokens: true,
             safe_deadline: true,
             fifo: true,
             conditional_writes: true,
-            direct_requests: true,
             min_ttl,
             max_value_bytes,
             client_layouts: &[],

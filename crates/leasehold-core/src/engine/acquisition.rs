@@ -12,8 +12,7 @@
 //!
 //! # Implementation
 //!
-//! 1. **A single task owns the entry.** It enqueues, waits, holds and withdraws. The task may start
-//!    inside the caller's future, and soon moves to the driver ([`crate::engine::inline_task`]).
+//! 1. **A single task on the driver owns the entry.** It enqueues, waits, holds and withdraws.
 //! 2. **Cancelling closes a channel.** The caller's future owns the receiver of the reply channel.
 //!    The guard owns the sender of the command channel. When the application drops either, the task
 //!    sees the closed channel and withdraws the entry. The task starts before it creates the entry,
@@ -67,8 +66,7 @@ use crate::contract::fencing_token::FencingToken;
 use crate::contract::key_path::KeyPath;
 use crate::contract::session_deadline::LossReason;
 use crate::engine::held::HoldState;
-use crate::engine::hold_task::{Grant, HoldLimits, HoldTask, value_of_new_entry, wait_for_reply};
-use crate::engine::inline_task::is_polled_inline;
+use crate::engine::hold_task::{Grant, HoldLimits, HoldTask, value_of_new_entry};
 use crate::engine::local_holds::WARN_AFTER;
 use crate::engine::queue_entry::{EntryValue, QueueEntry, ValueFormat, transient_backoff};
 use crate::engine::{Engine, LiveSession, NoSession};
@@ -111,10 +109,10 @@ pub(crate) async fn acquire(engine: &Arc<Engine>, request: AcquireRequest) -> Ac
     let (reply, answer) = oneshot::channel();
     let acquisition = Acquisition { engine: engine.clone(), request };
     let span = Span::acquisition(&acquisition.subject(), operation);
-    let task = engine.start_task(span.around(acquisition.run(reply)));
-    match wait_for_reply(task.as_ref(), answer).await {
-        Some(answer) => answer.map(|grant| grant.map(|grant| grant.with_task(task))),
-        None => Err(Error::new(ErrorKind::DriverGone, operation, LossReason::DriverGone.to_string())
+    engine.spawn(span.around(acquisition.run(reply)));
+    match answer.await {
+        Ok(answer) => answer,
+        Err(_) => Err(Error::new(ErrorKind::DriverGone, operation, LossReason::DriverGone.to_string())
             .with_name(name)
             .with_backend(backend)),
     }
@@ -269,11 +267,7 @@ impl Acquisition {
             HoldTask::begin(self.engine.clone(), own, state, (value, order), self.request.limits);
         caller.respond(Ok(Some(grant)));
         // Let the caller run first. If it releases immediately, the hold needs no watches.
-        match announce {
-            // Only a backend with direct requests has inline tasks.
-            None if self.engine.direct_requests && is_polled_inline() => hold_task.park().await,
-            _ => yield_now().await,
-        }
+        yield_now().await;
         let span = hold_task.span();
         span.around(hold_task.run(announce)).await;
         AttemptOutcome::Done

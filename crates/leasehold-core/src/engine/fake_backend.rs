@@ -59,17 +59,11 @@ struct FakeState {
     revision: u64,
     entries: Vec<Entry>,
     script: VecDeque<UpdateFault>,
-    without_direct_requests: bool,
 }
 
 impl FakeBackend {
     pub(crate) fn new() -> Self {
         Self(Arc::new(Inner { state: Mutex::default(), changed: watch::Sender::new(()) }))
-    }
-
-    pub(crate) fn without_direct_requests(self) -> Self {
-        self.0.state.lock().without_direct_requests = true;
-        self
     }
 
     pub(crate) async fn coordinator(&self) -> Coordinator {
@@ -147,7 +141,6 @@ impl LockBackend for FakeBackend {
 
     fn capabilities(&self) -> Capabilities {
         let mut promised = Capabilities::full(TTL, usize::MAX);
-        promised.direct_requests = !self.0.state.lock().without_direct_requests;
         promised.client_layouts =
             &[(ClientLayout::EtcdV3, Kind::Lock), (ClientLayout::EtcdV3, Kind::Election)];
         promised

@@ -5,9 +5,7 @@
 //!
 //! # Implementation
 //!
-//! 1. **The task still owns the entry** and sends all requests for it. A short hold may never reach
-//!    the driver, because the guard's `release` polls the task inline ([`HoldTask::park`],
-//!    [`crate::engine::inline_task`]).
+//! 1. **The task still owns the entry** and sends all requests for it.
 //! 2. **The guard sends commands** through the channel in its [`Grant`]. Commands run in order, so
 //!    a change never starts after a later release. A closed channel means that the guard was
 //!    dropped.
@@ -49,13 +47,11 @@
 //!
 //! [`_keep_alive`]: crate::engine::acquisition::AcquireRequest::_keep_alive
 
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_channel::mpsc;
-use futures_util::future::select;
 use futures_util::stream::StreamExt;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -66,7 +62,6 @@ use crate::contract::contenders::Mode;
 use crate::contract::session_deadline::{LivenessCell, LossReason};
 use crate::engine::Engine;
 use crate::engine::held::{Held, HoldState};
-use crate::engine::inline_task::{InlineTask, park_if_inline, poll_until_done};
 use crate::engine::local_holds::Registration;
 use crate::engine::queue_entry::{EntryValue, QueueEntry, ReleaseOutcome, ValueFormat, transient_backoff};
 use crate::error::{Error, ReleaseError};
@@ -77,8 +72,6 @@ use crate::util::environment;
 pub(crate) struct Grant {
     held: Held,
     commands: mpsc::UnboundedSender<HoldCommand>,
-    /// The hold's task, which the guard polls while the task is inline. `None` for a spawned task.
-    task: Option<Arc<InlineTask>>,
 }
 
 /// A command from the guard to the hold task.
@@ -118,11 +111,6 @@ impl Grant {
         &self.held
     }
 
-    pub(crate) fn with_task(mut self, task: Option<Arc<InlineTask>>) -> Self {
-        self.task = task;
-        self
-    }
-
     /// Records that the application received the grant, which enables the minimum hold time. A
     /// grant stays undelivered if the caller is gone or a larger acquisition fails.
     pub(crate) fn mark_delivered(&self) {
@@ -140,7 +128,7 @@ impl Grant {
         }
         let (reply, outcome) = oneshot::channel();
         let sent = self.commands.unbounded_send(HoldCommand::Release(reply)).is_ok();
-        match if sent { wait_for_reply(self.task.as_ref(), outcome).await } else { None } {
+        match if sent { outcome.await.ok() } else { None } {
             Some(ReleaseOutcome::Done) => Ok(()),
             Some(ReleaseOutcome::Lost(reason)) => Err(ReleaseError::Lost(error(reason))),
             // None: the driver's runtime is gone.
@@ -158,7 +146,7 @@ impl Grant {
         }
         let (reply, outcome) = oneshot::channel();
         let sent = self.commands.unbounded_send(HoldCommand::Change(Box::new(change), reply)).is_ok();
-        match if sent { wait_for_reply(self.task.as_ref(), outcome).await } else { None } {
+        match if sent { outcome.await.ok() } else { None } {
             Some(Ok(())) => Ok(()),
             Some(Err(ChangeError::HoldEnded(reason))) => Err(state.error(operation, reason)),
             Some(Err(ChangeError::Refused(error))) => {
@@ -176,21 +164,6 @@ impl Drop for Grant {
         if state.end_reason().is_none() {
             state.end(LossReason::Released);
         }
-        if let Some(task) = &self.task {
-            task.move_to_driver();
-        }
-    }
-}
-
-/// Waits for a task's reply, and polls the task if it started inline. Returns `None` if the task is
-/// gone.
-pub(crate) async fn wait_for_reply<T>(
-    task: Option<&Arc<InlineTask>>,
-    answer: oneshot::Receiver<T>,
-) -> Option<T> {
-    match task {
-        Some(task) => poll_until_done(task, answer).await,
-        None => answer.await.ok(),
     }
 }
 
@@ -256,7 +229,7 @@ impl HoldTask {
         own_entry.mark_granted();
         let state = Arc::new(state);
         let (sender, commands) = mpsc::unbounded();
-        let grant = Grant { held: Held::new(state.clone()), commands: sender, task: None };
+        let grant = Grant { held: Held::new(state.clone()), commands: sender };
         let _fail_closed = EndOnDrop(state.clone());
         let since = Instant::now();
         let end_conditions = EndConditions {
@@ -285,14 +258,6 @@ impl HoldTask {
 
     pub(crate) fn span(&self) -> Span {
         Span::hold(self.state.reporter(), self.own_entry.attempt, self.state.token())
-    }
-
-    /// Waits without watching the entry, until the guard polls the task, an end condition is
-    /// reached, or the task moves to the driver.
-    pub(crate) async fn park(&self) {
-        // `park_if_inline` needs its first poll now. `select!` would poll no branch if Tokio's
-        // cooperative budget is spent.
-        select(pin!(self.end_conditions.reached()), pin!(park_if_inline())).await;
     }
 
     /// Runs the hold until it ends, then withdraws the entry.

@@ -5,7 +5,6 @@ pub(crate) mod acquisition;
 pub(crate) mod fake_backend;
 pub(crate) mod held;
 pub(crate) mod hold_task;
-mod inline_task;
 mod local_holds;
 pub(crate) mod queue_entry;
 pub(crate) mod session_manager;
@@ -27,7 +26,6 @@ use crate::contract::backend_error::BackendError;
 use crate::contract::contenders::AttemptIds;
 use crate::contract::holder_info::HolderInfo;
 use crate::contract::session_deadline::{Liveness, LivenessCell, LossReason};
-use crate::engine::inline_task::{InlineTask, RecentTasks};
 use crate::engine::local_holds::LocalHolds;
 use crate::error::{Error, ErrorKind};
 use crate::observability::status::{SessionState, Status};
@@ -41,8 +39,6 @@ use crate::util::sync::Mutex;
 pub(crate) struct Engine {
     pub(crate) backend: Arc<dyn LockBackend>,
     pub(crate) backend_name: &'static str,
-    /// See [`Capabilities::direct_requests`](crate::Capabilities::direct_requests).
-    pub(crate) direct_requests: bool,
     pub(crate) options: SessionOptions,
     pub(crate) holder: Arc<HolderInfo>,
     pub(crate) epoch: u32,
@@ -113,19 +109,6 @@ impl Engine {
         self.driver.spawn(self.acquisitions.track_future(task))
     }
 
-    /// Starts a task that a shutdown waits for: inline if the backend has direct requests.
-    /// Otherwise spawns the task and returns `None`.
-    pub(crate) fn start_task(
-        &self,
-        task: impl Future<Output = ()> + Send + 'static,
-    ) -> Option<Arc<InlineTask>> {
-        if !self.direct_requests {
-            self.spawn(task);
-            return None;
-        }
-        Some(InlineTask::start(&self.driver, self.acquisitions.track_future(task)))
-    }
-
     /// Waits for a live session.
     pub(crate) async fn live_session(&self) -> Result<Arc<LiveSession>, NoSession> {
         let mut sessions = self.current_session.clone();
@@ -187,7 +170,6 @@ pub fn driver_runtime() -> Result<Handle, Error> {
 pub(crate) struct Driver {
     handle: Handle,
     poll_hook: Option<PollHook>,
-    recent_tasks: Arc<RecentTasks>,
 }
 
 impl Driver {
@@ -202,7 +184,7 @@ impl Driver {
     }
 
     pub(crate) fn on_runtime(handle: Handle) -> Self {
-        Self { handle, poll_hook: None, recent_tasks: Arc::default() }
+        Self { handle, poll_hook: None }
     }
 
     pub(crate) fn with_poll_hook(self, poll_hook: PollHook) -> Self {
@@ -231,10 +213,6 @@ impl Driver {
 
     pub(crate) fn handle(&self) -> &Handle {
         &self.handle
-    }
-
-    pub(crate) fn recent_tasks(&self) -> &Arc<RecentTasks> {
-        &self.recent_tasks
     }
 }
 

@@ -30,7 +30,7 @@ fn assert_all_calls_return<T, F: Future>(prepare: impl AsyncFn() -> T, ask: impl
             for _ in 0..CALLERS {
                 asked.push(Box::pin(ask(prepare().await)));
             }
-            // Wait until the tasks have moved to the driver.
+            // Wait until the tasks are idle.
             sleep(Duration::from_secs(1)).await;
             asked
         });
@@ -59,8 +59,8 @@ async fn held() -> HeldGuard {
 }
 
 #[tokio::test]
-async fn only_the_driver_enqueues_without_direct_requests() {
-    let backend = FakeBackend::new().without_direct_requests();
+async fn only_the_driver_enqueues() {
+    let backend = FakeBackend::new();
     let mut joining = Box::pin(join(backend.coordinator().await));
     assert!((&mut joining).now_or_never().is_none());
     assert!(backend.first_entry().is_none());
@@ -70,8 +70,6 @@ async fn only_the_driver_enqueues_without_direct_requests() {
 #[test]
 fn release_returns_when_the_driver_is_dropped() {
     assert_all_calls_return(held, HeldGuard::release);
-    let spawned = async || join(FakeBackend::new().without_direct_requests().coordinator().await).await;
-    assert_all_calls_return(spawned, HeldGuard::release);
 }
 
 #[test]

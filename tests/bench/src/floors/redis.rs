@@ -70,8 +70,7 @@ impl RedisFloor {
     }
 
     /// Like `open`, but with the connection on its own thread, safe from blocking code. Shows the
-    /// cost of two thread switches. leasehold also reads on its own thread, but writes on the
-    /// caller's.
+    /// cost of two thread switches, which leasehold also pays.
     pub(crate) async fn open_on_own_thread(endpoint: &str) -> Result<Self, Failure> {
         let (connect, (give, given)) = (connect(endpoint.to_owned()), oneshot::channel());
         let runtime = Builder::new_current_thread().enable_all().build()?;
