@@ -118,6 +118,11 @@ impl Queue for MemoryQueue {
             })
             .await
     }
+
+    async fn reload(&self) {
+        // Later reads are not stale.
+        self.connection.service.transact(|state, _| state.mark_seen(self.session, &self.path));
+    }
 }
 
 /// Returns `true` if the state differs from the waiter's last view.

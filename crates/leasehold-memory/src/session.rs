@@ -19,8 +19,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use leasehold_core::{
-    BackendError, BackendErrorKind, KeyPath, Kind, LivenessCell, LossReason, Namespace, PollHook, Queue,
-    RegisterWrite, RegisterWriteOutcome, Session, VersionedValue,
+    BackendError, BackendErrorKind, KeyPath, Kind, LivenessCell, LossReason, Namespace, OwnEntry, PollHook,
+    Queue, RegisterWrite, RegisterWriteOutcome, Session, VersionedValue,
 };
 use tokio::task::AbortHandle;
 use tokio::time::sleep;
@@ -109,6 +109,18 @@ impl Session for MemorySession {
             .await
     }
 
+    async fn own_entries(&self) -> Result<Vec<OwnEntry>, BackendError> {
+        let session = self.session;
+        self.connection
+            .call(CallContext::new(Operation::OwnEntries), move |state, _| {
+                let entries = state.session(session)?.entries.iter();
+                Ok(entries
+                    .map(|(path, attempt)| OwnEntry { queue: KeyPath::clone(path), attempt: *attempt })
+                    .collect())
+            })
+            .await
+    }
+
     async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
         let (session, path) = (self.session, register.clone());
         self.connection
@@ -142,6 +154,9 @@ impl Session for MemorySession {
             })
             .await
     }
+
+    /// Does nothing, because a wait compares with the service itself.
+    async fn reload_register(&self, _register: &KeyPath) {}
 
     async fn close(&self) {
         // End the liveness first, so holders stop before the service releases their locks.
@@ -206,7 +221,10 @@ impl RenewalTask {
                 () = connection.network.wait_broken(network_state) => self.liveness.mark_suspect(),
             }
             connection.network.wait_until(|network| !network.is_cut()).await;
-            network_state = connection.network.state();
+            let previous = std::mem::replace(&mut network_state, connection.network.state());
+            if network_state.broken_since(previous) {
+                self.liveness.mark_reconnected();
+            }
             let sent_at = self.liveness.clock().now();
             let session = self.session;
             let renewed = connection

@@ -303,13 +303,3 @@ CREATE FUNCTION leasehold.unlisten(path text) RETURNS void LANGUAGE plpgsql AS $
 BEGIN
     EXECUTE format('UNLISTEN %I', leasehold.channel(path));
 END $$;
-
--- Returns the indexes of the missing entries, and the milliseconds until an existing entry of
--- another session may expire.
-CREATE FUNCTION leasehold.look(paths text[], attempts text[], own text, OUT gone int[], OUT expires_in_ms bigint) LANGUAGE sql AS $$
-    SELECT coalesce(array_agg(n::int) FILTER (WHERE e.attempt IS NULL), '{}'),
-        ceil(extract(epoch FROM min(expires_at) FILTER (WHERE e.session <> own) - clock_timestamp()) * 1000)
-    FROM unnest(paths, attempts) WITH ORDINALITY AS asked (path, who, n)
-    LEFT JOIN leasehold.entries e ON e.queue = path AND e.attempt = who
-    LEFT JOIN leasehold.sessions s ON s.id = e.session
-$$;

@@ -18,7 +18,6 @@ use crate::connection::{Call, Connection};
 use crate::error::{Idempotency, corrupt};
 use crate::queue::keys::{Keyspace, MAX_VALUE_BYTES};
 use crate::server_settings::ServerSettings;
-use crate::session::recent_withdrawals::RecentWithdrawals;
 use crate::session::{RedisSession, SessionContext};
 use crate::{diagnostics, scripts};
 
@@ -177,7 +176,6 @@ impl RedisBackend {
             return Err(corrupt(what));
         }
         let liveness = Arc::new(LivenessCell::new(options.clock.clone(), sent_at, ttl));
-        let withdrawals = RecentWithdrawals::default();
-        Ok(SessionContext { connection: Arc::new(connection), keyspace, id, ttl, liveness, withdrawals })
+        Ok(SessionContext { connection: Arc::new(connection), keyspace, id, ttl, liveness })
     }
 }

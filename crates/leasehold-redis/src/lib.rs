@@ -65,8 +65,7 @@
 //!
 //! * **Entries.** A holder learns of a lost entry within a third of its TTL, usually at once. The
 //!   lock may have a new holder by then. A waiter with a lost entry rejoins the end of the queue. A
-//!   withdrawn entry can reappear, so a reconnected session repeats its withdrawals of the last
-//!   TTL. If this fails, the entry ends with its session.
+//!   withdrawn entry can reappear. Its session removes it again, also within a third of the TTL.
 //! * **Sessions.** A session unknown to the new primary ends with all its entries. Its guards stay
 //!   lost even if the old primary returns.
 //! * **Tokens.** The clocks keep tokens increasing, unless the new primary's clock is behind the

@@ -154,4 +154,8 @@ impl Queue for CountingQueue {
     async fn entries(&self) -> Result<Vec<Entry>, BackendError> {
         self.inner.entries().await
     }
+
+    async fn reload(&self) {
+        self.inner.reload().await;
+    }
 }

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use leasehold_core::{
-    BackendError, Capabilities, Clock, KeyPath, Kind, LivenessCell, LockBackend, Queue, RegisterWrite,
-    RegisterWriteOutcome, ServerReport, Session, SessionOptions, VersionedValue,
+    BackendError, Capabilities, Clock, KeyPath, Kind, LivenessCell, LockBackend, OwnEntry, Queue,
+    RegisterWrite, RegisterWriteOutcome, ServerReport, Session, SessionOptions, VersionedValue,
 };
 
 /// Hooks into the calls to a backend. The default methods change nothing.
@@ -117,6 +117,10 @@ impl<A: BackendHooks> Session for HookedSession<A> {
         self.session.queues(kind).await
     }
 
+    async fn own_entries(&self) -> Result<Vec<OwnEntry>, BackendError> {
+        self.session.own_entries().await
+    }
+
     async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
         self.session.read(register).await
     }
@@ -132,6 +136,10 @@ impl<A: BackendHooks> Session for HookedSession<A> {
     async fn register_changed(&self, register: &KeyPath, seen: u64) -> Result<(), BackendError> {
         self.hooks.on_register_wait();
         self.session.register_changed(register, seen).await
+    }
+
+    async fn reload_register(&self, register: &KeyPath) {
+        self.session.reload_register(register).await;
     }
 
     async fn close(&self) {

@@ -117,7 +117,9 @@
 //!
 //! # Requirements and limits
 //!
-//! * ZooKeeper 3.5 or later, with container nodes.
+//! * ZooKeeper 3.5 or later, with container nodes. Use 3.6 or later if you may restore a backup:
+//!   3.5 cannot list a session's nodes, so a restored entry stays until its session ends. 3.5 also
+//!   closes the connection once per session, when it refuses the listing.
 //! * The servers grant a TTL between `minSessionTimeout` and `maxSessionTimeout`. The defaults are
 //!   2 ticks and 20 ticks.
 //! * A value is limited to about 1 MB, or less if the servers' `jute.maxbuffer` was lowered.

@@ -54,14 +54,15 @@ pub(crate) fn inject_once(service: &MemoryService, operation: Operation, fault: 
     inject_at(service, move |call| call.operation == operation, only_at(1, fault, || {}))
 }
 
-/// Injects `fault(n)` into the n-th call of `node`, and returns a counter. Skips renewals.
+/// Injects `fault(n)` into the n-th call of `node`, and returns a counter. Skips the periodic calls.
 pub(crate) fn disturb(
     service: &MemoryService,
     node: &Coordinator,
     fault: impl Fn(u64) -> Fault + Send + Sync + 'static,
 ) -> Arc<AtomicU64> {
     let session = session_of(node);
-    inject_at(service, move |call| call.session == session && call.operation != Operation::Renew, fault)
+    let is_periodic = |operation| matches!(operation, Operation::Renew | Operation::OwnEntries);
+    inject_at(service, move |call| call.session == session && !is_periodic(call.operation), fault)
 }
 
 /// Selects `fault` for the call `nth` only, counted from 1, and runs `meanwhile` at this call.

@@ -274,7 +274,7 @@ async fn waiter_without_announcement_rereads_with_backoff() {
     assert_eq!(looks.load(Ordering::SeqCst), 4, "the second waiter reads again soon");
     sleep(TTL * 10).await;
     let slowly = looks.load(Ordering::SeqCst) - 4;
-    assert!((19..=40).contains(&slowly), "every quarter to half of a TTL: {slowly}");
+    assert_eq!(slowly, 2 * 30, "each waiter reads three times per TTL");
     held.release().await.unwrap();
     for waiter in waiting {
         waiter.await.unwrap().unwrap().release().await.unwrap();

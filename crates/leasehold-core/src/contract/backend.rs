@@ -4,6 +4,22 @@
 //! [`Queue`]s, and reads and writes registers. Backends know no recipes, and recipes know no
 //! specific backend.
 //!
+//! # Reconciliation
+//!
+//! A session can outlive a failover, a restore or a silent watch. So the engine compares what it
+//! believes with the state at the service, three times per TTL and after each reconnection. A
+//! backend only answers: [`Session::own_entries`], [`Queue::entry`], [`Queue::entries`] and
+//! [`Session::read`] ask the service, and never a cache. The engine replaces a doubtful cache with
+//! [`Queue::reload`] or [`Session::reload_register`].
+//!
+//! While the session lives and the service answers, the engine then gives three promises. Each is
+//! kept within one TTL, whatever happened to connections, watches or the service's data.
+//!
+//! 1. A holder whose entry is gone is told.
+//! 2. An entry of this session that no living attempt owns is removed.
+//! 3. A waiter that the rule would grant is granted. The same holds for waits on registers,
+//!    barriers and latches, and for observers.
+//!
 //! # Recipes in terms of the contract
 //!
 //! - **Mutex:** [`Mode::Exclusive`]. The first entry holds. Each waiter watches its predecessor.
@@ -52,7 +68,7 @@ use crate::util::environment::{Clock, RandomSource};
 ///    the format version, and state that the service removes within a TTL.
 /// 3. Every operation ends within the request timeout. The result is done, certainly not applied,
 ///    or [`Indeterminate`](crate::BackendErrorKind::Indeterminate). Only `changed`,
-///    `predecessor_changed` and `register_changed` wait longer.
+///    `predecessor_changed`, `register_changed` and the reloads wait longer.
 /// 4. `Debug` output and errors never contain a secret.
 /// 5. If different builds can reach the service, `open_session` ends with
 ///    [`check_format`](crate::check_format).
@@ -143,6 +159,7 @@ pub struct SessionOptions {
 ///    - It marks the cell as suspect as soon as a problem occurs.
 ///    - It records [`SessionEnded`](crate::LossReason::SessionEnded) when the service reports the
 ///      end of the session.
+///    - It records each [reconnection](LivenessCell::mark_reconnected).
 /// 3. A session uses a single connection (and a single watch stream, if the service has them) for
 ///    any number of queues and waiters.
 /// 4. When `close` returns, the service has removed the session and its entries. If the service was
@@ -153,6 +170,10 @@ pub struct SessionOptions {
 ///    call.
 /// 6. `write` checks its conditions and writes in a single transaction of the service. If the reply
 ///    is lost, the backend returns `Indeterminate` and never repeats the write.
+/// 7. `own_entries` lists the entries that the service has for this session, in any layout. This
+///    includes entries that the session has withdrawn, if the service has forgotten the withdrawal.
+/// 8. After `reload_register` returns, `register_changed` uses no state that the session cached
+///    before the call.
 ///
 /// # Errors
 /// Unless stated otherwise, operations fail with the *general* kinds: `Unavailable`,
@@ -181,6 +202,17 @@ pub trait Session: Send + Sync + 'static {
     /// Lists the non-empty queues of a kind in the session's namespace, sorted by path.
     async fn queues(&self, kind: Kind) -> Result<Vec<KeyPath>, BackendError>;
 
+    /// Asks the service for this session's entries, in any order.
+    ///
+    /// The listing need not be atomic, and may be stale: the engine confirms a missing entry with
+    /// [`Queue::entry`]. If several sessions share a session of the service, the listing may have
+    /// the entries of all. It is sent three times per TTL, so it must be cheap for many entries.
+    ///
+    /// # Errors
+    /// The general kinds. After a permanent error, the engine reads each awaited entry instead, and
+    /// cannot find the entries that no attempt owns.
+    async fn own_entries(&self) -> Result<Vec<OwnEntry>, BackendError>;
+
     /// Reads a register.
     ///
     /// The result is at least as new as every register or queue state that any session observed
@@ -198,9 +230,21 @@ pub trait Session: Send + Sync + 'static {
     /// disconnections.
     async fn register_changed(&self, register: &KeyPath, seen: u64) -> Result<(), BackendError>;
 
+    /// Replaces the cached state of a register, like [`Queue::reload`].
+    async fn reload_register(&self, register: &KeyPath);
+
     /// Ends the session. If the service is unreachable, gives up after the request timeout and may
     /// be called again.
     async fn close(&self);
+}
+
+/// An entry in the result of [`Session::own_entries`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OwnEntry {
+    /// A path through which [`Queue::withdraw`] finds the entry.
+    pub queue: KeyPath,
+    /// The attempt that created the entry.
+    pub attempt: AttemptId,
 }
 
 /// The value of a register and its version.
@@ -277,6 +321,8 @@ pub enum RegisterWriteOutcome {
 ///    - Data the client would consider invalid is refused.
 ///    - An entry stores exactly the value from [`NewEntry`].
 /// 8. Dropping an operation's future leaves at most a request with an unknown outcome.
+/// 9. `entry` and `entries` ask the service. After `reload` returns, no other read or wait uses a
+///    state that the session cached before the call. None of them needs a working watch.
 ///
 /// # Errors
 /// The general kinds listed for [`Session`], unless stated otherwise.
@@ -339,6 +385,13 @@ pub trait Queue: Send + Sync + 'static {
     /// Reads all entries with their values, in order. May cost a request per entry, so it is meant
     /// for inspection and for recipes with values.
     async fn entries(&self) -> Result<Vec<Entry>, BackendError>;
+
+    /// Replaces the cached state of the queue, because a notification may have been missed. Does
+    /// nothing if the session has no such state.
+    ///
+    /// May wait until the service answers. If the future is dropped after its first poll, the
+    /// reload continues. A failure is reported to the next read or wait.
+    async fn reload(&self);
 }
 
 /// A callback that reads the contenders. It runs under a backend lock, so it must never wait and

@@ -299,6 +299,11 @@ impl AttemptIds {
         Ok(Self { session_nonce: random_source.next_u64()?, next: AtomicU64::new(1) })
     }
 
+    /// Returns `true` if `attempt` has this generator's nonce.
+    pub(crate) fn is_source_of(&self, attempt: AttemptId) -> bool {
+        attempt.session_nonce == self.session_nonce
+    }
+
     /// Returns a new, unique id.
     pub fn next(&self) -> AttemptId {
         AttemptId { session_nonce: self.session_nonce, number: self.next.fetch_add(1, Ordering::Relaxed) }

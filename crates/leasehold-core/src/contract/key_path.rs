@@ -242,6 +242,13 @@ impl KeyPath {
         (path.last_segment() == segment).then_some(path)
     }
 
+    /// Parses the text of a queue's path in `namespace`. Returns `None` for any other text.
+    pub fn parse_queue(namespace: &Namespace, text: &str) -> Option<Self> {
+        let (kind, name) = text.strip_prefix(namespace.as_str())?.strip_prefix('/')?.split_once('/')?;
+        let kind = Kind::QUEUES.into_iter().find(|known| known.segment() == kind)?;
+        Self::from_listing(namespace, kind, name)
+    }
+
     fn last_segment(&self) -> &str {
         self.text.rsplit('/').next().unwrap_or_default()
     }

@@ -19,7 +19,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::contract::backend_error::BackendError;
@@ -92,6 +92,7 @@ pub struct LivenessCell {
     state: watch::Sender<Liveness>,
     /// Cancelled after the state has become lost.
     ended: CancellationToken,
+    reconnected: Notify,
 }
 
 impl LivenessCell {
@@ -100,7 +101,7 @@ impl LivenessCell {
     pub fn new(clock: Clock, sent_at: Timestamp, ttl: Duration) -> Self {
         let until = local_deadline(sent_at, ttl);
         let (state, ended) = (watch::Sender::new(Liveness::Live { until }), CancellationToken::new());
-        Self { clock, state, ended }
+        Self { clock, state, ended, reconnected: Notify::new() }
     }
 
     /// Returns the clock for the deadline.
@@ -128,6 +129,17 @@ impl LivenessCell {
                 *state = Liveness::Suspect { until };
             }
         });
+    }
+
+    /// Records that the session has a new connection. The server may be a different one, or may
+    /// have lost data, so the engine compares its beliefs with the service at once.
+    pub fn mark_reconnected(&self) {
+        self.reconnected.notify_one();
+    }
+
+    /// Waits for a reconnection since the previous wait ended. For a single task.
+    pub(crate) async fn wait_reconnected(&self) {
+        self.reconnected.notified().await;
     }
 
     /// Marks the session as lost. The first reason is kept.

@@ -23,7 +23,8 @@
 //!    - the target named by the rule changes (for a mutex, the predecessor);
 //!    - its own entry changes, for example because an administrator removed it;
 //!    - a recheck is due. For [`Decision::WaitOrPoll`], the expected change may never come, so the
-//!      task rechecks soon after the enqueue and then at long intervals.
+//!      task rechecks soon after the enqueue, and then after each round of the session's
+//!      [reconciliation](crate::engine::reconciliation).
 //! 4. **The wait ends without a grant** if the session is lost or the caller *stops*. The caller
 //!    stops when its future is dropped, its timeout expires, or the coordinator drains (begins to
 //!    shut down).
@@ -59,7 +60,7 @@ use tokio::sync::oneshot;
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::contract::backend::{EnqueueOutcome, EnqueueStatus, NewEntry};
+use crate::contract::backend::{EnqueueOutcome, NewEntry};
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::contenders::{AttemptId, Contenders, Mode};
 use crate::contract::fencing_token::FencingToken;
@@ -75,7 +76,7 @@ use crate::observability::stats::{AcquireOutcome, StatsRecorder};
 use crate::observability::{Reporter, Span};
 use crate::rules::{Decision, GrantRule};
 use crate::util::acquire_timeout::AcquireTimeout;
-use crate::util::environment::{Backoff, RandomSource, sleep_until_deadline};
+use crate::util::environment::{Backoff, sleep_until_deadline};
 
 /// The parameters of an acquisition.
 pub(crate) struct AcquireRequest {
@@ -199,13 +200,6 @@ impl Caller {
 /// The delay before a polling waiter's first recheck. By then, the replicas of all contenders
 /// normally contain the waiter's entry.
 const FIRST_RECHECK_DELAY: Duration = Duration::from_millis(200);
-
-/// Returns the time of the next recheck, a quarter to half of the TTL from now, or `None` on
-/// overflow. Rechecks cover contenders that fail to announce their grant.
-fn next_recheck_at(ttl: Duration, random_source: &RandomSource) -> Option<Instant> {
-    Instant::now()
-        .checked_add(Backoff::with_random_source(ttl / 2, ttl / 2, random_source.clone()).next_delay())
-}
 
 impl Acquisition {
     async fn run(self, reply: oneshot::Sender<AcquireResult>) {
@@ -345,7 +339,7 @@ impl Acquisition {
                 }
                 Err(error) => {
                     if error.kind() == BackendErrorKind::Indeterminate {
-                        own.enqueue_status = EnqueueStatus::Unknown;
+                        own.mark_enqueue_unknown();
                     }
                     if caller.is_answered() {
                         return Err(AttemptOutcome::Done);
@@ -365,7 +359,7 @@ impl Acquisition {
     ) -> Result<Option<Mode>, AttemptOutcome> {
         let rule = self.request.rule;
         let mut backoff = transient_backoff(&self.engine.random_source);
-        let mut recheck_at = Some(Instant::now() + FIRST_RECHECK_DELAY);
+        let mut first_recheck_at = Some(Instant::now() + FIRST_RECHECK_DELAY);
         // Waiting for the permits of local tasks is the purpose of a semaphore.
         let may_warn = cfg!(feature = "tracing") && !matches!(own.mode, Mode::Permits { .. });
         let mut unchecked_since = may_warn.then_some(caller.since);
@@ -382,21 +376,18 @@ impl Acquisition {
                     caller.respond(Ok(None));
                     return Err(AttemptOutcome::Done);
                 }
-                Ok(Decision::WaitFor(target)) => Ok((target, None)),
-                Ok(Decision::WaitOrPoll(target)) => Ok((target, recheck_at)),
+                Ok(Decision::WaitFor(target)) => Ok((target, false)),
+                Ok(Decision::WaitOrPoll(target)) => Ok((target, true)),
                 Err(error) => Err(error),
             };
             let changed = match target {
-                Ok((target, poll_at)) => {
+                Ok((target, polls)) => {
                     self.set_phase(caller, AcquirePhase::Waiting);
                     let changed = pin!(async {
                         tokio::select! {
                             changed = own.wait_target_or_own_changed(target) => changed,
                             never = self.warn_of_local_holder(&mut unchecked_since) => match never {},
-                            () = sleep_until_deadline(poll_at) => {
-                                recheck_at = next_recheck_at(own.live.session.ttl(), &self.engine.random_source);
-                                Ok(())
-                            }
+                            () = self.wait_for_recheck(own, &mut first_recheck_at), if polls => Ok(()),
                         }
                     });
                     self.unless_stopped(own, caller, changed).await?
@@ -408,6 +399,15 @@ impl Acquisition {
                 Err(error) => self.handle_error(own, error, &mut backoff, caller).await?,
             }
         }
+    }
+
+    /// Waits until a recheck is due. Rechecks cover contenders that fail to announce their grant.
+    async fn wait_for_recheck(&self, own: &QueueEntry, first_recheck_at: &mut Option<Instant>) {
+        match *first_recheck_at {
+            Some(first) => sleep_until(first).await,
+            None => own.wait_reloaded(&self.request.path).await,
+        }
+        *first_recheck_at = None;
     }
 
     /// Warns if a hold of this coordinator has blocked the caller for [`WARN_AFTER`]. Never

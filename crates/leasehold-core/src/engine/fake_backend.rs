@@ -11,9 +11,9 @@ use tokio::sync::watch;
 
 use crate::client::coordinator::Coordinator;
 use crate::contract::backend::{
-    Capabilities, EnqueueOutcome, EnqueueStatus, Entry, LockBackend, NewEntry, Queue, RegisterWrite,
-    RegisterWriteOutcome, Session, SessionOptions, UpdateEntry, UpdateEntryOutcome, VersionedValue,
-    VisitContenders, WatchTarget, WithdrawOutcome,
+    Capabilities, EnqueueOutcome, EnqueueStatus, Entry, LockBackend, NewEntry, OwnEntry, Queue,
+    RegisterWrite, RegisterWriteOutcome, Session, SessionOptions, UpdateEntry, UpdateEntryOutcome,
+    VersionedValue, VisitContenders, WatchTarget, WithdrawOutcome,
 };
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::client_layout::ClientLayout;
@@ -184,6 +184,10 @@ impl Session for FakeSession {
         unsupported()
     }
 
+    async fn own_entries(&self) -> Result<Vec<OwnEntry>, BackendError> {
+        unsupported()
+    }
+
     async fn read(&self, _register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
         unsupported()
     }
@@ -199,6 +203,8 @@ impl Session for FakeSession {
     async fn register_changed(&self, _register: &KeyPath, _seen: u64) -> Result<(), BackendError> {
         unsupported()
     }
+
+    async fn reload_register(&self, _register: &KeyPath) {}
 
     async fn close(&self) {}
 }
@@ -286,6 +292,8 @@ impl Queue for FakeBackend {
     async fn entries(&self) -> Result<Vec<Entry>, BackendError> {
         Ok(self.0.state.lock().entries.clone())
     }
+
+    async fn reload(&self) {}
 }
 
 pub(crate) fn set_raw_value(value: &'static [u8]) -> impl FnOnce(&mut Entry) + Send {

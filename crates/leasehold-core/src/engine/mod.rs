@@ -7,6 +7,7 @@ pub(crate) mod held;
 pub(crate) mod hold_task;
 mod local_holds;
 pub(crate) mod queue_entry;
+mod reconciliation;
 pub(crate) mod session_manager;
 
 use std::future::Future;
@@ -23,10 +24,10 @@ use tokio_util::task::TaskTracker;
 
 use crate::contract::backend::{LockBackend, Session, SessionOptions};
 use crate::contract::backend_error::BackendError;
-use crate::contract::contenders::AttemptIds;
 use crate::contract::holder_info::HolderInfo;
 use crate::contract::session_deadline::{Liveness, LivenessCell, LossReason};
 use crate::engine::local_holds::LocalHolds;
+use crate::engine::reconciliation::Beliefs;
 use crate::error::{Error, ErrorKind};
 use crate::observability::status::{SessionState, Status};
 use crate::observability::{AlertSink, Alerts};
@@ -61,7 +62,7 @@ pub(crate) struct Engine {
 /// A session in use.
 pub(crate) struct LiveSession {
     pub(crate) session: Arc<dyn Session>,
-    pub(crate) attempts: AttemptIds,
+    beliefs: Arc<Beliefs>,
     pub(crate) random_source: RandomSource,
 }
 

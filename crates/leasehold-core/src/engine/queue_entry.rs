@@ -11,6 +11,8 @@
 //!    never counts as held (`HoldTask::apply_remote_entry`). The owner must withdraw it.
 //! 4. [`QueueEntry::withdraw`] continues without its caller. Its request is dropped in flight only
 //!    when the outcome no longer matters.
+//! 5. After the [`QueueEntry`] is dropped, any entry of its attempt is an orphan, which the
+//!    session's [reconciliation](crate::engine::reconciliation) removes.
 //!
 //! The value is a list of percent-encoded `name=value` pairs, readable with the service's own
 //! tools. Unknown fields are preserved, because an entry's writers may run different versions of
@@ -31,6 +33,7 @@ use crate::contract::contenders::{AttemptId, Contenders, Mode};
 use crate::contract::holder_info::HolderInfo;
 use crate::contract::key_path::KeyPath;
 use crate::contract::session_deadline::{Liveness, LossReason};
+use crate::engine::reconciliation::{Awaited, Ownership};
 use crate::engine::{Engine, LiveSession};
 use crate::observability;
 use crate::rules::{Decision, GrantRule};
@@ -52,7 +55,8 @@ pub(crate) struct QueueEntry {
     /// The order from the enqueue reply, or 0 before the reply.
     pub(crate) order: u64,
     /// `Unknown` forever once an enqueue gets no reply.
-    pub(crate) enqueue_status: EnqueueStatus,
+    enqueue_status: EnqueueStatus,
+    ownership: Ownership,
     needs_only_predecessor: bool,
     pub(crate) watch_from: Instant,
 }
@@ -75,17 +79,24 @@ impl QueueEntry {
         mode: Mode,
         rule: &dyn GrantRule,
     ) -> Self {
-        let attempt = live.attempts.next();
+        let ownership = live.beliefs.begin_attempt();
         Self {
             live,
             queue,
-            attempt,
+            attempt: ownership.attempt(),
+            ownership,
             mode,
             order: 0,
             enqueue_status: EnqueueStatus::Confirmed,
             needs_only_predecessor: rule.needs_only_predecessor(),
             watch_from: Instant::now() + WAITER_WATCH_DELAY,
         }
+    }
+
+    /// Records that an enqueue got no reply.
+    pub(crate) fn mark_enqueue_unknown(&mut self) {
+        self.enqueue_status = EnqueueStatus::Unknown;
+        self.ownership.mark_enqueue_unknown();
     }
 
     pub(crate) fn mark_granted(&mut self) {
@@ -140,6 +151,11 @@ impl QueueEntry {
         }
     }
 
+    /// Waits until the session's reconciliation has reloaded the queue at `path`.
+    pub(crate) async fn wait_reloaded(&self, path: &KeyPath) {
+        self.live.beliefs.wait_outdated(Arc::new(path.clone()), Awaited::Queue).await;
+    }
+
     /// Waits until the holder's entry has a version different from `seen`. Returns the entry, or
     /// `None` if it was removed. Starts watching at `watch_from`.
     pub(crate) async fn wait_modified(&self, seen: u64) -> Option<Entry> {
@@ -147,18 +163,27 @@ impl QueueEntry {
         let target = WatchTarget::Entry { attempt: self.attempt, mode: self.mode, version: Some(seen) };
         let mut backoff = transient_backoff(&self.live.random_source);
         loop {
-            let entry = match self.wait_changed(target).await {
-                Ok(()) => self.queue.entry(self.attempt).await,
-                Err(error) => Err(error),
-            };
-            match entry {
+            // Read even after an error: a refused watch must not hide the loss of the entry.
+            let changed = self.wait_changed(target).await;
+            match self.read_own_entry().await {
                 Ok(entry) if entry.as_ref().is_none_or(|entry| entry.version != seen) => return entry,
                 // A spurious wake-up.
-                Ok(_) => backoff = transient_backoff(&self.live.random_source),
+                Ok(_) if changed.is_ok() => backoff = transient_backoff(&self.live.random_source),
                 // An error says nothing about the entry. The session's deadline still applies.
-                Err(_) => {}
+                Ok(_) | Err(_) => {}
             }
             sleep(backoff.next_delay()).await;
+        }
+    }
+
+    /// Reads the entry, and retries after transient errors. A wake-up may not be repeated soon.
+    async fn read_own_entry(&self) -> Result<Option<Entry>, BackendError> {
+        let mut backoff = transient_backoff(&self.live.random_source);
+        loop {
+            match self.queue.entry(self.attempt).await {
+                Err(error) if error.is_transient() => sleep(backoff.next_delay()).await,
+                read => return read,
+            }
         }
     }
 

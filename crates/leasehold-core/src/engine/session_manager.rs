@@ -5,7 +5,8 @@
 //! 1. Each coordinator has one such task, on the driver. Only this task writes `current_session`
 //!    and the status.
 //! 2. The task opens a session, publishes it and monitors its liveness, which also enforces the
-//!    local deadline. After a loss, the task opens a new session, retrying with backoff.
+//!    local deadline. After a loss, the task opens a new session, retrying with backoff. Each session
+//!    gets a task for its [reconciliation](crate::engine::reconciliation).
 //! 3. A session that passed its local deadline may still exist at the service. The task closes it
 //!    immediately, and again between opening and publishing the next session. So no acquisition
 //!    waits behind an entry of this process's dead session.
@@ -29,6 +30,7 @@ use tokio::time::{sleep, timeout};
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::contenders::AttemptIds;
 use crate::contract::session_deadline::{Liveness, LossReason};
+use crate::engine::reconciliation::{Beliefs, ReconciledSession, Reconciler};
 use crate::engine::{CurrentSession, Engine, LiveSession};
 use crate::observability::status::SessionState;
 use crate::observability::{self, SessionObserver};
@@ -233,5 +235,10 @@ async fn open(engine: &Engine) -> Result<Arc<LiveSession>, BackendError> {
         }
         _ => error,
     })?;
-    Ok(Arc::new(LiveSession { session, attempts, random_source: engine.random_source.clone() }))
+    let (beliefs, request_timeout) = (Arc::new(Beliefs::new(attempts)), engine.request_timeout);
+    let reconciler =
+        Reconciler::new(session.clone(), beliefs.clone(), request_timeout, engine.abandon.clone());
+    engine.driver.spawn(reconciler.run());
+    let session = Arc::new(ReconciledSession::new(session, beliefs.clone(), request_timeout));
+    Ok(Arc::new(LiveSession { session, beliefs, random_source: engine.random_source.clone() }))
 }

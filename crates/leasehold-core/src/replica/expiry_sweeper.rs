@@ -1,4 +1,4 @@
-//! A timer for detecting unreported changes: expired sessions and manually deleted entries.
+//! A timer for removing expired sessions, on a service that does not remove them itself.
 //!
 //! # Implementation
 //!
@@ -9,7 +9,6 @@
 //! 3. A failed sweep is retried soon.
 //! 4. The task is dropped only with its session or runtime, and needs no cleanup.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::Notify;
@@ -98,9 +97,9 @@ impl ExpirySweeper {
 }
 
 impl<S: ReplicaSource> PathCache<ReplicaTask<S>> {
-    /// Returns the running replica tasks.
-    pub fn running(&self) -> Vec<Arc<ReplicaTask<S>>> {
-        self.all().into_iter().filter(|task| task.is_running()).collect()
+    /// Returns `true` if a replica is being updated, so a caller may wait for an expiry.
+    pub fn is_any_running(&self) -> bool {
+        self.all().iter().any(|task| task.is_running())
     }
 }
 

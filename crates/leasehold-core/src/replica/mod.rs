@@ -226,11 +226,6 @@ impl<K: Ord + Clone> Waiters<K> {
         }
     }
 
-    /// Returns the topics with waiters, in order.
-    pub fn topics(&self) -> impl Iterator<Item = &K> {
-        self.0.keys()
-    }
-
     /// Returns `true` if there are no waiters.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
@@ -322,7 +317,7 @@ mod tests {
         wake_list.wake();
         let wake_list: Vec<bool> = futures.into_iter().map(is_woken).collect();
         assert_eq!(wake_list, [true, true, false, true, true, false]);
-        assert!(waiters.topics().eq(&[2, 7]));
+        assert!(waiters.0.keys().eq(&[2, 7]));
     }
 
     #[test]

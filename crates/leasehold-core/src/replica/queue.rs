@@ -10,7 +10,8 @@
 //!    back in time. Both refer to changes of this queue, so a working watch always gets there.
 //! 3. After a restore or failover, the server may have lost data. A snapshot is then older than the
 //!    `min_revision` known before the request. In this case `min_revision` drops to the snapshot's
-//!    revision, also for reads already waiting.
+//!    revision, also for reads already waiting. A late reply of the former server can raise
+//!    `min_revision` again, until the next [reload](super::ReplicaTask::reload).
 //! 4. The revision in [`Contenders`] is local. It follows the service's revision if known, and
 //!    increases with every change of membership or mode, even across a failure or reset. So no two
 //!    states share a revision.
@@ -27,10 +28,6 @@ use crate::contract::backend::{VisitContenders, WatchTarget};
 use crate::contract::backend_error::BackendError;
 use crate::contract::contenders::{AttemptId, Contender, Contenders};
 use crate::util::sync::Mutex;
-
-/// The limits for `watched`: entries with waiters, and entries at the head of the queue.
-const MAX_AWAITED_ENTRIES: usize = 1_000;
-const MAX_HEAD_ENTRIES: usize = 64;
 
 /// A local copy of a queue's contenders, with change notifications.
 ///
@@ -143,40 +140,6 @@ impl QueueReplica {
     /// attempt has at most one entry, so a replica that still shows the entry is stale.
     pub fn remove_entry(&self, attempt: AttemptId) {
         self.update_and_wake(|state, wake_list| state.remove(attempt, 0, wake_list));
-    }
-
-    /// Applies a snapshot loaded outside the watch, unless the replica is newer. For services that
-    /// do not report every removal.
-    ///
-    /// Unlike [`QueueReplica::remove_entry`], this also works for a [partial
-    /// replica](crate::Queue::predecessor), which cannot derive the new predecessor after a
-    /// removal.
-    pub fn refresh(&self, snapshot: QueueSnapshot) {
-        self.update_and_wake(|state, wake_list| {
-            if matches!(state.phase, SyncPhase::Synced) && snapshot.revision >= state.revision {
-                state.load(0, snapshot, wake_list);
-            }
-        });
-    }
-
-    /// Returns the entries to poll if the service does not report every removal: entries with
-    /// waiters, and the head of the queue.
-    pub fn watched(&self) -> Vec<AttemptId> {
-        self.watched_up_to(MAX_AWAITED_ENTRIES, MAX_HEAD_ENTRIES)
-    }
-
-    pub(super) fn watched_up_to(&self, waited_for: usize, first: usize) -> Vec<AttemptId> {
-        let state = self.0.lock();
-        let topics = state.waiters.topics().filter_map(|topic| match topic {
-            Topic::Entry(attempt) => Some(*attempt),
-            Topic::Queue | Topic::Revision(_) => None,
-        });
-        let mut watched: Vec<AttemptId> = topics.take(waited_for).collect();
-        watched.extend(state.contenders.iter().take(first).map(|contender| contender.attempt));
-        watched.retain(|attempt| state.contenders.get(*attempt).is_some());
-        watched.sort_unstable();
-        watched.dedup();
-        watched
     }
 
     /// Passes the contenders to `visit`, once the replica has reached the required revision.

@@ -195,19 +195,6 @@ fn failure_is_returned_to_waiters_until_reset() {
     assert!(replica.0.lock().waiters.is_empty(), "a dropped waiter unregisters");
 }
 
-#[test]
-fn watched_lists_existing_awaited_and_head_entries() {
-    let [a, b, c, gone] = attempts();
-    let replica = loaded(10, &[listed(a, 1, X), listed(b, 2, X), listed(c, 3, X)]);
-    let mut waiting = pin!(replica.changed(entry(c, None)));
-    assert!(poll(waiting.as_mut()).is_pending());
-    let mut of_nobody = pin!(replica.changed(entry(gone, None)));
-    assert!(poll(of_nobody.as_mut()).is_ready());
-    assert_eq!(replica.watched_up_to(9, 1), [a, c]);
-    assert_eq!(replica.watched_up_to(0, 2), [a, b]);
-    assert_eq!(replica.watched_up_to(9, 9), [a, b, c]);
-}
-
 /// Waiters on several threads race with events, direct removals and snapshots. Every waiter must
 /// wake and unregister.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
@@ -283,22 +270,4 @@ fn an_entry_that_is_ahead_keeps_the_newest_version_that_was_seen() {
     let told = Some(listed(first, 10, X));
     replica.apply(vec![EntryChange::Predecessor { of: own, ahead: told, revision: 26 }]);
     assert!(poll(pin!(replica.changed(entry(first, Some(25))))).is_pending());
-}
-
-#[test]
-fn refresh_ignores_an_older_snapshot() {
-    let [a, b] = attempts();
-    let replica = QueueReplica::default();
-    replica.refresh(snapshot(9, &[listed(a, 5, X)]));
-    assert_eq!(visible_attempts(&replica), None, "the watch is not open");
-    replica.load(0, snapshot(10, &[listed(a, 5, X), listed(b, 10, X)]));
-    replica.apply(removed(b, 12));
-    replica.refresh(snapshot(11, &[listed(a, 5, X), listed(b, 10, X)]));
-    assert_eq!(visible_attempts(&replica).unwrap(), [a]);
-    let mut waiting = pin!(replica.changed(entry(a, None)));
-    assert!(poll(waiting.as_mut()).is_pending());
-    replica.refresh(snapshot(13, &[]));
-    assert!(poll(waiting.as_mut()).is_ready());
-    replica.apply(put(13, listed(b, 10, X)));
-    assert_eq!(visible_attempts(&replica).unwrap(), [], "the snapshot covers the event");
 }

@@ -87,15 +87,10 @@ impl RegisterReplica {
         }
     }
 
-    /// Applies the result of a read, unless the replica is newer. For changes that the service does
-    /// not report.
-    pub fn refresh(&self, found: RegisterState) {
-        self.advance(|known| found.revision >= known.revision, found);
-    }
-
-    fn advance(&self, is_newer: impl FnOnce(&RegisterState) -> bool, found: RegisterState) {
+    /// Applies an event, unless the replica is newer.
+    fn advance(&self, found: RegisterState) {
         self.0.send_if_modified(|state| match &mut state.phase {
-            RegisterSyncPhase::Synced(known) if is_newer(known) => {
+            RegisterSyncPhase::Synced(known) if found.revision > known.revision => {
                 let differs = known.version != found.version;
                 *known = found;
                 state.newest_revision = state.newest_revision.max(found.revision);
@@ -127,9 +122,7 @@ impl Replica for RegisterReplica {
     }
 
     fn apply(&self, change: Vec<RegisterState>) {
-        for found in change {
-            self.advance(|known| found.revision > known.revision, found);
-        }
+        change.into_iter().for_each(|found| self.advance(found));
     }
 
     fn fail(&self, error: &BackendError) {
@@ -179,18 +172,6 @@ mod tests {
         assert!(poll(waiting.as_mut()).is_pending());
         register.load(register.known_revision(), at(6, 9));
         assert!(poll(waiting).is_pending());
-    }
-
-    #[test]
-    fn refresh_applies_unless_it_is_older() {
-        let register = RegisterReplica::default();
-        register.refresh(at(7, 7));
-        assert!(poll(pin!(register.changed(0))).is_pending(), "the replica is not loaded");
-        register.load(0, at(5, 6));
-        register.refresh(at(4, 5));
-        assert!(poll(pin!(register.changed(5))).is_pending());
-        register.refresh(at(0, 6));
-        assert!(matches!(poll(pin!(register.changed(5))), Poll::Ready(Ok(0))));
     }
 
     #[test]

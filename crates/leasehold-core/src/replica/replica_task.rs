@@ -11,7 +11,11 @@
 //!    user finds the task running, starts a new task, or gets the replica's error.
 //! 5. After clearing `running`, the task applies no more events: it drops the stream without
 //!    another poll.
-//! 6. When the session closes, the task fails the replica and ends. It is dropped only with its
+//! 6. A [reload](ReplicaTask::reload) is a load between two events, so the task stays the only
+//!    writer of snapshots. It also works before the watch is open: the `Resync` loads again. The
+//!    task takes the list of callers before it sends the request, so each gets a newer snapshot.
+//!    Clearing `running` releases the callers, because the next user starts with a new load.
+//! 7. When the session closes, the task fails the replica and ends. It is dropped only with its
 //!    runtime.
 
 use std::ops::Deref;
@@ -20,7 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 
@@ -39,6 +43,7 @@ pub struct ReplicaTask<S: ReplicaSource> {
     closing: CancellationToken,
     usage: Mutex<Usage>,
     stop_signal: Notify,
+    reload_signal: Notify,
 }
 
 #[derive(Debug)]
@@ -48,6 +53,15 @@ struct Usage {
     running: bool,
     /// `true` if no handle was created since `stop_if_unused`.
     stop_requested: bool,
+    /// The callers that wait for the next load. Dropping a sender releases its caller.
+    reloads: Vec<oneshot::Sender<()>>,
+}
+
+impl Usage {
+    fn mark_stopped(&mut self) {
+        self.running = false;
+        self.reloads.clear();
+    }
 }
 
 /// A handle that gives access to a replica and keeps it up to date.
@@ -73,9 +87,22 @@ impl<S: ReplicaSource> Drop for ReplicaHandle<'_, S> {
 impl<S: ReplicaSource> ReplicaTask<S> {
     /// Creates an idle replica task. Cancelling `closing` fails all waiters with `SessionLost`.
     pub fn new(source: S, closing: CancellationToken) -> Self {
-        let usage = Usage { users: 0, last_used: Instant::now(), running: false, stop_requested: false };
-        let (replica, stop_signal) = (S::Replica::default(), Notify::new());
-        Self { source, replica, closing, usage: Mutex::new(usage), stop_signal }
+        let usage = Usage {
+            users: 0,
+            last_used: Instant::now(),
+            running: false,
+            stop_requested: false,
+            reloads: Vec::new(),
+        };
+        let (stop_signal, reload_signal) = (Notify::new(), Notify::new());
+        Self {
+            source,
+            replica: S::Replica::default(),
+            closing,
+            usage: Mutex::new(usage),
+            stop_signal,
+            reload_signal,
+        }
     }
 
     /// Returns the source.
@@ -114,6 +141,28 @@ impl<S: ReplicaSource> ReplicaTask<S> {
         }
     }
 
+    /// Loads a new snapshot if the replica is in use, even if its watch is silent. Implements
+    /// [`Queue::reload`](crate::Queue::reload). Concurrent callers share a load.
+    ///
+    /// # Cancel safety
+    /// After the first poll, the load happens even if the future is dropped.
+    pub async fn reload(&self) {
+        let (done, reloaded) = oneshot::channel();
+        {
+            let mut usage = self.usage.lock();
+            if !usage.running {
+                return;
+            }
+            // During an outage, callers give up and come again.
+            if usage.reloads.len() == usage.reloads.capacity() {
+                usage.reloads.retain(|done| !done.is_closed());
+            }
+            usage.reloads.push(done);
+        }
+        self.reload_signal.notify_one();
+        let _ = reloaded.await;
+    }
+
     /// Returns `true` if the replica is being updated.
     pub fn is_running(&self) -> bool {
         self.usage.lock().running
@@ -127,7 +176,7 @@ impl<S: ReplicaSource> ReplicaTask<S> {
             () = self.wait_until_unused() => return,
         };
         let mut usage = self.usage.lock();
-        usage.running = false;
+        usage.mark_stopped();
         self.replica.fail(&failure);
     }
 
@@ -135,7 +184,16 @@ impl<S: ReplicaSource> ReplicaTask<S> {
     async fn apply_events(&self) -> BackendError {
         let mut events = pin!(self.source.watch());
         loop {
-            match events.next().await {
+            let event = tokio::select! {
+                biased;
+                () = self.reload_signal.notified() => match self.usage.lock().reloads.is_empty() {
+                    // A load has already served the callers.
+                    true => continue,
+                    false => Some(WatchEvent::Resync),
+                },
+                event = events.next() => event,
+            };
+            match event {
                 Some(WatchEvent::Resync) => {
                     if let Err(error) = self.load().await {
                         return error;
@@ -149,6 +207,7 @@ impl<S: ReplicaSource> ReplicaTask<S> {
     }
 
     async fn load(&self) -> Result<(), BackendError> {
+        let _reloads = std::mem::take(&mut self.usage.lock().reloads);
         let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
         loop {
             let known = self.replica.known_revision();
@@ -167,7 +226,7 @@ impl<S: ReplicaSource> ReplicaTask<S> {
                 let now = Instant::now();
                 match usage.users {
                     0 if usage.stop_requested || now >= usage.last_used + LINGER => {
-                        usage.running = false;
+                        usage.mark_stopped();
                         return;
                     }
                     0 => usage.last_used + LINGER,

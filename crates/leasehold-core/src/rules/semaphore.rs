@@ -66,7 +66,8 @@
 //! assumptions can fail. A process may freeze before its announcement, or the service may refuse
 //! the announcement. A replica may show a removal before an earlier enqueue. So announcements are
 //! only *hints*, and the engine also polls: soon after the enqueue, when all replicas contain the
-//! entry, and then at long intervals. This bounds the delay. A hint never causes a grant or a loss.
+//! entry, and then three times per TTL. This bounds the delay. A hint never causes a grant or a
+//! loss.
 //!
 //! # Cost
 //!

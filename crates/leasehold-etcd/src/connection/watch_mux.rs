@@ -15,7 +15,8 @@
 //!    ms. So the subscriber must read the current state after each [`WatchEvent::Resync`].
 //! 3. If the stream fails or ends, or after a failover, all watches are queued again for a new
 //!    stream. The backoff grows while streams are short-lived, and is reset by a failover. A
-//!    compaction queues only the affected watch again.
+//!    compaction queues only the affected watch again. The session always watches its key, so a
+//!    new stream also reports each reconnection to the engine.
 //! 4. A silent member does not break the stream. The [`Connection`] detects this and fails over.
 //! 5. The auth token is fixed in the stream's headers, and may have expired when a watch is
 //!    created. So after an auth error, the task reads the watched keys. A read needs the same
@@ -34,7 +35,7 @@ use std::time::Duration;
 
 use etcd_client::{GetOptions, WatchOptions, WatchRequestSender, WatchResponse, WatchResponseStream};
 use futures_util::Stream;
-use leasehold_core::{BackendError, Backoff};
+use leasehold_core::{BackendError, Backoff, LivenessCell};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -181,10 +182,12 @@ async fn wait_before_reopening(connection: &Connection, failed: &ActiveServer, b
 }
 
 impl WatchTask {
-    pub(crate) async fn run(mut self) {
+    pub(crate) async fn run(mut self, liveness: Arc<LivenessCell>) {
         let connection = self.connection.clone();
         let mut choices = connection.watch_active();
         let mut backoff = new_backoff();
+        // `None` for the first stream, which is no reconnection.
+        let mut reconnected = None;
         loop {
             while !self.needs_stream() {
                 match self.commands.recv().await {
@@ -195,7 +198,7 @@ impl WatchTask {
             let active = choices.borrow_and_update().clone();
             let opened_at = Instant::now();
             let stream_end = tokio::select! {
-                stream_end = self.open_and_serve(&active) => stream_end,
+                stream_end = self.open_and_serve(&active, reconnected.replace(&*liveness)) => stream_end,
                 // Cannot fail: this task keeps the sender, the `Connection`, alive.
                 _ = choices.changed() => StreamEnd::Reopen,
                 never = connection.run_health_checks() => match never {},
@@ -292,9 +295,16 @@ impl WatchTask {
         }
     }
 
-    async fn open_and_serve(&mut self, active: &ActiveServer) -> StreamEnd {
+    async fn open_and_serve(
+        &mut self,
+        active: &ActiveServer,
+        reconnected: Option<&LivenessCell>,
+    ) -> StreamEnd {
         match self.open(active).await {
-            Ok((mut requests, mut responses)) => self.serve(&mut requests, &mut responses).await,
+            Ok((mut requests, mut responses)) => {
+                reconnected.inspect(|liveness| liveness.mark_reconnected());
+                self.serve(&mut requests, &mut responses).await
+            }
             Err(stream_end) => stream_end,
         }
     }

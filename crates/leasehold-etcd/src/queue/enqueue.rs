@@ -86,7 +86,9 @@ pub(crate) async fn enqueue(queue: &EtcdQueue, entry: NewEntry) -> Result<Enqueu
         enqueue_to_wait(queue, &entry).await
     };
     match &enqueued {
-        Ok(EnqueueOutcome::Placed { order, .. }) => queue.context.key_pool.set_order(entry.attempt, *order),
+        Ok(EnqueueOutcome::Placed { order, .. }) => {
+            queue.context.key_pool.set_placed(entry.attempt, &queue.path, *order);
+        }
         _ => queue.context.key_pool.release_if_unused(entry.attempt),
     }
     enqueued
@@ -324,7 +326,11 @@ async fn try_create_entry(
     let outcome = match own.kvs().first() {
         Some(kv) => {
             let stored = layout.read(kv).filter(|stored| stored.attempt == entry.attempt);
-            let stored = stored.ok_or_else(|| corrupt(WHAT))?;
+            let Some(stored) = stored else {
+                // A restore has brought back an earlier entry. The next attempt gets another key.
+                queue.context.key_pool.retire(entry.attempt);
+                return Err(withdrawn_error(entry.attempt));
+            };
             queue.replica_task.replica().require_revision(stored.modified);
             let contenders =
                 (sample.count() == 1).then(|| Contenders::single(entry.attempt, stored.created, stored.mode));

@@ -11,6 +11,8 @@
 //!    arrive, and would create or delete the key of another entry.
 //! 3. Deletions by other sessions, notifications and writes under a lock compare the entry's create
 //!    revision, so they never match a reused key.
+//! 4. A restore can bring back a deleted entry under a free number. An enqueue that finds such an
+//!    entry [retires](KeyPool::retire) the number.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};
@@ -18,7 +20,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use leasehold_core::sync::Mutex;
-use leasehold_core::{AttemptId, BackendError, BackendErrorKind};
+use leasehold_core::{AttemptId, BackendError, BackendErrorKind, KeyPath, OwnEntry};
 
 /// The suffix of an entry key: `<session>-<number>`, in hexadecimal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,8 +67,9 @@ struct PoolState {
 
 struct Allocation {
     slot: KeySlot,
-    /// The entry's order, once known.
-    order: Option<u64>,
+    /// The entry's queue and order, once the entry exists.
+    placed: Option<(KeyPath, u64)>,
+    is_retired: bool,
     /// The number of requests without a reply so far.
     unanswered: usize,
 }
@@ -89,7 +92,7 @@ impl KeyPool {
                 |Reverse(number)| number,
             );
             let slot = KeySlot { session: self.session, number };
-            Allocation { slot, order: None, unanswered: 0 }
+            Allocation { slot, placed: None, is_retired: false, unanswered: 0 }
         });
         allocated.slot
     }
@@ -97,12 +100,32 @@ impl KeyPool {
     /// Returns the attempt's slot and, if known, its entry's order.
     pub(crate) fn get(&self, attempt: AttemptId) -> Option<(KeySlot, Option<u64>)> {
         let state = self.state.lock();
-        state.allocated.get(&attempt).map(|allocated| (allocated.slot, allocated.order))
+        state
+            .allocated
+            .get(&attempt)
+            .map(|allocated| (allocated.slot, allocated.placed.as_ref().map(|(_, order)| *order)))
     }
 
-    pub(crate) fn set_order(&self, attempt: AttemptId, order: u64) {
+    pub(crate) fn set_placed(&self, attempt: AttemptId, queue: &KeyPath, order: u64) {
         if let Some(allocated) = self.state.lock().allocated.get_mut(&attempt) {
-            allocated.order = Some(order);
+            allocated.placed = Some((queue.clone(), order));
+        }
+    }
+
+    /// Returns the entries that this session has created and not deleted, with their slots.
+    pub(crate) fn placed(&self) -> Vec<(KeySlot, OwnEntry)> {
+        let state = self.state.lock();
+        let entry = |(attempt, allocated): (&AttemptId, &Allocation)| {
+            let (queue, _) = allocated.placed.clone()?;
+            Some((allocated.slot, OwnEntry { queue, attempt: *attempt }))
+        };
+        state.allocated.iter().filter_map(entry).collect()
+    }
+
+    /// Prevents the reuse of the attempt's number.
+    pub(crate) fn retire(&self, attempt: AttemptId) {
+        if let Some(allocated) = self.state.lock().allocated.get_mut(&attempt) {
+            allocated.is_retired = true;
         }
     }
 
@@ -144,6 +167,7 @@ impl KeyPool {
         let mut state = self.state.lock();
         if let Some(allocated) = state.allocated.remove(&attempt)
             && allocated.unanswered == 0
+            && !allocated.is_retired
         {
             state.free.push(Reverse(allocated.slot.number));
         }

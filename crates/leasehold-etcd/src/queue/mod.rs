@@ -15,8 +15,8 @@ use bytes::Bytes;
 use etcd_client::{Compare, CompareOp, GetOptions, KeyValue, PutOptions, TxnOp, TxnOpResponse};
 use leasehold_core::sync::Mutex;
 use leasehold_core::{
-    AttemptId, BackendError, BackendErrorKind, EnqueueOutcome, EnqueueStatus, Entry, Mode, NewEntry, Queue,
-    UpdateEntry, UpdateEntryOutcome, VisitContenders, WatchTarget, WithdrawOutcome,
+    AttemptId, BackendError, BackendErrorKind, EnqueueOutcome, EnqueueStatus, Entry, KeyPath, Mode, NewEntry,
+    Queue, UpdateEntry, UpdateEntryOutcome, VisitContenders, WatchTarget, WithdrawOutcome,
 };
 use tokio::time::timeout;
 
@@ -31,6 +31,7 @@ use crate::session::SessionContext;
 
 pub(crate) struct EtcdQueue {
     pub(crate) context: Arc<SessionContext>,
+    path: KeyPath,
     /// Shared by all handles of the queue, like `head_waiters`.
     pub(crate) replica_task: Arc<QueueReplicaTask>,
     pub(crate) head_waiters: Arc<HeadWaiters>,
@@ -78,11 +79,13 @@ enum WaitMode {
 impl EtcdQueue {
     pub(crate) fn new(
         context: Arc<SessionContext>,
+        path: KeyPath,
         replica_task: Arc<QueueReplicaTask>,
         head_waiters: Arc<HeadWaiters>,
     ) -> Self {
         Self {
             context,
+            path,
             replica_task,
             wait_mode: Mutex::default(),
             _handle: head_waiters.handle(),
@@ -358,10 +361,14 @@ impl Queue for EtcdQueue {
     async fn entry(&self, attempt: AttemptId) -> Result<Option<Entry>, BackendError> {
         const WHAT: &str = "read of an entry";
         let (context, layout) = (&self.context, self.layout());
-        let own = own_entry_key(context, layout, attempt);
-        let is_own = own.is_some() && !layout.is_foreign();
-        let mut found = match own {
-            Some(EntryKey { key, .. }) => context
+        // A waiter in a long queue reads its predecessor without a listing.
+        let key = match own_entry_key(context, layout, attempt) {
+            Some(own) => Some(own.key),
+            None => self.head_waiters.slot_of_predecessor(attempt).map(|slot| layout.entry_key(slot).into()),
+        };
+        let is_certain = key.is_some() && !layout.is_foreign();
+        let mut found = match key {
+            Some(key) => context
                 .connection
                 .call(WHAT, Idempotency::ReadOnly, |server| {
                     let (mut kv, key) = (server.kv.clone(), key.clone());
@@ -373,7 +380,7 @@ impl Queue for EtcdQueue {
                 .find(|kv| layout.attempt_of(kv) == Some(attempt)),
             None => None,
         };
-        if found.is_none() && !is_own {
+        if found.is_none() && !is_certain {
             found = find_entry(context, layout, WHAT, attempt).await?;
         }
         let entry = found.as_ref().and_then(|kv| layout.read(kv)).map(as_entry);
@@ -392,5 +399,10 @@ impl Queue for EtcdQueue {
             self.replica_task.replica().require_revision(newest);
         }
         Ok(entries)
+    }
+
+    async fn reload(&self) {
+        self.head_waiters.forget_predecessors();
+        self.replica_task.reload().await;
     }
 }

@@ -34,6 +34,7 @@
 //! lease was revoked.
 
 pub(crate) mod key;
+mod own_entries;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,8 +44,8 @@ use etcd_client::{Compare, Error, Txn, TxnOp};
 use leasehold_core::replica::PathCache;
 use leasehold_core::{
     BackendError, BackendErrorKind, Backoff, Clock, KeyPath, Kind, LivenessCell, LossReason, Namespace,
-    Queue, RegisterWrite, RegisterWriteOutcome, Session, SessionTasks, VersionedValue, keep_renewed,
-    renewal_timeout,
+    OwnEntry, Queue, RegisterWrite, RegisterWriteOutcome, Session, SessionTasks, VersionedValue,
+    keep_renewed, renewal_timeout,
 };
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
@@ -118,7 +119,7 @@ impl EtcdSession {
         let SessionContext { connection, lease, liveness, key, .. } = &context;
         let tasks = SessionTasks::new(liveness);
         let (watch_mux, task) = WatchMux::new(connection.clone());
-        tasks.spawn(task.run());
+        tasks.spawn(task.run(liveness.clone()));
         let replica_context =
             ReplicaContext { connection: connection.clone(), watch_mux, closing: tasks.closing().clone() };
         tasks.spawn(lease.keep_renewed(connection.clone(), liveness.clone(), key.clone()));
@@ -164,7 +165,7 @@ impl Session for EtcdSession {
         let head_waiters = self
             .head_waiters
             .get_or_insert_with(path, || HeadWaiters::new(self.replica_context.clone(), layout()));
-        Arc::new(EtcdQueue::new(self.context.clone(), replica_task, head_waiters))
+        Arc::new(EtcdQueue::new(self.context.clone(), path.clone(), replica_task, head_waiters))
     }
 
     async fn queues(&self, kind: Kind) -> Result<Vec<KeyPath>, BackendError> {
@@ -186,6 +187,10 @@ impl Session for EtcdSession {
         Ok(paths)
     }
 
+    async fn own_entries(&self) -> Result<Vec<OwnEntry>, BackendError> {
+        own_entries::list(&self.context).await
+    }
+
     async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
         register::read(&self.context.connection, register).await
     }
@@ -204,6 +209,12 @@ impl Session for EtcdSession {
         let replica_task =
             self.registers.get_or_insert_with(register, || self.replica_context.register(register.as_str()));
         replica_task.handle().changed(seen).await.map(drop)
+    }
+
+    async fn reload_register(&self, register: &KeyPath) {
+        if let Some(replica_task) = self.registers.find(register) {
+            replica_task.reload().await;
+        }
     }
 
     async fn close(&self) {

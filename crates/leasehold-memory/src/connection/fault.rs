@@ -31,6 +31,8 @@ pub enum Operation {
     Entries,
     /// `Session::queues`.
     Queues,
+    /// `Session::own_entries`, which a coordinator calls three times per TTL.
+    OwnEntries,
     /// `Session::read`.
     Read,
     /// `Session::write`.
@@ -52,6 +54,7 @@ impl fmt::Display for Operation {
             Operation::UpdateEntry => "publish",
             Operation::Entries => "entries",
             Operation::Queues => "queues",
+            Operation::OwnEntries => "own_entries",
             Operation::Read => "read",
             Operation::Write => "write",
             Operation::RegisterChanged => "register_changed",

@@ -27,7 +27,7 @@ use std::time::Duration;
 
 use leasehold_core::sync::Mutex as SyncMutex;
 use leasehold_core::{BackendError, BackendErrorKind, renewal_timeout};
-use tokio::sync::{Mutex, mpsc, watch};
+use tokio::sync::{Mutex, Notify, mpsc, watch};
 use tokio::time::timeout;
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{AsyncMessage, Client, Config, Error, NoTls, Row};
@@ -103,6 +103,7 @@ pub(crate) struct Connection {
     /// The number of connection attempts so far.
     connect_count: Mutex<u64>,
     discarded_up_to: watch::Sender<u64>,
+    reconnected: Notify,
 }
 
 #[derive(Default)]
@@ -125,6 +126,7 @@ impl Connection {
             current: SyncMutex::default(),
             connect_count: Mutex::default(),
             discarded_up_to: watch::Sender::default(),
+            reconnected: Notify::new(),
         }
     }
 
@@ -201,7 +203,15 @@ impl Connection {
         let connected = connected.map_err(|_| self.not_connected_error(what))?;
         let server = Arc::new(connected.map_err(|error| dial_error(what, &self.destination.name, error))?);
         *self.current.lock() = Some(server.clone());
+        if *made > 1 {
+            self.reconnected.notify_one();
+        }
         Ok(server)
+    }
+
+    /// Waits for a reconnection since the previous wait ended. For a single task.
+    pub(crate) async fn wait_reconnected(&self) {
+        self.reconnected.notified().await;
     }
 
     /// Waits until the connection of this generation is discarded.

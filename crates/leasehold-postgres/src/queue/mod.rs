@@ -207,4 +207,8 @@ impl Queue for PostgresQueue {
         }
         Ok(entries)
     }
+
+    async fn reload(&self) {
+        self.replica_task.reload().await;
+    }
 }

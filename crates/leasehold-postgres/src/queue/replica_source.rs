@@ -8,7 +8,6 @@
 //!    number.
 //! 2. A listing takes the same lock in shared mode. So its revision separates the listed changes
 //!    from later notifications.
-//! 3. A [sweep](crate::session::expiry_sweep) finds changes without a notification.
 
 use std::sync::Arc;
 use std::time::Duration;

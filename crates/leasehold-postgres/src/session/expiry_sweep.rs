@@ -1,19 +1,19 @@
-//! Removes expired sessions, and finds rows deleted without firing the triggers.
+//! Removes expired sessions.
 //!
 //! PostgreSQL deletes nothing by itself. A sweep removes each expired session in its own
-//! transaction, and triggers publish the removed entries. The sweep then asks which watched entries
-//! are missing, and when the next session may expire. The
+//! transaction, and triggers publish the removed entries. If a queue is watched, the sweep then
+//! asks when the next session may expire. The
 //! [`ExpirySweeper`](leasehold_core::replica::ExpirySweeper) sets the schedule.
 
 use std::time::Duration;
 
 use leasehold_core::BackendError;
-use leasehold_core::replica::{PathCache, ReplicaSource};
+use leasehold_core::replica::PathCache;
 
-use crate::connection::{Call, Connection, text, texts};
+use crate::connection::{Call, Connection, text};
 use crate::error::{Idempotency, corrupt};
 use crate::queue::codec::column;
-use crate::queue::replica_source::{QueueReplicaTask, RegisterReplicaTask, delay_from_millis};
+use crate::queue::replica_source::{QueueReplicaTask, delay_from_millis};
 use crate::session::SessionContext;
 
 const WHAT: &str = "removal of expired sessions";
@@ -37,34 +37,14 @@ pub(crate) async fn delete_expired_sessions(
 pub(crate) async fn sweep(
     context: &SessionContext,
     queues: &PathCache<QueueReplicaTask>,
-    registers: &PathCache<RegisterReplicaTask>,
 ) -> Result<Option<Duration>, BackendError> {
     delete_expired_sessions(&context.connection, context.connection.request_timeout()).await?;
-    let mut watched = Vec::new();
-    for queue in queues.running() {
-        watched.extend(queue.replica().watched().into_iter().map(|attempt| (queue.clone(), attempt)));
+    if !queues.is_any_running() {
+        return Ok(None);
     }
-    let mut next = None;
-    if !watched.is_empty() {
-        let paths: Vec<&str> = watched.iter().map(|(queue, _)| queue.source().path()).collect();
-        let attempts: Vec<String> = watched.iter().map(|(_, attempt)| attempt.to_string()).collect();
-        let statement = "SELECT gone, expires_in_ms FROM leasehold.look($1, $2, $3)";
-        let args = &[texts(&paths), texts(&attempts), text(&context.id)];
-        let rows = context
-            .connection
-            .run(&Call { what: WHAT, effect: Idempotency::ReadOnly, statement, args })
-            .await?;
-        let row = rows.first().ok_or_else(|| corrupt(WHAT))?;
-        // The indexes start at 1.
-        for number in column::<Vec<i32>>(row, 0, WHAT)? {
-            let at = usize::try_from(number).ok().and_then(|number| number.checked_sub(1));
-            let (queue, attempt) = at.and_then(|at| watched.get(at)).ok_or_else(|| corrupt(WHAT))?;
-            queue.replica().remove_entry(*attempt);
-        }
-        next = delay_from_millis(column(row, 1, WHAT)?);
-    }
-    for register in registers.running() {
-        register.replica().refresh(register.source().load().await?);
-    }
-    Ok(next)
+    let statement = "SELECT ceil(extract(epoch FROM min(expires_at) - clock_timestamp()) * 1000)::bigint \
+         FROM leasehold.sessions WHERE id <> $1";
+    let call = Call { what: WHAT, effect: Idempotency::ReadOnly, statement, args: &[text(&context.id)] };
+    let rows = context.connection.run(&call).await?;
+    Ok(delay_from_millis(column(rows.first().ok_or_else(|| corrupt(WHAT))?, 0, WHAT)?))
 }

@@ -11,10 +11,10 @@
 //! 3. No function recreates the row or extends an expired row, so an ended session never returns.
 //! 4. Every write of a session first locks the row, so the session is not removed meanwhile.
 //!
-//! **Ownership.** [`PostgresSession`] owns three [tasks](SessionTasks): renewals, subscriptions and
-//! [sweeps](crate::session::expiry_sweep). They end when the session is closed, dropped or lost,
-//! and each waiter then gets an error. Queues and registers keep only a [`SessionContext`], so
-//! their handles do not keep the session or its tasks alive.
+//! **Ownership.** [`PostgresSession`] owns four [tasks](SessionTasks): renewals, subscriptions,
+//! [sweeps](crate::session::expiry_sweep) and the report of reconnections. They end when the
+//! session is closed, dropped or lost, and each waiter then gets an error. Queues and registers
+//! keep only a [`SessionContext`], so their handles do not keep the session or its tasks alive.
 //!
 //! **Two connections.** Requests on `SessionContext::connection` run in order and may wait for a
 //! queue's lock. Renewals and notifications use a second connection, which never waits for such a
@@ -31,8 +31,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use leasehold_core::replica::{ExpirySweeper, PathCache, Subscriptions};
 use leasehold_core::{
-    BackendError, Backoff, KeyPath, Kind, LivenessCell, LossReason, Namespace, Queue, RegisterWrite,
-    RegisterWriteOutcome, Session, SessionTasks, VersionedValue, keep_renewed, renewal_timeout,
+    BackendError, Backoff, KeyPath, Kind, LivenessCell, LossReason, Namespace, OwnEntry, Queue,
+    RegisterWrite, RegisterWriteOutcome, Session, SessionTasks, VersionedValue, keep_renewed,
+    renewal_timeout,
 };
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{sleep, timeout};
@@ -106,7 +107,7 @@ pub(crate) struct PostgresSession {
     namespace: Namespace,
     replica_context: ReplicaContext,
     queues: Arc<PathCache<QueueReplicaTask>>,
-    registers: Arc<PathCache<RegisterReplicaTask>>,
+    registers: PathCache<RegisterReplicaTask>,
     tasks: SessionTasks,
 }
 
@@ -121,13 +122,23 @@ impl PostgresSession {
         let subscriber = PostgresSubscriber::new(watch.clone(), notifications);
         let (subscriptions, served) = Subscriptions::new(subscriber, renew_now.clone());
         tasks.spawn(served);
-        let (queues, registers) =
-            (Arc::<PathCache<QueueReplicaTask>>::default(), Arc::<PathCache<RegisterReplicaTask>>::default());
-        let sweeper = Arc::new(ExpirySweeper::default());
+        let (queues, sweeper) =
+            (Arc::<PathCache<QueueReplicaTask>>::default(), Arc::new(ExpirySweeper::default()));
         tasks.spawn({
-            let (context, sweeper) = (context.clone(), sweeper.clone());
-            let (queues, registers) = (queues.clone(), registers.clone());
-            async move { sweeper.run(context.ttl, || sweep(&context, &queues, &registers)).await }
+            let (context, sweeper, queues) = (context.clone(), sweeper.clone(), queues.clone());
+            async move { sweeper.run(context.ttl, || sweep(&context, &queues)).await }
+        });
+        tasks.spawn({
+            let (context, watch) = (context.clone(), watch.clone());
+            async move {
+                loop {
+                    tokio::select! {
+                        () = context.connection.wait_reconnected() => {}
+                        () = watch.wait_reconnected() => {}
+                    }
+                    context.liveness.mark_reconnected();
+                }
+            }
         });
         let renewed = context.clone();
         tasks.spawn(async move {
@@ -137,7 +148,7 @@ impl PostgresSession {
         });
         let closing = tasks.closing().clone();
         let replica_context = ReplicaContext { context: context.clone(), subscriptions, sweeper, closing };
-        Self { context, namespace, replica_context, queues, registers, tasks }
+        Self { context, namespace, replica_context, queues, registers: PathCache::default(), tasks }
     }
 }
 
@@ -178,6 +189,21 @@ impl Session for PostgresSession {
         Ok(paths)
     }
 
+    async fn own_entries(&self) -> Result<Vec<OwnEntry>, BackendError> {
+        const WHAT: &str = "listing of the session's entries";
+        let statement = "SELECT queue, attempt FROM leasehold.entries WHERE session = $1";
+        let call =
+            Call { what: WHAT, effect: Idempotency::ReadOnly, statement, args: &[text(&self.context.id)] };
+        let rows = self.context.connection.run(&call).await?;
+        let mut entries = Vec::with_capacity(rows.len());
+        for row in &rows {
+            let queue = KeyPath::parse_queue(&self.namespace, column(row, 0, WHAT)?);
+            let attempt = column::<&str>(row, 1, WHAT)?.parse().ok();
+            entries.extend(queue.zip(attempt).map(|(queue, attempt)| OwnEntry { queue, attempt }));
+        }
+        Ok(entries)
+    }
+
     async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
         register::read(&self.context, register).await
     }
@@ -194,6 +220,12 @@ impl Session for PostgresSession {
         let replica_task =
             self.registers.get_or_insert_with(register, || self.replica_context.register(register));
         replica_task.handle().changed(seen).await.map(drop)
+    }
+
+    async fn reload_register(&self, register: &KeyPath) {
+        if let Some(replica_task) = self.registers.find(register) {
+            replica_task.reload().await;
+        }
     }
 
     async fn close(&self) {

@@ -7,6 +7,7 @@ pub(crate) mod replica_source;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use futures::future::join_all;
 use leasehold_core::{
     AttemptId, BackendError, BackendErrorKind, Contenders, EnqueueOutcome, EnqueueStatus, Entry, KeyPath,
     NewEntry, Queue, UpdateEntry, UpdateEntryOutcome, VisitContenders, WatchTarget, WithdrawOutcome,
@@ -57,7 +58,7 @@ impl RedisQueue {
         }
     }
 
-    /// Removes an entry from the full replica. Only messages and sweeps update the predecessor
+    /// Removes an entry from the full replica. Only messages and loads update the predecessor
     /// replica, which must learn the new predecessor in the same step.
     fn mark_deleted(&self, attempt: AttemptId) {
         if let Some(replica_task) = self.replicas.find(&self.path, ReplicaScope::Queue) {
@@ -174,7 +175,6 @@ impl Queue for RedisQueue {
         let text = attempt.to_string();
         let more = [text.as_bytes(), flag(certainty == EnqueueStatus::Unknown)];
         let reply = self.run(WHAT, Idempotency::AtMostOnce, &scripts::WITHDRAW, &more).await?;
-        self.context.withdrawals.add(attempt, self.context.ttl);
         match reply.first().map(Vec::as_slice) {
             Some(b"removed") => {
                 self.require_revision(number(&reply, 1, WHAT)?, is_own(&reply, 2));
@@ -241,5 +241,12 @@ impl Queue for RedisQueue {
             self.require_revision(newest, false);
         }
         Ok(entries)
+    }
+
+    async fn reload(&self) {
+        let scopes = [ReplicaScope::Queue, ReplicaScope::Predecessors];
+        let tasks: Vec<_> =
+            scopes.into_iter().filter_map(|scope| self.replicas.find(&self.path, scope)).collect();
+        join_all(tasks.iter().map(|task| task.reload())).await;
     }
 }

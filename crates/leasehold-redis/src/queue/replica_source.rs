@@ -3,7 +3,7 @@
 //! Each change of an entry is published with a new sequence number. Messages of a channel arrive in
 //! order. A full replica receives all changes of its queue. A predecessor replica uses a channel of
 //! the session, with only the session's entries and their predecessors. So a release notifies a
-//! single waiting session. A [sweep](crate::session::expiry_sweep) finds unpublished changes.
+//! single waiting session.
 
 use std::sync::Arc;
 
@@ -81,9 +81,9 @@ impl QueueReplicas {
         self.by_scope(scope).find(path)
     }
 
-    /// Returns the replicas currently being updated.
-    pub(crate) fn active(&self) -> Vec<Arc<QueueReplicaTask>> {
-        [self.queue.running(), self.predecessors.running()].concat()
+    /// Returns `true` if a replica is being updated.
+    pub(crate) fn is_any_running(&self) -> bool {
+        self.queue.is_any_running() || self.predecessors.is_any_running()
     }
 
     fn by_scope(&self, scope: ReplicaScope) -> &PathCache<QueueReplicaTask> {
@@ -99,12 +99,6 @@ pub(crate) struct QueueSource {
     replica_context: ReplicaContext,
     name: String,
     scope: ReplicaScope,
-}
-
-impl QueueSource {
-    pub(crate) fn scope(&self) -> ReplicaScope {
-        self.scope
-    }
 }
 
 impl ReplicaSource for QueueSource {

@@ -28,13 +28,13 @@ scripts! {
     CLOSE = "prelude", "close";
     ENQUEUE = "enqueue_alone", "prelude", "enqueue";
     WITHDRAW = "withdraw_alone", "prelude", "withdraw";
-    REDELETE = "prelude", "redelete";
     UPDATE_ENTRY = "prelude", "update_entry";
     LOAD = "prelude", "expiry", "load";
     PREDECESSOR = "prelude", "expiry", "predecessor";
     ENTRY = "prelude", "entry";
     ENTRIES = "prelude", "expiry", "entries";
-    CHECK = "prelude", "expiry", "check";
+    SWEEP = "prelude", "expiry", "sweep";
+    OWN_ENTRIES = "prelude", "own_entries";
     QUEUES = "prelude", "expiry", "queues";
     WRITE = "prelude", "write";
     VERSION = "prelude", "version";

@@ -14,17 +14,15 @@
 //! argument. The crate documentation lists the remedies.
 //!
 //! **Ownership.** [`RedisSession`] owns four [tasks](SessionTasks): renewals, subscriptions,
-//! [sweeps](crate::session::expiry_sweep) and [repeated
-//! withdrawals](crate::session::recent_withdrawals). They end when the session is closed, dropped
-//! or lost, and each waiter then gets an error. Queues and registers keep only a
-//! [`SessionContext`], so their handles do not keep the session or its tasks alive.
+//! [sweeps](crate::session::expiry_sweep) and the report of reconnections. They end when the
+//! session is closed, dropped or lost, and each waiter then gets an error. Queues and registers
+//! keep only a [`SessionContext`], so their handles do not keep the session or its tasks alive.
 //!
 //! **Closing.** `close` ends the liveness first, so no guard considers a lock held when the script
 //! releases it. If `close` is cancelled, the session expires, and the namespace's next sweep
 //! removes its entries.
 
 pub(crate) mod expiry_sweep;
-pub(crate) mod recent_withdrawals;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,21 +30,24 @@ use std::time::Duration;
 use async_trait::async_trait;
 use leasehold_core::replica::{ExpirySweeper, PathCache, Subscriptions};
 use leasehold_core::{
-    BackendError, Backoff, KeyPath, Kind, LivenessCell, LossReason, Namespace, Queue, RegisterWrite,
-    RegisterWriteOutcome, Session, SessionTasks, VersionedValue, keep_renewed, renewal_timeout,
+    BackendError, Backoff, KeyPath, Kind, LivenessCell, LossReason, Namespace, OwnEntry, Queue,
+    RegisterWrite, RegisterWriteOutcome, Session, SessionTasks, VersionedValue, keep_renewed,
+    renewal_timeout,
 };
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use self::expiry_sweep::sweep;
-use self::recent_withdrawals::RecentWithdrawals;
 use crate::connection::subscriber::RedisSubscriber;
 use crate::connection::{Call, Connection, Reply};
-use crate::error::Idempotency;
+use crate::error::{Idempotency, corrupt};
 use crate::queue::RedisQueue;
 use crate::queue::keys::Keyspace;
 use crate::queue::replica_source::{QueueReplicas, RegisterReplicaTask, ReplicaContext};
 use crate::{register, scripts};
+
+/// The entries per script when listing the session's entries. A script blocks the server.
+const PAGE_SIZE: &str = "500";
 
 /// State shared by the queues of a session.
 pub(crate) struct SessionContext {
@@ -55,7 +56,6 @@ pub(crate) struct SessionContext {
     pub(crate) id: String,
     pub(crate) ttl: Duration,
     pub(crate) liveness: Arc<LivenessCell>,
-    pub(crate) withdrawals: RecentWithdrawals,
 }
 
 impl SessionContext {
@@ -111,7 +111,7 @@ pub(crate) struct RedisSession {
     namespace: Namespace,
     replica_context: Arc<ReplicaContext>,
     queues: Arc<QueueReplicas>,
-    registers: Arc<PathCache<RegisterReplicaTask>>,
+    registers: PathCache<RegisterReplicaTask>,
     tasks: SessionTasks,
 }
 
@@ -124,16 +124,18 @@ impl RedisSession {
         let subscriber = RedisSubscriber::new(context.connection.clone(), confirm_timeout);
         let (subscriptions, served) = Subscriptions::new(subscriber, renew_now.clone());
         tasks.spawn(served);
-        let (queues, registers) =
-            (Arc::<QueueReplicas>::default(), Arc::<PathCache<RegisterReplicaTask>>::default());
-        let sweeper = Arc::new(ExpirySweeper::default());
+        let (queues, sweeper) = (Arc::<QueueReplicas>::default(), Arc::new(ExpirySweeper::default()));
         tasks.spawn({
-            let (context, sweeper) = (context.clone(), sweeper.clone());
-            let (queues, registers) = (queues.clone(), registers.clone());
-            async move { sweeper.run(context.ttl, || sweep(&context, &queues, &registers)).await }
+            let (context, sweeper, queues) = (context.clone(), sweeper.clone(), queues.clone());
+            async move { sweeper.run(context.ttl, || sweep(&context, &queues)).await }
         });
-        let kept = context.clone();
-        tasks.spawn(async move { recent_withdrawals::reapply_after_reconnect(&kept).await });
+        let (reconnected, mut generation) = (context.clone(), context.connection.generation());
+        tasks.spawn(async move {
+            loop {
+                generation = reconnected.connection.wait_reconnected(generation).await;
+                reconnected.liveness.mark_reconnected();
+            }
+        });
         let renewed = context.clone();
         tasks.spawn(async move {
             let ttl = renewed.ttl;
@@ -142,7 +144,7 @@ impl RedisSession {
         let closing = tasks.closing().clone();
         let replica_context =
             Arc::new(ReplicaContext { context: context.clone(), subscriptions, sweeper, closing });
-        Self { context, namespace, replica_context, queues, registers, tasks }
+        Self { context, namespace, replica_context, queues, registers: PathCache::default(), tasks }
     }
 }
 
@@ -178,6 +180,29 @@ impl Session for RedisSession {
         Ok(paths)
     }
 
+    async fn own_entries(&self) -> Result<Vec<OwnEntry>, BackendError> {
+        const WHAT: &str = "listing of the session's entries";
+        let parse = |member: &Vec<u8>| {
+            let (queue, attempt) = std::str::from_utf8(member).ok()?.rsplit_once('/')?;
+            let queue =
+                KeyPath::parse_queue(&self.namespace, &format!("{}/{queue}", self.namespace.as_str()))?;
+            Some(OwnEntry { queue, attempt: attempt.parse().ok()? })
+        };
+        let (keys, script) = (self.context.keyspace.script_keys(), &scripts::OWN_ENTRIES);
+        let (mut entries, mut cursor) = (Vec::new(), Vec::new());
+        loop {
+            let args = self.context.args(&[&cursor, PAGE_SIZE.as_bytes()]);
+            let call = Call { what: WHAT, effect: Idempotency::ReadOnly, script, keys: &keys, args: &args };
+            let reply = self.context.run(&call).await?;
+            let [next, members @ ..] = reply.as_slice() else { return Err(corrupt(WHAT)) };
+            entries.extend(members.iter().filter_map(parse));
+            match next.strip_prefix(b":") {
+                Some(next) if *next > *cursor => cursor = next.to_vec(),
+                _ => return Ok(entries),
+            }
+        }
+    }
+
     async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
         register::read(&self.context, register).await
     }
@@ -195,6 +220,12 @@ impl Session for RedisSession {
         let replica_task =
             self.registers.get_or_insert_with(register, || self.replica_context.register(register));
         replica_task.handle().changed(seen).await.map(drop)
+    }
+
+    async fn reload_register(&self, register: &KeyPath) {
+        if let Some(replica_task) = self.registers.find(register) {
+            replica_task.reload().await;
+        }
     }
 
     async fn close(&self) {

@@ -113,6 +113,10 @@ impl TestService for ForeignLayoutService {
 /// Puts the queues of a backend into this client layout.
 impl BackendHooks for ClientLayout {
     fn queue(&self, session: &Arc<dyn Session>, path: &KeyPath) -> Arc<dyn Queue> {
+        // The backend lists its entries by their real paths.
+        if path.foreign_layout().is_some() {
+            return session.queue(path);
+        }
         let (namespace, kind, _) = parts(path);
         let namespace = Namespace::parse(namespace).expect("a valid namespace");
         // Only the etcd layout allows a path without a leading slash.

@@ -309,7 +309,10 @@ impl ZooKeeperQueue {
         request: &Request<'_>,
         attempt: AttemptId,
     ) -> Result<Option<Entry>, BackendError> {
-        let mut found = self.locate_entry(request, attempt).await?;
+        let mut found = match self.reader.cache.newest().name_of(attempt) {
+            Some(name) if self.connection.attempts.status(attempt).is_none() => Some(name),
+            _ => self.locate_entry(request, attempt).await?,
+        };
         loop {
             let Some(name) = found else { return Ok(None) };
             if let Ok(entry) = self.read_entry(request, name).await? {
@@ -414,5 +417,9 @@ impl Queue for ZooKeeperQueue {
     async fn entries(&self) -> Result<Vec<Entry>, BackendError> {
         let request = self.connection.request("reading the queue")?;
         request.run(self.entries_within(&request)).await
+    }
+
+    async fn reload(&self) {
+        self.reader.cache.invalidate();
     }
 }

@@ -6,20 +6,21 @@ pub(crate) mod renewal;
 mod renewal_window;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::{StreamExt, TryStreamExt, stream};
 use leasehold_core::replica::PathCache;
 use leasehold_core::{
-    BackendError, KeyPath, Kind, LivenessCell, LossReason, Namespace, Queue, RegisterWrite,
-    RegisterWriteOutcome, Session, VersionedValue,
+    BackendError, BackendErrorKind, KeyPath, Kind, LivenessCell, LossReason, Namespace, OwnEntry, Queue,
+    RegisterWrite, RegisterWriteOutcome, Session, VersionedValue,
 };
 use zookeeper_client::Error;
 
 use crate::connection::{Connection, Request};
 use crate::queue::ZooKeeperQueue;
-use crate::queue::layout::Directory;
+use crate::queue::layout::{Directory, parse_node};
 use crate::queue::listing::Children;
 use crate::register;
 
@@ -31,11 +32,19 @@ pub(crate) struct ZooKeeperSession {
     namespace: Namespace,
     ttl: Duration,
     queues: PathCache<ZooKeeperQueue>,
+    /// `false` once the server has refused the listing. ZooKeeper 3.5 then also disconnects.
+    lists_ephemerals: AtomicBool,
 }
 
 impl ZooKeeperSession {
     pub(crate) fn new(connection: Arc<Connection>, namespace: Namespace, ttl: Duration) -> Self {
-        Self { connection, namespace, ttl, queues: PathCache::default() }
+        Self {
+            connection,
+            namespace,
+            ttl,
+            queues: PathCache::default(),
+            lists_ephemerals: AtomicBool::new(true),
+        }
     }
 }
 
@@ -81,6 +90,22 @@ impl Session for ZooKeeperSession {
             .await
     }
 
+    async fn own_entries(&self) -> Result<Vec<OwnEntry>, BackendError> {
+        const WHAT: &str = "listing the session's entries";
+        if !self.lists_ephemerals.load(Ordering::Relaxed) {
+            return Err(BackendError::new(
+                BackendErrorKind::Unsupported,
+                format!("{WHAT}: needs ZooKeeper 3.6"),
+            ));
+        }
+        let request = self.connection.request(WHAT)?;
+        let nodes = request.run(async { request.read(request.client().list_ephemerals("/")).await }).await;
+        if nodes.as_ref().is_err_and(|error| error.kind() == BackendErrorKind::Unsupported) {
+            self.lists_ephemerals.store(false, Ordering::Relaxed);
+        }
+        Ok(nodes?.iter().filter_map(|node| parse_node(&self.namespace, node)).collect())
+    }
+
     async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
         register::read(&self.connection, register).await
     }
@@ -96,6 +121,9 @@ impl Session for ZooKeeperSession {
     async fn register_changed(&self, register: &KeyPath, seen: u64) -> Result<(), BackendError> {
         register::changed(&self.connection, register, seen).await
     }
+
+    /// Does nothing. A watch ends with its last waiter, and each new watch reads the register.
+    async fn reload_register(&self, _register: &KeyPath) {}
 
     async fn close(&self) {
         self.connection.shut_down(LossReason::ShutDown);

@@ -93,6 +93,7 @@ pub(crate) async fn keep_renewed(
                 touch_at = Instant::now() + longest_quiet(state);
                 if state == SessionState::SyncConnected {
                     (sync, sync_at, touch) = (None, Instant::now(), None);
+                    connection.liveness.mark_reconnected();
                 } else {
                     connection.liveness.mark_suspect();
                 }

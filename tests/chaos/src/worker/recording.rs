@@ -132,4 +132,8 @@ impl Queue for RecordingQueue {
     async fn entries(&self) -> Result<Vec<Entry>, BackendError> {
         self.inner.entries().await
     }
+
+    async fn reload(&self) {
+        self.inner.reload().await;
+    }
 }

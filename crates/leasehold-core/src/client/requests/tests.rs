@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 
 use super::*;
 use crate::client::coordinator::Coordinator;
-use crate::contract::backend::{Capabilities, LockBackend, Queue, Session, SessionOptions};
+use crate::contract::backend::{Capabilities, LockBackend, OwnEntry, Queue, Session, SessionOptions};
 use crate::contract::key_path::Kind;
 use crate::contract::session_deadline::LivenessCell;
 use crate::util::environment::Clock;
@@ -136,6 +136,10 @@ impl Session for ScriptedSession {
         unreachable!("registers only")
     }
 
+    async fn own_entries(&self) -> Result<Vec<OwnEntry>, BackendError> {
+        unreachable!("registers only")
+    }
+
     async fn read(&self, _register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
         let version = self.script.call().await?;
         Ok((version > 0).then_some(VersionedValue { value: Bytes::new(), version }))
@@ -152,6 +156,8 @@ impl Session for ScriptedSession {
     async fn register_changed(&self, _register: &KeyPath, _seen: u64) -> Result<(), BackendError> {
         self.script.call().await.map(drop)
     }
+
+    async fn reload_register(&self, _register: &KeyPath) {}
 
     async fn close(&self) {
         self.liveness.end(LossReason::ShutDown);

@@ -139,11 +139,13 @@ impl PartyView {
         version: u64,
     ) -> Result<(), BackendError> {
         tokio::select! {
-            changed = queue.changed(WatchTarget::Queue { revision }) => changed,
+            // If both waits have ended, the cached round must go.
+            biased;
             changed = live.session.register_changed(&self.register, version) => {
                 self.cached_round = None;
                 changed
             }
+            changed = queue.changed(WatchTarget::Queue { revision }) => changed,
         }
     }
 }

@@ -224,6 +224,19 @@ impl HeadWaiters {
         });
     }
 
+    /// Makes all waiters list the queue again.
+    pub(crate) fn forget_predecessors(&self) {
+        self.update_state(|state, wake_list| state.invalidate_predecessors(wake_list));
+    }
+
+    /// Returns the slot of `attempt`, if it is the direct predecessor of a waiter.
+    pub(crate) fn slot_of_predecessor(&self, attempt: AttemptId) -> Option<KeySlot> {
+        self.state.lock().entries.values().find_map(|own| match own.predecessor {
+            Predecessor::Exact(ahead, slot) if ahead.attempt == attempt => Some(slot),
+            _ => None,
+        })
+    }
+
     pub(crate) fn position(&self, attempt: AttemptId) -> QueuePosition {
         match self.state.lock().entries.get(&attempt) {
             None => QueuePosition::Untracked,

@@ -25,6 +25,7 @@ use std::sync::Arc;
 
 use leasehold_core::{
     AttemptId, BackendError, BackendErrorKind, ClientLayout, ForeignQueueLayout, KeyPath, Kind, Mode,
+    Namespace, OwnEntry,
 };
 use zookeeper_client::CreateMode;
 
@@ -50,6 +51,25 @@ impl Directory {
     pub(crate) fn path_of(&self, name: &NodeName) -> String {
         format!("{}/{}", self.path, self.layout.format_name(name))
     }
+}
+
+/// Returns the entry that the node at `path` is in some layout, if any.
+pub(crate) fn parse_node(namespace: &Namespace, path: &str) -> Option<OwnEntry> {
+    let (directory, child) = path.rsplit_once('/')?;
+    let in_queue = |queue: KeyPath| {
+        let found = Directory::of(&queue);
+        let name = found.layout.parse_entry(child).filter(|name| found.path_of(name) == path)?;
+        Some(OwnEntry { queue, attempt: name.attempt })
+    };
+    if let Some(queue) = KeyPath::parse_queue(namespace, directory.strip_prefix('/')?) {
+        return in_queue(queue);
+    }
+    // The entries of a semaphore are one level below its path.
+    let paths = [Some(directory), directory.rsplit_once('/').map(|(parent, _)| parent)];
+    let layouts = SUPPORTED_LAYOUTS.iter().map(|(client, kind)| ForeignQueueLayout::new(*client, *kind));
+    let candidates =
+        layouts.flat_map(|layout| paths.map(|path| KeyPath::verbatim(namespace, layout, path?).ok()));
+    candidates.flatten().find_map(in_queue)
 }
 
 /// The supported foreign layouts, for [`Capabilities`](leasehold_core::Capabilities).

@@ -1,0 +1,161 @@
+//! What a session believes: the attempts that own an entry, and the state that each wait saw.
+//!
+//! # Implementation
+//!
+//! 1. One lock protects the table. It is never held across an await or a wake-up.
+//! 2. An [`Ownership`] and a wait each remove their record when dropped.
+//! 3. A wait has a unique number. So a round that wakes a wait which has ended wakes no other wait.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio::sync::oneshot;
+
+use crate::contract::backend::{EnqueueStatus, Entry};
+use crate::contract::contenders::{AttemptId, AttemptIds, Mode};
+use crate::contract::key_path::KeyPath;
+use crate::util::sync::Mutex;
+
+/// The subject of a wait.
+#[derive(Debug, Clone)]
+pub(crate) enum Awaited {
+    /// An entry. A round ends the wait if the entry differs.
+    Entry(SeenEntry),
+    /// The whole queue. Each round ends the wait.
+    Queue,
+    /// A register. Each round ends the wait.
+    Register,
+}
+
+/// An entry as the caller of a wait last saw it. `None` matches anything.
+#[derive(Debug, Clone)]
+pub(crate) struct SeenEntry {
+    pub(super) attempt: AttemptId,
+    pub(super) mode: Mode,
+    pub(super) version: Option<u64>,
+    pub(super) value: Option<Bytes>,
+}
+
+impl SeenEntry {
+    pub(super) fn matches(&self, entry: &Entry) -> bool {
+        entry.mode == self.mode
+            && self.version.is_none_or(|version| version == entry.version)
+            && self.value.as_ref().is_none_or(|value| *value == entry.value)
+    }
+}
+
+/// A wait in progress.
+#[derive(Clone)]
+pub(super) struct Wait {
+    number: u64,
+    pub(super) path: Arc<KeyPath>,
+    pub(super) awaited: Awaited,
+}
+
+/// The beliefs of a session.
+pub(crate) struct Beliefs {
+    attempts: AttemptIds,
+    table: Mutex<BeliefTable>,
+}
+
+#[derive(Default)]
+struct BeliefTable {
+    has_enqueued: bool,
+    owned: BTreeMap<AttemptId, EnqueueStatus>,
+    waits: BTreeMap<u64, (Wait, oneshot::Sender<()>)>,
+    last_wait: u64,
+}
+
+/// A copy of the beliefs.
+pub(super) struct BeliefSnapshot {
+    /// `true` once the session has made an attempt. A failover can restore its entry at any time.
+    pub(super) has_enqueued: bool,
+    pub(super) owned: BTreeMap<AttemptId, EnqueueStatus>,
+    pub(super) waits: Vec<Wait>,
+}
+
+impl Beliefs {
+    pub(crate) fn new(attempts: AttemptIds) -> Self {
+        Self { attempts, table: Mutex::default() }
+    }
+
+    /// Starts a new attempt, which owns its entry until the returned value is dropped.
+    pub(crate) fn begin_attempt(self: &Arc<Self>) -> Ownership {
+        let attempt = self.attempts.next();
+        let mut table = self.table.lock();
+        table.has_enqueued = true;
+        table.owned.insert(attempt, EnqueueStatus::Confirmed);
+        Ownership { beliefs: self.clone(), attempt }
+    }
+
+    /// Waits until a round has reloaded `path`, because the caller's view may be outdated.
+    pub(crate) async fn wait_outdated(&self, path: Arc<KeyPath>, awaited: Awaited) {
+        let (wake, woken) = oneshot::channel();
+        let _registration = {
+            let mut table = self.table.lock();
+            table.last_wait += 1;
+            let number = table.last_wait;
+            table.waits.insert(number, (Wait { number, path, awaited }, wake));
+            WaitRegistration { beliefs: self, number }
+        };
+        // Dropping the sender is the wake-up.
+        let _ = woken.await;
+    }
+
+    pub(super) fn wake(&self, wait: &Wait) {
+        self.remove_wait(wait.number);
+    }
+
+    fn remove_wait(&self, number: u64) {
+        let removed = self.table.lock().waits.remove(&number);
+        // Wakes the waiting task, after the lock is released.
+        drop(removed);
+    }
+
+    /// Returns `true` if this session made the attempt, and the attempt has ended. Several sessions
+    /// can share a session of the service, so the service cannot tell their entries apart.
+    pub(super) fn is_orphan(&self, attempt: AttemptId) -> bool {
+        self.attempts.is_source_of(attempt) && !self.table.lock().owned.contains_key(&attempt)
+    }
+
+    pub(super) fn snapshot(&self) -> BeliefSnapshot {
+        let table = self.table.lock();
+        let waits = table.waits.values().map(|(wait, _)| wait.clone()).collect();
+        BeliefSnapshot { has_enqueued: table.has_enqueued, owned: table.owned.clone(), waits }
+    }
+}
+
+struct WaitRegistration<'a> {
+    beliefs: &'a Beliefs,
+    number: u64,
+}
+
+impl Drop for WaitRegistration<'_> {
+    fn drop(&mut self) {
+        self.beliefs.remove_wait(self.number);
+    }
+}
+
+/// An attempt's claim on its entry. After the drop, an entry of the attempt is an orphan.
+pub(crate) struct Ownership {
+    beliefs: Arc<Beliefs>,
+    attempt: AttemptId,
+}
+
+impl Ownership {
+    pub(crate) fn attempt(&self) -> AttemptId {
+        self.attempt
+    }
+
+    /// Records that an enqueue got no reply, and may still create an entry.
+    pub(crate) fn mark_enqueue_unknown(&self) {
+        self.beliefs.table.lock().owned.insert(self.attempt, EnqueueStatus::Unknown);
+    }
+}
+
+impl Drop for Ownership {
+    fn drop(&mut self) {
+        self.beliefs.table.lock().owned.remove(&self.attempt);
+    }
+}

@@ -1,0 +1,291 @@
+//! The task that compares what a session believes with the state at the service.
+//!
+//! A session can outlive a failover, a restore or a silent watch. The service then sends no event
+//! for what has changed. So notifications only make a wait fast, and this comparison makes it
+//! right. While the session lives and the service answers, within one TTL:
+//!
+//! 1. A holder whose entry is gone is told.
+//! 2. An *orphan* is removed: an entry of this session that no attempt owns.
+//! 3. A wait ends if the entry, queue or register differs from the state that its caller saw.
+//!
+//! # Implementation
+//!
+//! 1. Each session has one task. A *round* starts three times per TTL, soon after a failed round,
+//!    and after each reconnection. So an orphan is removed, and the waiter behind it is granted,
+//!    within two thirds of the TTL.
+//! 2. A round first copies the [`Beliefs`], and then sends its requests. So each reply is newer
+//!    than the beliefs that it is compared with. Without beliefs, a round sends nothing.
+//! 3. **A round never ends a hold and never grants.** After a difference, the round reloads the
+//!    backend's cache and wakes the wait. The caller then reads for itself, as after any wake-up.
+//!    So a stale or late reply costs only a read.
+//! 4. **A round removes only orphans.** An attempt is owned from before its first request until its
+//!    task has finished with the entry, and an attempt id is never used again. So an attempt that
+//!    is not owned *after* the reply will never be owned. A shutdown leaves entries to end with the
+//!    session: it sets `abandon` first, and a round checks `abandon` last.
+//! 5. **The cost does not grow with the locks held.** One listing shows which own entries exist.
+//!    Only [`HOLDS_READ_PER_ROUND`] of the held entries are also read, in rotation, which finds
+//!    release requests. See [`Reconciler::plan`] for the other reads.
+//! 6. A wait for a whole queue or a register ends in every round. After a restore, a version can
+//!    name a different state, so only the caller can compare. Registers come first: a double
+//!    barrier waits for both, and reads its register again only if that wait has ended.
+//! 7. A request can wait on a dead connection for longer than the TTL. So a second round may start
+//!    while the first is running. By steps 3 and 4, rounds do not disturb each other.
+//! 8. The task ends with the session or the shutdown. A dropped round leaves at most a withdrawal
+//!    of an orphan in flight.
+
+mod beliefs;
+mod session;
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::stream::{self, FuturesUnordered, StreamExt};
+use tokio::time::{Instant, sleep_until, timeout};
+use tokio_util::sync::CancellationToken;
+
+pub(crate) use self::beliefs::{Awaited, Beliefs, Ownership};
+use self::beliefs::{BeliefSnapshot, SeenEntry, Wait};
+pub(crate) use self::session::ReconciledSession;
+use crate::contract::backend::{EnqueueStatus, Entry, OwnEntry, Queue, Session};
+use crate::contract::backend_error::{BackendError, BackendErrorKind};
+use crate::contract::contenders::AttemptId;
+use crate::contract::key_path::KeyPath;
+use crate::contract::session_deadline::LossReason;
+use crate::util::sync::Mutex;
+
+/// The number of held entries that a round reads, although the listing shows that they exist.
+const HOLDS_READ_PER_ROUND: usize = 8;
+
+/// The number of entries in a queue above which one listing replaces the single reads.
+const MAX_SINGLE_READS: usize = 4;
+
+/// The number of paths that a round compares at the same time.
+const MAX_CONCURRENT_PATHS: usize = 32;
+
+const MAX_CONCURRENT_ROUNDS: usize = 2;
+
+/// Returns the time between two rounds.
+fn period(ttl: Duration) -> Duration {
+    // The upper limit keeps the arithmetic on instants from overflowing.
+    (ttl / 3).min(Duration::from_secs(3_600))
+}
+
+/// The task's state.
+pub(crate) struct Reconciler {
+    /// The backend's own session, whose calls record no beliefs.
+    session: Arc<dyn Session>,
+    beliefs: Arc<Beliefs>,
+    request_timeout: Duration,
+    abandon: CancellationToken,
+    /// The held entry that the rotation read last.
+    last_read_hold: Mutex<Option<AttemptId>>,
+}
+
+/// The work of a round for one queue.
+#[derive(Default)]
+struct QueuePlan<'a> {
+    /// The waits to end without a read.
+    outdated: Vec<&'a Wait>,
+    /// The waits to end if their entry differs.
+    to_compare: Vec<(&'a Wait, &'a SeenEntry)>,
+}
+
+impl Reconciler {
+    pub(crate) fn new(
+        session: Arc<dyn Session>,
+        beliefs: Arc<Beliefs>,
+        request_timeout: Duration,
+        abandon: CancellationToken,
+    ) -> Self {
+        Self { session, beliefs, request_timeout, abandon, last_read_hold: Mutex::default() }
+    }
+
+    /// Runs until the session is lost or a shutdown abandons it.
+    pub(crate) async fn run(self) {
+        let (liveness, period) = (self.session.liveness(), period(self.session.ttl()));
+        // The pause limits the rate of rounds while connections keep breaking.
+        let min_pause = period / 16;
+        let (mut started, mut due) = (None, Instant::now() + period);
+        let mut rounds = FuturesUnordered::new();
+        loop {
+            tokio::select! {
+                biased;
+                () = self.abandon.cancelled() => return,
+                _ = liveness.wait_loss_noticed() => return,
+                Some(outcome) = rounds.next() => match outcome {
+                    Err::<(), BackendError>(error) if error.kind() == BackendErrorKind::SessionLost => {
+                        liveness.end(LossReason::SessionEnded);
+                    }
+                    Err(error) if error.is_transient() => due = due.min(Instant::now() + period / 4),
+                    // A wait gets a permanent error from its own requests.
+                    Ok(()) | Err(_) => {}
+                },
+                () = liveness.wait_reconnected() => {
+                    due = due.min(started.map_or_else(Instant::now, |started| started + min_pause));
+                }
+                () = sleep_until(due), if rounds.len() < MAX_CONCURRENT_ROUNDS => {
+                    (started, due) = (Some(Instant::now()), Instant::now() + period);
+                    rounds.push(self.run_round());
+                }
+            }
+        }
+    }
+
+    async fn run_round(&self) -> Result<(), BackendError> {
+        let beliefs = self.beliefs.snapshot();
+        let listed = match beliefs.has_enqueued {
+            true => self.session.own_entries().await,
+            false => Ok(Vec::new()),
+        };
+        let listed = match listed {
+            Ok(listed) => Some(listed),
+            Err(error) if error.is_transient() || error.kind() == BackendErrorKind::SessionLost => {
+                return Err(error);
+            }
+            // The service refuses the listing, so the round reads each awaited entry.
+            Err(_) => None,
+        };
+        let mut registers = BTreeMap::<_, Vec<_>>::new();
+        for wait in beliefs.waits.iter().filter(|wait| matches!(wait.awaited, Awaited::Register)) {
+            registers.entry(&*wait.path).or_default().push(wait);
+        }
+        // Collected first: the compiler cannot prove that a stream over closures is `Send`.
+        let registers: Vec<_> =
+            registers.into_iter().map(|(path, waits)| self.reload_register(path, waits)).collect();
+        let plans = self.plan(&beliefs, listed.as_deref());
+        let queues: Vec<_> = plans.into_iter().map(|(path, plan)| self.compare_queue(path, plan)).collect();
+        let waits = async { run_all(registers).await.and(run_all(queues).await) };
+        // An attempt that was owned before the listing has probably been withdrawn since.
+        let unowned = listed.iter().flatten().filter(|entry| !beliefs.owned.contains_key(&entry.attempt));
+        let removals: Vec<_> = unowned.map(|entry| self.remove_if_orphan(entry)).collect();
+        let (compared, removed) = tokio::join!(waits, run_all(removals));
+        compared.and(removed)
+    }
+
+    async fn remove_if_orphan(&self, entry: &OwnEntry) -> Result<(), BackendError> {
+        if !self.beliefs.is_orphan(entry.attempt) || self.abandon.is_cancelled() {
+            return Ok(());
+        }
+        // If a late enqueue creates the entry again, the next round finds it.
+        self.session.queue(&entry.queue).withdraw(entry.attempt, EnqueueStatus::Confirmed).await.map(drop)
+    }
+
+    /// Decides what to do about each wait on a queue.
+    ///
+    /// An awaited entry is read, unless the listing shows it as this session's. Such an entry
+    /// changes only while it is held, and is then read:
+    ///
+    /// - if a wait besides the holder's depends on it;
+    /// - if a late enqueue may have replaced it with a new entry of the same attempt;
+    /// - if the rotation has reached it.
+    fn plan<'a>(
+        &self,
+        beliefs: &'a BeliefSnapshot,
+        listed: Option<&[OwnEntry]>,
+    ) -> BTreeMap<&'a KeyPath, QueuePlan<'a>> {
+        let existing: Option<HashSet<_>> = listed.map(|all| all.iter().map(|entry| entry.attempt).collect());
+        let mut plans = BTreeMap::<_, QueuePlan<'_>>::new();
+        let mut on_listed = BTreeMap::<AttemptId, Vec<_>>::new();
+        for wait in &beliefs.waits {
+            let seen = match &wait.awaited {
+                Awaited::Entry(seen) => seen,
+                Awaited::Queue => {
+                    plans.entry(&*wait.path).or_default().outdated.push(wait);
+                    continue;
+                }
+                Awaited::Register => continue,
+            };
+            match existing.as_ref().filter(|_| beliefs.owned.contains_key(&seen.attempt)) {
+                Some(existing) if existing.contains(&seen.attempt) => {
+                    on_listed.entry(seen.attempt).or_default().push((wait, seen));
+                }
+                Some(_) => plans.entry(&*wait.path).or_default().outdated.push(wait),
+                None => plans.entry(&*wait.path).or_default().to_compare.push((wait, seen)),
+            }
+        }
+        // The queue is reloaded anyway, so a read by the caller is enough for other sessions' entries.
+        for plan in plans.values_mut() {
+            if plan.outdated.iter().any(|wait| matches!(wait.awaited, Awaited::Queue)) {
+                let others =
+                    plan.to_compare.extract_if(.., |(_, seen)| !beliefs.owned.contains_key(&seen.attempt));
+                plan.outdated.extend(others.map(|(wait, _)| wait));
+            }
+        }
+        // Only a holder or an observer waits for a version.
+        on_listed.retain(|_, waits| waits.iter().any(|(_, seen)| seen.version.is_some()));
+        let in_rotation = self.next_in_rotation(on_listed.keys().copied());
+        for (attempt, waits) in on_listed {
+            let may_be_replaced = beliefs.owned.get(&attempt) == Some(&EnqueueStatus::Unknown);
+            if waits.len() > 1 || may_be_replaced || in_rotation.contains(&attempt) {
+                for (wait, seen) in waits {
+                    plans.entry(&*wait.path).or_default().to_compare.push((wait, seen));
+                }
+            }
+        }
+        plans
+    }
+
+    fn next_in_rotation(&self, held: impl Iterator<Item = AttemptId>) -> Vec<AttemptId> {
+        let mut last = self.last_read_hold.lock();
+        let (earlier, later): (Vec<_>, Vec<_>) = held.partition(|attempt| Some(*attempt) <= *last);
+        let next: Vec<_> = later.into_iter().chain(earlier).take(HOLDS_READ_PER_ROUND).collect();
+        *last = next.last().copied();
+        next
+    }
+
+    async fn reload_register(&self, path: &KeyPath, waits: Vec<&Wait>) -> Result<(), BackendError> {
+        self.reload_and_wake(self.session.reload_register(path), waits).await;
+        Ok(())
+    }
+
+    async fn compare_queue(&self, path: &KeyPath, plan: QueuePlan<'_>) -> Result<(), BackendError> {
+        let (queue, QueuePlan { mut outdated, to_compare }) = (self.session.queue(path), plan);
+        let found = read_entries(&*queue, to_compare.iter().map(|(_, seen)| seen.attempt).collect()).await;
+        if let Ok(found) = &found {
+            let differs =
+                |seen: &SeenEntry| !found.get(&seen.attempt).is_some_and(|entry| seen.matches(entry));
+            outdated.extend(to_compare.into_iter().filter(|(_, seen)| differs(seen)).map(|(wait, _)| wait));
+        }
+        if !outdated.is_empty() {
+            self.reload_and_wake(queue.reload(), outdated).await;
+        }
+        found.map(drop)
+    }
+
+    async fn reload_and_wake(&self, reload: impl Future<Output = ()>, waits: Vec<&Wait>) {
+        // After a timeout, the reload continues, and the backend wakes the waits that it affects.
+        let _ = timeout(self.request_timeout, reload).await;
+        waits.into_iter().for_each(|wait| self.beliefs.wake(wait));
+    }
+}
+
+/// Returns at least those entries of `attempts` that exist.
+async fn read_entries(
+    queue: &dyn Queue,
+    attempts: BTreeSet<AttemptId>,
+) -> Result<BTreeMap<AttemptId, Entry>, BackendError> {
+    let mut entries = Vec::new();
+    if attempts.len() > MAX_SINGLE_READS {
+        entries = queue.entries().await?;
+    } else {
+        for attempt in attempts {
+            entries.extend(queue.entry(attempt).await?);
+        }
+    }
+    Ok(entries.into_iter().map(|entry| (entry.attempt, entry)).collect())
+}
+
+/// Runs all steps, even if some fail. Returns an error that needs a reaction, if there is any.
+async fn run_all(steps: Vec<impl Future<Output = Result<(), BackendError>>>) -> Result<(), BackendError> {
+    let (mut steps, mut outcome) = (stream::iter(steps).buffer_unordered(MAX_CONCURRENT_PATHS), Ok(()));
+    while let Some(step) = steps.next().await {
+        if step
+            .as_ref()
+            .is_err_and(|error| error.is_transient() || error.kind() == BackendErrorKind::SessionLost)
+        {
+            outcome = step;
+        }
+    }
+    outcome
+}

@@ -1,0 +1,206 @@
+//! The session that the engine and the recipes use: the backend's session, with reconciled waits.
+//!
+//! # Implementation
+//!
+//! 1. Each wait is recorded in the [`Beliefs`], and ends when the backend or a round reports a
+//!    change. No recipe can reach the backend's own session, so no wait is left out.
+//! 2. A read of a cache can wait for a notification that never comes. So a slow read reloads the
+//!    cache, once.
+//! 3. Dropping a future removes its record, and drops the backend's future.
+
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use tokio::time::sleep;
+
+use super::beliefs::{Awaited, Beliefs, SeenEntry};
+use super::period;
+use crate::contract::backend::{
+    EnqueueOutcome, EnqueueStatus, Entry, NewEntry, OwnEntry, Queue, RegisterWrite, RegisterWriteOutcome,
+    Session, UpdateEntry, UpdateEntryOutcome, VersionedValue, VisitContenders, WatchTarget, WithdrawOutcome,
+};
+use crate::contract::backend_error::BackendError;
+use crate::contract::contenders::AttemptId;
+use crate::contract::key_path::{KeyPath, Kind};
+use crate::contract::session_deadline::LivenessCell;
+use crate::util::sync::Mutex;
+
+/// The longest time that a read waits before it reloads the cache.
+const MAX_RELOAD_DELAY: Duration = Duration::from_secs(1);
+
+pub(crate) struct ReconciledSession {
+    inner: Arc<dyn Session>,
+    beliefs: Arc<Beliefs>,
+    reload_delay: Duration,
+}
+
+impl ReconciledSession {
+    pub(crate) fn new(inner: Arc<dyn Session>, beliefs: Arc<Beliefs>, request_timeout: Duration) -> Self {
+        let reload_delay = MAX_RELOAD_DELAY.min(period(inner.ttl()).min(request_timeout) / 2);
+        Self { inner, beliefs, reload_delay }
+    }
+}
+
+/// Waits for the backend's notification, or until a round ends the wait.
+async fn notified_or_outdated(
+    notified: impl Future<Output = Result<(), BackendError>>,
+    beliefs: &Beliefs,
+    path: Arc<KeyPath>,
+    awaited: Awaited,
+) -> Result<(), BackendError> {
+    tokio::select! {
+        biased;
+        notified = notified => notified,
+        () = beliefs.wait_outdated(path, awaited) => Ok(()),
+    }
+}
+
+#[async_trait]
+impl Session for ReconciledSession {
+    fn id(&self) -> String {
+        self.inner.id()
+    }
+
+    fn ttl(&self) -> Duration {
+        self.inner.ttl()
+    }
+
+    fn liveness(&self) -> &Arc<LivenessCell> {
+        self.inner.liveness()
+    }
+
+    fn queue(&self, path: &KeyPath) -> Arc<dyn Queue> {
+        Arc::new(ReconciledQueue {
+            inner: self.inner.queue(path),
+            beliefs: self.beliefs.clone(),
+            path: Arc::new(path.clone()),
+            reload_delay: self.reload_delay,
+            last_read: Mutex::default(),
+        })
+    }
+
+    async fn queues(&self, kind: Kind) -> Result<Vec<KeyPath>, BackendError> {
+        self.inner.queues(kind).await
+    }
+
+    async fn own_entries(&self) -> Result<Vec<OwnEntry>, BackendError> {
+        self.inner.own_entries().await
+    }
+
+    async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
+        self.inner.read(register).await
+    }
+
+    async fn write(
+        &self,
+        register: &KeyPath,
+        write: RegisterWrite,
+    ) -> Result<RegisterWriteOutcome, BackendError> {
+        self.inner.write(register, write).await
+    }
+
+    async fn register_changed(&self, register: &KeyPath, seen: u64) -> Result<(), BackendError> {
+        let (notified, path) = (self.inner.register_changed(register, seen), Arc::new(register.clone()));
+        notified_or_outdated(notified, &self.beliefs, path, Awaited::Register).await
+    }
+
+    async fn reload_register(&self, register: &KeyPath) {
+        self.inner.reload_register(register).await;
+    }
+
+    async fn close(&self) {
+        self.inner.close().await;
+    }
+}
+
+struct ReconciledQueue {
+    inner: Arc<dyn Queue>,
+    beliefs: Arc<Beliefs>,
+    path: Arc<KeyPath>,
+    reload_delay: Duration,
+    /// The result of this handle's last `entry`. After a restore, its version can name another value.
+    last_read: Mutex<Option<Box<Entry>>>,
+}
+
+impl ReconciledQueue {
+    fn awaited(&self, target: WatchTarget) -> Awaited {
+        let WatchTarget::Entry { attempt, mode, version } = target else { return Awaited::Queue };
+        let last_read = self.last_read.lock();
+        let seen = last_read.as_ref().filter(|read| read.attempt == attempt && Some(read.version) == version);
+        Awaited::Entry(SeenEntry { attempt, mode, version, value: seen.map(|read| read.value.clone()) })
+    }
+
+    async fn reload_if_slow(
+        &self,
+        read: impl Future<Output = Result<(), BackendError>>,
+    ) -> Result<(), BackendError> {
+        let reload = async {
+            sleep(self.reload_delay).await;
+            self.inner.reload().await;
+            pending().await
+        };
+        tokio::select! {
+            biased;
+            read = read => read,
+            never = reload => never,
+        }
+    }
+}
+
+#[async_trait]
+impl Queue for ReconciledQueue {
+    async fn enqueue(&self, entry: NewEntry) -> Result<EnqueueOutcome, BackendError> {
+        self.inner.enqueue(entry).await
+    }
+
+    async fn contenders(&self, visit: VisitContenders<'_>) -> Result<(), BackendError> {
+        self.reload_if_slow(self.inner.contenders(visit)).await
+    }
+
+    async fn changed(&self, target: WatchTarget) -> Result<(), BackendError> {
+        notified_or_outdated(
+            self.inner.changed(target),
+            &self.beliefs,
+            self.path.clone(),
+            self.awaited(target),
+        )
+        .await
+    }
+
+    async fn predecessor(&self, visit: VisitContenders<'_>) -> Result<(), BackendError> {
+        self.reload_if_slow(self.inner.predecessor(visit)).await
+    }
+
+    async fn predecessor_changed(&self, target: WatchTarget) -> Result<(), BackendError> {
+        let notified = self.inner.predecessor_changed(target);
+        notified_or_outdated(notified, &self.beliefs, self.path.clone(), self.awaited(target)).await
+    }
+
+    async fn withdraw(
+        &self,
+        attempt: AttemptId,
+        enqueue_status: EnqueueStatus,
+    ) -> Result<WithdrawOutcome, BackendError> {
+        self.inner.withdraw(attempt, enqueue_status).await
+    }
+
+    async fn update_entry(&self, change: UpdateEntry) -> Result<UpdateEntryOutcome, BackendError> {
+        self.inner.update_entry(change).await
+    }
+
+    async fn entry(&self, attempt: AttemptId) -> Result<Option<Entry>, BackendError> {
+        let entry = self.inner.entry(attempt).await?;
+        *self.last_read.lock() = entry.clone().map(Box::new);
+        Ok(entry)
+    }
+
+    async fn entries(&self) -> Result<Vec<Entry>, BackendError> {
+        self.inner.entries().await
+    }
+
+    async fn reload(&self) {
+        self.inner.reload().await;
+    }
+}
