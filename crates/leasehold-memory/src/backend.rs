@@ -81,6 +81,15 @@ impl MemoryBackend {
         self.network.lose_replies();
     }
 
+    /// Drops all notifications until `heal` is called, like a watch stream that is silent.
+    ///
+    /// Requests and renewals work, and the session does not become suspect. But no change ends a
+    /// wait, even a change from before the wait. Only the next request or renewal detects the end
+    /// of a session. A reconnect does not repair the fault.
+    pub fn drop_notifications(&self) {
+        self.network.drop_notifications();
+    }
+
     /// Repairs the connection. After `cut`, live sessions are renewed immediately.
     pub fn heal(&self) {
         self.network.heal();

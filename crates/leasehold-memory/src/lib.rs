@@ -11,7 +11,8 @@
 //!   O(log n) in a queue of n entries.
 //! - Fencing tokens increase for the lifetime of the service, even if a queue becomes empty or is
 //!   removed. They restart with the process. For a resource that outlives the process, use another
-//!   backend or raise the epoch at each start.
+//!   backend or raise the epoch at each start. Only a test can make tokens go back, with
+//!   [`MemoryService::restore`].
 //!
 //! # Tests of applications
 //!
@@ -20,7 +21,9 @@
 //! [lose the reply](Fault::LoseReply), or [apply the request](Fault::DeliverLate) after the caller
 //! has given up. A test can also [expire](MemoryService::expire_session) a session,
 //! [remove](MemoryService::remove_entry) an entry, [pause](MemoryService::pause) the service, or
-//! [cut](MemoryBackend::cut) a coordinator's connection.
+//! [cut](MemoryBackend::cut) a coordinator's connection. The service can
+//! [forget its last writes](MemoryService::restore), and a connection can
+//! [lose all notifications](MemoryBackend::drop_notifications).
 //!
 //! On paused Tokio time ([`MemoryService::for_test`]), such a test is instant and
 //! deterministic:
@@ -60,4 +63,5 @@ pub use backend::MemoryBackend;
 pub use connection::fault::{Call, Fault, Operation};
 pub use scheme::MemoryScheme;
 pub use service::MemoryService;
+pub use service::backup::Backup;
 pub use service::events::{EntryEvent, EntryEventKind, RemovalReason};

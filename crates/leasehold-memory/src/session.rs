@@ -199,7 +199,7 @@ impl RenewalTask {
         let _closing = closing.drop_guard();
         let end_reported = async {
             self.ended.cancelled().await;
-            self.connection.wait_until_reachable().await;
+            self.connection.wait_until_notifiable().await;
         };
         tokio::select! {
             biased;

@@ -109,6 +109,10 @@ pub enum Fault {
     /// The request is applied immediately, but the reply is delayed and may be outdated. If the
     /// request timeout passes first, the caller gets `Indeterminate`.
     DelayReply(Duration),
+    /// Like `DelayReply`, but the reply also arrives if the connection broke and was repaired
+    /// meanwhile. After a [restore](crate::MemoryService::restore), this is a late reply of the
+    /// former server.
+    StrayReply(Duration),
     /// The caller gets `Indeterminate` immediately, and the request arrives after this delay.
     DeliverLate(Duration),
     /// The wait ends after this time, even without a change. Simulates a cancelled watch or

@@ -10,8 +10,8 @@
 //! 4. Every transaction checks that its session is alive. A late delivery gets the same check, and
 //!    a late enqueue also checks its attempt's tombstone.
 //! 5. A wait ([`Connection::wait_until_changed`]) is woken only by its [topic](Topic) or by the end
-//!    of the session. No change is reported while the network or the service is down. Dropping the
-//!    wait removes its registration.
+//!    of the session. No change is reported while the network or the service is down, or while the
+//!    network drops notifications. Dropping the wait removes its registration.
 //! 6. No fault bypasses the network. During a cut, every new request fails with `Unavailable`.
 
 pub(crate) mod fault;
@@ -109,10 +109,12 @@ impl Connection {
                 Err(error) if error.kind() == unavailable(operation).kind() => Err(error),
                 _ => Err(indeterminate(operation)),
             },
-            Fault::DelayReply(time) => match self.send(operation, apply).await {
-                Err(error) if error.kind() == BackendErrorKind::Indeterminate => Err(error),
-                response => self.delay_reply(operation, time, response).await,
-            },
+            fault @ (Fault::DelayReply(time) | Fault::StrayReply(time)) => {
+                match self.send(operation, apply).await {
+                    Err(error) if error.kind() == BackendErrorKind::Indeterminate => Err(error),
+                    response => self.delay_reply(operation, fault, time, response).await,
+                }
+            }
             Fault::DeliverLate(time) => {
                 drop(self.spawn_delivery(time, apply));
                 Err(indeterminate(operation))
@@ -144,11 +146,11 @@ impl Connection {
         let delay = match fault {
             Fault::None | Fault::Wake(_) | Fault::LoseEvent(_) | Fault::Stale => Duration::ZERO,
             _ if self.network.state().is_cut() => return Err(unavailable(operation)),
-            Fault::DelayReply(time) if self.is_reachable() => {
+            Fault::DelayReply(time) | Fault::StrayReply(time) if self.is_reachable() => {
                 let response = self.service.transact(apply);
-                return self.delay_reply(operation, time, response).await;
+                return self.delay_reply(operation, fault, time, response).await;
             }
-            Fault::Delay(time) | Fault::DelayReply(time) => time,
+            Fault::Delay(time) | Fault::DelayReply(time) | Fault::StrayReply(time) => time,
             Fault::Refuse => return Err(unavailable(operation)),
             Fault::Deny => return Err(denied(operation)),
             Fault::LoseRequest | Fault::LoseReply | Fault::DeliverLate(_) => {
@@ -180,6 +182,7 @@ impl Connection {
     async fn delay_reply<T>(
         &self,
         operation: Operation,
+        fault: Fault,
         delay: Duration,
         response: Result<T, BackendError>,
     ) -> Result<T, BackendError> {
@@ -187,10 +190,11 @@ impl Connection {
             tokio::time::sleep(delay).await;
             delay < self.timeout && self.network.state().carries_replies()
         };
+        let survives_breaks = matches!(fault, Fault::StrayReply(_));
         tokio::select! {
             biased;
             true = arrives => response,
-            () = self.network.wait_broken(self.network.state()) => Err(indeterminate(operation)),
+            () = self.network.wait_broken(self.network.state()), if !survives_breaks => Err(indeterminate(operation)),
             () = tokio::time::sleep(self.timeout) => Err(indeterminate(operation)),
         }
     }
@@ -289,7 +293,7 @@ impl Connection {
                 }
                 _ => return,
             }
-            self.wait_until_reachable().await;
+            self.wait_until_notifiable().await;
         };
         let woken = async {
             match fault {
@@ -315,8 +319,8 @@ impl Connection {
             });
             match registered {
                 Some((_watching, notified)) => notified.await,
-                None if self.is_reachable() => return,
-                None => self.wait_until_reachable().await,
+                None if self.is_notifiable() => return,
+                None => self.wait_until_notifiable().await,
             }
         }
     }
@@ -325,9 +329,14 @@ impl Connection {
         self.service.is_running() && self.network.state().carries_replies()
     }
 
-    pub(crate) async fn wait_until_reachable(&self) {
-        while !self.is_reachable() {
-            self.network.wait_until(|network| network.carries_replies()).await;
+    fn is_notifiable(&self) -> bool {
+        self.service.is_running() && self.network.state().carries_notifications()
+    }
+
+    /// Waits until a notification of the service can arrive.
+    pub(crate) async fn wait_until_notifiable(&self) {
+        while !self.is_notifiable() {
+            self.network.wait_until(|network| network.carries_notifications()).await;
             self.service.wait_until_running().await;
         }
     }

@@ -14,6 +14,7 @@ pub(crate) struct NetworkState {
     connectivity: Connectivity,
     /// The number of disconnections so far. A disconnection loses all pending replies.
     breaks: u64,
+    drops_notifications: bool,
 }
 
 impl NetworkState {
@@ -23,6 +24,10 @@ impl NetworkState {
 
     pub(crate) fn carries_replies(self) -> bool {
         self.connectivity == Connectivity::Open
+    }
+
+    pub(crate) fn carries_notifications(self) -> bool {
+        self.carries_replies() && !self.drops_notifications
     }
 
     pub(crate) fn broken_since(self, earlier: NetworkState) -> bool {
@@ -36,7 +41,8 @@ pub(crate) struct Network(watch::Sender<NetworkState>);
 
 impl Network {
     pub(crate) fn new() -> Self {
-        Self(watch::Sender::new(NetworkState { connectivity: Connectivity::Open, breaks: 0 }))
+        let state = NetworkState { connectivity: Connectivity::Open, breaks: 0, drops_notifications: false };
+        Self(watch::Sender::new(state))
     }
 
     pub(crate) fn state(&self) -> NetworkState {
@@ -49,7 +55,7 @@ impl Network {
 
     pub(crate) fn cut(&self) {
         self.0.send_modify(|state| {
-            *state = NetworkState { connectivity: Connectivity::Cut, breaks: state.breaks + 1 }
+            *state = NetworkState { connectivity: Connectivity::Cut, breaks: state.breaks + 1, ..*state }
         });
     }
 
@@ -57,8 +63,14 @@ impl Network {
         self.0.send_modify(|state| state.connectivity = Connectivity::RepliesLost);
     }
 
+    pub(crate) fn drop_notifications(&self) {
+        self.0.send_modify(|state| state.drops_notifications = true);
+    }
+
     pub(crate) fn heal(&self) {
-        self.0.send_modify(|state| state.connectivity = Connectivity::Open);
+        self.0.send_modify(|state| {
+            (state.connectivity, state.drops_notifications) = (Connectivity::Open, false)
+        });
     }
 
     /// Breaks the connection, but allows an immediate reconnect.

@@ -1,5 +1,6 @@
 //! The public handle of the service.
 
+pub(crate) mod backup;
 pub(crate) mod events;
 pub(crate) mod queue_table;
 mod register_table;

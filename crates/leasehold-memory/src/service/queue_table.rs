@@ -14,13 +14,13 @@ use crate::service::events::{EntryEventKind, RemovalReason};
 use crate::service::state::{ServiceState, Topic};
 
 /// A non-empty queue. Empty queues have no record.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Clone)]
 pub(crate) struct QueueRecord {
     pub(crate) contenders: Contenders,
     entries: HashMap<AttemptId, EntryRecord>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct EntryRecord {
     session: u64,
     value: Bytes,
@@ -34,6 +34,10 @@ impl QueueRecord {
 
     pub(crate) fn version(&self, attempt: AttemptId) -> Option<u64> {
         self.entries.get(&attempt).map(|entry| entry.version)
+    }
+
+    pub(crate) fn session(&self, attempt: AttemptId) -> Option<u64> {
+        self.entries.get(&attempt).map(|entry| entry.session)
     }
 
     /// Returns the entries in queue order.

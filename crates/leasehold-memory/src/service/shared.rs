@@ -18,7 +18,7 @@ pub(crate) struct SharedService {
     pub(crate) event_hook: EventHook,
     /// `false` while paused. Requests are then delivered on resume.
     pub(crate) running: watch::Sender<bool>,
-    /// Notified for each new session, which may be the next to expire.
+    /// Notified for each new or restored session, which may be the next to expire.
     pub(crate) expiry_moved: Notify,
     /// A caller's `visit` may panic under the lock. It only reads, so the state stays sound.
     pub(crate) state: Mutex<ServiceState>,

@@ -6,7 +6,7 @@
 //! ([`SharedService::transact`](crate::service::shared::SharedService::transact)). Every
 //! transaction first ends the expired sessions, so their entries are never visible. Orders,
 //! versions and revisions come from a single counter, so they keep increasing after a queue is
-//! emptied or removed.
+//! emptied or removed. Only a [restore](crate::MemoryService::restore) sets the counter back.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -21,6 +21,7 @@ use crate::service::events::{EntryEvent, RemovalReason};
 use crate::service::queue_table::QueueRecord;
 use crate::service::undo_log::UndoLog;
 
+#[derive(Clone)]
 pub(crate) struct SessionRecord {
     pub(crate) ttl: Duration,
     deadline: Timestamp,
@@ -59,7 +60,7 @@ impl PendingWakeups {
 pub(crate) struct ServiceState {
     pub(crate) waiters: Waiters<Topic>,
     pub(crate) wakeups: PendingWakeups,
-    counter: u64,
+    pub(crate) counter: u64,
     /// The last revision at which any queue became empty. Serves as the revision of all empty
     /// queues.
     pub(crate) emptied_at: u64,
@@ -154,8 +155,13 @@ impl ServiceState {
         for tombstone in &record.tombstones {
             self.tombstones.remove(tombstone);
         }
-        self.wakeups.sessions.push(record.ended);
+        self.notify_owner(record);
         true
+    }
+
+    /// Schedules the report of a session's end.
+    pub(crate) fn notify_owner(&mut self, record: SessionRecord) {
+        self.wakeups.sessions.push(record.ended);
     }
 
     /// Ends every session that has expired at `now`.

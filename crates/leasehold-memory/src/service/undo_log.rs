@@ -26,6 +26,13 @@ pub(crate) struct UndoLog {
     min_revisions: HashMap<(u64, Arc<KeyPath>), u64>,
 }
 
+impl UndoLog {
+    /// Forgets the history, but keeps the count of stale reads.
+    pub(crate) fn clear(&mut self) {
+        *self = Self { stale_reads: self.stale_reads, ..Self::default() };
+    }
+}
+
 #[derive(Debug)]
 struct UndoRecord {
     path: Arc<KeyPath>,

@@ -3,4 +3,6 @@
 mod calls;
 mod common;
 mod cuts;
+mod notifications;
+mod restores;
 mod sessions;

@@ -1,0 +1,144 @@
+//! Backups of the service's data.
+//!
+//! # Implementation
+//!
+//! 1. A restore replaces the data in a single transaction, and bypasses the functions that wake
+//!    waiters. The waiters stay registered, so the next change of their topic wakes them.
+//! 2. The event hook gets the difference between the two states, with removals first.
+//! 3. The undo log is cleared, because its changes no longer lead to the current state.
+
+use std::collections::{BTreeMap, HashMap};
+use std::fmt;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use leasehold_core::{AttemptId, KeyPath, Timestamp, VersionedValue};
+
+use crate::service::MemoryService;
+use crate::service::events::{EntryEvent, EntryEventKind, RemovalReason};
+use crate::service::queue_table::QueueRecord;
+use crate::service::shared::SharedService;
+use crate::service::state::{ServiceState, SessionRecord};
+
+type Queues = BTreeMap<Arc<KeyPath>, QueueRecord>;
+
+/// A copy of the data of a [`MemoryService`], for [`MemoryService::restore`].
+#[derive(Clone)]
+pub struct Backup {
+    service: Weak<SharedService>,
+    counter: u64,
+    emptied_at: u64,
+    sessions: BTreeMap<u64, SessionRecord>,
+    queues: Queues,
+    tombstones: HashMap<(Arc<KeyPath>, AttemptId), u64>,
+    registers: BTreeMap<Arc<KeyPath>, VersionedValue>,
+}
+
+impl fmt::Debug for Backup {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Backup").field("revision", &self.counter).finish_non_exhaustive()
+    }
+}
+
+impl MemoryService {
+    /// Returns a copy of the sessions, entries, tombstones and registers, for
+    /// [`restore`](Self::restore).
+    pub fn backup(&self) -> Backup {
+        self.0.transact(|state, _| Backup {
+            service: Arc::downgrade(&self.0),
+            counter: state.counter,
+            emptied_at: state.emptied_at,
+            sessions: state.sessions.clone(),
+            queues: state.queues.clone(),
+            tombstones: state.tombstones.clone(),
+            registers: state.registers.clone(),
+        })
+    }
+
+    /// Forgets all writes since `backup`, like a failover to a replica that was behind.
+    ///
+    /// - Later entries vanish, removed entries return, and registers get their former values.
+    /// - The sessions of the backup get at least a full TTL from now. This includes sessions that
+    ///   have ended since the backup, but their owners do not resume them. Later sessions end.
+    /// - Every connection breaks once, as in a [`restart`](Self::restart).
+    /// - No waiter is woken, because a real server sends no event for a write that it forgot.
+    /// - **Orders and versions go back**, as on a real server. So a fencing token can occur twice,
+    ///   and a version can name two values. Session IDs never repeat.
+    ///
+    /// The hook of [`on_change`](Self::on_change) gets the differences as ordinary changes.
+    ///
+    /// # Panics
+    /// Panics if `backup` belongs to another service.
+    ///
+    /// ```
+    /// # mod leasehold { pub use leasehold_core::*; pub use leasehold_memory as memory; }
+    /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let (service, coordinator) = leasehold::memory::MemoryService::for_test().await;
+    /// let backup = service.backup();
+    /// let _guard = coordinator.mutex("report").lock().await?;
+    ///
+    /// service.restore(&backup);
+    /// assert!(service.keys("").is_empty(), "the holder's entry is gone");
+    /// assert_eq!(service.sessions().len(), 1, "the holder's session lives");
+    /// # Ok(()) }
+    /// ```
+    pub fn restore(&self, backup: &Backup) {
+        assert!(backup.service.as_ptr() == Arc::as_ptr(&self.0), "the backup belongs to another service");
+        self.0.transact(|state, now| state.restore(now, backup.clone()));
+        self.0.expiry_moved.notify_waiters();
+        self.0.interrupt_networks();
+    }
+}
+
+impl ServiceState {
+    fn restore(&mut self, now: Timestamp, backup: Backup) {
+        if let Some(changes) = &mut self.changes {
+            record_differences(&self.queues, &backup.queues, changes);
+        }
+        if let Some(undo_log) = &mut self.undo_log {
+            undo_log.clear();
+        }
+        for (id, former) in std::mem::replace(&mut self.sessions, backup.sessions) {
+            if !self.sessions.contains_key(&id) {
+                self.notify_owner(former);
+            }
+        }
+        self.extend_sessions(now, Duration::ZERO);
+        (self.counter, self.emptied_at) = (backup.counter, backup.emptied_at);
+        (self.queues, self.tombstones, self.registers) = (backup.queues, backup.tombstones, backup.registers);
+    }
+}
+
+/// Appends the events that turn `before` into `after`.
+fn record_differences(before: &Queues, after: &Queues, changes: &mut Vec<EntryEvent>) {
+    // An attempt with another order was enqueued again, which is another entry.
+    let mode_in = |queues: &Queues, path: &KeyPath, attempt, order| {
+        let contender = queues.get(path)?.contenders.get(attempt)?;
+        (contender.position == order).then_some(contender.mode)
+    };
+    let mut record = |path: &KeyPath, attempt, kind| {
+        changes.push(EntryEvent { path: path.clone(), attempt, kind });
+    };
+    for (path, queue) in before {
+        for entry in queue.entries() {
+            if mode_in(after, path, entry.attempt, entry.order).is_none() {
+                record(path, entry.attempt, EntryEventKind::Removed(RemovalReason::Forced));
+            }
+        }
+    }
+    for (path, queue) in after {
+        for entry in queue.entries() {
+            let (attempt, order, mode) = (entry.attempt, entry.order, entry.mode);
+            match (mode_in(before, path, attempt, order), queue.session(attempt)) {
+                (None, Some(session)) => {
+                    record(path, attempt, EntryEventKind::Created { order, mode, session })
+                }
+                (Some(former), _) if former != mode => {
+                    record(path, attempt, EntryEventKind::ModeChanged(mode))
+                }
+                _ => {}
+            }
+        }
+    }
+}

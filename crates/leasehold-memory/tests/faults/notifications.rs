@@ -1,0 +1,44 @@
+//! A connection that drops notifications.
+
+use leasehold_core::{LockBackend, LossReason, RegisterWrite};
+use leasehold_memory::MemoryService;
+use tokio::time::{Instant, timeout};
+
+use crate::common::*;
+
+#[tokio::test(start_paused = true)]
+async fn requests_work_but_no_wait_ends_until_the_connection_is_healed() {
+    let service = MemoryService::with_tokio_time();
+    let backend = service.backend();
+    let session = backend.open_session(options(&backend)).await.unwrap();
+    let (queue, register, [attempt]) = (session.queue(&path("q")), path("r"), attempts());
+    enqueue(&queue, attempt).await.unwrap();
+    let mut early = queue.changed(until_deleted(attempt));
+    assert!(timeout(TTL, &mut early).await.is_err());
+
+    backend.drop_notifications();
+    service.restart();
+    withdraw(&queue, attempt).await;
+    let write = RegisterWrite { value: "new".into(), if_version: None, if_held: None };
+    session.write(&register, write).await.unwrap();
+    let mut late = session.register_changed(&register, 0);
+    assert!(timeout(TTL * 3, &mut early).await.is_err());
+    assert!(timeout(TTL * 3, &mut late).await.is_err());
+    assert_eq!(service.sessions(), [session.id()]);
+
+    backend.heal();
+    early.await.unwrap();
+    late.await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_next_renewal_detects_the_end_of_a_session_without_notifications() {
+    let service = MemoryService::with_tokio_time();
+    let backend = service.backend();
+    let session = backend.open_session(options(&backend)).await.unwrap();
+    backend.drop_notifications();
+    let start = Instant::now();
+    service.expire_sessions();
+    assert_eq!(session.liveness().lost().await, LossReason::SessionEnded);
+    assert!((TTL / 3..TTL / 2).contains(&start.elapsed()), "{:?}", start.elapsed());
+}
