@@ -11,6 +11,7 @@ mod holds;
 mod negative_controls;
 mod quorum_lock;
 mod races;
+mod reconciliation;
 mod registers;
 mod stats;
 mod timing;

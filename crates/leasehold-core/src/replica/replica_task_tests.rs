@@ -196,3 +196,23 @@ async fn user_arriving_while_the_task_stops_is_served() {
     let (opened, open) = task.source().watches();
     assert!(opened > 1 && open <= 1, "{opened} watches were opened and {open} are left");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_reload_needs_no_watch_and_concurrent_callers_share_it() {
+    let task = scripted([Ok(5), Ok(3)]);
+    task.reload().await;
+    assert!(!task.is_running(), "an unused replica is not loaded");
+    let handle = task.handle();
+    tokio::join!(task.reload(), task.reload());
+    assert_eq!(handle.changed(0).await.unwrap(), 5);
+    let (changed, ()) = tokio::join!(handle.changed(5), task.reload());
+    assert_eq!(changed.unwrap(), 3, "the server has forgotten a write");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reload_returns_if_the_load_is_refused() {
+    let task = scripted([Err(BackendErrorKind::PermissionDenied)]);
+    let handle = task.handle();
+    task.reload().await;
+    assert_eq!(handle.changed(0).await.unwrap_err().kind(), BackendErrorKind::PermissionDenied);
+}

@@ -1,0 +1,226 @@
+//! The bound and the cost of a session's reconciliation. The conformance suite has the faults of
+//! real servers.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use leasehold::memory::{Fault, MemoryService, Operation};
+use leasehold::{Coordinator, LossReason};
+use leasehold_core::sync::Mutex;
+use leasehold_core::{KeyPath, Kind, Namespace};
+use tokio::time::{sleep, timeout};
+
+use crate::fixture::*;
+
+/// Connects a coordinator that never gets a notification.
+async fn deaf_node(service: &MemoryService) -> Coordinator {
+    let backend = service.backend();
+    backend.drop_notifications();
+    builder_for(backend).connect().await.unwrap()
+}
+
+async fn within<T>(limit: Duration, what: &str, happens: impl Future<Output = T>) -> T {
+    timeout(limit, happens).await.unwrap_or_else(|_| panic!("not within {limit:?}: {what}"))
+}
+
+/// Returns the requests in a TTL by operation, without renewals and waits.
+async fn requests_in_a_ttl(service: &MemoryService) -> HashMap<Operation, u32> {
+    let counts = Arc::new(Mutex::new(HashMap::new()));
+    let counted = counts.clone();
+    service.on_call(move |call| {
+        if !matches!(call.operation, Operation::Renew | Operation::Changed) {
+            *counted.lock().entry(call.operation).or_default() += 1;
+        }
+        Fault::None
+    });
+    sleep(TTL).await;
+    counts.lock().clone()
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_of_many_holders_is_told_within_a_ttl() {
+    let service = MemoryService::with_tokio_time();
+    let node = deaf_node(&service).await;
+    let guards = join_all((0..200).map(async |n| node.mutex(n.to_string()).lock().await.unwrap())).await;
+    sleep(secs(1)).await;
+    (100..200).for_each(|n| service.remove_queue(&path(&n.to_string())));
+    let losses =
+        within(TTL, "the holders are told", join_all(guards[100..].iter().map(|guard| guard.lost())));
+    assert_eq!(losses.await, [LossReason::EntryRemoved; 100]);
+    assert!(guards[..100].iter().all(|guard| guard.is_held()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiter_behind_a_restored_entry_is_granted_within_a_ttl() {
+    let service = MemoryService::with_tokio_time();
+    let (former, waiter) = (deaf_node(&service).await, deaf_node(&service).await);
+    let guard = former.mutex("one").lock().await.unwrap();
+    let backup = service.backup();
+    guard.release().await.unwrap();
+    sleep(TTL * 100).await;
+    // The former holder's first comparison is lost too.
+    inject_once(&service, Operation::OwnEntries, Fault::LoseRequest);
+    service.restore(&backup);
+    let next = within(TTL, "the orphan is removed", waiter.mutex("one").lock()).await;
+    next.unwrap().release().await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reconnection_starts_a_comparison_at_once() {
+    let (service, [node]) = service_with_nodes().await;
+    let backup = service.backup();
+    let guard = node.mutex("one").lock().await.unwrap();
+    sleep(millis(100)).await;
+    service.restore(&backup);
+    assert_eq!(within(TICK, "the holder is told", guard.lost()).await, LossReason::EntryRemoved);
+}
+
+/// Each waiter watches only its predecessor, so a round per waiter would take too long.
+#[tokio::test(start_paused = true)]
+async fn a_chain_of_semaphore_waiters_is_granted_within_a_ttl() {
+    let (service, [holder]) = service_with_nodes().await;
+    let all = holder.semaphore("one", 8).acquire_many(8).await.unwrap();
+    let mut waiting = Vec::new();
+    for _ in 0..8 {
+        // Each session's rounds come just before those of its predecessor.
+        let node = deaf_node(&service).await;
+        waiting.push(node.semaphore("one", 8));
+        sleep(millis(10)).await;
+    }
+    let mut tasks = Vec::new();
+    for semaphore in waiting.into_iter().rev() {
+        tasks.push(tokio::spawn(async move { semaphore.acquire().await.unwrap() }));
+        wait_until_idle().await;
+    }
+    sleep(secs(1)).await;
+    all.release().await.unwrap();
+    within(TTL, "all waiters are granted", join_all(tasks)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_request_reaches_each_holder_in_rotation() {
+    let (service, [operator]) = service_with_nodes().await;
+    let node = deaf_node(&service).await;
+    let guards = join_all((0..20).map(async |n| node.mutex(n.to_string()).lock().await.unwrap())).await;
+    sleep(secs(1)).await;
+    for guard in &guards {
+        operator.admin().ask_to_release(leasehold::Recipe::Mutex, guard.name(), "ops").await.unwrap();
+    }
+    within(TTL, "the requests arrive", join_all(guards.iter().map(|guard| guard.asked_to_release()))).await;
+}
+
+/// The restore undoes the first write, and the second write gets the same version.
+#[tokio::test(start_paused = true)]
+async fn a_barrier_that_is_lifted_under_a_repeated_version_ends_the_wait() {
+    let (service, [other]) = service_with_nodes().await;
+    let barrier = deaf_node(&service).await.barrier("one");
+    other.barrier("one").set().await.unwrap();
+    let backup = service.backup();
+    let path = KeyPath::new(&Namespace::default(), Kind::Barrier, "one").unwrap();
+    let session = raw_session(&service.backend(), TTL).await;
+    let value = session.read(&path).await.unwrap().unwrap().value;
+    let again = leasehold_core::RegisterWrite { value, if_version: None, if_held: None };
+    session.write(&path, again).await.unwrap();
+    let seen = service.registers()[0].1.version;
+    let waiting = tokio::spawn(async move { barrier.wait().await });
+    sleep(millis(100)).await;
+    service.restore(&backup);
+    other.barrier("one").lift().await.unwrap();
+    assert_eq!(service.registers()[0].1.version, seen);
+    within(TTL, "the wait ends", waiting).await.unwrap().unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_observer_sees_another_value_under_a_repeated_version() {
+    let (service, [candidate]) = service_with_nodes().await;
+    let observer = deaf_node(&service).await;
+    let leadership = candidate.election("one").campaign("first").await.unwrap();
+    let backup = service.backup();
+    leadership.proclaim("forgotten").await.unwrap();
+    let mut leaders = observer.election("one").observe().unwrap();
+    assert_eq!(leaders.next().await.unwrap().unwrap().value(), b"forgotten");
+    // Hide the state between the restore and the next write.
+    service.on_call({
+        let session = session_of(&observer);
+        move |call| {
+            if call.session == session && call.operation == Operation::Entries {
+                Fault::Delay(secs(1))
+            } else {
+                Fault::None
+            }
+        }
+    });
+    let path = KeyPath::new(&Namespace::default(), Kind::Election, "one").unwrap();
+    let seen = service.entries(&path)[0].version;
+    service.restore(&backup);
+    sleep(millis(100)).await;
+    leadership.proclaim("second").await.unwrap();
+    assert_eq!(service.entries(&path)[0].version, seen);
+    assert_eq!(within(TTL, "the new value", leaders.next()).await.unwrap().unwrap().value(), b"second");
+}
+
+/// The listing is made before the grant, and arrives long after it.
+#[tokio::test(start_paused = true)]
+async fn a_stale_listing_ends_no_hold_and_removes_no_entry() {
+    let (service, [node]) = service_with_nodes().await;
+    service.on_call(|call| match call.operation {
+        Operation::OwnEntries | Operation::Enqueue => Fault::DelayReply(REQUEST_TIMEOUT / 2),
+        _ => Fault::None,
+    });
+    let mut guards = Vec::new();
+    for name in 0..30 {
+        guards.push(node.mutex(name.to_string()).lock().await.unwrap());
+    }
+    sleep(TTL).await;
+    for guard in guards {
+        guard.release().await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_holder_is_told_if_the_service_refuses_the_listing() {
+    let service = MemoryService::with_tokio_time();
+    let node = deaf_node(&service).await;
+    inject(&service, Operation::OwnEntries, Fault::Deny);
+    let guards = join_all((0..50).map(async |n| node.mutex(n.to_string()).lock().await.unwrap())).await;
+    sleep(TTL).await;
+    service.remove_queue(&path("49"));
+    within(TTL, "the holder is told", guards[49].lost()).await;
+    assert!(guards[..49].iter().all(|guard| guard.is_held()));
+}
+
+/// The work of an abandoned hold may still run, so its entry must last until the session ends.
+#[tokio::test(start_paused = true)]
+async fn the_entry_of_an_abandoned_hold_is_no_orphan() {
+    let (service, [node]) = service_with_nodes().await;
+    let _guard = node.mutex("one").lock().await.unwrap();
+    node.shutdown(secs(1)).await.unwrap_err();
+    sleep(TTL - TICK).await;
+    assert_eq!(entries(&service), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_session_that_never_enqueued_or_waited_sends_only_renewals() {
+    let (service, [node]) = service_with_nodes().await;
+    node.register("one").write("value").await.unwrap();
+    service.restart();
+    assert_eq!(requests_in_a_ttl(&service).await, HashMap::new());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_requests_do_not_grow_with_holds_or_local_waiters() {
+    let (service, [node, other]) = service_with_nodes().await;
+    let _guards = join_all((0..1_000).map(async |n| node.mutex(n.to_string()).lock().await.unwrap())).await;
+    sleep(secs(1)).await;
+    let of_holds = HashMap::from([(Operation::OwnEntries, 3), (Operation::Entries, 3 * 8)]);
+    assert_eq!(requests_in_a_ttl(&service).await, of_holds);
+    for _ in 0..100 {
+        let mutex = other.mutex("0");
+        tokio::spawn(async move { mutex.lock().await });
+    }
+    sleep(secs(2)).await;
+    let with_waiters = HashMap::from([(Operation::OwnEntries, 3 + 3), (Operation::Entries, 3 * 8 + 3)]);
+    assert_eq!(requests_in_a_ttl(&service).await, with_waiters);
+}
