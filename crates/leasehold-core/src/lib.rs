@@ -68,7 +68,7 @@ pub use engine::driver_runtime;
 pub use engine::held::Held;
 pub use error::{Error, ErrorKind, ReleaseError};
 pub use observability::stats::{Bucket, Histogram, Stats};
-pub use observability::status::{SessionState, Status};
+pub use observability::status::{SessionState, Status, StatusReceiver};
 pub use recipes::barrier::Barrier;
 pub use recipes::cohort::{Cohort, CohortMutex, CohortMutexGuard};
 pub use recipes::counter::Counter;

@@ -77,7 +77,7 @@ pub use leasehold_core::{
     QueueStream, QuorumGuard, QuorumHeld, QuorumLock, QuorumLost, QuorumMember, QuorumReleaseError,
     RandomSource, Recipe, ReleaseError, Released, RwLock, RwLockReadGuard, RwLockWriteGuard, Scheme, Secret,
     Semaphore, SemaphorePermit, ServerReport, ServiceUrl, SessionState, Severity, SharedGuard, ShutdownError,
-    Stats, Status,
+    Stats, Status, StatusReceiver,
 };
 pub use leasehold_core::{
     Barrier, Completion, CountDownLatch, Counter, Once, Register, Updated, VersionedValue,

@@ -7,3 +7,4 @@ mod fencing_sql;
 mod format_version;
 mod mixed;
 mod multi_lock;
+mod stuck_log;

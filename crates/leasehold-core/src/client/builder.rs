@@ -17,8 +17,8 @@ use crate::contract::key_path::Namespace;
 use crate::engine::session_manager::SessionManager;
 use crate::engine::{CurrentSession, Driver, Engine};
 use crate::error::{Error, ErrorKind};
-use crate::observability::Alerts;
 use crate::observability::status::{SessionState, Status};
+use crate::observability::{AlertSink, Alerts, Delivery};
 use crate::url::service_url::ServiceUrl;
 use crate::util::environment::RandomSource;
 use crate::util::poll_hook::PollHook;
@@ -103,10 +103,10 @@ impl CoordinatorBuilder {
             request_timeout: engine.request_timeout,
             holder: HolderInfo::clone(&engine.holder),
             epoch: engine.epoch,
-            runtime: Some(engine.driver.handle().clone()),
+            runtime: (engine.origin().delivery == Delivery::InPlace).then(|| engine.driver.handle().clone()),
             poll_hook: engine.driver.poll_hook().cloned(),
             random_source: engine.random_source.clone(),
-            alerts: engine.alerts.clone(),
+            alerts: engine.alerts.alerts.clone(),
         }
     }
 
@@ -176,6 +176,9 @@ impl CoordinatorBuilder {
     /// [`Held::is_held`](crate::Held::is_held) stays correct, because it reads the clock itself.
     /// But [`Held::lost`](crate::Held::lost) and cancellation tokens fire only when the runtime
     /// runs again. The library's own thread does not have this problem.
+    ///
+    /// The coordinator then also calls the `tracing` subscriber and the metrics recorder directly,
+    /// so a blocked log blocks the runtime. See [Delivery](crate::observability#delivery).
     pub fn runtime(mut self, runtime: Handle) -> Self {
         self.runtime = Some(runtime);
         self
@@ -250,9 +253,9 @@ impl CoordinatorBuilder {
         if self.connect_timeout.is_zero() || self.request_timeout.is_zero() {
             return invalid("a timeout must not be zero");
         }
-        let mut driver = match self.runtime {
-            Some(handle) => Driver::on_runtime(handle),
-            None => Driver::global()?,
+        let (mut driver, delivery) = match self.runtime {
+            Some(handle) => (Driver::on_runtime(handle), Delivery::InPlace),
+            None => (Driver::global()?, Delivery::Queued),
         };
         if let Some(poll_hook) = self.poll_hook {
             driver = driver.with_poll_hook(poll_hook);
@@ -282,10 +285,10 @@ impl CoordinatorBuilder {
             request_timeout: self.request_timeout,
             driver: driver.clone(),
             random_source: self.random_source,
-            alerts: self.alerts,
+            alerts: Arc::new(AlertSink { alerts: self.alerts, delivery, runtime: driver.handle().clone() }),
             local_holds: Default::default(),
             current_session,
-            status: watch::Sender::new(status),
+            status: watch::Sender::new(Arc::new(status)),
             acquisitions: TaskTracker::new(),
             draining: CancellationToken::new(),
             abandon: CancellationToken::new(),

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_channel::mpsc;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::oneshot;
 
 use crate::contract::backend::Capabilities;
 use crate::contract::contenders::Mode;
@@ -19,7 +19,7 @@ use crate::engine::hold_task::{EntryPatch, Grant, HoldLimits};
 use crate::engine::session_manager::Shutdown;
 use crate::error::{Error, ErrorKind, ReleaseError};
 use crate::observability::stats::{Stats, StatsRecorder};
-use crate::observability::status::Status;
+use crate::observability::status::StatusReceiver;
 use crate::rules::GrantRule;
 use crate::util::acquire_timeout::AcquireTimeout;
 
@@ -64,8 +64,8 @@ impl Coordinator {
     }
 
     /// Returns a receiver for the current status and its changes.
-    pub fn status(&self) -> watch::Receiver<Status> {
-        self.shared.engine.status.subscribe()
+    pub fn status(&self) -> StatusReceiver {
+        StatusReceiver(self.shared.engine.status.subscribe())
     }
 
     /// Shuts the coordinator down gracefully.
@@ -76,13 +76,14 @@ impl Coordinator {
     /// 3. Waits up to `grace` for the holders to release. Registers stay usable, so the work can
     ///    write its final state.
     /// 4. Closes the session.
+    /// 5. Waits up to a second for queued [events and metrics](crate::observability#delivery).
     ///
     /// A lock is not freed immediately under running work. If a guard remains after `grace`, its
     /// hold is reported as [lost](crate::LossReason::ShutDown). The session is then closed a TTL
     /// later, or expires after the process exits.
     ///
-    /// The call takes at most `grace` plus the request timeout. Concurrent calls share the first
-    /// call's `grace` and result. Later calls return `Ok` immediately.
+    /// The call takes at most `grace` plus the request timeout plus this second. Concurrent calls
+    /// share the first call's `grace` and result. Later calls return `Ok` immediately.
     ///
     /// # Errors
     /// [`ShutdownError`] if acquisitions are unfinished after `grace`.

@@ -102,15 +102,20 @@ pub(crate) struct AcquireRequest {
     pub(crate) _keep_alive: Option<Arc<dyn Any + Send + Sync>>,
 }
 
+impl AcquireRequest {
+    fn reporter(&self, engine: &Engine) -> Reporter {
+        Reporter::new(self.name.clone(), &self.path, engine.origin(), self.stats.clone())
+    }
+}
+
 pub(crate) type AcquireResult = Result<Option<Grant>, Error>;
 
 /// Runs an acquisition in its own task. Returns `None` if the lock stayed busy until the timeout.
 pub(crate) async fn acquire(engine: &Arc<Engine>, request: AcquireRequest) -> AcquireResult {
     let (operation, name, backend) = (request.operation, request.name.clone(), engine.backend_name);
     let (reply, answer) = oneshot::channel();
-    let acquisition = Acquisition { engine: engine.clone(), request };
-    let span = Span::acquisition(&acquisition.subject(), operation);
-    engine.spawn(span.around(acquisition.run(reply)));
+    let span = Span::acquisition(&request.reporter(engine), operation);
+    engine.spawn(Acquisition { engine: engine.clone(), request, span }.run(reply));
     match answer.await {
         Ok(answer) => answer,
         Err(_) => Err(Error::new(ErrorKind::DriverGone, operation, LossReason::DriverGone.to_string())
@@ -158,6 +163,7 @@ enum AcquirePhase {
 struct Acquisition {
     engine: Arc<Engine>,
     request: AcquireRequest,
+    span: Span,
 }
 
 impl Caller {
@@ -255,21 +261,21 @@ impl Acquisition {
         };
         let order = own.order;
         let token = FencingToken::new(self.engine.epoch, order, 0);
-        let state = HoldState::new(&self.engine, self.subject(), self.request.path.clone(), &own, token);
+        let span = Span::hold(&self.subject(), own.attempt, token);
+        let reporter = self.subject().in_span(&span);
+        let state = HoldState::new(&self.engine, reporter, self.request.path.clone(), &own, token);
         // An entry's initial version is its order.
         let (grant, mut hold_task) =
             HoldTask::begin(self.engine.clone(), own, state, (value, order), self.request.limits);
         caller.respond(Ok(Some(grant)));
         // Let the caller run first. If it releases immediately, the hold needs no watches.
         yield_now().await;
-        let span = hold_task.span();
-        span.around(hold_task.run(announce)).await;
+        hold_task.run(announce).await;
         AttemptOutcome::Done
     }
 
     fn subject(&self) -> Reporter {
-        let AcquireRequest { name, path, stats, .. } = &self.request;
-        Reporter::new(name.clone(), path, self.engine.backend_name, stats.clone())
+        self.request.reporter(&self.engine).in_span(&self.span)
     }
 
     fn set_phase(&self, caller: &mut Caller, phase: AcquirePhase) {

@@ -124,7 +124,7 @@ impl HoldState {
             held = Some(self.since.elapsed());
             reason
         });
-        // Report outside `get_or_init`, because a subscriber may call back into this hold.
+        // Report outside `get_or_init`, because a report in place may call back into this hold.
         if let Some(held) = held {
             self.reporter.hold_ended(self.attempt, self.token, held, reason);
         }

@@ -65,7 +65,6 @@ use crate::engine::held::{Held, HoldState};
 use crate::engine::local_holds::Registration;
 use crate::engine::queue_entry::{EntryValue, QueueEntry, ReleaseOutcome, ValueFormat, transient_backoff};
 use crate::error::{Error, ReleaseError};
-use crate::observability::Span;
 use crate::util::environment;
 
 /// The guard's side of a hold. Dropping it releases the lock.
@@ -237,7 +236,7 @@ impl HoldTask {
             liveness: own_entry.live.liveness().clone(),
             max_hold_deadline: limits.max.and_then(|max| since.checked_add(max)),
         };
-        let (min, alerts) = (limits.min, engine.alerts.as_ref());
+        let (min, alerts) = (limits.min, engine.alerts.alerts.as_ref());
         let alert_at = alerts.and_then(|alerts| since.checked_add(alerts.threshold()?));
         let hold_task = Self {
             engine,
@@ -254,10 +253,6 @@ impl HoldTask {
             _fail_closed,
         };
         (grant, hold_task)
-    }
-
-    pub(crate) fn span(&self) -> Span {
-        Span::hold(self.state.reporter(), self.own_entry.attempt, self.state.token())
     }
 
     /// Runs the hold until it ends, then withdraws the entry.
@@ -290,12 +285,7 @@ impl HoldTask {
                 HoldEvent::HeldLong => {
                     self.alert_at = None;
                     let (token, held) = (self.state.token(), self.since.elapsed());
-                    self.state.reporter().held_long(
-                        &self.engine.alert_sink(),
-                        self.own_entry.attempt,
-                        token,
-                        held,
-                    );
+                    self.state.reporter().held_long(&self.engine.alerts, self.own_entry.attempt, token, held);
                     None
                 }
                 HoldEvent::EntryChanged(entry) => self.apply_remote_entry(entry).err(),

@@ -30,7 +30,7 @@ use crate::engine::local_holds::LocalHolds;
 use crate::engine::reconciliation::Beliefs;
 use crate::error::{Error, ErrorKind};
 use crate::observability::status::{SessionState, Status};
-use crate::observability::{AlertSink, Alerts};
+use crate::observability::{AlertSink, Origin, mark_driver_thread};
 use crate::util::environment::RandomSource;
 use crate::util::poll_hook::PollHook;
 use crate::util::sync::Mutex;
@@ -46,10 +46,10 @@ pub(crate) struct Engine {
     pub(crate) request_timeout: Duration,
     pub(crate) driver: Driver,
     pub(crate) random_source: RandomSource,
-    pub(crate) alerts: Option<Alerts>,
+    pub(crate) alerts: Arc<AlertSink>,
     pub(crate) local_holds: LocalHolds,
     pub(crate) current_session: watch::Receiver<CurrentSession>,
-    pub(crate) status: watch::Sender<Status>,
+    pub(crate) status: watch::Sender<Arc<Status>>,
     /// The tasks that a shutdown waits for: acquisitions, until their entries are withdrawn, and
     /// single requests.
     pub(crate) acquisitions: TaskTracker,
@@ -137,12 +137,17 @@ impl Engine {
         self.current_session.borrow().error.clone()
     }
 
-    pub(crate) fn alert_sink(&self) -> AlertSink {
-        AlertSink { alerts: self.alerts.clone(), runtime: self.driver.handle.clone() }
+    pub(crate) fn origin(&self) -> Origin {
+        Origin { backend: self.backend_name, delivery: self.alerts.delivery }
+    }
+
+    pub(crate) fn update_status(&self, update: impl FnOnce(&mut Status)) {
+        self.status.send_modify(|status| update(Arc::make_mut(status)));
     }
 
     pub(crate) fn set_state(&self, state: SessionState) {
-        self.status.send_if_modified(|status| std::mem::replace(&mut status.state, state) != state);
+        self.status
+            .send_if_modified(|status| std::mem::replace(&mut Arc::make_mut(status).state, state) != state);
     }
 }
 
@@ -225,9 +230,10 @@ fn thread_start_error(error: io::Error) -> Error {
 fn start_thread() -> io::Result<Handle> {
     let runtime = Builder::new_current_thread().enable_all().build()?;
     let handle = runtime.handle().clone();
-    std::thread::Builder::new()
-        .name("leasehold-driver".into())
-        .spawn(move || runtime.block_on(std::future::pending::<()>()))?;
+    std::thread::Builder::new().name("leasehold-driver".into()).spawn(move || {
+        mark_driver_thread();
+        runtime.block_on(std::future::pending::<()>());
+    })?;
     Ok(handle)
 }
 

@@ -211,7 +211,7 @@ impl QueueEntry {
         if let Liveness::Lost(reason) = self.live.liveness().current() {
             return answer(after_loss(reason));
         }
-        let _pending = observability::track_withdrawal(engine.backend_name);
+        let _pending = observability::track_withdrawal(engine.origin());
         tokio::pin! {
             let confirmed = self.confirm_removal();
             let lost = self.live.liveness().wait_loss_noticed();

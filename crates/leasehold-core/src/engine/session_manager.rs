@@ -18,6 +18,8 @@
 //! 5. The task is dropped only with its runtime. Then `current_session` closes, so waiters see that
 //!    no session will follow. A caller of `shutdown` sees its reply channel close, as in
 //!    [`crate::engine::hold_task`].
+//! 6. The process may exit after a failed `connect` or a shutdown. So the task first waits briefly
+//!    for the queued [reports](crate::observability#delivery).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -95,13 +97,14 @@ impl SessionManager {
                 }
                 Err(error) => {
                     let error = Arc::new(error.with_connect_remedy());
-                    observability::session_refused(self.engine.backend_name, &error);
+                    observability::session_refused(self.engine.origin(), &error);
                     if let Some(first) = first.take() {
                         self.engine.set_state(SessionState::Closed);
+                        self.engine.origin().delivery.flush().await;
                         let _ = first.send(Err(error));
                         return;
                     }
-                    self.engine.status.send_modify(|s| s.last_error = Some(error.to_string()));
+                    self.engine.update_status(|s| s.last_error = Some(error.to_string()));
                     self.current_session.send_replace(CurrentSession { live: None, error: Some(error) });
                     tokio::select! {
                         () = sleep(backoff.next_delay()) => {}
@@ -121,7 +124,7 @@ impl SessionManager {
     }
 
     fn publish_session(&self, live: &Arc<LiveSession>) {
-        self.engine.status.send_modify(|status| {
+        self.engine.update_status(|status| {
             status.state = SessionState::Live;
             status.session = Some(live.session.id());
             status.ttl = Some(live.session.ttl());
@@ -133,7 +136,7 @@ impl SessionManager {
     async fn monitor_session(&mut self, live: &Arc<LiveSession>) -> StopReason {
         let liveness = live.liveness().clone();
         let mut observer =
-            SessionObserver::new(self.engine.backend_name, live.session.clone(), self.engine.alert_sink());
+            SessionObserver::new(self.engine.origin(), live.session.clone(), self.engine.alerts.clone());
         let mut states = liveness.subscribe();
         let lost = liveness.lost();
         tokio::pin!(lost);
@@ -141,7 +144,7 @@ impl SessionManager {
             tokio::select! {
                 reason = &mut lost => {
                     observer.on_lost(reason);
-                    self.engine.status.send_modify(|status| {
+                    self.engine.update_status(|status| {
                         status.state = SessionState::Connecting;
                         status.session = None;
                         status.last_error = Some(reason.to_string());
@@ -185,7 +188,7 @@ impl SessionManager {
         let left = if drained { 0 } else { engine.acquisitions.len() };
         engine.abandon.cancel();
         if let Some(live) = live {
-            observability::session_closed(engine.backend_name, &*live.session);
+            observability::session_closed(engine.origin(), &*live.session);
             self.current_session.send_replace(CurrentSession::default());
             if drained || command.is_none() {
                 let _ = timeout(engine.request_timeout, live.session.close()).await;
@@ -198,6 +201,7 @@ impl SessionManager {
             }
         }
         engine.set_state(SessionState::Closed);
+        engine.origin().delivery.flush().await;
         self.commands.close();
         let mut next = command;
         while let Some(command) = next {

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use tokio::runtime::Handle;
 
+use super::Delivery;
+use super::report_queue::ALERTS;
 use crate::contract::fencing_token::FencingToken;
 use crate::contract::session_deadline::LossReason;
 
@@ -80,8 +82,10 @@ impl Alerts {
     /// Sends session alerts to `hook`. [`held_longer_than`](Alerts::held_longer_than) adds alerts
     /// for long holds.
     ///
-    /// The hook runs on the runtime's blocking pool. It may block, calls may overlap, and a panic
-    /// does not affect the coordinator.
+    /// The hooks of all coordinators run on a single thread, in the order of the alerts. A blocked
+    /// hook delays later alerts, but no lock. A panic has no effect. With a configured
+    /// [runtime](crate::CoordinatorBuilder::runtime), the hook runs on the blocking pool of this
+    /// runtime instead, and calls may overlap.
     pub fn new(hook: impl Fn(Alert) + Send + Sync + 'static) -> Self {
         Self { hook: Arc::new(hook), held_longer_than: None }
     }
@@ -107,14 +111,26 @@ impl fmt::Debug for Alerts {
 /// The sender of alerts to the application's optional hook.
 pub(crate) struct AlertSink {
     pub(crate) alerts: Option<Alerts>,
+    pub(crate) delivery: Delivery,
     pub(crate) runtime: Handle,
 }
 
 impl AlertSink {
     pub(super) fn raise(&self, alert: Alert) {
-        if let Some(alerts) = &self.alerts {
-            let hook = alerts.hook.clone();
-            self.runtime.spawn_blocking(move || hook(alert));
+        let Some(hook) = self.alerts.as_ref().map(|alerts| alerts.hook.clone()) else { return };
+        match self.delivery {
+            // Not the driver's blocking pool: reconnecting needs this pool to resolve host names.
+            Delivery::Queued => ALERTS.push(move || hook(alert)),
+            Delivery::InPlace => drop(self.runtime.spawn_blocking(move || hook(alert))),
+        }
+    }
+}
+
+impl Drop for AlertSink {
+    fn drop(&mut self) {
+        // The destructors of the hook's captured values are application code too.
+        if let Some(alerts) = self.alerts.take() {
+            self.delivery.deliver_always(&ALERTS, move || drop(alerts));
         }
     }
 }

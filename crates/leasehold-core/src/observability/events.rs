@@ -1,12 +1,16 @@
 //! Spans and events. The names and fields are stable and listed in `names.md`.
+//!
+//! Even a disabled macro of `tracing` can call the subscriber, so each macro is inside a report.
 
-use std::future::Future;
 use std::time::Duration;
 
 use tracing::field::display;
-use tracing::{Instrument, debug, debug_span, info, warn};
+use tracing::{debug, debug_span, info, warn};
 
-use super::{Reporter, error_name, reason_name};
+use super::report_queue::EVENTS;
+use super::span::is_debug_enabled;
+pub(crate) use super::span::{Scope, Span};
+use super::{Origin, Reporter, error_name, reason_name};
 use crate::contract::backend::Session;
 use crate::contract::backend_error::BackendError;
 use crate::contract::contenders::AttemptId;
@@ -17,24 +21,33 @@ use crate::observability::stats::AcquireOutcome;
 
 const TARGET: &str = "leasehold";
 
-/// The span of an acquisition or a hold.
-pub(crate) struct Span(tracing::Span);
-
 impl Span {
     pub(crate) fn acquisition(reporter: &Reporter, operation: &'static str) -> Self {
-        let (lock, kind, backend) = (&**reporter.name(), reporter.kind(), reporter.backend());
-        Self(debug_span!(target: TARGET, "acquisition", lock, kind, backend, operation))
+        Self::open(reporter.origin.delivery, &reporter.scope, || {
+            let (name, kind, backend) = (reporter.name.clone(), reporter.kind, reporter.backend());
+            move || debug_span!(target: TARGET, "acquisition", lock = &*name, kind, backend, operation)
+        })
     }
 
     pub(crate) fn hold(reporter: &Reporter, attempt: AttemptId, token: FencingToken) -> Self {
-        let (lock, kind, backend) = (&**reporter.name(), reporter.kind(), reporter.backend());
-        Self(debug_span!(target: TARGET, "hold", lock, kind, backend, %attempt, %token))
+        Self::open(reporter.origin.delivery, &reporter.scope, || {
+            let (name, kind, backend) = (reporter.name.clone(), reporter.kind, reporter.backend());
+            move || debug_span!(target: TARGET, "hold", lock = &*name, kind, backend, %attempt, %token)
+        })
     }
+}
 
-    /// Instruments `future` with this span.
-    pub(crate) fn around<F: Future>(self, future: F) -> impl Future<Output = F::Output> {
-        future.instrument(self.0)
-    }
+/// Reports an event inside the reporter's span. `event` receives the lock, kind and backend.
+fn lock_event(reporter: &Reporter, event: impl FnOnce(&str, &str, &str) + Send + 'static) {
+    let (name, kind, backend) = (reporter.name.clone(), reporter.kind, reporter.backend());
+    let scope = reporter.scope.clone();
+    reporter.origin.delivery.deliver(&EVENTS, move || scope.run(|| event(&name, kind, backend)));
+}
+
+/// Reports an event of a session. `event` receives the backend and the session's id.
+fn session_event(origin: Origin, session: &dyn Session, event: impl FnOnce(&str, &str) + Send + 'static) {
+    let session = session.id();
+    origin.delivery.deliver(&EVENTS, move || event(origin.backend, &session));
 }
 
 pub(super) fn acquisition_ended(
@@ -44,23 +57,27 @@ pub(super) fn acquisition_ended(
     outcome: AcquireOutcome,
     answer: Result<Option<FencingToken>, &Error>,
 ) {
-    let (lock, kind, backend) = (&**reporter.name(), reporter.kind(), reporter.backend());
     let (attempt, waited) = (attempt.map(display), waited.as_secs_f64());
-    match (outcome, answer) {
-        (AcquireOutcome::Acquired(_), Ok(Some(token))) => {
-            debug!(target: TARGET, lock, kind, backend, attempt, %token, waited, "granted");
+    match answer {
+        Err(error) => {
+            let (error_kind, error) = (error_name(error.kind()), error.to_string());
+            lock_event(reporter, move |lock, kind, backend| {
+                warn!(target: TARGET, lock, kind, backend, attempt, waited, %error, error_kind, "failed");
+            });
         }
-        (AcquireOutcome::Failed, Err(error)) => {
-            let error_kind = error_name(error.kind());
-            warn!(target: TARGET, lock, kind, backend, attempt, waited, %error, error_kind, "failed");
-        }
-        (AcquireOutcome::TimedOut, _) => {
-            debug!(target: TARGET, lock, kind, backend, attempt, waited, "timed out")
-        }
-        (AcquireOutcome::Cancelled, _) => {
-            debug!(target: TARGET, lock, kind, backend, attempt, waited, "cancelled")
-        }
-        _ => debug!(target: TARGET, lock, kind, backend, attempt, waited, "busy"),
+        Ok(_) if !is_debug_enabled() => {}
+        Ok(token) => lock_event(reporter, move |lock, kind, backend| match (outcome, token) {
+            (_, Some(token)) => {
+                debug!(target: TARGET, lock, kind, backend, attempt, %token, waited, "granted")
+            }
+            (AcquireOutcome::TimedOut, _) => {
+                debug!(target: TARGET, lock, kind, backend, attempt, waited, "timed out")
+            }
+            (AcquireOutcome::Cancelled, _) => {
+                debug!(target: TARGET, lock, kind, backend, attempt, waited, "cancelled")
+            }
+            _ => debug!(target: TARGET, lock, kind, backend, attempt, waited, "busy"),
+        }),
     }
 }
 
@@ -71,61 +88,75 @@ pub(super) fn hold_ended(
     held: Duration,
     reason: LossReason,
 ) {
-    let (lock, kind, backend) = (&**reporter.name(), reporter.kind(), reporter.backend());
     let held = held.as_secs_f64();
     match reason {
-        LossReason::Released => {
+        LossReason::Released if !is_debug_enabled() => {}
+        LossReason::Released => lock_event(reporter, move |lock, kind, backend| {
             debug!(target: TARGET, lock, kind, backend, %attempt, %token, held, "released");
-        }
-        reason => {
+        }),
+        reason => lock_event(reporter, move |lock, kind, backend| {
             let reason = reason_name(reason);
             warn!(target: TARGET, lock, kind, backend, %attempt, %token, held, reason, "lost");
-        }
+        }),
     }
 }
 
 pub(super) fn waiting_for_own_process(reporter: &Reporter, waited: Duration) {
-    let (lock, kind, backend) = (&**reporter.name(), reporter.kind(), reporter.backend());
     let waited = waited.as_secs_f64();
-    warn!(target: TARGET, lock, kind, backend, waited, "waiting for own process");
+    lock_event(reporter, move |lock, kind, backend| {
+        warn!(target: TARGET, lock, kind, backend, waited, "waiting for own process");
+    });
 }
 
 pub(super) fn held_long(reporter: &Reporter, attempt: AttemptId, token: FencingToken, held: Duration) {
-    let (lock, kind, backend) = (&**reporter.name(), reporter.kind(), reporter.backend());
     let held = held.as_secs_f64();
-    warn!(target: TARGET, lock, kind, backend, %attempt, %token, held, "held long");
+    lock_event(reporter, move |lock, kind, backend| {
+        warn!(target: TARGET, lock, kind, backend, %attempt, %token, held, "held long");
+    });
 }
 
-pub(super) fn session_opened(backend: &'static str, session: &dyn Session) {
-    let (session, ttl) = (session.id(), session.ttl().as_secs_f64());
-    info!(target: TARGET, backend, session, ttl, "session opened");
+pub(super) fn session_opened(origin: Origin, session: &dyn Session) {
+    let ttl = session.ttl().as_secs_f64();
+    session_event(origin, session, move |backend, session| {
+        info!(target: TARGET, backend, session, ttl, "session opened");
+    });
 }
 
-pub(super) fn session_suspect(backend: &'static str, session: &dyn Session, remaining: Duration) {
-    let (session, remaining) = (session.id(), remaining.as_secs_f64());
-    warn!(target: TARGET, backend, session, remaining, "session suspect");
+pub(super) fn session_suspect(origin: Origin, session: &dyn Session, remaining: Duration) {
+    let remaining = remaining.as_secs_f64();
+    session_event(origin, session, move |backend, session| {
+        warn!(target: TARGET, backend, session, remaining, "session suspect");
+    });
 }
 
-pub(super) fn session_recovered(backend: &'static str, session: &dyn Session, remaining: Duration) {
-    let (session, remaining) = (session.id(), remaining.as_secs_f64());
-    info!(target: TARGET, backend, session, remaining, "session recovered");
+pub(super) fn session_recovered(origin: Origin, session: &dyn Session, remaining: Duration) {
+    let remaining = remaining.as_secs_f64();
+    session_event(origin, session, move |backend, session| {
+        info!(target: TARGET, backend, session, remaining, "session recovered");
+    });
 }
 
-pub(super) fn session_lost(backend: &'static str, session: &dyn Session, reason: LossReason) {
-    let (session, reason) = (session.id(), reason_name(reason));
-    warn!(target: TARGET, backend, session, reason, "session lost");
+pub(super) fn session_lost(origin: Origin, session: &dyn Session, reason: LossReason) {
+    let reason = reason_name(reason);
+    session_event(origin, session, move |backend, session| {
+        warn!(target: TARGET, backend, session, reason, "session lost");
+    });
 }
 
-pub(super) fn session_refused(backend: &'static str, error: &BackendError) {
-    warn!(target: TARGET, backend, %error, "session refused");
+pub(super) fn session_refused(origin: Origin, error: &BackendError) {
+    let (backend, error) = (origin.backend, error.to_string());
+    origin.delivery.deliver(&EVENTS, move || warn!(target: TARGET, backend, %error, "session refused"));
 }
 
-pub(super) fn session_closed(backend: &'static str, session: &dyn Session) {
-    let session = session.id();
-    info!(target: TARGET, backend, session, "session closed");
+pub(super) fn session_closed(origin: Origin, session: &dyn Session) {
+    session_event(origin, session, |backend, session| {
+        info!(target: TARGET, backend, session, "session closed");
+    });
 }
 
-pub(super) fn renewal_late(backend: &'static str, session: &dyn Session, remaining: Duration) {
-    let (session, remaining) = (session.id(), remaining.as_secs_f64());
-    warn!(target: TARGET, backend, session, remaining, "renewal late");
+pub(super) fn renewal_late(origin: Origin, session: &dyn Session, remaining: Duration) {
+    let remaining = remaining.as_secs_f64();
+    session_event(origin, session, move |backend, session| {
+        warn!(target: TARGET, backend, session, remaining, "renewal late");
+    });
 }

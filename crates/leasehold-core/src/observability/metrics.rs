@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-use metrics::{Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram};
+use metrics::{Unit, describe_counter, describe_gauge, describe_histogram, histogram};
 
-use super::{Reporter, reason_name};
+use super::report_queue::METRICS;
+use super::series::{DROPPED_REPORTS, Series};
+use super::{Origin, Reporter, reason_name};
 use crate::contract::session_deadline::LossReason;
 use crate::observability::stats::AcquireOutcome;
 
@@ -34,13 +36,21 @@ pub fn describe_metrics() {
     describe_gauge!(WITHDRAWALS, Unit::Count, "Withdrawals not yet confirmed by the service.");
     describe_counter!(SESSION_CHANGES, Unit::Count, "Session state changes.");
     describe_counter!(ALERTS, Unit::Count, "Alerts that were raised.");
+    describe_counter!(DROPPED_REPORTS, Unit::Count, "Dropped events, spans, samples and alerts.");
+}
+
+/// Adds a sample to a histogram.
+fn sample(reporter: &Reporter, name: &'static str, time: Duration) {
+    let (backend, kind) = (reporter.backend(), reporter.kind);
+    reporter.origin.delivery.deliver(&METRICS, move || {
+        histogram!(name, "backend" => backend, "kind" => kind).record(time.as_secs_f64());
+    });
 }
 
 pub(super) fn acquisition_ended(reporter: &Reporter, outcome: AcquireOutcome) {
-    let (backend, kind) = (reporter.backend(), reporter.kind());
     let name = match outcome {
         AcquireOutcome::Acquired(waited) => {
-            histogram!(WAIT, "backend" => backend, "kind" => kind).record(waited.as_secs_f64());
+            sample(reporter, WAIT, waited);
             "acquired"
         }
         AcquireOutcome::Contended => "contended",
@@ -48,35 +58,38 @@ pub(super) fn acquisition_ended(reporter: &Reporter, outcome: AcquireOutcome) {
         AcquireOutcome::Cancelled => "cancelled",
         AcquireOutcome::Failed => "failed",
     };
-    counter!(ACQUISITIONS, "backend" => backend, "kind" => kind, "outcome" => name).increment(1);
+    let labels = [("backend", reporter.backend()), ("kind", reporter.kind), ("outcome", name)];
+    Series::counter(ACQUISITIONS, &labels).add(reporter.origin.delivery, 1);
 }
 
 pub(super) fn hold_began(reporter: &Reporter) {
-    gauge!(HOLDS, "backend" => reporter.backend(), "kind" => reporter.kind()).increment(1.0);
+    Series::gauge(HOLDS, &[("backend", reporter.backend()), ("kind", reporter.kind)])
+        .add(reporter.origin.delivery, 1);
 }
 
 pub(super) fn hold_ended(reporter: &Reporter, held: Duration, reason: LossReason) {
-    let (backend, kind) = (reporter.backend(), reporter.kind());
-    gauge!(HOLDS, "backend" => backend, "kind" => kind).decrement(1.0);
-    histogram!(HOLD, "backend" => backend, "kind" => kind).record(held.as_secs_f64());
+    let (backend, kind) = (("backend", reporter.backend()), ("kind", reporter.kind));
+    Series::gauge(HOLDS, &[backend, kind]).add(reporter.origin.delivery, -1);
+    sample(reporter, HOLD, held);
     if reason != LossReason::Released {
-        let reason = reason_name(reason);
-        counter!(LOSSES, "backend" => backend, "kind" => kind, "reason" => reason).increment(1);
+        Series::counter(LOSSES, &[backend, kind, ("reason", reason_name(reason))])
+            .add(reporter.origin.delivery, 1);
     }
 }
 
-pub(super) fn withdrawals_pending(backend: &'static str, change: f64) {
-    gauge!(WITHDRAWALS, "backend" => backend).increment(change);
+pub(super) fn withdrawals_pending(origin: Origin, change: i64) {
+    Series::gauge(WITHDRAWALS, &[("backend", origin.backend)]).add(origin.delivery, change);
 }
 
-pub(super) fn session_changed(backend: &'static str, change: &'static str) {
-    counter!(SESSION_CHANGES, "backend" => backend, "change" => change).increment(1);
+pub(super) fn session_changed(origin: Origin, change: &'static str) {
+    Series::counter(SESSION_CHANGES, &[("backend", origin.backend), ("change", change)])
+        .add(origin.delivery, 1);
 }
 
-pub(super) fn renewal_late(backend: &'static str) {
-    counter!(LATE_RENEWALS, "backend" => backend).increment(1);
+pub(super) fn renewal_late(origin: Origin) {
+    Series::counter(LATE_RENEWALS, &[("backend", origin.backend)]).add(origin.delivery, 1);
 }
 
-pub(super) fn alert(backend: &'static str, alert: &'static str) {
-    counter!(ALERTS, "backend" => backend, "alert" => alert).increment(1);
+pub(super) fn alert(origin: Origin, alert: &'static str) {
+    Series::counter(ALERTS, &[("backend", origin.backend), ("alert", alert)]).add(origin.delivery, 1);
 }

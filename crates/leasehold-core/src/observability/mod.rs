@@ -13,6 +13,35 @@
 //!
 #![doc = include_str!("names.md")]
 //!
+//! # Delivery
+//!
+//! A blocking or panicking subscriber, recorder or alert hook does not endanger a lock. Each
+//! of the three has a queue for the whole process, and a thread, started on first use.
+//!
+//! - Reports arrive in order, normally within a few milliseconds. The subscriber sees the time and
+//!   the thread of the delivery. For exact durations, use the fields `waited` and `held`.
+//! - A queue with 16,384 waiting reports drops further events, spans, histogram samples or alerts.
+//!   Counters and gauges stay exact. [`dropped_reports`] and the metric
+//!   `leasehold_dropped_reports_total` count the drops. The event `reports dropped` follows when
+//!   the queue moves again.
+//! - [`Coordinator::shutdown`](crate::Coordinator::shutdown) waits up to a second for the queues.
+//!   Without a shutdown, an exiting process can lose its last reports.
+//! - Only the global subscriber and the global recorder receive reports. Debug events and spans
+//!   need a subscriber: the feature `log` of `tracing` forwards only the higher levels.
+//!
+//! The queues do not cover these cases:
+//!
+//! - **Client crates**, such as `zookeeper-client`, `h2` and `tokio-postgres`, write to the log
+//!   directly, on the driver. If such a write blocks, the renewals stop. Filter out their targets,
+//!   or use a non-blocking writer, such as `tracing-appender`.
+//! - **A client passed to `from_client`** runs on the client's own runtime. Blocking this runtime
+//!   stops the renewals.
+//! - **With [`runtime`](crate::CoordinatorBuilder::runtime)**, leasehold calls the subscriber and
+//!   the recorder directly. So tests can use thread-local subscribers and paused time. But a
+//!   blocked log blocks the runtime, and can block the methods of a guard.
+//! - **The driver runs** custom backends, [poll hooks](crate::PollHook), wakers, and the destructor
+//!   of a value passed to `Bytes::from_owner`. This code must not block.
+//!
 //! # Overhead
 //!
 //! Without the features, an uncontended lock and release on the memory backend takes 22,700
@@ -27,20 +56,28 @@
 //! | `metrics`, recorder of `metrics-exporter-prometheus` 0.19 | 11,100 | 21 |
 //!
 //! A thousand instructions take a few tenths of a microsecond, while a lock on a real service takes
-//! at least a round trip. No feature adds a request.
+//! at least a round trip. No feature adds a request. These figures are for direct calls. A queued
+//! report adds an allocation and a lock, and its thread wakes at most once per millisecond.
 //!
 //! # Implementation
 //!
 //! The engine reports each fact once: the end of an acquisition, the start and end of a hold, a
-//! session state change, and a withdrawal. It holds no internal lock meanwhile, because subscribers
-//! are application code.
+//! session state change, and a withdrawal. It holds no internal lock meanwhile, because a report
+//! can call application code in place. `report_queue.rs`, `span.rs` and `series.rs` have the
+//! arguments for the queues.
 
 mod alerts;
-#[cfg(feature = "tracing")]
+mod delivery;
+#[cfg_attr(not(feature = "tracing"), path = "no_events.rs")]
 mod events;
-#[cfg(feature = "metrics")]
+#[cfg_attr(not(feature = "metrics"), path = "no_metrics.rs")]
 mod metrics;
+mod report_queue;
+#[cfg(feature = "metrics")]
+mod series;
 mod session;
+#[cfg(feature = "tracing")]
+mod span;
 pub(crate) mod stats;
 pub(crate) mod status;
 
@@ -58,23 +95,26 @@ use crate::observability::stats::{AcquireOutcome, StatsRecorder};
 pub use self::metrics::describe_metrics;
 pub(crate) use alerts::AlertSink;
 pub use alerts::{Alert, Alerts};
+pub(crate) use delivery::{Delivery, Origin, mark_driver_thread};
+use events::Scope;
 pub(crate) use events::Span;
+pub use report_queue::dropped_reports;
 pub(crate) use session::{SessionObserver, session_closed, session_refused};
 
 /// Counts a pending withdrawal until the returned value is dropped.
-pub(crate) fn track_withdrawal(backend: &'static str) -> PendingWithdrawal {
-    metrics::withdrawals_pending(backend, 1.0);
-    PendingWithdrawal { backend }
+pub(crate) fn track_withdrawal(origin: Origin) -> PendingWithdrawal {
+    metrics::withdrawals_pending(origin, 1);
+    PendingWithdrawal { origin }
 }
 
 /// A withdrawal that the service has not confirmed yet.
 pub(crate) struct PendingWithdrawal {
-    backend: &'static str,
+    origin: Origin,
 }
 
 impl Drop for PendingWithdrawal {
     fn drop(&mut self) {
-        metrics::withdrawals_pending(self.backend, -1.0);
+        metrics::withdrawals_pending(self.origin, -1);
     }
 }
 
@@ -122,9 +162,12 @@ fn error_name(kind: ErrorKind) -> &'static str {
 /// The labels and recorder for reporting a lock's acquisitions and holds.
 pub(crate) struct Reporter {
     name: Arc<str>,
-    backend: &'static str,
+    origin: Origin,
     #[cfg(any(feature = "tracing", feature = "metrics"))]
     kind: &'static str,
+    /// The parent span of the events.
+    #[cfg_attr(not(feature = "tracing"), expect(dead_code))]
+    scope: Scope,
     stats: Arc<StatsRecorder>,
     /// `true` for a turn or a step of a larger acquisition, which metrics do not count separately.
     is_internal: bool,
@@ -132,15 +175,11 @@ pub(crate) struct Reporter {
 
 impl Reporter {
     #[cfg_attr(not(any(feature = "tracing", feature = "metrics")), expect(unused_variables))]
-    pub(crate) fn new(
-        name: Arc<str>,
-        path: &KeyPath,
-        backend: &'static str,
-        stats: Arc<StatsRecorder>,
-    ) -> Self {
+    pub(crate) fn new(name: Arc<str>, path: &KeyPath, origin: Origin, stats: Arc<StatsRecorder>) -> Self {
         Self {
             name,
-            backend,
+            origin,
+            scope: Scope::default(),
             #[cfg(any(feature = "tracing", feature = "metrics"))]
             kind: path.kind_segment(),
             stats,
@@ -153,11 +192,17 @@ impl Reporter {
         Self { is_internal: !Arc::ptr_eq(stats, &self.stats), stats: stats.clone(), ..self }
     }
 
+    /// Reports the events inside `span`.
+    pub(crate) fn in_span(self, span: &Span) -> Self {
+        Self { scope: span.scope(), ..self }
+    }
+
     /// Returns the reporter for a turn, which only updates `stats`.
     pub(crate) fn for_turn(&self, stats: &Arc<StatsRecorder>) -> Self {
         Self {
             name: self.name.clone(),
-            backend: self.backend,
+            origin: self.origin,
+            scope: Scope::default(),
             #[cfg(any(feature = "tracing", feature = "metrics"))]
             kind: self.kind,
             stats: stats.clone(),
@@ -170,12 +215,7 @@ impl Reporter {
     }
 
     pub(crate) fn backend(&self) -> &'static str {
-        self.backend
-    }
-
-    #[cfg(any(feature = "tracing", feature = "metrics"))]
-    pub(crate) fn kind(&self) -> &'static str {
-        self.kind
+        self.origin.backend
     }
 
     /// Reports the outcome of an acquisition, just before the caller receives it.
@@ -217,8 +257,8 @@ impl Reporter {
         held: Duration,
     ) {
         events::held_long(self, attempt, token, held);
-        metrics::alert(self.backend, "held_long");
-        alerts.raise(Alert::HeldLong { name: self.name.clone(), backend: self.backend, token, held });
+        metrics::alert(self.origin, "held_long");
+        alerts.raise(Alert::HeldLong { name: self.name.clone(), backend: self.backend(), token, held });
     }
 
     pub(crate) fn hold_ended(
@@ -235,89 +275,4 @@ impl Reporter {
         metrics::hold_ended(self, held, reason);
         events::hold_ended(self, attempt, token, held, reason);
     }
-}
-
-/// No-op stubs for builds without the `tracing` feature.
-#[cfg(not(feature = "tracing"))]
-mod events {
-    use std::future::Future;
-    use std::time::Duration;
-
-    use super::Reporter;
-    use crate::contract::backend::Session;
-    use crate::contract::backend_error::BackendError;
-    use crate::contract::contenders::AttemptId;
-    use crate::contract::fencing_token::FencingToken;
-    use crate::contract::session_deadline::LossReason;
-    use crate::error::Error;
-    use crate::observability::stats::AcquireOutcome;
-
-    pub(crate) struct Span;
-
-    impl Span {
-        pub(crate) fn acquisition(_: &Reporter, _: &'static str) -> Self {
-            Self
-        }
-
-        pub(crate) fn hold(_: &Reporter, _: AttemptId, _: FencingToken) -> Self {
-            Self
-        }
-
-        pub(crate) fn around<F: Future>(self, future: F) -> F {
-            future
-        }
-    }
-
-    pub(super) fn acquisition_ended(
-        _: &Reporter,
-        _: Option<AttemptId>,
-        _: Duration,
-        _: AcquireOutcome,
-        _: Result<Option<FencingToken>, &Error>,
-    ) {
-    }
-
-    pub(super) fn hold_ended(_: &Reporter, _: AttemptId, _: FencingToken, _: Duration, _: LossReason) {}
-
-    pub(super) fn waiting_for_own_process(_: &Reporter, _: Duration) {}
-
-    pub(super) fn held_long(_: &Reporter, _: AttemptId, _: FencingToken, _: Duration) {}
-
-    pub(super) fn session_opened(_: &'static str, _: &dyn Session) {}
-
-    pub(super) fn session_suspect(_: &'static str, _: &dyn Session, _: Duration) {}
-
-    pub(super) fn session_recovered(_: &'static str, _: &dyn Session, _: Duration) {}
-
-    pub(super) fn session_lost(_: &'static str, _: &dyn Session, _: LossReason) {}
-
-    pub(super) fn session_refused(_: &'static str, _: &BackendError) {}
-
-    pub(super) fn session_closed(_: &'static str, _: &dyn Session) {}
-
-    pub(super) fn renewal_late(_: &'static str, _: &dyn Session, _: Duration) {}
-}
-
-/// No-op stubs for builds without the `metrics` feature.
-#[cfg(not(feature = "metrics"))]
-mod metrics {
-    use std::time::Duration;
-
-    use super::Reporter;
-    use crate::contract::session_deadline::LossReason;
-    use crate::observability::stats::AcquireOutcome;
-
-    pub(super) fn acquisition_ended(_: &Reporter, _: AcquireOutcome) {}
-
-    pub(super) fn hold_began(_: &Reporter) {}
-
-    pub(super) fn hold_ended(_: &Reporter, _: Duration, _: LossReason) {}
-
-    pub(super) fn withdrawals_pending(_: &'static str, _: f64) {}
-
-    pub(super) fn session_changed(_: &'static str, _: &'static str) {}
-
-    pub(super) fn renewal_late(_: &'static str) {}
-
-    pub(super) fn alert(_: &'static str, _: &'static str) {}
 }

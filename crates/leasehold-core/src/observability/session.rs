@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use super::{Alert, AlertSink, events, metrics};
+use super::{Alert, AlertSink, Origin, events, metrics};
 use crate::contract::backend::Session;
 use crate::contract::backend_error::BackendError;
 use crate::contract::session_deadline::{Liveness, LossReason};
@@ -19,43 +19,43 @@ const LATE_RENEWAL_DIVISOR: u32 = 4;
 
 /// The reporter of a session's state changes.
 pub(crate) struct SessionObserver {
-    backend: &'static str,
+    origin: Origin,
     session: Arc<dyn Session>,
-    alerts: AlertSink,
+    alerts: Arc<AlertSink>,
     suspect: bool,
     until: Option<Timestamp>,
 }
 
 impl SessionObserver {
     /// Reports a newly opened session and starts observing it.
-    pub(crate) fn new(backend: &'static str, session: Arc<dyn Session>, alerts: AlertSink) -> Self {
-        metrics::session_changed(backend, "opened");
-        events::session_opened(backend, &*session);
+    pub(crate) fn new(origin: Origin, session: Arc<dyn Session>, alerts: Arc<AlertSink>) -> Self {
+        metrics::session_changed(origin, "opened");
+        events::session_opened(origin, &*session);
         let until = deadline(session.liveness().current());
-        Self { backend, session, alerts, suspect: false, until }
+        Self { origin, session, alerts, suspect: false, until }
     }
 
     pub(crate) fn on_liveness_changed(&mut self, liveness: Liveness) {
-        let backend = self.backend;
+        let origin = self.origin;
         let now = self.session.liveness().clock().now();
         match liveness {
             Liveness::Live { until } => {
                 let left = self.until.map(|before| before.saturating_since(now));
                 if let Some(left) = left.filter(|left| *left < self.session.ttl() / LATE_RENEWAL_DIVISOR) {
-                    metrics::renewal_late(backend);
-                    events::renewal_late(backend, &*self.session, left);
+                    metrics::renewal_late(origin);
+                    events::renewal_late(origin, &*self.session, left);
                 }
                 if std::mem::replace(&mut self.suspect, false) {
-                    metrics::session_changed(backend, "recovered");
-                    events::session_recovered(backend, &*self.session, until.saturating_since(now));
+                    metrics::session_changed(origin, "recovered");
+                    events::session_recovered(origin, &*self.session, until.saturating_since(now));
                 }
             }
             Liveness::Suspect { until } if !self.suspect => {
                 self.suspect = true;
                 let remaining = until.saturating_since(now);
-                metrics::session_changed(backend, "suspect");
-                events::session_suspect(backend, &*self.session, remaining);
-                self.alert("suspect", Alert::Suspect { backend, remaining });
+                metrics::session_changed(origin, "suspect");
+                events::session_suspect(origin, &*self.session, remaining);
+                self.alert("suspect", Alert::Suspect { backend: origin.backend, remaining });
             }
             Liveness::Suspect { .. } | Liveness::Lost(_) => {}
         }
@@ -63,14 +63,14 @@ impl SessionObserver {
     }
 
     pub(crate) fn on_lost(&self, reason: LossReason) {
-        let backend = self.backend;
-        metrics::session_changed(backend, "lost");
-        events::session_lost(backend, &*self.session, reason);
-        self.alert("session_lost", Alert::SessionLost { backend, reason });
+        let origin = self.origin;
+        metrics::session_changed(origin, "lost");
+        events::session_lost(origin, &*self.session, reason);
+        self.alert("session_lost", Alert::SessionLost { backend: origin.backend, reason });
     }
 
     fn alert(&self, name: &'static str, alert: Alert) {
-        metrics::alert(self.backend, name);
+        metrics::alert(self.origin, name);
         self.alerts.raise(alert);
     }
 }
@@ -83,13 +83,13 @@ fn deadline(liveness: Liveness) -> Option<Timestamp> {
 }
 
 /// Reports a failure to open a session.
-pub(crate) fn session_refused(backend: &'static str, error: &BackendError) {
-    metrics::session_changed(backend, "refused");
-    events::session_refused(backend, error);
+pub(crate) fn session_refused(origin: Origin, error: &BackendError) {
+    metrics::session_changed(origin, "refused");
+    events::session_refused(origin, error);
 }
 
 /// Reports the orderly close of a session.
-pub(crate) fn session_closed(backend: &'static str, session: &dyn Session) {
-    metrics::session_changed(backend, "closed");
-    events::session_closed(backend, session);
+pub(crate) fn session_closed(origin: Origin, session: &dyn Session) {
+    metrics::session_changed(origin, "closed");
+    events::session_closed(origin, session);
 }

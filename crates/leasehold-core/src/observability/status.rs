@@ -1,6 +1,10 @@
 //! The status of a coordinator, for health endpoints.
 
+use std::sync::Arc;
 use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::sync::watch::error::RecvError;
 
 /// The state of a coordinator's session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -40,5 +44,66 @@ impl Status {
     /// Returns `true` if the state is [`SessionState::Live`], so acquisitions can be served.
     pub fn is_healthy(&self) -> bool {
         self.state == SessionState::Live
+    }
+}
+
+/// A receiver of a coordinator's [`Status`] and its changes.
+///
+/// Unlike tokio's `watch::Receiver`, this type returns snapshots instead of locked references. So
+/// keeping a status never blocks the coordinator.
+///
+/// ```
+/// # extern crate leasehold_core as leasehold;
+/// # use leasehold::Coordinator;
+/// # async fn example(coordinator: Coordinator) -> Result<(), Box<dyn std::error::Error>> {
+/// let mut status = coordinator.status();
+/// println!("now: {:?}", status.borrow().state);
+/// status.wait_for(|status| status.is_healthy()).await?;
+/// # Ok(()) }
+/// ```
+#[derive(Debug, Clone)]
+pub struct StatusReceiver(pub(crate) watch::Receiver<Arc<Status>>);
+
+impl StatusReceiver {
+    /// Returns the current status.
+    pub fn borrow(&self) -> Arc<Status> {
+        self.0.borrow().clone()
+    }
+
+    /// Returns the current status, which then counts as seen.
+    pub fn borrow_and_update(&mut self) -> Arc<Status> {
+        self.0.borrow_and_update().clone()
+    }
+
+    /// Waits for an unseen status, which then counts as seen.
+    ///
+    /// # Errors
+    /// If the coordinator is gone, so the status cannot change any more.
+    ///
+    /// # Cancel safety
+    /// Dropping the future has no effect.
+    pub async fn changed(&mut self) -> Result<(), RecvError> {
+        self.0.changed().await
+    }
+
+    /// Waits until the status meets `condition`, and returns this status. A short-lived status
+    /// may be skipped.
+    ///
+    /// # Errors
+    /// If the coordinator is gone, and its last status does not meet `condition`.
+    ///
+    /// # Cancel safety
+    /// Dropping the future has no effect, except that the checked statuses count as seen.
+    pub async fn wait_for(
+        &mut self,
+        mut condition: impl FnMut(&Status) -> bool,
+    ) -> Result<Arc<Status>, RecvError> {
+        loop {
+            let status = self.borrow_and_update();
+            if condition(&status) {
+                return Ok(status);
+            }
+            self.changed().await?;
+        }
     }
 }

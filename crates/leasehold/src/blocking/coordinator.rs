@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_core::{Capabilities, CoordinatorBuilder, Error, Namespace, ShutdownError, Status};
-use tokio::sync::watch;
+use leasehold_core::{Capabilities, CoordinatorBuilder, Error, Namespace, ShutdownError, StatusReceiver};
 
 use super::wait::wait;
 use super::{
@@ -136,7 +135,7 @@ impl Coordinator {
     }
 
     /// Returns a receiver of the session status. `borrow` reads the current value.
-    pub fn status(&self) -> watch::Receiver<Status> {
+    pub fn status(&self) -> StatusReceiver {
         self.inner.status()
     }
 

@@ -1,9 +1,10 @@
 //! A subscriber and a recorder that keep everything.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread::{self, ThreadId};
 
 use leasehold_core::sync::Mutex;
 use metrics::{
@@ -38,7 +39,7 @@ pub(crate) struct RecordedSpan {
 pub(crate) struct Trace {
     events: Mutex<Vec<RecordedEvent>>,
     spans: Mutex<BTreeMap<u64, RecordedSpan>>,
-    entered: Mutex<Vec<u64>>,
+    entered: Mutex<HashMap<ThreadId, Vec<u64>>>,
     last: AtomicU64,
 }
 
@@ -65,6 +66,11 @@ impl Trace {
 
     pub(crate) fn spans(&self, name: &str) -> Vec<RecordedSpan> {
         self.all_spans().into_iter().filter(|span| span.name == name).collect()
+    }
+
+    /// Accesses the calling thread's entered spans.
+    fn with_entered<T>(&self, access: impl FnOnce(&mut Vec<u64>) -> T) -> T {
+        access(self.entered.lock().entry(thread::current().id()).or_default())
     }
 
     /// Returns the text of all fields.
@@ -95,7 +101,7 @@ impl Subscriber for Trace {
         attributes.record(&mut FieldVisitor(&mut fields));
         let parent = match attributes.parent() {
             Some(parent) => Some(parent.into_u64()),
-            None if attributes.is_contextual() => self.entered.lock().last().copied(),
+            None if attributes.is_contextual() => self.with_entered(|entered| entered.last().copied()),
             None => None,
         };
         let parent = parent.and_then(|parent| self.spans.lock().get(&parent).map(|span| span.name));
@@ -116,12 +122,11 @@ impl Subscriber for Trace {
     }
 
     fn enter(&self, id: &Id) {
-        self.entered.lock().push(id.into_u64());
+        self.with_entered(|entered| entered.push(id.into_u64()));
     }
 
     fn exit(&self, id: &Id) {
-        let mut entered = self.entered.lock();
-        assert_eq!(entered.pop(), Some(id.into_u64()), "spans are left in order");
+        assert_eq!(self.with_entered(Vec::pop), Some(id.into_u64()), "spans are left in order");
     }
 
     fn clone_span(&self, id: &Id) -> Id {

@@ -194,8 +194,8 @@ struct OutcomeRecorder {
 
 impl OutcomeRecorder {
     fn new(resource: &Resource, path: &KeyPath) -> Self {
-        let backend = resource.coordinator().backend_name();
-        let reporter = Reporter::new(resource.name().clone(), path, backend, resource.recorder().clone());
+        let origin = resource.coordinator().engine().origin();
+        let reporter = Reporter::new(resource.name().clone(), path, origin, resource.recorder().clone());
         Self { reporter, since: Instant::now(), outcome: AcquireOutcome::Cancelled }
     }
 }

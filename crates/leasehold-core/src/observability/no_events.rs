@@ -1,0 +1,60 @@
+//! No-op stubs for builds without the `tracing` feature.
+
+use std::time::Duration;
+
+use super::{Origin, Reporter};
+use crate::contract::backend::Session;
+use crate::contract::backend_error::BackendError;
+use crate::contract::contenders::AttemptId;
+use crate::contract::fencing_token::FencingToken;
+use crate::contract::session_deadline::LossReason;
+use crate::error::Error;
+use crate::observability::stats::AcquireOutcome;
+
+#[derive(Clone, Default)]
+pub(crate) struct Scope;
+
+pub(crate) struct Span;
+
+impl Span {
+    pub(crate) fn acquisition(_: &Reporter, _: &'static str) -> Self {
+        Self
+    }
+
+    pub(crate) fn hold(_: &Reporter, _: AttemptId, _: FencingToken) -> Self {
+        Self
+    }
+
+    pub(super) fn scope(&self) -> Scope {
+        Scope
+    }
+}
+
+pub(super) fn acquisition_ended(
+    _: &Reporter,
+    _: Option<AttemptId>,
+    _: Duration,
+    _: AcquireOutcome,
+    _: Result<Option<FencingToken>, &Error>,
+) {
+}
+
+pub(super) fn hold_ended(_: &Reporter, _: AttemptId, _: FencingToken, _: Duration, _: LossReason) {}
+
+pub(super) fn waiting_for_own_process(_: &Reporter, _: Duration) {}
+
+pub(super) fn held_long(_: &Reporter, _: AttemptId, _: FencingToken, _: Duration) {}
+
+pub(super) fn session_opened(_: Origin, _: &dyn Session) {}
+
+pub(super) fn session_suspect(_: Origin, _: &dyn Session, _: Duration) {}
+
+pub(super) fn session_recovered(_: Origin, _: &dyn Session, _: Duration) {}
+
+pub(super) fn session_lost(_: Origin, _: &dyn Session, _: LossReason) {}
+
+pub(super) fn session_refused(_: Origin, _: &BackendError) {}
+
+pub(super) fn session_closed(_: Origin, _: &dyn Session) {}
+
+pub(super) fn renewal_late(_: Origin, _: &dyn Session, _: Duration) {}

@@ -1,0 +1,172 @@
+//! The queues between the driver and the application's subscriber, recorder and alert hooks.
+//!
+//! # Implementation
+//!
+//! 1. A *report* is a deferred call of application code. Each queue has a thread, which starts
+//!    with the first report and runs the reports in order.
+//! 2. **A push never waits for application code.** The queue's lock is not held while a report runs
+//!    or is dropped.
+//! 3. **The subscriber, the recorder and the hooks have separate queues.** So a blocked log delays
+//!    no alert and no metric.
+//! 4. **[`ReportQueue::push`] drops the report if the queue is full**, and counts the drop. Such a
+//!    report must not be the last owner of an application's value.
+//! 5. **[`ReportQueue::push_always`] ignores the capacity.** Each caller bounds its own reports.
+//! 6. **Drops are announced when the queue moves again.** The first drop adds a notice to the full
+//!    queue. The notice moves on to [`EVENTS`], and there takes the count. Until then, further
+//!    drops only raise the count. So each queue has at most a single notice.
+//! 7. **The thread pauses before waiting for a notification.** So a busy application pays for at
+//!    most one wake-up per [`PAUSE`], also without a subscriber or a recorder.
+
+use std::collections::VecDeque;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Condvar, PoisonError};
+use std::thread;
+use std::time::Duration;
+
+use crate::util::sync::Mutex;
+
+/// The number of waiting reports at which a queue starts to drop.
+const CAPACITY: usize = 16_384;
+
+/// The time for which a thread sleeps after emptying its queue.
+const PAUSE: Duration = Duration::from_millis(1);
+
+pub(super) static EVENTS: ReportQueue = ReportQueue::new("events");
+pub(super) static METRICS: ReportQueue = ReportQueue::new("metrics");
+pub(super) static ALERTS: ReportQueue = ReportQueue::new("alerts");
+
+static QUEUES: [&ReportQueue; 3] = [&EVENTS, &METRICS, &ALERTS];
+
+type Report = Box<dyn FnOnce() + Send>;
+
+/// A bounded queue of reports, with a thread to run them.
+pub(super) struct ReportQueue {
+    name: &'static str,
+    state: Mutex<State>,
+    not_empty: Condvar,
+    finished: AtomicU64,
+    dropped: AtomicU64,
+    /// The drops since the last announcement.
+    unannounced: AtomicU64,
+}
+
+struct State {
+    reports: VecDeque<Report>,
+    pushed: u64,
+    has_thread: bool,
+    /// `true` while the thread waits for `not_empty`.
+    is_idle: bool,
+}
+
+impl ReportQueue {
+    const fn new(name: &'static str) -> Self {
+        Self {
+            name,
+            state: Mutex::new(State {
+                reports: VecDeque::new(),
+                pushed: 0,
+                has_thread: false,
+                is_idle: false,
+            }),
+            not_empty: Condvar::new(),
+            finished: AtomicU64::new(0),
+            dropped: AtomicU64::new(0),
+            unannounced: AtomicU64::new(0),
+        }
+    }
+
+    /// Adds a report, or counts a drop if the queue is full.
+    pub(super) fn push(&'static self, report: impl FnOnce() + Send + 'static) {
+        if self.admit() {
+            self.push_always(report);
+        }
+    }
+
+    /// Returns `true` if the queue has room for a report. Otherwise counts a drop.
+    pub(super) fn admit(&'static self) -> bool {
+        if self.state.lock().reports.len() < CAPACITY {
+            return true;
+        }
+        self.dropped.fetch_add(1, Ordering::Relaxed);
+        #[cfg(feature = "metrics")]
+        super::series::report_dropped(self.name);
+        if self.unannounced.fetch_add(1, Ordering::Relaxed) == 0 {
+            #[cfg(feature = "tracing")]
+            self.push_always(|| {
+                EVENTS.push_always(|| {
+                    let count = self.unannounced.swap(0, Ordering::Relaxed);
+                    tracing::warn!(target: "leasehold", queue = self.name, count, "reports dropped");
+                });
+            });
+        }
+        false
+    }
+
+    /// Adds a report, even if the queue is full.
+    pub(super) fn push_always(&'static self, report: impl FnOnce() + Send + 'static) {
+        let report = Box::new(report);
+        let mut state = self.state.lock();
+        state.reports.push_back(report);
+        state.pushed += 1;
+        if !state.has_thread {
+            // After a failure, the next push tries again.
+            let builder = thread::Builder::new().name(format!("leasehold-{}", self.name));
+            state.has_thread = builder.spawn(|| self.run()).is_ok();
+        } else if std::mem::take(&mut state.is_idle) {
+            drop(state);
+            self.not_empty.notify_one();
+        }
+    }
+
+    fn run(&self) {
+        loop {
+            contain_panic(self.next());
+            self.finished.fetch_add(1, Ordering::Release);
+        }
+    }
+
+    /// Blocks until the queue has a report, and removes the report.
+    fn next(&self) -> Report {
+        if let Some(report) = self.state.lock().reports.pop_front() {
+            return report;
+        }
+        thread::sleep(PAUSE);
+        let mut state = self.state.lock();
+        loop {
+            if let Some(report) = state.reports.pop_front() {
+                return report;
+            }
+            state.is_idle = true;
+            state = self.not_empty.wait(state).unwrap_or_else(PoisonError::into_inner);
+        }
+    }
+}
+
+/// Runs application code. The process's panic hook has already printed any panic.
+pub(super) fn contain_panic(code: impl FnOnce()) {
+    let _ = catch_unwind(AssertUnwindSafe(code));
+}
+
+/// Waits until all reports so far have run.
+pub(super) async fn wait_delivered() {
+    // Let woken tasks report first, such as the holds just ended by a shutdown.
+    tokio::time::sleep(PAUSE).await;
+    for (queue, pushed) in QUEUES.map(|queue| (queue, queue.state.lock().pushed)) {
+        while queue.finished.load(Ordering::Acquire) < pushed {
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+}
+
+/// Returns the number of events, spans, histogram samples and alerts dropped in this process,
+/// because the subscriber, the recorder or a hook was too slow. See
+/// [Delivery](crate::observability#delivery).
+///
+/// ```
+/// # extern crate leasehold_core as leasehold;
+/// assert_eq!(leasehold::observability::dropped_reports(), 0);
+/// ```
+pub fn dropped_reports() -> u64 {
+    QUEUES.iter().map(|queue| queue.dropped.load(Ordering::Relaxed)).sum()
+}

@@ -1,0 +1,103 @@
+//! Spans for the driver's tasks. Only reports call the subscriber.
+//!
+//! # Implementation
+//!
+//! 1. Creating, entering and dropping a `tracing::Span` all call the subscriber. So the span lives
+//!    in a [`Scope`], which only reports access. The opening report fills the scope, and the
+//!    closing report empties the scope. Dropping an empty scope calls no application code.
+//! 2. **A full queue drops a whole span or nothing.** The closing report of an admitted span
+//!    ignores the capacity. Such reports are at most as many as the open spans.
+//! 3. **The closing report runs after the opening report.** If the opening report was queued, so is
+//!    the closing report.
+//! 4. **The caller's span is the only exception to step 1.** The application's own thread finds
+//!    this span, inside the application's call. The opening report drops the span.
+//! 5. **No destructor calls the subscriber while a panic unwinds**, because a second panic would
+//!    abort the process. [`within`] contains each call separately.
+
+use std::sync::Arc;
+
+use tracing::Level;
+use tracing::level_filters::{LevelFilter, STATIC_MAX_LEVEL};
+
+use super::delivery::{Delivery, is_driver_thread};
+use super::report_queue::{EVENTS, contain_panic};
+use crate::util::sync::Mutex;
+
+/// Returns `false` if no subscriber wants debug events and spans. Calls no application code.
+pub(super) fn is_debug_enabled() -> bool {
+    Level::DEBUG <= STATIC_MAX_LEVEL && Level::DEBUG <= LevelFilter::current()
+}
+
+/// A reference to a span, for the events inside the span. Does not keep the span open.
+#[derive(Clone, Default)]
+pub(crate) struct Scope(Option<Arc<Mutex<Option<Arc<tracing::Span>>>>>);
+
+impl Scope {
+    fn get(&self) -> Option<Arc<tracing::Span>> {
+        self.0.as_ref()?.lock().clone()
+    }
+
+    fn set(&self, span: Option<tracing::Span>) {
+        if let Some(slot) = &self.0 {
+            let old = std::mem::replace(&mut *slot.lock(), span.map(Arc::new));
+            drop(old);
+        }
+    }
+
+    /// Runs `code` inside the span. Only a report may call this method.
+    pub(super) fn run(&self, code: impl FnOnce()) {
+        within(self.get().as_deref(), code);
+    }
+}
+
+/// The span of an acquisition or a hold. A drop closes the span.
+pub(crate) struct Span {
+    scope: Scope,
+    delivery: Delivery,
+}
+
+impl Span {
+    /// Opens a debug span with the function from `prepare`. Without a `parent`, the span is
+    /// a child of the caller's span.
+    pub(super) fn open<F>(delivery: Delivery, parent: &Scope, prepare: impl FnOnce() -> F) -> Self
+    where
+        F: FnOnce() -> tracing::Span + Send + 'static,
+    {
+        let delivery = delivery.on_this_thread();
+        let is_queued = delivery == Delivery::Queued;
+        if !is_debug_enabled() || (is_queued && !EVENTS.admit()) {
+            return Self { scope: Scope::default(), delivery };
+        }
+        let mut caller = None;
+        if is_queued && parent.0.is_none() && !is_driver_thread() {
+            contain_panic(|| caller = Some(tracing::Span::current()));
+        }
+        let scope = Scope(Some(Arc::default()));
+        let (opened, parent, create) = (scope.clone(), parent.clone(), prepare());
+        delivery.deliver_always(&EVENTS, move || {
+            within(parent.get().as_deref().or(caller.as_ref()), || opened.set(Some(create())));
+        });
+        Self { scope, delivery }
+    }
+
+    pub(super) fn scope(&self) -> Scope {
+        self.scope.clone()
+    }
+}
+
+impl Drop for Span {
+    fn drop(&mut self) {
+        let scope = std::mem::take(&mut self.scope);
+        if scope.0.is_some() {
+            self.delivery.deliver_always(&EVENTS, move || scope.set(None));
+        }
+    }
+}
+
+/// Enters `span`, runs `code` and exits. Never panics.
+fn within(span: Option<&tracing::Span>, code: impl FnOnce()) {
+    let mut entered = None;
+    contain_panic(|| entered = span.map(tracing::Span::enter));
+    contain_panic(code);
+    contain_panic(|| drop(entered));
+}
