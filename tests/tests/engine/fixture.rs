@@ -54,7 +54,7 @@ pub(crate) fn inject_once(service: &MemoryService, operation: Operation, fault: 
     inject_at(service, move |call| call.operation == operation, only_at(1, fault, || {}))
 }
 
-/// Injects `fault(n)` into the n-th call of `node`, and returns a counter. Skips the periodic calls.
+/// Injects `fault(n)` into the n-th call of `node`, and returns a counter. Skips periodic calls.
 pub(crate) fn disturb(
     service: &MemoryService,
     node: &Coordinator,

@@ -15,7 +15,7 @@
 //! While the session lives and the service answers, the engine then gives three promises. Each is
 //! kept within one TTL, whatever happened to connections, watches or the service's data.
 //!
-//! 1. A holder whose entry is gone is told.
+//! 1. A holder is told if its entry is gone.
 //! 2. An entry of this session that no living attempt owns is removed.
 //! 3. A waiter that the rule would grant is granted. The same holds for waits on registers,
 //!    barriers and latches, and for observers.

@@ -5,8 +5,8 @@
 //! 1. Each coordinator has one such task, on the driver. Only this task writes `current_session`
 //!    and the status.
 //! 2. The task opens a session, publishes it and monitors its liveness, which also enforces the
-//!    local deadline. After a loss, the task opens a new session, retrying with backoff. Each session
-//!    gets a task for its [reconciliation](crate::engine::reconciliation).
+//!    local deadline. After a loss, the task opens a new session, retrying with backoff. Each
+//!    session gets a task for its [reconciliation](crate::engine::reconciliation).
 //! 3. A session that passed its local deadline may still exist at the service. The task closes it
 //!    immediately, and again between opening and publishing the next session. So no acquisition
 //!    waits behind an entry of this process's dead session.

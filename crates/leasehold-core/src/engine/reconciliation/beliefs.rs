@@ -1,4 +1,4 @@
-//! What a session believes: the attempts that own an entry, and the state that each wait saw.
+//! The beliefs of a session: the attempts that own an entry, and the state that each wait saw.
 //!
 //! # Implementation
 //!

@@ -4,7 +4,7 @@
 //! for what has changed. So notifications only make a wait fast, and this comparison makes it
 //! right. While the session lives and the service answers, within one TTL:
 //!
-//! 1. A holder whose entry is gone is told.
+//! 1. A holder is told if its entry is gone.
 //! 2. An *orphan* is removed: an entry of this session that no attempt owns.
 //! 3. A wait ends if the entry, queue or register differs from the state that its caller saw.
 //!
@@ -73,7 +73,7 @@ fn period(ttl: Duration) -> Duration {
 
 /// The task's state.
 pub(crate) struct Reconciler {
-    /// The backend's own session, whose calls record no beliefs.
+    /// The backend's own session, which records no beliefs.
     session: Arc<dyn Session>,
     beliefs: Arc<Beliefs>,
     request_timeout: Duration,
@@ -204,7 +204,7 @@ impl Reconciler {
                 None => plans.entry(&*wait.path).or_default().to_compare.push((wait, seen)),
             }
         }
-        // The queue is reloaded anyway, so a read by the caller is enough for other sessions' entries.
+        // If the queue is reloaded anyway, the callers read the entries of other sessions.
         for plan in plans.values_mut() {
             if plan.outdated.iter().any(|wait| matches!(wait.awaited, Awaited::Queue)) {
                 let others =

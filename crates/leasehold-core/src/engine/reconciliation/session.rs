@@ -120,7 +120,7 @@ struct ReconciledQueue {
     beliefs: Arc<Beliefs>,
     path: Arc<KeyPath>,
     reload_delay: Duration,
-    /// The result of this handle's last `entry`. After a restore, its version can name another value.
+    /// The last result of `entry`. After a restore, its version can name another value.
     last_read: Mutex<Option<Box<Entry>>>,
 }
 
