@@ -178,7 +178,8 @@ const REMEDIES: [(&str, &str); 9] = [
         "unknown command 'EVAL",
         "let this user run EVAL and EVALSHA, and see rename-command in the server's settings",
     ),
-    ("unexpected end of file", "see which program answers at this port"),
+    // The `redis` crate reports this if the peer closes the connection.
+    ("broken pipe", "see which program answers at this port"),
 ];
 
 /// Returns the server's or client's message without its technical suffix.
@@ -192,6 +193,8 @@ fn detail(error: &RedisError) -> String {
             let detail = detail.split(", with args beginning").next().unwrap_or(detail);
             format!("{code} {}", detail.split(" script: ").next().unwrap_or(detail).trim_end_matches('.'))
         }
+        // The parser's message has several lines.
+        _ if error.kind() == ErrorKind::Parse => "the reply is malformed or incomplete".to_owned(),
         _ => error.to_string(),
     }
 }

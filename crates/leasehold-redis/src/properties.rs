@@ -5,7 +5,6 @@
 
 use leasehold_core::replica::{EntryChange, ListedEntry};
 
-use crate::connection::resp_parser::matches_client_parser;
 use crate::queue::codec;
 use crate::server_settings::ServerSettings;
 
@@ -85,7 +84,7 @@ fn report(bytes: &[u8]) -> bool {
 
 /// Gives the bytes to each decoder.
 pub fn check(bytes: &[u8]) {
-    for check in [matches_client_parser, change, number, rows, report] {
+    for check in [change, number, rows, report] {
         check(bytes);
     }
 }
@@ -99,7 +98,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn decoders_handle_arbitrary_input(bytes: Vec<u8>, text in "[-+ 0-9a-fpsx:$*\r\n\0]{0,80}") {
+        fn decoders_handle_arbitrary_input(bytes: Vec<u8>, text in "[-+ 0-9a-fpsx:\r\n\0]{0,80}") {
             check(&bytes);
             check(text.as_bytes());
         }

@@ -3,12 +3,10 @@
 //! # Implementation
 //!
 //! This module opens the sockets itself, because the `redis` crate drops the server's message for a
-//! rejected password. A socket without TLS uses [`crate::connection::direct`]. Callers set the
-//! timeouts. Dropping a future closes its socket.
+//! rejected password. Callers set the timeouts. Dropping a future closes its socket.
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -16,21 +14,17 @@ use futures::stream::FuturesUnordered;
 use leasehold_core::BackendError;
 #[cfg(feature = "tls")]
 use leasehold_tls::{TlsClient, TlsErrorKind};
-#[cfg(feature = "tls")]
-use redis::AsyncConnectionConfig;
-#[cfg(feature = "tls")]
-use redis::aio::MultiplexedConnection;
-use redis::aio::{ConnectionLike, PubSub};
-use redis::{Cmd, Pipeline, RedisConnectionInfo, RedisError, RedisFuture, Value};
+use redis::aio::{MultiplexedConnection, PubSub};
+use redis::{AsyncConnectionConfig, Cmd, RedisConnectionInfo, RedisError, Value};
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::{TcpStream, lookup_host};
-use tokio::task::JoinHandle;
 use tokio::time::timeout;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::config::{RedisConfig, User};
 #[cfg(feature = "tls")]
 use crate::connection::address;
-use crate::connection::direct::DirectConnection;
+use crate::connection::read_after_write::ReadAfterWrite;
 use crate::error::{ErrorClass, Idempotency, backend_error};
 
 /// The time between the attempts at two addresses of a host, as recommended by RFC 8305.
@@ -40,75 +34,32 @@ const CONNECT_ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 const MAX_LINE_BYTES: u64 = 4096;
 
 /// Returns the client's settings, without credentials: the socket is already authenticated.
-fn connection_info(database: u32) -> RedisConnectionInfo {
-    RedisConnectionInfo::default().set_skip_set_lib_name().set_db(database.into())
+fn connection_info() -> RedisConnectionInfo {
+    RedisConnectionInfo::default().set_skip_set_lib_name()
 }
 
-/// A multiplexed connection, usable until its task ends.
+/// A multiplexed connection, usable until its task ends. Dropping it closes the socket.
 pub(crate) struct OpenClient {
-    pub(crate) client: Client,
-    task: AbortOnDrop,
+    pub(crate) client: MultiplexedConnection,
+    task: AbortOnDropHandle<()>,
 }
 
 impl OpenClient {
+    async fn new(socket: Box<dyn Socket>) -> Result<Self, RedisError> {
+        let settings = AsyncConnectionConfig::new().set_response_timeout(None).set_connection_timeout(None);
+        let socket = ReadAfterWrite::new(socket);
+        let (client, task) =
+            MultiplexedConnection::new_with_config(&connection_info(), socket, settings).await?;
+        Ok(Self { client, task: AbortOnDropHandle::new(tokio::spawn(task)) })
+    }
+
     pub(crate) fn is_closed(&self) -> bool {
-        match &self.client {
-            Client::Direct(direct) if direct.is_closed() => true,
-            _ => self.task.0.is_finished(),
-        }
-    }
-}
-
-/// A handle for sending requests.
-#[derive(Clone)]
-pub(crate) enum Client {
-    /// Writes from the caller's thread.
-    Direct(Arc<DirectConnection>),
-    /// Uses the `redis` crate's connection.
-    #[cfg(feature = "tls")]
-    Tls(MultiplexedConnection),
-}
-
-impl Client {
-    pub(crate) async fn request(&mut self, command: &Cmd) -> Result<Value, RedisError> {
-        match self {
-            Self::Direct(direct) => direct.request(command).await,
-            #[cfg(feature = "tls")]
-            Self::Tls(connection) => {
-                connection.req_packed_command(command).await.and_then(Value::extract_error)
-            }
-        }
-    }
-}
-
-/// Lets the `redis` crate make its own requests, such as loading a script.
-impl ConnectionLike for Client {
-    fn req_packed_command<'a>(&'a mut self, command: &'a Cmd) -> RedisFuture<'a, Value> {
-        Box::pin(self.request(command))
+        self.task.is_finished()
     }
 
-    /// Always fails: this backend uses no pipelines.
-    fn req_packed_commands<'a>(
-        &'a mut self,
-        _pipeline: &'a Pipeline,
-        _offset: usize,
-        _count: usize,
-    ) -> RedisFuture<'a, Vec<Value>> {
-        let refusal = (redis::ErrorKind::InvalidClientConfig, "no pipelines over this connection");
-        Box::pin(std::future::ready(Err(refusal.into())))
-    }
-
-    fn get_db(&self) -> i64 {
-        0
-    }
-}
-
-/// A connection's I/O task. Aborting the task closes the connection.
-struct AbortOnDrop(JoinHandle<()>);
-
-impl Drop for AbortOnDrop {
-    fn drop(&mut self) {
-        self.0.abort();
+    /// Sends a command and waits for the reply. An error reply becomes an error.
+    pub(crate) async fn request(&self, command: &Cmd) -> Result<Value, RedisError> {
+        self.client.clone().send_packed_command(command).await.and_then(Value::extract_error)
     }
 }
 
@@ -118,31 +69,6 @@ pub(crate) struct Dialer {
     config: RedisConfig,
     #[cfg(feature = "tls")]
     tls: Option<TlsClient>,
-}
-
-/// An opened socket.
-enum Stream {
-    Plain(TcpStream),
-    #[cfg(feature = "tls")]
-    Tls(Box<dyn Socket>),
-}
-
-impl Stream {
-    fn socket(&mut self) -> &mut dyn Socket {
-        match self {
-            Self::Plain(socket) => socket,
-            #[cfg(feature = "tls")]
-            Self::Tls(socket) => &mut **socket,
-        }
-    }
-
-    fn boxed(self) -> Box<dyn Socket> {
-        match self {
-            Self::Plain(socket) => Box::new(socket),
-            #[cfg(feature = "tls")]
-            Self::Tls(socket) => socket,
-        }
-    }
 }
 
 /// A socket, with TLS or without.
@@ -181,7 +107,8 @@ impl Dialer {
     /// Opens a connection for subscriptions.
     pub(crate) async fn open_subscriber(&self, what: &str, endpoint: &str) -> Result<PubSub, BackendError> {
         let stream = self.dial(self.config.credentials(), what, endpoint).await?;
-        let connected = PubSub::new(&connection_info(self.config.database_number()), stream.boxed()).await;
+        let info = connection_info().set_db(self.config.database_number().into());
+        let connected = PubSub::new(&info, stream).await;
         connected.map_err(|error| backend_error(what, endpoint, error, Idempotency::ReadOnly))
     }
 
@@ -193,8 +120,8 @@ impl Dialer {
         endpoint: &str,
         command: &Cmd,
     ) -> Result<Value, BackendError> {
-        let mut opened = self.open_as(user, 0, what, endpoint).await?;
-        let answer = opened.client.request(command).await;
+        let opened = self.open_as(user, 0, what, endpoint).await?;
+        let answer = opened.request(command).await;
         answer.map_err(|error| backend_error(what, endpoint, error, Idempotency::ReadOnly))
     }
 
@@ -206,33 +133,21 @@ impl Dialer {
         endpoint: &str,
     ) -> Result<OpenClient, BackendError> {
         let failed = |error| backend_error(what, endpoint, error, Idempotency::ReadOnly);
-        match self.dial(user, what, endpoint).await? {
-            Stream::Plain(socket) => {
-                let (direct, task) = DirectConnection::new(socket);
-                let task = AbortOnDrop(tokio::spawn(task));
-                if database > 0 {
-                    let mut select = redis::cmd("SELECT");
-                    select.arg(database);
-                    direct.request(&select).await.map_err(failed)?;
-                }
-                Ok(OpenClient { client: Client::Direct(direct), task })
-            }
-            #[cfg(feature = "tls")]
-            Stream::Tls(stream) => {
-                let settings =
-                    AsyncConnectionConfig::new().set_response_timeout(None).set_connection_timeout(None);
-                let connected =
-                    MultiplexedConnection::new_with_config(&connection_info(database), stream, settings)
-                        .await;
-                let (client, task) = connected.map_err(failed)?;
-                let task = AbortOnDrop(tokio::spawn(task));
-                Ok(OpenClient { client: Client::Tls(client), task })
-            }
+        let opened = OpenClient::new(self.dial(user, what, endpoint).await?).await.map_err(failed)?;
+        // If the `redis` crate selects the database, it drops the code of a refusal.
+        if database > 0 {
+            opened.request(redis::cmd("SELECT").arg(database)).await.map_err(failed)?;
         }
+        Ok(opened)
     }
 
     /// Opens a socket and authenticates.
-    async fn dial(&self, user: Option<&User>, what: &str, endpoint: &str) -> Result<Stream, BackendError> {
+    async fn dial(
+        &self,
+        user: Option<&User>,
+        what: &str,
+        endpoint: &str,
+    ) -> Result<Box<dyn Socket>, BackendError> {
         let endpoint = self.config.mapped_address(endpoint);
         let failed = |error: io::Error| {
             let kind = ErrorClass::of_dial(&error).kind(Idempotency::ReadOnly);
@@ -241,7 +156,7 @@ impl Dialer {
         let socket = connect(lookup_host(endpoint).await.map_err(failed)?).await.map_err(failed)?;
         socket.set_nodelay(true).map_err(failed)?;
         #[cfg(feature = "tls")]
-        let mut stream = match &self.tls {
+        let mut stream: Box<dyn Socket> = match &self.tls {
             Some(tls_client) => {
                 let server = format!("{what}: Redis at {endpoint}");
                 let mut stream =
@@ -257,16 +172,16 @@ impl Dialer {
                     }
                     _ => tls_client.handshake_error(&server, &error),
                 })?;
-                Stream::Tls(stream)
+                stream
             }
-            None => Stream::Plain(socket),
+            None => Box::new(socket),
         };
         #[cfg(not(feature = "tls"))]
-        let mut stream = Stream::Plain(socket);
+        let mut stream: Box<dyn Socket> = Box::new(socket);
         if let Some(User { name, password }) = user {
             let mut auth = redis::cmd("AUTH");
             auth.arg(name.as_slice()).arg(password.expose());
-            let answer = request_line(stream.socket(), &auth).await.map_err(failed)?;
+            let answer = request_line(&mut *stream, &auth).await.map_err(failed)?;
             if let Some(refusal) = answer.strip_prefix('-') {
                 let refusal = refusal.trim_end();
                 let (code, detail) = refusal.split_once(' ').unwrap_or((refusal, ""));
@@ -309,9 +224,52 @@ async fn request_line(stream: &mut dyn Socket, command: &Cmd) -> io::Result<Stri
 
 #[cfg(test)]
 mod tests {
+    use leasehold_core::BackendErrorKind;
     use tokio::net::{TcpListener, TcpSocket};
 
     use super::*;
+
+    /// Returns the error of the first request to a peer that has already sent `bytes` and nothing
+    /// more.
+    async fn error_after(bytes: &[u8]) -> BackendError {
+        let (ours, mut theirs) = tokio::io::duplex(1 << 20);
+        theirs.write_all(bytes).await.unwrap();
+        theirs.shutdown().await.unwrap();
+        let opened = OpenClient::new(Box::new(ours)).await.unwrap();
+        tokio::task::yield_now().await;
+        let error = opened.request(&redis::cmd("PING")).await.unwrap_err();
+        while !opened.is_closed() {
+            tokio::task::yield_now().await;
+        }
+        backend_error("write", "a:1", error, Idempotency::AtMostOnce)
+    }
+
+    #[tokio::test]
+    async fn an_early_server_error_is_returned_to_the_first_request() {
+        let error = error_after(b"-ERR max number of clients reached\r\n").await;
+        assert_eq!(error.kind(), BackendErrorKind::Unavailable, "{error}");
+        assert!(error.remedy().unwrap().contains("maxclients"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn a_malformed_reply_closes_the_connection() {
+        let deep = b"*1\r\n".repeat(100_000);
+        let replies: [&[u8]; 8] = [
+            b"",
+            b"HTTP/1.1 400 Bad Request\r\n",
+            b"$x\r\n",
+            b"$1\r\nabc",
+            b"$9223372036854775807\r\n",
+            b"*9223372036854775807\r\n:1\r\n",
+            b"%9223372036854775807\r\n:1\r\n",
+            &deep,
+        ];
+        for bytes in replies {
+            let error = error_after(bytes).await;
+            assert_eq!(error.kind(), BackendErrorKind::Indeterminate, "{error}");
+            assert!(!error.to_string().contains('\n'), "{error}");
+        }
+    }
 
     /// Returns a listener with a full backlog, so connection attempts hang.
     async fn silent_listener() -> (TcpListener, Vec<TcpStream>) {

@@ -2,8 +2,8 @@
 //!
 //! # Implementation
 //!
-//! A socket connection ([`crate::connection::direct`], or the `redis` crate's for TLS) is
-//! multiplexed but never reconnects. [`Connection`] replaces it when needed:
+//! The `redis` crate's connection is multiplexed but never reconnects. [`Connection`] replaces it
+//! when needed:
 //!
 //! 1. A caller that finds no open connection connects under the `connect_count` lock, so concurrent
 //!    callers share the result. The [topology](crate::connection::topology) names the primary.
@@ -22,8 +22,7 @@
 
 pub(crate) mod address;
 pub(crate) mod dialer;
-mod direct;
-pub(crate) mod resp_parser;
+mod read_after_write;
 pub(crate) mod subscriber;
 pub(crate) mod topology;
 
@@ -290,8 +289,8 @@ impl Connection {
         // A silent sentinel or node must not use up the whole timeout.
         let endpoint = self.topology.primary(&self.dialer, what, self.connect_timeout / 3).await?;
         let opening = async {
-            let mut opened = self.dialer.open(what, &endpoint).await?;
-            self.topology.check(what, &endpoint, &mut opened.client).await?;
+            let opened = self.dialer.open(what, &endpoint).await?;
+            self.topology.check(what, &endpoint, &opened).await?;
             Ok(opened)
         };
         // The advertised primary may be unreachable. A shorter timeout lets the error name the
@@ -386,11 +385,11 @@ async fn request(
     command: &Cmd,
     script: Option<&Script>,
 ) -> Result<Value, RedisError> {
-    let mut client = server.opened.client.clone();
+    let client = &server.opened;
     match (client.request(command).await, script) {
         (Err(error), Some(script)) if ErrorClass::of(&error) == ErrorClass::UnknownScript => {
             // If loading fails, the script has not run.
-            script.load_async(&mut client).await?;
+            script.load_async(&mut client.client.clone()).await?;
             client.request(command).await
         }
         (replied, _) => replied,

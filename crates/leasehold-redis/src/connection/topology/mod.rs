@@ -18,7 +18,7 @@ use std::time::Duration;
 use leasehold_core::{BackendError, BackendErrorKind, Namespace};
 
 use crate::config::{RedisConfig, Servers};
-use crate::connection::dialer::{Client, Dialer};
+use crate::connection::dialer::{Dialer, OpenClient};
 use cluster::Cluster;
 use sentinel::Sentinels;
 
@@ -71,7 +71,7 @@ impl Topology {
         &self,
         what: &str,
         endpoint: &str,
-        client: &mut Client,
+        client: &OpenClient,
     ) -> Result<(), BackendError> {
         match self {
             Self::Sentinel(_) => sentinel::check_primary(what, endpoint, client).await,

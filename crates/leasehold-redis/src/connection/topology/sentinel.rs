@@ -8,7 +8,7 @@ use super::majority::majority_response;
 use super::unavailable;
 use crate::config::User;
 use crate::connection::address;
-use crate::connection::dialer::{Client, Dialer};
+use crate::connection::dialer::{Dialer, OpenClient};
 use crate::error::{Idempotency, backend_error, corrupt};
 
 pub(crate) struct Sentinels {
@@ -71,7 +71,7 @@ impl Sentinels {
 pub(super) async fn check_primary(
     what: &str,
     endpoint: &str,
-    client: &mut Client,
+    client: &OpenClient,
 ) -> Result<(), BackendError> {
     let mut command = redis::cmd("INFO");
     command.arg("replication");
