@@ -47,8 +47,8 @@ pub use client::coordinator::{Coordinator, ShutdownError};
 pub use client::foreign_path::ForeignPath;
 pub use client::guard::{Guard, SharedGuard};
 pub use contract::backend::{
-    Capabilities, EnqueueOutcome, EnqueueStatus, Entry, LockBackend, NewEntry, OwnEntry, Queue,
-    RegisterWrite, RegisterWriteOutcome, Session, SessionOptions, UpdateEntry, UpdateEntryOutcome,
+    Capabilities, EnqueueOutcome, EnqueueStatus, Entry, LockBackend, MAX_SESSION_TIME, NewEntry, OwnEntry,
+    Queue, RegisterWrite, RegisterWriteOutcome, Session, SessionOptions, UpdateEntry, UpdateEntryOutcome,
     VersionedValue, VisitContenders, WatchTarget, WithdrawOutcome, random_id,
 };
 pub use contract::backend_error::{BackendError, BackendErrorKind, Idempotency};
@@ -93,6 +93,6 @@ pub use recipes::semaphore::{Semaphore, SemaphorePermit};
 pub use url::scheme::Scheme;
 pub use url::secret::Secret;
 pub use url::service_url::ServiceUrl;
-pub use util::environment::{Backoff, Clock, ManualClock, RandomSource, Timestamp};
+pub use util::environment::{Backoff, Clock, ManualClock, RandomSource, Timestamp, deadline_after};
 pub use util::poll_hook::PollHook;
 pub use util::sync;

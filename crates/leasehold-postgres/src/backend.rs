@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use leasehold_core::{
-    BackendError, BackendErrorKind, Capabilities, LivenessCell, LockBackend, Session, SessionOptions,
-    check_format, random_id,
+    BackendError, BackendErrorKind, Capabilities, LivenessCell, LockBackend, MAX_SESSION_TIME, Session,
+    SessionOptions, check_format, random_id,
 };
 use tokio::time::{Instant, timeout};
 use tokio_postgres::Config;
@@ -20,9 +20,6 @@ use crate::session::{MAX_VALUE_BYTES, PostgresSession, SessionContext};
 
 /// A commit on a busy server can outlast a shorter TTL.
 const MIN_TTL: Duration = Duration::from_millis(100);
-
-/// A year.
-const MAX_TTL: Duration = Duration::from_secs(366 * 24 * 3600);
 
 /// The version of the stored data. See [`check_format`].
 const FORMAT: u32 = 1;
@@ -109,7 +106,7 @@ impl LockBackend for PostgresBackend {
     }
 
     async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
-        if !(MIN_TTL..=MAX_TTL).contains(&options.ttl) {
+        if !(MIN_TTL..=MAX_SESSION_TIME).contains(&options.ttl) {
             let message = format!("a TTL of {:?} is not between {MIN_TTL:?} and a year", options.ttl);
             return Err(BackendError::new(BackendErrorKind::InvalidConfig, message));
         }

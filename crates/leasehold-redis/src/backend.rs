@@ -6,8 +6,8 @@ use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 use leasehold_core::{
-    BackendError, BackendErrorKind, Capabilities, LivenessCell, LockBackend, Namespace, ServerReport,
-    Session, SessionOptions, check_format, random_id,
+    BackendError, BackendErrorKind, Capabilities, LivenessCell, LockBackend, MAX_SESSION_TIME, Namespace,
+    ServerReport, Session, SessionOptions, check_format, random_id,
 };
 use tokio::time::{Instant, timeout};
 
@@ -23,9 +23,6 @@ use crate::{diagnostics, scripts};
 
 /// A shorter TTL leaves too little time after the deadline's margin and a round trip.
 pub(crate) const MIN_TTL: Duration = Duration::from_millis(100);
-
-/// A year. With a longer TTL, sums of times would not be exact in the scripts.
-pub(crate) const MAX_TTL: Duration = Duration::from_secs(366 * 24 * 3600);
 
 /// The version of the stored data. See [`check_format`].
 const FORMAT: u32 = 1;
@@ -79,6 +76,7 @@ impl RedisBackend {
     /// # Cancel safety
     /// Dropping the future closes the connections.
     pub async fn inspect(&self, limit: Duration) -> Result<Vec<ServerSettings>, BackendError> {
+        let limit = limit.min(MAX_SESSION_TIME);
         let asking = async {
             let topology = Topology::of(self.dialer.config(), &Namespace::default());
             let primaries = topology.primaries(&self.dialer, "opening of a session", limit / 2).await?;
@@ -125,7 +123,7 @@ impl LockBackend for RedisBackend {
     }
 
     async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
-        if !(MIN_TTL..=MAX_TTL).contains(&options.ttl) {
+        if !(MIN_TTL..=MAX_SESSION_TIME).contains(&options.ttl) {
             let message = format!("a TTL of {:?} is not between {MIN_TTL:?} and a year", options.ttl);
             return Err(BackendError::new(BackendErrorKind::InvalidConfig, message));
         }

@@ -202,11 +202,49 @@ async fn a_release_by_force_ends_with_its_coordinator() {
     drop(guard);
 }
 
+/// Tokio's timers round a deadline up, which overflows at the end of the clock's range.
+#[tokio::test(start_paused = true)]
+async fn a_duration_to_the_end_of_the_clock_means_no_limit() {
+    let service = MemoryService::with_tokio_time();
+    let node = builder_for(service.backend()).connect().await.unwrap();
+    let (now, mut time, mut step) = (tokio::time::Instant::now(), Duration::ZERO, Duration::MAX);
+    while !step.is_zero() {
+        match time.checked_add(step).filter(|longer| now.checked_add(*longer).is_some()) {
+            Some(longer) => time = longer,
+            None => step /= 2,
+        }
+    }
+    let mutex = node.mutex("one").max_hold(time);
+    let guard = mutex.try_lock_for(time).await.unwrap().unwrap();
+    let releasing = async {
+        sleep(secs(1)).await;
+        guard.release().await.unwrap();
+    };
+    let (next, ()) = tokio::join!(mutex.try_lock_for(time), releasing);
+    next.unwrap().unwrap().release().await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_quorum_lock_accepts_extreme_durations() {
+    let mut members = Vec::new();
+    for label in ["a", "b", "c"] {
+        members
+            .push((label, builder_for(MemoryService::with_tokio_time().backend()).connect().await.unwrap()));
+    }
+    let lock = leasehold::QuorumLock::new(members, "one").unwrap();
+    for time in [Duration::ZERO, Duration::from_nanos(1)] {
+        let outcome = lock.clone().member_timeout(time).try_lock_for(time).await;
+        assert!(outcome.err().is_none_or(|error| error.kind() != ErrorKind::DriverGone));
+    }
+    let guard = lock.member_timeout(Duration::MAX).try_lock_for(Duration::MAX).await.unwrap().unwrap();
+    guard.release().await.unwrap();
+}
+
 /// Every operation treats a duration beyond the clock's range as unlimited.
 #[tokio::test(start_paused = true)]
 async fn huge_durations_mean_no_limit() {
     let service = MemoryService::with_tokio_time();
-    let forever = builder_for(service.backend()).ttl(Duration::MAX).request_timeout(Duration::MAX);
+    let forever = builder_for(service.backend()).ttl(secs(366 * 24 * 3600)).request_timeout(Duration::MAX);
     let forever = forever.connect_timeout(Duration::MAX).connect().await.unwrap();
     let mutex = forever.mutex("one");
     let guard = mutex.try_lock_for(Duration::MAX).await.unwrap().unwrap();

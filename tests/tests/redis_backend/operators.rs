@@ -87,3 +87,19 @@ async fn a_path_that_begins_with_a_number_names_a_database() {
     guard.release().await.unwrap();
     soon(&mut waiting).await.unwrap().unwrap().release().await.unwrap();
 }
+
+#[tokio::test]
+async fn single_key_lock_accepts_the_longest_durations() {
+    let server = RedisServer::start(ServerOptions::default()).await;
+    let builder = SingleKeyClient::from_url(&format!("redis://{}", server.endpoint())).unwrap();
+    let client =
+        builder.connect_timeout(Duration::MAX).request_timeout(Duration::MAX).connect().await.unwrap();
+    let refused = client.lock("k").ttl(Duration::MAX).lock().await.map(drop).unwrap_err();
+    assert_eq!(refused.kind(), ErrorKind::InvalidArgument, "{refused}");
+    server.command(&["SET", "k", "foreign", "PXAT", "9223372036854775807"]).await;
+    let lock = client.lock("k").ttl(LONG_TTL).poll_interval(Duration::MAX);
+    assert!(lock.try_lock().await.unwrap().is_none());
+    assert!(lock.holder().await.unwrap().unwrap().expires_in().is_some());
+    server.command(&["PEXPIRE", "k", "100"]).await;
+    soon(lock.try_lock_for(Duration::MAX)).await.unwrap().unwrap().release().await.unwrap();
+}

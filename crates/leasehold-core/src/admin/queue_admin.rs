@@ -50,6 +50,7 @@ use crate::contract::recipe::Recipe;
 use crate::engine::Engine;
 use crate::engine::queue_entry::{EntryValue, ValueFormat, transient_backoff};
 use crate::error::{Error, ErrorKind};
+use crate::util::environment::deadline_after;
 
 const ASK: &str = "ask_to_release";
 const FORCE: &str = "force_release";
@@ -260,7 +261,7 @@ impl QueueAdmin {
     }
 
     async fn set_flag(&self, attempt: AttemptId, flag: ReleaseFlag) -> Result<FlagOutcome, RequestError> {
-        let deadline = Instant::now().checked_add(self.engine.request_timeout);
+        let deadline = deadline_after(Instant::now(), self.engine.request_timeout);
         let value_format = ValueFormat::of(&self.path);
         let unanswered = AtomicBool::new(false);
         self.request_with_retry(|queue| {

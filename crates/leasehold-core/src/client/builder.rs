@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::client::coordinator::Coordinator;
-use crate::contract::backend::{LockBackend, SessionOptions};
+use crate::contract::backend::{LockBackend, MAX_SESSION_TIME, SessionOptions};
 use crate::contract::backend_error::BackendError;
 use crate::contract::holder_info::HolderInfo;
 use crate::contract::key_path::Namespace;
@@ -120,21 +120,22 @@ impl CoordinatorBuilder {
     /// Sets how long the service keeps the locks of an unresponsive process. The default is 15 s.
     ///
     /// The service may grant a different TTL: see [`Status::ttl`]. Connecting fails with
-    /// [`ErrorKind::InvalidConfig`] if the TTL is zero or the service cannot support it.
+    /// [`ErrorKind::InvalidConfig`] if the TTL is zero, exceeds a year, or the service cannot
+    /// support it.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = ttl;
         self
     }
 
     /// Sets the timeout for opening a session. The default is 5 s. With zero, connecting fails with
-    /// [`ErrorKind::InvalidConfig`].
+    /// [`ErrorKind::InvalidConfig`]. A timeout above a year counts as a year.
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.connect_timeout = timeout;
         self
     }
 
     /// Sets the timeout for each request. The default is 5 s. With zero, connecting fails with
-    /// [`ErrorKind::InvalidConfig`].
+    /// [`ErrorKind::InvalidConfig`]. A timeout above a year counts as a year.
     pub fn request_timeout(mut self, timeout: Duration) -> Self {
         self.request_timeout = timeout;
         self
@@ -234,14 +235,14 @@ impl CoordinatorBuilder {
     /// [`Coordinator::status`] shows the progress.
     ///
     /// # Errors
-    /// [`ErrorKind::InvalidConfig`] if the TTL or a timeout is zero. [`ErrorKind::DriverGone`] if
-    /// the library's thread cannot be started.
+    /// [`ErrorKind::InvalidConfig`] if the TTL or a timeout is zero, or the TTL exceeds a year.
+    /// [`ErrorKind::DriverGone`] if the library's thread cannot be started.
     pub fn connect_lazy(self) -> Result<Coordinator, Error> {
         self.start(None)
     }
 
     fn start(
-        self,
+        mut self,
         first: Option<oneshot::Sender<Result<(), Arc<BackendError>>>>,
     ) -> Result<Coordinator, Error> {
         let backend = self.backend.name();
@@ -253,6 +254,11 @@ impl CoordinatorBuilder {
         if self.connect_timeout.is_zero() || self.request_timeout.is_zero() {
             return invalid("a timeout must not be zero");
         }
+        if self.ttl > MAX_SESSION_TIME {
+            return invalid("the TTL must not exceed a year");
+        }
+        self.connect_timeout = self.connect_timeout.min(MAX_SESSION_TIME);
+        self.request_timeout = self.request_timeout.min(MAX_SESSION_TIME);
         let (mut driver, delivery) = match self.runtime {
             Some(handle) => (Driver::on_runtime(handle), Delivery::InPlace),
             None => (Driver::global()?, Delivery::Queued),

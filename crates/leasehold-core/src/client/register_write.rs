@@ -49,7 +49,7 @@ use crate::engine::held::Held;
 use crate::engine::queue_entry::transient_backoff;
 use crate::error::{Error, ErrorKind};
 use crate::util::acquire_timeout::AcquireTimeout;
-use crate::util::environment::Backoff;
+use crate::util::environment::{Backoff, deadline_after};
 
 /// The register state that a write requires.
 #[derive(Clone, Copy)]
@@ -194,7 +194,7 @@ impl Resource {
         held: Option<&Held>,
         unanswered: Error,
     ) -> Result<RegisterWriteOutcome, Error> {
-        let deadline = Instant::now().checked_add(self.coordinator().engine().request_timeout);
+        let deadline = deadline_after(Instant::now(), self.coordinator().engine().request_timeout);
         let mut backoff = transient_backoff(&self.coordinator().engine().random_source);
         loop {
             // Without the entry, the service refuses the write, so the next read is final.
@@ -252,7 +252,7 @@ impl Resource {
     ) -> Result<UpdateOutcome<T>, Error> {
         let deadline = match timeout {
             AcquireTimeout::Immediate => Some(Instant::now()),
-            AcquireTimeout::After(timeout) => Instant::now().checked_add(timeout),
+            AcquireTimeout::After(timeout) => deadline_after(Instant::now(), timeout),
             AcquireTimeout::Never => None,
         };
         let mut backoff = {

@@ -41,7 +41,7 @@ use crate::engine::queue_entry::transient_backoff;
 use crate::engine::{Engine, LiveSession, NoSession};
 use crate::error::{Error, ErrorKind};
 use crate::util::acquire_timeout::AcquireTimeout;
-use crate::util::environment::sleep_until_deadline;
+use crate::util::environment::{deadline_after, sleep_until_deadline};
 
 /// The reason why a request failed.
 pub(crate) enum RequestError {
@@ -214,7 +214,7 @@ impl Resource {
                 AcquireTimeout::After(timeout) => Some(timeout),
                 AcquireTimeout::Never => None,
             };
-            let deadline = limit.and_then(|timeout| Instant::now().checked_add(timeout));
+            let deadline = limit.and_then(|timeout| deadline_after(Instant::now(), timeout));
             let once = timeout == AcquireTimeout::Immediate;
             let mut condition = RegisterCondition { register, initial_value, check, once, was_read: false };
             let outcome = tokio::select! {
@@ -438,7 +438,7 @@ async fn request<T, F>(
 where
     F: Future<Output = Result<T, BackendError>>,
 {
-    let deadline = Instant::now().checked_add(timeout);
+    let deadline = deadline_after(Instant::now(), timeout);
     let mut backoff = transient_backoff(&engine.random_source);
     // The error to report at the timeout.
     let mut last = RequestError::TimedOut;

@@ -130,7 +130,13 @@ pub fn random_id() -> Result<String, BackendError> {
     Ok(format!("{high:016x}{low:016x}"))
 }
 
+/// The longest TTL, connect timeout and request timeout: a year.
+pub const MAX_SESSION_TIME: Duration = Duration::from_secs(366 * 24 * 3600);
+
 /// The options for opening a session.
+///
+/// A coordinator passes durations above zero and up to [`MAX_SESSION_TIME`]. So a backend can add
+/// them to the current time without a check for overflow.
 #[derive(Debug, Clone)]
 pub struct SessionOptions {
     /// The prefix of all keys that the session writes, except for entries in another client's

@@ -76,7 +76,7 @@ use crate::observability::stats::{AcquireOutcome, StatsRecorder};
 use crate::observability::{Reporter, Span};
 use crate::rules::{Decision, GrantRule};
 use crate::util::acquire_timeout::AcquireTimeout;
-use crate::util::environment::{Backoff, sleep_until_deadline};
+use crate::util::environment::{Backoff, deadline_after, sleep_until_deadline};
 
 /// The parameters of an acquisition.
 pub(crate) struct AcquireRequest {
@@ -216,7 +216,7 @@ impl Acquisition {
             AcquireTimeout::Never => None,
         };
         let since = Instant::now();
-        let deadline = timeout.and_then(|timeout| since.checked_add(timeout));
+        let deadline = timeout.and_then(|timeout| deadline_after(since, timeout));
         let (phase, reporter) =
             (AcquirePhase::Enqueuing, self.subject().counted_in(&self.request.outcome_stats));
         let mut caller =

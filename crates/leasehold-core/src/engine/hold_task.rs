@@ -234,10 +234,10 @@ impl HoldTask {
         let end_conditions = EndConditions {
             engine: engine.clone(),
             liveness: own_entry.live.liveness().clone(),
-            max_hold_deadline: limits.max.and_then(|max| since.checked_add(max)),
+            max_hold_deadline: limits.max.and_then(|max| environment::deadline_after(since, max)),
         };
         let (min, alerts) = (limits.min, engine.alerts.alerts.as_ref());
-        let alert_at = alerts.and_then(|alerts| since.checked_add(alerts.threshold()?));
+        let alert_at = alerts.and_then(|alerts| environment::deadline_after(since, alerts.threshold()?));
         let hold_task = Self {
             engine,
             own_entry,
@@ -429,8 +429,8 @@ impl HoldTask {
         if !self.state.is_delivered() {
             return None;
         }
-        // `None` (overflow) means waiting forever.
-        let until = self.since.checked_add(self.min_hold);
+        // `None` means waiting forever.
+        let until = environment::deadline_after(self.since, self.min_hold);
         while until.is_none_or(|until| until > Instant::now()) {
             tokio::select! {
                 biased;

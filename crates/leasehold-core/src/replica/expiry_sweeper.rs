@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::{PathCache, ReplicaSource, ReplicaTask};
 use crate::contract::backend_error::BackendError;
-use crate::util::environment::Backoff;
+use crate::util::environment::{Backoff, deadline_after};
 use crate::util::sync::Mutex;
 
 /// Services count in milliseconds, and may round down.
@@ -41,8 +41,8 @@ impl Default for ExpirySweeper {
 impl ExpirySweeper {
     /// Schedules a sweep for a session that may expire after `time`. `None` has no effect.
     pub fn sweep_within(&self, time: Option<Duration>) {
-        // On overflow, the periodic sweep is enough.
-        let Some(at) = time.and_then(|time| Instant::now().checked_add(time + MARGIN)) else { return };
+        // For a distant expiry, the periodic sweep is enough.
+        let Some(at) = time.and_then(|time| deadline_after(Instant::now() + MARGIN, time)) else { return };
         let mut due = self.due.lock();
         if at < *due {
             *due = at;

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::util::environment::deadline_after;
+
 /// The maximum wait for a grant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AcquireTimeout {
@@ -32,7 +34,7 @@ pub(crate) struct Deadline {
 impl Deadline {
     pub(crate) fn new(timeout: AcquireTimeout) -> Self {
         let instant = match timeout {
-            AcquireTimeout::After(time) => Instant::now().checked_add(time),
+            AcquireTimeout::After(time) => deadline_after(Instant::now(), time),
             AcquireTimeout::Immediate | AcquireTimeout::Never => None,
         };
         Self { timeout, instant }

@@ -118,6 +118,24 @@ fn boottime() -> Duration {
     ORIGIN.get_or_init(std::time::Instant::now).elapsed()
 }
 
+/// The longest time that a timer counts: about 30 years. Sums of a few such times fit every clock.
+const MAX_DELAY: Duration = Duration::from_secs(30 * 366 * 24 * 3600);
+
+/// Returns the deadline `time` after `start`, or `None` (no deadline) beyond about 30 years.
+///
+/// `checked_add` is not enough, because Tokio's timers panic near the end of the clock's range.
+///
+/// ```
+/// use std::time::Duration;
+///
+/// let now = tokio::time::Instant::now();
+/// assert_eq!(leasehold_core::deadline_after(now, Duration::ZERO), Some(now));
+/// assert_eq!(leasehold_core::deadline_after(now, Duration::MAX), None);
+/// ```
+pub fn deadline_after(start: tokio::time::Instant, time: Duration) -> Option<tokio::time::Instant> {
+    (time <= MAX_DELAY).then(|| start + time)
+}
+
 /// Waits until the deadline, or forever for `None`.
 pub(crate) async fn sleep_until_deadline(deadline: Option<tokio::time::Instant>) {
     match deadline {
@@ -149,6 +167,7 @@ impl Backoff {
 
     /// Creates a backoff like [`Backoff::new`], with jitter from `random_source`.
     pub fn with_random_source(first: Duration, max_delay: Duration, random_source: RandomSource) -> Self {
+        let max_delay = max_delay.min(MAX_DELAY);
         Self { next: first.min(max_delay), max_delay, random_source }
     }
 
@@ -262,6 +281,12 @@ mod tests {
             let delay = backoff.next_delay();
             assert!(delay >= step / 2 && delay <= step, "{delay:?} of {step:?}");
         }
+    }
+
+    #[test]
+    fn delays_without_a_limit_do_not_overflow() {
+        let mut backoff = Backoff::new(Duration::from_millis(1), Duration::MAX);
+        assert!((0..200).all(|_| backoff.next_delay() <= MAX_DELAY));
     }
 
     #[test]

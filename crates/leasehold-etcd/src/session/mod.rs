@@ -351,5 +351,7 @@ fn is_renewed<T>(response: Result<T, Error>) -> Result<bool, Error> {
 }
 
 fn positive_seconds(seconds: i64) -> Option<Duration> {
-    u64::try_from(seconds).ok().filter(|seconds| *seconds > 0).map(Duration::from_secs)
+    let seconds = u64::try_from(seconds).ok().filter(|seconds| *seconds > 0)?;
+    // A shorter TTL only moves the local deadline earlier.
+    Some(Duration::from_secs(seconds).min(leasehold_core::MAX_SESSION_TIME))
 }

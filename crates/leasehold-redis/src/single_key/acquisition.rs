@@ -10,7 +10,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::{BackendError, BackendErrorKind, Backoff, Clock, LivenessCell};
+use leasehold_core::{BackendError, BackendErrorKind, Backoff, Clock, LivenessCell, deadline_after};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -39,9 +39,9 @@ pub(super) enum AcquireTimeout {
 }
 
 impl AcquireTimeout {
-    /// Maps zero to `Immediate`, and a duration that overflows the clock to `Never`.
+    /// Maps zero to `Immediate`, and a duration of decades to `Never`.
     pub(super) fn after(time: Duration) -> Self {
-        match Instant::now().checked_add(time) {
+        match deadline_after(Instant::now(), time) {
             _ if time.is_zero() => AcquireTimeout::Immediate,
             Some(until) => AcquireTimeout::At(until),
             None => AcquireTimeout::Never,

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_core::{
-    BackendError, BackendErrorKind, DEFAULT_TTL, Error, ErrorKind, LossReason, Namespace, Scheme, ServiceUrl,
-    driver_runtime,
+    BackendError, BackendErrorKind, DEFAULT_TTL, Error, ErrorKind, LossReason, MAX_SESSION_TIME, Namespace,
+    Scheme, ServiceUrl, driver_runtime,
 };
 use tokio::runtime::Handle;
 use tokio::time::timeout;
@@ -127,13 +127,13 @@ impl SingleKeyClientBuilder {
         self
     }
 
-    /// Sets the timeout for connecting. Defaults to 5 s.
+    /// Sets the timeout for connecting. Defaults to 5 s. More than a year counts as a year.
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.connect_timeout = timeout;
         self
     }
 
-    /// Sets the timeout for each request. Defaults to 5 s.
+    /// Sets the timeout for each request. Defaults to 5 s. More than a year counts as a year.
     pub fn request_timeout(mut self, timeout: Duration) -> Self {
         self.request_timeout = timeout;
         self
@@ -157,14 +157,14 @@ impl SingleKeyClientBuilder {
             return Err(config_error("single-key locks need a single primary and do not support a cluster"));
         }
         let dialer = Dialer::new(self.config).map_err(connect_error)?;
-        let limit = self.connect_timeout;
-        if limit.is_zero() || self.request_timeout.is_zero() {
+        let limit = self.connect_timeout.min(MAX_SESSION_TIME);
+        let request_timeout = self.request_timeout.min(MAX_SESSION_TIME);
+        if limit.is_zero() || request_timeout.is_zero() {
             return Err(config_error("a timeout must not be zero"));
         }
         let driver = driver_runtime()?;
         let endpoint = dialer.config().endpoint();
-        let connection =
-            Arc::new(Connection::new(dialer, &Namespace::default(), limit, self.request_timeout));
+        let connection = Arc::new(Connection::new(dialer, &Namespace::default(), limit, request_timeout));
         let looking = connection.clone();
         let looked = driver.spawn(async move {
             timeout(limit, looking.check_server()).await.unwrap_or_else(|_| {

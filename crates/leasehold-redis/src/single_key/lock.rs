@@ -4,13 +4,13 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::{BackendError, Error, ErrorKind, LossReason};
+use leasehold_core::{BackendError, Error, ErrorKind, LossReason, MAX_SESSION_TIME};
 use tokio::sync::{Mutex, Notify, oneshot};
 
 use super::acquisition::{AcquireTimeout, Acquisition};
 use super::client::SingleKeyClient;
 use super::guard::SingleKeyGuard;
-use crate::backend::{MAX_TTL, MIN_TTL};
+use crate::backend::MIN_TTL;
 
 pub(super) const BACKEND: &str = "redis";
 
@@ -138,7 +138,7 @@ impl SingleKeyLock {
     ) -> Result<Option<SingleKeyGuard>, Error> {
         let invalid =
             |detail: &str| Err(self.add_context(Error::new(ErrorKind::InvalidArgument, operation, detail)));
-        if !(MIN_TTL..=MAX_TTL).contains(&self.ttl) {
+        if !(MIN_TTL..=MAX_SESSION_TIME).contains(&self.ttl) {
             return invalid(&format!("a TTL of {:?} is not between {MIN_TTL:?} and a year", self.ttl));
         }
         if self.poll_interval.is_zero() {

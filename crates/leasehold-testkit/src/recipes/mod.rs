@@ -7,6 +7,7 @@
 //! The table in [`conformance`](crate::conformance#behaviours) lists the proven behaviours.
 
 pub mod admin;
+pub mod bad_input;
 pub mod barriers;
 pub mod cohort;
 mod common;
@@ -25,8 +26,9 @@ pub mod shared_guard;
 use crate::conformance::Case;
 
 /// The suites by name.
-pub static SUITES: [(&str, &[Case]); 14] = [
+pub static SUITES: [(&str, &[Case]); 15] = [
     ("admin", admin::CASES),
+    ("bad_input", bad_input::CASES),
     ("barriers", barriers::CASES),
     ("cohort", cohort::CASES),
     ("double_barrier", double_barrier::CASES),

@@ -22,6 +22,7 @@ use crate::error::{Error, ErrorKind};
 use crate::observability::stats::{AcquireOutcome, StatsRecorder};
 use crate::recipes::mutex::Mutex;
 use crate::util::acquire_timeout::AcquireTimeout;
+use crate::util::environment::deadline_after;
 use crate::util::sync::Mutex as Lock;
 
 /// The data shared by a cohort's handles and guards.
@@ -125,7 +126,7 @@ impl CohortShared {
     /// Starts the timer on the driver, because the caller may have no runtime.
     fn start_timer(&self, since: Instant, timeout: AcquireTimeout) -> Option<AbortOnDrop<()>> {
         let AcquireTimeout::After(timeout) = timeout else { return None };
-        let deadline = since.checked_add(timeout)?;
+        let deadline = deadline_after(since, timeout)?;
         let driver = &self.mutex.resource().coordinator().engine().driver;
         Some(AbortOnDrop(driver.spawn(sleep_until(deadline))))
     }

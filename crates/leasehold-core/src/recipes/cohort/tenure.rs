@@ -21,6 +21,7 @@ use super::config::Cohort;
 use crate::client::coordinator::HeldGuard;
 use crate::engine::held::Held;
 use crate::observability::stats::StatsRecorder;
+use crate::util::environment::deadline_after;
 
 pub(super) struct Tenure {
     pub(super) entry: HeldGuard,
@@ -30,7 +31,7 @@ pub(super) struct Tenure {
     pub(super) turns: u32,
     /// The number of turns before the limits last restarted.
     uncounted: u32,
-    /// The time from which no turn begins, or `None` if the time overflows the clock.
+    /// The time from which no turn begins, or `None` for an unlimited time.
     deadline: Option<Instant>,
     /// The end of the latest turn.
     idle_since: Instant,
@@ -50,7 +51,7 @@ impl Tenure {
             turn: None,
             turns: 0,
             uncounted: 0,
-            deadline: now.checked_add(cohort.max_time),
+            deadline: deadline_after(now, cohort.max_time),
             idle_since: now,
             uncontended: false,
             watched: false,
@@ -80,7 +81,7 @@ impl Tenure {
     pub(super) fn begin_turn(&mut self, cohort: &Cohort, stats: &Arc<StatsRecorder>) -> Held {
         if std::mem::take(&mut self.uncontended) {
             self.uncounted = self.turns;
-            self.deadline = Instant::now().checked_add(cohort.max_time);
+            self.deadline = deadline_after(Instant::now(), cohort.max_time);
             // The maintenance task's timer is now too long. Wake the task at the next idle period.
             self.watched = false;
         }
@@ -107,7 +108,7 @@ impl Tenure {
     /// Returns when to release the idle entry, and when to query the service so the entry can
     /// linger longer.
     pub(super) fn linger_deadlines(&self, cohort: &Cohort) -> (Option<Instant>, Option<Instant>) {
-        let end = self.idle_since.checked_add(cohort.linger);
+        let end = deadline_after(self.idle_since, cohort.linger);
         let Some(until) = self.deadline.filter(|_| !self.uncontended) else { return (end, None) };
         if end.is_some_and(|end| end <= until) {
             return (end, None);

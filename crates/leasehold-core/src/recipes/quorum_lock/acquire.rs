@@ -23,7 +23,7 @@ use crate::client::coordinator::HeldGuard;
 use crate::engine::held::any_lost;
 use crate::error::{Error, ErrorKind};
 use crate::util::acquire_timeout::AcquireTimeout;
-use crate::util::environment::Backoff;
+use crate::util::environment::{Backoff, deadline_after};
 
 /// The channel for the result to the caller.
 type Reply = oneshot::Sender<Result<Option<QuorumGuard>, Error>>;
@@ -150,7 +150,7 @@ impl<'a> QuorumAcquire<'a> {
         self.pending = (0..self.responses.len())
             .map(|index| MemberRequest::new(self.lock, index, self.operation, AcquireTimeout::Immediate))
             .collect();
-        let deadline = Instant::now().checked_add(self.lock.member_timeout);
+        let deadline = deadline_after(Instant::now(), self.lock.member_timeout);
         loop {
             let next = self.pending.next();
             let asked = match deadline {

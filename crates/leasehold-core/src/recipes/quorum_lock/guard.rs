@@ -17,7 +17,7 @@ use crate::client::coordinator::HeldGuard;
 use crate::client::guard::{Guard, Sealed, SharedGuard};
 use crate::contract::session_deadline::LossReason;
 use crate::error::{Error, ErrorKind, ReleaseError};
-use crate::util::environment::sleep_until_deadline;
+use crate::util::environment::{deadline_after, sleep_until_deadline};
 
 /// The failed releases. `majority_confirmed` is `true` if a majority remains without the
 /// unconfirmed members.
@@ -37,7 +37,7 @@ pub(super) async fn release(
     tolerated_failures: usize,
     timeout: Duration,
 ) -> ReleaseReport {
-    let deadline = Instant::now().checked_add(timeout);
+    let deadline = deadline_after(Instant::now(), timeout);
     let mut waited_for: Vec<_> =
         acquired.iter().map(|(label, guard)| Some((label.clone(), guard.held().clone()))).collect();
     let mut releases: FuturesUnordered<_> = (acquired.into_iter().enumerate())

@@ -1,0 +1,232 @@
+//! The conformance suite of extreme durations and manually edited values.
+//!
+//! * Each duration works or is refused with a typed error.
+//! * Each edited value is accepted or reported with a typed error, and the session continues.
+//!
+//! Tokio catches a panic in a background task. So the cases detect a panic by its effect: the error
+//! `DriverGone`, a lost lock, or a waiter that is never granted.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use leasehold_core::{
+    Cohort, Coordinator, CoordinatorBuilder, EnqueueStatus, Error, ErrorKind, Kind, Mode, MultiLock,
+    NewEntry, Recipe, RegisterWrite,
+};
+
+use super::table;
+use crate::fixture::{
+    Fixture, TEST_TIMEOUT, acquire_and_release, assert_fails, assert_timed_out, granted, new_attempt, soon,
+    spawn,
+};
+use crate::recipes::common::spawn_lock;
+
+table! {
+    the_longest_session_options_work_or_are_refused
+    the_shortest_session_options_work_or_are_refused
+    recipes_accept_the_longest_durations
+    recipes_accept_the_shortest_durations
+    edited_registers_do_not_end_the_session
+    edited_entries_do_not_end_the_session
+}
+
+const NANOSECOND: Duration = Duration::from_nanos(1);
+
+/// Replacements for a stored number.
+const NUMBERS: [&str; 8] = [
+    "18446744073709551616",
+    "18446744073709551615",
+    "18446744073709551614",
+    "9223372036854775807",
+    "-9223372036854775808",
+    "4294967295",
+    "0",
+    "",
+];
+
+/// Durations that overflow a deadline, and a duration that overflows only if it is doubled.
+const LONGEST: [Duration; 3] =
+    [Duration::MAX, Duration::from_secs(u64::MAX / 2), Duration::from_secs(u64::MAX / 3)];
+
+#[track_caller]
+fn assert_no_task_failed<T>(outcome: &Result<T, Error>) {
+    if let Err(error) = outcome {
+        assert_ne!(error.kind(), ErrorKind::DriverGone, "{error}");
+    }
+}
+
+/// Hands a lock from `node` to `other` and back, and writes a register under the lock.
+async fn hand_over(fixture: &Fixture, node: &Coordinator, other: &Coordinator) {
+    let observer = fixture.observer().await;
+    let mut guard = soon("free", node.mutex("turns").lock()).await.expect("locked");
+    soon("the write", node.register("turns").write_held(&guard, "x")).await.expect("written");
+    for next in [other, node] {
+        assert_timed_out(next.mutex("turns").try_lock_for(Duration::from_millis(50)).await);
+        observer.wait_for_len("turns", 1).await;
+        let waiting = spawn_lock(next.mutex("turns"));
+        observer.wait_for_len("turns", 2).await;
+        soon("the release", guard.release()).await.expect("released");
+        guard = granted("the waiter is granted", waiting).await;
+    }
+    soon("the release", guard.release()).await.expect("released");
+}
+
+async fn the_longest_session_options_work_or_are_refused(fixture: Fixture) {
+    let other = fixture.node().await;
+    for time in LONGEST {
+        let node = fixture.connect(fixture.builder().connect_timeout(time).request_timeout(time)).await;
+        hand_over(&fixture, &node, &other).await;
+        soon("the reports", node.server_reports()).await.expect("answered");
+        soon("the shutdown", node.shutdown(time)).await.expect("nothing is held");
+        assert_fails(
+            soon("the refusal", fixture.builder().ttl(time).connect()).await,
+            ErrorKind::InvalidConfig,
+        );
+    }
+    // A service may have a lower limit.
+    match soon("an answer", fixture.builder().ttl(Duration::from_secs(366 * 24 * 3600)).connect()).await {
+        Ok(node) => {
+            hand_over(&fixture, &node, &other).await;
+            node.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
+        }
+        Err(error) => assert_eq!(error.kind(), ErrorKind::InvalidConfig, "{error}"),
+    }
+}
+
+async fn the_shortest_session_options_work_or_are_refused(fixture: Fixture) {
+    let options: [fn(CoordinatorBuilder, Duration) -> CoordinatorBuilder; 3] =
+        [CoordinatorBuilder::ttl, CoordinatorBuilder::connect_timeout, CoordinatorBuilder::request_timeout];
+    for option in options {
+        assert_fails(option(fixture.builder(), Duration::ZERO).connect().await, ErrorKind::InvalidConfig);
+        let builder = fixture.builder().connect_timeout(Duration::from_secs(2));
+        let connected = soon("an answer", option(builder, NANOSECOND).connect()).await;
+        assert_no_task_failed(&connected);
+        let Ok(node) = connected else { continue };
+        assert_no_task_failed(&soon("an answer", node.mutex("one").try_lock()).await);
+        assert_no_task_failed(&soon("an answer", node.register("one").write("x")).await);
+        // A withdrawal may never be confirmed in time.
+        let _ = soon("the shutdown", node.shutdown(NANOSECOND)).await;
+    }
+}
+
+async fn recipes_accept_the_longest_durations(fixture: Fixture) {
+    let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
+    for (round, time) in LONGEST.into_iter().enumerate() {
+        let name = format!("round{round}");
+        let guard = soon("free", node.mutex(&name).max_hold(time).lock()).await.expect("locked");
+        let cohort = other.mutex(&name).cohort(Cohort::new().max_time(time).linger(time));
+        let waiting = spawn(async move { cohort.try_lock_for(time).await });
+        observer.wait_for_len(&name, 2).await;
+        soon("the release", guard.release()).await.expect("released");
+        drop(granted("the cohort is granted", waiting).await.expect("in time"));
+        let all = MultiLock::new().member("only", node.mutex(&name));
+        let guard =
+            soon("the cohort yields", all.try_lock_for(time)).await.expect("answered").expect("in time");
+        soon("the release", guard.release()).await.expect("released");
+
+        let guard = soon("free", node.mutex(&name).lock()).await.expect("locked");
+        let admin = other.admin().grace(time);
+        let yielding = async {
+            guard.asked_to_release().await;
+            drop(guard);
+        };
+        let forced = async { tokio::join!(admin.force_release(Recipe::Mutex, &name, "test"), yielding) };
+        soon("the holder yields", forced).await.0.expect("released");
+
+        let permit = soon("free", node.semaphore(&name, 1).try_acquire_for(time)).await;
+        permit.expect("answered").expect("in time").release().await.expect("released");
+        let once = node.once(&name).retention(time).occurrence("today");
+        let ran = soon("the run", once.run(async |_| Ok::<_, Infallible>(""))).await;
+        assert!(ran.expect("recorded").is_ok());
+        assert!(soon("completed", once.wait_for(time)).await.expect("answered").is_some());
+        assert!(soon("lifted", node.barrier(&name).wait_for(time)).await.expect("answered"));
+        let register = node.register(&name);
+        let updated = soon("the update", register.update_for(time, |_| Some("x".into()))).await;
+        assert!(updated.expect("answered").written().is_some());
+
+        drop(soon("free", node.mutex(&name).min_hold(time).lock()).await.expect("locked"));
+        assert!(other.mutex(&name).try_lock().await.expect("answered").is_none(), "the minimum hold lasts");
+    }
+}
+
+async fn recipes_accept_the_shortest_durations(fixture: Fixture) {
+    let (node, other) = (fixture.node().await, fixture.node().await);
+    for time in [Duration::ZERO, NANOSECOND] {
+        let cohort = node.mutex("one").cohort(Cohort::new().max_time(time).linger(time));
+        assert_no_task_failed(&soon("an answer", cohort.try_lock_for(time)).await);
+        assert_no_task_failed(
+            &soon("an answer", node.mutex("one").min_hold(time).max_hold(time).lock()).await,
+        );
+        assert_no_task_failed(&soon("an answer", node.semaphore("one", 1).try_acquire_for(time)).await);
+        assert_no_task_failed(&soon("an answer", node.latch("one", 1).wait_for(time)).await);
+        let once = node.once("one").retention(time).occurrence(format!("{time:?}"));
+        let ran = soon("the run", once.run(async |_| Ok::<_, Infallible>(""))).await;
+        assert!(ran.expect("recorded").is_ok());
+    }
+    acquire_and_release("no entry is left", other.mutex("one").lock()).await;
+    hand_over(&fixture, &node, &other).await;
+}
+
+async fn edited_registers_do_not_end_the_session(fixture: Fixture) {
+    let (node, editor) = (fixture.node().await, fixture.direct_session().await);
+    let witness = node.mutex("witness").lock().await.expect("locked");
+    let edit = async |kind, value: String| {
+        let write = RegisterWrite { value: value.into(), if_version: None, if_held: None };
+        editor.write(&fixture.path_of(kind, "one"), write).await.expect("written");
+    };
+    let check = |what: &str, outcome: Result<(), Error>| {
+        let expected = [ErrorKind::Corrupt, ErrorKind::InvalidArgument, ErrorKind::Mismatch];
+        assert!(
+            outcome.as_ref().err().is_none_or(|error| expected.contains(&error.kind())),
+            "{what}: {outcome:?}"
+        );
+    };
+    for number in NUMBERS {
+        edit(Kind::Register, format!("leasehold/1 {number}:0000000000000001\n1")).await;
+        check("a write id", soon("an answer", node.counter("one").add(1)).await.map(drop));
+        for amount in [1, -1] {
+            edit(Kind::Register, format!("leasehold/1\n{number}")).await;
+            check("a counter", soon("an answer", node.counter("one").add(amount)).await.map(drop));
+        }
+        edit(Kind::Barrier, format!("leasehold/1\n{number}")).await;
+        check("a barrier", soon("an answer", node.barrier("one").wait()).await);
+        let latch = node.latch("one", 1);
+        for round in
+            [format!("round={number}&count=1&left=0"), format!("round=1&count={number}&left={number}")]
+        {
+            edit(Kind::Latch, format!("leasehold/1\n{round}")).await;
+            check("a latch", soon("an answer", latch.reset()).await.map(drop));
+            check("a latch", soon("an answer", latch.count_down()).await.map(drop));
+        }
+        edit(Kind::DoubleBarrierRound, format!("round={number}&phase=done&parties=")).await;
+        let barrier = node.double_barrier("one", 1);
+        check("a double barrier", soon("an answer", async { barrier.enter().await?.leave().await }).await);
+        edit(Kind::Once, format!("leasehold/1\noccurrence=old&at={number}&by={}&result=\n", new_attempt()))
+            .await;
+        for occurrence in ["old", "new"] {
+            let once = node.once("one").occurrence(occurrence);
+            let ran = soon("an answer", once.run(async |_| Ok::<_, Infallible>(""))).await;
+            check("a completion", ran.map(drop));
+        }
+    }
+    witness.release().await.expect("the session is alive");
+}
+
+async fn edited_entries_do_not_end_the_session(fixture: Fixture) {
+    let (node, editor) = (fixture.node().await, fixture.direct_session().await);
+    let witness = node.mutex("witness").lock().await.expect("locked");
+    let (mutex, queue) = (node.mutex("one"), editor.queue(&fixture.path("one")));
+    for number in NUMBERS {
+        let (attempt, value) = (new_attempt(), format!("host=h&pid=1&since={number}&purpose=").into());
+        let entry = NewEntry { attempt, mode: Mode::Exclusive, value, only_if_free: false };
+        queue.enqueue(entry).await.expect("enqueued");
+        let contenders = mutex.contenders().await.expect("listed");
+        assert_eq!(contenders.len(), 1);
+        assert!(!contenders[0].to_string().is_empty());
+        assert_no_task_failed(&soon("an answer", mutex.ask_to_release("test")).await);
+        assert!(mutex.try_lock().await.expect("answered").is_none(), "the edited entry holds the lock");
+        queue.withdraw(attempt, EnqueueStatus::Confirmed).await.expect("withdrawn");
+        acquire_and_release("free", mutex.lock()).await;
+    }
+    witness.release().await.expect("the session is alive");
+}
