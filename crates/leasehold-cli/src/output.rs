@@ -47,9 +47,11 @@ pub(crate) fn format_duration(time: Duration) -> String {
     humantime::format_duration(Duration::from_secs(time.as_secs())).to_string()
 }
 
-/// Formats a time like `2026-01-31T12:00:00Z`.
+/// Formats a time like `2026-01-31T12:00:00Z`. The format covers the years 1970 to 9999, so any
+/// other time becomes the nearest limit.
 pub(crate) fn format_timestamp(time: SystemTime) -> String {
-    humantime::format_rfc3339_seconds(time).to_string()
+    let end_of_9999 = SystemTime::UNIX_EPOCH + Duration::from_secs(253_402_300_799);
+    humantime::format_rfc3339_seconds(time.clamp(SystemTime::UNIX_EPOCH, end_of_9999)).to_string()
 }
 
 /// Formats rows as aligned columns.

@@ -60,8 +60,8 @@ impl Limits {
 }
 
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
-    humantime::parse_duration(text)
-        .map_err(|_| "expected a time with a unit, such as 30s, 500ms or 1h30m".to_owned())
+    leasehold::ServiceUrl::parse_duration(text)
+        .ok_or_else(|| "expected a time with a unit, such as 30s, 500ms or 1h30m".to_owned())
 }
 
 enum CommandOutcome {

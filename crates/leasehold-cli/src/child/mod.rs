@@ -44,6 +44,9 @@ use crate::signals::{is_orphaned, signal_our_group, stop_our_group, stop_ourselv
 /// process exits.
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
+/// A year. A much longer grace period would overflow the clock.
+const MAX_GRACE: Duration = Duration::from_secs(366 * 24 * 3600);
+
 const OTHER_USER_MESSAGE: &str =
     "the command runs as another user and cannot be terminated; waiting for it to exit";
 
@@ -153,10 +156,8 @@ impl Child {
 
     /// Kills the child's process group. With a grace period, sends SIGTERM first.
     pub(crate) async fn terminate(mut self, grace: Option<Duration>) -> Result<(), CliError> {
-        // Use a year if the grace period overflows the clock.
-        let limit = |grace| Instant::now().checked_add(grace);
-        let deadline = grace.map(|grace| limit(grace).or_else(|| limit(Duration::from_secs(31_536_000))));
-        if let Some(Some(deadline)) = deadline {
+        if let Some(grace) = grace {
+            let deadline = Instant::now() + grace.min(MAX_GRACE);
             self.signal_group(Signal::TERM);
             // A stopped process cannot handle SIGTERM.
             self.signal_group(Signal::CONT);

@@ -1,0 +1,63 @@
+//! Extreme durations and manually edited values.
+
+use leasehold_testkit::servers::{RedisServer, ServerOptions};
+
+use crate::support::{json_output, output, spawn_holder, status, text};
+
+/// The last duration overflows while it is parsed.
+const DURATIONS: [&str; 5] =
+    ["0s", "1ns", "9223372036854775807s", "18446744073709551615s", "18446744073709551615s1000ms"];
+
+async fn assert_no_panic(url: &str, arguments: &[&str]) {
+    let ended = output(url, arguments).await;
+    let said = text(&ended.stderr);
+    assert!(ended.status.code().is_some() && !said.contains("panicked"), "{url} {arguments:?}: {said}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn extreme_durations_cause_no_panic() {
+    let server = RedisServer::start(ServerOptions::default()).await;
+    for (round, time) in DURATIONS.into_iter().enumerate() {
+        let url = &format!("redis://{}/round{round}", server.endpoint());
+        for option in ["--ttl", "--wait", "--max-hold", "--grace"] {
+            assert_no_panic(url, &["run", &option[2..], option, time, "--", "true"]).await;
+            assert_no_panic(url, &["once", &option[2..], option, time, "--", "true"]).await;
+        }
+        assert_no_panic(url, &["once", "job", "--occurrence", "a", "--retention", time, "--", "true"]).await;
+        assert_no_panic(url, &["force-release", "free", "--yes", "--grace", time]).await;
+        assert_no_panic(url, &["doctor", "--ttl", time]).await;
+        for option in ["ttl", "connect_timeout", "request_timeout"] {
+            assert_no_panic(&format!("{url}?{option}={time}"), &["run", option, "--no-wait", "--", "true"])
+                .await;
+            assert_no_panic(&format!("{url}?{option}={time}"), &["doctor"]).await;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn times_after_the_year_9999_are_printed_as_its_end() {
+    const END: &str = "9999-12-31T23:59:59Z";
+    let server = RedisServer::start(ServerOptions::default()).await;
+    let url = &format!("redis://{}/edited", server.endpoint());
+    let edit = async |key: &str, name: &str| {
+        let script = "local all = redis.call('HGETALL', KEYS[1])
+            for at = 1, #all, 2 do
+                local edited = string.gsub(all[at + 1], ARGV[1] .. '%d+', ARGV[1] .. ARGV[2])
+                redis.call('HSET', KEYS[1], all[at], edited)
+            end";
+        server.command(&["EVAL", script, "1", key, name, &u64::MAX.to_string()]).await;
+    };
+
+    assert_eq!(status(url, &["once", "job", "--", "true"]).await, Some(0));
+    edit(&server.keys("*:register:*job").await[0], "&at=").await;
+    let again = output(url, &["once", "job", "--", "false"]).await;
+    assert!(again.status.success() && text(&again.stderr).contains(END), "{again:?}");
+
+    let _holder = spawn_holder(url, "held", &[]).await;
+    edit("{edited}:entries", "&since=").await;
+    assert_eq!(json_output(url, &["who", "held", "--json"]).await["queue"][0]["since"], END);
+    for arguments in [&["who", "held"][..], &["ls"], &["ls", "--json"]] {
+        assert_eq!(status(url, arguments).await, Some(0), "{arguments:?}");
+    }
+    assert_eq!(status(url, &["force-release", "held", "--yes"]).await, Some(0));
+}
