@@ -21,7 +21,10 @@ pub(crate) async fn read(
     let [version, value] = <[_; 2]>::try_from(fields).map_err(|_| corrupt(WHAT))?;
     match (version, value) {
         (Some(version), Some(value)) => {
-            let version = codec::parse_number(&version).ok_or_else(|| foreign_key_error(WHAT, &key))?;
+            // The scripts compare versions as strings, so another spelling would never match.
+            let version = codec::parse_number(&version)
+                .filter(|number| codec::encode_version(*number).as_bytes() == version)
+                .ok_or_else(|| foreign_key_error(WHAT, &key))?;
             Ok(Some(VersionedValue { value: value.into(), version }))
         }
         (None, None) => Ok(None),

@@ -5,6 +5,7 @@ use std::time::Duration;
 use leasehold_core::{AttemptIds, BackendErrorKind, EnqueueStatus, LossReason, UpdateEntry, WithdrawOutcome};
 use leasehold_redis::RedisConfig;
 use leasehold_testkit::servers::RedisServer;
+use leasehold_tests::{spawn_lock, until_queued};
 
 use crate::fixture::*;
 
@@ -142,4 +143,67 @@ async fn a_register_that_was_deleted_by_hand_is_missed_and_its_versions_go_on() 
     changed.unwrap();
     assert_eq!(session.read(&register("r")).await.unwrap(), None);
     assert!(written(session.write(&register("r"), write("v")).await) > version);
+}
+
+/// Lua's numbers are exact only below 2⁵³. A larger counter would repeat tokens.
+#[tokio::test]
+async fn a_counter_that_cannot_increase_is_reported_as_corrupt() {
+    let server = server().await;
+    let (session, queue, ids) = open_queue(&server.endpoint(), LONG_TTL).await;
+    let (first, empty, key) = (enqueue(&*queue, &ids).await, session.queue(&lock("b")), key("seq"));
+    for number in ["9007199254740992", "9223372036854775807", "18446744073709551615", "inf", "nan", ""] {
+        server.command(&["SET", &key, number]).await;
+        for queue in [&queue, &empty] {
+            assert_fails(try_enqueue(&**queue, ids.next()).await, BackendErrorKind::Corrupt, &key);
+        }
+        assert_fails(session.write(&register("r"), write("v")).await, BackendErrorKind::Corrupt, &key);
+    }
+    server.command(&["SET", &key, "-1"]).await;
+    let second = enqueue(&*queue, &ids).await;
+    assert_eq!(contenders(&*queue).await, [first, second]);
+}
+
+#[tokio::test]
+async fn a_queue_still_changes_after_the_largest_revision() {
+    let server = server().await;
+    let (_session, queue, ids) = open_queue(&server.endpoint(), LONG_TTL).await;
+    let (first, forged, most) = (enqueue(&*queue, &ids).await, ids.next(), u64::MAX);
+    let changed = queue.changed(entry_interest(first));
+    let forging = async {
+        assert_eq!(contenders(&*queue).await, [first]);
+        let message = format!("+ {most} {forged} {most} x\n- {most} {forged}");
+        server.command(&["PUBLISH", &key("queue:locks/a"), &message]).await;
+        withdraw(&*open(&server.endpoint(), LONG_TTL).await.queue(&lock("a")), first).await;
+    };
+    soon(async { tokio::join!(changed, forging) }).await.0.unwrap();
+    assert_eq!(contenders(&*queue).await, []);
+}
+
+/// A conditional write could never match such a version, so an update would retry forever.
+#[tokio::test]
+async fn an_edited_register_version_is_reported_as_corrupt() {
+    let server = server().await;
+    let session = open(&server.endpoint(), LONG_TTL).await;
+    let key = key("register:registers/r");
+    for version in ["5", "-1", "", "18446744073709551616"] {
+        server.command(&["HSET", &key, "version", version, "value", "v"]).await;
+        assert_fails(session.read(&register("r")).await, BackendErrorKind::Corrupt, &key);
+    }
+}
+
+#[tokio::test]
+async fn a_lock_is_handed_over_after_an_edit_of_the_expiry_times() {
+    let server = server().await;
+    let (holder, node) =
+        (coordinator(&server.endpoint(), LONG_TTL).await, coordinator(&server.endpoint(), LONG_TTL).await);
+    let id = holder.status().borrow().session.clone().unwrap();
+    for time in ["inf", "-inf", "18446744073709551615", "9223372036854775807", "0"] {
+        let guard = holder.mutex("a").lock().await.unwrap();
+        server.command(&["ZADD", &key("sessions"), time, &id]).await;
+        server.command(&["PEXPIREAT", &key(&format!("session:{id}")), "9223372036854775807"]).await;
+        let waiting = spawn_lock(node.mutex("a"));
+        until_queued(&holder.mutex("a"), 2).await;
+        guard.release().await.unwrap();
+        soon(waiting).await.unwrap().unwrap().release().await.unwrap();
+    }
 }

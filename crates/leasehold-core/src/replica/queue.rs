@@ -293,7 +293,8 @@ impl QueueReplicaState {
     /// always increases.
     fn advance_revision(&mut self, revision: u64, wake_list: &mut WakeList) {
         let next = self.contenders.revision() + 1;
-        self.contenders.set_revision(revision.max(next));
+        // A manually edited revision must leave room for later changes.
+        self.contenders.set_revision(revision.min(u64::MAX / 2).max(next));
         self.waiters.mark_changed(&Topic::Queue, wake_list);
     }
 

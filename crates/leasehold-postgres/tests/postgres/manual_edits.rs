@@ -1,9 +1,9 @@
-//! Manual changes to a session's row.
+//! Manual changes to the rows of sessions, entries and registers.
 
 use std::time::Duration;
 
 use crate::service::{client, connect};
-use leasehold_core::{Coordinator, LossReason};
+use leasehold_core::{Coordinator, ErrorKind, LossReason};
 use leasehold_testkit::servers::{PostgresServer, ServerOptions};
 use leasehold_testkit::soon;
 use tokio::time::Instant;
@@ -65,4 +65,44 @@ async fn a_renewal_corrects_a_distant_session_expiry() {
     assert!(matches!(lost, LossReason::SessionEnded | LossReason::EntryRemoved), "{lost:?}");
     assert!(began.elapsed() < TTL, "the server reports the loss within the TTL");
     soon(waiting).await.unwrap().unwrap().release().await.unwrap();
+}
+
+#[tokio::test]
+async fn sessions_continue_after_edits_of_numbers() {
+    let server = PostgresServer::start(ServerOptions::default()).await;
+    let start = async || {
+        let builder = Coordinator::builder(connect(&server.endpoint())).ttl(Duration::from_secs(60));
+        builder.connect().await.unwrap()
+    };
+    let (holder, node, admin) = (start().await, start().await, client(&server.endpoint()).await.unwrap());
+    let witness = node.mutex("witness").lock().await.unwrap();
+    for number in [i64::MAX, i64::MIN, -1, 0] {
+        for column in ["place", "version"] {
+            let name = format!("{column}{number}");
+            let guard = holder.mutex(&name).lock().await.unwrap();
+            let mutex = node.mutex(&name);
+            let waiting = tokio::spawn(async move { mutex.lock().await });
+            soon(async { while node.mutex(&name).contenders().await.unwrap().len() < 2 {} }).await;
+            let edit = format!(
+                "UPDATE leasehold.entries SET {column} = $1 WHERE place =
+                    (SELECT min(place) FROM leasehold.entries WHERE queue LIKE '%/{name}')"
+            );
+            assert_eq!(admin.execute(&edit, &[&number]).await.unwrap(), 1);
+            if let Err(error) = node.mutex(&name).contenders().await {
+                assert_eq!(error.kind(), ErrorKind::Corrupt, "{error}");
+            }
+            drop(guard);
+            drop(soon(waiting).await.unwrap().unwrap());
+            soon(node.mutex(&name).lock()).await.unwrap().release().await.unwrap();
+        }
+        let counter = node.counter(number.to_string());
+        counter.add(1).await.unwrap();
+        let edit = "UPDATE leasehold.registers SET version = $1 WHERE path LIKE '%registers/%'";
+        assert!(admin.execute(edit, &[&number]).await.unwrap() > 0);
+        match soon(counter.add(1)).await {
+            Ok(sum) => assert_eq!(sum, 2),
+            Err(error) => assert_eq!(error.kind(), ErrorKind::Corrupt, "{error}"),
+        }
+    }
+    witness.release().await.unwrap();
 }

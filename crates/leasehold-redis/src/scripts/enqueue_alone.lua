@@ -1,6 +1,6 @@
 -- The fast path of enqueue.lua, for an empty queue. Runs before the prelude defines its functions.
 --
--- 1. The path writes only if the queue has no member, the session lives, the counter is a number,
+-- 1. The path writes only if the queue has no member, the session lives, the counter is valid,
 --    and the attempt has no tombstone. Every other case continues in enqueue.lua.
 -- 2. The request is then no retry of an existing entry, and `only_if_free` holds for each mode.
 -- 3. The writes and messages equal those of enqueue.lua, in the same order.
@@ -9,7 +9,7 @@ if redis.call('ZLEXCOUNT', KEYS[2], '[' .. ARGV[2] .. '/', '(' .. ARGV[2] .. '0'
     local sid, queue, attempt, mode, value = unpack(ARGV)
     local found = call('MGET', seq, session)
     local last = found[2] and tonumber(found[1])
-    if last and call('HEXISTS', entries, '!' .. attempt) == 0 then
+    if last and last < 2 ^ 53 and call('HEXISTS', entries, '!' .. attempt) == 0 then
         local clock, start = call('TIME'), string.sub(seq, 1, -5)
         local order = string.format('%016d', math.max(last + 1, clock[1] * 1000000 + clock[2]))
         local put = '+ ' .. order .. ' ' .. attempt .. ' ' .. order .. ' ' .. mode

@@ -9,14 +9,20 @@ local known = {} -- cached results of alive()
 local clock = redis.call('TIME')
 local micros = clock[1] * 1000000 + clock[2]
 
+-- Returns the last sequence number as text. From 2^53 on, Lua's numbers would not increase.
+local function revision()
+    local text = redis.call('GET', seq) or '0'
+    local number = tonumber(text)
+    if not (number and number < 2 ^ 53) then
+        error('LEASEHOLD-CORRUPT ' .. seq .. ' holds no number below 2^53')
+    end
+    return text
+end
+
 -- Returns the next sequence number: greater than all before, and at least the server's clock, so a
 -- lost counter does not restart.
 local function next_number()
-    local number = tonumber(redis.call('GET', seq) or '0')
-    if not number then
-        error('LEASEHOLD-CORRUPT ' .. seq .. ' holds no number')
-    end
-    return string.format('%016d', math.max(number + 1, micros))
+    return string.format('%016d', math.max(revision() + 1, micros))
 end
 
 -- Stores and returns the next number. Except for removals, this is the first write of a change, so
@@ -155,10 +161,6 @@ local function live_ahead(queue, member)
         end
         bury(ahead.owner)
     end
-end
-
-local function revision()
-    return redis.call('GET', seq) or '0'
 end
 
 -- Returns up to `want` entries in order, starting after the optional member `after`. Removes

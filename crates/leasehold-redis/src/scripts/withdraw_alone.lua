@@ -1,7 +1,7 @@
 -- The fast path of withdraw.lua, for the only entry of a queue. Runs before the prelude.
 --
 -- 1. The path writes only if the attempt needs no tombstone, the queue has one member, the entry
---    belongs to this live session, and the counter is a number. Every other case continues in
+--    belongs to this live session, and the counter is valid. Every other case continues in
 --    withdraw.lua.
 -- 2. The entry then has no successor to notify. The other writes and messages equal those of
 --    remove() in the prelude.
@@ -12,7 +12,7 @@ if ARGV[4] == '0' and redis.call('ZLEXCOUNT', KEYS[2], '[' .. ARGV[2] .. '/', '(
     local found = call('MGET', seq, session)
     local last = found[2] and tonumber(found[1])
     local order, owner, in_queue = string.match(call('HGET', entries, attempt) or '', '^(%d+) %d+ (%x+) %w+ (.*)')
-    if last and owner == sid and in_queue == queue then
+    if last and last < 2 ^ 53 and owner == sid and in_queue == queue then
         local clock, start = call('TIME'), string.sub(seq, 1, -5)
         local revision = string.format('%016d', math.max(last + 1, clock[1] * 1000000 + clock[2]))
         local gone = '- ' .. revision .. ' ' .. attempt
