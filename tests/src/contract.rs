@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use leasehold_core::{
-    AttemptId, AttemptIds, BackendError, BackendErrorKind, Clock, EnqueueOutcome, EnqueueStatus, KeyPath,
-    Kind, Liveness, LossReason, Mode, Namespace, NewEntry, Queue, RegisterWrite, RegisterWriteOutcome,
-    Session, SessionOptions, WatchTarget, WithdrawOutcome,
+    AttemptId, AttemptIds, BackendError, BackendErrorKind, Clock, EnqueueOutcome, EnqueueStatus, HeldEntry,
+    KeyPath, Kind, Liveness, LossReason, Mode, Namespace, NewEntry, Queue, RegisterWrite,
+    RegisterWriteOutcome, Session, SessionOptions, WatchTarget, WithdrawOutcome,
 };
 use leasehold_testkit::soon;
 use tokio::task::JoinHandle;
@@ -35,6 +35,17 @@ pub fn register(name: &str) -> KeyPath {
 /// Returns an unconditional write.
 pub fn write(value: &'static str) -> RegisterWrite {
     RegisterWrite { value: value.into(), if_version: None, if_held: None }
+}
+
+/// Returns a write that requires only `held`.
+pub fn guarded_write(held: &HeldEntry) -> RegisterWrite {
+    RegisterWrite { if_held: Some(held.clone()), ..write("guarded") }
+}
+
+/// Reads an entry that must exist, and returns the condition that names it.
+pub async fn held_entry(session: &dyn Session, queue: &KeyPath, attempt: AttemptId) -> HeldEntry {
+    let entry = session.queue(queue).entry(attempt).await.unwrap().expect("the entry exists");
+    HeldEntry { queue: queue.clone(), attempt, order: entry.order, mode: entry.mode }
 }
 
 /// Returns the version of a write that must have succeeded.

@@ -1,13 +1,30 @@
 //! Versioned registers: one key each.
+//!
+//! # Guarded writes
+//!
+//! 1. The transaction compares the entry's create revision, and the attempt and mode at the start
+//!    of its value. A refused transaction reads the entry instead.
+//! 2. The entry can match although the comparison failed. Its `granted` hint may differ. In a
+//!    foreign layout, its key may contain the lease of another session.
+//! 3. The write is then sent again for the entry that was found. The refusal changed nothing, so
+//!    the write is applied at most once.
 
-use etcd_client::{Compare, CompareOp, GetOptions, TxnOp, TxnOpResponse};
-use leasehold_core::{BackendError, KeyPath, RegisterWrite, RegisterWriteOutcome, VersionedValue};
+use etcd_client::{Compare, CompareOp, TxnOp, TxnOpResponse};
+use leasehold_core::{
+    BackendError, BackendErrorKind, HeldEntry, KeyPath, Mode, RegisterWrite, RegisterWriteOutcome,
+    VersionedValue,
+};
+use tokio::time::Instant;
 
 use crate::connection::Connection;
+use crate::connection::txn_batcher::TxnOutcome;
 use crate::error::{Idempotency, corrupt};
+use crate::queue::head_notify::notification::created_at;
 use crate::queue::keys::{self, Layout, MAX_VALUE_BYTES};
-use crate::queue::{EntryKey, locate_entry};
+use crate::queue::{EntryKey, find_entry, locate_entry};
 use crate::session::SessionContext;
+
+const WRITE: &str = "write of a register";
 
 pub(crate) async fn read(
     connection: &Connection,
@@ -30,20 +47,69 @@ pub(crate) async fn write(
     register: &KeyPath,
     write: RegisterWrite,
 ) -> Result<RegisterWriteOutcome, BackendError> {
-    const WHAT: &str = "write of a register";
-    BackendError::check_size(WHAT, &write.value, MAX_VALUE_BYTES)?;
-    let key = register.as_str();
-    let held = match &write.if_held {
-        None => None,
-        Some((queue, attempt)) => {
-            let layout = Layout::of(&context.namespace, queue);
-            match locate_entry(context, &layout, WHAT, *attempt).await? {
-                Some(entry) => Some(entry),
-                None => return Ok(RegisterWriteOutcome::NotHeld),
-            }
-        }
+    BackendError::check_size(WRITE, &write.value, MAX_VALUE_BYTES)?;
+    match &write.if_held {
+        Some(held) => write_if_held(context, register, &write, held).await,
+        None => outcome_of(&send(context, register, &write, Vec::new(), Vec::new()).await?),
+    }
+}
+
+async fn write_if_held(
+    context: &SessionContext,
+    register: &KeyPath,
+    write: &RegisterWrite,
+    held: &HeldEntry,
+) -> Result<RegisterWriteOutcome, BackendError> {
+    let (layout, since) = (Layout::of(&context.namespace, &held.queue), Instant::now());
+    // A foreign layout stores no mode, and all its entries are exclusive.
+    if layout.is_foreign() && held.mode != Mode::Exclusive {
+        return Ok(RegisterWriteOutcome::NotHeld);
+    }
+    let Some(EntryKey { mut key, .. }) = locate_entry(context, &layout, WRITE, held.attempt).await? else {
+        return Ok(RegisterWriteOutcome::NotHeld);
     };
-    let mut conditions = Vec::new();
+    let mut mode = held.mode;
+    loop {
+        let mut conditions = vec![created_at(key.as_slice(), held.order)];
+        if !layout.is_foreign() {
+            conditions.extend(keys::has_attempt_and_mode(&key, held.attempt, mode));
+        }
+        let response =
+            send(context, register, write, conditions, vec![TxnOp::get(key.as_slice(), None)]).await?;
+        if response.succeeded {
+            return outcome_of(&response);
+        }
+        let Some(TxnOpResponse::Get(got)) = response.responses.first() else { return Err(corrupt(WRITE)) };
+        let found = match got.kvs().first() {
+            None if layout.is_foreign() => find_entry(context, &layout, WRITE, held.attempt).await?,
+            found => found.cloned(),
+        };
+        let Some((found, entry)) = found.as_ref().and_then(|kv| Some((kv, layout.read(kv)?))) else {
+            return Ok(RegisterWriteOutcome::NotHeld);
+        };
+        if entry.attempt != held.attempt || !held.matches(entry.created, entry.mode) {
+            return Ok(RegisterWriteOutcome::NotHeld);
+        }
+        if found.key() == key && entry.mode == mode {
+            return Ok(RegisterWriteOutcome::VersionDiffers);
+        }
+        if since.elapsed() >= context.connection.request_timeout() {
+            let message = format!("{WRITE}: the lock's entry changed before each try");
+            return Err(BackendError::new(BackendErrorKind::Unavailable, message));
+        }
+        (key, mode) = (found.key().to_vec(), entry.mode);
+    }
+}
+
+/// Sends the write, with further conditions and the operations for a refusal.
+async fn send(
+    context: &SessionContext,
+    register: &KeyPath,
+    write: &RegisterWrite,
+    mut conditions: Vec<Compare>,
+    otherwise: Vec<TxnOp>,
+) -> Result<TxnOutcome, BackendError> {
+    let key = register.as_str();
     match write.if_version {
         None => {}
         Some(0) => conditions.push(Compare::create_revision(key, CompareOp::Equal, 0)),
@@ -54,19 +120,14 @@ pub(crate) async fn write(
             conditions.push(Compare::mod_revision(key, CompareOp::Equal, version));
         }
     }
-    conditions.extend(held.iter().map(EntryKey::exists));
-    let keys_only = || Some(GetOptions::new().with_keys_only());
-    let then = vec![TxnOp::put(key, write.value, None)];
-    let otherwise = held.iter().map(|entry| TxnOp::get(entry.key.as_slice(), keys_only())).collect();
-    let response = context.txn(WHAT, None, conditions, then, otherwise).await?;
-    if response.succeeded {
-        let version = keys::revision(response.revision).ok_or_else(|| corrupt(WHAT))?;
-        return Ok(RegisterWriteOutcome::Written { version });
+    context.txn(WRITE, None, conditions, vec![TxnOp::put(key, write.value.clone(), None)], otherwise).await
+}
+
+/// Returns the outcome of a write that only its version can have prevented.
+fn outcome_of(response: &TxnOutcome) -> Result<RegisterWriteOutcome, BackendError> {
+    if !response.succeeded {
+        return Ok(RegisterWriteOutcome::VersionDiffers);
     }
-    match (&held, response.responses.first()) {
-        (Some(entry), Some(TxnOpResponse::Get(got))) if !got.kvs().iter().any(|kv| entry.matches(kv)) => {
-            Ok(RegisterWriteOutcome::NotHeld)
-        }
-        _ => Ok(RegisterWriteOutcome::VersionDiffers),
-    }
+    let version = keys::revision(response.revision).ok_or_else(|| corrupt(WRITE))?;
+    Ok(RegisterWriteOutcome::Written { version })
 }

@@ -137,7 +137,7 @@ impl Session for MemorySession {
         write: RegisterWrite,
     ) -> Result<RegisterWriteOutcome, BackendError> {
         let (session, path) = (self.session, Arc::new(register.clone()));
-        let attempt = write.if_held.as_ref().map(|(_, attempt)| *attempt);
+        let attempt = write.if_held.as_ref().map(|held| held.attempt);
         self.connection
             .call(CallContext::at(Operation::Write, register, attempt), move |state, _| {
                 state.write(session, &path, write)

@@ -2,7 +2,7 @@ CREATE SCHEMA leasehold;
 
 -- A single row with the layout's version. A client rejects an unknown version.
 CREATE TABLE leasehold.layout (version int NOT NULL);
-INSERT INTO leasehold.layout VALUES (1);
+INSERT INTO leasehold.layout VALUES (2);
 
 -- Orders, versions and revisions. CACHE 1 (the default) is required: cached numbers could be older
 -- than another connection's.
@@ -249,7 +249,8 @@ BEGIN
         FROM leasehold.entries JOIN leasehold.sessions ON id = session WHERE queue = path AND session <> own;
 END $$;
 
-CREATE FUNCTION leasehold.write(sid text, where_to text, content bytea, this_op text, if_version bigint, held_in text, held_by text,
+CREATE FUNCTION leasehold.write(sid text, where_to text, content bytea, this_op text, if_version bigint,
+    held_in text, held_by text, held_place bigint, held_mode text,
     OUT outcome text, OUT written bigint) LANGUAGE plpgsql AS $$
 DECLARE
     there bigint;
@@ -259,10 +260,11 @@ BEGIN
         RETURN;
     END IF;
     IF held_in IS NOT NULL THEN
-        -- Prevents removals from the queue until the commit.
+        -- Prevents changes of the queue until the commit.
         PERFORM leasehold.aside(held_in);
         IF NOT EXISTS (SELECT FROM leasehold.entries JOIN leasehold.sessions ON id = session
-            WHERE queue = held_in AND attempt = held_by AND expires_at > clock_timestamp()) THEN
+            WHERE queue = held_in AND attempt = held_by AND place = held_place AND rtrim(mode, 'g') = held_mode
+                AND expires_at > clock_timestamp()) THEN
             outcome := 'not-held';
             RETURN;
         END IF;

@@ -33,11 +33,13 @@ pub(crate) async fn write(
     const WHAT: &str = "write of a register";
     context.liveness.check_alive(WHAT)?;
     BackendError::check_size(WHAT, &write.value, MAX_VALUE_BYTES)?;
-    let statement = "SELECT outcome, written FROM leasehold.write($1, $2, $3, $4, $5, $6, $7)";
+    let statement = "SELECT outcome, written FROM leasehold.write($1, $2, $3, $4, $5, $6, $7, $8, $9)";
     let (path, value, op) = (register.as_str(), write.value.as_ref(), random_id()?);
     let if_version = write.if_version.map(codec::encode_version);
-    let held = write.if_held.map(|(queue, attempt)| (queue.as_str().to_owned(), attempt.to_string()));
-    let (queue, attempt) = held.unzip();
+    let held = write.if_held.as_ref();
+    let (queue, attempt) = held.map(|held| (held.queue.to_string(), held.attempt.to_string())).unzip();
+    let (order, mode) =
+        held.map(|held| (codec::encode_version(held.order), held.mode.without_hint().to_string())).unzip();
     let args = &[
         text(&context.id),
         text(&path),
@@ -46,6 +48,8 @@ pub(crate) async fn write(
         connection::int(&if_version),
         text(&queue),
         text(&attempt),
+        connection::int(&order),
+        text(&mode),
     ];
     let until = Instant::now() + context.connection.request_timeout();
     let row = match context.run(&Call { what: WHAT, effect: Idempotency::AtMostOnce, statement, args }).await

@@ -49,12 +49,13 @@ pub(crate) async fn write(
     let key = keyspace.register_key(&name);
     let mut keys = keyspace.script_keys();
     keys.push(&key);
-    let held = write.if_held.map(|(queue, attempt)| (keyspace.name(&queue), attempt.to_string()));
+    let held = write.if_held.map(|held| {
+        let (order, mode) = (codec::encode_version(held.order), held.mode.without_hint().to_string());
+        [keyspace.name(&held.queue), held.attempt.to_string(), order, mode]
+    });
     let if_version = write.if_version.map(codec::encode_version).unwrap_or_default();
     let mut args = context.args(&[name.as_bytes(), &write.value, if_version.as_bytes()]);
-    if let Some((queue, attempt)) = &held {
-        args.extend([queue.as_bytes(), attempt.as_bytes()]);
-    }
+    args.extend(held.iter().flatten().map(String::as_bytes));
     let call = Call {
         what: WHAT,
         effect: Idempotency::AtMostOnce,

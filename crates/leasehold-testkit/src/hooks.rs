@@ -28,6 +28,9 @@ pub trait BackendHooks: Clone + Send + Sync + 'static {
         session.queue(path)
     }
 
+    /// Called before each write of a register.
+    fn on_write(&self, _write: &RegisterWrite) {}
+
     /// Called before each wait for a change of a register.
     fn on_register_wait(&self) {}
 
@@ -130,6 +133,7 @@ impl<A: BackendHooks> Session for HookedSession<A> {
         register: &KeyPath,
         write: RegisterWrite,
     ) -> Result<RegisterWriteOutcome, BackendError> {
+        self.hooks.on_write(&write);
         self.session.write(register, write).await
     }
 

@@ -3,8 +3,20 @@
 //! A server serves reads from its local state, which may be stale. So each read is pipelined behind
 //! a `sync`, and sees at least the synced state. A limit of ZooKeeper remains: a deposed leader
 //! also replies to `sync` until it notices the new leader.
+//!
+//! # Guarded writes
+//!
+//! A transaction can require a node's name, but not its creation zxid. The name is enough:
+//!
+//! 1. The name contains the attempt and the mode. A mode change replaces the node.
+//! 2. The order is compared before the transaction. The attempt table has the order of an own
+//!    entry. For any other entry, the order is read from the server.
+//! 3. A name can repeat, because a new directory starts its sequence at zero. But a delayed
+//!    creation is never applied after the enqueue has returned the order
+//!    ([`attempts`](crate::queue::attempts)), and the engine does not enqueue a placed attempt
+//!    again. So the node is not created again between the comparison and the transaction.
 
-use leasehold_core::{AttemptId, BackendError, KeyPath, RegisterWrite, RegisterWriteOutcome, VersionedValue};
+use leasehold_core::{BackendError, HeldEntry, KeyPath, RegisterWrite, RegisterWriteOutcome, VersionedValue};
 use zookeeper_client::{Acls, CreateMode, Error, MultiWriteResult};
 
 use crate::backend::MAX_VALUE_BYTES;
@@ -13,6 +25,7 @@ use crate::connection::{Connection, Request, watch_retry};
 use crate::queue::attempts::CreateStatus;
 use crate::queue::enqueue::commit;
 use crate::queue::layout::Directory;
+use crate::queue::listing::order;
 use crate::register_version;
 
 pub(crate) async fn read(
@@ -116,12 +129,10 @@ impl RegisterWriter<'_> {
         loop {
             let holder = match &self.write.if_held {
                 None => None,
-                Some((queue, attempt)) => {
-                    match self.find_entry(queue, *attempt, stale_path.as_ref()).await? {
-                        None => return Ok(RegisterWriteOutcome::NotHeld),
-                        found => found,
-                    }
-                }
+                Some(held) => match self.find_entry(held, stale_path.clone()).await? {
+                    None => return Ok(RegisterWriteOutcome::NotHeld),
+                    found => found,
+                },
             };
             match (self.try_write(mode, holder.as_deref()).await?, mode) {
                 (TryOutcome::Written { version }, _) => return Ok(RegisterWriteOutcome::Written { version }),
@@ -143,39 +154,53 @@ impl RegisterWriter<'_> {
 
     /// Returns the outcome for an impossible version, which depends only on `if_held`.
     async fn differs_unless_not_held(&self) -> Result<RegisterWriteOutcome, BackendError> {
-        if let Some((queue, attempt)) = &self.write.if_held
-            && self.listed_entry(queue, *attempt).await?.is_none()
+        if let Some(held) = &self.write.if_held
+            && self.listed_entry(held, None).await?.is_none()
         {
             return Ok(RegisterWriteOutcome::NotHeld);
         }
         Ok(RegisterWriteOutcome::VersionDiffers)
     }
 
-    /// Returns the last known path of the attempt's node, but never `stale_path`.
+    /// Returns the last known path of a node that matches `held`, but never `stale_path`.
     async fn find_entry(
         &self,
-        queue: &KeyPath,
-        attempt: AttemptId,
-        stale_path: Option<&String>,
+        held: &HeldEntry,
+        stale_path: Option<String>,
     ) -> Result<Option<String>, BackendError> {
-        match (self.connection.attempts.status(attempt), stale_path) {
-            (Some(CreateStatus::Created { name, .. }), None) => Ok(Some(Directory::of(queue).path_of(&name))),
-            _ => Ok(self.listed_entry(queue, attempt).await?.filter(|path| stale_path != Some(path))),
+        match (self.connection.attempts.status(held.attempt), &stale_path) {
+            (Some(CreateStatus::Created { name, order }), None) if held.matches(order, name.mode) => {
+                Ok(Some(Directory::of(&held.queue).path_of(&name)))
+            }
+            // The table misses a mode change if the reply was lost.
+            _ => self.listed_entry(held, stale_path).await,
         }
     }
 
+    /// Works like `find_entry`, but always asks the server.
     async fn listed_entry(
         &self,
-        queue: &KeyPath,
-        attempt: AttemptId,
+        held: &HeldEntry,
+        mut stale_path: Option<String>,
     ) -> Result<Option<String>, BackendError> {
-        let directory = Directory::of(queue);
-        let children = match self.request.client().list_children(&directory.path).await {
-            Err(Error::NoNode) => return Ok(None),
-            children => children.map_err(|error| self.request.read_error(error))?,
-        };
-        let mut names = children.iter().filter_map(|child| directory.layout.parse_entry(child));
-        Ok(names.find(|name| name.attempt == attempt).map(|name| directory.path_of(&name)))
+        let (client, directory) = (self.request.client(), Directory::of(&held.queue));
+        loop {
+            let children = match client.list_children(&directory.path).await {
+                Err(Error::NoNode) => return Ok(None),
+                children => children.map_err(|error| self.request.read_error(error))?,
+            };
+            let mut names = children.iter().filter_map(|child| directory.layout.parse_entry(child));
+            let Some(name) = names.find(|name| name.attempt == held.attempt) else { return Ok(None) };
+            let path = directory.path_of(&name);
+            if stale_path.as_ref() == Some(&path) {
+                return Ok(None);
+            }
+            match self.request.read(client.check_stat(&path)).await? {
+                Some(stat) => return Ok(held.matches(order(&name, stat.czxid), name.mode).then_some(path)),
+                // The entry was deleted, or replaced by a mode change.
+                None => stale_path = Some(path),
+            }
+        }
     }
 
     async fn try_write(&self, mode: WriteMode, holder: Option<&str>) -> Result<TryOutcome, BackendError> {

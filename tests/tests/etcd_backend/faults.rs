@@ -126,7 +126,8 @@ async fn waiting_survives_compaction_and_restarts() {
     withdraw(&*held, ahead).await;
     timeout(SOON, changed).await.expect("the removal was missed").unwrap().unwrap();
     assert_eq!(contenders(&*waiting).await, [own]);
-    let write = RegisterWrite { value: "v".into(), if_version: Some(0), if_held: Some((name.clone(), own)) };
+    let write =
+        RegisterWrite { if_version: Some(0), ..guarded_write(&held_entry(&*waiter, &name, own).await) };
     written(holder.write(&register, write).await);
     timeout(SOON, register_changed).await.expect("the write was missed").unwrap().unwrap();
 }

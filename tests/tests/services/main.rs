@@ -4,6 +4,7 @@
 
 mod applications;
 mod fencing_sql;
+mod foreign_guards;
 mod format_version;
 mod mixed;
 mod multi_lock;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use leasehold_core::{
-    AttemptIds, BackendErrorKind, KeyPath, Kind, Mode, RegisterWrite, RegisterWriteOutcome, UpdateEntry,
-    VersionedValue,
+    AttemptIds, BackendErrorKind, HeldEntry, KeyPath, Kind, Mode, RegisterWrite, RegisterWriteOutcome,
+    UpdateEntry, VersionedValue,
 };
 use leasehold_testkit::servers::{ServerOptions, ZooKeeperCluster};
 
@@ -47,16 +47,23 @@ async fn only_while_held() {
     let path = lock(&ns, "l");
     let (qa, qb) = (a.queue(&path), b.queue(&path));
     let x = ids.next();
-    let held =
-        |value, if_version| RegisterWrite { if_held: Some((path.clone(), x)), ..write(value, if_version) };
-    assert_eq!(a.write(&register, held("1", None)).await.unwrap(), RegisterWriteOutcome::NotHeld);
+    let under = |entry: &HeldEntry, value, if_version| RegisterWrite {
+        if_held: Some(entry.clone()),
+        ..write(value, if_version)
+    };
+    let mut entry = HeldEntry { queue: path.clone(), attempt: x, order: 1, mode: Mode::Exclusive };
+    assert_eq!(a.write(&register, under(&entry, "1", None)).await.unwrap(), RegisterWriteOutcome::NotHeld);
     enqueue_exclusive(&*qa, x).await;
+    entry.order = qa.entry(x).await.unwrap().unwrap().order;
+    let held = |value, if_version| under(&entry, value, if_version);
     assert_eq!(written(a.write(&register, held("1", None)).await), 1);
     assert_eq!(a.write(&register, held("2", Some(0))).await.unwrap(), RegisterWriteOutcome::VersionDiffers);
     assert_eq!(written(b.write(&register, held("2", Some(1))).await), 2);
     // A mode change replaces the holder's node.
     let change = UpdateEntry { attempt: x, mode: Mode::Shared, value: Bytes::new(), if_version: None };
     qa.update_entry(change).await.unwrap();
+    entry.mode = Mode::Shared;
+    let held = |value, if_version| under(&entry, value, if_version);
     assert_eq!(written(a.write(&register, held("3", None)).await), 3);
     assert_eq!(written(b.write(&register, held("4", None)).await), 4);
     // `b` withdraws the entry, so only the server can reject `a`'s write.

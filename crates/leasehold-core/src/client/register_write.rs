@@ -16,8 +16,8 @@
 //! 1. The resend has the same id and base version, so at most one of the two requests is applied.
 //!    An unconditional write is only looked up, because a resend could overwrite newer data.
 //! 2. A refused resend says nothing about the first request. The following read decides: it uses
-//!    the same session and is as new as the refusal. `NotHeld` counts as final for both requests,
-//!    because an attempt does not regain a lost entry (but see [`RegisterWrite::if_held`]).
+//!    the same session and is as new as the refusal. `NotHeld` is final for both requests, because
+//!    they name the same [`HeldEntry`].
 //! 3. Recovery lasts for a request timeout after the first lost reply. Then the result is
 //!    [`ErrorKind::Indeterminate`]. Recovery of a write with `if_held` ends earlier if the lock's
 //!    entry is gone, because the write can no longer be applied. If the next read does not show the
@@ -41,8 +41,7 @@ use tokio::time::Instant;
 
 use crate::client::coordinator::Resource;
 use crate::client::register_record::{RegisterRecord, WriteId, WriteStatus, encode_first};
-use crate::contract::backend::{RegisterWrite, RegisterWriteOutcome};
-use crate::contract::contenders::AttemptId;
+use crate::contract::backend::{HeldEntry, RegisterWrite, RegisterWriteOutcome};
 use crate::contract::key_path::KeyPath;
 use crate::contract::session_deadline::LossReason;
 use crate::engine::held::Held;
@@ -118,7 +117,7 @@ impl Resource {
     ///
     /// # Errors
     /// As [`Resource::write_register`] and [`Resource::held_condition`]. With [`ErrorKind::Lost`],
-    /// the hold has ended and nothing was written.
+    /// the hold has ended or was downgraded, and nothing was written.
     pub(crate) async fn write_record(
         &self,
         operation: &'static str,
@@ -161,8 +160,11 @@ impl Resource {
         write_id: WriteId,
         held: Option<&Held>,
     ) -> Result<WriteOutcome, Error> {
-        let lost = || match held {
-            Some(held) => Err(self.lost_error(operation, held)),
+        let mode = write.if_held.as_ref().map(|entry| entry.mode);
+        let lost = || match held.zip(mode) {
+            Some((held, mode)) => {
+                Err(self.add_context(Error::lost(operation, held.state().refusal_reason(mode))))
+            }
             None => Err(self.error(
                 ErrorKind::Lost,
                 operation,
@@ -300,7 +302,7 @@ impl Resource {
     /// [`ErrorKind::Unsupported`] if the service has no guarded writes,
     /// [`ErrorKind::InvalidArgument`] if the hold belongs to another coordinator,
     /// [`ErrorKind::Lost`] if the hold has ended.
-    fn held_condition(&self, operation: &'static str, held: &Held) -> Result<(KeyPath, AttemptId), Error> {
+    fn held_condition(&self, operation: &'static str, held: &Held) -> Result<HeldEntry, Error> {
         self.check_conditional_writes(operation)?;
         let state = held.state();
         if !state.belongs_to(self.coordinator().engine()) {
@@ -310,8 +312,7 @@ impl Resource {
         if state.end_reason().is_some() {
             return Err(self.lost_error(operation, held));
         }
-        let (path, attempt) = state.entry();
-        Ok((path.clone(), attempt))
+        Ok(state.held_entry())
     }
 
     /// # Errors
@@ -326,7 +327,6 @@ impl Resource {
 
     /// Returns the error for a guarded write after the hold has ended.
     pub(crate) fn lost_error(&self, operation: &'static str, held: &Held) -> Error {
-        // The service may know of the loss before the holder does.
         let reason = held.state().end_reason().unwrap_or(LossReason::EntryRemoved);
         self.add_context(Error::lost(operation, reason))
     }

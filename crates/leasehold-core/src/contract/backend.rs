@@ -37,7 +37,7 @@
 //!   entry, to distinguish leaving from dying.
 //! - **Group, partitioner:** a queue without waiters: `entries` and `WatchTarget::Queue`.
 //! - **Register, counter:** `read`, and `write` with `if_version`. With `if_held`, a write succeeds
-//!   only while the given attempt has an entry in the queue of the lock.
+//!   only while the granted entry exists and requests the same access.
 //! - **Multi-lock:** several queues, acquired in a fixed order. Each member has its own token.
 //! - **Administration:** `queues` and `entries`. A release request is an `update_entry` of the
 //!   holder's entry. A forced release also flags the entry, and then calls `withdraw`.
@@ -175,7 +175,8 @@ pub struct SessionOptions {
 ///    earlier value. A `read` is at least as new as everything that any session observed before the
 ///    call.
 /// 6. `write` checks its conditions and writes in a single transaction of the service. If the reply
-///    is lost, the backend returns `Indeterminate` and never repeats the write.
+///    is lost, the backend returns `Indeterminate` and never repeats the write. `if_held` is met
+///    only by an entry that [matches](HeldEntry::matches), whichever session sends the write.
 /// 7. `own_entries` lists the entries that the service has for this session, in any layout. This
 ///    includes entries that the session has withdrawn, if the service has forgotten the withdrawal.
 /// 8. After `reload_register` returns, `register_changed` uses no state that the session cached
@@ -269,11 +270,32 @@ pub struct RegisterWrite {
     pub value: Bytes,
     /// Write only if the register has this version. 0 means absent.
     pub if_version: Option<u64>,
-    /// Write only if this attempt still has an entry in this queue.
-    ///
-    /// Only the attempt id is compared. If an administrator removes the entry and a delayed enqueue
-    /// recreates it, the condition is true again until the owner notices and withdraws the entry.
-    pub if_held: Option<(KeyPath, AttemptId)>,
+    /// Write only if this entry still exists and requests the same access.
+    pub if_held: Option<HeldEntry>,
+}
+
+/// The entry of a hold, as the condition of a write.
+///
+/// The attempt alone does not identify a hold. A delayed enqueue can create a removed entry again,
+/// with a greater order. A downgrade keeps the entry, but admits readers. Orders are never reused
+/// and the engine never undoes a downgrade, so a failed condition stays false.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HeldEntry {
+    /// The queue of the entry.
+    pub queue: KeyPath,
+    /// The attempt that owns the entry.
+    pub attempt: AttemptId,
+    /// The order of the granted entry.
+    pub order: u64,
+    /// The entry's mode when the write began. The `granted` hint is not compared.
+    pub mode: Mode,
+}
+
+impl HeldEntry {
+    /// Returns `true` if an entry of the attempt with this order and mode meets the condition.
+    pub fn matches(&self, order: u64, mode: Mode) -> bool {
+        order == self.order && mode.requests_same_as(self.mode)
+    }
 }
 
 /// The outcome of a conditional write.
@@ -286,7 +308,7 @@ pub enum RegisterWriteOutcome {
     },
     /// Nothing was written, because the version differs.
     VersionDiffers,
-    /// Nothing was written, because the attempt has no entry.
+    /// Nothing was written, because no entry matches `if_held`.
     NotHeld,
 }
 

@@ -155,13 +155,17 @@ pub enum Mode {
 }
 
 impl Mode {
-    /// Returns `true` if the modes are equal except for the `granted` flag.
-    pub(crate) fn requests_same_as(self, other: Mode) -> bool {
-        let claim = |mode| match mode {
+    /// Returns the requested access: the mode without the `granted` hint.
+    pub fn without_hint(self) -> Mode {
+        match self {
             Mode::Permits { count, limit, .. } => Mode::Permits { count, limit, granted: false },
             other => other,
-        };
-        claim(self) == claim(other)
+        }
+    }
+
+    /// Returns `true` if the modes are equal except for the `granted` flag.
+    pub(crate) fn requests_same_as(self, other: Mode) -> bool {
+        self.without_hint() == other.without_hint()
     }
 }
 

@@ -11,6 +11,8 @@
 //!    reason. Both have a fence between their steps, so at least one cancels the token.
 //! 5. Several holds can take turns on the same entry ([`local_turn`]). A turn ends at the latest
 //!    with the entry's hold.
+//! 6. A guarded write names the *confirmed* mode, which changes only after the service has applied
+//!    the change. So the condition is true from the start of the write, or never.
 
 mod local_turn;
 
@@ -27,7 +29,8 @@ use tokio::sync::SetOnce;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::contract::contenders::AttemptId;
+use crate::contract::backend::HeldEntry;
+use crate::contract::contenders::{AttemptId, Mode};
 use crate::contract::fencing_token::FencingToken;
 use crate::contract::key_path::KeyPath;
 use crate::contract::session_deadline::{Liveness, LivenessCell, LossReason};
@@ -35,6 +38,7 @@ use crate::engine::queue_entry::QueueEntry;
 use crate::engine::{Engine, LiveSession};
 use crate::error::{Error, ErrorKind};
 use crate::observability::Reporter;
+use crate::util::sync::Mutex;
 use local_turn::ParentHold;
 
 pub(crate) struct HoldState {
@@ -42,6 +46,7 @@ pub(crate) struct HoldState {
     /// The queue of the held entry, for guarded writes.
     path: KeyPath,
     attempt: AttemptId,
+    modes: Mutex<EntryModes>,
     engine: Weak<Engine>,
     token: FencingToken,
     liveness: Arc<LivenessCell>,
@@ -60,6 +65,13 @@ pub(crate) struct HoldState {
     parent: Option<ParentHold>,
 }
 
+/// The modes of a held entry. They differ only during a change.
+#[derive(Clone, Copy)]
+struct EntryModes {
+    confirmed: Mode,
+    requested: Mode,
+}
+
 impl HoldState {
     pub(crate) fn new(
         engine: &Arc<Engine>,
@@ -73,6 +85,7 @@ impl HoldState {
             reporter,
             path,
             attempt: own.attempt,
+            modes: Mutex::new(EntryModes { confirmed: own.mode, requested: own.mode }),
             engine: Arc::downgrade(engine),
             token,
             liveness: own.live.liveness().clone(),
@@ -111,6 +124,29 @@ impl HoldState {
 
     pub(crate) fn entry(&self) -> (&KeyPath, AttemptId) {
         (&self.path, self.attempt)
+    }
+
+    /// Returns the condition for a guarded write that begins now.
+    pub(crate) fn held_entry(&self) -> HeldEntry {
+        let mode = self.modes.lock().confirmed;
+        HeldEntry { queue: self.path.clone(), attempt: self.attempt, order: self.token.order(), mode }
+    }
+
+    /// Records the mode of a change, before the request is sent.
+    pub(crate) fn request_mode(&self, mode: Mode) {
+        self.modes.lock().requested = mode;
+    }
+
+    /// Records that the service has applied a change.
+    pub(crate) fn confirm_mode(&self, mode: Mode) {
+        self.modes.lock().confirmed = mode;
+    }
+
+    /// Returns the reason why the service refused a guarded write that named `mode`. The service
+    /// may know of a loss before the holder does.
+    pub(crate) fn refusal_reason(&self, mode: Mode) -> LossReason {
+        let is_given_up = !self.modes.lock().requested.requests_same_as(mode);
+        self.end_reason().unwrap_or(if is_given_up { LossReason::Released } else { LossReason::EntryRemoved })
     }
 
     pub(crate) fn belongs_to(&self, engine: &Arc<Engine>) -> bool {

@@ -318,13 +318,16 @@ impl HoldTask {
     /// Changes the entry, retrying while the hold lasts.
     async fn change(&mut self, change: EntryPatch) -> Result<(), ChangeError> {
         let (end_conditions, state) = (self.end_conditions.clone(), self.state.clone());
-        tokio::select! {
+        state.request_mode(change.mode.unwrap_or(self.own_entry.mode));
+        let outcome = tokio::select! {
             biased;
             reason = state.wait_ended() => Err(ChangeError::HoldEnded(reason)),
             // Boxed, because this rarely used future would enlarge every acquisition task.
             outcome = Box::pin(self.update_entry(change)) => outcome,
             reason = end_conditions.reached() => Err(ChangeError::HoldEnded(reason)),
-        }
+        };
+        state.confirm_mode(self.own_entry.mode);
+        outcome
     }
 
     async fn update_entry(&mut self, change: EntryPatch) -> Result<(), ChangeError> {

@@ -182,13 +182,17 @@ impl<T> Register<T> {
     /// Writes like [`Register::write`], but only if `held` is still held.
     ///
     /// The service checks the hold in the same transaction. Nothing is written once another client
-    /// may hold the lock, however long this process was paused. This fences data stored in the
-    /// lock's own service.
+    /// may hold the lock in a conflicting mode, however long this process was paused. This fences
+    /// data stored in the lock's own service.
+    ///
+    /// A write that begins under a write lock is never applied after a
+    /// [downgrade](crate::RwLockWriteGuard::downgrade).
     ///
     /// # Errors
     /// Same as [`Register::write`], and:
     ///
-    /// - [`ErrorKind::Lost`] if the hold has ended. Nothing was written.
+    /// - [`ErrorKind::Lost`] if the hold has ended, or was downgraded during the call. Nothing was
+    ///   written.
     /// - [`ErrorKind::InvalidArgument`] if `held` belongs to a different coordinator.
     /// - [`ErrorKind::Unsupported`] if the service lacks
     ///   [`Capabilities::conditional_writes`](crate::Capabilities::conditional_writes).

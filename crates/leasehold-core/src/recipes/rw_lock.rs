@@ -317,7 +317,8 @@ impl RwLockWriteGuard {
     /// Converts the write lock into a read lock, without admitting a writer in between.
     ///
     /// The [`Held`] and the token stay the same, and count as a reader's once this call returns.
-    /// Waiting readers are granted, unless they are behind a waiting writer.
+    /// Waiting readers are granted, unless they are behind a waiting writer. A pending
+    /// [guarded write](crate::Register::write_held) is applied before the downgrade, or never.
     ///
     /// # Errors
     /// - [`ErrorKind::Lost`] if the lock was lost before the service confirmed the change. The

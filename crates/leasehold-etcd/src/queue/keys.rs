@@ -19,7 +19,7 @@
 //! a key after each attempt, and two tasks of the same session exclude each other. These keys are
 //! not reused, so each acquisition makes the lock more expensive until compaction.
 
-use etcd_client::KeyValue;
+use etcd_client::{Compare, CompareOp, KeyValue};
 use leasehold_core::{AttemptId, KeyPath, Kind, Mode, Namespace};
 
 use crate::connection::listing::Listing;
@@ -93,6 +93,18 @@ pub(crate) fn decode(encoded: &[u8]) -> Option<(AttemptId, Mode, &[u8])> {
     let end = encoded.iter().position(|b| *b == b'\n')?;
     let (attempt, mode) = std::str::from_utf8(&encoded[..end]).ok()?.split_once(' ')?;
     Some((attempt.parse().ok()?, mode.parse().ok()?, &encoded[end + 1..]))
+}
+
+/// Returns the conditions that the value of `key` was [encoded](encode) with `attempt` and `mode`.
+pub(crate) fn has_attempt_and_mode(key: &[u8], attempt: AttemptId, mode: Mode) -> [Compare; 2] {
+    starts_with(key, format!("{attempt} {mode}"), b'\n')
+}
+
+/// Returns the conditions that the value of `key` starts with `text`, followed by `separator` or a
+/// smaller byte. etcd compares values bytewise, and each comparison fails for a missing key.
+fn starts_with(key: &[u8], text: String, separator: u8) -> [Compare; 2] {
+    let end = [text.as_bytes(), &[separator + 1]].concat();
+    [Compare::value(key, CompareOp::Greater, text), Compare::value(key, CompareOp::Less, end)]
 }
 
 /// Converts a revision to the contract's type. A stored key always has a positive revision.

@@ -214,7 +214,7 @@ fn own_entry_key(context: &SessionContext, layout: &Layout, attempt: AttemptId) 
 }
 
 /// Lists the queue to find an attempt's entry.
-async fn find_entry(
+pub(crate) async fn find_entry(
     context: &SessionContext,
     layout: &Layout,
     what: &'static str,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use leasehold_core::{
     AttemptId, BackendError, BackendErrorKind, Contender, Contenders, EnqueueOutcome, EnqueueStatus, Entry,
-    KeyPath, NewEntry, UpdateEntry, UpdateEntryOutcome, WithdrawOutcome,
+    HeldEntry, KeyPath, NewEntry, UpdateEntry, UpdateEntryOutcome, WithdrawOutcome,
 };
 
 use crate::backend::MAX_VALUE_BYTES;
@@ -28,8 +28,8 @@ struct EntryRecord {
 }
 
 impl QueueRecord {
-    pub(crate) fn has(&self, attempt: AttemptId) -> bool {
-        self.entries.contains_key(&attempt)
+    pub(crate) fn has(&self, held: &HeldEntry) -> bool {
+        self.contenders.get(held.attempt).is_some_and(|entry| held.matches(entry.position, entry.mode))
     }
 
     pub(crate) fn version(&self, attempt: AttemptId) -> Option<u64> {

@@ -21,8 +21,8 @@ impl ServiceState {
     ) -> Result<RegisterWriteOutcome, BackendError> {
         self.session(session)?;
         BackendError::check_size("write", &write.value, MAX_VALUE_BYTES)?;
-        if let Some((path, attempt)) = &write.if_held
-            && !self.queues.get(path).is_some_and(|queue| queue.has(*attempt))
+        if let Some(held) = &write.if_held
+            && !self.queues.get(&held.queue).is_some_and(|queue| queue.has(held))
         {
             return Ok(RegisterWriteOutcome::NotHeld);
         }

@@ -1,6 +1,7 @@
 -- Writes a register. KEYS: the session's, the register. ARGV: id, register, value, expected version
--- or '', and optionally the queue and attempt of a required entry.
+-- or '', and optionally the queue, attempt, order and mode (without the hint) of a required entry.
 local name, value, if_version, queue, attempt = ARGV[2], ARGV[3], ARGV[4], ARGV[5], ARGV[6]
+local order, mode = ARGV[7], ARGV[8]
 local register = KEYS[6]
 local ended = over()
 if ended then
@@ -9,7 +10,9 @@ end
 local version = redis.call('HGET', register, 'version') or '0000000000000000'
 if attempt then
     local entry = read(attempt)
-    if not entry or entry.queue ~= queue or not alive(entry.owner) then
+    local matches = entry and entry.queue == queue and entry.order == order
+        and (entry.mode == mode or entry.mode == mode .. 'g')
+    if not matches or not alive(entry.owner) then
         return { 'not-held' }
     end
 end

@@ -17,6 +17,7 @@
 mod enqueueing;
 mod entry_updates;
 mod fault_injection;
+mod guarded_writes;
 mod memory_test_service;
 mod model_based;
 mod naming;
@@ -96,10 +97,12 @@ table! {
     fault_injection::a_write_is_never_repeated "Session 6, LockBackend 3"
     registers::versions_begin_absent_and_grow "Session 5, Session 6"
     registers::one_of_many_writers_wins "Session 6"
-    registers::conditional_write_succeeds_only_if_the_entry_exists "Session 6" [if conditional_writes]
-    registers::conditional_write_is_refused_if_unsupported "Session 6" [unless conditional_writes]
     registers::register_changed_reports_each_version "Session 5"
     registers::register_changed_survives_a_cut "Session 5"
     registers::a_register_outlives_its_session "Session 5"
+    guarded_writes::conditional_write_succeeds_only_if_the_entry_exists "Session 6" [if conditional_writes]
+    guarded_writes::conditional_write_requires_the_same_access "Session 6" [if conditional_writes]
+    guarded_writes::a_recreated_entry_meets_no_condition_on_the_removed_entry "Session 6, Queue 5, Queue 6" [if conditional_writes]
+    guarded_writes::conditional_write_is_refused_if_unsupported "Session 6" [unless conditional_writes]
     model_based::random_operations_match_the_queue_model "Queue 1, Queue 2, Queue 3, Queue 5, Queue 6, Session 1, Session 4"
 }

@@ -5,22 +5,26 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::join_all;
 use leasehold_core::{
-    BackendErrorKind, KeyPath, RegisterWrite, RegisterWriteOutcome, Session, VersionedValue, WithdrawOutcome,
+    BackendErrorKind, KeyPath, RegisterWrite, RegisterWriteOutcome, Session, VersionedValue,
 };
 use tokio::time::{sleep, timeout};
 
 use super::queue_client::*;
 
-async fn read(session: &Arc<dyn Session>, register: &KeyPath) -> Option<VersionedValue> {
+pub(super) async fn read(session: &Arc<dyn Session>, register: &KeyPath) -> Option<VersionedValue> {
     soon("a read ends", session.read(register)).await.expect("the read succeeds")
 }
 
-async fn put(session: &Arc<dyn Session>, register: &KeyPath, new: RegisterWrite) -> RegisterWriteOutcome {
+pub(super) async fn put(
+    session: &Arc<dyn Session>,
+    register: &KeyPath,
+    new: RegisterWrite,
+) -> RegisterWriteOutcome {
     soon("a write ends", session.write(register, new)).await.expect("the write succeeds")
 }
 
 /// Asserts that the write is applied, and returns the new version.
-async fn apply(session: &Arc<dyn Session>, register: &KeyPath, new: RegisterWrite) -> u64 {
+pub(super) async fn apply(session: &Arc<dyn Session>, register: &KeyPath, new: RegisterWrite) -> u64 {
     match put(session, register, new).await {
         RegisterWriteOutcome::Written { version } => version,
         other => panic!("refused although all conditions hold: {other:?}"),
@@ -73,50 +77,6 @@ pub(super) async fn one_of_many_writers_wins(fixture: Fixture) {
     .await;
     let value = read(&sessions[0], &register).await.expect("the register exists").value;
     assert_eq!(value.len(), EACH * sessions.len(), "no update is lost");
-}
-
-pub(super) async fn conditional_write_succeeds_only_if_the_entry_exists(fixture: Fixture) {
-    let (client, other) = (fixture.client().await, fixture.client().await);
-    let register = fixture.register("r");
-    let [held, withdrawn, never] = [new_attempt(), new_attempt(), new_attempt()];
-    client.enqueue_exclusive(held).await;
-    client.enqueue_exclusive(withdrawn).await;
-    assert_eq!(client.withdraw(withdrawn).await, WithdrawOutcome::Removed);
-    let if_held = |attempt, if_version| RegisterWrite {
-        value: "value".into(),
-        if_version,
-        if_held: Some((fixture.path("q"), attempt)),
-    };
-    for attempt in [withdrawn, never] {
-        assert_eq!(
-            put(&client.session, &register, if_held(attempt, None)).await,
-            RegisterWriteOutcome::NotHeld
-        );
-    }
-    assert_eq!(read(&client.session, &register).await, None, "nothing was written");
-    for session in [&client.session, &other.session] {
-        let version = apply(session, &register, if_held(held, None)).await;
-        let stale = put(session, &register, if_held(held, Some(0))).await;
-        assert_eq!(stale, RegisterWriteOutcome::VersionDiffers);
-        apply(session, &register, if_held(held, Some(version))).await;
-    }
-    // An entry keeps its identity when its mode changes.
-    client.update_entry(held, leasehold_core::Mode::Shared, "v").await;
-    apply(&client.session, &register, if_held(held, None)).await;
-    fixture.service.expire_session(&client.session.id()).await;
-    fixture.wait_until_no_keys_of(held).await;
-    let before = read(&other.session, &register).await;
-    assert_eq!(put(&other.session, &register, if_held(held, None)).await, RegisterWriteOutcome::NotHeld);
-    assert_eq!(read(&other.session, &register).await, before);
-}
-
-pub(super) async fn conditional_write_is_refused_if_unsupported(fixture: Fixture) {
-    let (client, register, held) = (fixture.client().await, fixture.register("r"), new_attempt());
-    client.enqueue_exclusive(held).await;
-    let if_held = Some((fixture.path("q"), held));
-    let new = RegisterWrite { value: "value".into(), if_version: None, if_held };
-    assert_fails(client.session.write(&register, new).await, BackendErrorKind::Unsupported);
-    assert_eq!(read(&client.session, &register).await, None, "nothing was written");
 }
 
 /// Waits until the register's version differs from `seen`, and returns the new version.

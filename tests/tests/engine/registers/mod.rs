@@ -3,6 +3,7 @@
 
 mod bounds;
 mod capabilities;
+mod late_writes;
 mod lost_replies;
 mod once;
 

@@ -24,6 +24,7 @@ use tokio::time::Instant;
 use super::{Held, HoldState};
 use crate::contract::fencing_token::FencingToken;
 use crate::observability::stats::StatsRecorder;
+use crate::util::sync::Mutex;
 
 /// The bit in `pending_writes` that forbids new writes.
 const CLOSED: u32 = 1 << 31;
@@ -63,6 +64,7 @@ impl Held {
             reporter,
             path: entry.path.clone(),
             attempt: entry.attempt,
+            modes: Mutex::new(*entry.modes.lock()),
             engine: entry.engine.clone(),
             token: FencingToken::new(entry.token.epoch(), entry.token.order(), sub_order),
             liveness: entry.liveness.clone(),

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 
 use super::round::{Round, RoundPhase};
 use crate::client::requests::Condition;
-use crate::contract::backend::{Queue, RegisterWrite, RegisterWriteOutcome, WatchTarget};
+use crate::contract::backend::{HeldEntry, Queue, RegisterWrite, RegisterWriteOutcome, WatchTarget};
 use crate::contract::backend_error::BackendError;
 use crate::contract::contenders::{AttemptId, Mode};
 use crate::contract::key_path::KeyPath;
@@ -35,9 +35,9 @@ pub(super) fn leaving_mode(parties: u32) -> Mode {
 /// A party's view of the barrier.
 #[derive(Clone)]
 pub(super) struct PartyView {
-    pub(super) queue: KeyPath,
+    /// The party's own entry.
+    pub(super) entry: HeldEntry,
     pub(super) register: KeyPath,
-    pub(super) attempt: AttemptId,
     pub(super) parties: u32,
     /// The register's version and value, cached until a change is known.
     cached_round: Option<(u64, Round)>,
@@ -91,8 +91,8 @@ enum RoundWriteOutcome {
 }
 
 impl PartyView {
-    pub(super) fn new(queue: KeyPath, register: KeyPath, attempt: AttemptId, parties: u32) -> Self {
-        Self { queue, register, attempt, parties, cached_round: None }
+    pub(super) fn new(entry: HeldEntry, register: KeyPath, parties: u32) -> Self {
+        Self { entry, register, parties, cached_round: None }
     }
 
     /// Returns the round and its version. Must be called before reading the queue.
@@ -118,7 +118,7 @@ impl PartyView {
         let write = RegisterWrite {
             value: round.encode(),
             if_version: Some(version),
-            if_held: Some((self.queue.clone(), self.attempt)),
+            if_held: Some(self.entry.clone()),
         };
         Ok(match live.session.write(&self.register, write).await? {
             RegisterWriteOutcome::Written { version } => {
@@ -170,15 +170,15 @@ impl Condition for Enter {
     async fn check_or_wait(&mut self, live: &LiveSession) -> Result<Option<Self::Output>, BackendError> {
         let view = &mut self.view;
         let (version, round) = view.round(live).await?;
-        if round.includes(view.attempt) {
+        if round.includes(view.entry.attempt) {
             return Ok(Some(match round.phase {
                 RoundPhase::Open => Ok(round),
                 RoundPhase::Done | RoundPhase::Broken => Err(BarrierFailure::PeerLost),
             }));
         }
-        let queue = live.session.queue(&view.queue);
+        let queue = live.session.queue(&view.entry.queue);
         let snapshot = PartySnapshot::read_cached(&*queue).await?;
-        if !snapshot.contains(view.attempt) {
+        if !snapshot.contains(view.entry.attempt) {
             return Ok(Some(Err(BarrierFailure::Lost)));
         }
         if let Some((_, Mode::Permits { limit, .. })) = snapshot.entries.first()
@@ -234,7 +234,9 @@ pub(super) struct Leave {
 }
 
 impl Leave {
-    pub(super) fn new(view: PartyView, round: Round) -> Self {
+    pub(super) fn new(mut view: PartyView, round: Round) -> Self {
+        // A current hint can save the backend a request.
+        view.entry.mode = leaving_mode(view.parties);
         Self { view, round, left: BTreeSet::new() }
     }
 
@@ -258,7 +260,7 @@ impl Condition for Leave {
             let done = round.number == self.round.number && round.phase == RoundPhase::Done;
             return Ok(Some(if done { Ok(()) } else { Err(BarrierFailure::PeerLost) }));
         }
-        let queue = live.session.queue(&self.view.queue);
+        let queue = live.session.queue(&self.view.entry.queue);
         let snapshot = PartySnapshot::read_cached(&*queue).await?;
         let mut peer_lost = self.record_departures(&snapshot);
         if peer_lost {

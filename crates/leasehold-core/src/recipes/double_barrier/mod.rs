@@ -111,7 +111,7 @@ use std::ops::Deref;
 use self::enter_leave::{BarrierFailure, Enter, Leave, PartyView, entering_mode, leaving_mode};
 use self::round::Round;
 use crate::client::coordinator::{AcquireOptions, Coordinator, HeldGuard, Resource};
-use crate::contract::key_path::{KeyPath, Kind};
+use crate::contract::key_path::Kind;
 use crate::contract::session_deadline::LossReason;
 use crate::engine::held::Held;
 use crate::engine::hold_task::EntryPatch;
@@ -211,11 +211,11 @@ impl DoubleBarrier {
                 "the number of parties must be at least 1",
             ));
         }
-        let (queue, register) = (self.resource.path(ENTER)?, self.rounds.path(ENTER)?);
+        let register = self.rounds.path(ENTER)?;
         let options =
             AcquireOptions::new(ENTER, &AlwaysGranted, entering_mode(self.parties), AcquireTimeout::Never);
         let guard = self.resource.acquire_without_timeout(options).await?;
-        let view = self.view(&guard, queue, register);
+        let view = PartyView::new(guard.held().state().held_entry(), register, self.parties);
         let entered = tokio::select! {
             biased;
             entered = self.resource.wait_for(ENTER, Enter::new(view.clone())) => entered?,
@@ -225,10 +225,6 @@ impl DoubleBarrier {
             Ok(round) => Ok(DoubleBarrierGuard { barrier: self.clone(), guard, view, round }),
             Err(failure) => Err(self.error(ENTER, guard.held(), failure)),
         }
-    }
-
-    fn view(&self, guard: &HeldGuard, queue: KeyPath, register: KeyPath) -> PartyView {
-        PartyView::new(queue, register, guard.held().state().entry().1, self.parties)
     }
 
     fn driver_gone_error(&self, operation: &'static str) -> Error {

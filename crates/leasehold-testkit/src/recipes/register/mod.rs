@@ -8,6 +8,7 @@
 //!   until it times out or is declined.
 //! * A guarded write succeeds only while the same coordinator holds the lock, even during a
 //!   shutdown. It is never applied after the next holder's write.
+//! * A delayed guarded write is refused after a downgrade, and under a recreated entry.
 //! * An applied write is never reported as failed. A lost reply makes the outcome indeterminate.
 //! * `changed` and `watch` deliver the newest value across cuts, restarts and lost sessions.
 //! * Invalid names and values cause typed errors and write nothing. Foreign data causes `Corrupt`.
@@ -18,6 +19,7 @@
 
 mod counter;
 mod guarded_writes;
+mod late_writes;
 mod watching;
 mod writing;
 
@@ -31,6 +33,8 @@ table! {
     guarded_writes::a_write_depends_on_a_lock {if conditional_writes}
     guarded_writes::a_late_holder_writes_nothing {if conditional_writes}
     guarded_writes::a_holder_can_write_during_a_shutdown {if conditional_writes}
+    late_writes::a_writers_write_is_refused_after_a_downgrade {if conditional_writes}
+    late_writes::no_recipe_writes_under_a_recreated_entry {if conditional_writes}
     writing::a_lost_reply_is_indeterminate
     watching::watch_continues_across_cuts_restarts_and_lost_sessions
     writing::bad_names_and_values_are_refused

@@ -1,0 +1,111 @@
+//! Cases for register writes with `if_held`.
+
+use leasehold_core::{
+    AttemptId, BackendErrorKind, HeldEntry, Mode, RegisterWrite, RegisterWriteOutcome, UpdateEntry,
+    UpdateEntryOutcome, WithdrawOutcome,
+};
+
+use super::queue_client::*;
+use super::registers::{apply, put, read};
+
+/// Enqueues an entry in the queue `q`, and returns the condition that names the entry.
+async fn place(fixture: &Fixture, client: &QueueClient, attempt: AttemptId, mode: Mode) -> HeldEntry {
+    HeldEntry { queue: fixture.path("q"), attempt, order: client.enqueue(attempt, mode).await, mode }
+}
+
+fn guarded(held: &HeldEntry, if_version: Option<u64>) -> RegisterWrite {
+    RegisterWrite { if_held: Some(held.clone()), ..write("value", if_version) }
+}
+
+/// Asserts that the clients can write under `held`, but only with the right version.
+async fn assert_held(fixture: &Fixture, clients: &[&QueueClient], held: &HeldEntry) {
+    let register = fixture.register("r");
+    for QueueClient { session, .. } in clients {
+        let version = apply(session, &register, guarded(held, None)).await;
+        let stale = put(session, &register, guarded(held, Some(0))).await;
+        assert_eq!(stale, RegisterWriteOutcome::VersionDiffers, "{held:?}");
+        apply(session, &register, guarded(held, Some(version))).await;
+    }
+}
+
+/// Asserts that no client can write under `held`, with any version.
+async fn assert_not_held(fixture: &Fixture, clients: &[&QueueClient], held: &HeldEntry) {
+    let register = fixture.register("r");
+    for QueueClient { session, .. } in clients {
+        let before = read(session, &register).await;
+        let version = before.as_ref().map_or(0, |before| before.version);
+        for if_version in [None, Some(version), Some(version + 1), Some(u64::MAX)] {
+            let outcome = put(session, &register, guarded(held, if_version)).await;
+            assert_eq!(outcome, RegisterWriteOutcome::NotHeld, "{held:?} with {if_version:?}");
+        }
+        assert_eq!(read(session, &register).await, before, "nothing was written");
+    }
+}
+
+pub(super) async fn conditional_write_succeeds_only_if_the_entry_exists(fixture: Fixture) {
+    let (client, other) = (fixture.client().await, fixture.client().await);
+    let held = place(&fixture, &client, new_attempt(), Mode::Exclusive).await;
+    let withdrawn = place(&fixture, &client, new_attempt(), Mode::Exclusive).await;
+    assert_eq!(client.withdraw(withdrawn.attempt).await, WithdrawOutcome::Removed);
+    for missing in [withdrawn, HeldEntry { attempt: new_attempt(), ..held.clone() }] {
+        assert_not_held(&fixture, &[&client], &missing).await;
+    }
+    assert_held(&fixture, &[&client, &other], &held).await;
+    fixture.service.expire_session(&client.session.id()).await;
+    other.wait_until_deleted(held.attempt).await;
+    assert_not_held(&fixture, &[&other], &held).await;
+}
+
+pub(super) async fn conditional_write_requires_the_same_access(fixture: Fixture) {
+    let (client, other) = (fixture.client().await, fixture.client().await);
+    let permits = |count, limit, granted| Mode::Permits { count, limit, granted };
+    // The text of one limit is a prefix of the text of another limit.
+    let modes = [
+        Mode::Exclusive,
+        Mode::Shared,
+        permits(1, 8, false),
+        permits(1, 8, true),
+        permits(1, 80, false),
+        permits(2, 8, true),
+    ];
+    let placed = place(&fixture, &client, new_attempt(), Mode::Exclusive).await;
+    for (stored, value) in modes.into_iter().zip(["", "value"].into_iter().cycle()) {
+        client.update_entry(placed.attempt, stored, value).await;
+        for mode in modes {
+            let held = HeldEntry { mode, ..placed.clone() };
+            match mode.without_hint() == stored.without_hint() {
+                true => assert_held(&fixture, &[&client, &other], &held).await,
+                false => assert_not_held(&fixture, &[&client, &other], &held).await,
+            }
+        }
+    }
+}
+
+/// The second enqueue stands for a request that arrives after its retry.
+pub(super) async fn a_recreated_entry_meets_no_condition_on_the_removed_entry(fixture: Fixture) {
+    let (client, other, attempt) = (fixture.client().await, fixture.client().await, new_attempt());
+    let removed = place(&fixture, &client, attempt, Mode::Exclusive).await;
+    let updated = client.update_entry(attempt, Mode::Exclusive, "updated").await;
+    fixture.service.remove_queue(&removed.queue).await;
+    let recreated = place(&fixture, &client, attempt, Mode::Exclusive).await;
+    assert_not_held(&fixture, &[&client, &other], &removed).await;
+    assert_held(&fixture, &[&client, &other], &recreated).await;
+    for (sender, version) in [(&client, removed.order), (&client, updated), (&other, updated)] {
+        let late =
+            UpdateEntry { attempt, mode: Mode::Exclusive, value: "late".into(), if_version: Some(version) };
+        assert_eq!(
+            sender.try_update_entry(late).await.expect("answered"),
+            UpdateEntryOutcome::VersionDiffers
+        );
+    }
+    // A forced release is meant for the attempt, so it also removes the recreated entry.
+    assert_eq!(other.withdraw(attempt).await, WithdrawOutcome::Removed);
+    assert_not_held(&fixture, &[&client, &other], &recreated).await;
+}
+
+pub(super) async fn conditional_write_is_refused_if_unsupported(fixture: Fixture) {
+    let (client, register) = (fixture.client().await, fixture.register("r"));
+    let held = place(&fixture, &client, new_attempt(), Mode::Exclusive).await;
+    assert_fails(client.session.write(&register, guarded(&held, None)).await, BackendErrorKind::Unsupported);
+    assert_eq!(read(&client.session, &register).await, None, "nothing was written");
+}

@@ -1,0 +1,91 @@
+//! Cases for guarded writes that reach the service late.
+//!
+//! A case records the conditions that a coordinator sends, and sends them again later.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use leasehold_core::sync::Mutex;
+use leasehold_core::{
+    Cohort, Coordinator, Held, HeldEntry, Kind, MultiLock, NewEntry, RegisterWrite, RegisterWriteOutcome,
+    Session,
+};
+
+use crate::fixture::Fixture;
+use crate::hooks::{BackendHooks, HookedBackend};
+
+/// The conditions of a coordinator's guarded writes.
+#[derive(Clone, Default)]
+struct SentConditions(Arc<Mutex<Vec<HeldEntry>>>);
+
+impl BackendHooks for SentConditions {
+    fn on_write(&self, write: &RegisterWrite) {
+        self.0.lock().extend(write.if_held.clone());
+    }
+}
+
+impl SentConditions {
+    /// Returns the first condition since the last call.
+    fn take_first(&self) -> HeldEntry {
+        self.0.lock().drain(..).next().expect("a guarded write was sent")
+    }
+}
+
+async fn recording_node(fixture: &Fixture) -> (Coordinator, SentConditions) {
+    let sent = SentConditions::default();
+    let backend = HookedBackend::new(fixture.service.backend(), sent.clone());
+    (fixture.connect(fixture.builder_over(backend)).await, sent)
+}
+
+async fn assert_refused(fixture: &Fixture, session: &Arc<dyn Session>, held: &HeldEntry) {
+    let late = RegisterWrite { value: "late".into(), if_version: None, if_held: Some(held.clone()) };
+    let outcome = session.write(&fixture.path_of(Kind::Register, "late"), late).await;
+    assert_eq!(outcome.expect("answered"), RegisterWriteOutcome::NotHeld, "{held:?}");
+}
+
+pub(super) async fn a_writers_write_is_refused_after_a_downgrade(fixture: Fixture) {
+    let ((node, sent), session) = (recording_node(&fixture).await, fixture.session().await);
+    let writer = node.rw_lock("one").write().await.expect("locked");
+    let (register, held) = (node.register("one"), writer.held());
+    register.write_held(&held, "as a writer").await.expect("written");
+    let reader = writer.downgrade().await.expect("downgraded");
+    assert_refused(&fixture, &session, &sent.take_first()).await;
+    register.write_held(&held, "as a reader").await.expect("a new write names the new mode");
+    reader.release().await.expect("released");
+}
+
+pub(super) async fn no_recipe_writes_under_a_recreated_entry(fixture: Fixture) {
+    let ((node, sent), session) = (recording_node(&fixture).await, fixture.session().await);
+    let write = async |held: &Held| {
+        node.register("one").write_held(held, "in time").await.expect("written");
+        sent.take_first()
+    };
+    let mut conditions = Vec::new();
+    conditions.push(write(&node.mutex("mutex").lock().await.expect("locked")).await);
+    conditions.push(write(&node.rw_lock("reader").read().await.expect("locked")).await);
+    conditions.push(write(&node.semaphore("permits", 3).acquire().await.expect("acquired")).await);
+    conditions.push(write(&node.election("leader").campaign("value").await.expect("elected")).await);
+    let cohort = node.mutex("cohort").cohort(Cohort::new());
+    drop(cohort.lock().await.expect("locked"));
+    conditions.push(write(&cohort.lock().await.expect("locked")).await);
+    drop(cohort);
+    let both = MultiLock::new().member("here", node.mutex("first")).member("here", node.mutex("second"));
+    let both = both.lock().await.expect("locked");
+    for member in both.members() {
+        conditions.push(write(&member.held()).await);
+    }
+    drop(both);
+    let ran = node.once("job").run(|_held| async { Ok::<_, Infallible>("done") }).await;
+    assert!(ran.expect("recorded").is_ok());
+    conditions.push(sent.take_first());
+    let inside = node.double_barrier("step", 1).enter().await.expect("entered");
+    inside.leave().await.expect("left");
+    conditions.push(sent.take_first());
+    fixture.wait_until_empty().await;
+    for held in conditions {
+        // Stands for an enqueue that arrives after its retry.
+        let late = NewEntry { attempt: held.attempt, mode: held.mode, value: "".into(), only_if_free: false };
+        session.queue(&held.queue).enqueue(late).await.expect("enqueued");
+        assert_refused(&fixture, &session, &held).await;
+    }
+}
