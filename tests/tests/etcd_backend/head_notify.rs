@@ -315,24 +315,32 @@ async fn notification_of_a_replicating_session_has_no_effect() {
 #[tokio::test]
 async fn notification_of_a_withdrawn_waiter_is_passed_on() {
     let server = EtcdServer::start(ServerOptions::default()).await;
-    let mut waiters = Vec::new();
-    for _ in 0..3 {
-        waiters.push(Waiter::enter(&server.endpoint()).await);
-        waiters.last().unwrap().predecessor().await;
-    }
-    let [a, b, c] = <[Waiter; 3]>::try_from(waiters).ok().unwrap();
-    let begun = Instant::now();
-    // `b` still considers itself a waiter, so its withdrawal sends no notification.
-    let turn = format!("{}!turn-{:016x}", lock("a"), b.attempt.session_nonce());
-    let key = key_of(&server, b.attempt).await;
-    let (_, slot) = key.rsplit_once('/').unwrap();
-    b.leave().await;
-    let keep_lease = Some(etcd_client::PutOptions::new().with_ignore_lease());
-    admin(&server).await.put(turn, format!("{} {slot} 1\n", b.attempt), keep_lease).await.unwrap();
-    a.leave().await;
-    c.wait_until_first().await;
-    let took = begun.elapsed();
-    assert!(took < Duration::from_millis(500), "{took:?}: the notification was not passed on");
+    let (session, ids) = (head_notify_session(&server.endpoint()).await, AttemptIds::new().unwrap());
+    let head = Waiter::enter(&server.endpoint()).await;
+    let withdrawn = Waiter::of(session.clone(), &ids).await;
+    let next = Waiter::enter(&server.endpoint()).await;
+    // This entry keeps the session's watch on its notification key open.
+    let _last = Waiter::of(session, &ids).await;
+    let turn = |waiter: &Waiter| format!("{}!turn-{:016x}", lock("a"), waiter.attempt.session_nonce());
+    let key = key_of(&server, withdrawn.attempt).await;
+    let stray = format!("{} {} 1\n", withdrawn.attempt, key.rsplit_once('/').unwrap().1);
+    // Neither a waiter's withdrawal nor an administrator's deletion sends a notification.
+    withdrawn.leave().await;
+    let admin = admin(&server).await;
+    admin.clone().delete(key_of(&server, head.attempt).await, None).await.unwrap();
+    let is_notified = async || {
+        let found = admin.clone().get(turn(&next), None).await.unwrap();
+        found.kvs()[0].value().starts_with(next.attempt.to_string().as_bytes())
+    };
+    assert!(!is_notified().await);
+    // Repeat the notification, because the watch may not be open yet.
+    until(async || {
+        let keep_lease = Some(etcd_client::PutOptions::new().with_ignore_lease());
+        admin.clone().put(turn(&withdrawn), stray.as_str(), keep_lease).await.unwrap();
+        is_notified().await
+    })
+    .await;
+    next.wait_until_first().await;
 }
 
 /// The notification is sent while the waiter is disconnected.
