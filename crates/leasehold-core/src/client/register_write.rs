@@ -296,13 +296,13 @@ impl Resource {
         }
     }
 
-    /// Returns the `if_held` condition for `held`.
+    /// Returns the `if_held` condition for `held`. Every recipe gets its condition here.
     ///
     /// # Errors
     /// [`ErrorKind::Unsupported`] if the service has no guarded writes,
     /// [`ErrorKind::InvalidArgument`] if the hold belongs to another coordinator,
     /// [`ErrorKind::Lost`] if the hold has ended.
-    fn held_condition(&self, operation: &'static str, held: &Held) -> Result<HeldEntry, Error> {
+    pub(crate) fn held_condition(&self, operation: &'static str, held: &Held) -> Result<HeldEntry, Error> {
         self.check_conditional_writes(operation)?;
         let state = held.state();
         if !state.belongs_to(self.coordinator().engine()) {

@@ -30,6 +30,8 @@ async fn missing_capability_is_reported_before_work_starts() {
     assert_eq!(refused.kind(), ErrorKind::Unsupported, "{refused}");
     assert_eq!(node.register("one").read().await.unwrap(), None);
     assert_eq!(run(&node, "1").await, Err(ErrorKind::Unsupported));
+    let refused = node.double_barrier("one", 1).enter().await.unwrap_err();
+    assert_eq!(refused.kind(), ErrorKind::Unsupported, "{refused}");
     // A size limit that a few occurrences reach.
     let node = lesser(true, 15_000).connect().await.unwrap();
     let mut done = 0;

@@ -195,6 +195,8 @@ impl DoubleBarrier {
     /// - [`Closed`](ErrorKind::Closed) if the coordinator is shut down.
     /// - [`TooLarge`](ErrorKind::TooLarge) if the list of parties (33 bytes each) exceeds the
     ///   service's value limit.
+    /// - [`Unsupported`](ErrorKind::Unsupported) if the service lacks
+    ///   [`Capabilities::conditional_writes`](crate::Capabilities::conditional_writes).
     /// - Any permanent refusal by the service.
     ///
     /// While the service is unreachable, the call keeps waiting.
@@ -215,7 +217,7 @@ impl DoubleBarrier {
         let options =
             AcquireOptions::new(ENTER, &AlwaysGranted, entering_mode(self.parties), AcquireTimeout::Never);
         let guard = self.resource.acquire_without_timeout(options).await?;
-        let view = PartyView::new(guard.held().state().held_entry(), register, self.parties);
+        let view = PartyView::new(self.resource.held_condition(ENTER, guard.held())?, register, self.parties);
         let entered = tokio::select! {
             biased;
             entered = self.resource.wait_for(ENTER, Enter::new(view.clone())) => entered?,
