@@ -1,5 +1,6 @@
 //! Helpers shared by the integration tests and their worker processes.
 
+pub mod backup;
 pub mod certificates;
 pub mod contract;
 mod fenced_file;

@@ -131,7 +131,7 @@ impl LockBackend for EtcdBackend {
                     return Err(refused.with_remedy(BackendErrorKind::PermissionDenied, &remedy));
                 }
             };
-            let key_pool = KeyPool::new(key.revision());
+            let key_pool = KeyPool::new(lease.id.unsigned_abs());
             let (batcher, namespace) = (TxnBatcher::new(connection.clone()), namespace.clone());
             Ok(SessionContext {
                 connection,

@@ -10,8 +10,8 @@
 //!
 //! All keys except registers are attached to a session's lease. Values are empty unless stated.
 //!
-//! - `<path>/<session>-<number>`: an entry of the queue `<path>`. The value is the attempt, the
-//!   mode, a line feed and the entry's value.
+//! - `<path>/<lease>-<number>`: an entry of the queue `<path>`. The value is the attempt, the mode,
+//!   a line feed and the entry's value.
 //! - `<path>!<attempt>`: a tombstone. The attempt was withdrawn while its enqueue request was still
 //!   pending.
 //! - `<path>!near`: the flag of a long queue, in which a waiter expects a notification.
@@ -20,8 +20,7 @@
 //!   attempt, the key suffix and the create revision.
 //! - `<path>`: a register, with its value.
 //! - `<namespace>/!format`: the register for the [format version](leasehold_core::check_format).
-//! - `<namespace>/!sessions/<lease>`: the session key, which shows that the session exists. Its
-//!   create revision is the `<session>` in entry keys.
+//! - `<namespace>/!sessions/<lease>`: the session key, which shows that the session exists.
 //!
 //! Other keys below a queue's path are ignored.
 //!
@@ -79,6 +78,9 @@
 //!
 //! Fencing tokens increase as long as etcd's revision does. If you restore a snapshot without
 //! `--bump-revision`, raise the epoch.
+//!
+//! A session draws a random lease ID, and changes an entry only on a condition. So after a restore
+//! or a loss of all data, a request for a lost entry never affects another entry.
 //!
 //! # Users and TLS
 //!

@@ -44,7 +44,7 @@ async fn an_uncontended_lock_is_one_transaction_and_its_release_another() {
 }
 
 #[tokio::test]
-async fn the_fast_path_reads_three_ranges_and_survives_retries() {
+async fn the_fast_path_reads_four_ranges_and_survives_retries() {
     const ROUNDS: usize = 100;
     let server = EtcdServer::start(ServerOptions::default()).await;
     let (session, ids) =
@@ -57,7 +57,8 @@ async fn the_fast_path_reads_three_ranges_and_survives_retries() {
         let attempt = enqueue(&*queue(), &ids).await;
         withdraw(&*queue(), attempt).await;
     }
-    assert_eq!((ranges().await - before) / ROUNDS, 3);
+    // The enqueue checks the queue and the tombstone. The withdrawal checks the flag and the entry.
+    assert_eq!((ranges().await - before) / ROUNDS, 4);
 
     let [withdrawn, repeated] = [ids.next(), ids.next()];
     queue().withdraw(withdrawn, EnqueueStatus::Unknown).await.unwrap();

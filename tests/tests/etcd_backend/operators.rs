@@ -8,6 +8,7 @@ use futures::future::{join_all, select_all};
 use leasehold_core::{AttemptIds, BackendErrorKind, Coordinator, ErrorKind, Kind, LockBackend, LossReason};
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
 use leasehold_testkit::servers::{EtcdCluster, EtcdServer, ServerOptions, SyncFault};
+use leasehold_tests::backup::{back_up, restore};
 use leasehold_tests::{until, until_queued};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -232,10 +233,7 @@ async fn a_lock_outlives_the_end_of_authentication() {
 async fn restored_backup_ends_holds_granted_after_it() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let (holder, waiter) = (coordinator(&server.endpoint()).await, coordinator(&server.endpoint()).await);
-    let (data, backup) = (server.dir().join("data"), server.dir().join("backup"));
-    server.kill().await;
-    assert!(Command::new("cp").arg("-r").args([&data, &backup]).status().unwrap().success());
-    server.restart().await;
+    back_up(&server).await;
     let mut admin = admin(&server).await;
     for _ in 0..50 {
         admin.put("elsewhere", "", None).await.unwrap();
@@ -243,10 +241,7 @@ async fn restored_backup_ends_holds_granted_after_it() {
     let guard = holder.mutex("a").lock().await.unwrap();
     let waiting = tokio::spawn(async move { waiter.mutex("a").lock().await });
     until_queued(&holder.mutex("a"), 2).await;
-    server.kill().await;
-    std::fs::remove_dir_all(&data).unwrap();
-    std::fs::rename(&backup, &data).unwrap();
-    server.restart().await;
+    restore(&server).await;
     let reason = timeout(Duration::from_secs(60), guard.held().lost()).await;
     assert_eq!(reason.expect("the holder is notified"), LossReason::EntryRemoved);
     let waited = timeout(Duration::from_secs(60), waiting).await;

@@ -3,6 +3,7 @@
 #![cfg(target_os = "linux")]
 
 mod applications;
+mod data_loss;
 mod fencing_sql;
 mod foreign_guards;
 mod format_version;

@@ -337,7 +337,8 @@ pub enum RegisterWriteOutcome {
 ///    entries they show.
 /// 5. `withdraw` removes exactly the given attempt's entry, even from another session. A withdrawal
 ///    is final: with [`EnqueueStatus::Unknown`], the backend also prevents an enqueue still in
-///    flight from creating the entry later.
+///    flight from creating the entry later. No request affects the entry of another attempt, even
+///    if the service has lost data and repeats its numbers.
 /// 6. `update_entry` changes the mode or value in place. Position and order stay the same. An
 ///    entry's version starts at its order and increases with every change. Any session can update
 ///    an entry's value while keeping the mode. A backend may refuse to change the mode of another
@@ -394,6 +395,9 @@ pub trait Queue: Send + Sync + 'static {
     }
 
     /// Removes the entry of an attempt.
+    ///
+    /// # Errors
+    /// `SessionLost` if the session's own entry has ended with the session, and the general kinds.
     async fn withdraw(
         &self,
         attempt: AttemptId,

@@ -11,11 +11,14 @@
 //! 4. The flag is cleared when no listed waiter expects a notification.
 //! 5. If the queue changes too often between the listing and the transaction, no notification is
 //!    sent. The waiters then detect the deletion themselves.
+//! 6. Each transaction requires the entry ([`EntryKey`]). Without the entry, it deletes nothing and
+//!    sends no notification, but still writes the tombstone.
+//! 7. A missing entry is reported as `SessionLost` if the session's key is missing too. After an
+//!    unanswered try, the engine would otherwise assume that this try had removed the entry.
 
 use etcd_client::{Compare, CompareOp, GetOptions, SortOrder, SortTarget, Txn, TxnOp, TxnOpResponse};
 use leasehold_core::{AttemptId, BackendError, BackendErrorKind};
 
-use crate::connection::txn_batcher::TxnOutcome;
 use crate::error::{Idempotency, corrupt};
 use crate::queue::head_notify::QueuePosition;
 use crate::queue::head_notify::notification::{self, EntryRef};
@@ -204,32 +207,31 @@ impl EntryDeletion<'_> {
         Ok(HeadListing { entries: entries.collect(), revision, is_complete: !response.more() })
     }
 
-    /// Returns `None` if the conditions fail. The extra `bool` is `true` if the last operation is a
-    /// nested transaction that succeeded.
+    /// Returns `None` if the entry exists, but the conditions fail. The extra `bool` is `true` if
+    /// the last operation is a nested transaction that succeeded.
     async fn transact(
         &self,
         mut conditions: Vec<Compare>,
         rest: Vec<TxnOp>,
     ) -> Result<Option<(DeleteOutcome, bool)>, BackendError> {
-        let EntryKey { key, created } = &self.key;
-        conditions.extend(created.map(|created| notification::created_at(key.as_slice(), created)));
-        let mut then = vec![TxnOp::delete(key.as_slice(), None)];
+        let context = &self.queue.context;
+        conditions.extend(self.key.exists());
+        let mut then = vec![TxnOp::delete(self.key.key.as_slice(), None)];
         then.extend(self.extra_ops.iter().cloned().chain(rest));
-        let response = self.queue.txn(WHAT, conditions, then, Vec::new()).await?;
-        let done = matches!(response.responses.last(), Some(TxnOpResponse::Txn(last)) if last.succeeded());
-        Ok(delete_outcome(&response)?.map(|removed| (removed, done)))
-    }
-}
-
-/// Returns the outcome of the first operation, the deletion, or `None` if the conditions failed.
-fn delete_outcome(response: &TxnOutcome) -> Result<Option<DeleteOutcome>, BackendError> {
-    if !response.succeeded {
-        return Ok(None);
-    }
-    match response.responses.first() {
-        Some(TxnOpResponse::Delete(delete)) => {
-            Ok(Some((delete.deleted() > 0, keys::revision(response.revision))))
+        let mut otherwise = vec![self.key.check_op(), TxnOp::get(context.key.as_str(), None)];
+        otherwise.extend_from_slice(self.extra_ops);
+        let response = self.queue.txn(WHAT, conditions, then, otherwise).await?;
+        match &response.responses[..] {
+            [TxnOpResponse::Delete(_), rest @ ..] => {
+                let done = matches!(rest.last(), Some(TxnOpResponse::Txn(last)) if last.succeeded());
+                Ok(Some(((true, keys::revision(response.revision)), done)))
+            }
+            [TxnOpResponse::Txn(exists), ..] if exists.succeeded() => Ok(None),
+            [_, TxnOpResponse::Get(session), ..] if session.kvs().is_empty() => {
+                context.end_session_if_lost(Err(BackendError::session_ended(WHAT)))
+            }
+            [_, TxnOpResponse::Get(_), ..] => Ok(Some(((false, None), false))),
+            _ => Err(corrupt(WHAT)),
         }
-        _ => Err(corrupt(WHAT)),
     }
 }

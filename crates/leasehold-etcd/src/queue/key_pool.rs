@@ -9,8 +9,8 @@
 //!    the number when deleted.
 //! 2. If a request for the entry got no reply, the number is never reused. The request may still
 //!    arrive, and would create or delete the key of another entry.
-//! 3. Deletions by other sessions, notifications and writes under a lock compare the entry's create
-//!    revision, so they never match a reused key.
+//! 3. Deletions, updates, notifications and writes under a lock have a condition on the entry
+//!    ([`EntryKey`](crate::queue::EntryKey)), so they never match a reused key.
 //! 4. A restore can bring back a deleted entry under a free number. An enqueue that finds such an
 //!    entry [retires](KeyPool::retire) the number.
 
@@ -25,7 +25,7 @@ use leasehold_core::{AttemptId, BackendError, BackendErrorKind, KeyPath, OwnEntr
 /// The suffix of an entry key: `<session>-<number>`, in hexadecimal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct KeySlot {
-    /// The [revision](crate::session::key::SessionKey::revision) of the session's key.
+    /// The ID of the session's lease.
     pub(crate) session: u64,
     pub(crate) number: u64,
 }

@@ -95,6 +95,11 @@ pub(crate) fn decode(encoded: &[u8]) -> Option<(AttemptId, Mode, &[u8])> {
     Some((attempt.parse().ok()?, mode.parse().ok()?, &encoded[end + 1..]))
 }
 
+/// Returns the conditions that the value of `key` was [encoded](encode) with `attempt`.
+pub(crate) fn has_attempt(key: &[u8], attempt: AttemptId) -> [Compare; 2] {
+    starts_with(key, attempt.to_string(), b' ')
+}
+
 /// Returns the conditions that the value of `key` was [encoded](encode) with `attempt` and `mode`.
 pub(crate) fn has_attempt_and_mode(key: &[u8], attempt: AttemptId, mode: Mode) -> [Compare; 2] {
     starts_with(key, format!("{attempt} {mode}"), b'\n')

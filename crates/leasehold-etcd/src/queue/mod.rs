@@ -2,6 +2,7 @@
 
 mod delete_entry;
 mod enqueue;
+mod entry_key;
 mod entry_watch;
 pub(crate) mod head_notify;
 pub(crate) mod key_pool;
@@ -12,7 +13,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use etcd_client::{Compare, CompareOp, GetOptions, KeyValue, PutOptions, TxnOp, TxnOpResponse};
+use etcd_client::{Compare, CompareOp, KeyValue, PutOptions, TxnOp, TxnOpResponse};
 use leasehold_core::sync::Mutex;
 use leasehold_core::{
     AttemptId, BackendError, BackendErrorKind, EnqueueOutcome, EnqueueStatus, Entry, KeyPath, Mode, NewEntry,
@@ -21,7 +22,8 @@ use leasehold_core::{
 use tokio::time::timeout;
 
 use self::delete_entry::{DeleteOutcome, WHAT as WITHDRAW};
-use self::head_notify::{HeadWaiters, ObservedEntry, notification};
+pub(crate) use self::entry_key::EntryKey;
+use self::head_notify::{HeadWaiters, ObservedEntry};
 use self::keys::{Layout, MAX_VALUE_BYTES, StoredEntry};
 use self::replica_source::QueueReplicaTask;
 use crate::connection::listing;
@@ -37,32 +39,6 @@ pub(crate) struct EtcdQueue {
     pub(crate) head_waiters: Arc<HeadWaiters>,
     wait_mode: Mutex<WaitMode>,
     _handle: Arc<()>,
-}
-
-/// The location of an entry.
-pub(crate) struct EntryKey {
-    pub(crate) key: Vec<u8>,
-    /// The entry's order, if another entry may reuse the key.
-    pub(crate) created: Option<u64>,
-}
-
-impl EntryKey {
-    fn of(kv: &KeyValue) -> Self {
-        Self { key: kv.key().to_vec(), created: keys::revision(kv.create_revision()) }
-    }
-
-    /// Returns the condition that the entry exists.
-    pub(crate) fn exists(&self) -> Compare {
-        match self.created {
-            Some(created) => notification::created_at(self.key.as_slice(), created),
-            None => Compare::create_revision(self.key.as_slice(), CompareOp::Greater, 0),
-        }
-    }
-
-    /// Returns `true` if `found`, read from this key, is the same entry.
-    pub(crate) fn matches(&self, found: &KeyValue) -> bool {
-        self.created.is_none() || self.created == keys::revision(found.create_revision())
-    }
 }
 
 /// The way a handle's entries wait. Outside of tests, a handle creates only one entry.
@@ -167,8 +143,8 @@ impl EtcdQueue {
 
     async fn delete(&self, attempt: AttemptId) -> Result<DeleteOutcome, BackendError> {
         if let Some(own) = own_entry_key(&self.context, self.layout(), attempt) {
-            // The key is not reused while the attempt has its slot.
-            let own = EntryKey { created: None, ..own };
+            // The create revision identifies an own entry, even if its value was overwritten.
+            let own = EntryKey { attempt: own.attempt.filter(|_| own.created.is_none()), ..own };
             let removed = delete_entry::delete_entry(self, attempt, own, &[]).await?;
             if removed.0 || !self.layout().is_foreign() {
                 return Ok(removed);
@@ -180,7 +156,10 @@ impl EtcdQueue {
     /// Deletes an entry of another session.
     async fn find_and_delete(&self, attempt: AttemptId) -> Result<DeleteOutcome, BackendError> {
         match find_entry(&self.context, self.layout(), WITHDRAW, attempt).await? {
-            Some(other) => delete_entry::delete_entry(self, attempt, EntryKey::of(&other), &[]).await,
+            Some(other) => {
+                delete_entry::delete_entry(self, attempt, EntryKey::of(self.layout(), attempt, &other), &[])
+                    .await
+            }
             None => Ok((false, None)),
         }
     }
@@ -194,7 +173,7 @@ impl EtcdQueue {
     ) -> Result<DeleteOutcome, BackendError> {
         let lease = PutOptions::new().with_lease(self.context.lease.id);
         let tombstone = TxnOp::put(self.layout().tombstone_key(attempt), "", Some(lease));
-        let key = EntryKey { key: self.new_key(attempt).into(), created: None };
+        let key = EntryKey::new(self.layout(), attempt, self.new_key(attempt), None);
         let removed = delete_entry::delete_entry(self, attempt, key, &[tombstone]).await?;
         if removed.0 || is_own { Ok(removed) } else { self.find_and_delete(attempt).await }
     }
@@ -204,13 +183,15 @@ impl EtcdQueue {
 /// assumed.
 fn own_entry_key(context: &SessionContext, layout: &Layout, attempt: AttemptId) -> Option<EntryKey> {
     if layout.is_foreign() {
-        return Some(EntryKey {
-            key: layout.foreign_entry_key(context.lease.id, attempt).into(),
-            created: None,
-        });
+        return Some(EntryKey::new(
+            layout,
+            attempt,
+            layout.foreign_entry_key(context.lease.id, attempt),
+            None,
+        ));
     }
     let (slot, created) = context.key_pool.get(attempt)?;
-    Some(EntryKey { key: layout.entry_key(slot).into(), created })
+    Some(EntryKey::new(layout, attempt, layout.entry_key(slot), created))
 }
 
 /// Lists the queue to find an attempt's entry.
@@ -233,7 +214,9 @@ pub(crate) async fn locate_entry(
 ) -> Result<Option<EntryKey>, BackendError> {
     match own_entry_key(context, layout, attempt) {
         Some(own) => Ok(Some(own)),
-        None => Ok(find_entry(context, layout, what, attempt).await?.as_ref().map(EntryKey::of)),
+        None => {
+            Ok(find_entry(context, layout, what, attempt).await?.map(|kv| EntryKey::of(layout, attempt, &kv)))
+        }
     }
 }
 
@@ -324,7 +307,7 @@ impl Queue for EtcdQueue {
         let Some(key) = locate_entry(&self.context, layout, WHAT, change.attempt).await? else {
             return Err(self.on_missing_entry(WHAT, change.attempt));
         };
-        let mut conditions = vec![key.exists()];
+        let mut conditions = key.exists();
         if let Some(version) = change.if_version {
             // A version outside etcd's range matches no entry.
             let version = i64::try_from(version).unwrap_or(-1);
@@ -332,7 +315,7 @@ impl Queue for EtcdQueue {
         }
         let value = layout.encode(change.attempt, change.mode, &change.value);
         let then = vec![TxnOp::put(key.key.as_slice(), value, Some(PutOptions::new().with_ignore_lease()))];
-        let otherwise = vec![TxnOp::get(key.key.as_slice(), Some(GetOptions::new().with_keys_only()))];
+        let otherwise = vec![key.check_op()];
         let response = self.txn(WHAT, conditions, then, otherwise).await?;
         if response.succeeded {
             let version = keys::revision(response.revision).ok_or_else(|| corrupt(WHAT))?;
@@ -341,8 +324,8 @@ impl Queue for EtcdQueue {
             return Ok(UpdateEntryOutcome::Done { version });
         }
         match response.responses.first() {
-            Some(TxnOpResponse::Get(entry)) => {
-                if entry.kvs().iter().any(|kv| key.matches(kv)) {
+            Some(TxnOpResponse::Txn(exists)) => {
+                if exists.succeeded() {
                     return Ok(UpdateEntryOutcome::VersionDiffers);
                 }
                 if layout.is_foreign()

@@ -3,9 +3,6 @@
 //! The key is attached to the session's lease. etcd can confirm the renewal of a revoked lease
 //! (issue 20590), so each renewal also reads this key. A watch on the key detects the end of the
 //! session.
-//!
-//! The key's create revision is unique, and identifies the session in its entry keys
-//! ([`key_pool`](crate::queue::key_pool)).
 
 use std::sync::Arc;
 use std::time::Duration;

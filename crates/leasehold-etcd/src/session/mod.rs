@@ -10,6 +10,9 @@
 //! 3. Each queue and each watched register has a single replica, cached by path while in use.
 //! 4. `close` ends the liveness before revoking the lease, so no holder considers a revoked lock
 //!    held. If `close` is cancelled, the lease expires.
+//! 5. The lease ID is random, and names the session's keys. etcd's revisions repeat after a loss of
+//!    data, and its own lease IDs depend on its clock. With a repeated ID, a stale session would
+//!    renew or revoke the lease of another session, and use the same keys.
 //!
 //! # Renewals
 //!
@@ -40,12 +43,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use etcd_client::{Compare, Error, Txn, TxnOp};
+use etcd_client::{Compare, Error, LeaseGrantOptions, Txn, TxnOp};
 use leasehold_core::replica::PathCache;
 use leasehold_core::{
     BackendError, BackendErrorKind, Backoff, Clock, KeyPath, Kind, LivenessCell, LossReason, Namespace,
-    OwnEntry, Queue, RegisterWrite, RegisterWriteOutcome, Session, SessionTasks, VersionedValue,
-    keep_renewed, renewal_timeout,
+    OwnEntry, Queue, RandomSource, RegisterWrite, RegisterWriteOutcome, Session, SessionTasks,
+    VersionedValue, keep_renewed, renewal_timeout,
 };
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
@@ -248,8 +251,10 @@ impl Lease {
             .call_within(limit, "opening of a session", |server| {
                 let mut client = server.lease.clone();
                 async move {
+                    // Each try needs its own ID, because etcd refuses the ID of an existing lease.
+                    let id = (RandomSource::system().next_u64()? >> 1).max(1) as i64;
                     let sent_at = clock.now();
-                    Ok((sent_at, client.grant(seconds, None).await?))
+                    Ok((sent_at, client.grant(seconds, Some(LeaseGrantOptions::new().with_id(id))).await?))
                 }
             })
             .await?;

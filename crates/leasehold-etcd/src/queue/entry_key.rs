@@ -1,0 +1,55 @@
+//! The key of an entry, and the conditions that tell the entry from others under the same key.
+//!
+//! 1. Two sessions never use the same key, because a key contains the session's random lease ID.
+//! 2. A session gives the key of a released attempt to a later attempt. After a restore, the key
+//!    can hold the released attempt again. So each change of an entry has a condition.
+//! 3. After a restore, revisions repeat too. So a condition also compares the attempt at the start
+//!    of the value.
+//! 4. The owner's withdrawal needs only the create revision, if known. Its key is reserved for the
+//!    attempt, so any other entry there is older.
+
+use etcd_client::{Compare, CompareOp, KeyValue, Txn, TxnOp};
+use leasehold_core::AttemptId;
+
+use crate::queue::head_notify::notification::created_at;
+use crate::queue::keys::{self, Layout};
+
+/// The location of an entry.
+pub(crate) struct EntryKey {
+    pub(crate) key: Vec<u8>,
+    /// The entry's order, if known.
+    pub(crate) created: Option<u64>,
+    /// The attempt to compare with the value. A foreign layout stores no attempt in the value.
+    pub(crate) attempt: Option<AttemptId>,
+}
+
+impl EntryKey {
+    pub(crate) fn new(
+        layout: &Layout,
+        attempt: AttemptId,
+        key: impl Into<Vec<u8>>,
+        created: Option<u64>,
+    ) -> Self {
+        Self { key: key.into(), created, attempt: (!layout.is_foreign()).then_some(attempt) }
+    }
+
+    /// Returns the location of a listed entry.
+    pub(crate) fn of(layout: &Layout, attempt: AttemptId, kv: &KeyValue) -> Self {
+        Self::new(layout, attempt, kv.key(), keys::revision(kv.create_revision()))
+    }
+
+    /// Returns the conditions that the entry exists.
+    pub(crate) fn exists(&self) -> Vec<Compare> {
+        let mut conditions = vec![match self.created {
+            Some(created) => created_at(self.key.as_slice(), created),
+            None => Compare::create_revision(self.key.as_slice(), CompareOp::Greater, 0),
+        }];
+        conditions.extend(self.attempt.into_iter().flat_map(|attempt| keys::has_attempt(&self.key, attempt)));
+        conditions
+    }
+
+    /// Returns an empty nested transaction, which succeeds if the entry exists.
+    pub(crate) fn check_op(&self) -> TxnOp {
+        TxnOp::txn(Txn::new().when(self.exists()))
+    }
+}
