@@ -1,5 +1,6 @@
 //! Signals to processes that this process owns.
 
+use std::str::FromStr;
 use std::time::{Duration, Instant};
 use std::{fs, io, thread};
 
@@ -31,9 +32,19 @@ pub fn is_running(number: u32) -> bool {
     !matches!(state(number), None | Some('Z' | 'X'))
 }
 
-/// Returns the state letter from `/proc/<pid>/stat`. The letter follows the name, which is in
-/// parentheses and may itself contain parentheses.
+/// Returns the ids of a process's children.
+pub(crate) fn children(parent: u32) -> io::Result<Vec<u32>> {
+    let all = fs::read_dir("/proc")?.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
+    Ok(all.filter(|number| stat_field(*number, 1) == Some(parent)).collect())
+}
+
 fn state(number: u32) -> Option<char> {
+    stat_field(number, 0)
+}
+
+/// Returns a field of `/proc/<pid>/stat`, counted from the end of the name. The name is in
+/// parentheses and may itself contain parentheses.
+fn stat_field<T: FromStr>(number: u32, index: usize) -> Option<T> {
     let stat = fs::read_to_string(format!("/proc/{number}/stat")).ok()?;
-    stat.rsplit_once(") ")?.1.chars().next()
+    stat.rsplit_once(") ")?.1.split(' ').nth(index)?.parse().ok()
 }

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use leasehold_core::{KeyPath, LockBackend};
 use leasehold_postgres::{PostgresBackend, PostgresConfig};
 use leasehold_testkit::contract::TestService;
-use leasehold_testkit::proxy::Proxy;
+use leasehold_testkit::proxy::{Frame, Framing, Proxy};
 use leasehold_testkit::servers::{PostgresServer, ServerOptions};
 use leasehold_testkit::services::{PooledServer, ServerPool};
 use tokio_postgres::{Client, Error, NoTls, types::ToSql};
@@ -26,6 +26,18 @@ pub(crate) fn connect(endpoint: &str) -> Arc<dyn LockBackend> {
     Arc::new(PostgresBackend::new(config).expect("a sound configuration"))
 }
 
+/// The server's messages: a type, and a length that includes itself.
+#[derive(Default)]
+struct PostgresFraming;
+
+impl Framing for PostgresFraming {
+    fn next_frame(&mut self, bytes: &[u8]) -> Option<Frame> {
+        let (kind, rest) = bytes.split_first()?;
+        let length = 1 + u32::from_be_bytes(*rest.first_chunk()?) as usize;
+        (length <= bytes.len()).then_some(Frame { length, is_notification: *kind == b'A' })
+    }
+}
+
 static SERVER_POOL: ServerPool<PostgresServer> = ServerPool::new();
 
 struct PostgresTestService {
@@ -36,7 +48,7 @@ struct PostgresTestService {
 pub(crate) async fn postgres() -> Arc<dyn TestService> {
     let server =
         SERVER_POOL.reuse_or_start(reset_server, PostgresServer::start(ServerOptions::default())).await;
-    let proxy = Proxy::start(&server.endpoint()).await;
+    let proxy = Proxy::start_with_framing::<PostgresFraming>(&server.endpoint()).await;
     // Administrator queries need the tables before the first session opens.
     let admin = client(&server.endpoint()).await.expect("it serves");
     admin.batch_execute(include_str!("../../src/layout.sql")).await.expect("the layout is made");
@@ -145,8 +157,25 @@ impl TestService for PostgresTestService {
         self.proxy.drop_replies();
     }
 
+    async fn hold_replies(&self) {
+        self.proxy.hold_replies();
+    }
+
+    async fn drop_notifications(&self) {
+        self.proxy.drop_notifications();
+    }
+
     async fn restart(&self) {
         self.server.kill().await;
+        self.server.restart().await;
+    }
+
+    async fn back_up(&self) {
+        self.server.back_up().await;
+    }
+
+    async fn restore(&self) {
+        self.server.restore().await;
         self.server.restart().await;
     }
 

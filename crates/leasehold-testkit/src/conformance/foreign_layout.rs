@@ -101,8 +101,24 @@ impl TestService for ForeignLayoutService {
         self.inner.cut_replies().await;
     }
 
+    async fn hold_replies(&self) {
+        self.inner.hold_replies().await;
+    }
+
+    async fn drop_notifications(&self) {
+        self.inner.drop_notifications().await;
+    }
+
     async fn restart(&self) {
         self.inner.restart().await;
+    }
+
+    async fn back_up(&self) {
+        self.inner.back_up().await;
+    }
+
+    async fn restore(&self) {
+        self.inner.restore().await;
     }
 
     async fn compact(&self) {

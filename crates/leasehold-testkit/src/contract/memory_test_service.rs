@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use leasehold_core::sync::Mutex;
 use leasehold_core::{KeyPath, LockBackend};
-use leasehold_memory::{MemoryBackend, MemoryService};
+use leasehold_memory::{Backup, Fault, MemoryBackend, MemoryService, Operation};
 
 use super::TestService;
 
@@ -13,13 +14,18 @@ use super::TestService;
 pub struct MemoryTestService {
     service: MemoryService,
     backend: MemoryBackend,
+    backup: Mutex<Option<Backup>>,
 }
 
 impl MemoryTestService {
     /// Creates an empty service that runs on real time.
     pub fn new() -> Self {
         let service = MemoryService::new();
-        Self { backend: service.backend(), service }
+        Self { backend: service.backend(), service, backup: Mutex::new(None) }
+    }
+
+    fn end_reply_delays(&self) {
+        self.service.on_call(|_| Fault::None);
     }
 }
 
@@ -68,6 +74,7 @@ impl TestService for MemoryTestService {
     }
 
     async fn heal(&self) {
+        self.end_reply_delays();
         self.backend.heal();
     }
 
@@ -75,9 +82,31 @@ impl TestService for MemoryTestService {
         self.backend.cut_replies();
     }
 
+    /// Delays the replies to writes by a fixed time, because the service cannot end a delay early.
+    async fn hold_replies(&self) {
+        let delay = self.ttl();
+        self.service.on_call(move |call| match call.operation {
+            Operation::Enqueue | Operation::Write => Fault::DelayReply(delay),
+            _ => Fault::None,
+        });
+    }
+
+    async fn drop_notifications(&self) {
+        self.backend.drop_notifications();
+    }
+
     /// Breaks all connections. The data stays in the memory of the process.
     async fn restart(&self) {
         self.service.restart();
+    }
+
+    async fn back_up(&self) {
+        *self.backup.lock() = Some(self.service.backup());
+    }
+
+    async fn restore(&self) {
+        self.end_reply_delays();
+        self.service.restore(self.backup.lock().as_ref().expect("a backup was made"));
     }
 
     /// Does nothing. There is no history: waiters compare the current state.

@@ -21,8 +21,8 @@ pub trait TestService: Send + Sync {
     /// Returns a new backend that connects over the network that this test service can cut.
     fn backend(&self) -> Arc<dyn LockBackend>;
 
-    /// Returns a new backend that is not affected by [`cut`](TestService::cut) or
-    /// [`cut_replies`](TestService::cut_replies).
+    /// Returns a new backend that is not affected by network faults, such as
+    /// [`cut`](TestService::cut).
     fn direct_backend(&self) -> Arc<dyn LockBackend>;
 
     /// Returns the shortest session TTL to use. Cases with faults derive their TTLs and timeouts
@@ -51,8 +51,23 @@ pub trait TestService: Send + Sync {
     /// Drops all replies until the network is healed. Requests still arrive.
     async fn cut_replies(&self);
 
+    /// Holds back the replies on existing connections until the network is healed, even across a
+    /// [`restore`](TestService::restore). Requests still arrive, and new connections work.
+    async fn hold_replies(&self);
+
+    /// Drops all notifications of changes until the network is healed, also on new connections.
+    /// Requests get their replies, and no connection breaks.
+    async fn drop_notifications(&self);
+
     /// Kills the service and restarts it with the same data.
     async fn restart(&self);
+
+    /// Saves the service's data, including its sessions. No connection breaks.
+    async fn back_up(&self);
+
+    /// Kills the service and restarts it with the data of the last
+    /// [`back_up`](TestService::back_up). The sessions in the backup can reconnect.
+    async fn restore(&self);
 
     /// Discards the service's history, so that a lagging watch cannot replay missed events. Does
     /// nothing if watches use no history.

@@ -9,6 +9,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{JoinHandle, LocalSet};
 
 use super::ProxyCounts;
+use super::framing::{NewFraming, NotificationFilter};
 use super::listener::Listener;
 use super::relay::{self, CloseMode, Flow, RelayPolicy, RelayState};
 use crate::servers::Port;
@@ -24,8 +25,10 @@ pub(super) enum Fault {
     BlackHole,
     HoldRequests,
     Release,
+    HoldReplies,
     CloseClients,
     DropReplies,
+    DropNotifications,
     Delay(Duration),
     CutAfterReplyBytes { bytes: usize, once: bool },
     CutAfterRequestBytes(usize),
@@ -41,6 +44,7 @@ pub(super) struct FaultRequest {
 /// Runs the proxy's thread until the sender of `requests` is dropped.
 pub(super) fn run(
     upstream: String,
+    new_framing: Option<NewFraming>,
     requests: mpsc::UnboundedReceiver<FaultRequest>,
     counts: watch::Sender<ProxyCounts>,
     started: oneshot::Sender<String>,
@@ -49,7 +53,7 @@ pub(super) fn run(
     LocalSet::new().block_on(&runtime, async {
         let (port, listener) = open().expect("a port is free");
         let _ = started.send(port.endpoint());
-        ControlTask::new(upstream, port, listener, counts).run(requests).await;
+        ControlTask::new(upstream, new_framing, port, listener, counts).run(requests).await;
     });
 }
 
@@ -104,12 +108,14 @@ impl TrafficCounters {
 
 struct ControlTask {
     upstream: Rc<str>,
+    new_framing: Option<NewFraming>,
     port: Port,
     /// `None` while connections are refused.
     listener: Option<Listener>,
     connections: Vec<Connection>,
     black_hole: bool,
     delay: Rc<Cell<Duration>>,
+    drops_notifications: Rc<Cell<bool>>,
     /// The number of bytes after which a new connection is cut.
     reply_limit: Option<usize>,
     reply_limit_once: bool,
@@ -118,14 +124,22 @@ struct ControlTask {
 }
 
 impl ControlTask {
-    fn new(upstream: String, port: Port, listener: Listener, counts: watch::Sender<ProxyCounts>) -> Self {
+    fn new(
+        upstream: String,
+        new_framing: Option<NewFraming>,
+        port: Port,
+        listener: Listener,
+        counts: watch::Sender<ProxyCounts>,
+    ) -> Self {
         Self {
             upstream: upstream.into(),
+            new_framing,
             port,
             listener: Some(listener),
             connections: Vec::new(),
             black_hole: false,
             delay: Rc::default(),
+            drops_notifications: Rc::default(),
             reply_limit: None,
             reply_limit_once: false,
             request_limit: None,
@@ -173,6 +187,9 @@ impl ControlTask {
             request_limit: self.request_limit,
             reply_limit: if self.reply_limit_once { self.reply_limit.take() } else { self.reply_limit },
             delay: Rc::clone(&self.delay),
+            filter: self
+                .new_framing
+                .map(|new| NotificationFilter::new(new(), &self.drops_notifications).into()),
         });
         self.counters.add_connection(&state);
         let relay =
@@ -200,8 +217,14 @@ impl ControlTask {
             Fault::HoldRequests => self.update_policies(|policy| policy.requests = Flow::Hold),
             Fault::Release if self.black_hole => {}
             Fault::Release => self.update_policies(|policy| policy.requests = Flow::Pass),
+            Fault::HoldReplies if self.black_hole => {}
+            Fault::HoldReplies => self.update_policies(|policy| policy.replies = Flow::HoldData),
             Fault::CloseClients => self.update_policies(|policy| policy.client_closed = true),
             Fault::DropReplies => self.update_policies(|policy| policy.replies = Flow::Swallow),
+            Fault::DropNotifications if self.new_framing.is_none() => {
+                return Err(io::Error::other("the protocol is unknown: use `start_with_framing`"));
+            }
+            Fault::DropNotifications => self.drops_notifications.set(true),
             Fault::Delay(delay) => self.delay.set(delay),
             Fault::CutAfterReplyBytes { bytes, once } => {
                 self.reply_limit = Some(bytes);
@@ -216,6 +239,7 @@ impl ControlTask {
     async fn heal(&mut self) -> io::Result<()> {
         self.black_hole = false;
         self.delay.set(Duration::ZERO);
+        self.drops_notifications.set(false);
         self.reply_limit = None;
         self.request_limit = None;
         self.close_connections(CloseMode::Close, |state| state.broken.get()).await;

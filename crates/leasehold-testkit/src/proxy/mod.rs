@@ -29,8 +29,10 @@
 //! | [`cut`](Proxy::cut), [`reset`](Proxy::reset) | closed, aborted | refused |
 //! | [`black_hole`](Proxy::black_hole) | silent both ways, nothing is lost | accepted, silent |
 //! | [`hold_requests`](Proxy::hold_requests) | requests wait, replies pass | pass |
+//! | [`hold_replies`](Proxy::hold_replies) | requests pass, replies wait | pass |
 //! | [`close_clients`](Proxy::close_clients) | closed only on the client's side | pass |
 //! | [`drop_replies`](Proxy::drop_replies) | requests pass, replies are lost | pass |
+//! | [`drop_notifications`](Proxy::drop_notifications) | notifications are lost | the same |
 //! | [`delay`](Proxy::delay) | delayed | delayed |
 //!
 //! # Implementation
@@ -45,6 +47,7 @@
 //! 4. Dropping the [`Proxy`] ends the thread and closes the connections.
 
 mod control;
+mod framing;
 mod listener;
 mod relay;
 
@@ -55,6 +58,8 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use control::{Fault, FaultRequest};
+use framing::NewFraming;
+pub use framing::{Frame, Framing};
 
 /// A snapshot of a proxy's traffic counters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -98,13 +103,23 @@ impl Proxy {
     /// # Cancel safety
     /// Dropping the future ends the proxy.
     pub async fn start(upstream: &str) -> Self {
+        Self::spawn(upstream, None).await
+    }
+
+    /// Like [`start`](Self::start), for a server with the protocol `F`. Such a proxy forwards only
+    /// whole frames to the client, and can [drop notifications](Self::drop_notifications).
+    pub async fn start_with_framing<F: Framing + Default>(upstream: &str) -> Self {
+        Self::spawn(upstream, Some(|| Box::new(F::default()))).await
+    }
+
+    async fn spawn(upstream: &str, new_framing: Option<NewFraming>) -> Self {
         let (commands, requests) = mpsc::unbounded_channel();
         let (counts_sender, counts) = watch::channel(ProxyCounts::default());
         let (started, start) = oneshot::channel();
         let upstream = upstream.to_owned();
         let thread = std::thread::Builder::new()
             .name("leasehold-proxy".into())
-            .spawn(move || control::run(upstream, requests, counts_sender, started))
+            .spawn(move || control::run(upstream, new_framing, requests, counts_sender, started))
             .unwrap_or_else(|error| panic!("no thread for a proxy: {error}"));
         let endpoint = start.await.expect("the proxy's thread starts");
         Self { endpoint, counts, commands: Some(commands), thread: Some(thread) }
@@ -143,6 +158,14 @@ impl Proxy {
         self.inject_fault(Fault::Release);
     }
 
+    /// Holds back replies on existing connections until [`heal`](Self::heal). Requests and new
+    /// connections are not affected.
+    ///
+    /// If the server dies meanwhile, only connections with held replies stay open.
+    pub fn hold_replies(&self) {
+        self.inject_fault(Fault::HoldReplies);
+    }
+
     /// Closes the client side of existing connections, but keeps the server side and the held
     /// requests. After [`release`](Self::release), the server receives requests that the clients
     /// have already abandoned.
@@ -159,6 +182,15 @@ impl Proxy {
     /// fault. [`heal`](Self::heal) closes such connections.
     pub fn drop_replies(&self) {
         self.inject_fault(Fault::DropReplies);
+    }
+
+    /// Drops all further notifications, on existing and new connections. Requests and their replies
+    /// pass, and no connection is closed.
+    ///
+    /// # Panics
+    /// If the proxy was not [started with a framing](Self::start_with_framing).
+    pub fn drop_notifications(&self) {
+        self.inject_fault(Fault::DropNotifications);
     }
 
     /// Delays all further data by `delay`, in each direction. Zero ends the delay.

@@ -11,8 +11,10 @@
 //! 4. The end of a direction is forwarded as a half-close, after the preceding bytes.
 //! 5. A disconnected side does not stop the opposite direction. Held requests reach the server even
 //!    after the client has disconnected.
+//! 6. A [`NotificationFilter`] gets every reply byte from the start of the connection, so it knows
+//!    where frames begin. An incomplete frame waits in the filter until the stream ends.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
@@ -24,6 +26,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use super::control::TrafficCounters;
+use super::framing::NotificationFilter;
 
 const MAX_CHUNK_BYTES: usize = 16 << 10;
 
@@ -36,6 +39,8 @@ pub(super) enum Flow {
     #[default]
     Pass,
     Hold,
+    /// Like `Hold`, but the end of the stream passes if no chunk is held.
+    HoldData,
     Swallow,
 }
 
@@ -65,6 +70,8 @@ pub(super) struct RelayState {
     pub(super) request_limit: Option<usize>,
     pub(super) reply_limit: Option<usize>,
     pub(super) delay: Rc<Cell<Duration>>,
+    /// `None` if the protocol is unknown.
+    pub(super) filter: Option<RefCell<NotificationFilter>>,
 }
 
 impl RelayState {
@@ -126,8 +133,8 @@ async fn relay(
     state: &RelayState,
     counters: &TrafficCounters,
 ) -> CloseMode {
-    // Only a black hole holds replies. Until it ends, the server must not see the connection.
-    pass_or_swallow(state, Direction::Replies).await;
+    // Until a black hole ends, the server must not see the connection.
+    wait_for_flow(state, Direction::Replies, |flow| flow != Flow::Hold).await;
     let Ok(stream) = TcpStream::connect(upstream).await else { return CloseMode::Reset };
     let server = server.insert(stream);
     // Otherwise each chunk would wait until the previous chunk is acknowledged.
@@ -160,6 +167,11 @@ async fn read(
     direction: Direction,
 ) -> Result<(), LimitReached> {
     let mut buffer = vec![0; MAX_CHUNK_BYTES];
+    let filter = state.filter.as_ref().filter(|_| direction == Direction::Replies);
+    let enqueue = async |bytes: Vec<u8>| {
+        let due = Instant::now() + state.delay.get();
+        if bytes.is_empty() { Ok(()) } else { chunks.send(Chunk { bytes, due }).await }
+    };
     while let Ok(length @ 1..) = from.read(&mut buffer).await {
         if direction == Direction::Requests {
             if state.policy.borrow().client_closed {
@@ -168,10 +180,15 @@ async fn read(
             state.undelivered.set(state.undelivered.get() + length);
             counters.publish();
         }
-        let due = Instant::now() + state.delay.get();
-        if chunks.send(Chunk { bytes: buffer[..length].to_vec(), due }).await.is_err() {
+        let bytes = &buffer[..length];
+        let bytes = filter.map_or_else(|| bytes.to_vec(), |filter| filter.borrow_mut().forward(bytes));
+        if enqueue(bytes).await.is_err() {
             break;
         }
+    }
+    if let Some(rest) = filter.map(|filter| filter.borrow_mut().take_incomplete()) {
+        // Fails only if the writer has ended.
+        let _ = enqueue(rest).await;
     }
     Ok(())
 }
@@ -232,7 +249,7 @@ async fn write(
         counters.publish();
         allowance = allowance.map(|left| left - within);
     }
-    pass_or_swallow(state, direction).await;
+    wait_for_flow(state, direction, |flow| flow != Flow::Hold).await;
     if !(direction == Direction::Requests && state.policy.borrow().client_closed) {
         // Fails only if the peer has already disconnected.
         let _: io::Result<()> = to.shutdown().await;
@@ -242,11 +259,16 @@ async fn write(
 
 /// Waits while the direction is held back. Returns `true` to forward chunks, `false` to drop them.
 async fn pass_or_swallow(state: &RelayState, direction: Direction) -> bool {
+    wait_for_flow(state, direction, |flow| matches!(flow, Flow::Pass | Flow::Swallow)).await == Flow::Pass
+}
+
+/// Waits until the direction's flow satisfies `predicate`, and returns the flow.
+async fn wait_for_flow(state: &RelayState, direction: Direction, predicate: fn(Flow) -> bool) -> Flow {
     let flow = |policy: &RelayPolicy| match direction {
         Direction::Requests => policy.requests,
         Direction::Replies => policy.replies,
     };
     let mut policy = state.policy.subscribe();
-    let policy = policy.wait_for(|policy| flow(policy) != Flow::Hold).await.expect("`state` owns the sender");
-    flow(&policy) == Flow::Pass
+    let policy = policy.wait_for(|policy| predicate(flow(policy))).await.expect("`state` owns the sender");
+    flow(&policy)
 }

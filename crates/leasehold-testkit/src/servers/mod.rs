@@ -32,9 +32,11 @@
 //! * Cancelling [`kill`](Server::kill), [`respawn`](Server::respawn) or
 //!   [`restart`](Server::restart) completes the current step and skips the rest. The server may be
 //!   left killed, or running but not yet ready.
+//! * Cancelling [`back_up`](Server::back_up) leaves the server paused.
 //! * A cancelled request may still be executed.
 //! * Methods that only read or wait are cancel safe.
 
+mod backup;
 mod cluster;
 mod context;
 mod error;

@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use leasehold_core::{KeyPath, LockBackend};
 
+use super::framings::EtcdFraming;
 use super::server_pool::{PooledServer, ServerPool};
 use crate::contract::TestService;
 use crate::proxy::Proxy;
@@ -27,7 +28,7 @@ impl EtcdTestService {
     /// server. `connect` creates the backend for a server at `host:port`.
     pub async fn start(connect: fn(&str) -> Arc<dyn LockBackend>) -> Self {
         let server = POOL.reuse_or_start(reset_server, EtcdServer::start(ServerOptions::default())).await;
-        let proxy = Proxy::start(&server.endpoint()).await;
+        let proxy = Proxy::start_with_framing::<EtcdFraming>(&server.endpoint()).await;
         Self { server, proxy, connect }
     }
 
@@ -123,8 +124,25 @@ impl TestService for EtcdTestService {
         self.proxy.drop_replies();
     }
 
+    async fn hold_replies(&self) {
+        self.proxy.hold_replies();
+    }
+
+    async fn drop_notifications(&self) {
+        self.proxy.drop_notifications();
+    }
+
     async fn restart(&self) {
         self.server.kill().await;
+        self.server.restart().await;
+    }
+
+    async fn back_up(&self) {
+        self.server.back_up().await;
+    }
+
+    async fn restore(&self) {
+        self.server.restore().await;
         self.server.restart().await;
     }
 

@@ -6,6 +6,7 @@
 //! Cancelling a start stops the server.
 
 mod etcd;
+mod framings;
 mod redis;
 mod server_pool;
 mod zookeeper;

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use leasehold_core::{KeyPath, LockBackend};
 
+use super::framings::RedisFraming;
 use super::server_pool::{PooledServer, ServerPool};
 use crate::contract::TestService;
 use crate::proxy::Proxy;
@@ -77,7 +78,7 @@ impl<S: RedisProtocol> RedisTestService<S> {
     async fn with_proxies(servers: PooledServer<Vec<Server<S>>>, connect: Connect) -> Self {
         let mut proxies = Vec::new();
         for server in servers.iter() {
-            proxies.push(Proxy::start(&server.endpoint()).await);
+            proxies.push(Proxy::start_with_framing::<RedisFraming>(&server.endpoint()).await);
         }
         Self { servers, proxies, connect, last_server_index: AtomicUsize::new(0) }
     }
@@ -297,6 +298,14 @@ impl<S: RedisProtocol> TestService for RedisTestService<S> {
         }
     }
 
+    async fn hold_replies(&self) {
+        self.proxies.iter().for_each(Proxy::hold_replies);
+    }
+
+    async fn drop_notifications(&self) {
+        self.proxies.iter().for_each(Proxy::drop_notifications);
+    }
+
     async fn restart(&self) {
         for server in self.servers.iter() {
             server.kill().await;
@@ -307,6 +316,19 @@ impl<S: RedisProtocol> TestService for RedisTestService<S> {
         for server in self.servers.iter() {
             server.ready().await;
         }
+    }
+
+    async fn back_up(&self) {
+        for server in self.servers.iter() {
+            server.back_up().await;
+        }
+    }
+
+    async fn restore(&self) {
+        for server in self.servers.iter() {
+            server.restore().await;
+        }
+        self.restart().await;
     }
 
     /// Does nothing. Redis has no history: after missed messages, the backend reads the state

@@ -9,6 +9,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use leasehold_core::{KeyPath, LockBackend};
 
+use super::framings::ZooKeeperFraming;
 use super::server_pool::{PooledServer, ServerPool};
 use crate::contract::TestService;
 use crate::proxy::Proxy;
@@ -17,6 +18,9 @@ use raw_client::RawClient;
 use reset::reset_server;
 
 static POOL: ServerPool<ZooKeeperServer> = ServerPool::new();
+
+/// An upper bound for the writes between reading a server's zxid and killing the server.
+const ZXID_MARGIN: u64 = 200;
 
 /// Ends another client's session, which also deletes its ephemeral nodes.
 ///
@@ -47,12 +51,20 @@ impl ZooKeeperTestService {
     pub async fn start(connect: fn(&str) -> Arc<dyn LockBackend>) -> Self {
         let server =
             POOL.reuse_or_start(reset_server, ZooKeeperServer::start(ServerOptions::default())).await;
-        let proxy = Proxy::start(&server.endpoint()).await;
+        let proxy = Proxy::start_with_framing::<ZooKeeperFraming>(&server.endpoint()).await;
         Self { server, proxy, connect }
     }
 
     async fn raw_client(&self) -> RawClient {
         RawClient::connect(&self.server.endpoint()).await.expect("the server is running")
+    }
+
+    /// Returns the id of the server's last transaction.
+    async fn zxid(&self) -> u64 {
+        let report = self.server.four_letter("srvr").await;
+        let digits = report.lines().find_map(|line| line.strip_prefix("Zxid: 0x"));
+        let zxid = digits.and_then(|digits| u64::from_str_radix(digits, 16).ok());
+        zxid.unwrap_or_else(|| panic!("{report} has no zxid"))
     }
 }
 
@@ -150,9 +162,34 @@ impl TestService for ZooKeeperTestService {
         self.proxy.drop_replies();
     }
 
+    async fn hold_replies(&self) {
+        self.proxy.hold_replies();
+    }
+
+    async fn drop_notifications(&self) {
+        self.proxy.drop_notifications();
+    }
+
     async fn restart(&self) {
         self.server.kill().await;
         self.server.restart().await;
+    }
+
+    async fn back_up(&self) {
+        self.server.back_up().await;
+    }
+
+    /// A server refuses a client that has seen a higher zxid. So this method also raises the zxid,
+    /// as the writes of new clients would.
+    async fn restore(&self) {
+        let seen = self.zxid().await + ZXID_MARGIN;
+        self.server.restore().await;
+        self.server.restart().await;
+        let mut client = self.raw_client().await;
+        for _ in self.zxid().await..seen {
+            // Even a failed write gets a zxid.
+            client.delete("/missing").await.expect("the server replies");
+        }
     }
 
     /// Does nothing. ZooKeeper has no history: after a reconnect, the server compares the client's
