@@ -18,6 +18,7 @@ pub mod hold_limits;
 pub mod multi_lock;
 pub mod once;
 pub mod partition;
+pub mod reconciliation;
 pub mod register;
 pub mod rw_lock;
 pub mod semaphore;
@@ -26,7 +27,7 @@ pub mod shared_guard;
 use crate::conformance::Case;
 
 /// The suites by name.
-pub static SUITES: [(&str, &[Case]); 15] = [
+pub static SUITES: [(&str, &[Case]); 16] = [
     ("admin", admin::CASES),
     ("bad_input", bad_input::CASES),
     ("barriers", barriers::CASES),
@@ -38,6 +39,7 @@ pub static SUITES: [(&str, &[Case]); 15] = [
     ("multi_lock", multi_lock::CASES),
     ("once", once::CASES),
     ("partition", partition::CASES),
+    ("reconciliation", reconciliation::CASES),
     ("register", register::CASES),
     ("rw_lock", rw_lock::CASES),
     ("semaphore", semaphore::CASES),

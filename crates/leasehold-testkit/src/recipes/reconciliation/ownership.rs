@@ -1,0 +1,110 @@
+//! Scenarios in which an entry has an owner, but possibly no guard.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::time::sleep;
+
+use super::scenario::{Scenario, run_scenarios};
+use super::slow_enqueue::SlowEnqueues;
+use super::{LONG, NAME, lingering_cohort};
+use crate::contract::TestService;
+use crate::fixture::{Fixture, acquire_and_release, release_when_granted, soon, spawn};
+use crate::hooks::HookedBackend;
+use crate::recipes::common::spawn_lock;
+
+pub(super) async fn owned_entries_stay(service: Arc<dyn TestService>) {
+    run_scenarios!(
+        service,
+        Fixture::with_session_kills,
+        [
+            entries_of_all_recipes_stay,
+            entries_in_each_layout_stay,
+            entries_of_a_second_coordinator_stay,
+            a_minimum_hold_keeps_its_entry,
+            a_lingering_cohort_keeps_its_entry,
+            an_enqueue_in_flight_keeps_its_entry,
+            a_hold_abandoned_by_a_shutdown_keeps_its_entry,
+        ]
+    );
+}
+
+/// Waits for `count` entries. Asserts that they outlast the time in which an entry without an owner
+/// is removed.
+async fn assert_entries_stay(scenario: &Scenario, count: usize) {
+    scenario.wait_for_entries(count).await;
+    let before = scenario.list_keys().await;
+    sleep(scenario.ttl()).await;
+    assert_eq!(scenario.list_keys().await, before, "the entries stay");
+}
+
+async fn entries_of_all_recipes_stay(scenario: &Scenario) {
+    let node = scenario.node().await;
+    let reader = node.rw_lock(NAME).write().await.expect("locked").downgrade().await.expect("downgraded");
+    let permit = node.semaphore(NAME, 3).acquire_many(2).await.expect("acquired");
+    let leadership = node.election(NAME).campaign("old").await.expect("elected");
+    leadership.proclaim("new").await.expect("proclaimed");
+    let member = node.group(NAME).join("member").await.expect("joined");
+    let barrier = node.double_barrier(NAME, 2);
+    let entering = spawn(async move { barrier.enter().await });
+    assert_entries_stay(scenario, 5).await;
+    assert!(reader.is_held() && permit.is_held() && leadership.is_held() && member.is_held());
+    assert!(!entering.is_finished(), "the party still waits");
+}
+
+async fn entries_in_each_layout_stay(scenario: &Scenario) {
+    let mut guards = Vec::new();
+    for mutex in scenario.mutex_in_each_layout(&scenario.node().await) {
+        guards.push(mutex.lock().await.expect("locked"));
+    }
+    assert_entries_stay(scenario, 1).await;
+    for guard in guards {
+        guard.release().await.expect("the hold has lasted");
+    }
+}
+
+/// The coordinators share a backend and a queue.
+async fn entries_of_a_second_coordinator_stay(scenario: &Scenario) {
+    let node = scenario.node().await;
+    let second = scenario.node_from(node.session()).await;
+    let guard = node.mutex(NAME).lock().await.expect("locked");
+    let waiting = spawn_lock(second.mutex(NAME));
+    assert_entries_stay(scenario, 2).await;
+    guard.release().await.expect("the hold has lasted");
+    release_when_granted("the waiter is granted", waiting).await;
+}
+
+async fn a_minimum_hold_keeps_its_entry(scenario: &Scenario) {
+    let node = scenario.node().await;
+    drop(node.mutex("dropped").min_hold(LONG).lock().await.expect("locked"));
+    let releasing = spawn(node.mutex("released").min_hold(LONG).lock().await.expect("locked").release());
+    assert_entries_stay(scenario, 2).await;
+    assert!(!releasing.is_finished(), "the release is pending");
+}
+
+async fn a_lingering_cohort_keeps_its_entry(scenario: &Scenario) {
+    let mutex = scenario.node().await.mutex(NAME).cohort(lingering_cohort());
+    let order = mutex.lock().await.expect("locked").fencing_token().order();
+    assert_entries_stay(scenario, 1).await;
+    assert_eq!(mutex.lock().await.expect("locked").fencing_token().order(), order);
+}
+
+async fn an_enqueue_in_flight_keeps_its_entry(scenario: &Scenario) {
+    let enqueues = SlowEnqueues::default();
+    let backend = HookedBackend::new(scenario.service.backend(), enqueues.clone());
+    let locking = spawn_lock(scenario.node_from(scenario.builder_over(backend)).await.mutex(NAME));
+    assert_entries_stay(scenario, 1).await;
+    enqueues.deliver_replies();
+    release_when_granted("the entry still exists", locking).await;
+}
+
+/// The work may still be running, so the lock stays blocked until the session ends a TTL later.
+async fn a_hold_abandoned_by_a_shutdown_keeps_its_entry(scenario: &Scenario) {
+    let (node, rival) = (scenario.connect(scenario.builder()).await, scenario.direct_node().await);
+    let guard = node.mutex(NAME).lock().await.expect("locked");
+    let start = Instant::now();
+    node.shutdown(Duration::ZERO).await.expect_err("a guard remains");
+    soon("the holder is notified", guard.lost()).await;
+    acquire_and_release("the session ends", rival.mutex(NAME).lock()).await;
+    assert!(start.elapsed() >= scenario.ttl(), "given away after {:?}", start.elapsed());
+}

@@ -1,0 +1,115 @@
+//! Scenarios in which a restore brings back the state that a waiter waits for.
+
+use std::pin::pin;
+use std::sync::Arc;
+
+use super::scenario::{Scenario, run_scenarios};
+use super::{NAME, expect_entry_removed, wait_for_leader, wait_for_members};
+use crate::contract::TestService;
+use crate::fixture::{Fixture, granted, joined, next_matching, spawn};
+use crate::recipes::common::{spawn_lock, spawn_read};
+
+pub(super) async fn waits_after_a_restore(service: Arc<dyn TestService>) {
+    run_scenarios!(
+        service,
+        Fixture::with_restores,
+        [
+            a_forgotten_waiter_enqueues_again,
+            a_forgotten_reader_enqueues_again,
+            a_register_watch_shows_the_older_value,
+            a_forgotten_barrier_is_open,
+            a_latch_is_open_after_a_forgotten_reset,
+            an_observer_sees_the_older_proclamation,
+            an_observer_sees_the_older_members,
+        ]
+    );
+}
+
+async fn a_forgotten_waiter_enqueues_again(scenario: &Scenario) {
+    let (node, rival) = (scenario.node().await, scenario.direct_node().await);
+    scenario.back_up().await;
+    let guard = rival.mutex(NAME).lock().await.expect("locked");
+    let waiting = spawn_lock(node.mutex(NAME));
+    scenario.wait_for_entries(2).await;
+    scenario.restore().await;
+    let _next = granted("the waiter gets the free lock", waiting).await;
+    assert_eq!(scenario.entry_count().await, 1, "the new holder has an entry");
+    expect_entry_removed(&guard).await;
+}
+
+/// The writer's entry is in the backup, so only the reader's own entry changes.
+async fn a_forgotten_reader_enqueues_again(scenario: &Scenario) {
+    let (node, rival) = (scenario.node().await, scenario.direct_node().await);
+    let writer = rival.rw_lock(NAME).write().await.expect("locked");
+    scenario.back_up().await;
+    let waiting = spawn_read(node.rw_lock(NAME));
+    scenario.wait_for_entries(2).await;
+    scenario.restore().await;
+    scenario.wait_for_entries(2).await;
+    assert!(writer.is_held() && !waiting.is_finished(), "the reader still waits for the writer");
+    drop(writer);
+    drop(granted("the reader gets the free lock", waiting).await);
+}
+
+async fn a_register_watch_shows_the_older_value(scenario: &Scenario) {
+    let register = scenario.node().await.register(NAME);
+    let mut watch = pin!(register.watch());
+    let mut wait_for = async |value: &str| {
+        next_matching(&mut watch, &format!("the register is {value:?}"), |seen| {
+            seen.as_ref().expect("read").as_ref().is_some_and(|seen| seen.value == value)
+        })
+        .await
+    };
+    register.write("old").await.expect("written");
+    scenario.back_up().await;
+    let version = register.write("new").await.expect("written");
+    let _ = wait_for("new").await;
+    let changed = spawn({
+        let register = register.clone();
+        async move { register.changed(version).await }
+    });
+    let _ = tokio::join!(scenario.restore(), wait_for("old"));
+    let changed = joined("the change is reported", changed).await.expect("read");
+    assert_eq!(changed.expect("the register exists").value, "old");
+}
+
+async fn a_forgotten_barrier_is_open(scenario: &Scenario) {
+    let barrier = scenario.node().await.barrier(NAME);
+    scenario.back_up().await;
+    barrier.set().await.expect("set");
+    let waiting = spawn(async move { barrier.wait().await });
+    scenario.restore().await;
+    granted("the barrier is open", waiting).await;
+}
+
+async fn a_latch_is_open_after_a_forgotten_reset(scenario: &Scenario) {
+    let latch = scenario.node().await.latch(NAME, 1);
+    latch.count_down().await.expect("counted");
+    scenario.back_up().await;
+    assert!(latch.reset().await.expect("reset"));
+    let waiting = spawn(async move { latch.wait().await });
+    scenario.restore().await;
+    granted("the latch is open", waiting).await;
+}
+
+async fn an_observer_sees_the_older_proclamation(scenario: &Scenario) {
+    let (node, leader) = (scenario.node().await, scenario.direct_node().await);
+    let mut stream = node.election(NAME).observe().expect("a valid name");
+    let leadership = leader.election(NAME).campaign("old").await.expect("elected");
+    scenario.back_up().await;
+    leadership.proclaim("new").await.expect("proclaimed");
+    wait_for_leader(&mut stream, Some("new")).await;
+    tokio::join!(scenario.restore(), wait_for_leader(&mut stream, Some("old")));
+    assert!(leadership.is_held(), "an entry in the backup stays held");
+}
+
+async fn an_observer_sees_the_older_members(scenario: &Scenario) {
+    let (node, members) = (scenario.node().await, scenario.direct_node().await);
+    let mut stream = node.group(NAME).watch().expect("a valid name");
+    let _stays = members.group(NAME).join("stays").await.expect("joined");
+    scenario.back_up().await;
+    let forgotten = members.group(NAME).join("forgotten").await.expect("joined");
+    wait_for_members(&mut stream, &["stays", "forgotten"]).await;
+    tokio::join!(scenario.restore(), wait_for_members(&mut stream, &["stays"]));
+    expect_entry_removed(&forgotten).await;
+}
