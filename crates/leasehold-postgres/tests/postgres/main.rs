@@ -7,5 +7,6 @@ mod service;
 
 mod advisory_lock;
 mod connector;
+mod failover;
 mod manual_edits;
 mod permissions;

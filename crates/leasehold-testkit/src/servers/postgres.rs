@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::context::LaunchContext;
-use super::error::StartError;
+use super::error::{StartError, run};
 use super::program::{Program, ProgramServer, find_program};
 
 /// The PostgreSQL program.
@@ -23,6 +23,28 @@ impl PostgresServer {
     /// Returns the URL of a namespace on this server.
     pub fn url(&self, namespace: &str) -> String {
         format!("postgres://leasehold:unused@{}/{namespace}?database=postgres", self.endpoint())
+    }
+
+    /// Replaces this server's data, and restarts the server as an asynchronous standby of the
+    /// server at `primary` (`host:port`). `SELECT pg_promote()` ends the replication.
+    ///
+    /// # Panics
+    /// If `pg_basebackup` fails.
+    ///
+    /// # Cancel safety
+    /// Cancelling may leave the server killed.
+    pub async fn follow(&self, primary: &str) {
+        self.kill().await;
+        let data = self.dir().join("data");
+        // The directory itself stays, because its owner may not create it again.
+        let mut clear = Command::new("find");
+        self.expect("remove the data", run(clear.arg(&data).args(["-mindepth", "1", "-delete"])));
+        let program = postgres_program().unwrap_or_else(|error| error.panic());
+        let mut copy = as_postgres(program.with_file_name("pg_basebackup"));
+        copy.args(["--no-sync", "--checkpoint=fast", "--write-recovery-conf", "--pgdata"]).arg(data);
+        copy.arg(format!("--dbname=postgres://leasehold@{primary}"));
+        self.expect("copy the primary's data", run(&mut copy));
+        self.restart().await;
     }
 }
 
