@@ -8,3 +8,4 @@ mod faults;
 mod fixture;
 mod head_notify;
 mod operators;
+mod silent_endpoint;
