@@ -62,6 +62,10 @@ pub(crate) async fn coordinator_over(config: RedisConfig, ttl: Duration) -> Coor
     Coordinator::builder(RedisBackend::new(config).unwrap()).ttl(ttl).connect().await.unwrap()
 }
 
+pub(crate) fn session_of(node: &Coordinator) -> Option<String> {
+    node.status().borrow().session.clone()
+}
+
 /// Coordinators queued for the mutex `a`. Each releases as soon as it is granted.
 pub(crate) struct QueuedWaiters {
     length: usize,

@@ -10,6 +10,7 @@ mod costs;
 mod fairness;
 mod faults;
 mod fixture;
+mod late_replies;
 mod leftovers;
 mod operators;
 mod predecessor;

@@ -11,7 +11,7 @@ use leasehold_testkit::servers::{RedisClient, RedisSentinels, RedisServer, Senti
 use leasehold_tests::until;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::fixture::*;
 
@@ -88,6 +88,30 @@ async fn a_primary_that_is_demoted_is_left_for_its_successor() {
     let token = guard.fencing_token();
     soon(release(guard)).await;
     assert!(soon(waiting).await.unwrap().unwrap().fencing_token() > token);
+}
+
+/// The old primary freezes during a release, and confirms the release after the session has moved
+/// to the new primary. The new primary still has the entry.
+#[tokio::test]
+async fn a_release_confirmed_only_by_the_old_primary_frees_the_lock() {
+    // Longer than the timeout of a renewal, and shorter than the default request timeout.
+    const FREEZE: Duration = Duration::from_millis(4500);
+    let sentinels = RedisSentinels::start(ServerOptions::default()).await;
+    let old = sentinels.primary().await;
+    let holder = node(&sentinels).await;
+    let (session, first_renewal) = (session_of(&holder), Instant::now() + OUTLIVES_FAILOVERS / 3);
+    let guard = holder.mutex("a").lock().await.unwrap();
+    replicated(old).await;
+    sleep_until(first_renewal - Duration::from_millis(600)).await;
+    old.pause();
+    tokio::join!(release(guard), async {
+        sleep(FREEZE).await;
+        old.resume();
+    });
+    until(async || sentinels.primary().await.endpoint() != old.endpoint()).await;
+    soon(node(&sentinels).await.mutex("a").lock()).await.unwrap().release().await.unwrap();
+    soon(holder.mutex("a").lock()).await.unwrap().release().await.unwrap();
+    assert_eq!(session_of(&holder), session, "the session survives");
 }
 
 /// Releases the guard. Without a primary, the outcome is `Unknown` and the release completes later.
