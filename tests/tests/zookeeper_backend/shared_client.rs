@@ -1,6 +1,11 @@
 //! Sessions over a ZooKeeper client supplied by the application.
 
-use leasehold_core::{AttemptIds, BackendErrorKind, Liveness, LockBackend, LossReason};
+use std::time::Duration;
+
+use leasehold_core::{
+    AttemptIds, BackendErrorKind, ClientLayout, Coordinator, Liveness, LockBackend, LossReason,
+};
+use leasehold_tests::{spawn_lock, until_queued};
 use leasehold_zookeeper::ZooKeeperBackend;
 use zookeeper_client::{Acls, Client, CreateMode, SessionState};
 
@@ -38,10 +43,54 @@ async fn closing_removes_only_nodes_created_by_leasehold() {
     assert!(client.check_stat(&own_node).await.unwrap().is_some());
 }
 
+/// On the server, a single session owns the nodes of both coordinators and of the application.
+#[tokio::test]
+async fn coordinators_over_one_client_do_not_remove_each_others_entries() {
+    const TTL: Duration = Duration::from_secs(15);
+    let (endpoint, ns) = (server().await.endpoint(), namespace());
+    let client = Client::connector().with_session_timeout(TTL).connect(&endpoint).await.unwrap();
+    let directory = |layout| format!("/app-{}/{layout}", ns.as_str());
+    let mutexes_of_a_new_coordinator = async || {
+        let backend = ZooKeeperBackend::from_client(client.clone()).with_tick(TICK);
+        let node = Coordinator::builder(backend).namespace(ns.clone()).connect().await.unwrap();
+        let foreign = |layout| node.at(layout, directory(layout)).mutex().unwrap();
+        [node.mutex("a"), foreign(ClientLayout::Curator), foreign(ClientLayout::Kazoo)]
+    };
+    let (first, second) = (mutexes_of_a_new_coordinator().await, mutexes_of_a_new_coordinator().await);
+    let mut queues = Vec::new();
+    for (first, second) in first.iter().zip(second) {
+        let (guard, waiting) = (first.lock().await.unwrap(), spawn_lock(second));
+        until_queued(first, 2).await;
+        queues.push((guard, waiting));
+    }
+    // The application also contends by itself, with a node in kazoo's format.
+    let kazoo = directory(ClientLayout::Kazoo);
+    let own_node = format!("{kazoo}/0f8fad5bd9cb469fa16570867728950e__lock__");
+    client
+        .create(&own_node, b"", &CreateMode::EphemeralSequential.with_acls(Acls::anyone_all()))
+        .await
+        .unwrap();
+    let last_changes = async || {
+        let mut zxids = Vec::new();
+        for path in [&format!("/{}", lock(&ns, "a")), &directory(ClientLayout::Curator), &kazoo] {
+            zxids.push(client.check_stat(path).await.unwrap().unwrap().pzxid);
+        }
+        zxids
+    };
+    let before = last_changes().await;
+    // An entry without an owner would be removed within this time.
+    tokio::time::sleep(TTL).await;
+    assert_eq!(last_changes().await, before, "no node is removed or created");
+    for (guard, waiting) in queues {
+        guard.release().await.unwrap();
+        soon(waiting).await.unwrap().unwrap().release().await.unwrap();
+    }
+}
+
 #[tokio::test]
 async fn a_tick_of_zero_is_refused() {
     let client = Client::connector().connect(&server().await.endpoint()).await.unwrap();
-    let backend = ZooKeeperBackend::from_client(client).with_tick(std::time::Duration::ZERO);
+    let backend = ZooKeeperBackend::from_client(client).with_tick(Duration::ZERO);
     let opened = backend.open_session(options(&namespace())).await;
     assert_eq!(kind(opened.map(drop)), BackendErrorKind::InvalidConfig);
 }
