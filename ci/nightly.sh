@@ -62,7 +62,7 @@ programs() {
 # The tools of the tests: servers, proxy, history checker, chaos harness, benchmark.
 tools() {
     cargo test "${workspace[@]}" --no-fail-fast --lib --bin leasehold-bench --test fixtures --test history --test run
-    # The ignored test takes minutes.
+    # The ignored tests take minutes.
     cargo test "${workspace[@]}" --test controls -- --include-ignored
 }
 

@@ -6,7 +6,8 @@
 //! breaks connections, and removes sessions and entries.
 //!
 //! The processes and the service's [event log](event_log) record a history with a shared clock. At
-//! the end, all faults are healed, the workers stop, and the history checker gives the [verdict].
+//! the end, all faults are healed and the workers stop contending. Every session must then be able
+//! to acquire every lock. The workers shut down, and the history checker gives the [verdict].
 //!
 //! Most scenarios keep pausing workers beyond their TTL, so sessions keep expiring. A run fails on
 //! any violation, if too few sessions expired, or if the fence rejected nothing although the faults

@@ -21,8 +21,8 @@ use tokio::sync::{OwnedMutexGuard, mpsc, oneshot};
 use crate::seeded_rng::SeededRng;
 use crate::worker::WorkerPlan;
 
-/// The time for a worker to release everything and print `done`.
-const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(60);
+/// The time for the workers to probe the locks, release everything and print `done`.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// All worker processes.
 #[derive(Debug)]
@@ -36,6 +36,8 @@ pub struct WorkerHandle {
     /// The worker's proxies, one per server.
     pub proxies: Vec<Proxy>,
     commands: mpsc::UnboundedSender<WorkerCommand>,
+    /// `true` if the process runs the previous build, which knows only the command `stop`.
+    is_previous_build: bool,
     status: Arc<WorkerStatus>,
     reserved: Arc<tokio::sync::Mutex<()>>,
 }
@@ -55,7 +57,8 @@ enum WorkerCommand {
     Resume(oneshot::Sender<()>),
     Kill(oneshot::Sender<()>),
     Restart(oneshot::Sender<()>),
-    Stop(oneshot::Sender<()>),
+    /// An input line, which is complete when the worker prints `ready` or `done`.
+    Line(&'static str, oneshot::Sender<()>),
 }
 
 /// A worker reserved for a single fault.
@@ -68,7 +71,8 @@ pub struct ReservedWorker {
 
 impl WorkerPool {
     /// Starts a process for each plan, with proxies to `upstreams`. Sets each plan's endpoints to
-    /// its proxies. The processes use the `programs` in turn.
+    /// its proxies. The processes use the `programs` in turn. The first program is the present
+    /// build.
     pub async fn start(
         programs: &[PathBuf],
         plans: Vec<WorkerPlan>,
@@ -91,10 +95,17 @@ impl WorkerPool {
                 recorder: recorder.clone(),
                 worker: None,
                 is_paused: false,
-                stopping: None,
+                pending_line: None,
             };
             tokio::spawn(supervisor.run(given));
-            members.push(WorkerHandle { proxies, commands, status, reserved: Arc::default() });
+            let is_previous_build = *program != programs[0];
+            members.push(WorkerHandle {
+                proxies,
+                commands,
+                is_previous_build,
+                status,
+                reserved: Arc::default(),
+            });
         }
         let pool = Self { workers: members };
         for member in 0..pool.workers.len() {
@@ -149,16 +160,16 @@ impl WorkerPool {
         self.send_command(member, WorkerCommand::Restart).await;
     }
 
-    /// Makes all workers release everything and shut down.
+    /// Makes all workers stop contending, then acquire every lock, and then shut down. A blocked
+    /// lock becomes one of the [problems](Self::problems).
     pub async fn stop(&self) {
-        let mut stopped = Vec::new();
-        for member in &self.workers {
-            let (done, stop) = oneshot::channel();
-            let _ = member.commands.send(WorkerCommand::Stop(done));
-            stopped.push(stop);
-        }
-        for stop in stopped {
-            let _ = stop.await;
+        // A worker of the previous build shuts down in the first step, and then ignores the lines.
+        for line in ["idle", "probe", "stop"] {
+            let sent = self.workers.iter().enumerate().map(|(member, worker)| {
+                let line = if worker.is_previous_build { "stop" } else { line };
+                self.send_command(member, move |done| WorkerCommand::Line(line, done))
+            });
+            futures_util::future::join_all(sent).await;
         }
     }
 
@@ -195,7 +206,7 @@ struct Supervisor {
     recorder: Recorder,
     worker: Option<Worker>,
     is_paused: bool,
-    stopping: Option<oneshot::Sender<()>>,
+    pending_line: Option<oneshot::Sender<()>>,
 }
 
 impl Supervisor {
@@ -248,11 +259,11 @@ impl Supervisor {
                 }
                 done
             }
-            WorkerCommand::Stop(done) => {
+            WorkerCommand::Line(line, done) => {
                 match &mut self.worker {
                     Some(worker) => {
-                        worker.send("stop").await;
-                        self.stopping = Some(done);
+                        worker.send(line).await;
+                        self.pending_line = Some(done);
                     }
                     None => drop(done),
                 }
@@ -285,17 +296,20 @@ impl Supervisor {
             let status = worker.wait().await;
             self.status.problems.lock().push(format!("{} exited unexpectedly with {status}", self.name()));
         }
-        self.stopping = None;
+        self.pending_line = None;
     }
 
     fn handle_line(&mut self, line: &str) {
         match line.split_once(' ').unwrap_or((line, "")) {
             ("session", id) => self.status.sessions.lock().push(id.to_owned()),
             ("alive", _) => {}
-            ("done", _) => {
-                self.worker = None;
-                if let Some(stopping) = self.stopping.take() {
-                    let _ = stopping.send(());
+            ("blocked", lock) => self.status.problems.lock().push(format!("{} {lock}", self.name())),
+            (word @ ("ready" | "done"), _) => {
+                if word == "done" {
+                    self.worker = None;
+                }
+                if let Some(done) = self.pending_line.take() {
+                    let _ = done.send(());
                 }
             }
             _ => self
@@ -319,7 +333,7 @@ async fn next_output_line(worker: &mut Option<Worker>) -> Option<String> {
 /// Waits for the worker pool to stop.
 ///
 /// # Errors
-/// Fails after a minute.
+/// Fails after 90 seconds.
 pub async fn wait_until_stopped(pool: &WorkerPool) -> Result<(), String> {
     let stop = tokio::time::timeout(SHUTDOWN_TIMEOUT, pool.stop());
     stop.await.map_err(|_| format!("the workers have not shut down within {SHUTDOWN_TIMEOUT:?}"))

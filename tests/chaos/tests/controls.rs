@@ -1,5 +1,5 @@
-//! Tests that the harness can fail: the checker must detect a missing fence, and the leak monitor
-//! must detect leaking workers.
+//! Tests that the harness can fail: the checker must detect a missing fence, the leak monitor must
+//! detect leaking workers, and the last check must detect a blocked lock.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -59,4 +59,15 @@ async fn leaks_of_workers_are_detected() {
     {
         assert!(verdict.problems.iter().any(|problem| problem.starts_with(grown)), "{grown}?\n{verdict}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes a minute; runs nightly as the control for the last check of each run"]
+async fn a_lock_that_a_living_session_blocks_is_named_with_its_entry() {
+    let common = CommonOptions { leaks: true, time: Duration::ZERO, ..common(true) };
+    let options = common.options(ServiceKind::Redis, Scenario::Faults, "pause", 7).unwrap();
+    let verdict = run(&options).await.unwrap();
+    let blocked: Vec<_> = verdict.problems.iter().filter(|it| it.contains("could not acquire")).collect();
+    let names_both = |it: &&String| it.contains(" mutex-0 ") && it.contains("the first entry is");
+    assert!(!blocked.is_empty() && blocked.iter().all(names_both), "{verdict}");
 }

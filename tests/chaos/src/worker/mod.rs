@@ -1,15 +1,26 @@
 //! The worker process: acquires locks, accesses the resource and releases the locks, until stopped.
 //!
+//! # Input lines
+//!
+//! A run ends with these commands, in this order:
+//!
+//! 1. `idle`: stop contending, but keep the sessions.
+//! 2. `probe`: acquire and release every lock with every session.
+//! 3. `stop`: shut down.
+//!
 //! # Output lines
 //!
 //! - `session <id>`: the worker opened a session.
 //! - `alive`: printed every second.
+//! - `blocked <text>`: during `probe`, a lock could not be acquired.
+//! - `ready`: `idle` or `probe` is complete.
 //! - `done`: after `stop`, the worker released everything and shut down. The process exits when
 //!   standard input closes.
 
 mod access;
 mod holder;
 mod plan;
+mod probe;
 mod recording;
 mod rounds;
 
@@ -71,15 +82,29 @@ pub async fn run(plan: WorkerPlan) -> Result<(), Box<dyn Error>> {
     tokio::spawn(print_heartbeats());
     let mut commands = leasehold_testkit::process::commands();
     // The process exits when standard input closes.
-    let command = commands.recv().await.unwrap_or_default();
-    if command != "stop" {
-        return Err(format!("unknown command {command:?}").into());
-    }
+    let mut expect = async |expected: &str| match commands.recv().await.unwrap_or_default() {
+        command if command == expected => Ok(()),
+        command => Err(format!("expected the command {expected:?}, but got {command:?}")),
+    };
+    expect("idle").await?;
     stop.send_replace(true);
     while let Some(ended) = tasks.join_next().await {
         // Panics are already in the history.
         ended??;
     }
+    let mut leaked = None;
+    if plan.leaks {
+        let (recipe, limit) = (plan.recipes[0], Duration::from_millis(plan.request_timeout_ms));
+        leaked = probe::acquire_alone(&coordinators[0], recipe, &rounds::lock_name(recipe, 0), limit).await?;
+    }
+    println!("ready");
+    expect("probe").await?;
+    for lock in probe::blocked_locks(&plan, &coordinators).await {
+        println!("blocked {lock}");
+    }
+    println!("ready");
+    expect("stop").await?;
+    drop(leaked);
     for coordinator in &coordinators {
         coordinator.shutdown(SHUTDOWN_GRACE).await?;
     }

@@ -31,7 +31,7 @@ pub struct WorkerPlan {
     pub longest_rest_ms: u64,
     /// The longest time between two rounds of a task.
     pub longest_pause_ms: u64,
-    /// `true` if every round leaks on purpose.
+    /// `true` if every round leaks on purpose, and the process keeps a lock after its rounds.
     pub leaks: bool,
     /// The socket of the resource.
     pub resource: PathBuf,

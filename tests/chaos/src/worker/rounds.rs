@@ -9,7 +9,12 @@ use super::holder::{AcquireStyle, Actor};
 use super::plan::Recipe;
 
 /// The permits of a semaphore.
-const LIMIT: u32 = 3;
+pub(super) const LIMIT: u32 = 3;
+
+/// Returns the name of a recipe's lock.
+pub(super) fn lock_name(recipe: Recipe, number: usize) -> String {
+    format!("{}-{number}", recipe.name())
+}
 
 impl Actor {
     /// Runs rounds until stopped.
@@ -39,7 +44,7 @@ impl Actor {
 
     async fn round(&mut self) -> Io<()> {
         let recipe = self.plan.recipes[self.rng.below(self.plan.recipes.len())];
-        let name = format!("{}-{}", recipe.name(), self.rng.below(self.plan.names));
+        let name = lock_name(recipe, self.rng.below(self.plan.names));
         let style = self.random_acquire_style();
         match recipe {
             Recipe::Mutex => {
