@@ -53,7 +53,7 @@ impl CallFault {
         Self::StaleRead,
     ];
 
-    fn concerns(self, operation: Operation) -> bool {
+    pub(crate) fn concerns(self, operation: Operation) -> bool {
         let is_wait = matches!(operation, Operation::Changed | Operation::RegisterChanged);
         match self {
             Self::EventLate

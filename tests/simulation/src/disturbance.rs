@@ -42,17 +42,25 @@ pub(crate) enum Disturbance {
     LoseData,
     /// Renewals are acknowledged but not applied: the service breaks its contract.
     Unrelayed { time: Millis },
+    /// After `time`, the service forgets the writes of that time. Older sessions survive.
+    Forget { time: Millis },
+    /// Like `Forget`, and the replies to the last requests arrive after the service has forgotten
+    /// these requests.
+    ForgetAndReplyLate { time: Millis },
+    /// A process gets no notification for the rest of its life, while its requests work.
+    DropNotifications { process: usize },
 }
 
 impl Disturbance {
     /// The number of variants.
-    pub(crate) const KINDS: u64 = 13;
+    pub(crate) const KINDS: u64 = 16;
 
     /// Draws a disturbance of the variant numbered `kind`.
     pub(crate) fn draw(rng: &SeededRng, kind: u64, settings: &Settings) -> Self {
         let process = rng.index(settings.processes);
         let ttl = settings.ttl;
         let time = || rng.pick(&[ttl / 10, ttl / 2, ttl, ttl + ttl / 4, ttl * 3]);
+        let forgotten = || rng.pick(&[ttl / 50, ttl / 10, ttl / 2, ttl, ttl * 3]);
         match kind {
             0 => Self::Pause { process, time: time() },
             1 => Self::Crash {
@@ -70,7 +78,10 @@ impl Disturbance {
             9 => Self::RemoveEntry { queue: rng.below(8), place: rng.below(3) },
             10 => Self::RemoveQueue { queue: rng.below(8) },
             11 => Self::LoseData,
-            _ => Self::Unrelayed { time: time() },
+            12 => Self::Unrelayed { time: time() },
+            13 => Self::Forget { time: forgotten() },
+            14 => Self::ForgetAndReplyLate { time: forgotten() },
+            _ => Self::DropNotifications { process },
         }
     }
 
@@ -89,6 +100,9 @@ impl Disturbance {
             Self::RemoveQueue { .. } => "queue_removed",
             Self::LoseData => "data_lost",
             Self::Unrelayed { .. } => "unrelayed_renewals",
+            Self::Forget { .. } => "writes_forgotten",
+            Self::ForgetAndReplyLate { .. } => "writes_forgotten_replies_late",
+            Self::DropNotifications { .. } => "notifications_dropped",
         }
     }
 }

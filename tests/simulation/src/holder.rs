@@ -8,6 +8,7 @@ use leasehold_history::{Acquire, CANCELLED, Call, LockTarget, OpId, Outcome, STA
 use leasehold_testkit::polls::poll_times;
 use tokio::time::sleep;
 
+use crate::convergence::{Wait, WaitGuard};
 use crate::plan::Millis;
 use crate::resource::Content;
 use crate::step::{AcquireStyle, HoldEnd, HoldPlan, Work};
@@ -29,6 +30,9 @@ impl Actor {
     {
         let only_if_free = matches!(ask, AcquireStyle::Try);
         let op = self.recorder().invoke_acquire(target, only_if_free);
+        // A turn of a cohort also waits for the guard of the previous turn, even after a loss.
+        let is_plain = !self.simulation.plan.is_holding_without_guard(&self.incarnation.name);
+        let _wait = is_plain.then(|| self.waits(Wait::Lock(target.path.clone())));
         match self.request_lock(ask, acquire).await {
             Some(Ok(Some(guard))) => {
                 self.granted(op, target, &guard);
@@ -65,6 +69,11 @@ impl Actor {
         self.check_error(error, &[ErrorKind::Unavailable]);
     }
 
+    /// Registers a pending call, which must end if the service's state allows this.
+    pub(crate) fn waits(&self, wait: Wait) -> WaitGuard<'_> {
+        self.simulation.convergence.waits(&self.incarnation.name, wait)
+    }
+
     /// Records a broken promise that this process observed.
     pub(crate) fn violated(&self, promise: &'static str, what: std::fmt::Arguments<'_>) {
         self.simulation.log.record_violation(promise, format_args!("{}: {what}", self.incarnation.name));
@@ -91,7 +100,7 @@ impl Actor {
     }
 
     pub(crate) fn granted(&self, op: OpId, target: &LockTarget, held: &Held) {
-        let token = held.fencing_token();
+        let token = self.simulation.ledger.token(held);
         let believed = held.is_held();
         let state = if believed { "held" } else { "lost by now" };
         self.log(format_args!("granted {} {token}, {state}", target.path));
@@ -99,8 +108,14 @@ impl Actor {
         let session = self.simulation.exclusion.session_of(&target.path, token.order());
         self.recorder().ok(op, Outcome::Granted { token, session });
         self.simulation.hold_ends.track_hold(op, self.recorder(), held);
+        self.simulation.convergence.granted(held);
         if believed {
-            self.simulation.exclusion.granted(target, held, &self.incarnation.name, &self.simulation.log);
+            self.simulation.exclusion.granted(
+                target,
+                (held, token),
+                &self.incarnation.name,
+                &self.simulation.log,
+            );
         } else {
             self.simulation.log.count("granted_stale");
         }
@@ -164,7 +179,8 @@ impl Actor {
                 () = sleep(Duration::from_millis(200)) => {}
             }
             let running = self.incarnation.running_for(self.simulation.clock.now());
-            if let Some(late) = self.simulation.exclusion.overdue(&target.path, held)
+            if let Some(late) =
+                self.simulation.exclusion.overdue(&target.path, self.simulation.ledger.token(held))
                 && late.min(running) > SIGNALLED_WITHIN
             {
                 self.violated("S4", format_args!("{} was lost {late:?} ago, without a signal", target.path));
@@ -208,7 +224,7 @@ impl Actor {
     }
 
     async fn read(&self, held: &Held, target: &LockTarget, time: Millis) -> Option<Content> {
-        let (token, shared) = (held.fencing_token(), target.mode == Mode::Shared);
+        let (token, shared) = (self.simulation.ledger.token(held), target.mode == Mode::Shared);
         let op = self.recorder().invoke(Call::Read { resource: target.path.clone(), token, shared });
         let content = self.simulation.resource(&target.path).read(token, shared);
         sleep(Duration::from_millis(time)).await;
@@ -219,7 +235,8 @@ impl Actor {
     }
 
     async fn write(&self, held: &Held, target: &LockTarget, seen: Content, time: Millis) -> Option<Content> {
-        let (token, value, based_on) = (held.fencing_token(), self.simulation.value(), seen.version);
+        let (token, value, based_on) =
+            (self.simulation.ledger.token(held), self.simulation.value(), seen.version);
         let resource = target.path.clone();
         let op = self.recorder().invoke(Call::Write { resource, token, based_on, value });
         let written =

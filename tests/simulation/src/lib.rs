@@ -8,22 +8,35 @@
 //! randomness, so a seed always gives the same run. Invariants are checked during the run, and in
 //! its history afterwards.
 //!
-//! Only one fault breaks the backend contract: the service acknowledges renewals without applying
-//! them. Holds may then overlap, so the run expects only the resource's fence to separate them.
+//! Three faults break the backend contract:
+//!
+//! - The service acknowledges renewals without applying them. Holds may then overlap, so the run
+//!   expects only the resource's fence to separate them.
+//! - The service forgets its last writes, and late replies may still confirm them. Only the holds
+//!   of the affected entries may then overlap with other holds.
+//! - A process gets no more notifications. The process may then detect a forced removal late.
+//!
+//! In every run, a session must catch up with the service within one TTL.
 
 mod calls;
 mod cancellation;
+mod convergence;
 mod disturbance;
 mod hold_ends;
 mod holder;
+mod injector;
+mod ledger;
 mod log;
 mod minimise;
 mod mutual_exclusion;
+mod nemesis;
+mod outages;
 mod pause_control;
 mod plan;
 mod process;
 mod recipes;
 mod resource;
+mod restore;
 mod run;
 mod simulation;
 mod step;

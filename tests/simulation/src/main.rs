@@ -52,12 +52,13 @@ fn main() -> ExitCode {
     println!("faults: {}", listed(&total.faults));
     println!(
         "history checker: {} events, {} operations, {} of them unanswered; excused: {} by unapplied renewals, {} by lost data, \
-         {} undecided",
+         {} by lost notifications, {} undecided",
         count("checked_events"),
         count("checked_operations"),
         count("checked_unanswered"),
         count("excused_by_a_lie"),
         count("excused_by_lost_data"),
+        count("excused_by_lost_notifications"),
         count("undecided"),
     );
     println!(

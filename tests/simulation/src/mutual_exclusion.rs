@@ -6,6 +6,7 @@
 //!    hold past its deadline, and would hide a driver that fails to signal the loss.
 //! 2. Instead, a lock is *considered held* until the hold's end is signalled or the deadline in the
 //!    session's cell passes.
+//! 3. All orders and tokens are those of the [ledger](crate::ledger), so they never repeat.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -57,6 +58,7 @@ struct LockState {
 #[derive(Clone)]
 struct TrackedHold {
     held: Held,
+    token: FencingToken,
     mode: Mode,
     process: Arc<str>,
     cell: Option<Arc<LivenessCell>>,
@@ -146,16 +148,21 @@ impl ExclusionChecker {
     }
 
     /// Checks a grant that the process considers held.
-    pub(crate) fn granted(&self, target: &LockTarget, held: &Held, process: &Arc<str>, log: &Log) {
+    pub(crate) fn granted(
+        &self,
+        target: &LockTarget,
+        (held, token): (&Held, FencingToken),
+        process: &Arc<str>,
+        log: &Log,
+    ) {
         let (path, mode) = (target.path.as_str(), target.mode);
         let mut state = self.state.lock();
         let now = self.clock.now();
         let lies = state.early_expiry_allowed;
-        let order = held.fencing_token().order();
+        let order = token.order();
         let session = state.locks.get(path).and_then(|lock| lock.orders.get(&order).cloned());
         let cell = session.and_then(|session| state.cells.get(&session).cloned());
         let lock = state.locks.entry(path.to_owned()).or_default();
-        let token = held.fencing_token();
         if lock.forced.contains(&order) {
             // The entry was removed during the grant. The owner will be notified.
             return log.count("granted_and_removed");
@@ -170,9 +177,8 @@ impl ExclusionChecker {
             lock.highest_exclusive = lock.highest_exclusive.max(Some(token));
         }
         lock.holds.retain(|hold| hold.is_considered_held(now));
-        let others: Vec<_> =
-            lock.holds.iter().filter(|hold| hold.held.fencing_token() != token).cloned().collect();
-        let excused = |hold: &TrackedHold| lies || lock.forced.contains(&hold.held.fencing_token().order());
+        let others: Vec<_> = lock.holds.iter().filter(|hold| hold.token != token).cloned().collect();
+        let excused = |hold: &TrackedHold| lies || lock.forced.contains(&hold.token.order());
         let against: Vec<_> = others.iter().filter(|other| excludes(other.mode, mode)).collect();
         let taken: u64 = others.iter().filter(|other| !excused(other)).map(|other| permits(other.mode)).sum();
         let over = match mode {
@@ -184,8 +190,7 @@ impl ExclusionChecker {
                 "S2",
                 format_args!(
                     "{path}: {process} holds {token} and {} still holds {}",
-                    other.process,
-                    other.held.fencing_token()
+                    other.process, other.token
                 ),
             );
         } else if over {
@@ -196,7 +201,7 @@ impl ExclusionChecker {
         } else if !against.is_empty() {
             log.count("two_believers_by_force");
         }
-        lock.holds.push(TrackedHold { held: held.clone(), mode, process: Arc::clone(process), cell });
+        lock.holds.push(TrackedHold { held: held.clone(), token, mode, process: Arc::clone(process), cell });
     }
 
     /// Returns the number of entries created while the queue had another entry.
@@ -212,30 +217,28 @@ impl ExclusionChecker {
     }
 
     /// Marks a hold as shared.
-    pub(crate) fn downgraded(&self, path: &str, held: &Held) {
+    pub(crate) fn downgraded(&self, path: &str, token: FencingToken) {
         let mut state = self.state.lock();
         let exclusion = state.locks.get_mut(path).map(|lock| lock.holds.iter_mut());
         for hold in exclusion.into_iter().flatten() {
-            if hold.held.fencing_token() == held.fencing_token() {
+            if hold.token == token {
                 hold.mode = Mode::Shared;
             }
         }
     }
 
     /// Returns the time since a hold's deadline, unless its end was signalled.
-    pub(crate) fn overdue(&self, path: &str, held: &Held) -> Option<Duration> {
+    pub(crate) fn overdue(&self, path: &str, token: FencingToken) -> Option<Duration> {
         let state = self.state.lock();
-        let token = held.fencing_token();
-        let hold = state.locks.get(path)?.holds.iter().find(|hold| hold.held.fencing_token() == token)?;
+        let hold = state.locks.get(path)?.holds.iter().find(|hold| hold.token == token)?;
         let until = deadline(hold.cell.as_ref()?)?;
-        (!is_end_signalled(held)).then(|| self.clock.now().saturating_since(until))
+        (!is_end_signalled(&hold.held)).then(|| self.clock.now().saturating_since(until))
     }
 }
 
 impl LockState {
     fn active_holder(&self, order: u64, now: Timestamp) -> Option<TrackedHold> {
-        let is_it =
-            |hold: &&TrackedHold| hold.held.fencing_token().order() == order && hold.is_considered_held(now);
+        let is_it = |hold: &&TrackedHold| hold.token.order() == order && hold.is_considered_held(now);
         self.holds.iter().find(is_it).cloned()
     }
 }
@@ -247,12 +250,13 @@ impl TrackedHold {
     }
 }
 
-fn is_end_signalled(held: &Held) -> bool {
+/// Returns `true` if the holder was notified of the end. Does not affect the hold.
+pub(crate) fn is_end_signalled(held: &Held) -> bool {
     matches!(pin!(held.lost()).poll(&mut Context::from_waker(Waker::noop())), Poll::Ready(_))
 }
 
 /// Returns the session's deadline, or `None` after a known loss.
-fn deadline(cell: &LivenessCell) -> Option<Timestamp> {
+pub(crate) fn deadline(cell: &LivenessCell) -> Option<Timestamp> {
     match *cell.subscribe().borrow() {
         Liveness::Live { until } | Liveness::Suspect { until } => Some(until),
         Liveness::Lost(_) => None,

@@ -102,6 +102,16 @@ impl Plan {
         self.workers.iter().flat_map(|worker| &worker.steps).any(breaks)
     }
 
+    /// Returns `true` if an incarnation, given by its name, may keep a granted entry of a mutex
+    /// without a guard.
+    pub(crate) fn is_holding_without_guard(&self, incarnation: &str) -> bool {
+        let process = incarnation.split('.').next().and_then(|name| name[1..].parse().ok());
+        let workers = self.workers.iter().filter(|worker| Some(worker.process) == process);
+        workers
+            .flat_map(|worker| &worker.steps)
+            .any(|step| matches!(step, Step::Multi { .. } | Step::Cohort { .. }))
+    }
+
     /// Returns the maximum numbers of steps, disturbances and faulty calls.
     pub fn size(&self) -> [usize; 3] {
         let steps = self.workers.iter().map(|worker| worker.steps.len()).sum();
@@ -148,9 +158,12 @@ fn draw_scheduled_faults(rng: &SeededRng, settings: &Settings) -> Vec<ScheduledF
         return Vec::new();
     }
     let mut scheduled: Vec<_> = (0..rng.between(1, 10))
-        .map(|_| ScheduledFault {
-            at: rng.below(settings.horizon),
-            disturbance: Disturbance::draw(rng, rng.pick(&kinds), settings),
+        .map(|_| {
+            let at = rng.below(settings.horizon);
+            let disturbance = Disturbance::draw(rng, rng.pick(&kinds), settings);
+            // Most waits on registers are over soon after the start.
+            let is_early = matches!(disturbance, Disturbance::DropNotifications { .. }) && rng.chance(300);
+            ScheduledFault { at: if is_early { 0 } else { at }, disturbance }
         })
         .collect();
     scheduled.sort_by_key(|scheduled| scheduled.at);

@@ -25,6 +25,7 @@ use tokio::sync::watch;
 
 use crate::log::Log;
 use crate::mutual_exclusion::ExclusionChecker;
+use crate::outages::Outages;
 use crate::pause_control::PauseControl;
 use crate::simulation::{MUTEXES, Simulation};
 
@@ -133,6 +134,7 @@ impl Incarnation {
             process: Arc::clone(&self.name),
             log: Arc::clone(&simulation.log),
             exclusion: Arc::clone(&simulation.exclusion),
+            outages: Arc::clone(&simulation.outages),
             recorder: self.recorder.clone(),
         };
         let holder = HolderInfo { host: "simulated".into(), pid: 1, purpose: self.name.to_string() };
@@ -153,6 +155,14 @@ impl Incarnation {
             .linger(Duration::from_millis(linger));
         let cohorts = MUTEXES.map(|name| coordinator.mutex(name).cohort(cohort));
         self.connected.send_replace(Some(Connected { coordinator, cohorts }));
+    }
+
+    /// Ends a cut. Lost notifications stay lost.
+    pub(crate) fn heal(&self, simulation: &Simulation) {
+        self.backend.heal();
+        if simulation.without_notifications.lock().contains(&self.name) {
+            self.backend.drop_notifications();
+        }
     }
 
     /// Removes and returns the coordinator.
@@ -202,6 +212,7 @@ struct SessionRecorder {
     process: Arc<str>,
     log: Arc<Log>,
     exclusion: Arc<ExclusionChecker>,
+    outages: Arc<Outages>,
     recorder: Recorder,
 }
 
@@ -212,6 +223,7 @@ impl BackendHooks for SessionRecorder {
         self.log.record(format_args!("{} has session {id}", self.process));
         self.log.count("sessions");
         self.exclusion.session(&id, &cell);
+        self.outages.opened(&id, &self.process, &cell);
         tokio::spawn(self.recorder.clone().record_session(id, cell));
         Ok(())
     }

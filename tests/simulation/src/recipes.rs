@@ -1,6 +1,5 @@
 //! The steps of a worker that hold no lock: registers, barriers, latches, onces, groups.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use leasehold_core::{Coordinator, Error, ErrorKind, Kind, Mode};
@@ -8,6 +7,7 @@ use leasehold_history::{CANCELLED, Call, Outcome};
 use leasehold_testkit::polls::poll_times;
 use tokio::time::{sleep, timeout};
 
+use crate::convergence::Wait;
 use crate::simulation::{Simulation, path};
 use crate::step::{BarrierStep, HoldEnd, RegisterStep};
 use crate::worker::{Actor, lock_target};
@@ -95,7 +95,11 @@ impl Actor {
         let done = match step {
             BarrierStep::Set => barrier.set().await,
             BarrierStep::Lift => barrier.lift().await,
-            BarrierStep::Wait(time) => barrier.wait_for(Duration::from_millis(time)).await.map(drop),
+            BarrierStep::Wait(time) => {
+                let path = path(Kind::Barrier, "b");
+                let _wait = self.waits(Wait::Register { path, open: "lifted", is_open_if_absent: true });
+                barrier.wait_for(Duration::from_millis(time)).await.map(drop)
+            }
         };
         if let Err(error) = done {
             self.check_error(&error, &REQUEST_ERRORS);
@@ -111,10 +115,12 @@ impl Actor {
         const COUNT: u32 = 4;
         let latch = coordinator.latch("l", COUNT);
         if let Some(time) = wait {
+            let path = path(Kind::Latch, "l");
+            let _wait = self.waits(Wait::Register { path, open: "left=0", is_open_if_absent: false });
             match poll_at_most(polls, latch.wait_for(Duration::from_millis(time))).await {
                 Some(Ok(true)) => {
                     let counted = self.simulation.tallies().counted_down;
-                    if counted < COUNT.into() && !self.simulation.data_lost.load(Ordering::Relaxed) {
+                    if counted < COUNT.into() && !self.simulation.is_forgotten(Kind::Latch, "l") {
                         self.violated("Latch", format_args!("passed after {counted}"));
                     }
                     self.simulation.log.count("latch_passed");
@@ -154,7 +160,7 @@ impl Actor {
             None => self.simulation.log.count("dropped"),
             Some(Ok(Ok(completion))) => {
                 self.simulation.log.count("once_completed");
-                if self.simulation.data_lost.load(Ordering::Relaxed) {
+                if self.simulation.is_forgotten(Kind::Once, "o") {
                     return;
                 }
                 let mut tallies = self.simulation.tallies();
@@ -242,7 +248,7 @@ impl Actor {
         };
         let tallies = simulation.tallies();
         let (least, most) = (tallies.added, tallies.added + tallies.perhaps_added);
-        if !(least..=most).contains(&value) && !simulation.data_lost.load(Ordering::Relaxed) {
+        if !(least..=most).contains(&value) && !simulation.is_forgotten(Kind::Register, "c") {
             simulation.log.record_violation(
                 "Counter",
                 format_args!("the value is {value}, but between {least} and {most} was added"),

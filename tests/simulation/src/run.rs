@@ -9,30 +9,31 @@
 //! A run has three phases:
 //!
 //! 1. Faults are injected until the horizon.
-//! 2. All faults are healed and the workers finish. The time between steps of progress is bounded
-//!    (L2).
+//! 2. All faults are healed, except for dropped notifications, and the workers finish. The time
+//!    between steps of progress is bounded (L2).
 //! 3. The coordinators shut down, and nothing may remain (L1).
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::hash::Hasher;
 use std::panic::PanicHookInfo;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use leasehold_history::{Event, EventKind};
 use tokio::runtime::{Builder, Runtime};
+use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use crate::disturbance::Disturbance;
 use crate::log::{Counts, Violation};
-use crate::plan::{Millis, Plan};
-use crate::process::{Incarnation, Process};
+use crate::nemesis::begin;
+use crate::plan::Plan;
+use crate::process::Process;
 use crate::simulation::{Simulation, queues};
 use crate::step::Step;
-use crate::verdict;
-use crate::worker::Actor;
+use crate::worker::{Actor, start_workers};
+use crate::{convergence, verdict};
 
 /// The result of a run.
 #[derive(Debug)]
@@ -64,8 +65,9 @@ pub fn run(plan: &Plan, keep_lines: bool) -> Outcome {
     let simulation = runtime.block_on(async {
         let simulation = Simulation::new(plan, keep_lines);
         let processes = start(&simulation);
+        let convergence = tokio::spawn(convergence::check(Arc::clone(&simulation)));
         play(&simulation, &processes).await;
-        finish(&simulation, &processes).await;
+        finish(&simulation, &processes, convergence).await;
         simulation
     });
     // Drops the suspended tasks of dead processes.
@@ -75,7 +77,7 @@ pub fn run(plan: &Plan, keep_lines: bool) -> Outcome {
     }
     let logged = simulation.log.take();
     let history = simulation.recorder.events();
-    let verdict = verdict::judge(&simulation.plan, &history);
+    let verdict = verdict::judge(&simulation, &history);
     let (mut violations, mut counts) = (logged.violations, logged.counts);
     violations.extend(verdict.violations);
     counts.extend(verdict.counts);
@@ -139,18 +141,6 @@ fn start(simulation: &Arc<Simulation>) -> Vec<Arc<Process>> {
     processes
 }
 
-/// Starts the workers of the current incarnation.
-fn start_workers(simulation: &Arc<Simulation>, process: &Arc<Process>) {
-    let incarnation = process.incarnation();
-    let of_process = |(_, worker): &(usize, &crate::plan::WorkerPlan)| worker.process == process.number;
-    for (index, (number, _)) in simulation.plan.workers.iter().enumerate().filter(of_process).enumerate() {
-        let (simulation, process, incarnation) =
-            (Arc::clone(simulation), Arc::clone(process), Arc::clone(&incarnation));
-        let gate = incarnation.pause_control.poll_hook();
-        tokio::spawn(gate.wrap(Actor { simulation, process, incarnation, number, index }.run()));
-    }
-}
-
 async fn play(simulation: &Arc<Simulation>, processes: &[Arc<Process>]) {
     let (kind, target) = ("unruly".to_owned(), "all".to_owned());
     simulation.recorder.record(EventKind::Fault { id: 0, kind, target, lasting: true });
@@ -165,156 +155,6 @@ async fn play(simulation: &Arc<Simulation>, processes: &[Arc<Process>]) {
     sleep(Duration::from_millis(simulation.plan.settings.horizon.saturating_sub(now))).await;
 }
 
-/// Runs `action` after `time`, even if all processes are paused.
-fn after(time: Millis, action: impl FnOnce() + Send + 'static) {
-    tokio::spawn(async move {
-        sleep(Duration::from_millis(time)).await;
-        action();
-    });
-}
-
-fn begin(simulation: &Arc<Simulation>, processes: &[Arc<Process>], what: Disturbance) {
-    let service = simulation.service.clone();
-    match what {
-        Disturbance::Pause { process, time } => pause(simulation, &processes[process].incarnation(), time),
-        Disturbance::Crash { process, back_after, wakes_after } => {
-            crash(simulation, &processes[process], back_after, wakes_after);
-        }
-        Disturbance::ShutDown { process, grace, back_after } => {
-            shut_down(simulation, &processes[process].incarnation(), grace, Some(back_after));
-        }
-        Disturbance::Cut { process, time } => {
-            let incarnation = processes[process].incarnation();
-            incarnation.backend.cut();
-            after(time, move || incarnation.backend.heal());
-        }
-        Disturbance::CutReplies { process, time } => {
-            let incarnation = processes[process].incarnation();
-            incarnation.backend.cut_replies();
-            after(time, move || incarnation.backend.heal());
-        }
-        Disturbance::ServicePause { time } => {
-            service.pause();
-            after(time, move || service.resume());
-        }
-        Disturbance::Restart => service.restart(),
-        Disturbance::LeaderChange { more } => {
-            simulation.exclusion.leader_changed();
-            service.change_leader(Duration::from_millis(more));
-        }
-        Disturbance::Expire { process } => {
-            let coordinator = processes[process].incarnation().peek();
-            let session = coordinator.and_then(|coordinator| coordinator.status().borrow().session.clone());
-            if session.is_some_and(|session| service.expire_session(&session)) {
-                simulation.log.count("session_expired");
-            }
-        }
-        Disturbance::RemoveEntry { queue, place } => {
-            let path = &queues()[usize::try_from(queue).expect("small")];
-            let entries = service.entries(path);
-            if let Some(entry) = entries.get(usize::try_from(place).expect("small")) {
-                service.remove_entry(path, entry.attempt);
-                simulation.log.count("entry_was_there");
-            }
-        }
-        Disturbance::RemoveQueue { queue } => {
-            let path = &queues()[usize::try_from(queue).expect("small")];
-            for entry in service.entries(path) {
-                service.remove_entry(path, entry.attempt);
-            }
-        }
-        Disturbance::LoseData => {
-            simulation.data_lost.store(true, Ordering::Relaxed);
-            service.restart_without_data();
-        }
-        Disturbance::Unrelayed { time } => {
-            simulation.exclusion.allow_early_expiry();
-            service.relay_renewals(false);
-            after(time, move || service.relay_renewals(true));
-        }
-    }
-}
-
-fn pause(simulation: &Arc<Simulation>, incarnation: &Arc<Incarnation>, time: Millis) {
-    if incarnation.is_dead() {
-        return;
-    }
-    if incarnation.pause_control.is_running() {
-        simulation.recorder.record(EventKind::Paused { whom: incarnation.name.to_string() });
-    }
-    incarnation.pause_control.pause();
-    let (simulation, incarnation) = (Arc::clone(simulation), Arc::clone(incarnation));
-    after(time, move || resume(&simulation, &incarnation));
-}
-
-/// Ends one of the process's pauses.
-fn resume(simulation: &Simulation, incarnation: &Incarnation) {
-    incarnation.resumed(simulation.clock.now());
-    incarnation.pause_control.resume();
-    if incarnation.pause_control.is_running() {
-        simulation.log.record(format_args!("{} resumes", incarnation.name));
-        simulation.recorder.record(EventKind::Resumed { whom: incarnation.name.to_string() });
-    }
-}
-
-fn crash(
-    simulation: &Arc<Simulation>,
-    process: &Arc<Process>,
-    back_after: Millis,
-    wakes_after: Option<Millis>,
-) {
-    let incarnation = process.incarnation();
-    if incarnation.is_dead() {
-        return;
-    }
-    let whom = incarnation.name.to_string();
-    match wakes_after {
-        None => simulation.recorder.record(EventKind::Killed { whom }),
-        Some(_) if incarnation.pause_control.is_running() => {
-            simulation.recorder.record(EventKind::Paused { whom })
-        }
-        Some(_) => {}
-    }
-    incarnation.die();
-    let (simulation, process) = (Arc::clone(simulation), Arc::clone(process));
-    tokio::spawn(async move {
-        sleep(Duration::from_millis(back_after)).await;
-        process.restart(&simulation);
-        let successor = process.incarnation();
-        simulation.log.record(format_args!("{} replaces {}", successor.name, incarnation.name));
-        start_workers(&simulation, &process);
-        let Some(wakes_after) = wakes_after else { return };
-        sleep(Duration::from_millis(wakes_after)).await;
-        resume(&simulation, &incarnation);
-        // The old incarnation was replaced, so it shuts down.
-        let grace = simulation.plan.settings.ttl;
-        shut_down(&simulation, &incarnation, grace, None);
-    });
-}
-
-/// Shuts the coordinator down, and reconnects after `back_after` if set.
-fn shut_down(
-    simulation: &Arc<Simulation>,
-    incarnation: &Arc<Incarnation>,
-    grace: Millis,
-    back_after: Option<Millis>,
-) {
-    let Some(coordinator) = incarnation.disconnect() else { return };
-    incarnation.shutdowns.fetch_add(1, Ordering::Relaxed);
-    let (simulation, incarnation) = (Arc::clone(simulation), Arc::clone(incarnation));
-    let gate = incarnation.pause_control.poll_hook();
-    tokio::spawn(gate.wrap(async move {
-        let done = coordinator.shutdown(Duration::from_millis(grace)).await;
-        simulation.log.record(format_args!("{} has shut down: {done:?}", incarnation.name));
-        simulation.log.count(if done.is_ok() { "shut_down_in_time" } else { "shut_down_late" });
-        drop(coordinator);
-        if let Some(back_after) = back_after {
-            sleep(Duration::from_millis(back_after)).await;
-            incarnation.connect(&simulation);
-        }
-    }));
-}
-
 /// Returns the longest allowed time without progress. The bound covers a dead process's TTL with
 /// leader extensions, a hold, and request timeouts.
 fn bound(simulation: &Simulation) -> Duration {
@@ -324,7 +164,7 @@ fn bound(simulation: &Simulation) -> Duration {
     Duration::from_millis(longest_step.unwrap_or(0) + settings.ttl * 8 + settings.request_timeout * 4 + 5000)
 }
 
-async fn finish(simulation: &Arc<Simulation>, processes: &[Arc<Process>]) {
+async fn finish(simulation: &Arc<Simulation>, processes: &[Arc<Process>], convergence: JoinHandle<()>) {
     simulation.log.record(format_args!("all is healed"));
     simulation.calls.heal();
     let busy = || processes.iter().flat_map(|process| process.busy()).collect::<Vec<_>>();
@@ -342,6 +182,8 @@ async fn finish(simulation: &Arc<Simulation>, processes: &[Arc<Process>]) {
     // The last pauses and cuts end by themselves.
     sleep(bound(simulation)).await;
     simulation.recorder.record(EventKind::Healed { id: 0 });
+    // Saves time: no hold and no wait is left.
+    convergence.abort();
     // An entry left now would last as long as its session.
     for path in &queues() {
         let left: Vec<_> = simulation.service.entries(path).iter().map(|entry| entry.attempt).collect();

@@ -1,4 +1,4 @@
-//! The shared state of a run, and the injection of call faults.
+//! The shared state of a run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,15 +8,19 @@ use std::time::Duration;
 use leasehold_core::sync::Mutex;
 use leasehold_core::{Clock, FencingToken, KeyPath, Kind, LockBackend, Namespace};
 use leasehold_history::{EventKind, Recorder};
-use leasehold_memory::{EntryEvent, EntryEventKind, Fault, MemoryService, Operation, RemovalReason};
+use leasehold_memory::{EntryEvent, EntryEventKind, MemoryService, Operation, RemovalReason};
 use tokio::sync::watch;
 
-use crate::calls::{self, CallFault};
+use crate::convergence::ConvergenceChecker;
 use crate::hold_ends::HoldEnds;
+use crate::injector::{CallFaultInjector, session_of};
+use crate::ledger::Ledger;
 use crate::log::Log;
 use crate::mutual_exclusion::ExclusionChecker;
+use crate::outages::Outages;
 use crate::plan::Plan;
 use crate::resource::Resource;
+use crate::restore::Restores;
 
 /// The names of the mutexes.
 pub(crate) const MUTEXES: [&str; 2] = ["m0", "m1"];
@@ -29,7 +33,13 @@ pub(crate) struct Simulation {
     pub(crate) log: Arc<Log>,
     pub(crate) recorder: Recorder,
     pub(crate) exclusion: Arc<ExclusionChecker>,
+    pub(crate) convergence: Arc<ConvergenceChecker>,
     pub(crate) hold_ends: Arc<HoldEnds>,
+    pub(crate) ledger: Arc<Ledger>,
+    pub(crate) outages: Arc<Outages>,
+    pub(crate) restores: Arc<Mutex<Restores>>,
+    /// The incarnations that get no notifications.
+    pub(crate) without_notifications: Mutex<BTreeSet<Arc<str>>>,
     resources: BTreeMap<String, Arc<Resource>>,
     pub(crate) calls: Arc<CallFaultInjector>,
     /// Incremented whenever a worker makes progress.
@@ -60,13 +70,19 @@ impl Simulation {
         let ttl = Duration::from_millis(plan.settings.ttl);
         let exclusion = Arc::new(ExclusionChecker::new(clock.clone(), plan.breaks_locks(), ttl));
         let hold_ends = HoldEnds::new(Arc::clone(&log));
-        let calls = Arc::new(CallFaultInjector::new(&plan, &log));
+        let (convergence, ledger) = (Arc::<ConvergenceChecker>::default(), Arc::<Ledger>::default());
+        let (outages, restores) = (Arc::new(Outages::new(clock.clone())), Arc::default());
+        let calls = Arc::new(CallFaultInjector::new(&plan, &log, &clock, &outages, &restores));
         let fenced = plan.settings.fenced;
         let resources =
             queues().into_iter().map(|path| (path.to_string(), Arc::new(Resource::new(fenced)))).collect();
         service.on_call({
             let (calls, exclusion) = (Arc::clone(&calls), Arc::clone(&exclusion));
+            let (convergence, breaks) = (Arc::clone(&convergence), plan.breaks_locks());
             move |call| {
+                if let Some(session) = session_of(call) {
+                    convergence.called(call, session, breaks);
+                }
                 if let (Operation::Renew, Some(session)) = (call.operation, &call.session) {
                     exclusion.renews(session);
                 }
@@ -77,12 +93,18 @@ impl Simulation {
             let (log, exclusion, tap) =
                 (Arc::clone(&log), Arc::clone(&exclusion), recorder.process("service"));
             let (calls, hold_ends) = (Arc::clone(&calls), Arc::clone(&hold_ends));
+            let (convergence, ledger) = (Arc::clone(&convergence), Arc::clone(&ledger));
             move |change| {
                 hold_ends.record_ended();
                 calls.applied(change);
                 log.record(format_args!("{} {} {:?}", change.path, change.attempt, change.kind));
-                exclusion.changed(change, &log);
-                tap.record(as_event(change));
+                convergence.changed(change);
+                let mut change = change.clone();
+                let is_in_history = ledger.record(&mut change, &log);
+                exclusion.changed(&change, &log);
+                if is_in_history {
+                    tap.record(as_event(&change));
+                }
             }
         });
         Arc::new(Self {
@@ -92,7 +114,12 @@ impl Simulation {
             log,
             recorder,
             exclusion,
+            convergence,
             hold_ends,
+            ledger,
+            outages,
+            restores,
+            without_notifications: Mutex::default(),
             resources,
             calls,
             progress: watch::Sender::new(0),
@@ -113,6 +140,11 @@ impl Simulation {
 
     pub(crate) fn resources(&self) -> &BTreeMap<String, Arc<Resource>> {
         &self.resources
+    }
+
+    /// Returns `true` if the service has lost a write to the registers of this recipe.
+    pub(crate) fn is_forgotten(&self, kind: Kind, name: &str) -> bool {
+        self.data_lost.load(Ordering::Relaxed) || self.restores.lock().is_reverted(&path(kind, name))
     }
 
     pub(crate) fn tallies(&self) -> std::sync::MutexGuard<'_, Tallies> {
@@ -149,6 +181,11 @@ pub(crate) fn path(kind: Kind, name: &str) -> KeyPath {
     KeyPath::new(&Namespace::default(), kind, name).expect("a sound name")
 }
 
+/// Returns `true` if `queue` belongs to a recipe of this kind.
+pub(crate) fn is_of_kind(queue: &KeyPath, kind: Kind) -> bool {
+    queue.as_str().starts_with(&KeyPath::prefix(&Namespace::default(), kind))
+}
+
 /// Returns the queues used by locks and disturbances.
 pub(crate) fn queues() -> [KeyPath; 8] {
     [
@@ -180,90 +217,5 @@ fn as_event(change: &EntryEvent) -> EventKind {
             },
         },
         _ => unreachable!("there are no other changes"),
-    }
-}
-
-/// The source of each call's fault.
-pub(crate) struct CallFaultInjector {
-    plan: Arc<Plan>,
-    log: Arc<Log>,
-    healed: AtomicBool,
-    state: Mutex<InjectorState>,
-}
-
-#[derive(Default)]
-struct InjectorState {
-    /// Sessions that get a refusal at their next read.
-    compacted: BTreeSet<String>,
-    /// Attempts with a lost `enqueue` reply.
-    unanswered: BTreeSet<String>,
-    /// The numbers of the calls with a fault.
-    faulty: BTreeSet<u64>,
-}
-
-impl CallFaultInjector {
-    fn new(plan: &Arc<Plan>, log: &Arc<Log>) -> Self {
-        let (plan, log) = (Arc::clone(plan), Arc::clone(log));
-        Self { plan, log, healed: AtomicBool::new(false), state: Mutex::default() }
-    }
-
-    /// Stops injecting faults.
-    pub(crate) fn heal(&self) {
-        self.healed.store(true, Ordering::Relaxed);
-    }
-
-    pub(crate) fn faulty(&self) -> BTreeSet<u64> {
-        self.state.lock().faulty.clone()
-    }
-
-    /// Counts entries that were created despite a lost reply.
-    fn applied(&self, change: &EntryEvent) {
-        let mut state = self.state.lock();
-        if matches!(change.kind, EntryEventKind::Created { .. })
-            && state.unanswered.remove(&change.attempt.to_string())
-        {
-            self.log.count("created_unanswered");
-        }
-    }
-
-    fn decide(&self, call: &leasehold_memory::Call) -> Fault {
-        let fault = self.fault(call);
-        self.log.record(format_args!(
-            "call {} {} session {} {} {}{}",
-            call.nth,
-            call.operation,
-            call.session.as_deref().unwrap_or("-"),
-            call.path.as_ref().map_or("-", KeyPath::as_str),
-            call.attempt.map(|attempt| attempt.to_string()).unwrap_or_default(),
-            fault.map(|(kind, fault)| format!(" {} {fault:?}", kind.name())).unwrap_or_default(),
-        ));
-        self.log.count("calls");
-        fault.map_or(Fault::None, |(_, fault)| fault)
-    }
-
-    fn fault(&self, call: &leasehold_memory::Call) -> Option<(CallFault, Fault)> {
-        if self.healed.load(Ordering::Relaxed) {
-            return None;
-        }
-        let mut state = self.state.lock();
-        if call.operation == Operation::Contenders
-            && call.session.as_ref().is_some_and(|session| state.compacted.remove(session))
-        {
-            self.log.count("compacted_look");
-            return Some((CallFault::Compacted, Fault::Refuse));
-        }
-        let plan = &self.plan;
-        let (kind, fault) = calls::draw(&plan.calls, &plan.settings, plan.seed, call.nth, call.operation)?;
-        state.faulty.insert(call.nth);
-        if let (CallFault::Compacted, Some(session)) = (kind, &call.session) {
-            state.compacted.insert(session.clone());
-        }
-        if let (CallFault::ReplyLost, Operation::Enqueue, Some(attempt)) =
-            (kind, call.operation, &call.attempt)
-        {
-            state.unanswered.insert(attempt.to_string());
-        }
-        self.log.fault(kind.name());
-        Some((kind, fault))
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use leasehold_core::Kind;
 use leasehold_history::{
     Call, Checker, Event, EventKind, History, OpId, Outcome, RemovalCause, ViolationKind,
 };
@@ -10,6 +11,7 @@ use leasehold_history::{
 use crate::disturbance::Disturbance;
 use crate::log::{Counts, Violation};
 use crate::plan::Plan;
+use crate::simulation::Simulation;
 
 pub(crate) struct Verdict {
     pub(crate) violations: Vec<Violation>,
@@ -22,8 +24,8 @@ pub(crate) struct Verdict {
 ///
 /// [`ExclusionChecker`](crate::mutual_exclusion::ExclusionChecker) also checks for overlapping
 /// holds during the run, using each holder's knowledge at the time.
-pub(crate) fn judge(plan: &Plan, events: &[Event]) -> Verdict {
-    let mut events = events.to_vec();
+pub(crate) fn judge(simulation: &Simulation, events: &[Event]) -> Verdict {
+    let (plan, mut events) = (&simulation.plan, events.to_vec());
     if plan.breaks_locks() {
         for removal in Holds::of(&events).broken_by_own_process() {
             if let EventKind::EntryRemoved { why, .. } = &mut events[removal].kind {
@@ -35,10 +37,17 @@ pub(crate) fn judge(plan: &Plan, events: &[Event]) -> Verdict {
     // A disconnected holder detects a removal only at its own deadline.
     let grace = Duration::from_millis(2000 + settings.ttl.max(settings.request_timeout * 2));
     let checker = Checker::new().grace(grace).also_documented("try", "Lost");
-    let late = Holds::of(&events).granted_after_expiring();
+    let holds = Holds::of(&events);
+    let late = holds.granted_after_expiring();
+    // The promise R1 limits the time of these holds, so the checker's grace need not.
+    let displaced = holds.grants_where(|_, (_, serial)| simulation.ledger.is_displaced(serial));
+    let unnotified = holds.grants_where(|process, entry| {
+        let is_forced = holds.removed.get(&entry).is_some_and(|(_, why)| *why == RemovalCause::Forced);
+        is_forced && simulation.without_notifications.lock().contains(process)
+    });
     let report = checker.check(&History::new(events));
     let lies = has_scheduled_fault(plan, |what| matches!(what, Disturbance::Unrelayed { .. }));
-    let forgets = has_scheduled_fault(plan, |what| *what == Disturbance::LoseData);
+    let forgets = simulation.is_forgotten(Kind::Register, "r");
     let excuse = |violation: &leasehold_history::Violation| match violation.kind {
         // Too many possible orders to search.
         ViolationKind::Undecided => Some("undecided"),
@@ -51,6 +60,9 @@ pub(crate) fn judge(plan: &Plan, events: &[Event]) -> Verdict {
             Some("excused_by_a_lie")
         }
         ViolationKind::NotLinearizable if forgets => Some("excused_by_lost_data"),
+        _ if is_caused_by(violation, &displaced) => Some("excused_by_lost_data"),
+        ViolationKind::Overtaken | ViolationKind::TryOvertook => None,
+        _ if is_caused_by(violation, &unnotified) => Some("excused_by_lost_notifications"),
         _ => None,
     };
     let mut counts = Counts::from([
@@ -71,6 +83,22 @@ pub(crate) fn judge(plan: &Plan, events: &[Event]) -> Verdict {
     Verdict { violations, counts }
 }
 
+/// Returns `true` if a violation is the effect of one of `grants` having no entry.
+fn is_caused_by(violation: &leasehold_history::Violation, grants: &BTreeSet<usize>) -> bool {
+    let is_grant =
+        |event: &Event| matches!(event.kind, EventKind::Ok { outcome: Outcome::Granted { .. }, .. });
+    let mut involved = violation.events.iter().filter(|(_, event)| is_grant(event)).map(|(index, _)| index);
+    match violation.kind {
+        ViolationKind::TwoHolders => involved.any(|grant| grants.contains(grant)),
+        // Only the last grant is at fault.
+        ViolationKind::GrantedWithoutEntry
+        | ViolationKind::TokenNotRising
+        | ViolationKind::Overtaken
+        | ViolationKind::TryOvertook => involved.next_back().is_some_and(|grant| grants.contains(grant)),
+        _ => false,
+    }
+}
+
 pub(crate) fn has_scheduled_fault(plan: &Plan, is: impl Fn(&Disturbance) -> bool) -> bool {
     plan.scheduled_faults.iter().any(|scheduled| is(&scheduled.disturbance))
 }
@@ -83,6 +111,8 @@ struct Holds<'a> {
     /// The event index of each grant, by queue and order. `told` has the index of its end.
     granted: BTreeMap<(&'a str, u64), usize>,
     told: BTreeMap<(&'a str, u64), usize>,
+    /// The event index, process, queue and order of every grant.
+    grants: Vec<(usize, &'a str, (&'a str, u64))>,
     /// The removals of entries.
     removed: BTreeMap<(&'a str, u64), (usize, RemovalCause)>,
 }
@@ -100,6 +130,7 @@ impl<'a> Holds<'a> {
                     let Some(lock) = asked.get(&(process, *op)) else { continue };
                     holds.of.insert((process, *op), (lock, token.order()));
                     holds.granted.entry((lock, token.order())).or_insert(index);
+                    holds.grants.push((index, process, (lock, token.order())));
                     // The next turn of a cohort: the entry has a holder again.
                     holds.told.remove(&(*lock, token.order()));
                 }
@@ -118,6 +149,12 @@ impl<'a> Holds<'a> {
             }
         }
         holds
+    }
+
+    /// Returns the grants that meet a condition on the process and the entry.
+    fn grants_where(&self, is_wanted: impl Fn(&str, (&'a str, u64)) -> bool) -> BTreeSet<usize> {
+        let wanted = self.grants.iter().filter(|(_, process, entry)| is_wanted(process, *entry));
+        wanted.map(|(index, ..)| *index).collect()
     }
 
     /// Returns the grants that returned after their entry expired.

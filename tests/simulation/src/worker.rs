@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::{Coordinator, ErrorKind, Held, Kind, Mode, Recipe, RwLockWriteGuard};
+use leasehold_core::{Coordinator, ErrorKind, FencingToken, Held, Kind, Mode, Recipe, RwLockWriteGuard};
 use leasehold_history::{CANCELLED, Call, LockTarget, Outcome, acquiring};
 use tokio::time::{sleep, timeout};
 
+use crate::convergence::Wait;
 use crate::process::{Connected, Incarnation, Process};
 use crate::simulation::{MUTEXES, Simulation, path};
 use crate::step::{AcquireStyle, HoldPlan, Step};
@@ -22,6 +23,18 @@ pub(crate) struct Actor {
     /// The worker's number in the plan. `index` is its number within the process.
     pub(crate) number: usize,
     pub(crate) index: usize,
+}
+
+/// Starts the workers of the current incarnation.
+pub(crate) fn start_workers(simulation: &Arc<Simulation>, process: &Arc<Process>) {
+    let incarnation = process.incarnation();
+    let of_process = |(_, worker): &(usize, &crate::plan::WorkerPlan)| worker.process == process.number;
+    for (index, (number, _)) in simulation.plan.workers.iter().enumerate().filter(of_process).enumerate() {
+        let (simulation, process, incarnation) =
+            (Arc::clone(simulation), Arc::clone(process), Arc::clone(&incarnation));
+        let gate = incarnation.pause_control.poll_hook();
+        tokio::spawn(gate.wrap(Actor { simulation, process, incarnation, number, index }.run()));
+    }
 }
 
 impl Actor {
@@ -125,7 +138,7 @@ impl Actor {
             return self.end((op, guard), &target, hold.end).await;
         }
         // Readers may be granted as soon as the request is sent.
-        self.simulation.exclusion.downgraded(&target.path, &held);
+        self.simulation.exclusion.downgraded(&target.path, self.simulation.ledger.token(&held));
         target.mode = Mode::Shared;
         match self.recorder().downgrade(op, guard).await {
             Ok(guard) => {
@@ -193,15 +206,21 @@ impl Actor {
             Ok(states) => states,
             Err(error) => return self.check_error(&error, &[]),
         };
-        let mut highest = None;
+        let (path, mut last) = (path(Kind::Election, "e"), None);
         let watched = async {
+            let mut _wait = self.waits(Wait::Leader { path: path.clone(), shown: None });
             while let Some(leader) = states.next().await {
                 let token = leader.map(|leader| leader.fencing_token());
                 self.log(format_args!("sees leader {token:?}"));
-                if token.is_some() && token < highest {
-                    self.violated("S3", format_args!("leader {token:?} was shown after {highest:?}"));
+                _wait =
+                    self.waits(Wait::Leader { path: path.clone(), shown: token.map(FencingToken::order) });
+                let Some(token) = token else { continue };
+                if let Some(before) = last.replace(token)
+                    && token < before
+                    && !self.simulation.ledger.is_order_set_back(&path, before.order(), token.order())
+                {
+                    self.violated("S3", format_args!("leader {token:?} was shown after {before:?}"));
                 }
-                highest = highest.max(token);
             }
         };
         let _ = timeout(Duration::from_millis(time), watched).await;

@@ -285,6 +285,12 @@ impl Held {
         self.state.token
     }
 
+    /// Returns the attempt of the hold's entry. For the simulation, in which tokens can repeat.
+    #[doc(hidden)]
+    pub fn attempt(&self) -> AttemptId {
+        self.state.entry().1
+    }
+
     /// Returns `true` if the lock is still held, according to the local deadline.
     ///
     /// The result becomes `false` before the service can reassign the lock, on two conditions. This
