@@ -6,8 +6,10 @@ use async_trait::async_trait;
 
 use super::round::{Round, RoundPhase};
 use crate::client::requests::Condition;
-use crate::contract::backend::{HeldEntry, Queue, RegisterWrite, RegisterWriteOutcome, WatchTarget};
-use crate::contract::backend_error::BackendError;
+use crate::contract::backend::{
+    HeldEntry, Queue, RegisterWrite, RegisterWriteOutcome, UpdateEntry, WatchTarget,
+};
+use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::contenders::{AttemptId, Mode};
 use crate::contract::key_path::KeyPath;
 use crate::engine::LiveSession;
@@ -248,6 +250,18 @@ impl Leave {
         );
         parties.iter().any(|party| !snapshot.contains(*party) && !self.left.contains(party))
     }
+
+    /// Publishes the leaving mode again. Returns `false` if the party's entry no longer exists.
+    async fn publish_again(&self, queue: &dyn Queue) -> Result<bool, BackendError> {
+        let (attempt, mode) = (self.view.entry.attempt, leaving_mode(self.view.parties));
+        let Some(entry) = queue.entry(attempt).await? else { return Ok(false) };
+        let update = UpdateEntry { attempt, mode, value: entry.value, if_version: Some(entry.version) };
+        match queue.update_entry(update).await {
+            Ok(_) => Ok(true),
+            Err(error) if error.kind() == BackendErrorKind::NoEntry => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
 }
 
 #[async_trait]
@@ -262,6 +276,12 @@ impl Condition for Leave {
         }
         let queue = live.session.queue(&self.view.entry.queue);
         let snapshot = PartySnapshot::read_cached(&*queue).await?;
+        if snapshot.with_mode(entering_mode(self.view.parties)).any(|party| party == self.view.entry.attempt)
+        {
+            // A read is at least as new as the session's own write, so the service forgot the flag.
+            let exists = self.publish_again(&*queue).await?;
+            return Ok((!exists).then_some(Err(BarrierFailure::Lost)));
+        }
         let mut peer_lost = self.record_departures(&snapshot);
         if peer_lost {
             // The replica may lag. A fresh read is newer than the register, so a party missing

@@ -30,7 +30,8 @@
 //!
 //! 1. Publish the leaving flag in the entry.
 //! 2. Read the round. `done` and `broken` are results.
-//! 3. Read the queue and remember the parties with the flag.
+//! 3. Read the queue and remember the parties with the flag. If a failover lost this party's flag,
+//!    publish the flag again and go to step 2.
 //! 4. If all have the flag, write `done`.
 //! 5. If a party is missing and was never seen with the flag, confirm with a fresh read and write
 //!    `broken`.
