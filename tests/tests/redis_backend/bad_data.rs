@@ -139,6 +139,8 @@ async fn a_register_that_was_deleted_by_hand_is_missed_and_its_versions_go_on() 
         tokio::time::sleep(Duration::from_millis(100)).await;
         let key = server.keys("*:register:registers/*").await.remove(0);
         server.command(&["DEL", &key]).await;
+        // Redis publishes nothing. A coordinator reloads three times per TTL.
+        session.reload_register(&path).await;
     });
     changed.unwrap();
     assert_eq!(session.read(&register("r")).await.unwrap(), None);

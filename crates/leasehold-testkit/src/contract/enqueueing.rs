@@ -58,7 +58,7 @@ pub(super) async fn orders_grow_across_removals_and_session_ends(fixture: Fixtur
         last = order;
         match round % 4 {
             0 => drop(client.withdraw(attempt).await),
-            1 => fixture.service.remove_queue(&fixture.path("q")).await,
+            1 => client.remove_queue(&fixture, &fixture.path("q")).await,
             2 => {
                 client.session.close().await;
                 client = fixture.client().await;

@@ -68,14 +68,14 @@ pub(super) async fn an_entry_deleted_by_hand_is_noticed(fixture: Fixture) {
     futures::join!(
         client.wait_until_deleted(first),
         client.wait_until_deleted(second),
-        fixture.service.remove_queue(&path)
+        client.remove_queue(&fixture, &path)
     );
     assert_eq!(client.attempts().await, []);
     assert_eq!(client.withdraw(first).await, WithdrawOutcome::NotFound);
     assert!(client.session.liveness().is_alive());
     let third = new_attempt();
     assert!(client.enqueue_exclusive(third).await > order, "orders grow after the queue is removed");
-    futures::join!(client.wait_until_deleted(third), fixture.service.remove_queue(&path));
+    futures::join!(client.wait_until_deleted(third), client.remove_queue(&fixture, &path));
 }
 
 pub(super) async fn a_restart_loses_nothing(fixture: Fixture) {

@@ -139,6 +139,13 @@ impl QueueClient {
         }
     }
 
+    /// Deletes the queue as an administrator would. The service need not report this, so the client
+    /// reloads, as the engine does.
+    pub(super) async fn remove_queue(&self, fixture: &Fixture, path: &KeyPath) {
+        fixture.service.remove_queue(path).await;
+        soon("the queue is reloaded", self.queue.reload()).await;
+    }
+
     pub(super) async fn try_contenders(&self) -> Result<Contenders, BackendError> {
         let mut looks = Vec::new();
         // The boxed `soon` is not `Send`, and spawned waiters call this method too.

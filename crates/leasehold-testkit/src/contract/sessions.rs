@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use leasehold_core::{
-    BackendError, BackendErrorKind, Contenders, EnqueueStatus, Kind, Liveness, LossReason, Mode, Session,
-    SessionOptions, UpdateEntry, WatchTarget,
+    BackendError, BackendErrorKind, Contenders, EnqueueStatus, Kind, Liveness, LossReason, Mode, OwnEntry,
+    Session, SessionOptions, UpdateEntry, WatchTarget,
 };
 use tokio::time::{Instant, sleep};
 
@@ -241,4 +241,23 @@ pub(super) async fn every_operation_ends_in_time(fixture: Fixture) {
     assert!(start.elapsed() <= limit, "close took {:?}", start.elapsed());
     fixture.service.heal().await;
     fixture.wait_until_no_keys_of(attempt).await;
+}
+
+pub(super) async fn own_entries_lists_the_entries_of_the_session(fixture: Fixture) {
+    let (client, other) = (fixture.client().await, fixture.client().await);
+    let mut expected = Vec::new();
+    for (kind, name) in Kind::QUEUES.into_iter().zip(["a/b", "é !", "..", "%2F"].into_iter().cycle()) {
+        let queue = fixture.path_of(kind, name);
+        let own = QueueClient::new(client.session.clone(), &queue);
+        let (kept, withdrawn) = (own.enqueue_new().await, own.enqueue_new().await);
+        QueueClient::new(other.session.clone(), &queue).enqueue_new().await;
+        own.queue.withdraw(withdrawn, EnqueueStatus::Unknown).await.expect("withdrawn");
+        expected.push(OwnEntry { queue, attempt: kept });
+    }
+    let removed = expected.remove(0);
+    fixture.service.remove_queue(&removed.queue).await;
+    client.session.write(&fixture.register("r"), write("v", None)).await.expect("written");
+    let mut listed = client.session.own_entries().await.expect("listed");
+    listed.sort_by_key(|entry| entry.attempt);
+    assert_eq!(listed, expected);
 }
