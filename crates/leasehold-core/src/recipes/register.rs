@@ -286,7 +286,8 @@ impl<T> Register<T> {
     /// # Cancel safety
     /// Dropping the future has no effect.
     pub async fn changed(&self, version: u64) -> Result<Option<VersionedValue<T>>, Error> {
-        self.wait_for_other_version("changed", Some(version)).await
+        let differs = move |now: Option<&VersionedValue>| now.map_or(0, |now| now.version) != version;
+        Ok(self.wait_until("changed", differs).await?.1)
     }
 
     /// Returns a stream of the current value, then the value after each change.
@@ -303,32 +304,29 @@ impl<T> Register<T> {
         T: Send + 'static,
     {
         let register = self.clone();
-        futures_util::stream::unfold(Some((register, None)), |state| async {
+        futures_util::stream::unfold(Some((register, None::<Option<VersionedValue>>)), |state| async {
             let (register, seen) = state?;
-            let value = register.wait_for_other_version("watch", seen).await;
-            let next = match &value {
-                Ok(value) => Some((register, Some(value.as_ref().map_or(0, |value| value.version)))),
-                Err(_) => None,
-            };
-            Some((value, next))
+            // After a restore, a version can name another value. So compare the whole content.
+            let differs = move |now: Option<&VersionedValue>| seen.as_ref().map(Option::as_ref) != Some(now);
+            Some(match register.wait_until("watch", differs).await {
+                Ok((stored, value)) => (Ok(value), Some((register, Some(stored)))),
+                Err(error) => (Err(error), None),
+            })
         })
     }
 
-    /// Waits until the version differs from `version`. With `None`, returns the first read.
-    async fn wait_for_other_version(
+    /// Waits until `accepts` the stored content. Returns this content and its decoded value.
+    async fn wait_until(
         &self,
         operation: &'static str,
-        version: Option<u64>,
-    ) -> Result<Option<VersionedValue<T>>, Error> {
+        accepts: impl Fn(Option<&VersionedValue>) -> bool + Send + 'static,
+    ) -> Result<(Option<VersionedValue>, Option<VersionedValue<T>>), Error> {
         let path = self.resource.path(operation)?;
-        let record = self.resource.wait_for_register(operation, &path, move |register| {
-            let present = register.map_or(0, |register| register.version);
-            (Some(present) != version).then(|| RegisterRecord::decode(register))
-        });
-        match record.await? {
-            Some(record) => self.decoded(operation, &record),
-            None => Err(self.resource.corrupt_register(operation)),
-        }
+        let check = move |now: Option<&VersionedValue>| accepts(now).then(|| now.cloned());
+        let stored = self.resource.wait_for_register(operation, &path, check).await?;
+        let record = RegisterRecord::decode(stored.as_ref());
+        let record = record.ok_or_else(|| self.resource.corrupt_register(operation))?;
+        Ok((stored, self.decoded(operation, &record)?))
     }
 
     async fn put(&self, operation: &'static str, value: T, held: Option<&Held>) -> Result<u64, Error> {

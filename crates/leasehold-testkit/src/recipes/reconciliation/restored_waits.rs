@@ -3,10 +3,12 @@
 use std::pin::pin;
 use std::sync::Arc;
 
+use leasehold_core::ErrorKind;
+
 use super::scenario::{Scenario, run_scenarios};
 use super::{NAME, expect_entry_removed, wait_for_leader, wait_for_members};
 use crate::contract::TestService;
-use crate::fixture::{Fixture, granted, joined, next_matching, spawn};
+use crate::fixture::{Fixture, granted, joined, next_matching, retry_on, spawn};
 use crate::recipes::common::{spawn_lock, spawn_read};
 
 pub(super) async fn waits_after_a_restore(service: Arc<dyn TestService>) {
@@ -17,6 +19,7 @@ pub(super) async fn waits_after_a_restore(service: Arc<dyn TestService>) {
             a_forgotten_waiter_enqueues_again,
             a_forgotten_reader_enqueues_again,
             a_register_watch_shows_the_older_value,
+            a_register_watch_shows_a_new_value_with_a_repeated_version,
             a_forgotten_barrier_is_open,
             a_latch_is_open_after_a_forgotten_reset,
             an_observer_sees_the_older_proclamation,
@@ -49,6 +52,23 @@ async fn a_forgotten_reader_enqueues_again(scenario: &Scenario) {
     assert!(writer.is_held() && !waiting.is_finished(), "the reader still waits for the writer");
     drop(writer);
     drop(granted("the reader gets the free lock", waiting).await);
+}
+
+/// The version repeats on a service that counts the writes of each register.
+async fn a_register_watch_shows_a_new_value_with_a_repeated_version(scenario: &Scenario) {
+    let register = scenario.node().await.register(NAME);
+    let mut watch = pin!(register.watch());
+    register.write("old").await.expect("written");
+    scenario.back_up().await;
+    register.write("forgotten").await.expect("written");
+    let _ = next_matching(&mut watch, "the first value", |_| true).await;
+    scenario.restore().await;
+    let retried = [ErrorKind::Unavailable, ErrorKind::Indeterminate];
+    retry_on(&retried, "the next write", async || register.write("new").await).await;
+    let _ = next_matching(&mut watch, "the new value", |seen| {
+        seen.as_ref().expect("read").as_ref().is_some_and(|seen| seen.value == "new")
+    })
+    .await;
 }
 
 async fn a_register_watch_shows_the_older_value(scenario: &Scenario) {
