@@ -209,3 +209,18 @@ async fn a_lock_is_handed_over_after_an_edit_of_the_expiry_times() {
         soon(waiting).await.unwrap().unwrap().release().await.unwrap();
     }
 }
+
+/// Contenders read only the index, so the lock is free although the entry's hash field remains.
+#[tokio::test]
+async fn a_holder_is_told_if_only_the_index_loses_its_entry() {
+    let server = server().await;
+    let node = coordinator(&server.endpoint(), TTL).await;
+    let index = key("index");
+    for deletion in [&["DEL", &index][..], &["ZREMRANGEBYLEX", &index, "[locks/", "(locks0"]] {
+        let guard = node.mutex("a").lock().await.unwrap();
+        server.command(deletion).await;
+        let written = node.register("r").write_held(&guard, "v").await;
+        assert_eq!(written.unwrap_err().loss_reason(), Some(LossReason::EntryRemoved));
+        assert_eq!(soon(guard.lost()).await, LossReason::EntryRemoved);
+    }
+}

@@ -5,7 +5,7 @@ if entry and not alive(entry.owner) then
     bury(entry.owner)
     entry = nil
 end
-if not entry or entry.queue ~= queue then
+if not entry or entry.queue ~= queue or not is_queued(attempt, entry) then
     -- The entry may have ended with this session.
     local ended = over()
     return ended and { ended } or {}

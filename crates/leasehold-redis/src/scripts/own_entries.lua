@@ -15,7 +15,8 @@ for at, member in ipairs(members) do
 end
 -- An administrator may have deleted an entry but not its members.
 for at, header in ipairs(redis.call('HMGET', entries, unpack(attempts))) do
-    if parse(header) then
+    local entry = parse(header)
+    if entry and is_queued(attempts[at], entry) then
         answer[#answer + 1] = string.sub(members[at], #prefix + 1)
     end
 end

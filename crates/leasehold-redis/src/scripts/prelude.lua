@@ -92,6 +92,11 @@ local function member_of(attempt, entry)
     return entry.queue .. '/' .. entry.order .. '/' .. attempt
 end
 
+-- Returns true if contenders see the entry. An administrator may have deleted only its member.
+local function is_queued(attempt, entry)
+    return redis.call('ZSCORE', index, member_of(attempt, entry)) ~= false
+end
+
 -- Returns the index member that lists the entry under its session.
 local function own_member_of(attempt, entry)
     return '!' .. entry.owner .. '/e/' .. entry.queue .. '/' .. attempt

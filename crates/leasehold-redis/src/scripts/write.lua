@@ -12,7 +12,7 @@ if attempt then
     local entry = read(attempt)
     local matches = entry and entry.queue == queue and entry.order == order
         and (entry.mode == mode or entry.mode == mode .. 'g')
-    if not matches or not alive(entry.owner) then
+    if not matches or not alive(entry.owner) or not is_queued(attempt, entry) then
         return { 'not-held' }
     end
 end
