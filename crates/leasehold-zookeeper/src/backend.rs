@@ -97,7 +97,8 @@ impl ZooKeeperBackend {
     /// Creates a backend from an existing, connected client.
     ///
     /// All sessions share the client's ZooKeeper session, including its timeout and credentials.
-    /// Closing a session deletes its entries and leaves the client's session open.
+    /// Closing a session deletes its entries and leaves the client's session open. If a restored
+    /// backup brings such an entry back, it stays until the client's session ends.
     ///
     /// Opening a session takes about a [tick](ZooKeeperConfig::tick), to prove that the client's
     /// session is alive. Opening fails after the client's session has ended.
