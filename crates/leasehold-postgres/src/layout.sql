@@ -155,7 +155,7 @@ CREATE FUNCTION leasehold.rows(path text, most int) RETURNS text[] LANGUAGE sql 
 $$;
 
 CREATE FUNCTION leasehold.enqueue(sid text, path text, who text, what text, content bytea, only_if_free boolean,
-    OUT outcome text, OUT place bigint, OUT revision bigint, OUT contenders text[]) LANGUAGE plpgsql AS $$
+    OUT outcome text, OUT place bigint, OUT revision bigint, OUT contenders text[], OUT len bigint) LANGUAGE plpgsql AS $$
 DECLARE
     free boolean;
 BEGIN
@@ -187,6 +187,7 @@ BEGIN
         END IF;
         place := nextval('leasehold.revision');
         INSERT INTO leasehold.entries VALUES (path, who, place, place, sid, what, content);
+        SELECT count(*) INTO len FROM leasehold.entries WHERE queue = path;
     END IF;
     outcome := 'placed';
     SELECT last_value INTO revision FROM leasehold.revision;

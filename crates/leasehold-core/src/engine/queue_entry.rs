@@ -105,6 +105,17 @@ impl QueueEntry {
 
     /// Reads the queue and applies the rule.
     pub(crate) async fn evaluate(&self, rule: &dyn GrantRule) -> Result<Decision, BackendError> {
+        match self.evaluate_once(rule).await? {
+            // The cache may have missed the entry, and would also miss the next attempt's.
+            Decision::NotQueued => {
+                self.queue.reload().await;
+                Box::pin(self.evaluate_once(rule)).await
+            }
+            decision => Ok(decision),
+        }
+    }
+
+    async fn evaluate_once(&self, rule: &dyn GrantRule) -> Result<Decision, BackendError> {
         let mut decision = Decision::NotQueued;
         let visit = &mut |contenders: &Contenders| {
             decision = match contenders.get(self.attempt) {

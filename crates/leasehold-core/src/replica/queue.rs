@@ -15,15 +15,21 @@
 //! 4. The revision in [`Contenders`] is local. It follows the service's revision if known, and
 //!    increases with every change of membership or mode, even across a failure or reset. So no two
 //!    states share a revision.
-//! 5. A single lock protects the state. Except for a load, it is held for O(log n) steps, and never
+//! 5. A watch can skip events without a `Resync`, as etcd's gRPC proxy does after a restore. A
+//!    missed entry would let a later entry be granted too early. So the reply to an enqueue and the
+//!    event of the same entry must agree on the length of the queue. If they differ, or if the
+//!    service lacks an entry that the replica shows, the replica is *incomplete*: reads wait, and
+//!    the task loads it again.
+//! 6. A single lock protects the state. Except for a load, it is held for O(log n) steps, and never
 //!    across an await. Waiters register under the lock and are woken after unlocking ([`Waiters`]).
 //!    A dropped future unregisters itself.
 
 use std::collections::HashMap;
 
+use tokio::sync::Notify;
 use tokio::sync::futures::OwnedNotified;
 
-use super::{Registration, Replica, Waiters, WakeList};
+use super::{Registration, Replica, ReplicaSource, ReplicaTask, Waiters, WakeList};
 use crate::contract::backend::{VisitContenders, WatchTarget};
 use crate::contract::backend_error::BackendError;
 use crate::contract::contenders::{AttemptId, Contender, Contenders};
@@ -38,8 +44,12 @@ use crate::util::sync::Mutex;
 /// - [`QueueReplica::require_revision`] after the session's own changes, and with the version of
 ///   each entry it reads.
 /// - [`QueueReplica::remove_entry`] when an entry is found missing.
+/// - [`ReplicaTask::require_len`] after an enqueue.
 #[derive(Debug, Default)]
-pub struct QueueReplica(Mutex<QueueReplicaState>);
+pub struct QueueReplica {
+    state: Mutex<QueueReplicaState>,
+    became_incomplete: Notify,
+}
 
 /// An entry in a snapshot or an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -121,6 +131,10 @@ struct QueueReplicaState {
     loaded_revision: u64,
     revision: u64,
     min_revision: u64,
+    /// The length of the queue when the entry at a position was created, according to the first of
+    /// the event and the reply.
+    lens_at_creation: HashMap<u64, usize>,
+    is_incomplete: bool,
     waiters: Waiters<Topic>,
 }
 
@@ -132,14 +146,26 @@ enum CheckOutcome {
 impl QueueReplica {
     /// Makes later reads wait for `revision`, which must be the revision of a change in this queue.
     pub fn require_revision(&self, revision: u64) {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         state.min_revision = state.min_revision.max(revision);
     }
 
-    /// Removes an entry that the service reported as missing. This is safe without a revision: an
-    /// attempt has at most one entry, so a replica that still shows the entry is stale.
+    /// Removes an entry that the service reported as missing. A replica that still shows the entry
+    /// may have missed further changes, so it is loaded again.
     pub fn remove_entry(&self, attempt: AttemptId) {
-        self.update_and_wake(|state, wake_list| state.remove(attempt, 0, wake_list));
+        self.update_and_wake(|state, wake_list| {
+            state.is_incomplete |= state.contenders.get(attempt).is_some();
+            state.remove(attempt, 0, wake_list);
+        });
+    }
+
+    fn require_len(&self, position: u64, len: usize) {
+        self.update_and_wake(|state, _| {
+            // A snapshot with the entry is complete.
+            if position > state.loaded_revision {
+                state.compare_len(position, len);
+            }
+        });
     }
 
     /// Passes the contenders to `visit`, once the replica has reached the required revision.
@@ -150,7 +176,7 @@ impl QueueReplica {
     /// # Cancel safety
     /// Dropping the future has no effect. `visit` was called if and only if the result is `Ok`.
     pub async fn visit_contenders(&self, visit: VisitContenders<'_>) -> Result<(), BackendError> {
-        let min_revision = self.0.lock().min_revision;
+        let min_revision = self.state.lock().min_revision;
         self.wait_until(min_revision, |state| {
             visit(&state.contenders);
             CheckOutcome::Done
@@ -166,7 +192,7 @@ impl QueueReplica {
     /// # Cancel safety
     /// Dropping the future leaves nothing behind.
     pub async fn changed(&self, target: WatchTarget) -> Result<(), BackendError> {
-        let min_revision = self.0.lock().min_revision;
+        let min_revision = self.state.lock().min_revision;
         self.wait_until(min_revision, |state| match target {
             WatchTarget::Entry { attempt, mode, version } => match state.contenders.get(attempt) {
                 Some(entry)
@@ -196,11 +222,13 @@ impl QueueReplica {
         tokio::task::coop::consume_budget().await;
         loop {
             let (_registered, changed) = {
-                let mut state = self.0.lock();
+                let mut state = self.state.lock();
                 min_revision = min_revision.min(state.min_revision);
                 let step = match &state.phase {
                     SyncPhase::Failed(failure) => return Err(failure.duplicate()),
-                    SyncPhase::Synced if state.revision >= min_revision => check(&state),
+                    SyncPhase::Synced if state.revision >= min_revision && !state.is_incomplete => {
+                        check(&state)
+                    }
                     SyncPhase::Synced | SyncPhase::Opening => {
                         CheckOutcome::Wait(Topic::Revision(min_revision))
                     }
@@ -226,8 +254,28 @@ impl QueueReplica {
     /// Changes the state, then wakes the affected waiters outside the lock.
     fn update_and_wake(&self, change: impl FnOnce(&mut QueueReplicaState, &mut WakeList)) {
         let mut wake_list = WakeList::default();
-        change(&mut self.0.lock(), &mut wake_list);
+        let is_incomplete = {
+            let mut state = self.state.lock();
+            change(&mut state, &mut wake_list);
+            state.is_incomplete
+        };
+        if is_incomplete {
+            self.became_incomplete.notify_one();
+        }
         wake_list.wake();
+    }
+}
+
+impl<S: ReplicaSource<Replica = QueueReplica>> ReplicaTask<S> {
+    /// Reports that an enqueue created the entry at `position`, and that the queue then had `len`
+    /// entries. A replica that has seen another length has missed an event, and is loaded again.
+    ///
+    /// Call this before the enqueue returns, and only for a replica of the whole queue. `len` may
+    /// include foreign data, at the cost of a load.
+    pub fn require_len(&self, position: u64, len: usize) {
+        if self.is_running() {
+            self.replica().require_len(position, len);
+        }
     }
 }
 
@@ -239,7 +287,7 @@ struct RegistrationGuard<'a> {
 
 impl Drop for RegistrationGuard<'_> {
     fn drop(&mut self) {
-        self.replica.0.lock().waiters.unregister(&self.registration);
+        self.replica.state.lock().waiters.unregister(&self.registration);
     }
 }
 
@@ -251,7 +299,13 @@ impl QueueReplicaState {
         }
         self.revision = self.revision.max(revision);
         match change {
-            EntryChange::Put(listed) => self.put(listed, wake_list),
+            EntryChange::Put(listed) => {
+                let is_new = self.contenders.get(listed.contender.attempt).is_none();
+                self.put(listed, wake_list);
+                if is_new {
+                    self.compare_len(listed.contender.position, self.contenders.len());
+                }
+            }
             EntryChange::Removed { attempt, revision } => self.remove(attempt, revision, wake_list),
             EntryChange::Predecessor { of, ahead, revision } => {
                 let from = ahead.map_or(0, |listed| listed.contender.position);
@@ -271,6 +325,11 @@ impl QueueReplicaState {
         }
     }
 
+    /// Records the first report of a length, and compares the second with it.
+    fn compare_len(&mut self, position: u64, len: usize) {
+        self.is_incomplete |= *self.lens_at_creation.entry(position).or_insert(len) != len;
+    }
+
     fn put(&mut self, listed: ListedEntry, wake_list: &mut WakeList) {
         let ListedEntry { contender, version } = listed;
         self.versions.insert(contender.attempt, version);
@@ -283,7 +342,9 @@ impl QueueReplicaState {
 
     fn remove(&mut self, attempt: AttemptId, revision: u64, wake_list: &mut WakeList) {
         self.versions.remove(&attempt);
-        if self.contenders.remove(attempt) {
+        if let Some(removed) = self.contenders.get(attempt) {
+            self.contenders.remove(attempt);
+            self.lens_at_creation.remove(&removed.position);
             self.advance_revision(revision, wake_list);
             self.waiters.mark_changed(&Topic::Entry(attempt), wake_list);
         }
@@ -325,6 +386,9 @@ impl QueueReplicaState {
             self.advance_revision(revision, wake_list);
         }
         self.phase = SyncPhase::Synced;
+        self.is_incomplete = false;
+        // Keep only the replies that still wait for their events.
+        self.lens_at_creation.retain(|position, _| *position > revision.max(self.revision));
         self.loaded_revision = revision;
         self.revision = revision;
         self.wake_revision_waiters(wake_list);
@@ -336,16 +400,18 @@ impl Replica for QueueReplica {
     type Change = Vec<EntryChange>;
 
     fn reset(&self) {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         state.phase = SyncPhase::Opening;
         let revision = state.contenders.revision();
         state.contenders = Contenders::default();
         state.contenders.set_revision(revision);
         state.versions = HashMap::new();
+        state.lens_at_creation = HashMap::new();
+        state.is_incomplete = false;
     }
 
     fn known_revision(&self) -> u64 {
-        self.0.lock().min_revision
+        self.state.lock().min_revision
     }
 
     fn load(&self, known: u64, snapshot: QueueSnapshot) {
@@ -357,6 +423,12 @@ impl Replica for QueueReplica {
             change.into_iter().for_each(|change| state.apply(change, wake_list));
             state.wake_revision_waiters(wake_list);
         });
+    }
+
+    async fn wait_incomplete(&self) {
+        while !self.state.lock().is_incomplete {
+            self.became_incomplete.notified().await;
+        }
     }
 
     fn fail(&self, error: &BackendError) {

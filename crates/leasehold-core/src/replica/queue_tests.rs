@@ -41,7 +41,7 @@ fn visible_attempts(replica: &QueueReplica) -> Option<Vec<AttemptId>> {
 }
 
 fn revision(replica: &QueueReplica) -> u64 {
-    replica.0.lock().contenders.revision()
+    replica.state.lock().contenders.revision()
 }
 
 fn entry(attempt: AttemptId, version: Option<u64>) -> WatchTarget {
@@ -130,7 +130,7 @@ fn entry_watch_fires_on_removal_or_new_mode_or_version() {
     replica.apply(removed(b, 13));
     assert!(poll(b_is_there).is_ready());
     assert!(poll(pin!(replica.changed(entry(b, None)))).is_ready(), "it is gone");
-    assert!(replica.0.lock().waiters.is_empty());
+    assert!(replica.state.lock().waiters.is_empty());
 }
 
 #[test]
@@ -142,6 +142,8 @@ fn queue_watch_ignores_value_changes() {
     replica.apply(put(11, listed(a, 9, X)));
     assert!(poll(changed.as_mut()).is_pending());
     replica.remove_entry(a);
+    assert!(poll(changed.as_mut()).is_pending(), "the replica may have missed more");
+    replica.load(0, snapshot(12, &[]));
     assert!(poll(changed).is_ready());
     assert_eq!(visible_attempts(&replica), Some(vec![]));
 }
@@ -192,7 +194,7 @@ fn failure_is_returned_to_waiters_until_reset() {
     }
     replica.reset();
     assert!(poll(pin!(replica.changed(entry(a, None)))).is_pending());
-    assert!(replica.0.lock().waiters.is_empty(), "a dropped waiter unregisters");
+    assert!(replica.state.lock().waiters.is_empty(), "a dropped waiter unregisters");
 }
 
 /// Waiters on several threads race with events, direct removals and snapshots. Every waiter must
@@ -209,7 +211,7 @@ async fn no_wake_up_is_lost_between_threads() {
             let (replica, attempt) = (replica.clone(), ahead.contender.attempt);
             waiters.spawn(async move {
                 replica.changed(entry(attempt, None)).await.unwrap();
-                assert!(replica.0.lock().contenders.get(attempt).is_none());
+                assert!(replica.state.lock().contenders.get(attempt).is_none());
             });
         }
         let feeding = replica.clone();
@@ -218,17 +220,21 @@ async fn no_wake_up_is_lost_between_threads() {
             for (gone, listed) in queue.iter().enumerate() {
                 revision += 1;
                 let attempt = listed.contender.attempt;
+                let load = || feeding.load(0, snapshot(revision, &queue[gone + 1..]));
                 match (gone as u64 + round) % 3 {
                     0 => feeding.apply(removed(attempt, revision)),
-                    1 => feeding.remove_entry(attempt),
-                    _ => feeding.load(0, snapshot(revision, &queue[gone + 1..])),
+                    1 => {
+                        feeding.remove_entry(attempt);
+                        load();
+                    }
+                    _ => load(),
                 }
                 tokio::task::yield_now().await;
             }
         });
         waiters.join_all().await;
         feeder.await.unwrap();
-        assert!(replica.0.lock().waiters.is_empty());
+        assert!(replica.state.lock().waiters.is_empty());
     }
 }
 
@@ -270,4 +276,22 @@ fn an_entry_that_is_ahead_keeps_the_newest_version_that_was_seen() {
     let told = Some(listed(first, 10, X));
     replica.apply(vec![EntryChange::Predecessor { of: own, ahead: told, revision: 26 }]);
     assert!(poll(pin!(replica.changed(entry(first, Some(25))))).is_pending());
+}
+
+#[test]
+fn reads_wait_for_a_load_if_reply_and_event_disagree_on_the_length() {
+    for (reply_first, len) in [(true, 1), (true, 2), (false, 1), (false, 2)] {
+        let [missed, own] = attempts();
+        let replica = loaded(10, &[]);
+        for is_reply in [reply_first, !reply_first] {
+            match is_reply {
+                true => replica.require_len(12, len),
+                false => replica.apply(put(12, listed(own, 12, X))),
+            }
+        }
+        assert_eq!(visible_attempts(&replica), (len == 1).then(|| vec![own]));
+        assert_eq!(poll(pin!(replica.wait_incomplete())).is_ready(), len == 2);
+        replica.load(0, snapshot(12, &[listed(missed, 11, X), listed(own, 12, X)]));
+        assert_eq!(visible_attempts(&replica).unwrap(), [missed, own]);
+    }
 }

@@ -191,6 +191,7 @@ impl<S: ReplicaSource> ReplicaTask<S> {
                     true => continue,
                     false => Some(WatchEvent::Resync),
                 },
+                () = self.replica.wait_incomplete() => Some(WatchEvent::Resync),
                 event = events.next() => event,
             };
             match event {

@@ -87,6 +87,11 @@ pub trait Replica: Default + Send + Sync + 'static {
     /// Applies a change, which may be older than the snapshot.
     fn apply(&self, change: Self::Change);
 
+    /// Waits until the replica finds that it has missed a change, and so needs a `load`.
+    fn wait_incomplete(&self) -> impl Future<Output = ()> + Send {
+        std::future::pending()
+    }
+
     /// Fails all waiters, because the replica is no longer updated.
     fn fail(&self, error: &BackendError);
 }

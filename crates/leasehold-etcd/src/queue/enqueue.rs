@@ -293,6 +293,8 @@ async fn try_create_entry(
         let revision = response.revision;
         let order = keys::revision(revision).ok_or_else(|| corrupt(WHAT))?;
         let count = got(1)?.count();
+        let keys = usize::try_from(count).unwrap_or_default();
+        queue.replica_task.require_len(order, keys);
         queue.replica_task.replica().require_revision(order);
         let contenders = match condition {
             _ if count == 1 => Some(Contenders::single(entry.attempt, order, entry.mode)),
@@ -313,11 +315,7 @@ async fn try_create_entry(
             pending.confirm(revision, order, count == 1, other);
         }
         let outcome = CreateOutcome::Placed(EnqueueOutcome::Placed { order, contenders });
-        return Ok(CreateResponse {
-            outcome,
-            keys: usize::try_from(count).unwrap_or_default(),
-            is_new: true,
-        });
+        return Ok(CreateResponse { outcome, keys, is_new: true });
     }
     let (own, buried, sample) = (got(0)?, got(1)?, got(2)?);
     if !buried.kvs().is_empty() {

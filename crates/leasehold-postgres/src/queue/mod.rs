@@ -40,7 +40,7 @@ impl PostgresQueue {
 
     /// Enqueues an entry. If expired sessions block the entry, removes them and retries.
     async fn create_entry(&self, what: &'static str, entry: &NewEntry) -> Result<Row, BackendError> {
-        let statement = "SELECT outcome, place, revision, contenders \
+        let statement = "SELECT outcome, place, revision, contenders, len \
              FROM leasehold.enqueue($1, $2, $3, $4, $5, $6)";
         let (attempt, mode) = (entry.attempt.to_string(), entry.mode.to_string());
         let (path, value) = (self.path(), entry.value.as_ref());
@@ -88,6 +88,10 @@ impl Queue for PostgresQueue {
             "placed" => {
                 let order = number(&row, 1, WHAT)?;
                 self.replica_task.replica().require_revision(order);
+                // A repeated request gets no length.
+                if let Some(len) = column::<Option<i64>>(&row, 4, WHAT)? {
+                    self.replica_task.require_len(order, usize::try_from(len).unwrap_or_default());
+                }
                 Ok(EnqueueOutcome::Placed { order, contenders: parse_contenders(&row, WHAT)? })
             }
             "busy" => Ok(EnqueueOutcome::Busy),

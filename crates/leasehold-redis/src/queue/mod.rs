@@ -139,7 +139,13 @@ impl Queue for RedisQueue {
             Some(b"placed") => {
                 let order = number(&reply, 1, WHAT)?;
                 self.require_revision(number(&reply, 2, WHAT)?, true);
-                Ok(EnqueueOutcome::Placed { order, contenders: parse_contenders(&reply, 3, WHAT)? })
+                let len = reply.get(3).and_then(|len| usize::try_from(codec::parse_number(len)?).ok());
+                if let Some((replica_task, len)) =
+                    self.replicas.find(&self.path, ReplicaScope::Queue).zip(len)
+                {
+                    replica_task.require_len(order, len);
+                }
+                Ok(EnqueueOutcome::Placed { order, contenders: parse_contenders(&reply, 4, WHAT)? })
             }
             Some(b"busy") => Ok(EnqueueOutcome::Busy),
             Some(b"withdrawn") => {

@@ -10,13 +10,14 @@ if withdrawn then
     return { 'withdrawn' }
 end
 
-local function placed(entry)
-    return { 'placed', entry.order, entry.version }
+-- `len` is the length of the queue with a new entry, or '' for a repeated request.
+local function placed(entry, len)
+    return { 'placed', entry.order, entry.version, len }
 end
 
 local there = parse(header)
 if there and there.queue == queue then
-    return placed(there)
+    return placed(there, '')
 end
 
 -- ':' sorts after all digits, so the search starts behind the last entry.
@@ -49,12 +50,13 @@ redis.call('PUBLISH', start .. ':queue:' .. queue, put)
 tell_owner(entry, put .. '\n' .. predecessor_line(order, attempt, ahead), redis.call)
 redis.call('HSET', entries, attempt, header, '=' .. attempt, value)
 redis.call('ZADD', index, '0', member_of(attempt, entry), '0', own_member_of(attempt, entry))
+local len = tostring(redis.call('ZLEXCOUNT', index, '[' .. queue .. '/', '(' .. queue .. '0'))
 if ahead and not only_if_free then
-    return placed(entry)
+    return placed(entry, len)
 end
 -- The contenders are already known, and returning them saves a read.
 others[#others + 1] = entry
-local answer = placed(entry)
+local answer = placed(entry, len)
 answer[#answer + 1] = 'all'
 for _, contender in ipairs(others) do
     answer[#answer + 1] = contender.attempt

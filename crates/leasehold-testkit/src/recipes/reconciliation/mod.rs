@@ -11,6 +11,7 @@
 //! * A holder is notified if its entry is gone.
 //! * An entry without an owner is removed, and its former holder can lock again.
 //! * An entry with an owner stays.
+//! * A session that has missed the event of an entry does not overtake this entry.
 //! * A waiter is granted as soon as the server's queue allows. Observers, and waits on registers,
 //!   barriers and latches, also follow the server's state.
 //!
@@ -23,6 +24,7 @@ mod ownership;
 mod restored_holds;
 mod restored_waits;
 mod scenario;
+mod skipped_events;
 mod slow_enqueue;
 
 use std::time::Duration;
@@ -39,6 +41,7 @@ table! {
     lost_notifications::waits_without_notifications [80, 81]
     late_replies::late_replies_of_the_former_server [77, 80, 81]
     ownership::owned_entries_stay [79]
+    skipped_events::grants_after_skipped_events
 }
 
 /// The name of the lock or register in all scenarios.
