@@ -1,5 +1,7 @@
 //! Helpers for the etcd backend tests.
 
+use std::net::{TcpListener, TcpStream};
+use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -88,4 +90,32 @@ pub(crate) async fn compact(server: &EtcdServer) {
 pub(crate) async fn revoke(server: &EtcdServer, session: &dyn Session) {
     let lease = i64::from_str_radix(&session.id(), 16).unwrap();
     admin(server).await.lease_revoke(lease).await.unwrap();
+}
+
+/// etcd's own gRPC proxy in front of a server, until dropped.
+pub(crate) struct GrpcProxy {
+    process: Child,
+    pub(crate) endpoint: String,
+}
+
+impl GrpcProxy {
+    pub(crate) async fn start(server: &EtcdServer) -> Self {
+        let endpoint = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+        let program = std::env::var_os("LEASEHOLD_ETCD_BIN").unwrap_or_else(|| "etcd".into());
+        let process = Command::new(program)
+            .args(["grpc-proxy", "start", "--endpoints", &server.endpoint(), "--listen-addr", &endpoint])
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn()
+            .unwrap();
+        let proxy = Self { process, endpoint };
+        leasehold_tests::until(async || TcpStream::connect(&proxy.endpoint).is_ok()).await;
+        proxy
+    }
+}
+
+impl Drop for GrpcProxy {
+    fn drop(&mut self) {
+        let _ = (self.process.kill(), self.process.wait());
+    }
 }

@@ -8,4 +8,5 @@ mod faults;
 mod fixture;
 mod head_notify;
 mod operators;
+mod restores;
 mod silent_endpoint;

@@ -1,6 +1,5 @@
 //! Cluster maintenance and member failures while sessions are open.
 
-use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Client, CompactionOptions, MemberAddOptions};
@@ -9,7 +8,7 @@ use leasehold_core::{AttemptIds, BackendErrorKind, Coordinator, ErrorKind, Kind,
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
 use leasehold_testkit::servers::{EtcdCluster, EtcdServer, ServerOptions, SyncFault};
 use leasehold_tests::backup::{back_up, restore};
-use leasehold_tests::{until, until_queued};
+use leasehold_tests::until_queued;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::fixture::*;
@@ -167,22 +166,13 @@ async fn a_learner_is_passed_over() {
 #[tokio::test]
 async fn a_waiter_behind_etcds_own_proxy_gets_the_lock() {
     let server = EtcdServer::start(ServerOptions::default()).await;
-    let behind = format!("127.0.0.1:{}", free_port());
-    let program = std::env::var_os("LEASEHOLD_ETCD_BIN").unwrap_or_else(|| "etcd".into());
-    let mut proxy = Command::new(program)
-        .args(["grpc-proxy", "start", "--endpoints", &server.endpoint(), "--listen-addr", &behind])
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .spawn()
-        .unwrap();
-    until(async || std::net::TcpStream::connect(&behind).is_ok()).await;
-    let (holder, waiter) = (coordinator(&behind).await, coordinator(&behind).await);
+    let proxy = GrpcProxy::start(&server).await;
+    let (holder, waiter) = (coordinator(&proxy.endpoint).await, coordinator(&proxy.endpoint).await);
     let guard = holder.mutex("a").lock().await.unwrap();
     let waiting = tokio::spawn(async move { waiter.mutex("a").try_lock_for(Duration::from_secs(60)).await });
     until_queued(&holder.mutex("a"), 2).await;
     guard.release().await.unwrap();
     let got = waiting.await.unwrap();
-    let _ = (proxy.kill(), proxy.wait());
     assert!(matches!(got, Ok(Some(_))), "{got:?}");
 }
 

@@ -69,9 +69,19 @@ struct Allocation {
     slot: KeySlot,
     /// The entry's queue and order, once the entry exists.
     placed: Option<(KeyPath, u64)>,
+    /// `true` if the last read of the key found this entry.
+    is_verified: bool,
     is_retired: bool,
     /// The number of requests without a reply so far.
     unanswered: usize,
+}
+
+/// An entry that the pool believes to exist.
+pub(crate) struct PlacedEntry {
+    pub(crate) entry: OwnEntry,
+    pub(crate) slot: KeySlot,
+    pub(crate) order: u64,
+    pub(crate) is_verified: bool,
 }
 
 impl KeyPool {
@@ -92,7 +102,7 @@ impl KeyPool {
                 |Reverse(number)| number,
             );
             let slot = KeySlot { session: self.session, number };
-            Allocation { slot, placed: None, is_retired: false, unanswered: 0 }
+            Allocation { slot, placed: None, is_verified: false, is_retired: false, unanswered: 0 }
         });
         allocated.slot
     }
@@ -112,14 +122,21 @@ impl KeyPool {
         }
     }
 
-    /// Returns the entries that this session has created and not deleted, with their slots.
-    pub(crate) fn placed(&self) -> Vec<(KeySlot, OwnEntry)> {
-        let state = self.state.lock();
+    /// Returns the entries that this session has created and not deleted.
+    pub(crate) fn placed(&self) -> Vec<PlacedEntry> {
         let entry = |(attempt, allocated): (&AttemptId, &Allocation)| {
-            let (queue, _) = allocated.placed.clone()?;
-            Some((allocated.slot, OwnEntry { queue, attempt: *attempt }))
+            let ((queue, order), Allocation { slot, is_verified, .. }) =
+                (allocated.placed.clone()?, allocated);
+            let entry = OwnEntry { queue, attempt: *attempt };
+            Some(PlacedEntry { entry, slot: *slot, order, is_verified: *is_verified })
         };
-        state.allocated.iter().filter_map(entry).collect()
+        self.state.lock().allocated.iter().filter_map(entry).collect()
+    }
+
+    pub(crate) fn set_verified(&self, attempt: AttemptId, is_verified: bool) {
+        if let Some(allocated) = self.state.lock().allocated.get_mut(&attempt) {
+            allocated.is_verified = is_verified;
+        }
     }
 
     /// Prevents the reuse of the attempt's number.

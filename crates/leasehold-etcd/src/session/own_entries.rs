@@ -1,31 +1,42 @@
 //! The listing of a session's entries: the keys attached to its lease.
 //!
-//! The leader has these keys in memory, so the listing reads no value. A key in the foreign layout
-//! names its attempt. For a native key, the [pool](crate::queue::key_pool) knows the attempt. Only
-//! the native keys that the pool does not know are read.
+//! # Implementation
 //!
-//! After a restore, a key can have an earlier entry than the pool believes. That entry protects the
-//! holder until a read of its own entry tells it, and is listed from then on.
+//! The leader has these keys in memory, so it lists them without reading a value. A key in the
+//! foreign layout names its attempt. A native key is [reused](crate::queue::key_pool), so after a
+//! restore it can have an earlier entry. Reading every key would be too expensive:
+//!
+//! 1. A native key is read until a read has found the entry that the pool expects. The entry is
+//!    then *verified*.
+//! 2. A restore loses the newest writes. So if a verified entry is lost, the newest verified entry
+//!    is lost too. Each listing reads this *witness*, after it has copied the pool.
+//! 3. If the witness exists, so do all verified entries with a listed key. Otherwise none counts as
+//!    verified any more.
+//!
+//! Dropping the future leaves some entries unverified.
 
 use std::collections::HashMap;
 
 use etcd_client::LeaseTimeToLiveOptions;
+use futures_util::stream::{self, StreamExt, TryStreamExt};
 use leasehold_core::{
     BackendError, BackendErrorKind, ClientLayout, ForeignQueueLayout, KeyPath, Kind, OwnEntry,
 };
 
 use crate::connection::listing;
 use crate::error::Idempotency;
+use crate::queue::key_pool::PlacedEntry;
 use crate::queue::keys::{self, Layout};
 use crate::session::SessionContext;
 
 const WHAT: &str = "listing of the session's entries";
 
+const MAX_CONCURRENT_READS: usize = 64;
+
 pub(crate) async fn list(context: &SessionContext) -> Result<Vec<OwnEntry>, BackendError> {
     let SessionContext { connection, lease, namespace, key_pool, .. } = context;
-    let key_of = |queue: &KeyPath, slot| keys::entry_key(&keys::entry_prefix(queue), slot);
-    let placed = key_pool.placed().into_iter();
-    let mut placed: HashMap<_, _> = placed.map(|(slot, entry)| (key_of(&entry.queue, slot), entry)).collect();
+    let key_of = |own: &PlacedEntry| keys::entry_key(&keys::entry_prefix(&own.entry.queue), own.slot);
+    let mut placed: HashMap<_, _> = key_pool.placed().into_iter().map(|own| (key_of(&own), own)).collect();
     let attached = connection.call(WHAT, Idempotency::ReadOnly, |server| {
         let mut leases = server.lease.clone();
         async move { leases.time_to_live(lease.id, Some(LeaseTimeToLiveOptions::new().with_keys())).await }
@@ -35,16 +46,30 @@ pub(crate) async fn list(context: &SessionContext) -> Result<Vec<OwnEntry>, Back
         Err(error) if error.kind() == BackendErrorKind::Corrupt => return list_namespace(context).await,
         attached => attached?,
     };
-    let mut entries = Vec::with_capacity(placed.len());
+    let witness = placed.iter().filter(|(_, own)| own.is_verified).max_by_key(|(_, own)| own.order);
+    if let Some((key, PlacedEntry { entry, .. })) = witness
+        && read_native_entry(context, entry.queue.clone(), key).await?.as_ref() != Some(entry)
+    {
+        for own in placed.values_mut() {
+            own.is_verified = false;
+            key_pool.set_verified(own.entry.attempt, false);
+        }
+    }
+    let (mut entries, mut reads) = (Vec::with_capacity(placed.len()), Vec::new());
     for key in attached.keys().iter().filter_map(|key| std::str::from_utf8(key).ok()) {
         let Some((path, name)) = key.rsplit_once('/') else { continue };
-        if let Some(entry) = placed.remove(key) {
-            entries.push(entry);
+        if let Some(own) = placed.remove(key).filter(|own| own.is_verified) {
+            entries.push(own.entry);
         } else if let Some(queue) = KeyPath::parse_queue(namespace, path) {
-            entries.extend(read_native_entry(context, queue, key).await?);
+            reads.push(read_native_entry(context, queue, key));
         } else {
             entries.extend(parse_foreign_entry(context, path, name));
         }
+    }
+    let read: Vec<_> = stream::iter(reads).buffer_unordered(MAX_CONCURRENT_READS).try_collect().await?;
+    for entry in read.into_iter().flatten() {
+        key_pool.set_verified(entry.attempt, true);
+        entries.push(entry);
     }
     Ok(entries)
 }
