@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use etcd_client::WatchOptions;
-use leasehold_core::{AttemptIds, BackendErrorKind, EnqueueOutcome, EnqueueStatus, NewEntry};
+use leasehold_core::{AttemptIds, BackendErrorKind, Coordinator, EnqueueOutcome, EnqueueStatus, NewEntry};
 use leasehold_testkit::conformance::record_behaviours;
 use leasehold_testkit::servers::{EtcdServer, Metrics, ServerOptions};
 use tokio::time::{Instant, sleep, timeout};
@@ -18,6 +18,11 @@ const WATCHED_FROM: Duration = Duration::from_millis(50);
 /// Returns the number of range reads that are not part of a renewal.
 fn listings(metrics: &Metrics) -> usize {
     received(metrics, "Range").saturating_sub(renewals(metrics))
+}
+
+/// Connects with a TTL so long that no periodic request disturbs the counts.
+async fn coordinator(endpoint: &str) -> Coordinator {
+    Coordinator::builder(backend(endpoint)).ttl(Duration::from_secs(600)).connect().await.unwrap()
 }
 
 #[tokio::test]
