@@ -222,25 +222,24 @@ async fn a_connection_that_the_server_closed_for_being_idle_is_replaced() {
 #[tokio::test]
 async fn an_entry_that_was_withdrawn_and_is_back_is_removed_again() {
     let server = server().await;
-    let (session, ids) = (open(&server.endpoint(), Duration::from_secs(6)).await, AttemptIds::new().unwrap());
-    let rival = open(&server.endpoint(), TTL).await;
-    let queue = session.queue(&lock("a"));
-    let attempt = enqueue(&*queue, &ids).await;
-    let waits = enqueue(&*rival.queue(&lock("a")), &ids).await;
+    let (node, rival) =
+        (coordinator(&server.endpoint(), LONG_TTL).await, coordinator(&server.endpoint(), TTL).await);
+    let (session, guard) = (session_of(&node), node.mutex("a").lock().await.unwrap());
     let mut kept = Vec::new();
     for name in ["index", "entries"] {
         let key = key(name);
         kept.push((server.command(&["DUMP", &key]).await, server.command(&["PTTL", &key]).await.text(), key));
     }
-    withdraw(&*queue, attempt).await;
+    guard.release().await.unwrap();
     for (dump, ttl, key) in kept {
         let leasehold_testkit::servers::RedisReply::Value(dump) = dump else { panic!("{dump:?}") };
         let restore = [b"RESTORE", key.as_bytes(), ttl.as_bytes(), &dump, b"REPLACE"];
         server.command(&restore).await;
     }
-    assert_eq!(contenders(&*rival.queue(&lock("a"))).await, [attempt, waits], "the entry was restored");
+    assert!(rival.mutex("a").try_lock().await.unwrap().is_none(), "the entry was restored");
+    // With this TTL, only the reconnection can start a comparison in time.
     server.command(&["CLIENT", "KILL", "TYPE", "normal"]).await;
-    soon(rival.queue(&lock("a")).changed(entry_interest(attempt))).await.unwrap();
-    assert!(session.liveness().is_alive());
-    assert_eq!(contenders(&*rival.queue(&lock("a"))).await, [waits]);
+    leasehold_tests::until(async || node.register("r").read().await.is_ok()).await;
+    soon(rival.mutex("a").lock()).await.unwrap().release().await.unwrap();
+    assert_eq!(session_of(&node), session);
 }

@@ -78,6 +78,8 @@ async fn deleted_or_dead_predecessor_is_skipped() {
     assert_eq!(predecessor_view(&*ours).await, [c, d]);
     let entries = key("entries");
     server.command(&["HDEL", &entries, &c.to_string()]).await;
+    // Redis publishes nothing. A coordinator reloads when it finds the entry missing.
+    ours.reload().await;
     soon(ours.predecessor_changed(entry_interest(c))).await.unwrap();
     assert_eq!(predecessor_view(&*ours).await, [b, d], "losing its predecessor does not make an entry first");
     drop(mortal);
