@@ -247,6 +247,8 @@ async fn follower_without_leader_cannot_renew_a_session() {
     let leader = cluster.leader().await;
     let follower = cluster.endpoints().swap_remove((leader + 1) % 3);
     let session = open_at(vec![follower], &namespace(), SHORT_TTL).await;
+    // Otherwise the two followers could elect a new leader just before the deadline.
+    cluster.node((leader + 2) % 3).pause();
     cluster.node(leader).pause();
     let (liveness, mut states) = (session.liveness(), session.liveness().subscribe());
     let provable = liveness.clock().now() + SHORT_TTL;

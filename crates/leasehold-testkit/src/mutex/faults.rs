@@ -2,7 +2,7 @@
 
 use leasehold_core::{Error, ErrorKind, LossReason, SessionState};
 use tokio::task::JoinHandle;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::MutexFixture;
 use super::adapters::{AdapterGuard, MutexNode};
@@ -195,13 +195,22 @@ async fn lock_with_lost_reply(
     fixture: &MutexFixture,
     node: &MutexNode,
 ) -> JoinHandle<Result<AdapterGuard, Error>> {
-    // Create the queue's parents in advance, because the first enqueue may take several requests.
-    let first = fixture.node().await;
-    acquire_and_release("the queue is created", first.mutex("one").lock()).await;
-    first.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
-    fixture.service.cut_replies().await;
-    let locking = spawn(node.mutex("one").lock());
-    // While replies are cut, only an independent client can see the entry.
-    wait_until("the request arrives", async || !fixture.list_keys().await.is_empty()).await;
-    locking
+    loop {
+        // Create the queue's parents first, because the first enqueue may take several requests.
+        let first = fixture.node().await;
+        acquire_and_release("the queue is created", first.mutex("one").lock()).await;
+        first.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
+        fixture.service.cut_replies().await;
+        let locking = spawn(node.mutex("one").lock());
+        // While replies are cut, only an independent client can see the entry.
+        let arrives = wait_until("the request arrives", async || !fixture.list_keys().await.is_empty());
+        if timeout(TEST_TIMEOUT / 12, arrives).await.is_ok() {
+            return locking;
+        }
+        // ZooKeeper has deleted the empty parent meanwhile, or the connection broke too early.
+        locking.abort();
+        fixture.service.heal().await;
+        wait_until("the node is connected", async || node.status().borrow().state == SessionState::Live)
+            .await;
+    }
 }
