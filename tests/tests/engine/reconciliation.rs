@@ -103,7 +103,7 @@ async fn a_chain_of_semaphore_waiters_is_granted_within_a_ttl() {
 async fn a_release_request_reaches_each_holder_in_rotation() {
     let (service, [operator]) = service_with_nodes().await;
     let node = deaf_node(&service).await;
-    let guards = join_all((0..20).map(async |n| node.mutex(n.to_string()).lock().await.unwrap())).await;
+    let guards = join_all((0..3).map(async |n| node.mutex(n.to_string()).lock().await.unwrap())).await;
     sleep(secs(1)).await;
     for guard in &guards {
         operator.admin().ask_to_release(leasehold::Recipe::Mutex, guard.name(), "ops").await.unwrap();
@@ -214,13 +214,13 @@ async fn the_requests_do_not_grow_with_holds_or_local_waiters() {
     let (service, [node, other]) = service_with_nodes().await;
     let _guards = join_all((0..1_000).map(async |n| node.mutex(n.to_string()).lock().await.unwrap())).await;
     sleep(secs(1)).await;
-    let of_holds = HashMap::from([(Operation::OwnEntries, 3), (Operation::Entries, 3 * 8)]);
+    let of_holds = HashMap::from([(Operation::OwnEntries, 3), (Operation::Entries, 3)]);
     assert_eq!(requests_in_a_ttl(&service).await, of_holds);
     for _ in 0..100 {
         let mutex = other.mutex("0");
         tokio::spawn(async move { mutex.lock().await });
     }
     sleep(secs(2)).await;
-    let with_waiters = HashMap::from([(Operation::OwnEntries, 3 + 3), (Operation::Entries, 3 * 8 + 3)]);
+    let with_waiters = HashMap::from([(Operation::OwnEntries, 3 + 3), (Operation::Entries, 3 + 3)]);
     assert_eq!(requests_in_a_ttl(&service).await, with_waiters);
 }

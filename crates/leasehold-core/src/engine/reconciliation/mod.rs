@@ -23,8 +23,8 @@
 //!    is not owned *after* the reply will never be owned. A shutdown leaves entries to end with the
 //!    session: it sets `abandon` first, and a round checks `abandon` last.
 //! 5. **The cost does not grow with the locks held.** One listing shows which own entries exist.
-//!    Only [`HOLDS_READ_PER_ROUND`] of the held entries are also read, in rotation, which finds
-//!    release requests. See [`Reconciler::plan`] for the other reads.
+//!    A single held entry is also read, in rotation, which finds release requests. See
+//!    [`Reconciler::plan`] for the remaining reads.
 //! 6. A wait for a whole queue or a register ends in every round. After a restore, a version can
 //!    name a different state, so only the caller can compare. Registers come first: a double
 //!    barrier waits for both, and reads its register again only if that wait has ended.
@@ -53,9 +53,6 @@ use crate::contract::contenders::AttemptId;
 use crate::contract::key_path::KeyPath;
 use crate::contract::session_deadline::LossReason;
 use crate::util::sync::Mutex;
-
-/// The number of held entries that a round reads, although the listing shows that they exist.
-const HOLDS_READ_PER_ROUND: usize = 8;
 
 /// The number of entries in a queue above which one listing replaces the single reads.
 const MAX_SINGLE_READS: usize = 4;
@@ -214,10 +211,10 @@ impl Reconciler {
         }
         // Only a holder or an observer waits for a version.
         on_listed.retain(|_, waits| waits.iter().any(|(_, seen)| seen.version.is_some()));
-        let in_rotation = self.next_in_rotation(on_listed.keys().copied());
+        let in_rotation = self.next_in_rotation(&on_listed);
         for (attempt, waits) in on_listed {
             let may_be_replaced = beliefs.owned.get(&attempt) == Some(&EnqueueStatus::Unknown);
-            if waits.len() > 1 || may_be_replaced || in_rotation.contains(&attempt) {
+            if waits.len() > 1 || may_be_replaced || in_rotation == Some(attempt) {
                 for (wait, seen) in waits {
                     plans.entry(&*wait.path).or_default().to_compare.push((wait, seen));
                 }
@@ -226,12 +223,12 @@ impl Reconciler {
         plans
     }
 
-    fn next_in_rotation(&self, held: impl Iterator<Item = AttemptId>) -> Vec<AttemptId> {
+    /// Goes from newer to older attempts, so new holds cannot keep an old hold from its turn.
+    fn next_in_rotation<T>(&self, held: &BTreeMap<AttemptId, T>) -> Option<AttemptId> {
         let mut last = self.last_read_hold.lock();
-        let (earlier, later): (Vec<_>, Vec<_>) = held.partition(|attempt| Some(*attempt) <= *last);
-        let next: Vec<_> = later.into_iter().chain(earlier).take(HOLDS_READ_PER_ROUND).collect();
-        *last = next.last().copied();
-        next
+        let older = last.and_then(|last| held.range(..last).next_back());
+        *last = older.or(held.last_key_value()).map(|(attempt, _)| *attempt);
+        *last
     }
 
     async fn reload_register(&self, path: &KeyPath, waits: Vec<&Wait>) -> Result<(), BackendError> {
