@@ -1,9 +1,11 @@
 //! Restores that a session cannot see: etcd's gRPC proxy keeps the connection, and skips events.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
 use futures::future::join_all;
-use leasehold_core::{Coordinator, LossReason};
+use futures::stream::{self, StreamExt};
+use leasehold_core::{AttemptIds, Coordinator, LossReason};
 use leasehold_testkit::proxy::Proxy;
 use leasehold_testkit::servers::{EtcdServer, ServerOptions};
 use leasehold_testkit::soon;
@@ -128,4 +130,18 @@ async fn a_distant_session_removes_many_restored_entries_within_a_ttl() {
     link.delay(Duration::from_millis(20));
     restore(&server).await;
     timeout(TTL, until(async || keys(&server).await == empty)).await.unwrap();
+}
+
+/// The keys of the lease exceed the client's limit of 4 MiB for a reply.
+#[tokio::test]
+async fn a_session_with_very_many_keys_lists_them_all() {
+    const ENTRIES: usize = 6_000;
+    let server = EtcdServer::start(ServerOptions::default()).await;
+    let (session, ids) = (open(&server.endpoint(), TTL * 10).await, AttemptIds::new().unwrap());
+    // Each byte of the name takes three in the key.
+    let queues = (0..ENTRIES).map(|number| session.queue(&lock(&format!("{number}{}", "/".repeat(250)))));
+    let enqueues = stream::iter(queues).map(async |queue| enqueue(&*queue, &ids).await);
+    let expected: HashSet<_> = enqueues.buffer_unordered(100).collect().await;
+    let listed = session.own_entries().await.unwrap();
+    assert_eq!(listed.iter().map(|entry| entry.attempt).collect::<HashSet<_>>(), expected);
 }
