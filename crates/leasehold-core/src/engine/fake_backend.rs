@@ -80,6 +80,11 @@ impl FakeBackend {
         self.0.state.lock().entries.first().cloned()
     }
 
+    /// Issues the same orders again, like a service that was restored from a backup.
+    pub(crate) fn reset_orders(&self) {
+        self.0.state.lock().order = 0;
+    }
+
     /// Changes the first entry, as another client would.
     pub(crate) fn write(&self, write: impl FnOnce(&mut Entry)) {
         self.0.state.lock().write(None, write);

@@ -275,6 +275,11 @@ impl Held {
         &self.state
     }
 
+    /// Returns `true` if both are the same hold. Tokens cannot tell: they repeat after a restore.
+    pub(crate) fn is_same_hold(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.state, &other.state)
+    }
+
     /// Returns the lock name.
     pub fn name(&self) -> &str {
         self.state.reporter.name()

@@ -145,7 +145,7 @@ impl CohortShared {
     /// Passes the entry on after a turn. Returns the entry if the caller must release or drop it.
     pub(super) fn on_turn_ended(self: &Arc<Self>, turn: &Held) -> Option<HeldGuard> {
         let settled = turn.state().end_writes();
-        let next = self.state.lock().on_turn_ended(turn.fencing_token(), settled);
+        let next = self.state.lock().on_turn_ended(turn, settled);
         self.run_action(next)
     }
 
@@ -170,7 +170,7 @@ impl CohortShared {
                         // The waiter was just dropped. Loop, since many may be dropped at once.
                         Err(Ok(Some(turn))) => {
                             let held = turn.into_unused_hold();
-                            next = self.state.lock().on_turn_ended(held.fencing_token(), true);
+                            next = self.state.lock().on_turn_ended(&held, true);
                         }
                         _ => return None,
                     }

@@ -15,6 +15,8 @@
 //!    unlocking. Likewise, they only detect an ended hold, and the caller sends the notifications.
 //! 2. If tasks are waiting although no turn is running, the tenure is about to end. A new caller
 //!    takes a turn directly unless the tenure allows no more turns, which is permanent.
+//! 3. The guard of a lost turn can outlive its tenure. Turns and entries are compared by identity,
+//!    because a service that was restored from a backup issues the same tokens again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,7 +28,6 @@ use super::config::Cohort;
 use super::guard::Turn;
 use super::tenure::Tenure;
 use crate::client::coordinator::HeldGuard;
-use crate::contract::fencing_token::FencingToken;
 use crate::engine::held::Held;
 use crate::error::Error;
 use crate::observability::stats::StatsRecorder;
@@ -184,11 +185,11 @@ impl CohortState {
         }
     }
 
-    /// Handles the end of the turn with `token`. `writes_resolved` is `true` if none of the turn's
+    /// Handles the end of the turn `ended`. `writes_resolved` is `true` if none of the turn's
     /// writes can still be in flight.
-    pub(super) fn on_turn_ended(&mut self, token: FencingToken, writes_resolved: bool) -> HandoffAction {
+    pub(super) fn on_turn_ended(&mut self, ended: &Held, writes_resolved: bool) -> HandoffAction {
         let Some(tenure) = &mut self.tenure else { return HandoffAction::Nothing };
-        if tenure.turn.as_ref().is_none_or(|turn| turn.fencing_token() != token) {
+        if tenure.turn.as_ref().is_none_or(|turn| !turn.is_same_hold(ended)) {
             // The turn belongs to an earlier tenure.
             return HandoffAction::Nothing;
         }
@@ -214,7 +215,7 @@ impl CohortState {
     /// Records the result of checking the queue of `entry`.
     pub(super) fn record_contention(&mut self, entry: &Held, contention: &Contention) {
         let Some(tenure) = &mut self.tenure else { return };
-        if tenure.entry.held().fencing_token() == entry.fencing_token() {
+        if tenure.entry.held().is_same_hold(entry) {
             match contention {
                 Contention::Contended => tenure.mark_contended(),
                 Contention::Uncontended { turns } => tenure.mark_uncontended(*turns),

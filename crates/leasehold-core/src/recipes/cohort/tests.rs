@@ -187,6 +187,22 @@ async fn dropping_a_lost_guard_does_not_end_the_next_turn() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn dropping_a_lost_guard_does_not_end_a_later_turn_with_the_same_token() {
+    let fake = FakeBackend::new();
+    let mutex = fake.coordinator().await.mutex("one").max_hold(MAX_TIME * 2).cohort(Cohort::new());
+    let first = mutex.lock().await.unwrap();
+    assert_eq!(first.lost().await, LossReason::MaxHoldPassed);
+    run_until_idle().await;
+    fake.reset_orders();
+    let next = mutex.lock().await.unwrap();
+    assert_eq!(next.fencing_token(), first.fencing_token());
+    drop(first);
+    run_until_idle().await;
+    assert!(next.is_held() && fake.first_entry().is_some());
+    assert!(mutex.try_lock().await.unwrap().is_none());
+}
+
+#[tokio::test(start_paused = true)]
 async fn timeout_of_one_waiter_does_not_affect_other_waiters() {
     let (_fake, _, mutex) = setup(Cohort::new().max_time(Duration::from_secs(100))).await;
     let first = mutex.lock().await.unwrap();
