@@ -14,6 +14,7 @@
 //! | `contract` | [`LockBackend`], [`Session`], [`Queue`], their values, the local deadline |
 //! | `error` | the [`Error`] that applications see |
 //! | `url` | [`ServiceUrl`], [`Scheme`] and passwords |
+//! | `endpoints` | the addresses of servers, and the order in which to try them |
 //! | `replica` | local copies of queues and registers, for backends that can watch |
 //! | `observability` | spans, events, metrics, alerts and statistics |
 //! | `rules` | pure functions that decide which entries of a queue hold |
@@ -26,6 +27,7 @@
 mod admin;
 mod client;
 mod contract;
+pub mod endpoints;
 mod engine;
 mod error;
 pub mod fencing;

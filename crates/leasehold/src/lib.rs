@@ -61,6 +61,7 @@ pub mod guide;
 
 pub use connect::{builder, connect, connect_lazy};
 pub use connector::Connector;
+pub use leasehold_core::endpoints::{Host, Resolver};
 #[doc(inline)]
 pub use leasehold_core::fencing;
 #[doc(inline)]

@@ -1,0 +1,130 @@
+//! The names and addresses of servers.
+
+use std::fmt;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+
+use crate::contract::backend_error::{BackendError, BackendErrorKind};
+
+/// A DNS name or an IP address with a port, as configured. Displays as `name:port`.
+///
+/// ```
+/// use leasehold_core::endpoints::Host;
+///
+/// let host = Host::parse("etcd", "[::1]:2379")?;
+/// assert_eq!((host.name(), host.port()), ("::1", 2379));
+/// assert_eq!(host.to_string(), "[::1]:2379");
+/// # Ok::<(), leasehold_core::BackendError>(())
+/// ```
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Host {
+    name: String,
+    port: u16,
+}
+
+impl Host {
+    /// Creates a host without validation. An IPv6 address has no brackets.
+    pub fn new(name: impl Into<String>, port: u16) -> Self {
+        Self { name: name.into(), port }
+    }
+
+    /// Parses `name:port` or `[address]:port`. `service` names the service in errors.
+    ///
+    /// # Errors
+    /// `InvalidConfig`. The message never quotes a possible password.
+    pub fn parse(service: &str, text: &str) -> Result<Self, BackendError> {
+        let invalid = |message| BackendError::new(BackendErrorKind::InvalidConfig, message);
+        if text.contains('@') {
+            return Err(invalid(format!(
+                "a host of {service} contains a user name; set the user separately"
+            )));
+        }
+        Self::split(text).map_err(|why| invalid(format!("{text:?} is not a valid host of {service}: {why}")))
+    }
+
+    fn split(text: &str) -> Result<Self, &'static str> {
+        let (name, port) = text.rsplit_once(':').ok_or("the port is missing")?;
+        let port = port.parse().ok().filter(|number| *number > 0 && !port.starts_with('+'));
+        let port = port.ok_or("the port is not a number from 1 to 65535")?;
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
+        let name = match name.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
+            Some(address) => address.parse::<Ipv6Addr>().is_ok().then_some(address),
+            None => (!name.is_empty() && name.bytes().all(is_allowed)).then_some(name),
+        };
+        Ok(Self::new(name.ok_or("the host is neither a name nor an address; put IPv6 in brackets")?, port))
+    }
+
+    /// Returns the DNS name, or the IP address without brackets. TLS verifies this name.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Returns the port.
+    pub fn port(&self) -> u16 {
+        self.port
+    }
+
+    /// Returns the address if the host is an IP address.
+    pub(super) fn address(&self) -> Option<SocketAddr> {
+        self.name.parse::<IpAddr>().ok().map(|ip| SocketAddr::new(ip, self.port))
+    }
+}
+
+impl fmt::Display for Host {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { name, port } = self;
+        if name.contains(':') { write!(f, "[{name}]:{port}") } else { write!(f, "{name}:{port}") }
+    }
+}
+
+/// An address of a [`Host`]. Displays as `name:port (address)`, or only as the address.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Endpoint {
+    pub(super) host: Host,
+    pub(super) address: SocketAddr,
+}
+
+impl Endpoint {
+    /// Returns the host that has this address.
+    pub fn host(&self) -> &Host {
+        &self.host
+    }
+
+    /// Returns the address to connect to.
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+}
+
+impl fmt::Display for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { host, address } = self;
+        match host.address() {
+            Some(_) => write!(f, "{host}"),
+            None if address.port() == host.port => write!(f, "{host} ({})", address.ip()),
+            None => write!(f, "{host} ({address})"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn valid_hosts_are_displayed_as_written() {
+        for text in ["localhost:2379", "10.0.0.1:2379", "[::1]:2379", "etcd-0.etcd.svc:1", "my_etcd:65535"] {
+            assert_eq!(Host::parse("etcd", text).unwrap().to_string(), text);
+        }
+    }
+
+    #[test]
+    fn invalid_hosts_are_rejected_without_showing_a_password() {
+        let ports = ["", "a", "a:", "a:0", "a:65536", "a:+1"];
+        let names = [":1", "::1:1", "[a]:1", "a b:1", "redis://a:1", "a:1,b:2", "app:hunter2@a:1"];
+        for text in ports.into_iter().chain(names) {
+            let error = Host::parse("Redis", text).unwrap_err();
+            assert_eq!(error.kind(), BackendErrorKind::InvalidConfig, "{text}");
+            assert!(!format!("{error:?}").contains("hunter2"), "{error:?}");
+        }
+    }
+}

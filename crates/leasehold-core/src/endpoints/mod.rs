@@ -1,0 +1,330 @@
+//! The servers of a service: their names, their addresses, and the order in which to try them.
+//!
+//! Each address of each [`Host`] is an [`Endpoint`]. A backend keeps [`Endpoints`] for all its
+//! sessions, and asks them for every new connection.
+//!
+//! # Implementation
+//!
+//! 1. The `Table` has the last known addresses of each host. A failed lookup leaves them, so an
+//!    outage of DNS costs no lock.
+//! 2. A name has at most one running lookup, in a task of its own. The task ends the lookup in the
+//!    table when it finishes or is dropped, which wakes the callers of [`Endpoints::resolve`].
+//! 3. A caller waits [`ATTEMPT_DELAY`] for the lookups, and longer only while no address is known.
+//!    So a slow name does not delay the others.
+//! 4. [`Endpoints::connect`] owns its attempts, at most one per endpoint. Dropping the future drops
+//!    them. The lookups continue, and serve the next caller.
+
+mod host;
+mod reports;
+mod resolver;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{HashSet, VecDeque};
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fmt, io};
+
+use futures_util::future::{Fuse, FutureExt};
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+pub use self::host::{Endpoint, Host};
+pub use self::resolver::Resolver;
+use crate::contract::backend_error::{BackendError, BackendErrorKind};
+use crate::util::environment::Backoff;
+
+/// The time between the attempts at two endpoints, as recommended by RFC 8305.
+pub const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
+
+/// The longest pause before an endpoint is tried again while another attempt is still running.
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(2);
+
+/// The time that running attempts still get after a server has refused for good.
+const REFUSAL_GRACE: Duration = Duration::from_secs(1);
+
+/// The time after which a lookup has failed.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The number of hosts that [`Endpoints`] displays.
+const DISPLAYED_HOSTS: usize = 3;
+
+/// The hosts of a service with their known addresses. Clones share the addresses.
+///
+/// Displays the first three hosts.
+///
+/// ```no_run
+/// # async fn greet(_: std::net::SocketAddr) -> Result<(), BackendError> { Ok(()) }
+/// # use leasehold_core::BackendError;
+/// # async fn example() -> Result<(), BackendError> {
+/// use leasehold_core::endpoints::{Endpoints, Host, Resolver};
+///
+/// let endpoints = Endpoints::new([Host::parse("mine", "locks.svc:4711")?], Resolver::system());
+/// let (endpoint, connection) = endpoints.connect(|endpoint| greet(endpoint.address())).await?;
+/// # Ok(()) }
+/// ```
+#[derive(Clone)]
+pub struct Endpoints {
+    hosts: Arc<[Host]>,
+    resolver: Resolver,
+    table: watch::Sender<Table>,
+}
+
+struct Table {
+    /// A row for each of `hosts`.
+    rows: Vec<Row>,
+    last_good: Option<SocketAddr>,
+    last_bad: Option<SocketAddr>,
+}
+
+#[derive(Default)]
+struct Row {
+    addresses: Vec<SocketAddr>,
+    /// The reason why the last lookup failed.
+    failure: Option<String>,
+    is_looking_up: bool,
+}
+
+impl Table {
+    fn is_settled(&self) -> bool {
+        self.rows.iter().all(|row| !row.is_looking_up)
+    }
+
+    fn has_address(&self) -> bool {
+        self.rows.iter().any(|row| !row.addresses.is_empty())
+    }
+
+    /// Returns `true` if a lookup has never returned.
+    fn awaits_first_lookup(&self) -> bool {
+        self.rows.iter().any(|row| row.is_looking_up && row.addresses.is_empty() && row.failure.is_none())
+    }
+}
+
+/// A running lookup. Dropping it ends the lookup in the table.
+struct Lookup {
+    endpoints: Endpoints,
+    row: usize,
+}
+
+impl Lookup {
+    async fn run(self) {
+        let Endpoints { hosts, resolver, table } = &self.endpoints;
+        let found = timeout(LOOKUP_TIMEOUT, resolver.look_up(hosts[self.row].clone())).await;
+        table.send_modify(|table| {
+            let row = &mut table.rows[self.row];
+            match found.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
+                Ok(addresses) if addresses.is_empty() => row.failure = Some("the name has no address".into()),
+                Ok(addresses) => (row.addresses, row.failure) = (addresses, None),
+                Err(error) => row.failure = Some(error.to_string()),
+            }
+        });
+    }
+}
+
+impl Drop for Lookup {
+    fn drop(&mut self) {
+        self.endpoints.table.send_modify(|table| table.rows[self.row].is_looking_up = false);
+    }
+}
+
+impl Endpoints {
+    /// Creates the endpoints of `hosts`. Performs no I/O.
+    pub fn new(hosts: impl IntoIterator<Item = Host>, resolver: Resolver) -> Self {
+        let hosts: Arc<[Host]> = hosts.into_iter().collect();
+        let row = |host: &Host| Row { addresses: Vec::from_iter(host.address()), ..Row::default() };
+        let table = watch::Sender::new(Table {
+            rows: hosts.iter().map(row).collect(),
+            last_good: None,
+            last_bad: None,
+        });
+        Self { hosts, resolver, table }
+    }
+
+    /// Returns the hosts in their configured order.
+    pub fn hosts(&self) -> &[Host] {
+        &self.hosts
+    }
+
+    /// Looks up the names again, and returns at least one endpoint.
+    ///
+    /// Each address appears once. The last good endpoint comes first, and the rest keep the order
+    /// of the hosts. A name keeps its earlier addresses if its lookup fails or is slow.
+    ///
+    /// # Errors
+    /// `Unavailable` if no host has an address.
+    ///
+    /// # Panics
+    /// Panics if polled outside of a Tokio runtime.
+    ///
+    /// # Cancel safety
+    /// After a drop, the lookups continue.
+    pub async fn resolve(&self) -> Result<Vec<Endpoint>, BackendError> {
+        self.resolve_within(ATTEMPT_DELAY).await
+    }
+
+    /// Resolves like [`resolve`](Self::resolve), but waits up to `patience` for slow names.
+    ///
+    /// # Errors
+    /// `Unavailable` if no host has an address.
+    ///
+    /// # Cancel safety
+    /// After a drop, the lookups continue.
+    pub async fn resolve_within(&self, patience: Duration) -> Result<Vec<Endpoint>, BackendError> {
+        self.start_lookups();
+        let mut table = self.table.subscribe();
+        // The waits cannot fail, because `self` owns the sender.
+        if timeout(patience, table.wait_for(Table::is_settled).map(drop)).await.is_err() {
+            table.wait_for(|table| table.is_settled() || table.has_address()).map(drop).await;
+        }
+        let known = self.known();
+        if !known.is_empty() {
+            return Ok(known);
+        }
+        let failure = table.borrow().rows.iter().find_map(|row| row.failure.clone());
+        Err(unresolved(self, failure.as_deref()))
+    }
+
+    /// Returns the endpoints as of the last lookups, in the order of [`resolve`](Self::resolve).
+    pub fn known(&self) -> Vec<Endpoint> {
+        let (table, mut seen) = (self.table.borrow(), HashSet::new());
+        let per_host = self.hosts.iter().zip(&table.rows).flat_map(|(host, row)| {
+            row.addresses.iter().map(|&address| Endpoint { host: host.clone(), address })
+        });
+        let mut known: Vec<_> = per_host.filter(|endpoint| seen.insert(endpoint.address)).collect();
+        known.sort_by_key(|&Endpoint { address, .. }| {
+            (Some(address) == table.last_bad, Some(address) != table.last_good)
+        });
+        known
+    }
+
+    /// Makes `endpoint` the last good endpoint. [`connect`](Self::connect) does this by itself.
+    pub fn mark_good(&self, endpoint: &Endpoint) {
+        self.table.send_modify(|table| {
+            table.last_good = Some(endpoint.address);
+            table.last_bad.take_if(|bad| *bad == endpoint.address);
+        });
+    }
+
+    /// Moves `endpoint` to the end of the order, until it succeeds or another endpoint is marked.
+    pub fn mark_bad(&self, endpoint: &Endpoint) {
+        self.table.send_modify(|table| table.last_bad = Some(endpoint.address));
+    }
+
+    /// Returns `true` if `endpoint` is the last good endpoint.
+    pub fn is_last_good(&self, endpoint: &Endpoint) -> bool {
+        self.table.borrow().last_good == Some(endpoint.address)
+    }
+
+    fn start_lookups(&self) {
+        for (row, _) in self.hosts.iter().enumerate().filter(|(_, host)| host.address().is_none()) {
+            let start = |table: &mut Table| !std::mem::replace(&mut table.rows[row].is_looking_up, true);
+            if self.table.send_if_modified(start) {
+                tokio::spawn(Lookup { endpoints: self.clone(), row }.run());
+            }
+        }
+    }
+
+    /// Runs `attempt` on the endpoints until the first success, and returns its result.
+    ///
+    /// The next attempt starts when an attempt fails, or after [`ATTEMPT_DELAY`]. Earlier attempts
+    /// continue. While an attempt is running, failed endpoints and new addresses are tried again
+    /// after growing pauses. The caller sets the timeout.
+    ///
+    /// `attempt` must wait for a reply, because a frozen server still accepts connections.
+    ///
+    /// # Errors
+    /// The error of an attempt, after all attempts have failed. An error that is not transient is
+    /// preferred, and is returned even if another endpoint stays silent.
+    ///
+    /// # Panics
+    /// Panics if polled outside of a Tokio runtime.
+    ///
+    /// # Cancel safety
+    /// Dropping the future drops the running attempts.
+    pub async fn connect<T, F>(&self, attempt: impl Fn(Endpoint) -> F) -> Result<(Endpoint, T), BackendError>
+    where
+        F: Future<Output = Result<T, BackendError>>,
+    {
+        let resolve_after = |pause| sleep(pause).then(|()| self.resolve()).fuse();
+        let mut untried = VecDeque::from(self.resolve().await?);
+        let mut next_round = pin!(Fuse::terminated());
+        let (mut attempts, mut running) = (FuturesUnordered::new(), HashSet::new());
+        let mut backoff = Backoff::new(ATTEMPT_DELAY * 2, MAX_RETRY_DELAY);
+        let mut failure: Option<BackendError> = None;
+        let mut last_start: Option<Instant> = None;
+        let mut refused_at: Option<Instant> = None;
+        loop {
+            let is_due = last_start.is_none_or(|start| start.elapsed() >= ATTEMPT_DELAY);
+            if is_due && let Some(endpoint) = untried.pop_front() {
+                running.insert(endpoint.address);
+                attempts.push(attempt(endpoint.clone()).map(|result| (endpoint, result)));
+                last_start = Some(Instant::now());
+                if untried.is_empty() {
+                    next_round.set(resolve_after(backoff.next_delay()));
+                }
+            }
+            let since = last_start.max(refused_at).unwrap_or_else(Instant::now);
+            tokio::select! {
+                biased;
+                Some((endpoint, result)) = attempts.next() => match result {
+                    Ok(connected) => {
+                        self.mark_good(&endpoint);
+                        return Ok((endpoint, connected));
+                    }
+                    Err(error) => {
+                        running.remove(&endpoint.address);
+                        last_start = None;
+                        if refused_at.is_none() {
+                            refused_at = (!error.is_transient()).then(Instant::now);
+                            failure = Some(error);
+                        }
+                    }
+                },
+                () = sleep_until(last_start.unwrap_or(since) + ATTEMPT_DELAY), if !untried.is_empty() => {}
+                () = sleep_until(since + REFUSAL_GRACE), if refused_at.is_some() && untried.is_empty() => {
+                    attempts.clear();
+                }
+                Ok(endpoints) = &mut next_round, if refused_at.is_none() => {
+                    untried.extend(endpoints.into_iter().filter(|next| !running.contains(&next.address)));
+                    if untried.is_empty() {
+                        next_round.set(resolve_after(backoff.next_delay()));
+                    }
+                }
+            }
+            let awaits_name = refused_at.is_none() && self.table.borrow().awaits_first_lookup();
+            if attempts.is_empty()
+                && untried.is_empty()
+                && !awaits_name
+                && let Some(failure) = failure
+            {
+                return Err(failure);
+            }
+        }
+    }
+}
+
+fn unresolved(hosts: impl fmt::Display, failure: Option<&str>) -> BackendError {
+    let kind = BackendErrorKind::Unavailable;
+    BackendError::new(kind, format!("cannot resolve {hosts}: {}", failure.unwrap_or("no reply")))
+        .with_remedy(kind, "check the spelling of the host name and its DNS record")
+}
+
+impl fmt::Display for Endpoints {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let shown: Vec<_> = self.hosts.iter().take(DISPLAYED_HOSTS).map(Host::to_string).collect();
+        f.write_str(&shown.join(","))?;
+        match self.hosts.len() - shown.len() {
+            0 => Ok(()),
+            more => write!(f, " and {more} more"),
+        }
+    }
+}
+
+impl fmt::Debug for Endpoints {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.hosts.iter().map(Host::to_string)).finish()
+    }
+}

@@ -1,0 +1,51 @@
+//! The reports of all servers behind the hosts.
+
+use std::time::Duration;
+
+use futures_util::future::{FutureExt, join_all};
+use tokio::time::timeout;
+
+use super::{Endpoint, Endpoints, Table, unresolved};
+use crate::contract::server_report::{Finding, ServerReport};
+
+impl Endpoints {
+    /// Returns `report` of each endpoint, and a report for each name without an address after
+    /// `limit`. For [`server_reports`](crate::LockBackend::server_reports).
+    ///
+    /// A server often listens on only IPv4 or IPv6, while its name has both. So an address family
+    /// of a name is left out if only servers of the second family report their versions.
+    ///
+    /// # Panics
+    /// Panics if polled outside of a Tokio runtime.
+    ///
+    /// # Cancel safety
+    /// Dropping the future drops the futures of `report`.
+    pub async fn reports<F>(&self, limit: Duration, report: impl Fn(Endpoint) -> F) -> Vec<ServerReport>
+    where
+        F: Future<Output = ServerReport>,
+    {
+        self.start_lookups();
+        let _ = timeout(limit, self.table.subscribe().wait_for(Table::is_settled).map(drop)).await;
+        let mut endpoints = self.known();
+        endpoints.sort_by_key(|endpoint| self.hosts.iter().position(|host| *host == endpoint.host));
+        let reports = join_all(endpoints.iter().cloned().map(report)).await;
+        let answers = |like: &Endpoint, is_ipv4: bool| {
+            endpoints.iter().zip(&reports).any(|(endpoint, report)| {
+                endpoint.host == like.host
+                    && endpoint.address.is_ipv4() == is_ipv4
+                    && report.version.is_some()
+            })
+        };
+        let is_used = |at: &Endpoint| answers(at, at.address.is_ipv4()) || !answers(at, at.address.is_ipv6());
+        let used = endpoints.iter().zip(&reports).filter(|(endpoint, _)| is_used(endpoint));
+        let mut all: Vec<_> = used.map(|(_, report)| report.clone()).collect();
+        for (host, row) in self.hosts.iter().zip(&self.table.borrow().rows) {
+            if row.addresses.is_empty() {
+                let mut report = ServerReport::new(host.to_string());
+                report.findings.push(Finding::from_error(unresolved(host, row.failure.as_deref())));
+                all.push(report);
+            }
+        }
+        all
+    }
+}
