@@ -132,6 +132,12 @@ impl BackendError {
         self
     }
 
+    /// Changes the kind to `Unavailable`, for a request that was certainly not applied.
+    #[must_use]
+    pub(crate) fn into_unavailable(self) -> Self {
+        Self { kind: BackendErrorKind::Unavailable, ..self }
+    }
+
     /// Returns the message without the advice.
     pub fn message(&self) -> &str {
         &self.message

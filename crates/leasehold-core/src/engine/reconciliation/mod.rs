@@ -34,6 +34,7 @@
 //!    of an orphan in flight.
 
 mod beliefs;
+mod refused_logins;
 mod session;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};

@@ -6,7 +6,8 @@
 //!    change. No recipe can reach the backend's own session, so no wait is left out.
 //! 2. A read of a cache can wait for a notification that never comes. So a slow read reloads the
 //!    cache, once.
-//! 3. Dropping a future removes its record, and drops the backend's future.
+//! 3. Every error passes through [`RefusedLogins`].
+//! 4. Dropping a future removes its record, and drops the backend's future.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use tokio::time::sleep;
 
 use super::beliefs::{Awaited, Beliefs, SeenEntry};
 use super::period;
+use super::refused_logins::RefusedLogins;
 use crate::contract::backend::{
     EnqueueOutcome, EnqueueStatus, Entry, NewEntry, OwnEntry, Queue, RegisterWrite, RegisterWriteOutcome,
     Session, UpdateEntry, UpdateEntryOutcome, VersionedValue, VisitContenders, WatchTarget, WithdrawOutcome,
@@ -33,13 +35,14 @@ const MAX_RELOAD_DELAY: Duration = Duration::from_secs(1);
 pub(crate) struct ReconciledSession {
     inner: Arc<dyn Session>,
     beliefs: Arc<Beliefs>,
+    logins: Arc<RefusedLogins>,
     reload_delay: Duration,
 }
 
 impl ReconciledSession {
     pub(crate) fn new(inner: Arc<dyn Session>, beliefs: Arc<Beliefs>, request_timeout: Duration) -> Self {
         let reload_delay = MAX_RELOAD_DELAY.min(period(inner.ttl()).min(request_timeout) / 2);
-        Self { inner, beliefs, reload_delay }
+        Self { logins: Arc::new(RefusedLogins::new(inner.ttl())), inner, beliefs, reload_delay }
     }
 }
 
@@ -75,6 +78,7 @@ impl Session for ReconciledSession {
         Arc::new(ReconciledQueue {
             inner: self.inner.queue(path),
             beliefs: self.beliefs.clone(),
+            logins: self.logins.clone(),
             path: Arc::new(path.clone()),
             reload_delay: self.reload_delay,
             last_read: Mutex::default(),
@@ -82,15 +86,15 @@ impl Session for ReconciledSession {
     }
 
     async fn queues(&self, kind: Kind) -> Result<Vec<KeyPath>, BackendError> {
-        self.inner.queues(kind).await
+        self.logins.tolerate(self.inner.queues(kind).await)
     }
 
     async fn own_entries(&self) -> Result<Vec<OwnEntry>, BackendError> {
-        self.inner.own_entries().await
+        self.logins.tolerate(self.inner.own_entries().await)
     }
 
     async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
-        self.inner.read(register).await
+        self.logins.tolerate(self.inner.read(register).await)
     }
 
     async fn write(
@@ -98,12 +102,12 @@ impl Session for ReconciledSession {
         register: &KeyPath,
         write: RegisterWrite,
     ) -> Result<RegisterWriteOutcome, BackendError> {
-        self.inner.write(register, write).await
+        self.logins.tolerate(self.inner.write(register, write).await)
     }
 
     async fn register_changed(&self, register: &KeyPath, seen: u64) -> Result<(), BackendError> {
         let (notified, path) = (self.inner.register_changed(register, seen), Arc::new(register.clone()));
-        notified_or_outdated(notified, &self.beliefs, path, Awaited::Register).await
+        self.logins.tolerate(notified_or_outdated(notified, &self.beliefs, path, Awaited::Register).await)
     }
 
     async fn reload_register(&self, register: &KeyPath) {
@@ -118,6 +122,7 @@ impl Session for ReconciledSession {
 struct ReconciledQueue {
     inner: Arc<dyn Queue>,
     beliefs: Arc<Beliefs>,
+    logins: Arc<RefusedLogins>,
     path: Arc<KeyPath>,
     reload_delay: Duration,
     /// The last result of `entry`. After a restore, its version can name another value.
@@ -152,30 +157,29 @@ impl ReconciledQueue {
 #[async_trait]
 impl Queue for ReconciledQueue {
     async fn enqueue(&self, entry: NewEntry) -> Result<EnqueueOutcome, BackendError> {
-        self.inner.enqueue(entry).await
+        self.logins.tolerate(self.inner.enqueue(entry).await)
     }
 
     async fn contenders(&self, visit: VisitContenders<'_>) -> Result<(), BackendError> {
-        self.reload_if_slow(self.inner.contenders(visit)).await
+        self.logins.tolerate(self.reload_if_slow(self.inner.contenders(visit)).await)
     }
 
     async fn changed(&self, target: WatchTarget) -> Result<(), BackendError> {
-        notified_or_outdated(
-            self.inner.changed(target),
-            &self.beliefs,
-            self.path.clone(),
-            self.awaited(target),
+        let notified = self.inner.changed(target);
+        self.logins.tolerate(
+            notified_or_outdated(notified, &self.beliefs, self.path.clone(), self.awaited(target)).await,
         )
-        .await
     }
 
     async fn predecessor(&self, visit: VisitContenders<'_>) -> Result<(), BackendError> {
-        self.reload_if_slow(self.inner.predecessor(visit)).await
+        self.logins.tolerate(self.reload_if_slow(self.inner.predecessor(visit)).await)
     }
 
     async fn predecessor_changed(&self, target: WatchTarget) -> Result<(), BackendError> {
         let notified = self.inner.predecessor_changed(target);
-        notified_or_outdated(notified, &self.beliefs, self.path.clone(), self.awaited(target)).await
+        self.logins.tolerate(
+            notified_or_outdated(notified, &self.beliefs, self.path.clone(), self.awaited(target)).await,
+        )
     }
 
     async fn withdraw(
@@ -183,21 +187,21 @@ impl Queue for ReconciledQueue {
         attempt: AttemptId,
         enqueue_status: EnqueueStatus,
     ) -> Result<WithdrawOutcome, BackendError> {
-        self.inner.withdraw(attempt, enqueue_status).await
+        self.logins.tolerate(self.inner.withdraw(attempt, enqueue_status).await)
     }
 
     async fn update_entry(&self, change: UpdateEntry) -> Result<UpdateEntryOutcome, BackendError> {
-        self.inner.update_entry(change).await
+        self.logins.tolerate(self.inner.update_entry(change).await)
     }
 
     async fn entry(&self, attempt: AttemptId) -> Result<Option<Entry>, BackendError> {
-        let entry = self.inner.entry(attempt).await?;
+        let entry = self.logins.tolerate(self.inner.entry(attempt).await)?;
         *self.last_read.lock() = entry.clone().map(Box::new);
         Ok(entry)
     }
 
     async fn entries(&self) -> Result<Vec<Entry>, BackendError> {
-        self.inner.entries().await
+        self.logins.tolerate(self.inner.entries().await)
     }
 
     async fn reload(&self) {

@@ -1,0 +1,55 @@
+//! The patience of a living session with refused logins.
+//!
+//! The session's credentials were valid when it opened. A later refusal usually means a rotation in
+//! which the service and the file change at different times. So the refusal counts as transient for
+//! a TTL, and callers retry. After that it reaches the callers, so no wait lasts for ever.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::contract::backend_error::{BackendError, BackendErrorKind};
+use crate::util::sync::Mutex;
+
+/// Longer than the pause between two tries of a caller, even with a short TTL.
+const MIN_GAP: Duration = Duration::from_secs(5);
+
+pub(super) struct RefusedLogins {
+    ttl: Duration,
+    /// The first and the last refusal of the current series. A long gap ends a series.
+    series: Mutex<Option<(Instant, Instant)>>,
+}
+
+impl RefusedLogins {
+    pub(super) fn new(ttl: Duration) -> Self {
+        Self { ttl, series: Mutex::default() }
+    }
+
+    /// Makes a refused login `Unavailable` during the first TTL of its series.
+    pub(super) fn tolerate<T>(&self, result: Result<T, BackendError>) -> Result<T, BackendError> {
+        result.map_err(|error| {
+            if !matches!(error.kind(), BackendErrorKind::Unauthenticated | BackendErrorKind::Untrusted) {
+                return error;
+            }
+            let (now, mut series) = (Instant::now(), self.series.lock());
+            let ongoing = series.filter(|(_, last)| now - *last < self.ttl.max(MIN_GAP));
+            let (first, _) = *series.insert((ongoing.map_or(now, |(first, _)| first), now));
+            if now - first < self.ttl { error.into_unavailable() } else { error }
+        })
+    }
+}
+
+#[cfg(test)]
+#[tokio::test(start_paused = true)]
+async fn a_refusal_is_transient_for_a_ttl_and_again_after_a_gap() {
+    use BackendErrorKind::{PermissionDenied, Unauthenticated, Unavailable};
+    let logins = RefusedLogins::new(Duration::from_secs(10));
+    let after = async |seconds, kind| {
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
+        logins.tolerate::<()>(Err(BackendError::new(kind, "no"))).unwrap_err().kind()
+    };
+    assert_eq!(after(0, PermissionDenied).await, PermissionDenied);
+    for (seconds, kind) in [(0, Unavailable), (9, Unavailable), (1, Unauthenticated), (10, Unavailable)] {
+        assert_eq!(after(seconds, Unauthenticated).await, kind);
+    }
+}
