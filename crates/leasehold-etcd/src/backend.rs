@@ -71,7 +71,7 @@ impl EtcdBackend {
     /// `with_auto_token_refresh`. A request timeout (`with_timeout`) also applies to renewals, so
     /// sessions expire if etcd takes longer to reply.
     pub fn from_client(client: Client) -> Self {
-        Self { source: ClientSource::Provided(Box::new(client)) }
+        Self { source: ClientSource::from_client(client) }
     }
 }
 
@@ -80,7 +80,7 @@ impl fmt::Debug for EtcdBackend {
         let mut shown = f.debug_struct("EtcdBackend");
         match &self.source {
             ClientSource::Config(settings) => shown.field("config", &settings.config),
-            ClientSource::Provided(_) => shown.field("client", &format_args!("of the application")),
+            ClientSource::Provided(..) => shown.field("client", &format_args!("of the application")),
         };
         shown.finish()
     }
@@ -113,7 +113,7 @@ impl LockBackend for EtcdBackend {
         let (namespace, clock) = (&options.namespace, &options.clock);
         let replica_limit = match &self.source {
             ClientSource::Config(settings) => settings.config.replica_limit(),
-            ClientSource::Provided(_) => DEFAULT_REPLICA_LIMIT,
+            ClientSource::Provided(..) => DEFAULT_REPLICA_LIMIT,
         };
         let opened = timeout(limit, async {
             let connection = Connection::open(self.source.clone(), limit, options.request_timeout).await?;
@@ -158,7 +158,10 @@ impl LockBackend for EtcdBackend {
                 )
                 .await
             }
-            Err(error) => Err(self.source.diagnose_tls("opening of a session", error, limit).await),
+            Err(error) => {
+                let endpoints = self.source.known_endpoints();
+                Err(self.source.diagnose_tls("opening of a session", &endpoints, error, limit).await)
+            }
         }
     }
 }

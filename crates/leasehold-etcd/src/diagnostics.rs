@@ -3,22 +3,34 @@
 use std::time::Duration;
 
 use etcd_client::{ResponseHeader, StatusResponse};
-use futures_util::future::join_all;
-use leasehold_core::{Finding, ServerReport, Severity};
+use leasehold_core::endpoints::Endpoint;
+use leasehold_core::sync::Mutex;
+use leasehold_core::{BackendError, BackendErrorKind, Finding, ServerReport, Severity};
+use tokio::time::timeout;
 
-use crate::connection::{ClientSource, Connection};
-use crate::error::Idempotency;
+use crate::connection::ClientSource;
+use crate::connection::endpoint::{RequestFailure, ServerConnection};
+use crate::connection::source::Settings;
+use crate::error::{Idempotency, backend_error};
 
 const WHAT: &str = "check of the members";
 
 /// Queries each member separately, or the application's client once.
 pub(crate) async fn server_reports(source: &ClientSource, limit: Duration) -> Vec<ServerReport> {
-    let asked = source.per_endpoint().into_iter().map(|member| server_report(member, limit));
-    let (mut reports, clusters): (Vec<_>, Vec<_>) = join_all(asked).await.into_iter().unzip();
-    let seen: Vec<u64> = clusters.iter().flatten().copied().collect();
-    if seen.iter().any(|cluster| *cluster != seen[0]) {
-        for (report, cluster) in reports.iter_mut().zip(clusters) {
-            let Some(cluster) = cluster else { continue };
+    let clusters = Mutex::new(Vec::new());
+    let report = |endpoint| async {
+        let (report, cluster) = server_report(source, endpoint, limit).await;
+        clusters.lock().extend(cluster.map(|cluster| (report.endpoint.clone(), cluster)));
+        report
+    };
+    let mut reports = match source {
+        ClientSource::Config(members) => members.endpoints.reports(limit, |at| report(Some(at))).await,
+        ClientSource::Provided(..) => vec![report(None).await],
+    };
+    let clusters = clusters.into_inner();
+    if clusters.iter().any(|(_, cluster)| *cluster != clusters[0].1) {
+        for report in &mut reports {
+            let Some((_, cluster)) = clusters.iter().find(|(at, _)| *at == report.endpoint) else { continue };
             report.findings.push(Finding::new(
                 Severity::Problem,
                 format!("the member belongs to cluster {cluster:x}, but not all servers of the URL do"),
@@ -30,28 +42,45 @@ pub(crate) async fn server_reports(source: &ClientSource, limit: Duration) -> Ve
 }
 
 /// Returns a member's report and cluster ID.
-async fn server_report(member: ClientSource, limit: Duration) -> (ServerReport, Option<u64>) {
-    let endpoint = member.endpoint();
-    let status = async {
-        let connection = Connection::open(member.clone().without_leader(), limit, limit).await?;
-        connection
-            .call(WHAT, Idempotency::ReadOnly, |server| {
-                let mut maintenance = server.maintenance();
-                async move { maintenance.status().await }
-            })
-            .await
-    };
-    let mut report = ServerReport::new(endpoint);
-    match status.await {
-        Ok(status) => {
+async fn server_report(
+    source: &ClientSource,
+    endpoint: Option<Endpoint>,
+    limit: Duration,
+) -> (ServerReport, Option<u64>) {
+    let label = endpoint.as_ref().map_or_else(|| source.endpoint(), Endpoint::to_string);
+    let status = timeout(limit, status(source, endpoint.clone(), limit)).await;
+    let mut report = ServerReport::new(label.clone());
+    let error = match status {
+        Ok(Ok(status)) => {
             read_status(&status, &mut report);
-            (report, status.header().map(ResponseHeader::cluster_id))
+            return (report, status.header().map(ResponseHeader::cluster_id));
         }
-        Err(error) => {
-            let error = member.diagnose_tls(WHAT, error, limit).await;
-            report.findings.push(Finding::from_error(error));
-            (report, None)
+        Ok(Err(failed)) => backend_error(WHAT, &label, failed, Idempotency::ReadOnly),
+        Err(_) => {
+            let message = format!("{WHAT}: etcd at {label} did not answer within {limit:?}");
+            BackendError::new(BackendErrorKind::Unavailable, message)
         }
+    };
+    report
+        .findings
+        .push(Finding::from_error(source.diagnose_tls(WHAT, endpoint.as_slice(), error, limit).await));
+    (report, None)
+}
+
+async fn status(
+    source: &ClientSource,
+    endpoint: Option<Endpoint>,
+    limit: Duration,
+) -> Result<StatusResponse, RequestFailure> {
+    let server = source.connect(endpoint, &Settings::new(limit, limit).for_status()).await?;
+    let ask = |server: &ServerConnection| {
+        let mut maintenance = server.maintenance();
+        async move { maintenance.status().await }
+    };
+    // Log in only on demand: a login at a frozen member would delay the reports of all members.
+    match ask(&server).await.map_err(RequestFailure::from) {
+        Err(failed) if failed.class.is_auth_error() => server.request(ask).await,
+        status => status,
     }
 }
 

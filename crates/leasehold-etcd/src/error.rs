@@ -21,6 +21,8 @@ pub(crate) enum ErrorClass {
     /// This member cannot serve the request, for example as a learner or without a leader. Another
     /// member may.
     WrongServer,
+    /// This member has too many committed entries to apply. Another member may have fewer.
+    Overloaded,
     /// The auth token has expired, or predates a change of users or roles. A new token helps. If
     /// the user is no longer valid, the new authentication fails.
     BadToken,
@@ -90,7 +92,7 @@ impl ErrorClass {
             // The leader did not renew the lease: it waits only 1 s for its applied index. A
             // follower resends the request to the leader until its own timeout.
             "request timed out, waiting for the applied index took too long" => ErrorClass::WrongServer,
-            "too many requests" => ErrorClass::Refused(Kind::Unavailable),
+            "too many requests" => ErrorClass::Overloaded,
             // Also the reply to the transaction that filled the database.
             "mvcc: database space exceeded" => ErrorClass::NoSpace,
             // From a paged listing, which is then restarted.
@@ -146,10 +148,16 @@ impl ErrorClass {
         )
     }
 
+    /// Returns `true` if a login may help.
+    pub(crate) fn needs_token(self) -> bool {
+        matches!(self, ErrorClass::BadToken | ErrorClass::NoToken)
+    }
+
     pub(crate) fn kind(self, effect: Idempotency) -> BackendErrorKind {
         match self {
             ErrorClass::NotSent
             | ErrorClass::WrongServer
+            | ErrorClass::Overloaded
             | ErrorClass::BadToken
             | ErrorClass::AuthDisabled => BackendErrorKind::Unavailable,
             ErrorClass::NoToken => BackendErrorKind::Unauthenticated,

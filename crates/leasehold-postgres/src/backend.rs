@@ -114,6 +114,7 @@ impl LockBackend for PostgresBackend {
         let begun = Instant::now();
         let to = Destination {
             config: self.client_config.clone(),
+            password: self.config.password(),
             name: self.endpoint().into(),
             connect_timeout: limit,
             request_timeout: options.request_timeout,

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use leasehold_core::{BackendError, BackendErrorKind};
+use leasehold_core::{BackendError, BackendErrorKind, Secret};
 use tokio_postgres::Config;
 use tokio_postgres::config::{SslMode, TargetSessionAttrs};
 
@@ -23,7 +23,7 @@ const DEFAULT_PORT: u16 = 5432;
 #[must_use]
 pub struct PostgresConfig {
     hosts: Vec<String>,
-    user: Option<(String, String)>,
+    user: Option<(String, Secret)>,
     database: Option<String>,
     synchronous_replicas: bool,
 }
@@ -37,7 +37,7 @@ impl PostgresConfig {
     }
 
     /// Sets the user and password. Defaults to the operating system's user, without a password.
-    pub fn user(mut self, name: impl Into<String>, password: impl Into<String>) -> Self {
+    pub fn user(mut self, name: impl Into<String>, password: impl Into<Secret>) -> Self {
         self.user = Some((name.into(), password.into()));
         self
     }
@@ -66,7 +66,12 @@ impl PostgresConfig {
         self.hosts.join(",")
     }
 
-    /// Validates the configuration and converts it for `tokio-postgres`.
+    /// Returns the password, which is empty if none is set.
+    pub(crate) fn password(&self) -> Secret {
+        self.user.as_ref().map(|(_, password)| password.clone()).unwrap_or_default()
+    }
+
+    /// Validates the configuration and converts it for `tokio-postgres`, without the password.
     pub(crate) fn client_config(&self) -> Result<Config, BackendError> {
         let mut config = Config::new();
         if self.hosts.is_empty() {
@@ -77,11 +82,8 @@ impl PostgresConfig {
                 .ok_or_else(|| invalid(format!("{host:?} is not a valid PostgreSQL host or host:port")))?;
             config.host(name).port(port);
         }
-        if let Some((name, password)) = &self.user {
+        if let Some((name, _)) = &self.user {
             config.user(name);
-            if !password.is_empty() {
-                config.password(password);
-            }
         }
         if let Some(database) = &self.database {
             config.dbname(database);

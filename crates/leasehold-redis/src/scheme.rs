@@ -52,8 +52,8 @@ pub(crate) fn config(url: &mut ServiceUrl) -> Result<RedisConfig, BackendError> 
     let config = config.database(url.take_number().unwrap_or(0));
     let accept_eviction = url.take_flag("accept_eviction")?.unwrap_or(false);
     let config = match (url.user(), url.password()) {
-        (Some(user), password) => config.user(user, password.unwrap_or_default()),
-        (None, Some(password)) => config.password(password),
+        (Some(user), password) => config.user(user, password.cloned().unwrap_or_default()),
+        (None, Some(password)) => config.password(password.clone()),
         (None, None) => config,
     };
     #[cfg(feature = "tls")]

@@ -2,7 +2,10 @@
 //!
 //! # Implementation
 //!
-//! Certificates and keys are parsed once, so creating the backend reports any problem with them.
+//! Creating the backend parses the certificates and the key, and reports any problem with them.
+//! Each connection reads the files again. Changed contents replace `current` only if they can be
+//! parsed and the key matches, so `current` is always usable.
+//!
 //! The crypto provider is private to the client, and independent of the process-wide provider.
 //!
 //! Client crates with their own TLS support do not reliably report why a handshake failed. So
@@ -15,19 +18,17 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use futures_util::future::join_all;
+use leasehold_core::endpoints::Endpoint;
+use leasehold_core::sync::Mutex;
 use leasehold_core::{BackendError, BackendErrorKind};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
-use tokio_rustls::rustls::crypto::ring;
-use tokio_rustls::rustls::pki_types::pem::PemObject;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, TrustAnchor};
-use tokio_rustls::rustls::{ClientConfig, RootCertStore};
+use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 
+use crate::certificates::{Certificates, invalid};
 use crate::error::TlsErrorKind;
-use crate::pem;
 use crate::tls::Tls;
 
 /// The maximum duration of a diagnosis.
@@ -36,11 +37,12 @@ const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(2);
 /// A TLS connector with validated settings.
 #[derive(Clone)]
 pub struct TlsClient {
-    connector: TlsConnector,
-    authorities: Arc<[TrustAnchor<'static>]>,
-    authorities_pem: Arc<str>,
+    tls: Tls,
+    /// The system's authorities, if they are used. Loaded once.
+    system: Arc<[CertificateDer<'static>]>,
+    protocols: Arc<[Vec<u8>]>,
+    current: Arc<Mutex<Arc<Certificates>>>,
     server_name: Option<ServerName<'static>>,
-    has_identity: bool,
 }
 
 impl TlsClient {
@@ -51,59 +53,34 @@ impl TlsClient {
     /// `InvalidConfig` if a setting is invalid. The error names the setting, and never contains the
     /// key.
     pub fn new(tls: &Tls, protocols: &[&str]) -> Result<Self, BackendError> {
-        let authorities = match &tls.authorities {
-            Some(pem) => certificates("the authorities' certificates", pem)?,
-            None => rustls_native_certs::load_native_certs().certs,
+        let system: Arc<[_]> = match &tls.authorities {
+            Some(_) => Arc::default(),
+            None => rustls_native_certs::load_native_certs().certs.into(),
         };
-        let authorities_pem = pem::encode_certificates(&authorities).into();
-        let mut trusted = RootCertStore::empty();
-        trusted.add_parsable_certificates(authorities);
-        if trusted.is_empty() {
-            let message = "there is no authority to trust: the system has none, and none were given";
-            return Err(BackendError::new(BackendErrorKind::InvalidConfig, message));
-        }
-        let anchors = trusted.roots.clone().into();
-        let provider = Arc::new(ring::default_provider());
-        let builder = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .map_err(|error| invalid("TLS cannot be used", error))?
-            .with_root_certificates(trusted);
-        let mut config = match &tls.identity {
-            Some((_, key)) if pem::is_encrypted(key) => {
-                let message = "the client key has a passphrase; write an unencrypted copy with `openssl pkey -in KEY -out COPY`";
-                return Err(BackendError::new(BackendErrorKind::InvalidConfig, message));
-            }
-            Some((chain, key)) => {
-                let key = PrivateKeyDer::from_pem_slice(key)
-                    .map_err(|error| invalid("the client key is not a private key in PEM", error))?;
-                builder
-                    .with_client_auth_cert(certificates("the client certificate", chain)?, key)
-                    .map_err(|error| invalid("the client certificate and key cannot be used", error))?
-            }
-            None => builder.with_no_client_auth(),
-        };
-        config.alpn_protocols = protocols.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
+        let protocols: Arc<[_]> = protocols.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
+        let current =
+            Arc::new(Mutex::new(Arc::new(Certificates::parse(tls.contents(), &system, &protocols)?)));
         let server_name = tls.server_name.clone().map(|name| {
             let message = format!("invalid TLS server name {name:?}");
             ServerName::try_from(name).map_err(|error| invalid(message, error))
         });
-        Ok(Self {
-            connector: TlsConnector::from(Arc::new(config)),
-            authorities: anchors,
-            authorities_pem,
-            server_name: server_name.transpose()?,
-            has_identity: tls.has_identity(),
-        })
+        Ok(Self { tls: tls.clone(), system, protocols, current, server_name: server_name.transpose()? })
     }
 
-    /// Returns the trusted certificate authorities.
-    pub fn authorities(&self) -> &[TrustAnchor<'static>] {
-        &self.authorities
-    }
-
-    /// Returns the certificates of the trusted authorities, in PEM.
-    pub fn authorities_pem(&self) -> &str {
-        &self.authorities_pem
+    /// Reads the files again, and returns the last usable certificates.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub async fn certificates(&self) -> Arc<Certificates> {
+        self.tls.read_files().await;
+        let mut current = self.current.lock();
+        let contents = self.tls.contents();
+        if contents != current.contents
+            && let Ok(changed) = Certificates::parse(contents, &self.system, &self.protocols)
+        {
+            *current = Arc::new(changed);
+        }
+        current.clone()
     }
 
     /// Checks that `host` can be matched against a certificate.
@@ -137,12 +114,13 @@ impl TlsClient {
                 invalid(format!("{server}: the host is not a valid TLS server name"), error)
             })?,
         };
-        self.connector.connect(name, socket).await.map_err(|error| self.handshake_error(server, &error))
+        let connector = self.certificates().await.connector.clone();
+        connector.connect(name, socket).await.map_err(|error| self.handshake_error(server, &error))
     }
 
     /// Converts an error of the handshake, or of the first reply after the handshake.
     pub fn handshake_error(&self, server: &str, error: &io::Error) -> BackendError {
-        let kind = TlsErrorKind::of(error, self.has_identity);
+        let kind = TlsErrorKind::of(error, self.tls.has_identity());
         // Append the text from rustls where it adds information.
         let more = match kind {
             TlsErrorKind::ServerNotTls
@@ -158,7 +136,7 @@ impl TlsClient {
             TlsErrorKind::ClientCertificateRequired => {
                 error.with_remedy(kind.backend_kind(), "set the URL's options tls_cert and tls_key")
             }
-            TlsErrorKind::HandshakeRefused if !self.has_identity => error.with_remedy(
+            TlsErrorKind::HandshakeRefused if !self.tls.has_identity() => error.with_remedy(
                 kind.backend_kind(),
                 "if the server asks for a certificate, set the URL's options tls_cert and tls_key",
             ),
@@ -166,39 +144,39 @@ impl TlsClient {
         }
     }
 
-    /// Connects to all `servers`, and returns the first TLS error in their order, if any.
+    /// Connects to all `endpoints`, and returns the first TLS error in their order, if any.
     ///
-    /// Each server consists of a label for errors, a host and a port. `greeting` must be a valid
-    /// first request that gets a reply. Servers are ignored if they do not reply within two seconds
-    /// or `limit`, whichever is shorter.
+    /// Errors start with `what` and the endpoint. `greeting` must be a valid first request that
+    /// gets a reply. Servers are ignored if they do not reply within two seconds or `limit`,
+    /// whichever is shorter.
     ///
     /// # Panics
     /// Panics if polled outside of a Tokio runtime.
     ///
     /// # Cancel safety
     /// Dropping the future closes the connections.
-    pub async fn diagnose<'a>(
+    pub async fn diagnose(
         &self,
-        servers: impl IntoIterator<Item = (String, (&'a str, u16))>,
+        what: &str,
+        endpoints: &[Endpoint],
         greeting: &[u8],
         limit: Duration,
     ) -> Option<BackendError> {
         let limit = DIAGNOSIS_TIMEOUT.min(limit);
-        let probes = servers.into_iter().map(async |(server, at)| {
-            let probed = timeout(limit, self.diagnose_server(&server, at, greeting)).await;
-            probed.ok().flatten()
-        });
-        join_all(probes).await.into_iter().flatten().next()
+        let probes =
+            endpoints.iter().map(|endpoint| timeout(limit, self.diagnose_server(what, endpoint, greeting)));
+        join_all(probes).await.into_iter().flatten().flatten().next()
     }
 
     async fn diagnose_server(
         &self,
-        server: &str,
-        (host, port): (&str, u16),
+        what: &str,
+        endpoint: &Endpoint,
         greeting: &[u8],
     ) -> Option<BackendError> {
-        let socket = TcpStream::connect((host, port)).await.ok()?;
-        let refused = match self.connect(server, host, socket).await {
+        let server = &format!("{what} at {endpoint}");
+        let socket = TcpStream::connect(endpoint.address()).await.ok()?;
+        let refused = match self.connect(server, endpoint.host().name(), socket).await {
             Ok(mut stream) => {
                 let greeted = async {
                     stream.write_all(greeting).await?;
@@ -219,26 +197,9 @@ impl fmt::Debug for TlsClient {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("TlsClient")
             .field("server_name", &self.server_name)
-            .field("has_identity", &self.has_identity)
+            .field("has_identity", &self.tls.has_identity())
             .finish()
     }
-}
-
-fn certificates(what: &str, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, BackendError> {
-    let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    match read {
-        Ok(read) if read.is_empty() => {
-            let message = format!("{what}: no certificate in PEM was found");
-            Err(BackendError::new(BackendErrorKind::InvalidConfig, message))
-        }
-        Ok(read) => Ok(read),
-        Err(error) => Err(invalid(format!("{what} cannot be read as PEM"), error)),
-    }
-}
-
-fn invalid(why: impl Into<String>, error: impl std::error::Error + Send + Sync + 'static) -> BackendError {
-    let message = format!("{}: {error}", why.into());
-    BackendError::new(BackendErrorKind::InvalidConfig, message).with_source(error)
 }
 
 #[cfg(test)]

@@ -13,13 +13,15 @@
 //! | `tls_key` | file with the client's private key |
 //! | `tls_server_name` | name in the servers' certificates, if different from the URL's host |
 //!
-//! All files are PEM. They are read once, when the backend is created.
+//! All files are PEM. They are read again for each new connection.
 
+mod certificates;
 mod client;
 mod error;
 mod pem;
 mod tls;
 
+pub use certificates::Certificates;
 pub use client::TlsClient;
 pub use error::TlsErrorKind;
 pub use tls::Tls;

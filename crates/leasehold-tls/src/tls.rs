@@ -2,14 +2,22 @@
 
 use std::fmt;
 use std::path::Path;
+use std::sync::Arc;
 
-use leasehold_core::{BackendError, BackendErrorKind, ServiceUrl};
+use leasehold_core::{BackendError, BackendErrorKind, CredentialFile, ServiceUrl};
+
+/// The maximum size of a file. A bundle of all public authorities has about 200 KiB.
+const MAX_FILE_BYTES: u64 = 16 << 20;
 
 /// The settings for TLS 1.2 or 1.3 connections.
 ///
 /// By default, the client trusts the system's certificate authorities and sends no certificate. A
 /// server's certificate must match the host name or IP address of its endpoint. Verification cannot
 /// be disabled.
+///
+/// Files are read again for each new connection, so renewed certificates need no restart. While a
+/// file is missing or half written, or the key does not match the certificate, connections use the
+/// last usable set of files.
 ///
 /// ```no_run
 /// # mod leasehold { pub use leasehold_tls as tls; }
@@ -24,10 +32,44 @@ use leasehold_core::{BackendError, BackendErrorKind, ServiceUrl};
 #[must_use]
 pub struct Tls {
     /// CA certificates in PEM, or `None` for the system's authorities.
-    pub(crate) authorities: Option<Vec<u8>>,
+    pub(crate) authorities: Option<Pem>,
     /// Certificates and key, in PEM.
-    pub(crate) identity: Option<(Vec<u8>, Vec<u8>)>,
+    pub(crate) identity: Option<(Pem, Pem)>,
     pub(crate) server_name: Option<String>,
+}
+
+/// Certificates or a key, in PEM.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) enum Pem {
+    Given(Arc<[u8]>),
+    File(CredentialFile),
+}
+
+impl Pem {
+    fn given(pem: impl Into<Vec<u8>>) -> Self {
+        Self::Given(pem.into().into())
+    }
+
+    fn open(path: &Path) -> Result<Self, BackendError> {
+        CredentialFile::open(path, MAX_FILE_BYTES).map(Self::File).map_err(|error| {
+            let message = format!("cannot read {}: {error}", path.display());
+            BackendError::new(BackendErrorKind::InvalidConfig, message).with_source(error)
+        })
+    }
+
+    fn last(&self) -> Arc<[u8]> {
+        match self {
+            Self::Given(pem) => pem.clone(),
+            Self::File(file) => file.last(),
+        }
+    }
+}
+
+/// The contents of the settings' files at some time.
+#[derive(PartialEq)]
+pub(crate) struct Contents {
+    pub(crate) authorities: Option<Arc<[u8]>>,
+    pub(crate) identity: Option<[Arc<[u8]>; 2]>,
 }
 
 impl Tls {
@@ -38,14 +80,14 @@ impl Tls {
 
     /// Trusts only the given CA certificates, in PEM.
     pub fn authorities(mut self, pem: impl Into<Vec<u8>>) -> Self {
-        self.authorities = Some(pem.into());
+        self.authorities = Some(Pem::given(pem));
         self
     }
 
     /// Sets the client certificate and its private key, both in PEM. `certificates` is the chain,
     /// starting with the client's own certificate.
     pub fn identity(mut self, certificates: impl Into<Vec<u8>>, key: impl Into<Vec<u8>>) -> Self {
-        self.identity = Some((certificates.into(), key.into()));
+        self.identity = Some((Pem::given(certificates), Pem::given(key)));
         self
     }
 
@@ -63,7 +105,7 @@ impl Tls {
     /// # Errors
     /// `InvalidConfig` if the file cannot be read.
     pub fn authorities_file(self, path: impl AsRef<Path>) -> Result<Self, BackendError> {
-        Ok(self.authorities(read(path.as_ref())?))
+        Ok(Self { authorities: Some(Pem::open(path.as_ref())?), ..self })
     }
 
     /// Reads the [`identity`](Self::identity) from files.
@@ -75,7 +117,7 @@ impl Tls {
         certificates: impl AsRef<Path>,
         key: impl AsRef<Path>,
     ) -> Result<Self, BackendError> {
-        Ok(self.identity(read(certificates.as_ref())?, read(key.as_ref())?))
+        Ok(Self { identity: Some((Pem::open(certificates.as_ref())?, Pem::open(key.as_ref())?)), ..self })
     }
 
     /// Creates settings from a URL's TLS options, and removes these options from the URL.
@@ -100,9 +142,21 @@ impl Tls {
         }
     }
 
-    /// Returns the client's certificate chain and private key, in PEM.
-    pub fn client_identity(&self) -> Option<(&[u8], &[u8])> {
-        self.identity.as_ref().map(|(certificates, key)| (&**certificates, &**key))
+    /// Reads the files again.
+    pub(crate) async fn read_files(&self) {
+        let identity = self.identity.iter().flat_map(|(certificates, key)| [certificates, key]);
+        let files: Vec<_> = (self.authorities.iter().chain(identity))
+            .filter_map(|pem| if let Pem::File(file) = pem { Some(file.read()) } else { None })
+            .collect();
+        futures_util::future::join_all(files).await;
+    }
+
+    /// Returns the contents as of the last read.
+    pub(crate) fn contents(&self) -> Contents {
+        Contents {
+            authorities: self.authorities.as_ref().map(Pem::last),
+            identity: self.identity.as_ref().map(|(certificates, key)| [certificates.last(), key.last()]),
+        }
     }
 
     /// Returns `true` if a client certificate is set.
@@ -125,13 +179,6 @@ impl fmt::Debug for Tls {
             .field("server_name", &self.server_name)
             .finish()
     }
-}
-
-fn read(path: &Path) -> Result<Vec<u8>, BackendError> {
-    std::fs::read(path).map_err(|error| {
-        let message = format!("cannot read {}: {error}", path.display());
-        BackendError::new(BackendErrorKind::InvalidConfig, message).with_source(error)
-    })
 }
 
 #[cfg(test)]

@@ -9,12 +9,11 @@ use leasehold_core::{
     BackendError, BackendErrorKind, Capabilities, Clock, LivenessCell, LockBackend, Namespace, ServerReport,
     Session, SessionOptions, Severity, Timestamp, check_format,
 };
-use zookeeper_client::{Client, Connector, CreateMode, Error};
+use zookeeper_client::{Client, CreateMode, Error};
 
-use crate::config::{self, AuthMethod, Sharing, ZooKeeperConfig};
+use crate::config::{self, Sharing, ZooKeeperConfig};
 use crate::connection::acl::AclPolicy;
-#[cfg(feature = "tls")]
-use crate::connection::tls::TlsSettings;
+use crate::connection::ensemble::Ensemble;
 use crate::connection::{self, ClientOwnership, Connection};
 use crate::diagnostics;
 use crate::error::{self, Idempotency};
@@ -26,12 +25,6 @@ use crate::session::renewal;
 /// The default request limit (`jute.maxbuffer`, 1 MiB minus a byte), minus room for paths and ACLs.
 /// A server silently closes the connection on a larger request.
 pub(crate) const MAX_VALUE_BYTES: usize = 0xf_ffff - 8 * 1024;
-
-/// The bounds of the silence timeout, a fifth of the TTL, after which the client tries another
-/// server. With the client's default of two fifths, a frozen server would use up most of a long
-/// TTL.
-const MIN_SILENCE_TIMEOUT: Duration = Duration::from_secs(2);
-const MAX_SILENCE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The maximum time to diagnose a failure to open a session.
 const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -66,15 +59,8 @@ pub struct ZooKeeperBackend {
 
 #[derive(Clone)]
 enum ClientSource {
-    Config(Box<ValidatedConfig>),
+    Config(Box<Ensemble>),
     Provided(Client),
-}
-
-#[derive(Clone)]
-struct ValidatedConfig {
-    config: ZooKeeperConfig,
-    #[cfg(feature = "tls")]
-    tls_settings: Option<TlsSettings>,
 }
 
 impl ZooKeeperBackend {
@@ -84,14 +70,7 @@ impl ZooKeeperBackend {
     /// `InvalidConfig` if a host, the chroot, a user, the tick, a TLS certificate or the TLS key is
     /// invalid, or if a TLS server name is set.
     pub fn new(config: ZooKeeperConfig) -> Result<Self, BackendError> {
-        config.validate()?;
-        let tick = config.tick;
-        let settings = ValidatedConfig {
-            #[cfg(feature = "tls")]
-            tls_settings: config.tls.as_ref().map(|tls| TlsSettings::new(tls, &config.hosts)).transpose()?,
-            config,
-        };
-        Ok(Self { tick, source: ClientSource::Config(Box::new(settings)) })
+        Ok(Self { tick: config.tick, source: ClientSource::Config(Box::new(Ensemble::new(config)?)) })
     }
 
     /// Creates a backend from an existing, connected client.
@@ -115,7 +94,11 @@ impl ZooKeeperBackend {
     /// Returns a connected client and the time of its last proven renewal.
     async fn connect(&self, options: &SessionOptions) -> Result<ConnectedClient, BackendError> {
         match &self.source {
-            ClientSource::Config(settings) => self.connect_new_client(settings, options).await,
+            ClientSource::Config(ensemble) => {
+                let password = ensemble.config.login.as_ref().map(|login| login.password.clone());
+                let connect = |password| self.connect_new_client(ensemble, password, options);
+                password.unwrap_or_default().log_in(connect).await
+            }
             ClientSource::Provided(client) => {
                 connection::wait_connected(client).await.map_err(open_error)?;
                 self.check_tick(client.session_timeout())?;
@@ -136,14 +119,16 @@ impl ZooKeeperBackend {
 
     async fn connect_new_client(
         &self,
-        settings: &ValidatedConfig,
+        ensemble: &Ensemble,
+        password: String,
         options: &SessionOptions,
     ) -> Result<ConnectedClient, BackendError> {
-        let (renewed_at, cluster) = (options.clock.now(), settings.config.connect_string());
-        let connector = connector(settings, options.ttl);
-        let client = connector.connect(&cluster).await.map_err(|error| self.not_connected_error(error))?;
+        let settings = ensemble.client_settings(password).await?;
+        let renewed_at = options.clock.now();
+        let connected = settings.connector(options.ttl).connect(&settings.connect_string).await;
+        let client = connected.map_err(|error| self.not_connected_error(error))?;
         self.check_tick(client.session_timeout())?;
-        let acl = acl_for_config(&settings.config, &client).await.map_err(open_error)?;
+        let acl = acl_for_config(&ensemble.config, &client).await.map_err(open_error)?;
         create_namespace(&client, &options.namespace, &acl).await?;
         create_session_node(&client, &options.namespace, &acl).await.map_err(|error| {
             let remedy = format!(
@@ -153,14 +138,7 @@ impl ZooKeeperBackend {
             );
             open_error(error).with_remedy(BackendErrorKind::PermissionDenied, &remedy)
         })?;
-        let ttl = client.session_timeout();
-        let (connector, silence) = (self::connector(settings, ttl), silence_timeout(settings, ttl));
-        let ownership = ClientOwnership::Owned(Box::new(Dialer {
-            connector,
-            connect_string: cluster,
-            silence_timeout: silence,
-            ttl,
-        }));
+        let ownership = ClientOwnership::Owned(Box::new(Dialer { settings, ttl: client.session_timeout() }));
         Ok(ConnectedClient { client, ownership, acl, renewed_at })
     }
 
@@ -189,41 +167,6 @@ struct ConnectedClient {
 
 fn open_error(error: Error) -> BackendError {
     error::backend_error(OPENING, Idempotency::ReadOnly, error)
-}
-
-/// Returns the time after which the client leaves a silent server. A single server gets more time.
-fn silence_timeout(settings: &ValidatedConfig, timeout: Duration) -> Duration {
-    let longest = timeout * 2 / 5;
-    match settings.config.hosts.len() {
-        1 => longest,
-        _ => (timeout / 5).clamp(MIN_SILENCE_TIMEOUT, MAX_SILENCE_TIMEOUT).min(longest),
-    }
-}
-
-/// Returns a connector for the session timeout `timeout`.
-fn connector(settings: &ValidatedConfig, timeout: Duration) -> Connector {
-    let connector = Client::connector()
-        .with_session_timeout(timeout)
-        .with_connection_timeout(silence_timeout(settings, timeout));
-    #[cfg(feature = "tls")]
-    let connector = match &settings.tls_settings {
-        Some(tls_settings) => connector.with_tls(tls_settings.options()),
-        None => connector,
-    };
-    let Some(login) = &settings.config.login else { return connector.with_fail_eagerly() };
-    let (user, password) = (&login.user, login.password.expose());
-    match login.method {
-        AuthMethod::Digest => {
-            connector.with_fail_eagerly().with_auth("digest", format!("{user}:{password}").as_bytes())
-        }
-        // A SASL login takes several messages, and the client may send a ping between them. A
-        // server that requires a login then closes the connection. So allow retries on every
-        // server.
-        #[cfg(feature = "sasl")]
-        AuthMethod::Sasl => {
-            connector.with_sasl(zookeeper_client::SaslOptions::digest_md5(user.clone(), password.to_owned()))
-        }
-    }
 }
 
 /// Returns the ACL policy for a configured session.
@@ -313,7 +256,9 @@ impl LockBackend for ZooKeeperBackend {
 
     fn endpoint(&self) -> String {
         match &self.source {
-            ClientSource::Config(settings) => settings.config.endpoint(),
+            ClientSource::Config(ensemble) => {
+                format!("{}{}", ensemble.endpoints, ensemble.config.chroot.as_deref().unwrap_or_default())
+            }
             ClientSource::Provided(client) => {
                 format!("session {} of the application's client", client.session_id())
             }
@@ -330,15 +275,7 @@ impl LockBackend for ZooKeeperBackend {
     /// Returns no reports for the application's client, which does not expose its servers.
     async fn server_reports(&self, limit: Duration) -> Result<Vec<ServerReport>, BackendError> {
         Ok(match &self.source {
-            #[cfg(feature = "tls")]
-            ClientSource::Config(settings) => {
-                diagnostics::server_reports(&settings.config.hosts, settings.tls_settings.as_ref(), limit)
-                    .await
-            }
-            #[cfg(not(feature = "tls"))]
-            ClientSource::Config(settings) => {
-                diagnostics::server_reports(&settings.config.hosts, limit).await
-            }
+            ClientSource::Config(ensemble) => diagnostics::server_reports(ensemble, limit).await,
             ClientSource::Provided(_) => Vec::new(),
         })
     }
@@ -387,7 +324,7 @@ impl ZooKeeperBackend {
         }
         #[cfg(feature = "tls")]
         if let Some(tls_settings) = &settings.tls_settings
-            && let Some(explained) = tls_settings.diagnose(OPENING, &settings.config.hosts, limit).await
+            && let Some(explained) = tls_settings.diagnose(OPENING, &settings.endpoints.known(), limit).await
         {
             return explained;
         }

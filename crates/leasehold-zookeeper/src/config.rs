@@ -1,11 +1,14 @@
 //! Connection settings.
 
-use std::fmt::{self, Display};
+use std::fmt;
 use std::time::Duration;
 
+use leasehold_core::endpoints::{Host, Resolver};
 use leasehold_core::{BackendError, BackendErrorKind, Secret};
 #[cfg(feature = "tls")]
 use leasehold_tls::Tls;
+
+const DEFAULT_PORT: u16 = 2181;
 
 /// The upper bound of the default tick. ZooKeeper's sample configuration uses 2 s, and its
 /// documentation 3 s.
@@ -26,6 +29,7 @@ const MAX_ASSUMED_TICK: Duration = Duration::from_secs(3);
 #[derive(Clone)]
 pub struct ZooKeeperConfig {
     pub(crate) hosts: Vec<String>,
+    pub(crate) resolver: Resolver,
     pub(crate) chroot: Option<String>,
     pub(crate) login: Option<Login>,
     pub(crate) sharing: Sharing,
@@ -59,9 +63,13 @@ pub(crate) enum Sharing {
 impl ZooKeeperConfig {
     /// Creates a configuration from the ensemble's servers, each as `host:port`. The default port
     /// is 2181.
+    ///
+    /// Each new session resolves the names, and takes each address for a server. With TLS, the
+    /// client takes each name for one server, so list every server by its own name.
     pub fn new(hosts: impl IntoIterator<Item = impl Into<String>>) -> Self {
         Self {
             hosts: hosts.into_iter().map(Into::into).collect(),
+            resolver: Resolver::system(),
             chroot: None,
             login: None,
             sharing: Sharing::With(Vec::new()),
@@ -69,6 +77,13 @@ impl ZooKeeperConfig {
             #[cfg(feature = "tls")]
             tls: None,
         }
+    }
+
+    /// Sets the resolver of the host names. With TLS, the client uses the system's resolver.
+    #[must_use]
+    pub fn resolver(mut self, resolver: Resolver) -> Self {
+        self.resolver = resolver;
+        self
     }
 
     /// Stores all nodes below `path`, which must already exist.
@@ -81,7 +96,10 @@ impl ZooKeeperConfig {
     /// Authenticates with the digest scheme, and restricts new nodes to this user.
     ///
     /// The servers have no user list for this scheme. A different password counts as a different
-    /// user, without access to these nodes. Without TLS, the password is sent in plain text.
+    /// user, without access to these nodes. So a session keeps its password, and a new session uses
+    /// a changed [file](Secret::from_file) only if the new user has access to the namespace.
+    ///
+    /// Without TLS, the password is sent in plain text.
     #[must_use]
     pub fn digest(self, user: impl Into<String>, password: impl Into<Secret>) -> Self {
         let (method, user, password) = (AuthMethod::Digest, user.into(), password.into());
@@ -90,7 +108,8 @@ impl ZooKeeperConfig {
 
     /// Authenticates with SASL DIGEST-MD5, and restricts new nodes to this user.
     ///
-    /// The servers' JAAS file defines the users. The password is never sent.
+    /// The servers' JAAS file defines the users. The password is never sent. A session keeps its
+    /// password, and each new session reads the [file](Secret::from_file) again.
     #[cfg(feature = "sasl")]
     #[must_use]
     pub fn sasl(self, user: impl Into<String>, password: impl Into<Secret>) -> Self {
@@ -145,39 +164,11 @@ impl ZooKeeperConfig {
         self
     }
 
-    /// Returns the servers for display.
-    pub(crate) fn endpoint(&self) -> String {
-        self.join_hosts("", &self.hosts)
-    }
-
-    /// Returns the connect string of the client crate.
-    ///
-    /// The client tries each listed server, then pauses for about as long as the outage has lasted.
-    /// A try can fail because a concurrent [renewal](crate::session::renewal) takes over the
-    /// session. So a single server is listed three times.
-    pub(crate) fn connect_string(&self) -> String {
-        #[cfg(feature = "tls")]
-        let prefix = if self.tls.is_some() { "tcp+tls://" } else { "" };
-        #[cfg(not(feature = "tls"))]
-        let prefix = "";
-        match &self.hosts[..] {
-            [host] => self.join_hosts(prefix, &[host, host, host]),
-            hosts => self.join_hosts(prefix, hosts),
-        }
-    }
-
-    fn join_hosts(&self, prefix: &str, hosts: &[impl Display]) -> String {
-        let hosts: Vec<_> = hosts.iter().map(|host| format!("{prefix}{host}")).collect();
-        format!("{}{}", hosts.join(","), self.chroot.as_deref().unwrap_or_default())
-    }
-
-    pub(crate) fn validate(&self) -> Result<(), BackendError> {
+    /// Checks the settings, and returns the hosts.
+    pub(crate) fn validate(&self) -> Result<Vec<Host>, BackendError> {
         let bad = |why: String| Err(BackendError::new(BackendErrorKind::InvalidConfig, why));
         if self.hosts.is_empty() {
             return bad("a ZooKeeper ensemble needs at least one host".into());
-        }
-        if let Some(host) = self.hosts.iter().find(|host| !is_host(host)) {
-            return bad(format!("{host:?} is not a ZooKeeper server: expected host:port"));
         }
         if let Some(chroot) = &self.chroot {
             let sound = chroot.strip_prefix('/').is_some_and(|path| {
@@ -198,7 +189,10 @@ impl ZooKeeperConfig {
         if self.tick.is_some_and(|tick| tick.is_zero()) {
             return bad("the tick is zero".into());
         }
-        Ok(())
+        let has_port = |host: &str| host.contains(':') && !host.ends_with(']');
+        let with_port =
+            |host: &String| if has_port(host) { host.clone() } else { format!("{host}:{DEFAULT_PORT}") };
+        self.hosts.iter().map(|host| Host::parse("ZooKeeper", &with_port(host))).collect()
     }
 }
 
@@ -219,30 +213,6 @@ impl Login {
 
 pub(crate) fn invalid(why: String) -> BackendError {
     BackendError::new(BackendErrorKind::InvalidConfig, why)
-}
-
-/// Splits a validated host into the address, without brackets, and the port.
-pub(crate) fn host_and_port(host: &str) -> (&str, u16) {
-    let (name, port) = match host.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-        Some((address, port)) => (address, port),
-        None => host.split_at(host.find(':').unwrap_or(host.len())),
-    };
-    (name, port.strip_prefix(':').and_then(|port| port.parse().ok()).unwrap_or(DEFAULT_PORT))
-}
-
-const DEFAULT_PORT: u16 = 2181;
-
-fn is_host(text: &str) -> bool {
-    // An IPv6 address is in brackets, so a colon outside them starts the port.
-    let (host, port) = match text.strip_prefix('[').map(|rest| rest.split_once(']')) {
-        Some(Some((address, port))) => (address, port),
-        Some(None) => return false,
-        None => text.split_at(text.find(':').unwrap_or(text.len())),
-    };
-    let port_is_sound = port.is_empty()
-        || port.strip_prefix(':').is_some_and(|port| port.parse::<u16>().is_ok_and(|port| port != 0));
-    let foreign = |c: char| matches!(c, '/' | ',' | '@' | '[' | ']') || c.is_whitespace() || c.is_control();
-    !host.is_empty() && !host.contains(foreign) && port_is_sound
 }
 
 pub(crate) fn effective_tick(configured: Option<Duration>, ttl: Duration) -> Duration {
@@ -267,7 +237,7 @@ mod tests {
 
     #[test]
     fn valid_and_invalid_configurations() {
-        let check = |config: ZooKeeperConfig| config.validate().map_err(|e| e.kind());
+        let check = |config: ZooKeeperConfig| config.validate().map(drop).map_err(|e| e.kind());
         for host in ["a", "a:2181", "127.0.0.1:1", "[::1]:2181", "[::1]"] {
             assert_eq!(check(ZooKeeperConfig::new([host])), Ok(()), "{host}");
         }
@@ -285,19 +255,7 @@ mod tests {
         }
         assert!(ZooKeeperConfig::new(["a"]).digest("a:b", "c").validate().is_err());
         assert!(ZooKeeperConfig::new(["a"]).tick(Duration::ZERO).validate().is_err());
-        assert_eq!(
-            ["a", "a:1", "[::1]", "[::1]:2"].map(host_and_port),
-            [("a", 2181), ("a", 1), ("::1", 2181), ("::1", 2)]
-        );
         let config = ZooKeeperConfig::new(["a:1", "b"]).chroot("/c").digest("u", "hidden");
-        assert_eq!(config.connect_string(), "a:1,b/c");
-        assert_eq!(ZooKeeperConfig::new(["a"]).connect_string(), "a,a,a");
-        #[cfg(feature = "tls")]
-        {
-            let secure = config.clone().tls(Tls::new());
-            assert_eq!(secure.connect_string(), "tcp+tls://a:1,tcp+tls://b/c");
-            assert_eq!(secure.endpoint(), "a:1,b/c");
-        }
         #[cfg(feature = "sasl")]
         for bad in ["", "a\"b", "a,b", "a\\"] {
             assert!(ZooKeeperConfig::new(["a"]).sasl(bad, "c").validate().is_err(), "{bad}");

@@ -5,13 +5,13 @@
 use std::time::Duration;
 use std::{fmt, io};
 
-use futures::future::join_all;
+use leasehold_core::endpoints::Endpoint;
 use leasehold_core::{BackendError, BackendErrorKind, Finding, ServerReport, Severity};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::config::host_and_port;
+use crate::connection::ensemble::Ensemble;
 #[cfg(feature = "tls")]
 use crate::connection::tls::TlsSettings;
 
@@ -24,28 +24,24 @@ const WHAT: &str = "check of a server";
 /// Counts how often a server's data differed from its leader or log. Available since 3.6.
 const DIGEST_MISMATCH_METRIC: &str = "zk_digest_mismatches_count";
 
-pub(crate) async fn server_reports(
-    hosts: &[String],
-    #[cfg(feature = "tls")] tls_settings: Option<&TlsSettings>,
-    limit: Duration,
-) -> Vec<ServerReport> {
-    let servers = hosts.iter().map(|host| Server {
-        host,
+pub(crate) async fn server_reports(ensemble: &Ensemble, limit: Duration) -> Vec<ServerReport> {
+    let server = |endpoint| Server {
+        endpoint,
         #[cfg(feature = "tls")]
-        tls_settings,
-    });
-    join_all(servers.map(|server| server.server_report(limit))).await
+        tls_settings: ensemble.tls_settings.clone(),
+    };
+    ensemble.endpoints.reports(limit, |endpoint| server(endpoint).server_report(limit)).await
 }
 
-struct Server<'a> {
-    host: &'a str,
+struct Server {
+    endpoint: Endpoint,
     #[cfg(feature = "tls")]
-    tls_settings: Option<&'a TlsSettings>,
+    tls_settings: Option<TlsSettings>,
 }
 
-impl Server<'_> {
+impl Server {
     async fn server_report(self, limit: Duration) -> ServerReport {
-        let mut report = ServerReport::new(self.host);
+        let mut report = ServerReport::new(self.endpoint.to_string());
         let answered = timeout(limit, self.send_command("srvr")).await;
         match answered.unwrap_or_else(|_| Err(no_response_error(format!("timed out after {limit:?}")))) {
             Ok(response) => read_srvr(&response, &mut report),
@@ -61,12 +57,12 @@ impl Server<'_> {
     }
 
     async fn send_command(&self, command: &str) -> Result<String, BackendError> {
-        let socket = TcpStream::connect(host_and_port(self.host)).await.map_err(no_response_error)?;
+        let socket = TcpStream::connect(self.endpoint.address()).await.map_err(no_response_error)?;
         #[cfg(feature = "tls")]
-        if let Some(tls_settings) = self.tls_settings {
-            let stream = tls_settings.connect(WHAT, self.host, socket).await?;
+        if let Some(tls_settings) = &self.tls_settings {
+            let stream = tls_settings.connect(WHAT, &self.endpoint, socket).await?;
             return exchange(stream, command).await.map_err(|error| {
-                let refused = tls_settings.handshake_error(WHAT, self.host, &error);
+                let refused = tls_settings.handshake_error(WHAT, &self.endpoint, &error);
                 if refused.kind() == BackendErrorKind::Unavailable {
                     no_response_error(error)
                 } else {

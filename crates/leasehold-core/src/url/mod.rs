@@ -1,5 +1,6 @@
 //! Service URLs and passwords.
 
+pub(crate) mod credential_file;
 pub(crate) mod scheme;
 pub(crate) mod secret;
 pub(crate) mod service_url;

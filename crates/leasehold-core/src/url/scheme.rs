@@ -18,7 +18,7 @@ use crate::url::service_url::ServiceUrl;
 /// # struct MyConfig;
 /// # impl MyConfig {
 /// #     fn new(_: Vec<String>) -> Self { Self }
-/// #     fn user(self, _: &str, _: &str) -> Self { self }
+/// #     fn user(self, _: &str, _: leasehold_core::Secret) -> Self { self }
 /// #     fn tls(self, _: bool) -> Self { self }
 /// # }
 /// # #[derive(Debug)]

@@ -1,16 +1,19 @@
 //! Passwords.
 
 use std::fmt;
-use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
 
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
+use crate::url::credential_file::CredentialFile;
+use crate::util::sync::Mutex;
 
 /// The maximum size of a password file.
 const MAX_BYTES: u64 = 64 * 1024;
 
 /// A password that never appears in `Debug` output or in this library's errors.
+///
+/// The default is the empty password.
 ///
 /// ```
 /// # extern crate leasehold_core as leasehold;
@@ -18,31 +21,30 @@ const MAX_BYTES: u64 = 64 * 1024;
 ///
 /// let secret = Secret::from("hunter2");
 /// assert_eq!(format!("{secret:?}"), "Secret(…)");
-/// assert_eq!(secret.expose(), "hunter2");
 /// ```
-#[derive(Clone, PartialEq, Eq)]
-pub struct Secret(Arc<str>);
+#[derive(Clone, Default)]
+pub struct Secret {
+    /// The password of the last successful login, or else the first password.
+    accepted: Arc<Mutex<String>>,
+    file: Option<CredentialFile>,
+}
 
 impl Secret {
-    /// Reads a password from a file, once. Removes a trailing line feed, carriage return, or both.
+    /// Reads a password from a file, now and again for each login. So a new password needs no
+    /// restart. Removes a trailing line feed, carriage return, or both.
+    ///
+    /// While the file is missing, or the service refuses its content, logins use the password that
+    /// was last accepted. So the file may change before the service does, and may be half written.
     ///
     /// # Errors
     /// `InvalidConfig`, naming the file, if it is unreadable, empty, over 64 KiB, or not UTF-8.
     pub fn from_file(path: impl AsRef<Path>) -> Result<Self, BackendError> {
         let path = path.as_ref();
         let refused = |why: &str| invalid(format!("the password file {} {why}", path.display()));
-        let mut bytes = Vec::new();
-        std::fs::File::open(path)
-            .and_then(|file| file.take(MAX_BYTES + 1).read_to_end(&mut bytes))
+        let file = CredentialFile::open(path, MAX_BYTES)
             .map_err(|error| refused(&format!("cannot be read: {error}")).with_source(error))?;
-        if bytes.len() as u64 > MAX_BYTES {
-            return Err(refused("is too large (over 64 KiB)"));
-        }
-        // Discard the error, so nothing about the content can leak.
-        let Ok(text) = std::str::from_utf8(&bytes) else { return Err(refused("is not UTF-8")) };
-        let text = text.strip_suffix('\n').unwrap_or(text);
-        let text = text.strip_suffix('\r').unwrap_or(text);
-        if text.is_empty() { Err(refused("is empty")) } else { Ok(Self::from(text)) }
+        let first = Self::from(password_in(&file.last()).map_err(refused)?);
+        Ok(Self { file: Some(file), ..first })
     }
 
     /// Reads a password from an environment variable.
@@ -64,10 +66,43 @@ impl Secret {
         }
     }
 
-    /// Returns the password in plain text.
-    pub fn expose(&self) -> &str {
-        &self.0
+    /// Calls a backend's `attempt` with the current password in plain text.
+    ///
+    /// If the service refuses a password from a file, and the last accepted password differs, calls
+    /// `attempt` again with the accepted password. A refusal is `Unauthenticated`, or
+    /// `PermissionDenied` on a service where another password is another user.
+    ///
+    /// # Errors
+    /// The error of the last attempt.
+    ///
+    /// # Cancel safety
+    /// As cancel safe as `attempt`.
+    pub async fn log_in<T, F>(&self, attempt: impl Fn(String) -> F) -> Result<T, BackendError>
+    where
+        F: Future<Output = Result<T, BackendError>>,
+    {
+        use BackendErrorKind::{PermissionDenied, Unauthenticated};
+        let accepted = self.accepted.lock().clone();
+        if let Some(file) = &self.file
+            && let Ok(changed) = password_in(&file.read().await)
+            && changed != accepted
+        {
+            match attempt(changed.to_owned()).await {
+                Err(error) if matches!(error.kind(), Unauthenticated | PermissionDenied) => {}
+                result => return result.inspect(|_| *self.accepted.lock() = changed.to_owned()),
+            }
+        }
+        attempt(accepted).await
     }
+}
+
+/// Returns the password in a file, or the reason why there is none.
+fn password_in(content: &[u8]) -> Result<&str, &'static str> {
+    // Discard the error, so nothing about the content can leak.
+    let text = std::str::from_utf8(content).map_err(|_| "is not UTF-8")?;
+    let text = text.strip_suffix('\n').unwrap_or(text);
+    let text = text.strip_suffix('\r').unwrap_or(text);
+    if text.is_empty() { Err("is empty") } else { Ok(text) }
 }
 
 fn invalid(message: String) -> BackendError {
@@ -76,21 +111,32 @@ fn invalid(message: String) -> BackendError {
 
 impl From<&str> for Secret {
     fn from(text: &str) -> Self {
-        Self(text.into())
+        Self::from(text.to_owned())
     }
 }
 
 impl From<String> for Secret {
     fn from(text: String) -> Self {
-        Self(text.into())
+        Self { accepted: Arc::new(Mutex::new(text)), file: None }
     }
 }
 
 impl From<&String> for Secret {
     fn from(text: &String) -> Self {
-        Self(text.as_str().into())
+        Self::from(text.clone())
     }
 }
+
+/// Two secrets are equal if they have the same file, or no file and the same password.
+impl PartialEq for Secret {
+    fn eq(&self, other: &Self) -> bool {
+        // Clones share the lock.
+        let ours = self.accepted.lock().clone();
+        self.file == other.file && (self.file.is_some() || ours == *other.accepted.lock())
+    }
+}
+
+impl Eq for Secret {}
 
 impl fmt::Debug for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -117,9 +163,41 @@ mod tests {
             ("d", b"z\r\n", "z"),
         ] {
             let path = file(name, bytes);
-            assert_eq!(Secret::from_file(&path).unwrap().expose(), text);
+            assert_eq!(*Secret::from_file(&path).unwrap().accepted.lock(), text);
             std::fs::remove_file(path).unwrap();
         }
+    }
+
+    /// Logs in at a service with the password `valid`. Returns the passwords that were sent.
+    async fn sent(secret: &Secret, valid: &str) -> Vec<String> {
+        let sent = Mutex::new(Vec::new());
+        let logged_in = secret.log_in(async |password| {
+            let is_valid = password == valid;
+            sent.lock().push(password);
+            if is_valid { Ok(()) } else { Err(BackendError::new(BackendErrorKind::Unauthenticated, "no")) }
+        });
+        assert_eq!(logged_in.await.is_ok(), sent.lock().last().unwrap() == valid);
+        sent.into_inner()
+    }
+
+    #[tokio::test]
+    async fn each_login_reads_the_file_and_falls_back_to_the_accepted_password() {
+        let path = file("h", b"old");
+        let secret = Secret::from_file(&path).unwrap();
+        // A read that a busy machine delays serves the next login.
+        let change = async |content: &str| {
+            std::fs::write(&path, content).unwrap();
+            while *secret.file.as_ref().unwrap().read().await != *content.as_bytes() {}
+        };
+        assert_eq!(sent(&secret, "new").await, ["old"]);
+        change("ne").await;
+        assert_eq!(sent(&secret, "old").await, ["ne", "old"]);
+        change("new\n").await;
+        assert_eq!(sent(&secret, "new").await, ["new"]);
+        change("\n").await;
+        assert_eq!(sent(&secret, "new").await, ["new"]);
+        std::fs::remove_file(&path).unwrap();
+        assert_eq!(sent(&secret, "new").await, ["new"]);
     }
 
     #[test]
@@ -145,7 +223,7 @@ mod tests {
 
     #[test]
     fn env_variable_is_read_or_named_in_the_error() {
-        assert_eq!(Secret::from_env("PATH").unwrap().expose(), std::env::var("PATH").unwrap());
+        assert_eq!(Secret::from_env("PATH").unwrap(), std::env::var("PATH").unwrap().into());
         for name in ["LEASEHOLD_NO_SUCH_VARIABLE", "", "a=b", "a\0b"] {
             let error = Secret::from_env(name).unwrap_err();
             assert_eq!(error.kind(), BackendErrorKind::InvalidConfig);

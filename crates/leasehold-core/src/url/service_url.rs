@@ -26,7 +26,7 @@ use crate::url::secret::Secret;
 /// let text = "Mine://me:pass%40word@a,b:7/team/prod?ttl=5s&tls=true";
 /// let mut url = ServiceUrl::parse(text).unwrap();
 /// assert_eq!(url.scheme(), "mine");
-/// assert_eq!(url.user_and_password().unwrap(), Some(("me", "pass@word")));
+/// assert_eq!(url.user_and_password().unwrap(), Some(("me", "pass@word".into())));
 /// assert_eq!(url.hosts_with_port(4711).unwrap(), ["a:4711", "b:7"]);
 /// assert_eq!(url.take_flag("tls").unwrap(), Some(true));
 /// url.finish().unwrap(); // no unknown option remains
@@ -36,7 +36,7 @@ use crate::url::secret::Secret;
 pub struct ServiceUrl {
     scheme: String,
     user: Option<String>,
-    password: Option<String>,
+    password: Option<Secret>,
     /// The hosts as written. Only the backend knows the default port.
     hosts: Vec<String>,
     /// The remaining path, still percent-encoded.
@@ -81,7 +81,7 @@ impl ServiceUrl {
         let mut url = Self {
             scheme: scheme.to_ascii_lowercase(),
             user,
-            password,
+            password: password.map(Secret::from),
             hosts: hosts.split(',').filter(|host| !host.is_empty()).map(str::to_owned).collect(),
             path: path.trim_matches('/').to_owned(),
             ttl: None,
@@ -123,17 +123,17 @@ impl ServiceUrl {
     }
 
     /// Returns the password, if any. The user is optional, as in `scheme://:password@host`.
-    pub fn password(&self) -> Option<&str> {
-        self.password.as_deref()
+    pub fn password(&self) -> Option<&Secret> {
+        self.password.as_ref()
     }
 
     /// Returns user and password, for services that require a user. A missing password is empty.
     ///
     /// # Errors
     /// `InvalidConfig` if there is a password and no user.
-    pub fn user_and_password(&self) -> Result<Option<(&str, &str)>, BackendError> {
+    pub fn user_and_password(&self) -> Result<Option<(&str, Secret)>, BackendError> {
         match (self.user(), self.password()) {
-            (Some(user), password) => Ok(Some((user, password.unwrap_or_default()))),
+            (Some(user), password) => Ok(Some((user, password.cloned().unwrap_or_default()))),
             (None, Some(_)) => Err(invalid("the URL has a password but no user before it")),
             (None, None) => Ok(None),
         }
@@ -164,7 +164,7 @@ impl ServiceUrl {
         if self.password.is_some() {
             return Err(invalid("the URL has both a password and password_file or password_env"));
         }
-        self.password = Some(secret.expose().to_owned());
+        self.password = Some(secret);
         Ok(())
     }
 

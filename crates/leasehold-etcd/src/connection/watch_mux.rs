@@ -462,7 +462,7 @@ mod tests {
         {
             let mut waiting = std::pin::pin!(wait_before_reopening(&connection, &failed, &mut backoff));
             assert!(timeout(short, &mut waiting).await.is_err(), "no failover yet");
-            connection.set_active(&failed, 0, failed.server.clone());
+            connection.set_active(&failed, failed.server.clone());
             timeout(short, waiting).await.expect("a failover during the delay");
         }
         assert!(backoff.next_delay() < short);

@@ -25,8 +25,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use futures_util::TryFutureExt;
 use leasehold_core::sync::Mutex as SyncMutex;
-use leasehold_core::{BackendError, BackendErrorKind, renewal_timeout};
+use leasehold_core::{BackendError, BackendErrorKind, Secret, renewal_timeout};
 use tokio::sync::{Mutex, Notify, mpsc, watch};
 use tokio::time::timeout;
 use tokio_postgres::types::{ToSql, Type};
@@ -90,6 +91,7 @@ impl ServerConnection {
 #[derive(Clone)]
 pub(crate) struct Destination {
     pub(crate) config: Arc<Config>,
+    pub(crate) password: Secret,
     pub(crate) name: Arc<str>,
     pub(crate) connect_timeout: Duration,
     pub(crate) request_timeout: Duration,
@@ -199,9 +201,13 @@ impl Connection {
             return Ok(current);
         }
         *made += 1;
-        let connected = timeout(self.destination.connect_timeout, self.connect(*made)).await;
-        let connected = connected.map_err(|_| self.not_connected_error(what))?;
-        let server = Arc::new(connected.map_err(|error| dial_error(what, &self.destination.name, error))?);
+        let Destination { password, name, connect_timeout, .. } = &self.destination;
+        let generation = *made;
+        let connected = password.log_in(|password| {
+            self.connect(generation, password).map_err(|error| dial_error(what, name, error))
+        });
+        let connected = timeout(*connect_timeout, connected).await;
+        let server = Arc::new(connected.map_err(|_| self.not_connected_error(what))??);
         *self.current.lock() = Some(server.clone());
         if *made > 1 {
             self.reconnected.notify_one();
@@ -225,8 +231,12 @@ impl Connection {
             .map(drop);
     }
 
-    async fn connect(&self, generation: u64) -> Result<ServerConnection, Error> {
-        let (client, mut server) = self.destination.config.connect(NoTls).await?;
+    async fn connect(&self, generation: u64, password: String) -> Result<ServerConnection, Error> {
+        let mut config = (*self.destination.config).clone();
+        if !password.is_empty() {
+            config.password(password);
+        }
+        let (client, mut server) = config.connect(NoTls).await?;
         let (notifications, discarded_up_to) = (self.notifications.clone(), self.discarded_up_to.clone());
         let driver = AbortOnDropHandle::new(tokio::spawn(async move {
             while let Some(Ok(message)) = poll_fn(|cx| server.poll_message(cx)).await {

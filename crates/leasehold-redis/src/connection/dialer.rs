@@ -148,6 +148,16 @@ impl Dialer {
         what: &str,
         endpoint: &str,
     ) -> Result<Box<dyn Socket>, BackendError> {
+        let Some(User { name, password }) = user else { return self.dial_as(None, what, endpoint).await };
+        password.log_in(|password| self.dial_as(Some((name.clone(), password)), what, endpoint)).await
+    }
+
+    async fn dial_as(
+        &self,
+        user: Option<(Option<String>, String)>,
+        what: &str,
+        endpoint: &str,
+    ) -> Result<Box<dyn Socket>, BackendError> {
         let endpoint = self.config.mapped_address(endpoint);
         let failed = |error: io::Error| {
             let kind = ErrorClass::of_dial(&error).kind(Idempotency::ReadOnly);
@@ -178,9 +188,9 @@ impl Dialer {
         };
         #[cfg(not(feature = "tls"))]
         let mut stream: Box<dyn Socket> = Box::new(socket);
-        if let Some(User { name, password }) = user {
+        if let Some((name, password)) = user {
             let mut auth = redis::cmd("AUTH");
-            auth.arg(name.as_slice()).arg(password.expose());
+            auth.arg(name.as_slice()).arg(password);
             let answer = request_line(&mut *stream, &auth).await.map_err(failed)?;
             if let Some(refusal) = answer.strip_prefix('-') {
                 let refusal = refusal.trim_end();

@@ -18,6 +18,7 @@
 //!    [`Indeterminate`](BackendErrorKind::Indeterminate).
 
 pub(crate) mod acl;
+pub(crate) mod ensemble;
 #[cfg(feature = "tls")]
 pub(crate) mod tls;
 pub(crate) mod watch_retry;

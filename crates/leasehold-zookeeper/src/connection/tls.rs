@@ -1,50 +1,32 @@
 //! TLS options for the client, and diagnosis of TLS failures.
 
 use std::io;
-use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_core::BackendError;
+use leasehold_core::endpoints::{Endpoint, Host};
 use leasehold_tls::rustls::crypto::{CryptoProvider, ring};
 use leasehold_tls::{Tls, TlsClient, TlsStream};
 use tokio::net::TcpStream;
-use zookeeper_client::TlsOptions;
+use zookeeper_client::{Error, TlsCa, TlsCerts, TlsDynamicCerts, TlsIdentity, TlsOptions};
 
-use crate::config::{host_and_port, invalid};
+use crate::config::invalid;
 
 /// A command that always gets a reply, even if the server does not allow the command.
 const GREETING: &[u8] = b"srvr";
 
 /// Validated TLS settings.
 #[derive(Clone)]
-pub(crate) struct TlsSettings {
-    tls_client: TlsClient,
-    options: Arc<TlsOptions>,
+pub(crate) struct TlsSettings(TlsClient);
+
+/// The certificates of a session's clients, which the clients read for each connection.
+#[derive(Clone)]
+pub(crate) struct SessionCertificates {
+    settings: TlsSettings,
+    current: TlsDynamicCerts,
 }
 
-impl TlsSettings {
-    pub(crate) fn new(tls: &Tls, hosts: &[String]) -> Result<Self, BackendError> {
-        let tls_client = TlsClient::new(tls, &[])?;
-        if tls.expected_server_name().is_some() {
-            return Err(invalid(
-                "a TLS server name is not supported: ZooKeeper's client verifies servers by their hosts alone"
-                    .into(),
-            ));
-        }
-        for host in hosts {
-            // The client panics if the host is not a valid TLS name.
-            tls_client.check_host(host_and_port(host).0)?;
-        }
-        let refused =
-            |error| invalid(format!("the settings of TLS cannot be used: {error}")).with_source(error);
-        let mut options = TlsOptions::new().with_pem_ca(tls_client.authorities_pem()).map_err(refused)?;
-        if let Some((certificates, key)) = tls.client_identity() {
-            let text = |pem: &[u8]| String::from_utf8_lossy(pem).into_owned();
-            options = options.with_pem_identity(&text(certificates), &text(key)).map_err(refused)?;
-        }
-        Ok(Self { tls_client, options: Arc::new(options) })
-    }
-
+impl SessionCertificates {
     /// Returns the client's options. Installs a process-wide crypto provider if necessary, because
     /// the client panics without a provider.
     pub(crate) fn options(&self) -> TlsOptions {
@@ -52,36 +34,75 @@ impl TlsSettings {
             // Another thread may have installed a provider first.
             let _ = ring::default_provider().install_default();
         }
-        (*self.options).clone()
+        TlsOptions::new().with_certs(self.current.clone())
+    }
+
+    /// Reads the files again, for the next connections.
+    pub(crate) async fn refresh(&self) {
+        if let Ok(certificates) = self.settings.read().await {
+            self.current.update(certificates);
+        }
+    }
+}
+
+impl TlsSettings {
+    pub(crate) fn new(tls: &Tls, hosts: &[Host]) -> Result<Self, BackendError> {
+        let tls_client = TlsClient::new(tls, &[])?;
+        if tls.expected_server_name().is_some() {
+            return Err(invalid(
+                "a TLS server name is not supported: ZooKeeper's client verifies servers by their hosts alone"
+                    .into(),
+            ));
+        }
+        // The client panics if a host is not a valid TLS name.
+        hosts.iter().try_for_each(|host| tls_client.check_host(host.name()))?;
+        Ok(Self(tls_client))
+    }
+
+    /// Reads the certificates for a new session.
+    pub(crate) async fn for_session(&self) -> Result<SessionCertificates, BackendError> {
+        let refused =
+            |error| invalid(format!("the settings of TLS cannot be used: {error}")).with_source(error);
+        let current = TlsDynamicCerts::new(self.read().await.map_err(refused)?);
+        Ok(SessionCertificates { settings: self.clone(), current })
+    }
+
+    async fn read(&self) -> Result<TlsCerts, Error> {
+        let certificates = self.0.certificates().await;
+        let mut builder = TlsCerts::builder().with_ca(TlsCa::from_pem(certificates.authorities_pem())?);
+        if let Some((chain, key)) = certificates.identity() {
+            let text = String::from_utf8_lossy;
+            builder = builder.with_identity(TlsIdentity::from_pem(&text(chain), &text(key))?);
+        }
+        builder.build()
     }
 
     /// Returns the TLS cause of a failed connection, which the client does not report.
     pub(crate) async fn diagnose(
         &self,
         what: &str,
-        hosts: &[String],
+        endpoints: &[Endpoint],
         limit: Duration,
     ) -> Option<BackendError> {
-        let servers = hosts.iter().map(|host| (server_label(what, host), host_and_port(host)));
-        self.tls_client.diagnose(servers, GREETING, limit).await
+        self.0.diagnose(&format!("{what}: ZooKeeper"), endpoints, GREETING, limit).await
     }
 
     pub(crate) async fn connect(
         &self,
         what: &str,
-        host: &str,
+        endpoint: &Endpoint,
         socket: TcpStream,
     ) -> Result<TlsStream<TcpStream>, BackendError> {
-        self.tls_client.connect(&server_label(what, host), host_and_port(host).0, socket).await
+        self.0.connect(&server_label(what, endpoint), endpoint.host().name(), socket).await
     }
 
     /// Converts an error after the handshake. A server reports a rejected client certificate at
     /// this point, by closing the connection.
-    pub(crate) fn handshake_error(&self, what: &str, host: &str, error: &io::Error) -> BackendError {
-        self.tls_client.handshake_error(&server_label(what, host), error)
+    pub(crate) fn handshake_error(&self, what: &str, endpoint: &Endpoint, error: &io::Error) -> BackendError {
+        self.0.handshake_error(&server_label(what, endpoint), error)
     }
 }
 
-fn server_label(what: &str, host: &str) -> String {
-    format!("{what}: ZooKeeper at {host}")
+fn server_label(what: &str, endpoint: &Endpoint) -> String {
+    format!("{what}: ZooKeeper at {endpoint}")
 }

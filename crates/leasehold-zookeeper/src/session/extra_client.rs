@@ -9,27 +9,37 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::timeout;
-use zookeeper_client::{Client, Connector, Error, SessionInfo, SessionState};
+use zookeeper_client::{Client, Error, SessionInfo, SessionState};
+
+use crate::connection::ensemble::ClientSettings;
 
 /// The settings for connecting an extra client to a session.
 #[derive(Clone)]
 pub(crate) struct Dialer {
-    pub(crate) connector: Connector,
-    pub(crate) connect_string: String,
-    /// The time after which the client leaves a silent server.
-    pub(crate) silence_timeout: Duration,
+    pub(crate) settings: ClientSettings,
     pub(crate) ttl: Duration,
 }
 
 impl Dialer {
+    /// Returns the time after which the client leaves a silent server.
+    pub(crate) fn silence_timeout(&self) -> Duration {
+        self.settings.silence_timeout(self.ttl)
+    }
+
+    async fn connect(&self, session: SessionInfo, is_detached: bool) -> Result<Client, Error> {
+        self.settings.refresh_certificates().await;
+        let connector = self.settings.connector(self.ttl).with_session(session);
+        let connector = if is_detached { connector.with_detached() } else { connector };
+        connector.connect(&self.settings.connect_string).await
+    }
+
     /// Renews the session by connecting and disconnecting at once.
     ///
     /// # Errors
     /// Also returns [`Error::SessionExpired`] if the server grants a shorter TTL than before,
     /// because the session could then expire before the local deadline.
     pub(crate) async fn touch(&self, session: SessionInfo) -> Result<(), Error> {
-        let connector = self.connector.clone().with_session(session).with_detached();
-        let connecting = timeout(3 * self.silence_timeout, connector.connect(&self.connect_string));
+        let connecting = timeout(3 * self.silence_timeout(), self.connect(session, true));
         let client = connecting.await.unwrap_or(Err(Error::Timeout))?;
         if client.session_timeout() < self.ttl { Err(Error::SessionExpired) } else { Ok(()) }
     }
@@ -53,8 +63,7 @@ pub(crate) async fn close_session(client: Arc<Client>, dialer: Dialer) -> Option
 impl SessionCloser {
     /// Closes the session with a new client. Returns `false` if the service was unreachable.
     pub(crate) async fn close(&self) -> bool {
-        let connector = self.dialer.connector.clone().with_session(self.session.clone());
-        match connector.connect(&self.dialer.connect_string).await {
+        match self.dialer.connect(self.session.clone(), false).await {
             Ok(client) => drop_and_wait_terminated(Arc::new(client)).await == SessionState::Closed,
             Err(error) => error == Error::SessionExpired,
         }

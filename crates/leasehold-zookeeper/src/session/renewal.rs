@@ -14,8 +14,8 @@
 //!    pending short connection is dropped when the client reconnects or a `sync` succeeds.
 //! 4. Dropping a `sync` is harmless. A dropped short connection may still take over the session.
 //!    The client then loses its connection, at the latest with its next write, and reconnects.
-//! 5. A disconnection immediately marks the session as suspect. A reconnect immediately sends a
-//!    `sync`.
+//! 5. A disconnection immediately marks the session as suspect, and reads the certificates again
+//!    for the client's next tries. A reconnect immediately sends a `sync`.
 //! 6. The task shuts the session down when the service reports its end, or when the local deadline
 //!    passes. Otherwise the entries of lost locks would keep blocking waiters. The client also
 //!    abandons a session after 7/5 of the TTL without a connection. The service may keep such a
@@ -63,7 +63,7 @@ pub(crate) async fn keep_renewed(
     // timeout.
     let longest_quiet = |state| match (state, connection.dialer()) {
         (SessionState::SyncConnected, Some(dialer)) => {
-            (interval + dialer.silence_timeout * 5 / 4).max(ttl / 3)
+            (interval + dialer.silence_timeout() * 5 / 4).max(ttl / 3)
         }
         _ => interval,
     };
@@ -96,6 +96,9 @@ pub(crate) async fn keep_renewed(
                     connection.liveness.mark_reconnected();
                 } else {
                     connection.liveness.mark_suspect();
+                    if let Some(dialer) = connection.dialer().cloned() {
+                        tokio::spawn(async move { dialer.settings.refresh_certificates().await });
+                    }
                 }
             }
             (sent_at, outcome) = wait_response(&mut sync) => {

@@ -14,7 +14,7 @@ fn fails(url: &str) -> String {
 fn every_part_is_read() {
     let url = ServiceUrl::parse("ETCD://me%40x:p%3Aw%2F@a:1,b,[::1]:3/team/prod?ttl=500ms&epoch=7").unwrap();
     assert_eq!(url.scheme, "etcd");
-    assert_eq!(url.user_and_password().unwrap(), Some(("me@x", "p:w/")));
+    assert_eq!(url.user_and_password().unwrap(), Some(("me@x", "p:w/".into())));
     assert_eq!(url.hosts, ["a:1", "b", "[::1]:3"]);
     assert_eq!(url.namespace().unwrap().unwrap().as_str(), "team/prod");
     assert_eq!((url.ttl, url.epoch), (Some(Duration::from_millis(500)), Some(7)));
@@ -53,12 +53,12 @@ fn a_number_is_taken_off_the_path_and_nothing_else_is() {
 #[test]
 fn a_password_may_stand_alone_and_a_user_too() {
     let alone = ServiceUrl::parse("redis://:secret@a").unwrap();
-    assert_eq!((alone.user(), alone.password()), (None, Some("secret")));
+    assert_eq!((alone.user(), alone.password()), (None, Some(&"secret".into())));
     let refused = alone.user_and_password().unwrap_err();
     assert_eq!(refused.kind(), BackendErrorKind::InvalidConfig);
     assert!(!refused.to_string().contains("secret"));
     let user = ServiceUrl::parse("redis://me@a").unwrap();
-    assert_eq!(user.user_and_password().unwrap(), Some(("me", "")));
+    assert_eq!(user.user_and_password().unwrap(), Some(("me", "".into())));
     assert_eq!(user.password(), None);
 }
 
@@ -106,11 +106,11 @@ fn password_can_come_from_outside_the_url() {
     };
     let text = std::env::var("PATH").unwrap();
     let url = read("etcd://me@a?password_env=PATH").unwrap();
-    assert_eq!(url.user_and_password().unwrap(), Some(("me", &*text)));
+    assert_eq!(url.user_and_password().unwrap(), Some(("me", (&text).into())));
     url.finish().unwrap();
     assert!(!format!("{url} {url:?}").contains(&text));
-    assert_eq!(read("redis://a?password_env=PATH").unwrap().password(), Some(&*text));
-    assert_eq!(read("etcd://me:pw@a").unwrap().password(), Some("pw"));
+    assert_eq!(read("redis://a?password_env=PATH").unwrap().password(), Some(&(&text).into()));
+    assert_eq!(read("etcd://me:pw@a").unwrap().password(), Some(&"pw".into()));
     for bad in [
         "etcd://me:secret@a?password_env=PATH",
         "etcd://me@a?password_env=PATH&password_file=/x",
@@ -203,7 +203,7 @@ proptest! {
         let authority = format!("{user_text}:{password_text}@{}", hosts.join(","));
         let options = format!("ttl={ttl_text}&epoch={epoch}&{name}={value_text}");
         let url = ServiceUrl::parse(&format!("ETCD://{authority}/{path}?{options}")).unwrap();
-        prop_assert_eq!((url.user(), url.password()), (Some(&*user), Some(&*password)));
+        prop_assert_eq!(url.user_and_password().unwrap(), Some((&*user, password.into())));
         prop_assert_eq!((url.scheme(), url.hosts()), ("etcd", &hosts[..]));
         prop_assert_eq!(url.namespace().unwrap(), Some(namespace));
         prop_assert_eq!((url.ttl, url.epoch), (Some(ttl), Some(epoch)));

@@ -1,0 +1,98 @@
+//! Files with passwords, keys or certificates, which can be replaced while the process runs.
+//!
+//! # Implementation
+//!
+//! 1. A read runs on a thread of its own, so a hanging file system stops no renewal.
+//! 2. The thread owns the `reading` lock until the read returns. So a file blocks at most one
+//!    thread, and an earlier read never overwrites a later read.
+//! 3. After a drop or a timeout, the thread still stores the content for the next caller.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use crate::util::off_thread::off_thread;
+use crate::util::sync::Mutex;
+
+/// The time after which a caller continues with the last content.
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A file that is read again for each new connection. Clones share the last content.
+///
+/// Two values are equal if they have the same path.
+#[derive(Clone)]
+pub struct CredentialFile {
+    path: PathBuf,
+    max_bytes: u64,
+    /// `false` for a pipe, which can be read only once.
+    is_regular: bool,
+    last: Arc<Mutex<Arc<[u8]>>>,
+    reading: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl CredentialFile {
+    /// Reads the file for the first time, and blocks meanwhile.
+    ///
+    /// # Errors
+    /// If the file is unreadable, empty, or larger than `max_bytes`.
+    pub fn open(path: &Path, max_bytes: u64) -> io::Result<Self> {
+        // Keep symbolic links: Kubernetes replaces a mounted secret by changing a link.
+        let path = std::path::absolute(path)?;
+        let last = Arc::new(Mutex::new(read(&path, max_bytes)?));
+        Ok(Self { is_regular: path.is_file(), path, max_bytes, last, reading: Arc::default() })
+    }
+
+    /// Returns the content as of the last successful read.
+    pub fn last(&self) -> Arc<[u8]> {
+        self.last.lock().clone()
+    }
+
+    /// Reads the file again. Returns the last content if the read fails or takes over a second.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub async fn read(&self) -> Arc<[u8]> {
+        let read_again = async {
+            let (reading, file) = (self.reading.clone().lock_owned().await, self.clone());
+            off_thread(move || {
+                let (_reading, content) = (reading, read(&file.path, file.max_bytes)?);
+                *file.last.lock() = content;
+                Ok(())
+            })
+            .await
+        };
+        if self.is_regular {
+            let _ = timeout(READ_TIMEOUT, read_again).await;
+        }
+        self.last()
+    }
+}
+
+fn read(path: &Path, max_bytes: u64) -> io::Result<Arc<[u8]>> {
+    let mut bytes = Vec::new();
+    File::open(path)?.take(max_bytes.saturating_add(1)).read_to_end(&mut bytes)?;
+    match bytes.len() as u64 {
+        0 => Err(io::Error::other("the file is empty")),
+        size if size > max_bytes => Err(io::Error::other(format!("too large (over {max_bytes} bytes)"))),
+        _ => Ok(bytes.into()),
+    }
+}
+
+impl PartialEq for CredentialFile {
+    fn eq(&self, other: &Self) -> bool {
+        self.path == other.path
+    }
+}
+
+impl Eq for CredentialFile {}
+
+/// Shows only the path.
+impl std::fmt::Debug for CredentialFile {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("CredentialFile").field(&self.path).finish()
+    }
+}

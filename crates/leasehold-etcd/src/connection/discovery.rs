@@ -1,0 +1,200 @@
+//! The choice of a cluster and an endpoint for a new session.
+//!
+//! A member can lose its data and restart as a separate cluster. Such a member knows no sessions,
+//! and would grant locks that are held in the real cluster. Every reply contains the cluster ID.
+//!
+//! 1. [`choose_endpoint`] asks all endpoints at once, and selects the cluster of the majority.
+//! 2. Without a majority, the replies must not name different clusters. Also, at least half of the
+//!    hosts must reply, unless all remaining endpoints have failed. Hosts count here instead of
+//!    endpoints, because a name can have stale addresses, or addresses without a route.
+//! 3. Afterwards, the session rejects every reply from another cluster.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_client::ResponseHeader;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use leasehold_core::endpoints::Endpoint;
+use leasehold_core::{BackendError, BackendErrorKind, MAX_SESSION_TIME, RandomSource};
+use tokio::time::{Instant, timeout_at};
+
+use crate::connection::source::{Members, Settings};
+use crate::error::ErrorClass;
+
+/// The time to wait for the remaining names after the first, and likewise for the endpoints.
+const DISCOVERY_GRACE: Duration = Duration::from_secs(1);
+
+/// An endpoint's reply to a status request.
+struct EndpointStatus {
+    index: usize,
+    /// `None` if the status requires authentication.
+    cluster: Option<u64>,
+    /// `true` if the member has a leader and is not a learner.
+    is_serving: bool,
+}
+
+/// Selects the session's cluster, and returns an endpoint in this cluster. A backend's first
+/// session gets a random endpoint, and later sessions prefer the last good endpoint.
+///
+/// Returns the first endpoint if none replies, so the session's first request reports the cause.
+///
+/// # Errors
+/// `InvalidConfig` if there are several clusters and none has the majority. `Unavailable` if no
+/// name has an address, or too few hosts have replied to decide.
+pub(crate) async fn choose_endpoint(
+    members: &Arc<Members>,
+    settings: &Settings,
+) -> Result<Endpoint, BackendError> {
+    let give_up_at = Instant::now() + settings.connect_timeout.min(MAX_SESSION_TIME) * 3 / 4;
+    let endpoints = members.endpoints.resolve_within(DISCOVERY_GRACE).await?;
+    if let [only] = &endpoints[..] {
+        return Ok(only.clone());
+    }
+    let count_hosts = |indexes: &mut dyn Iterator<Item = usize>| {
+        indexes.map(|index| endpoints[index].host()).collect::<HashSet<_>>().len()
+    };
+    let enough_hosts = count_hosts(&mut (0..endpoints.len())).div_ceil(2);
+    let query =
+        |(index, endpoint): (usize, &Endpoint)| query_status(members, index, endpoint.clone(), settings);
+    let mut asked: FuturesUnordered<_> = endpoints.iter().enumerate().map(query).collect();
+    let mut responses: Vec<EndpointStatus> = Vec::new();
+    let mut enough_since: Option<Instant> = None;
+    let all_known = loop {
+        let until = enough_since.map_or(give_up_at, |since| give_up_at.min(since + DISCOVERY_GRACE));
+        match timeout_at(until, asked.next()).await {
+            Ok(Some(Some(seen))) => responses.push(seen),
+            // The query failed.
+            Ok(Some(None)) => {}
+            over => break over.is_ok(),
+        }
+        if majority_cluster(&responses, endpoints.len()).is_some() {
+            break true;
+        }
+        if count_hosts(&mut responses.iter().map(|seen| seen.index)) >= enough_hosts {
+            enough_since.get_or_insert_with(Instant::now);
+        }
+    };
+    let ours = majority_cluster(&responses, endpoints.len()).or_else(|| undisputed_cluster(&responses));
+    if ours.is_none() && !responses.is_empty() {
+        return Err(mixed_clusters_error(&endpoints, &responses, all_known));
+    }
+    if !all_known && enough_since.is_none() {
+        let message = match responses.len() {
+            0 => format!("etcd at {} does not answer", members.endpoints),
+            _ => {
+                "most endpoints of etcd are silent, and may belong to another cluster than the others".into()
+            }
+        };
+        return Err(BackendError::new(BackendErrorKind::Unavailable, message));
+    }
+    if let Some(Some(ours)) = ours {
+        let _ = settings.cluster.set(ours);
+    }
+    responses.retain(|seen| Some(seen.cluster) == ours);
+    let serving: Vec<_> =
+        responses.iter().filter(|seen| seen.is_serving).map(|seen| &endpoints[seen.index]).collect();
+    let last_good = serving.iter().copied().find(|endpoint| members.endpoints.is_last_good(endpoint));
+    let Some(chosen) = last_good.or_else(|| pick_random(serving)) else {
+        return Ok(endpoints[responses.first().map_or(0, |seen| seen.index)].clone());
+    };
+    members.endpoints.mark_good(chosen);
+    Ok(chosen.clone())
+}
+
+/// Returns the cluster that more than half of the endpoints report.
+fn majority_cluster(responses: &[EndpointStatus], endpoints: usize) -> Option<Option<u64>> {
+    let says = |cluster| responses.iter().filter(|seen| seen.cluster == cluster).count();
+    responses.iter().map(|seen| seen.cluster).find(|cluster| says(*cluster) * 2 > endpoints)
+}
+
+/// Returns the reported cluster, unless the endpoints disagree. Prefers an endpoint that requires
+/// authentication, because a member that lost its data has no users.
+fn undisputed_cluster(responses: &[EndpointStatus]) -> Option<Option<u64>> {
+    let mut named = responses.iter().filter_map(|seen| seen.cluster);
+    let first = named.next();
+    if named.any(|other| Some(other) != first) {
+        return None;
+    }
+    responses.iter().map(|seen| seen.cluster).min()
+}
+
+/// Returns `None` if the query fails.
+async fn query_status(
+    members: &Arc<Members>,
+    index: usize,
+    endpoint: Endpoint,
+    settings: &Settings,
+) -> Option<EndpointStatus> {
+    // A member without a leader still knows its cluster.
+    let server = members.connect(endpoint, &settings.for_status()).await.ok()?;
+    match server.maintenance().status().await {
+        Ok(status) => Some(EndpointStatus {
+            index,
+            cluster: status.header().map(ResponseHeader::cluster_id),
+            is_serving: status.leader() != 0 && !status.is_learner(),
+        }),
+        Err(error) if ErrorClass::of(&error).is_auth_error() => {
+            Some(EndpointStatus { index, cluster: None, is_serving: true })
+        }
+        Err(_) => None,
+    }
+}
+
+/// Picks at random, to spread the sessions of many processes over the endpoints.
+pub(super) fn pick_random<T>(mut all: Vec<T>) -> Option<T> {
+    // On failure, the first is good enough.
+    let any = RandomSource::system().next_u64().unwrap_or_default() as usize;
+    any.checked_rem(all.len()).map(|index| all.swap_remove(index))
+}
+
+fn mixed_clusters_error(
+    endpoints: &[Endpoint],
+    responses: &[EndpointStatus],
+    all_known: bool,
+) -> BackendError {
+    let seen = responses.iter().map(|seen| {
+        let cluster = seen.cluster.map_or("an unknown cluster".to_owned(), |id| format!("{id:x}"));
+        format!("{} to {cluster}", endpoints[seen.index])
+    });
+    let seen: Vec<String> = seen.collect();
+    let message = format!("the endpoints of etcd belong to different clusters: {}", seen.join(", "));
+    // A silent endpoint may still complete a majority.
+    let kind = if all_known { BackendErrorKind::InvalidConfig } else { BackendErrorKind::Unavailable };
+    BackendError::new(kind, message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn statuses(clusters: &[Option<u64>]) -> Vec<EndpointStatus> {
+        let seen = |(index, cluster): (usize, &Option<u64>)| EndpointStatus {
+            index,
+            cluster: *cluster,
+            is_serving: true,
+        };
+        clusters.iter().enumerate().map(seen).collect()
+    }
+
+    #[test]
+    fn cluster_is_chosen_by_majority_or_if_undisputed() {
+        let (a, b, untold) = (Some(1), Some(2), None);
+        for (clusters, endpoints, by_majority, else_by) in [
+            (&[a, b, a][..], 3, Some(a), None),
+            (&[a, b], 3, None, None),
+            (&[a], 3, None, Some(a)),
+            (&[a, a], 2, Some(a), Some(a)),
+            // Some versions require authentication for the status, and versions are mixed during an
+            // upgrade.
+            (&[a, untold], 2, None, Some(untold)),
+            (&[untold, b, untold], 3, Some(untold), Some(untold)),
+            (&[], 3, None, None),
+        ] {
+            let responses = statuses(clusters);
+            assert_eq!(majority_cluster(&responses, endpoints), by_majority, "{clusters:?}");
+            assert_eq!(undisputed_cluster(&responses), else_by, "{clusters:?}");
+        }
+    }
+}

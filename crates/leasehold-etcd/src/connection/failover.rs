@@ -1,0 +1,197 @@
+//! The choice of another endpoint for a living session.
+//!
+//! # Implementation
+//!
+//! A session runs one check at a time, under the `checks` lock. Each check resolves the names
+//! again, and probes the endpoints in the core's staggered order. There are two kinds:
+//!
+//! 1. A request has failed ([`Connection::fail_over_after`]). The check ends when an endpoint
+//!    serves, or all have failed. While a silent endpoint keeps the check running, the active
+//!    endpoint is a candidate too. Requests that failed before a check ended share its result.
+//!    - An unreachable or refusing member is left.
+//!    - After a lost reply, the member is left if a probe fails too. A proxy in front of a dead
+//!      member accepts connections and closes them.
+//!    - An overloaded member is left, but only after a growing pause since the last such failover.
+//!      So sessions do not circle through a cluster in which every member is overloaded.
+//! 2. The active endpoint is silent ([`Connection::fail_over_when_silent`]). A request starts this
+//!    check after waiting for [`CHECK_DELAY`]. The active endpoint is probed first, and gets as
+//!    much extra time as the alternative needed. So a slow machine or cluster causes no failover.
+//!    The last alternative is a new connection to the same endpoint.
+//!
+//! A client from the application is never replaced. A failover only restarts the requests and
+//! streams, which the client may route to another endpoint.
+//!
+//! A dropped check drops its probes, and unlocks `checks` for the next check.
+
+use std::convert::Infallible;
+use std::future::pending;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use leasehold_core::endpoints::Endpoint;
+use leasehold_core::{BackendError, BackendErrorKind, Backoff};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::connection::endpoint::ServerConnection;
+use crate::connection::source::ClientSource;
+use crate::connection::{ActiveServer, Connection};
+use crate::error::ErrorClass;
+
+/// The time a request waits before a check, and the pause between two checks.
+const CHECK_DELAY: Duration = Duration::from_millis(500);
+
+/// The minimum time the active endpoint gets to reply after another endpoint has replied.
+const FAILOVER_GRACE: Duration = Duration::from_millis(100);
+
+/// The longest pause between two failovers from overloaded members.
+const MAX_OVERLOAD_PAUSE: Duration = Duration::from_secs(8);
+
+/// The results of a session's earlier checks.
+#[derive(Default)]
+pub(super) struct Checks {
+    /// The end of the last check for silence.
+    silence_checked: Option<Instant>,
+    /// The end of the last check after a failed request.
+    failure_checked: Option<Instant>,
+    /// The end of the pause after an overload, and the next pauses.
+    overload_pause: Option<(Instant, Backoff)>,
+}
+
+impl Checks {
+    /// Starts a pause and returns `true`, unless the last pause still lasts.
+    fn may_leave_overloaded(&mut self) -> bool {
+        if self.overload_pause.as_ref().is_some_and(|(until, _)| *until > Instant::now()) {
+            return false;
+        }
+        let recent = self.overload_pause.take().filter(|(until, _)| until.elapsed() < MAX_OVERLOAD_PAUSE);
+        let mut backoff =
+            recent.map_or_else(|| Backoff::new(CHECK_DELAY, MAX_OVERLOAD_PAUSE), |(_, next)| next);
+        self.overload_pause = Some((Instant::now() + backoff.next_delay(), backoff));
+        true
+    }
+}
+
+impl Connection {
+    /// Leaves an endpoint that has refused a stream. See [`Connection::fail_over_after`].
+    pub(crate) async fn fail_over(&self, refused: &ActiveServer) -> bool {
+        self.fail_over_after(refused, ErrorClass::WrongServer).await
+    }
+
+    /// Replaces `failed` with a connection to a serving endpoint, after an error of `class`.
+    /// Returns `false` if `failed` stays active.
+    pub(super) async fn fail_over_after(&self, failed: &ActiveServer, class: ErrorClass) -> bool {
+        let failed_at = Instant::now();
+        let mut checks = self.checks.lock().await;
+        if !self.is_active(failed) || checks.failure_checked > Some(failed_at) {
+            return !self.is_active(failed);
+        }
+        let should_leave = match class {
+            ErrorClass::Overloaded => checks.may_leave_overloaded(),
+            ErrorClass::Unanswered if self.source.known_endpoints().len() > 1 => {
+                timeout(CHECK_DELAY, failed.server.probe()).await == Ok(false)
+            }
+            _ => true,
+        };
+        if should_leave && let Some(server) = self.first_serving(&failed.server, false).await {
+            self.set_active(failed, server);
+        }
+        checks.failure_checked = Some(Instant::now());
+        !self.is_active(failed)
+    }
+
+    /// Fails over when `active` is silent and another connection replies. Never returns.
+    pub(crate) async fn fail_over_when_silent(&self, active: &ActiveServer) -> Infallible {
+        let check_delay = CHECK_DELAY.min(self.request_timeout() / 4);
+        while self.is_active(active) {
+            sleep(check_delay).await;
+            Box::pin(self.check_silence(active)).await;
+        }
+        pending().await
+    }
+
+    async fn check_silence(&self, active: &ActiveServer) {
+        let mut checks = self.checks.lock().await;
+        if self.is_active(active) && checks.silence_checked.is_none_or(|end| end.elapsed() >= CHECK_DELAY) {
+            if let Some(server) = self.find_faster(&active.server).await {
+                self.set_active(active, server);
+            }
+            checks.silence_checked = Some(Instant::now());
+        }
+    }
+
+    /// Returns a connection that serves, or `None` if `active` serves about as soon.
+    async fn find_faster(&self, active: &ServerConnection) -> Option<ServerConnection> {
+        let mut serves = pin!(active.wait_until_serving());
+        timeout(FAILOVER_GRACE, &mut serves).await.err()?;
+        let alternative = async {
+            let mut backoff = Backoff::new(FAILOVER_GRACE, CHECK_DELAY);
+            loop {
+                let begun = Instant::now();
+                let found = match self.source {
+                    ClientSource::Config(_) => self.first_serving(active, true).await,
+                    ClientSource::Provided(..) => active.probe().await.then(|| active.clone()),
+                };
+                match found {
+                    Some(server) => return (server, begun.elapsed()),
+                    None => sleep(backoff.next_delay()).await,
+                }
+            }
+        };
+        let (server, needed) = tokio::select! {
+            biased;
+            () = &mut serves => return None,
+            alternative = alternative => alternative,
+        };
+        timeout(needed.max(FAILOVER_GRACE), serves).await.is_err().then_some(server)
+    }
+
+    /// Opens new connections, and returns the first that passes a probe.
+    ///
+    /// The endpoint of `active` comes last. Unless it `is_silent`, it must also wait for a later
+    /// round: a leader with a slow disk serves reads but refuses renewals.
+    async fn first_serving(&self, active: &ServerConnection, is_silent: bool) -> Option<ServerConnection> {
+        let ClientSource::Config(members) = &self.source else { return None };
+        members.endpoints.mark_bad(active.endpoint()?);
+        let is_skipped = AtomicBool::new(!is_silent);
+        let connect_and_probe = |endpoint: Endpoint| {
+            let is_candidate =
+                Some(&endpoint) != active.endpoint() || !is_skipped.swap(false, Ordering::Relaxed);
+            async move {
+                if is_candidate
+                    && let Ok(server) = members.connect(endpoint, &self.settings).await
+                    && server.probe().await
+                {
+                    return Ok(server);
+                }
+                Err(BackendError::new(BackendErrorKind::Unavailable, "the endpoint does not serve"))
+            }
+        };
+        members.endpoints.connect(connect_and_probe).await.ok().map(|(_, server)| server)
+    }
+
+    fn is_active(&self, active: &ActiveServer) -> bool {
+        self.active.borrow().generation == active.generation
+    }
+
+    /// Only the owner of `checks` calls this.
+    pub(super) fn set_active(&self, instead_of: &ActiveServer, server: ServerConnection) {
+        self.active.send_replace(Arc::new(ActiveServer { server, generation: instead_of.generation + 1 }));
+    }
+}
+
+#[cfg(test)]
+#[tokio::test(start_paused = true)]
+async fn pauses_between_failovers_grow_during_an_overload_and_shrink_afterwards() {
+    let (mut checks, mut failovers) = (Checks::default(), 0);
+    for _ in 0..600 {
+        failovers += u32::from(checks.may_leave_overloaded());
+        sleep(Duration::from_millis(100)).await;
+    }
+    assert!((10..20).contains(&failovers), "{failovers} in a minute");
+    sleep(MAX_OVERLOAD_PAUSE * 2).await;
+    assert!(checks.may_leave_overloaded());
+    sleep(CHECK_DELAY).await;
+    assert!(checks.may_leave_overloaded());
+}

@@ -1,0 +1,192 @@
+//! The source of a backend's connections: its configuration, or the application's client.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_client::{Client, ConnectOptions, Error};
+use hyper_util::rt::TokioIo;
+use leasehold_core::endpoints::{Endpoint, Endpoints};
+use leasehold_core::{BackendError, BackendErrorKind};
+#[cfg(feature = "tls")]
+use leasehold_tls::TlsClient;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tonic::transport::{self, Uri};
+use tower::{BoxError, service_fn};
+
+use crate::config::EtcdConfig;
+use crate::connection::endpoint::{ClusterId, ServerConnection};
+use crate::connection::login::Login;
+
+/// The interval of the HTTP/2 pings that detect a dead connection. etcd disconnects clients that
+/// ping more often than every 5 s.
+const PING_INTERVAL: Duration = Duration::from_secs(6);
+const PING_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// The HTTP/2 client preface with empty settings. The server replies with its own settings.
+#[cfg(feature = "tls")]
+const GREETING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+
+/// Cheap to clone. Clones share the addresses and the auth token.
+#[derive(Clone)]
+pub(crate) enum ClientSource {
+    Config(Arc<Members>),
+    Provided(Box<Client>, Login),
+}
+
+/// A validated configuration.
+pub(crate) struct Members {
+    pub(crate) config: EtcdConfig,
+    pub(crate) endpoints: Endpoints,
+    login: Option<Login>,
+    #[cfg(feature = "tls")]
+    tls: Option<TlsClient>,
+}
+
+/// The settings of a connection that depend on its use.
+#[derive(Clone)]
+pub(crate) struct Settings {
+    pub(crate) connect_timeout: Duration,
+    pub(crate) request_timeout: Duration,
+    pub(crate) cluster: ClusterId,
+    /// `true` if a member without a leader must reject all requests.
+    pub(crate) needs_leader: bool,
+}
+
+impl Settings {
+    pub(crate) fn new(connect_timeout: Duration, request_timeout: Duration) -> Self {
+        Self { connect_timeout, request_timeout, cluster: ClusterId::default(), needs_leader: true }
+    }
+
+    /// Returns settings for a status request, which any member of any cluster answers.
+    pub(crate) fn for_status(&self) -> Self {
+        Self { needs_leader: false, ..Self::new(self.connect_timeout, self.request_timeout) }
+    }
+}
+
+impl ClientSource {
+    /// # Errors
+    /// `InvalidConfig` if the configuration cannot work.
+    pub(crate) fn new(config: EtcdConfig) -> Result<Self, BackendError> {
+        Ok(Self::Config(Arc::new(Members {
+            endpoints: config.validate()?,
+            login: config.credentials().map(|(name, password)| Login::of_user(name, password)),
+            #[cfg(feature = "tls")]
+            tls: config.tls_config().map(|tls| TlsClient::new(&tls, &["h2"])).transpose()?,
+            config,
+        })))
+    }
+
+    pub(crate) fn from_client(client: Client) -> Self {
+        Self::Provided(Box::new(client), Login::of_client())
+    }
+
+    /// Creates the clients for `endpoint`, which is `None` only for the application's client.
+    pub(crate) async fn connect(
+        &self,
+        endpoint: Option<Endpoint>,
+        settings: &Settings,
+    ) -> Result<ServerConnection, Error> {
+        match self {
+            Self::Config(members) => {
+                members.connect(endpoint.ok_or(Error::EndpointsNotManaged)?, settings).await
+            }
+            Self::Provided(client, login) => {
+                Ok(ServerConnection::new((**client).clone(), None, Some(login.clone()), settings))
+            }
+        }
+    }
+
+    /// Returns the endpoints as of the last lookup. The application's client has none.
+    pub(crate) fn known_endpoints(&self) -> Vec<Endpoint> {
+        match self {
+            Self::Config(members) => members.endpoints.known(),
+            Self::Provided(..) => Vec::new(),
+        }
+    }
+
+    /// Replaces a connection error with its TLS cause, if there is any.
+    #[cfg_attr(not(feature = "tls"), allow(clippy::unused_async, unused_variables, reason = "only TLS"))]
+    pub(crate) async fn diagnose_tls(
+        &self,
+        what: &str,
+        endpoints: &[Endpoint],
+        error: BackendError,
+        limit: Duration,
+    ) -> BackendError {
+        if error.kind() != BackendErrorKind::Unavailable {
+            return error;
+        }
+        #[cfg(feature = "tls")]
+        if let Self::Config(members) = self
+            && let Some(tls) = &members.tls
+            && let Some(cause) = tls.diagnose(&format!("{what}: etcd"), endpoints, GREETING, limit).await
+        {
+            return cause;
+        }
+        error
+    }
+
+    /// Returns the hosts for display, without secrets.
+    pub(crate) fn endpoint(&self) -> String {
+        match self {
+            Self::Config(members) => members.endpoints.to_string(),
+            Self::Provided(..) => "the application's client".to_owned(),
+        }
+    }
+}
+
+trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
+
+impl Members {
+    /// Creates the clients for `endpoint`. They connect on the first request.
+    pub(crate) async fn connect(
+        self: &Arc<Self>,
+        endpoint: Endpoint,
+        settings: &Settings,
+    ) -> Result<ServerConnection, Error> {
+        #[cfg(feature = "tls")]
+        let scheme = if self.tls.is_some() { "https" } else { "http" };
+        #[cfg(not(feature = "tls"))]
+        let scheme = "http";
+        let host = endpoint.host();
+        let (members, target) = (self.clone(), endpoint.clone());
+        // Leave time to try another endpoint.
+        let limit = settings.connect_timeout.min(settings.request_timeout) / 2;
+        let dial = service_fn(move |_: Uri| members.clone().dial(target.clone(), limit));
+        // With `https` in the first URI, tonic would start its own handshake.
+        let channel = transport::Endpoint::from_shared(format!("http://{host}"))?
+            .origin(format!("{scheme}://{host}").parse()?)
+            .http2_keep_alive_interval(PING_INTERVAL)
+            .keep_alive_timeout(PING_TIMEOUT)
+            .keep_alive_while_idle(false)
+            .connect_with_connector_lazy(dial);
+        let channel = match &self.login {
+            Some(login) => login.attach_token(channel),
+            None => etcd_client::Channel::Tonic(channel),
+        };
+        let options = ConnectOptions::new().with_require_leader(settings.needs_leader);
+        let client = Client::from_channel(channel, Some(options)).await?;
+        Ok(ServerConnection::new(client, Some(endpoint), self.login.clone(), settings))
+    }
+
+    /// Opens a socket. The channel calls this again after each disconnection.
+    async fn dial(
+        self: Arc<Self>,
+        endpoint: Endpoint,
+        limit: Duration,
+    ) -> Result<TokioIo<Box<dyn Socket>>, BoxError> {
+        let socket = timeout(limit, TcpStream::connect(endpoint.address())).await;
+        let socket = socket.map_err(|_| format!("no connection within {limit:?}"))??;
+        socket.set_nodelay(true)?;
+        #[cfg(feature = "tls")]
+        if let Some(tls) = &self.tls {
+            let stream = tls.connect("TLS", endpoint.host().name(), socket).await?;
+            return Ok(TokioIo::new(Box::new(stream)));
+        }
+        Ok(TokioIo::new(Box::new(socket)))
+    }
+}

@@ -1,0 +1,100 @@
+//! A usable set of certificates.
+
+use std::fmt;
+use std::sync::Arc;
+
+use leasehold_core::{BackendError, BackendErrorKind};
+use tokio_rustls::TlsConnector;
+use tokio_rustls::rustls::crypto::ring;
+use tokio_rustls::rustls::pki_types::pem::PemObject;
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use tokio_rustls::rustls::{ClientConfig, RootCertStore};
+
+use crate::pem;
+use crate::tls::Contents;
+
+/// The validated authorities and client identity, for client crates with their own TLS support.
+pub struct Certificates {
+    pub(crate) contents: Contents,
+    pub(crate) connector: TlsConnector,
+    authorities_pem: String,
+}
+
+impl Certificates {
+    /// Parses `contents`. Uses the authorities of the `system` if `contents` has none.
+    pub(crate) fn parse(
+        contents: Contents,
+        system: &[CertificateDer<'static>],
+        protocols: &[Vec<u8>],
+    ) -> Result<Self, BackendError> {
+        let authorities = match &contents.authorities {
+            Some(pem) => certificates("the authorities' certificates", pem)?,
+            None => system.to_vec(),
+        };
+        let authorities_pem = pem::encode_certificates(&authorities);
+        let mut trusted = RootCertStore::empty();
+        trusted.add_parsable_certificates(authorities);
+        if trusted.is_empty() {
+            let message = "there is no authority to trust: the system has none, and none were given";
+            return Err(BackendError::new(BackendErrorKind::InvalidConfig, message));
+        }
+        let provider = Arc::new(ring::default_provider());
+        let builder = ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .map_err(|error| invalid("TLS cannot be used", error))?
+            .with_root_certificates(trusted);
+        let mut config = match &contents.identity {
+            Some([_, key]) if pem::is_encrypted(key) => {
+                let message = "the client key has a passphrase; write an unencrypted copy with `openssl pkey -in KEY -out COPY`";
+                return Err(BackendError::new(BackendErrorKind::InvalidConfig, message));
+            }
+            Some([chain, key]) => {
+                let key = PrivateKeyDer::from_pem_slice(key)
+                    .map_err(|error| invalid("the client key is not a private key in PEM", error))?;
+                builder
+                    .with_client_auth_cert(certificates("the client certificate", chain)?, key)
+                    .map_err(|error| invalid("the client certificate and key cannot be used", error))?
+            }
+            None => builder.with_no_client_auth(),
+        };
+        config.alpn_protocols = protocols.to_vec();
+        Ok(Self { contents, connector: TlsConnector::from(Arc::new(config)), authorities_pem })
+    }
+
+    /// Returns the certificates of the trusted authorities, in PEM.
+    pub fn authorities_pem(&self) -> &str {
+        &self.authorities_pem
+    }
+
+    /// Returns the client's certificate chain and private key, in PEM.
+    pub fn identity(&self) -> Option<(&[u8], &[u8])> {
+        self.contents.identity.as_ref().map(|[certificates, key]| (&**certificates, &**key))
+    }
+}
+
+/// Shows neither keys nor certificates.
+impl fmt::Debug for Certificates {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Certificates").finish_non_exhaustive()
+    }
+}
+
+fn certificates(what: &str, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, BackendError> {
+    let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
+    match read {
+        Ok(read) if read.is_empty() => {
+            let message = format!("{what}: no certificate in PEM was found");
+            Err(BackendError::new(BackendErrorKind::InvalidConfig, message))
+        }
+        Ok(read) => Ok(read),
+        Err(error) => Err(invalid(format!("{what} cannot be read as PEM"), error)),
+    }
+}
+
+pub(crate) fn invalid(
+    why: impl Into<String>,
+    error: impl std::error::Error + Send + Sync + 'static,
+) -> BackendError {
+    let message = format!("{}: {error}", why.into());
+    BackendError::new(BackendErrorKind::InvalidConfig, message).with_source(error)
+}
