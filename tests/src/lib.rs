@@ -5,6 +5,7 @@ pub mod certificates;
 pub mod contract;
 mod fenced_file;
 mod flock_checker;
+pub mod names;
 mod peers;
 mod waiting;
 mod zookeeper_snapshot;

@@ -125,7 +125,7 @@ impl ZooKeeperBackend {
     ) -> Result<ConnectedClient, BackendError> {
         let settings = ensemble.client_settings(password).await?;
         let renewed_at = options.clock.now();
-        let connected = settings.connector(options.ttl).connect(&settings.connect_string).await;
+        let connected = ensemble.connect(&settings, options.ttl).await;
         let client = connected.map_err(|error| self.not_connected_error(error))?;
         self.check_tick(client.session_timeout())?;
         let acl = acl_for_config(&ensemble.config, &client).await.map_err(open_error)?;

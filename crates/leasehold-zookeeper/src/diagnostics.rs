@@ -25,12 +25,13 @@ const WHAT: &str = "check of a server";
 const DIGEST_MISMATCH_METRIC: &str = "zk_digest_mismatches_count";
 
 pub(crate) async fn server_reports(ensemble: &Ensemble, limit: Duration) -> Vec<ServerReport> {
-    let server = |endpoint| Server {
-        endpoint,
-        #[cfg(feature = "tls")]
-        tls_settings: ensemble.tls_settings.clone(),
-    };
-    ensemble.endpoints.reports(limit, |endpoint| server(endpoint).server_report(limit)).await
+    let report = |endpoint| Server::new(ensemble, endpoint).server_report(limit);
+    ensemble.endpoints.reports(limit, report).await
+}
+
+/// Returns `true` if the server replies or closes the connection. Waits while the server is silent.
+pub(crate) async fn answers(ensemble: &Ensemble, endpoint: Endpoint) -> bool {
+    Server::new(ensemble, endpoint).send_command("srvr").await.is_ok()
 }
 
 struct Server {
@@ -40,6 +41,15 @@ struct Server {
 }
 
 impl Server {
+    #[cfg_attr(not(feature = "tls"), allow(unused_variables))]
+    fn new(ensemble: &Ensemble, endpoint: Endpoint) -> Self {
+        Self {
+            endpoint,
+            #[cfg(feature = "tls")]
+            tls_settings: ensemble.tls_settings.clone(),
+        }
+    }
+
     async fn server_report(self, limit: Duration) -> ServerReport {
         let mut report = ServerReport::new(self.endpoint.to_string());
         let answered = timeout(limit, self.send_command("srvr")).await;

@@ -9,6 +9,7 @@ mod entries;
 mod faults;
 mod fixture;
 mod liveness;
+mod names;
 mod operators;
 mod registers;
 mod saturation;

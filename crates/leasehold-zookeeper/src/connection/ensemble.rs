@@ -6,22 +6,33 @@
 //!    server. The session keeps these addresses.
 //! 2. Any other name stays a name, so the client follows a server to a new address.
 //! 3. With TLS, all names stay names: the client verifies a certificate against the entry.
+//! 4. The client tries the entries in random order, and a silent server can use up the connect
+//!    timeout. So while a server is silent and another answers, a new session races more clients.
+//!    The losers are dropped. Their sessions have no nodes, and are closed or expire.
 
 use std::time::Duration;
 
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use leasehold_core::BackendError;
-use leasehold_core::endpoints::{Endpoint, Endpoints};
-use zookeeper_client::{Client, Connector};
+use leasehold_core::endpoints::{ATTEMPT_DELAY, Endpoint, Endpoints};
+use tokio::time::sleep;
+use zookeeper_client::{Client, Connector, Error};
 
 use crate::config::{AuthMethod, ZooKeeperConfig};
 #[cfg(feature = "tls")]
 use crate::connection::tls::{SessionCertificates, TlsSettings};
+use crate::diagnostics;
 
 /// The bounds of the silence timeout, a fifth of the TTL, after which the client tries another
 /// server. With the client's default of two fifths, a frozen server would use up most of a long
 /// TTL.
 const MIN_SILENCE_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_SILENCE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The limit for the racing clients. With a silent server among three, all start with this server
+/// in fewer than one of a million sessions.
+const MAX_CLIENTS: usize = 16;
 
 /// A validated configuration.
 #[derive(Clone)]
@@ -86,6 +97,31 @@ impl Ensemble {
                 None => None,
             },
         })
+    }
+
+    /// Opens a session that asks for the timeout `ttl`.
+    pub(crate) async fn connect(&self, settings: &ClientSettings, ttl: Duration) -> Result<Client, Error> {
+        let connect = || settings.connector(ttl).connect(&settings.connect_string);
+        let mut clients = FuturesUnordered::from_iter([connect()]);
+        let probe = async |endpoint| {
+            sleep(ATTEMPT_DELAY).await;
+            diagnostics::answers(self, endpoint).await
+        };
+        let endpoints = if settings.is_single_server { Vec::new() } else { self.endpoints.known() };
+        let mut silent: FuturesUnordered<_> = endpoints.into_iter().map(|endpoint| probe(endpoint)).collect();
+        let mut any_answers = false;
+        loop {
+            tokio::select! {
+                biased;
+                Some(connected) = clients.next() => return connected,
+                Some(answers) = silent.next() => any_answers |= answers,
+                () = sleep(ATTEMPT_DELAY) => {
+                    if any_answers && !silent.is_empty() && clients.len() < MAX_CLIENTS {
+                        clients.push(connect());
+                    }
+                }
+            }
+        }
     }
 
     /// Returns the entries of the connect string, and `true` if they lead to a single server.
