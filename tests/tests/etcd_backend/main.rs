@@ -7,6 +7,8 @@ mod costs;
 mod faults;
 mod fixture;
 mod head_notify;
+mod names;
 mod operators;
+mod overload;
 mod restores;
 mod silent_endpoint;

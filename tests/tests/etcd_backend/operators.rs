@@ -26,10 +26,10 @@ fn free_port() -> u16 {
 async fn sessions_outlive(frozen: impl AsyncFn(&EtcdCluster) -> usize) {
     const TTL: Duration = Duration::from_secs(9);
     let cluster = EtcdCluster::start(ServerOptions::default()).await;
-    let backend = backend_for_all_members(cluster.endpoints());
+    let backend = || backend_for_all_members(cluster.endpoints());
     let (mut sessions, begun) = (Vec::new(), Instant::now());
     for _ in 0..8 {
-        sessions.push(backend.open_session(options(TTL)).await.unwrap());
+        sessions.push(backend().open_session(options(TTL)).await.unwrap());
     }
     // Make the next renewals start before a new leader is elected.
     sleep_until(begun + TTL / 3 - Duration::from_millis(200)).await;
@@ -58,10 +58,10 @@ async fn a_frozen_leader_ends_no_session() {
 async fn a_leader_with_a_slow_disk_ends_no_session() {
     // With the default of 1 s, the followers often elect another leader.
     let cluster = EtcdCluster::start(ServerOptions::default().arg("--election-timeout=3000")).await;
-    let backend = backend_for_all_members(cluster.endpoints());
+    let backend = || backend_for_all_members(cluster.endpoints());
     let (mut guards, mut writers) = (Vec::new(), Vec::new());
     for number in 0..32 {
-        let builder = Coordinator::builder(backend.clone()).connect_timeout(Duration::from_secs(30));
+        let builder = Coordinator::builder(backend()).connect_timeout(Duration::from_secs(30));
         let coordinator = builder.connect().await.unwrap();
         guards.push(coordinator.mutex(format!("held/{number}")).lock().await.unwrap());
         writers.push(async move {
@@ -81,11 +81,11 @@ async fn a_leader_with_a_slow_disk_ends_no_session() {
 #[tokio::test]
 async fn requests_go_on_at_another_member_when_one_is_killed() {
     let cluster = EtcdCluster::start(ServerOptions::default()).await;
-    let backend = backend_for_all_members(cluster.endpoints());
+    let backend = || backend_for_all_members(cluster.endpoints());
     let mut sessions = Vec::new();
-    // Each session picks an endpoint at random.
+    // Each backend picks an endpoint at random.
     for _ in 0..16 {
-        sessions.push(backend.open_session(options(TTL)).await.unwrap());
+        sessions.push(backend().open_session(options(TTL)).await.unwrap());
     }
     cluster.node((cluster.leader().await + 1) % 3).kill().await;
     for session in sessions {
@@ -97,12 +97,12 @@ async fn requests_go_on_at_another_member_when_one_is_killed() {
 #[tokio::test]
 async fn sessions_open_beside_a_frozen_member() {
     let cluster = EtcdCluster::start(ServerOptions::default()).await;
-    let backend = backend_for_all_members(cluster.endpoints());
+    let backend = || backend_for_all_members(cluster.endpoints());
     let frozen = cluster.node((cluster.leader().await + 1) % 3);
     frozen.pause();
     let mut refused = Vec::new();
     for _ in 0..10 {
-        refused.extend(backend.open_session(options(TTL)).await.err());
+        refused.extend(backend().open_session(options(TTL)).await.err());
     }
     frozen.resume();
     assert!(refused.is_empty(), "{} of 10: {refused:#?}", refused.len());

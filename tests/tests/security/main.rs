@@ -7,5 +7,6 @@ mod fixture;
 mod hostile;
 mod logs;
 mod redis;
+mod renewed_certificates;
 mod secrets;
 mod zookeeper;

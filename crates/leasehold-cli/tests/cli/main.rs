@@ -8,6 +8,7 @@ mod doctor;
 mod elections;
 mod foreign_path;
 mod limits;
+mod login_burst;
 mod messages;
 mod redis_py;
 mod scheduling;

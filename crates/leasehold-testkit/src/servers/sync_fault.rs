@@ -26,6 +26,8 @@ use crate::signals;
 
 const STRACE: Package = Package { what: "strace", package: "strace", variable: "LEASEHOLD_STRACE_BIN" };
 
+const SYNCS: &str = "fsync,fdatasync";
+
 /// The time allowed for attaching to all threads of a busy server.
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -44,7 +46,16 @@ impl SyncFault {
     /// # Panics
     /// If strace is not installed or may not attach, or if the process is not running.
     pub async fn slow(pid: u32, by: Duration) -> Self {
-        Self::attach(pid, &format!("delay_enter={}", by.as_micros())).await
+        Self::attach(pid, SYNCS, &format!("delay_enter={}", by.as_micros())).await
+    }
+
+    /// Delays each rename of a file instead of each sync. A defragmentation of etcd ends with a
+    /// rename, so it then takes as long as with a large database.
+    ///
+    /// # Panics
+    /// See [`slow`](Self::slow).
+    pub async fn slow_renames(pid: u32, by: Duration) -> Self {
+        Self::attach(pid, "/^rename", &format!("delay_enter={}", by.as_micros())).await
     }
 
     /// Makes each further disk sync of the process fail with EIO, without syncing. Waits until the
@@ -53,14 +64,14 @@ impl SyncFault {
     /// # Panics
     /// See [`slow`](Self::slow).
     pub async fn failing(pid: u32) -> Self {
-        Self::attach(pid, "error=EIO").await
+        Self::attach(pid, SYNCS, "error=EIO").await
     }
 
-    async fn attach(pid: u32, how: &str) -> Self {
+    async fn attach(pid: u32, calls: &str, how: &str) -> Self {
         let log = NamedTempFile::with_prefix("leasehold-syncs-").expect("a temporary file can be created");
         let strace = Command::new(STRACE.program(None, "strace").unwrap_or_else(|error| error.panic()))
-            .args(["-f", "-q", "-e", "trace=fsync,fdatasync", "-e", "signal=none", "-e"])
-            .arg(format!("inject=fsync,fdatasync:{how}"))
+            .args(["-f", "-q", "-e", &format!("trace={calls}"), "-e", "signal=none", "-e"])
+            .arg(format!("inject={calls}:{how}"))
             .arg("-o")
             .arg(log.path())
             .arg("-p")
