@@ -39,8 +39,9 @@ use crate::connector::Connector;
 /// | `tls_cert=PATH`, `tls_key=PATH` | the client certificate followed by its chain, and its key |
 /// | `tls_server_name=NAME` | the name to verify instead of the host; not for ZooKeeper |
 ///
-/// Files are read once, by this call. Certificates and keys are PEM. leasehold never prints a
-/// password in `Debug` output, errors or logs.
+/// Files are read by this call, and [again](crate::guide::security#rotation) for each new
+/// connection. Certificates and keys are PEM. leasehold never prints a password in `Debug` output,
+/// errors or logs.
 ///
 /// * etcd: the user is an etcd user. Without a user, a server that requires client certificates
 ///   uses the certificate's common name.
