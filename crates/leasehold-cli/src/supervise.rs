@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
 use futures_util::FutureExt;
-use leasehold::LossReason;
+use leasehold::{LossReason, parse_duration};
 use rustix::process::Signal;
 use tokio::time::sleep;
 
@@ -57,11 +57,6 @@ impl Limits {
     pub(crate) fn is_asked_to_stop(&self, guard: &AnyGuard) -> bool {
         self.on_asked == OnAsked::Term && guard.asked_to_release().now_or_never().is_some()
     }
-}
-
-pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
-    leasehold::ServiceUrl::parse_duration(text)
-        .ok_or_else(|| "expected a time with a unit, such as 30s, 500ms or 1h30m".to_owned())
 }
 
 enum CommandOutcome {

@@ -116,7 +116,7 @@ mod tests {
         let of_doctor = error_line(&["doctor", "--timeout", "3s"]);
         assert!(!of_doctor.contains("--wait"), "{of_doctor}");
         let value = error_line(&["run", "nightly", "--wait", "3x", "--", "true"]);
-        assert!(value.contains("3x") && value.contains("30s"), "{value}");
+        assert!(value.contains("3x") && value.contains("15s"), "{value}");
         assert!(value.contains("(see leasehold run --help)"), "{value}");
         let permits = error_line(&["run", "nightly", "--permits", "3/2", "--", "true"]);
         assert!(permits.contains("3/2"), "{permits}");

@@ -93,6 +93,7 @@ pub use recipes::register::{Register, Updated};
 pub use recipes::rw_lock::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 pub use recipes::semaphore::{Semaphore, SemaphorePermit};
 pub use url::credential_file::CredentialFile;
+pub use url::duration::{ParseDurationError, parse_duration};
 pub use url::scheme::Scheme;
 pub use url::secret::Secret;
 pub use url::service_url::ServiceUrl;

@@ -81,7 +81,8 @@ pub use leasehold_core::{
     Stats, Status, StatusReceiver,
 };
 pub use leasehold_core::{
-    Barrier, Completion, CountDownLatch, Counter, Once, Register, Updated, VersionedValue,
+    Barrier, Completion, CountDownLatch, Counter, Once, ParseDurationError, Register, Updated,
+    VersionedValue, parse_duration,
 };
 
 /// TLS settings for all services. See [`connect`] for the URL options.

@@ -3,14 +3,13 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use leasehold::{Coordinator, Mutex};
+use leasehold::{Coordinator, Mutex, parse_duration};
 use serde_json::json;
 use tokio::task::JoinSet;
 
 use crate::connection::{ConnectionArgs, close_session};
 use crate::exit::{CliError, CliResult, Exit, OS};
 use crate::output::{self, Format};
-use crate::supervise::parse_duration;
 
 /// Quickly measure the latency and throughput of the service
 ///

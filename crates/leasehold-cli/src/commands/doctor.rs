@@ -3,13 +3,12 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use leasehold::{ClockSkew, Coordinator, Error, ServerReport, Severity};
+use leasehold::{ClockSkew, Coordinator, Error, ServerReport, Severity, parse_duration};
 use serde_json::json;
 
 use crate::connection::{ConnectionArgs, close_session};
 use crate::exit::{CliError, CliResult, Exit, NO_PERMISSION, SOFTWARE, UNAVAILABLE, UNTRUSTED, USAGE};
 use crate::output::{self, Format};
-use crate::supervise::parse_duration;
 
 /// Number of lock cycles in the latency check.
 const LATENCY_SAMPLES: usize = 20;

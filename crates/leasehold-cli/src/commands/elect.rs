@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::Args;
+use leasehold::parse_duration;
 use serde_json::json;
 
 use super::run::purpose_of;
@@ -16,7 +17,7 @@ use crate::output::{self, Format};
 use crate::progress::{WaitOutcome, acquire_with_progress};
 use crate::service::Service;
 use crate::signals::Signals;
-use crate::supervise::{self, Limits, parse_duration};
+use crate::supervise::{self, Limits};
 
 /// Campaign in an election, and lead
 ///

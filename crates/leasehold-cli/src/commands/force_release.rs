@@ -4,7 +4,7 @@ use std::io::{self, BufRead, IsTerminal, Write};
 use std::time::Duration;
 
 use clap::Args;
-use leasehold::{Coordinator, HolderInfo, Released};
+use leasehold::{Coordinator, HolderInfo, Released, parse_duration};
 use serde_json::json;
 
 use crate::connection::{ConnectionArgs, close_session};
@@ -12,7 +12,6 @@ use crate::contender::{self, RecipeArg};
 use crate::exit::{CliError, CliResult, Exit};
 use crate::lock_target::LockTarget;
 use crate::output::{self, Format};
-use crate::supervise::parse_duration;
 
 /// Take a lock from its holder
 ///

@@ -14,7 +14,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use clap::Args;
-use leasehold::Once;
+use leasehold::{Once, parse_duration};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
@@ -25,7 +25,7 @@ use crate::exit::{CliError, CliResult, Exit, LOST};
 use crate::lock_request::AnyGuard;
 use crate::output::{format_timestamp, note};
 use crate::signals::Signals;
-use crate::supervise::{Limits, parse_duration, supervise};
+use crate::supervise::{Limits, supervise};
 
 /// Run a job unless a machine has completed it
 ///

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
+use leasehold::parse_duration;
 
 use crate::acquire_timeout::AcquireTimeout;
 use crate::connection::ConnectionArgs;
@@ -14,7 +15,7 @@ use crate::lock_target::LockTarget;
 use crate::progress::{WaitOutcome, acquire_with_progress};
 use crate::service::Service;
 use crate::signals::Signals;
-use crate::supervise::{self, Limits, parse_duration};
+use crate::supervise::{self, Limits};
 
 /// Run a command under a lock
 ///

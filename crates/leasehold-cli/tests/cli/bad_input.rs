@@ -1,4 +1,4 @@
-//! Extreme durations and manually edited values.
+//! Extreme or ambiguous durations, and manually edited values.
 
 use leasehold_testkit::servers::{RedisServer, ServerOptions};
 
@@ -32,6 +32,30 @@ async fn extreme_durations_cause_no_panic() {
             assert_no_panic(&format!("{url}?{option}={time}"), &["doctor"]).await;
         }
     }
+}
+
+#[tokio::test]
+async fn every_duration_with_the_unit_m_is_refused_with_both_spellings() {
+    let assert_refused = async |url: &str, arguments: &[&str]| {
+        let ended = output(url, arguments).await;
+        let said = text(&ended.stderr);
+        assert_eq!((ended.status.code(), said.lines().count()), (Some(64), 1), "{arguments:?}: {said}");
+        assert!(said.contains(r#""1h5m" for minutes or "1h5months""#), "{url} {arguments:?}: {said}");
+    };
+    let url = "zookeeper://127.0.0.1:1";
+    for subcommand in ["run", "once", "elect", "force-release", "doctor", "bench"] {
+        let help = text(&output(url, &[subcommand, "--help"]).await.stdout);
+        let options: Vec<_> = help.lines().filter_map(|line| line.trim().strip_suffix(" <TIME>")).collect();
+        assert!(!options.is_empty(), "{help}");
+        for option in options {
+            assert_refused(url, &[subcommand, option, "1h5M"]).await;
+        }
+    }
+    for option in ["ttl", "connect_timeout", "request_timeout", "tick"] {
+        assert_refused(&format!("{url}?{option}=1h5M"), &["ls"]).await;
+    }
+    let single_key = ["who", "--layout", "redis-py", "--path", "key"];
+    assert_refused("redis://127.0.0.1:1?ttl=1h5M", &single_key).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

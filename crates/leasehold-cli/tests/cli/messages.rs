@@ -41,7 +41,7 @@ async fn an_error_is_one_line_with_cause_and_remedy() {
         (run(&format!("redis+sentinel://{at}/main")), 64, "not a sentinel", "26379"),
         (call(&["run"]), 64, "<NAME>", "leasehold run --help"),
         (call(&["run", "x", "echo", "hi"]), 64, "--", "leasehold run NAME -- echo"),
-        (call(&["run", "x", "--wait", "5", "--", "true"]), 64, "'5'", "30s"),
+        (call(&["run", "x", "--wait", "5", "--", "true"]), 64, "'5'", "15s"),
         (call(&["run", "x", "--permits", "3/1", "--", "true"]), 64, "3/1", "1/3"),
         (call(&["run", "x", "--ttl", "1ms", "--", "true"]), 64, "1ms", "100ms"),
         (

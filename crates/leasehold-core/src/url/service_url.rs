@@ -7,6 +7,7 @@ use percent_encoding::percent_decode_str;
 
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::key_path::Namespace;
+use crate::url::duration::parse_duration;
 use crate::url::secret::Secret;
 
 /// A parsed service URL.
@@ -251,27 +252,9 @@ impl ServiceUrl {
     /// Takes a backend-specific duration option, such as `15s`.
     ///
     /// # Errors
-    /// `InvalidConfig` if the value is not a duration.
+    /// `InvalidConfig` if the value is not a [duration](parse_duration).
     pub fn take_duration(&mut self, name: &str) -> Result<Option<Duration>, BackendError> {
         self.take_option(name).map(|value| duration(name, &value)).transpose()
-    }
-
-    /// Parses a duration as written in a URL's option. Returns `None` if `text` is no duration or
-    /// exceeds [`Duration::MAX`].
-    ///
-    /// ```
-    /// # extern crate leasehold_core as leasehold;
-    /// use std::time::Duration;
-    ///
-    /// use leasehold::ServiceUrl;
-    ///
-    /// assert_eq!(ServiceUrl::parse_duration("1m 30s"), Some(Duration::from_secs(90)));
-    /// assert_eq!(ServiceUrl::parse_duration("90"), None);
-    /// ```
-    pub fn parse_duration(text: &str) -> Option<Duration> {
-        // `humantime` can panic if the sum of several terms overflows.
-        duration_terms(text)
-            .try_fold(Duration::ZERO, |sum, term| sum.checked_add(humantime::parse_duration(term).ok()?))
     }
 
     /// Takes a backend-specific boolean option.
@@ -369,22 +352,8 @@ fn decode(part: &str, text: &str) -> Result<String, BackendError> {
     }
 }
 
-/// Splits `1h 30m` into `1h ` and `30m`.
-fn duration_terms(text: &str) -> impl Iterator<Item = &str> {
-    let mut rest = Some(text);
-    std::iter::from_fn(move || {
-        let text = rest?;
-        let unit = text.find(char::is_alphabetic).unwrap_or(text.len());
-        let end = text[unit..].find(|c: char| c.is_ascii_digit()).map(|at| unit + at);
-        rest = end.map(|end| &text[end..]);
-        Some(&text[..end.unwrap_or(text.len())])
-    })
-}
-
 fn duration(name: &str, value: &str) -> Result<Duration, BackendError> {
-    ServiceUrl::parse_duration(value).ok_or_else(|| {
-        invalid(format!("the URL's option {name} takes a duration such as 15s or 500ms, not {value:?}"))
-    })
+    parse_duration(value).map_err(|error| invalid(format!("the URL's option {name} is {value:?}: {error}")))
 }
 
 #[cfg(test)]

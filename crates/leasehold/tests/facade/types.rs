@@ -159,6 +159,7 @@ fn error_types_implement_error() {
     error::<ParseTokenError>();
     error::<ParseEntryIdError>();
     error::<ParseModeError>();
+    error::<leasehold::ParseDurationError>();
 }
 
 #[allow(dead_code)]

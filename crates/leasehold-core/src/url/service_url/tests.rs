@@ -238,13 +238,3 @@ proptest! {
         prop_assert!(error.contains("no user") && !error.contains(&secret), "{}", error);
     }
 }
-
-#[test]
-fn durations_parse_as_in_humantime_but_never_panic() {
-    for text in
-        ["", "0", "5", "s", "1.5s", "1h30m", " 1 h 2 µs ", "1h30", "1h.5s", "-1s", "18446744073709551615s"]
-    {
-        assert_eq!(ServiceUrl::parse_duration(text), humantime::parse_duration(text).ok(), "{text:?}");
-    }
-    assert_eq!(ServiceUrl::parse_duration("18446744073709551615s 1000ms"), None);
-}

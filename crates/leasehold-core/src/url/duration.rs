@@ -1,0 +1,96 @@
+//! The parser for durations in URLs and on the command line.
+
+use std::time::Duration;
+
+/// Parses a duration such as `500ms`, `15s` or `1h 30m`, as written in a URL's option.
+///
+/// ```
+/// # extern crate leasehold_core as leasehold;
+/// use std::time::Duration;
+///
+/// use leasehold::parse_duration;
+///
+/// assert_eq!(parse_duration("1m 30s"), Ok(Duration::from_secs(90)));
+/// assert!(parse_duration("90").is_err());
+/// assert!(parse_duration("5M").is_err(), "minutes or months");
+/// ```
+///
+/// # Errors
+/// If `text` is no duration, exceeds [`Duration::MAX`], or has the unit `M`. Some programs read `M`
+/// as minutes, and others as months.
+pub fn parse_duration(text: &str) -> Result<Duration, ParseDurationError> {
+    if !text.contains('M') {
+        return sum_of_terms(text).ok_or(ParseDurationError(Reason::Malformed));
+    }
+    let (minutes, months) = (text.replace('M', "m"), text.replace('M', "months"));
+    Err(ParseDurationError(match sum_of_terms(&minutes).and(sum_of_terms(&months)) {
+        Some(_) => Reason::Ambiguous { minutes, months },
+        None => Reason::Malformed,
+    }))
+}
+
+/// The error of [`parse_duration`]. The message says what to write instead.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(transparent)]
+pub struct ParseDurationError(Reason);
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+enum Reason {
+    #[error("expected a duration with a unit, such as 500ms, 15s or 1h30m")]
+    Malformed,
+    #[error("the unit M is ambiguous; write {minutes:?} for minutes or {months:?} for months")]
+    Ambiguous { minutes: String, months: String },
+}
+
+fn sum_of_terms(text: &str) -> Option<Duration> {
+    // `humantime` can panic if the sum of several terms overflows.
+    terms(text).try_fold(Duration::ZERO, |sum, term| sum.checked_add(humantime::parse_duration(term).ok()?))
+}
+
+/// Splits `1h 30m` into `1h ` and `30m`.
+fn terms(text: &str) -> impl Iterator<Item = &str> {
+    let mut rest = Some(text);
+    std::iter::from_fn(move || {
+        let text = rest?;
+        let unit = text.find(char::is_alphabetic).unwrap_or(text.len());
+        let end = text[unit..].find(|c: char| c.is_ascii_digit()).map(|at| unit + at);
+        rest = end.map(|end| &text[end..]);
+        Some(&text[..end.unwrap_or(text.len())])
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn durations_parse_as_in_humantime_but_never_panic() {
+        let longest = "18446744073709551615s";
+        for text in ["", "0", "5", "s", "1.5s", "1h30m", " 1 h 2 µs ", "1h30", "1h.5s", "-1s", longest] {
+            assert_eq!(parse_duration(text).ok(), humantime::parse_duration(text).ok(), "{text:?}");
+        }
+        assert!(parse_duration(&format!("{longest} 1000ms")).is_err());
+    }
+
+    #[test]
+    fn the_unit_m_is_refused_with_both_spellings() {
+        for (text, minutes, months) in [
+            ("5M", "5m", "5months"),
+            ("1h5M", "1h5m", "1h5months"),
+            ("5M30s", "5m30s", "5months30s"),
+            ("1h 5 M", "1h 5 m", "1h 5 months"),
+        ] {
+            let message = parse_duration(text).unwrap_err().to_string();
+            let advice = format!("{minutes:?} for minutes or {months:?} for months");
+            assert!(message.ends_with(&advice), "{message}");
+            assert!(parse_duration(minutes).unwrap() < parse_duration(months).unwrap());
+        }
+    }
+
+    #[test]
+    fn no_invalid_spelling_is_suggested() {
+        for text in ["M", "5Ms", "5MS", "5Min", "5M5"] {
+            assert_eq!(parse_duration(text), Err(ParseDurationError(Reason::Malformed)), "{text:?}");
+        }
+    }
+}
