@@ -12,6 +12,7 @@ mod lock_target;
 mod output;
 mod progress;
 mod service;
+mod shortened_ttl;
 mod signals;
 #[cfg(feature = "redis")]
 mod single_key;

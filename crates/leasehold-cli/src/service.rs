@@ -29,7 +29,7 @@ impl Service {
             return single_key::connect(connection, lock_target, ttl).await.map(Service::SingleKey);
         }
         let _ = lock_target;
-        connection.connect(ttl, purpose).await.map(Service::Queues)
+        connection.connect(ttl, purpose).await.inspect(crate::shortened_ttl::warn).map(Service::Queues)
     }
 
     /// Closes the session. Locks that are not released in time expire after the TTL.

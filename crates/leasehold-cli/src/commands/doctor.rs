@@ -110,19 +110,15 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
         rounded(begun.elapsed())
     );
     findings.report_ok("reach", &what)?;
-    let seen = run_session_checks(&coordinator, arguments, &mut findings).await;
+    let seen = run_session_checks(&coordinator, &mut findings).await;
     close_session(&coordinator).await;
     seen?;
     Ok(Exit::Status(if findings.worst == Some(Severity::Problem) { SOFTWARE } else { 0 }))
 }
 
-async fn run_session_checks(
-    coordinator: &Coordinator,
-    arguments: &Arguments,
-    findings: &mut Findings,
-) -> Result<(), CliError> {
+async fn run_session_checks(coordinator: &Coordinator, findings: &mut Findings) -> Result<(), CliError> {
     report_capabilities(coordinator, findings)?;
-    report_ttl(coordinator, arguments.ttl, findings)?;
+    report_ttl(coordinator, findings)?;
     match measure_lock_cycles(coordinator).await {
         Ok(times) => report_latency(coordinator, &times, findings),
         Err(error) => findings.report_error("lock", &error.into()),
@@ -194,21 +190,19 @@ fn report_capabilities(coordinator: &Coordinator, findings: &mut Findings) -> Re
     Ok(())
 }
 
-fn report_ttl(
-    coordinator: &Coordinator,
-    asked: Option<Duration>,
-    findings: &mut Findings,
-) -> Result<(), CliError> {
-    let Some(granted) = coordinator.status().borrow().ttl else { return Ok(()) };
-    match asked {
-        Some(asked) if asked != granted => {
-            let what = format!("the service grants a TTL of {granted:?} instead of the requested {asked:?}");
-            let remedy = "the servers limit the TTL: ZooKeeper grants between 2 and 20 ticks; etcd grants whole \
-                          seconds, and at least 1.5 election timeouts";
-            findings.report_issue(Severity::Note, "ttl", &what, remedy)
-        }
-        _ => findings.report_ok("ttl", &format!("the service grants a TTL of {granted:?}")),
+fn report_ttl(coordinator: &Coordinator, findings: &mut Findings) -> Result<(), CliError> {
+    if let Some(found) = crate::shortened_ttl::finding(coordinator) {
+        return findings.report_issue(found.severity, "ttl", &found.description, &found.remedy);
     }
+    let status = coordinator.status().borrow();
+    let (Some(granted), requested) = (status.ttl, status.requested_ttl) else { return Ok(()) };
+    if granted <= requested {
+        return findings.report_ok("ttl", &format!("the service grants a TTL of {granted:?}"));
+    }
+    let what = format!("the service grants a TTL of {granted:?} instead of the requested {requested:?}");
+    let remedy = "the servers limit the TTL: ZooKeeper grants at least 2 ticks; etcd grants whole seconds, and \
+                  at least 1.5 election timeouts";
+    findings.report_issue(Severity::Note, "ttl", &what, remedy)
 }
 
 /// Acquires and releases an uncontended lock. Returns the sorted cycle durations.

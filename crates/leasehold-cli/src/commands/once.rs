@@ -89,6 +89,7 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
         connected = timeout.connect(connection, connect) => connected?,
         signal = signals.next_terminating(|| ()) => return Ok(Exit::Signal(signal)),
     };
+    crate::shortened_ttl::warn(&coordinator);
     let mut job =
         coordinator.once(&arguments.name).retention(arguments.retention.unwrap_or(Once::DEFAULT_RETENTION));
     if let Some(occurrence) = &arguments.occurrence {

@@ -1,6 +1,6 @@
 //! Extreme or ambiguous durations, and manually edited values.
 
-use leasehold_testkit::servers::{RedisServer, ServerOptions};
+use leasehold_testkit::servers::{EtcdServer, RedisServer, ServerOptions, ZooKeeperServer};
 
 use crate::support::{json_output, output, spawn_holder, status, text};
 
@@ -56,6 +56,27 @@ async fn every_duration_with_the_unit_m_is_refused_with_both_spellings() {
     }
     let single_key = ["who", "--layout", "redis-py", "--path", "key"];
     assert_refused("redis://127.0.0.1:1?ttl=1h5M", &single_key).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_shortened_ttl_causes_a_warning() {
+    let warnings = async |url: &str, arguments: &[&str]| {
+        let ended = output(url, &[arguments, &["--", "true"]].concat()).await;
+        assert!(ended.status.success(), "{ended:?}");
+        text(&ended.stderr)
+    };
+    let zookeeper = ZooKeeperServer::start(ServerOptions::default()).await;
+    let url = &format!("zookeeper://{}?tick=500ms&ttl=5m", zookeeper.endpoint());
+    for arguments in [&["run", "a", "--quiet"][..], &["once", "a"], &["elect", "a", "--value", "v"]] {
+        let said = warnings(url, arguments).await;
+        assert!(said.contains("1m instead of the requested 5m; raise maxSessionTimeout"), "{said}");
+        assert_eq!(said.lines().count(), 1, "{said}");
+    }
+    let etcd = EtcdServer::start(ServerOptions::default()).await;
+    let redis = RedisServer::start(ServerOptions::default()).await;
+    for url in [url, &format!("etcd://{}", etcd.endpoint()), &format!("redis://{}", redis.endpoint())] {
+        assert_eq!(warnings(url, &["run", "a", "--ttl", "9s 500ms 500us"]).await, "", "{url}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

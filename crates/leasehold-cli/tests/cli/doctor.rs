@@ -104,7 +104,11 @@ async fn reports_healthy_zookeeper_and_capped_ttl() {
     assert_eq!(status, Some(0), "{findings:?}");
     assert_eq!(count(&findings, "server", "ok", &format!("{} is zookeeper 3.", server.endpoint())), 1);
     assert_eq!(count(&findings, "server", "ok", "standalone"), 1, "{findings:?}");
-    assert_eq!(count(&findings, "ttl", "note", "the requested 86400s"), 1, "{findings:?}");
+    assert_eq!(count(&findings, "ttl", "warning", "1m instead of the requested 1day"), 1, "{findings:?}");
+    for (ttl, severity) in [("5m", "warning"), ("30s", "ok")] {
+        let (findings, _) = run_doctor(&format!("{url}?tick=500ms&ttl={ttl}"), &[]).await;
+        assert_eq!(count(&findings, "ttl", severity, ""), 1, "{findings:?}");
+    }
 }
 
 #[tokio::test]

@@ -119,9 +119,9 @@ impl CoordinatorBuilder {
 
     /// Sets how long the service keeps the locks of an unresponsive process. The default is 15 s.
     ///
-    /// The service may grant a different TTL: see [`Status::ttl`]. Connecting fails with
-    /// [`ErrorKind::InvalidConfig`] if the TTL is zero, exceeds a year, or the service cannot
-    /// support it.
+    /// The service may grant a different TTL: see [`Status::ttl`]. A shorter TTL causes the warning
+    /// `ttl shortened`. Connecting fails with [`ErrorKind::InvalidConfig`] if the TTL is zero,
+    /// exceeds a year, or the service cannot support it.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = ttl;
         self
@@ -273,6 +273,7 @@ impl CoordinatorBuilder {
             backend,
             endpoint: self.backend.endpoint(),
             session: None,
+            requested_ttl: self.ttl,
             ttl: None,
             last_error: None,
         };

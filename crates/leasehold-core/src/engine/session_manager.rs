@@ -124,11 +124,16 @@ impl SessionManager {
     }
 
     fn publish_session(&self, live: &Arc<LiveSession>) {
+        let mut newly_shortened = false;
         self.engine.update_status(|status| {
             status.state = SessionState::Live;
             status.session = Some(live.session.id());
-            status.ttl = Some(live.session.ttl());
+            let previous = status.ttl.replace(live.session.ttl());
+            newly_shortened = status.shortened_ttl().is_some() && status.ttl != previous;
         });
+        if newly_shortened {
+            observability::ttl_shortened(self.engine.origin(), &*live.session, self.engine.options.ttl);
+        }
         self.current_session.send_replace(CurrentSession { live: Some(live.clone()), error: None });
     }
 

@@ -122,6 +122,13 @@ pub(super) fn session_opened(origin: Origin, session: &dyn Session) {
     });
 }
 
+pub(super) fn ttl_shortened(origin: Origin, session: &dyn Session, requested: Duration) {
+    let (ttl, requested) = (session.ttl().as_secs_f64(), requested.as_secs_f64());
+    session_event(origin, session, move |backend, session| {
+        warn!(target: TARGET, backend, session, ttl, requested, "ttl shortened");
+    });
+}
+
 pub(super) fn session_suspect(origin: Origin, session: &dyn Session, remaining: Duration) {
     let remaining = remaining.as_secs_f64();
     session_event(origin, session, move |backend, session| {

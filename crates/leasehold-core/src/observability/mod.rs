@@ -99,7 +99,7 @@ pub(crate) use delivery::{Delivery, Origin, mark_driver_thread};
 use events::Scope;
 pub(crate) use events::Span;
 pub use report_queue::dropped_reports;
-pub(crate) use session::{SessionObserver, session_closed, session_refused};
+pub(crate) use session::{SessionObserver, session_closed, session_refused, ttl_shortened};
 
 /// Counts a pending withdrawal until the returned value is dropped.
 pub(crate) fn track_withdrawal(origin: Origin) -> PendingWithdrawal {

@@ -47,6 +47,8 @@ pub(super) fn held_long(_: &Reporter, _: AttemptId, _: FencingToken, _: Duration
 
 pub(super) fn session_opened(_: Origin, _: &dyn Session) {}
 
+pub(super) fn ttl_shortened(_: Origin, _: &dyn Session, _: Duration) {}
+
 pub(super) fn session_suspect(_: Origin, _: &dyn Session, _: Duration) {}
 
 pub(super) fn session_recovered(_: Origin, _: &dyn Session, _: Duration) {}

@@ -6,6 +6,7 @@
 //! happen before the manager runs, only the last is seen.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::{Alert, AlertSink, Origin, events, metrics};
 use crate::contract::backend::Session;
@@ -86,6 +87,11 @@ fn deadline(liveness: Liveness) -> Option<Timestamp> {
 pub(crate) fn session_refused(origin: Origin, error: &BackendError) {
     metrics::session_changed(origin, "refused");
     events::session_refused(origin, error);
+}
+
+/// Reports that the service has granted less than the `requested` TTL.
+pub(crate) fn ttl_shortened(origin: Origin, session: &dyn Session, requested: Duration) {
+    events::ttl_shortened(origin, session, requested);
 }
 
 /// Reports the orderly close of a session.

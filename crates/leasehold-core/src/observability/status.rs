@@ -34,6 +34,8 @@ pub struct Status {
     pub endpoint: String,
     /// The service's id for the current session, if any.
     pub session: Option<String>,
+    /// The TTL that the coordinator requests for each session.
+    pub requested_ttl: Duration,
     /// The granted TTL, which may differ from the requested TTL.
     pub ttl: Option<Duration>,
     /// The reason for the latest session loss or failure to open a session.
@@ -44,6 +46,12 @@ impl Status {
     /// Returns `true` if the state is [`SessionState::Live`], so acquisitions can be served.
     pub fn is_healthy(&self) -> bool {
         self.state == SessionState::Live
+    }
+
+    /// Returns the granted TTL if the service has shortened the requested TTL, as ZooKeeper does
+    /// above `maxSessionTimeout`. Rounding down to whole milliseconds does not count.
+    pub fn shortened_ttl(&self) -> Option<Duration> {
+        self.ttl.filter(|granted| granted.as_millis() < self.requested_ttl.as_millis())
     }
 }
 
@@ -105,5 +113,29 @@ impl StatusReceiver {
             }
             self.changed().await?;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rounded_or_raised_ttl_is_not_shortened() {
+        let shortened = |requested_micros, granted_millis| {
+            let status = Status {
+                state: SessionState::Live,
+                backend: "",
+                endpoint: String::new(),
+                session: None,
+                requested_ttl: Duration::from_micros(requested_micros),
+                ttl: Some(Duration::from_millis(granted_millis)),
+                last_error: None,
+            };
+            status.shortened_ttl().map(|granted| granted.as_millis())
+        };
+        assert_eq!(shortened(1_500_999, 1_500), None);
+        assert_eq!(shortened(1_500_000, 2_000), None);
+        assert_eq!(shortened(40_500_000, 40_000), Some(40_000));
     }
 }

@@ -1,9 +1,12 @@
 //! Tests of session events and metrics.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold::memory::{Fault, Operation};
-use leasehold::{Coordinator, ErrorKind};
+use async_trait::async_trait;
+use leasehold::memory::{Fault, MemoryBackend, Operation};
+use leasehold::{BackendError, Capabilities, Coordinator, ErrorKind, LockBackend};
+use leasehold_core::{Clock, Session, SessionOptions};
 use tokio::runtime::Handle;
 use tracing::Level;
 
@@ -84,4 +87,45 @@ async fn refused_session_is_traced_and_counted() {
     assert_eq!(refused.level, Level::WARN);
     assert!(!refused.fields["error"].is_empty());
     assert_eq!(changes(&test_service, "refused"), 1.0);
+}
+
+/// A backend that grants at most [`TTL`].
+#[derive(Debug)]
+struct LimitedTtl(MemoryBackend);
+
+#[async_trait]
+impl LockBackend for LimitedTtl {
+    fn name(&self) -> &'static str {
+        self.0.name()
+    }
+
+    fn endpoint(&self) -> String {
+        self.0.endpoint()
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        self.0.capabilities()
+    }
+
+    fn clock(&self) -> Clock {
+        self.0.clock()
+    }
+
+    async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
+        self.0.open_session(SessionOptions { ttl: options.ttl.min(TTL), ..options }).await
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shortened_ttl_causes_one_warning_for_all_sessions() {
+    let test_service = TestService::new();
+    let builder = Coordinator::builder(LimitedTtl(test_service.service.backend())).runtime(Handle::current());
+    let _unchanged = builder.clone().ttl(TTL).connect().await.unwrap();
+    let shortened = builder.ttl(TTL * 2).connect().await.unwrap();
+    assert_eq!(shortened.status().borrow().shortened_ttl(), Some(TTL));
+    test_service.service.expire_sessions();
+    run_until_idle().await;
+    assert_eq!(test_service.trace.events("session opened").len(), 4);
+    let [warning] = &test_service.trace.events("ttl shortened")[..] else { panic!("one warning") };
+    assert_eq!((warning.seconds("ttl"), warning.seconds("requested")), (12.0, 24.0));
 }
