@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use clap::Args;
-use leasehold::{Coordinator, CoordinatorBuilder, HolderInfo};
+use leasehold::{Coordinator, CoordinatorBuilder, HolderInfo, ServiceUrl};
+use leasehold_core::{Backoff, DEFAULT_TIMEOUT};
 
 use crate::exit::CliError;
 
@@ -49,36 +50,43 @@ impl ConnectionArgs {
         Ok(url)
     }
 
-    /// Returns the hosts of the URL, which must already be validated.
-    pub(crate) fn hosts(&self) -> Result<&str, CliError> {
-        let url = self.url()?;
-        let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
-        let authority = rest.split(['/', '?']).next().unwrap_or_default();
-        Ok(authority.rsplit('@').next().unwrap_or_default())
+    /// Returns the hosts and the connect timeout of the URL.
+    pub(crate) fn hosts_and_connect_timeout(&self) -> Result<(String, Duration), CliError> {
+        let url = ServiceUrl::parse(self.url()?).map_err(|error| CliError::usage(error.to_string()))?;
+        Ok((url.hosts().join(","), url.connect_timeout().unwrap_or(DEFAULT_TIMEOUT)))
     }
 
-    pub(crate) fn builder(&self) -> Result<CoordinatorBuilder, CliError> {
-        let connector = leasehold::Connector::new();
-        #[cfg(feature = "postgres")]
-        let connector = connector.with_scheme(leasehold_postgres::PostgresScheme)?;
-        Ok(connector.builder(self.url()?)?)
-    }
-
-    /// Connects. `ttl` overrides the URL's TTL, and `purpose` is shown to other clients.
-    pub(crate) async fn connect(
+    /// Creates the backend. `ttl` overrides the URL's TTL, and `purpose` is shown to other clients.
+    ///
+    /// Clones of the builder share the backend, and so its login and its last good server.
+    pub(crate) fn builder(
         &self,
         ttl: Option<Duration>,
         purpose: Option<&str>,
-    ) -> Result<Coordinator, CliError> {
-        let mut builder = self.builder()?;
+    ) -> Result<CoordinatorBuilder, CliError> {
+        let connector = leasehold::Connector::new();
+        #[cfg(feature = "postgres")]
+        let connector = connector.with_scheme(leasehold_postgres::PostgresScheme)?;
+        let mut builder = connector.builder(self.url()?)?;
         if let Some(ttl) = ttl {
             builder = builder.ttl(ttl);
         }
         if let Some(purpose) = purpose {
             builder = builder.holder(HolderInfo::this_process().with_purpose(purpose));
         }
-        Ok(builder.connect().await?)
+        Ok(builder)
     }
+
+    /// Connects with the URL's options.
+    pub(crate) async fn connect(&self) -> Result<Coordinator, CliError> {
+        Ok(self.builder(None, None)?.connect().await?)
+    }
+}
+
+/// Returns the pauses between requests to an unavailable service. The pauses are random, because
+/// scheduled jobs start together.
+pub(crate) fn retry_backoff() -> Backoff {
+    Backoff::new(Duration::from_millis(500), Duration::from_secs(8))
 }
 
 /// Closes the session. Locks that are not released in time expire after the TTL.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use leasehold::Coordinator;
 
+use crate::acquire_timeout::AcquireTimeout;
 use crate::connection::{self, ConnectionArgs};
 use crate::exit::CliError;
 use crate::lock_target::LockTarget;
@@ -22,14 +23,15 @@ impl Service {
         connection: &ConnectionArgs,
         lock_target: &LockTarget,
         ttl: Option<Duration>,
-        purpose: Option<&str>,
+        purpose: &str,
+        timeout: AcquireTimeout,
     ) -> Result<Self, CliError> {
         #[cfg(feature = "redis")]
         if lock_target.is_single_key() {
-            return single_key::connect(connection, lock_target, ttl).await.map(Service::SingleKey);
+            return single_key::connect(connection, lock_target, ttl, timeout).await.map(Service::SingleKey);
         }
         let _ = lock_target;
-        connection.connect(ttl, purpose).await.inspect(crate::shortened_ttl::warn).map(Service::Queues)
+        timeout.open_session(connection, ttl, purpose).await.map(Service::Queues)
     }
 
     /// Closes the session. Locks that are not released in time expire after the TTL.

@@ -6,6 +6,7 @@ use leasehold::redis::{SingleKeyClient, SingleKeyHolder, SingleKeyLock};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
+use crate::acquire_timeout::AcquireTimeout;
 use crate::connection::ConnectionArgs;
 use crate::exit::CliError;
 use crate::lock_target::LockTarget;
@@ -18,12 +19,14 @@ pub(crate) async fn connect(
     connection: &ConnectionArgs,
     lock_target: &LockTarget,
     ttl: Option<Duration>,
+    timeout: AcquireTimeout,
 ) -> Result<SingleKeyLock, CliError> {
     let mut builder = SingleKeyClient::from_url(connection.url()?)?;
     if let Some(ttl) = ttl {
         builder = builder.ttl(ttl);
     }
-    Ok(builder.connect().await?.lock(lock_target.name_or_path()))
+    let connect = |limit| builder.clone().connect_timeout(limit).connect();
+    Ok(timeout.connect(connection, connect).await?.lock(lock_target.name_or_path()))
 }
 
 /// Shows progress on a terminal until dropped. Polls the key, which sends no notifications.

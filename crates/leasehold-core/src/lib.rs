@@ -44,7 +44,7 @@ mod util;
 pub use admin::{
     Admin, ContenderInfo, ContenderState, EntryDetails, EntryId, ParseEntryIdError, QueueStream, Released,
 };
-pub use client::builder::{CoordinatorBuilder, DEFAULT_TTL};
+pub use client::builder::{CoordinatorBuilder, DEFAULT_TIMEOUT, DEFAULT_TTL};
 pub use client::coordinator::{Coordinator, ShutdownError};
 pub use client::foreign_path::ForeignPath;
 pub use client::guard::{Guard, SharedGuard};

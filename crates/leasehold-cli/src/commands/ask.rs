@@ -36,7 +36,7 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
             "the holder of a redis-py key cannot be asked; leasehold force-release takes the lock from it";
         return Err(CliError::usage(message));
     }
-    let coordinator = connection.connect(None, None).await?;
+    let coordinator = connection.connect().await?;
     let (admin, name) = (lock_target.admin(&coordinator), lock_target.name_or_path());
     let asked = match lock_target.holders(&admin, arguments.recipe).await? {
         Some((kind, _)) => admin.ask_to_release(kind.recipe(), name, requester_name("ask")).await?,

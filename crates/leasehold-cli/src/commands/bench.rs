@@ -30,10 +30,11 @@ pub(crate) struct Arguments {
 
 pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> CliResult {
     let half = arguments.time / 2;
-    let mut coordinators = vec![connection.connect(None, Some("leasehold bench")).await?];
+    let builder = connection.builder(None, Some("leasehold bench"))?;
+    let mut coordinators = vec![builder.clone().connect().await?];
     let uncontended = measure_lock_cycles(bench_mutex(&coordinators[0], "alone"), half).await?;
     for _ in 1..arguments.contenders {
-        coordinators.push(connection.connect(None, Some("leasehold bench")).await?);
+        coordinators.push(builder.clone().connect().await?);
     }
     let begun = Instant::now();
     let mut tasks = JoinSet::new();

@@ -81,11 +81,16 @@ impl Findings {
 pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> CliResult {
     let mut findings = Findings { format: arguments.format, worst: None, server_responded: false };
     // Do not wait for a session: the server reports matter most when no session can be opened.
-    let lazy = connection.builder()?.connect_lazy()?;
+    let lazy = connection.builder(None, None)?.connect_lazy()?;
     let server_report_error = report_servers(&lazy, &mut findings).await?;
     close_session(&lazy).await;
     let begun = Instant::now();
-    let coordinator = match connection.connect(arguments.ttl, Some("leasehold doctor")).await {
+    let coordinator = match connection
+        .builder(arguments.ttl, Some("leasehold doctor"))?
+        .connect()
+        .await
+        .map_err(CliError::from)
+    {
         Ok(coordinator) => coordinator,
         // The command line is wrong, not the service.
         Err(error) if error.status == USAGE && !findings.server_responded && findings.worst.is_none() => {

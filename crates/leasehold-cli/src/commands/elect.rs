@@ -54,7 +54,7 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: Arguments) -> Cl
     let mut signals = Signals::listen()?;
     let purpose = purpose_of(&arguments.command);
     let service = tokio::select! {
-        connected = Service::connect(connection, lock_target, arguments.ttl, Some(&purpose)) => connected?,
+        connected = Service::connect(connection, lock_target, arguments.ttl, &purpose, AcquireTimeout::Never) => connected?,
         signal = signals.next_terminating(|| ()) => return Ok(Exit::Signal(signal)),
     };
     let waited =

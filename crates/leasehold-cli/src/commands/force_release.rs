@@ -48,7 +48,7 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
     if arguments.lock_target.is_single_key() {
         return release_single_key(connection, arguments).await;
     }
-    let coordinator = connection.connect(None, None).await?;
+    let coordinator = connection.connect().await?;
     let outcome = release(&coordinator, arguments).await;
     close_session(&coordinator).await;
     outcome
@@ -74,9 +74,10 @@ async fn release(coordinator: &Coordinator, arguments: &Arguments) -> CliResult 
 
 #[cfg(feature = "redis")]
 async fn release_single_key(connection: &ConnectionArgs, arguments: &Arguments) -> CliResult {
+    use crate::acquire_timeout::AcquireTimeout;
     use crate::single_key::{connect, summary};
 
-    let lock = connect(connection, &arguments.lock_target, None).await?;
+    let lock = connect(connection, &arguments.lock_target, None, AcquireTimeout::Never).await?;
     let Some(holder) = lock.holder().await? else {
         return print_outcome(lock.key(), Released::WasFree, arguments.format);
     };

@@ -10,7 +10,7 @@ use rustix::termios::tcgetwinsize;
 use tokio::time::sleep;
 
 use super::watch::frame;
-use crate::connection::{ConnectionArgs, close_session};
+use crate::connection::{ConnectionArgs, close_session, retry_backoff};
 use crate::contender::{RecipeArg, queue_json};
 use crate::exit::{CliError, CliResult, Exit, UNAVAILABLE};
 use crate::output::{self, Format, format_duration, format_timestamp};
@@ -54,7 +54,7 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
              PATH --layout {layout}"
         )));
     }
-    let coordinator = connection.connect(None, None).await?;
+    let coordinator = connection.connect().await?;
     let admin = coordinator.admin();
     let outcome =
         if arguments.watch { watch(&admin, arguments).await } else { list(&admin, arguments).await };
@@ -75,7 +75,7 @@ async fn list(admin: &Admin, arguments: &Arguments) -> CliResult {
 /// Polls, because the backends cannot watch a whole namespace.
 async fn watch(admin: &Admin, arguments: &Arguments) -> CliResult {
     let live = io::stdout().is_terminal() && !arguments.format.json;
-    let mut shown = None;
+    let (mut shown, mut backoff) = (None, retry_backoff());
     loop {
         let queues = read_queues(admin, arguments).await;
         let entries = queues.as_ref().ok().map(|queues| {
@@ -96,8 +96,13 @@ async fn watch(admin: &Admin, arguments: &Arguments) -> CliResult {
             Ok(queues) if arguments.format.json => output::json(&queues.iter().map(Queue::json).collect())?,
             Ok(queues) => show(table(&queues))?,
         }
+        if entries.is_some() {
+            backoff = retry_backoff();
+            sleep(REFRESH_INTERVAL).await;
+        } else {
+            sleep(backoff.next_delay()).await;
+        }
         shown = Some(entries);
-        sleep(REFRESH_INTERVAL).await;
     }
 }
 

@@ -84,12 +84,11 @@ impl Arguments {
 pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> CliResult {
     let timeout = AcquireTimeout::start(arguments.wait, arguments.no_wait);
     let mut signals = Signals::listen()?;
-    let connect = async || connection.connect(arguments.ttl, Some(&purpose_of(&arguments.command))).await;
+    let purpose = purpose_of(&arguments.command);
     let coordinator = tokio::select! {
-        connected = timeout.connect(connection, connect) => connected?,
+        connected = timeout.open_session(connection, arguments.ttl, &purpose) => connected?,
         signal = signals.next_terminating(|| ()) => return Ok(Exit::Signal(signal)),
     };
-    crate::shortened_ttl::warn(&coordinator);
     let mut job =
         coordinator.once(&arguments.name).retention(arguments.retention.unwrap_or(Once::DEFAULT_RETENTION));
     if let Some(occurrence) = &arguments.occurrence {

@@ -102,9 +102,9 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: Arguments) -> Cl
     lock_target.check_supports(&request)?;
     let mut signals = Signals::listen()?;
     let purpose = arguments.purpose.unwrap_or_else(|| purpose_of(&arguments.command));
-    let connect = async || Service::connect(connection, lock_target, arguments.ttl, Some(&purpose)).await;
+    let connect = Service::connect(connection, lock_target, arguments.ttl, &purpose, acquire_timeout);
     let service = tokio::select! {
-        reached = acquire_timeout.connect(connection, connect) => reached?,
+        reached = connect => reached?,
         signal = signals.next_terminating(|| ()) => return Ok(Exit::Signal(signal)),
     };
     let outcome = match acquire_with_progress(

@@ -37,7 +37,7 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
     if arguments.lock_target.is_single_key() {
         return Err(arguments.lock_target.unsupported("watching", "use leasehold who"));
     }
-    let coordinator = connection.connect(None, None).await?;
+    let coordinator = connection.connect().await?;
     let admin = arguments.lock_target.admin(&coordinator);
     let mut queue = admin.observe(arguments.recipe.recipe(), arguments.lock_target.name_or_path())?;
     let live = io::stdout().is_terminal() && !arguments.format.json;

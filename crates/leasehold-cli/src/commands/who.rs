@@ -32,7 +32,7 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
     if arguments.lock_target.is_single_key() {
         return show_single_key(connection, arguments).await;
     }
-    let coordinator = connection.connect(None, None).await?;
+    let coordinator = connection.connect().await?;
     let (admin, name) = (arguments.lock_target.admin(&coordinator), arguments.lock_target.name_or_path());
     let (mut is_empty, mut is_held) = (true, false);
     for kind in arguments.lock_target.recipes(arguments.recipe) {
@@ -62,9 +62,10 @@ fn exit_for(is_held: bool) -> Exit {
 
 #[cfg(feature = "redis")]
 async fn show_single_key(connection: &ConnectionArgs, arguments: &Arguments) -> CliResult {
+    use crate::acquire_timeout::AcquireTimeout;
     use crate::single_key::{connect, holder_json, summary};
 
-    let lock = connect(connection, &arguments.lock_target, None).await?;
+    let lock = connect(connection, &arguments.lock_target, None, AcquireTimeout::Never).await?;
     let holder = lock.holder().await?;
     if arguments.format.json {
         output::json(&holder_json(&lock, holder.as_ref()))?;

@@ -43,8 +43,10 @@ async fn a_password_is_in_no_process_list() {
         let seen = text(&ran.stdout);
         assert!(seen.contains("__leash") && !seen.contains("hunter2-of-the-command"), "{seen}");
     }
-    let wrong = output(&format!("redis://app:wrong@{}", server.endpoint()), &["ls"]).await;
-    assert_eq!(wrong.status.code(), Some(77), "{}", text(&wrong.stderr));
+    for arguments in [&["ls"][..], &["run", "nightly", "--wait", "1h", "--", "true"]] {
+        let wrong = output(&format!("redis://app:wrong@{}", server.endpoint()), arguments).await;
+        assert_eq!(wrong.status.code(), Some(77), "{}", text(&wrong.stderr));
+    }
     let missing = output(&format!("redis://app@{}?password_env=NO_SUCH", server.endpoint()), &["ls"]).await;
     assert_eq!(missing.status.code(), Some(64));
     assert!(text(&missing.stderr).contains("NO_SUCH"), "{}", text(&missing.stderr));

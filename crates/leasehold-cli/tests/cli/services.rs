@@ -4,6 +4,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::time::Duration;
 
+use leasehold_testkit::proxy::Proxy;
 use leasehold_testkit::servers::{EtcdServer, PostgresServer, RedisServer, ServerOptions, ZooKeeperServer};
 use tokio::time::{Instant, timeout};
 
@@ -146,6 +147,35 @@ async fn a_service_that_comes_back_is_waited_for() {
     tokio::time::sleep(Duration::from_secs(1)).await;
     server.restart().await;
     assert_eq!(wait_for_exit_code(&mut waiting).await, Some(0));
+}
+
+/// Opening a session takes several round trips, which together exceed the connect timeout.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_slow_service_is_waited_for() {
+    let assert_runs = async |endpoint: String, url: String| {
+        let link = Proxy::start(&endpoint).await;
+        link.delay(Duration::from_millis(150));
+        let url = &url.replace(&endpoint, &link.endpoint());
+        assert_eq!(status(url, &["run", "a", "--", "true"]).await, Some(69), "{url}");
+        let ended = output(url, &["run", "a", "--wait", "10m", "--", "true"]).await;
+        assert!(ended.status.success(), "{url}: {ended:?}");
+    };
+    let options = ServerOptions::default;
+    let (etcd, zookeeper, redis, postgres) = tokio::join!(
+        EtcdServer::start(options()),
+        ZooKeeperServer::start(options()),
+        RedisServer::start(options()),
+        PostgresServer::start(options()),
+    );
+    let at = |scheme, endpoint: String| {
+        assert_runs(endpoint.clone(), format!("{scheme}://{endpoint}?connect_timeout=800ms"))
+    };
+    tokio::join!(
+        at("etcd", etcd.endpoint()),
+        at("zookeeper", zookeeper.endpoint()),
+        at("redis", redis.endpoint()),
+        assert_runs(postgres.endpoint(), postgres.url("cli") + "&connect_timeout=800ms"),
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

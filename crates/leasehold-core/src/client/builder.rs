@@ -27,7 +27,7 @@ use crate::util::poll_hook::PollHook;
 pub const DEFAULT_TTL: Duration = Duration::from_secs(15);
 
 /// The default connect and request timeout.
-const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
+pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A builder for a [`Coordinator`]. Every option has a default.
 ///
