@@ -480,10 +480,7 @@ impl Acquisition {
     /// Responds to a caller that has stopped waiting.
     fn respond_aborted(&self, caller: &mut Caller, reason: AbortReason) {
         // Never report `Indeterminate`: the caller certainly does not hold the lock.
-        let unavailable = |error: BackendError| {
-            BackendError::new(BackendErrorKind::Unavailable, error.to_string()).with_source(error)
-        };
-        let last_error = caller.last_error.take().map(unavailable).map(Arc::new);
+        let last_error = caller.last_error.take().map(BackendError::into_unavailable).map(Arc::new);
         caller.respond(match reason {
             AbortReason::Cancelled => {
                 return caller.respond_with_outcome(AcquireOutcome::Cancelled, Ok(None));

@@ -30,6 +30,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::contract::backend::HeldEntry;
+use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::contenders::{AttemptId, Mode};
 use crate::contract::fencing_token::FencingToken;
 use crate::contract::key_path::KeyPath;
@@ -239,12 +240,17 @@ impl HoldState {
         Arc::ptr_eq(&self.liveness, live.liveness())
     }
 
-    pub(crate) fn unconfirmed_release_error(&self) -> Error {
-        self.add_context(Error::new(
-            ErrorKind::Unavailable,
-            "release",
-            "the service did not confirm it in time",
-        ))
+    pub(crate) fn unconfirmed_release_error(&self, cause: Option<BackendError>) -> Error {
+        const UNCONFIRMED: &str = "the service did not confirm it in time";
+        self.add_context(match cause {
+            Some(cause) => {
+                let message = format!("{UNCONFIRMED}: {}", cause.message());
+                let (kind, remedy) = (BackendErrorKind::Unavailable, cause.remedy().unwrap_or_default());
+                let error = BackendError::new(kind, message).with_remedy(kind, remedy);
+                Error::from_backend("release", Arc::new(error.with_source(cause)))
+            }
+            None => Error::new(ErrorKind::Unavailable, "release", UNCONFIRMED),
+        })
     }
 
     pub(crate) fn error(&self, operation: &'static str, reason: LossReason) -> Error {

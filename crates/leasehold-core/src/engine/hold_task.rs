@@ -130,10 +130,11 @@ impl Grant {
         match if sent { outcome.await.ok() } else { None } {
             Some(ReleaseOutcome::Done) => Ok(()),
             Some(ReleaseOutcome::Lost(reason)) => Err(ReleaseError::Lost(error(reason))),
-            // None: the driver's runtime is gone.
-            Some(ReleaseOutcome::Unknown) | None => {
-                Err(ReleaseError::Unknown(state.unconfirmed_release_error()))
+            Some(ReleaseOutcome::Unknown(cause)) => {
+                Err(ReleaseError::Unknown(state.unconfirmed_release_error(cause.map(|cause| *cause))))
             }
+            // The driver's runtime is gone.
+            None => Err(ReleaseError::Unknown(state.unconfirmed_release_error(None))),
         }
     }
 
@@ -472,7 +473,7 @@ impl HoldTask {
     async fn withdraw_entry(&self, reason: LossReason, reply: Option<oneshot::Sender<ReleaseOutcome>>) {
         match reason {
             // The entry ends with the session.
-            LossReason::ShutDown => send_reply(reply, ReleaseOutcome::Unknown),
+            LossReason::ShutDown => send_reply(reply, ReleaseOutcome::Unknown(None)),
             // Withdraw even a removed entry, because a delayed enqueue could recreate it.
             // `withdraw` sends nothing on a lost session.
             _ => self.own_entry.withdraw(&self.engine, reply).await,

@@ -38,6 +38,7 @@ use crate::engine::{Engine, LiveSession};
 use crate::observability;
 use crate::rules::{Decision, GrantRule};
 use crate::util::environment::{Backoff, RandomSource};
+use crate::util::sync::Mutex;
 
 /// The delay before a waiter starts to watch its own entry. An earlier removal blocks no contender,
 /// and is detected at the waiter's next read.
@@ -67,8 +68,8 @@ pub(crate) enum ReleaseOutcome {
     Done,
     /// The entry was already gone.
     Lost(LossReason),
-    /// No confirmation arrived.
-    Unknown,
+    /// No confirmation arrived. Has the service's last error, if any.
+    Unknown(Option<Box<BackendError>>),
 }
 
 impl QueueEntry {
@@ -214,9 +215,11 @@ impl QueueEntry {
                 let _ = reply.send(outcome);
             }
         };
+        let last_error = Mutex::new(None);
+        let unknown = || ReleaseOutcome::Unknown(last_error.lock().take());
         let after_loss = |reason| match reason {
             // The lock was held when the release began, and the service reported no loss.
-            LossReason::DeadlinePassed => ReleaseOutcome::Unknown,
+            LossReason::DeadlinePassed => unknown(),
             reason => ReleaseOutcome::Lost(reason),
         };
         if let Liveness::Lost(reason) = self.live.liveness().current() {
@@ -224,7 +227,7 @@ impl QueueEntry {
         }
         let _pending = observability::track_withdrawal(engine.origin());
         tokio::pin! {
-            let confirmed = self.confirm_removal();
+            let confirmed = self.confirm_removal(&last_error);
             let lost = self.live.liveness().wait_loss_noticed();
             let timeout = sleep(engine.request_timeout);
         }
@@ -234,16 +237,16 @@ impl QueueEntry {
                 biased;
                 outcome = &mut confirmed => return answer(outcome),
                 reason = &mut lost => return answer(after_loss(reason)),
-                () = engine.abandon.cancelled() => return answer(ReleaseOutcome::Unknown),
+                () = engine.abandon.cancelled() => return answer(unknown()),
                 () = &mut timeout, if in_time => {
                     in_time = false;
-                    answer(ReleaseOutcome::Unknown);
+                    answer(unknown());
                 }
             }
         }
     }
 
-    async fn confirm_removal(&self) -> ReleaseOutcome {
+    async fn confirm_removal(&self, last_error: &Mutex<Option<Box<BackendError>>>) -> ReleaseOutcome {
         let mut backoff = transient_backoff(&self.live.random_source);
         let mut unanswered = false;
         loop {
@@ -255,7 +258,10 @@ impl QueueEntry {
                 Err(error) if error.kind() == BackendErrorKind::SessionLost => {
                     return ReleaseOutcome::Lost(self.live.mark_ended());
                 }
-                Err(error) => unanswered |= error.kind() == BackendErrorKind::Indeterminate,
+                Err(error) => {
+                    unanswered |= error.kind() == BackendErrorKind::Indeterminate;
+                    *last_error.lock() = Some(Box::new(error));
+                }
             }
             sleep(backoff.next_delay()).await;
         }

@@ -62,7 +62,7 @@ pub(super) async fn release(
         unconfirmed += 1;
         report.failures.push((
             label.clone(),
-            ReleaseError::Unknown(held.state().unconfirmed_release_error()).with_member(&label),
+            ReleaseError::Unknown(held.state().unconfirmed_release_error(None)).with_member(&label),
         ));
     }
     report.failures.sort_by(|(a, _), (b, _)| a.cmp(b));
