@@ -10,10 +10,12 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::client::coordinator::Coordinator;
+use crate::client::requests::AbortOnDrop;
 use crate::contract::backend::{LockBackend, MAX_SESSION_TIME, SessionOptions};
 use crate::contract::backend_error::BackendError;
 use crate::contract::holder_info::HolderInfo;
 use crate::contract::key_path::Namespace;
+use crate::contract::server_report::ServerReport;
 use crate::engine::session_manager::SessionManager;
 use crate::engine::{CurrentSession, Driver, Engine};
 use crate::error::{Error, ErrorKind};
@@ -241,13 +243,30 @@ impl CoordinatorBuilder {
         self.start(None)
     }
 
-    fn start(
-        mut self,
-        first: Option<oneshot::Sender<Result<(), Arc<BackendError>>>>,
-    ) -> Result<Coordinator, Error> {
+    /// Queries the servers for diagnostic reports, without opening a session.
+    ///
+    /// # Errors
+    /// As [`Coordinator::server_reports`] and [`connect_lazy`](Self::connect_lazy).
+    ///
+    /// # Cancel safety
+    /// Dropping the future has no effect.
+    pub async fn server_reports(mut self) -> Result<Vec<ServerReport>, Error> {
+        const OPERATION: &str = "server_reports";
+        let (driver, _) = self.prepare(OPERATION)?;
+        let (name, backend, limit) = (self.backend.name(), self.backend, self.request_timeout);
+        let asking = driver.spawn(async move { backend.server_reports(limit).await });
+        let reports = match AbortOnDrop(asking).await {
+            Some(reports) => reports.map_err(|error| Error::from_backend(OPERATION, Arc::new(error))),
+            None => Err(Error::new(ErrorKind::DriverGone, OPERATION, "the driver's runtime is gone")),
+        };
+        reports.map_err(|error| error.with_backend(name))
+    }
+
+    /// Validates and limits the durations, and returns the driver.
+    fn prepare(&mut self, operation: &'static str) -> Result<(Driver, Delivery), Error> {
         let backend = self.backend.name();
         let invalid =
-            |detail: &str| Err(Error::new(ErrorKind::InvalidConfig, "connect", detail).with_backend(backend));
+            |detail: &str| Err(Error::new(ErrorKind::InvalidConfig, operation, detail).with_backend(backend));
         if self.ttl.is_zero() {
             return invalid("the TTL must not be zero");
         }
@@ -259,13 +278,21 @@ impl CoordinatorBuilder {
         }
         self.connect_timeout = self.connect_timeout.min(MAX_SESSION_TIME);
         self.request_timeout = self.request_timeout.min(MAX_SESSION_TIME);
-        let (mut driver, delivery) = match self.runtime {
+        let (mut driver, delivery) = match self.runtime.clone() {
             Some(handle) => (Driver::on_runtime(handle), Delivery::InPlace),
             None => (Driver::global()?, Delivery::Queued),
         };
-        if let Some(poll_hook) = self.poll_hook {
+        if let Some(poll_hook) = self.poll_hook.clone() {
             driver = driver.with_poll_hook(poll_hook);
         }
+        Ok((driver, delivery))
+    }
+
+    fn start(
+        mut self,
+        first: Option<oneshot::Sender<Result<(), Arc<BackendError>>>>,
+    ) -> Result<Coordinator, Error> {
+        let (backend, (driver, delivery)) = (self.backend.name(), self.prepare("connect")?);
         let (session_sender, current_session) = watch::channel(CurrentSession::default());
         let (commands, received) = mpsc::unbounded();
         let status = Status {

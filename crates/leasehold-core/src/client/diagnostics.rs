@@ -1,11 +1,7 @@
 //! Diagnostic queries to the servers.
 
-use std::sync::Arc;
-
 use crate::client::coordinator::Coordinator;
-use crate::client::requests::AbortOnDrop;
 use crate::contract::server_report::ServerReport;
-use crate::contract::session_deadline::LossReason;
 use crate::error::{Error, ErrorKind};
 
 impl Coordinator {
@@ -21,21 +17,10 @@ impl Coordinator {
     /// # Cancel safety
     /// Dropping the future has no effect.
     pub async fn server_reports(&self) -> Result<Vec<ServerReport>, Error> {
-        const OPERATION: &str = "server_reports";
-        let engine = self.engine();
-        let error =
-            |kind, detail: &str| Err(Error::new(kind, OPERATION, detail).with_backend(engine.backend_name));
-        if engine.draining.is_cancelled() {
-            return error(ErrorKind::Closed, "the coordinator is shut down");
+        if self.engine().draining.is_cancelled() {
+            let error = Error::new(ErrorKind::Closed, "server_reports", "the coordinator is shut down");
+            return Err(error.with_backend(self.backend_name()));
         }
-        let (backend, limit) = (engine.backend.clone(), engine.request_timeout);
-        let asking = engine.driver.spawn(async move { backend.server_reports(limit).await });
-        match AbortOnDrop(asking).await {
-            Some(Ok(reports)) => Ok(reports),
-            Some(Err(failed)) => {
-                Err(Error::from_backend(OPERATION, Arc::new(failed)).with_backend(engine.backend_name))
-            }
-            None => error(ErrorKind::DriverGone, &LossReason::DriverGone.to_string()),
-        }
+        self.session().server_reports().await
     }
 }
