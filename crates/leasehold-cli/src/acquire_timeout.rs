@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use leasehold::{Coordinator, Error};
+use leasehold_core::DEFAULT_TIMEOUT;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::connection::{ConnectionArgs, retry_backoff};
@@ -55,10 +56,11 @@ impl AcquireTimeout {
         connection: &ConnectionArgs,
         connect: impl AsyncFn(Duration) -> Result<T, Error>,
     ) -> Result<T, CliError> {
-        let (hosts, connect_timeout) = connection.hosts_and_connect_timeout()?;
+        let url = connection.parsed_url()?;
+        let connect_timeout = url.connect_timeout().unwrap_or(DEFAULT_TIMEOUT);
         let connect = async |limit| Ok(connect(limit).await?);
         match self {
-            Self::After(wait) => wait.retry(&hosts, connect_timeout, connect).await,
+            Self::After(wait) => wait.retry(&url.hosts().join(","), connect_timeout, connect).await,
             Self::Immediate | Self::Never => connect(connect_timeout).await,
         }
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use leasehold::{Coordinator, CoordinatorBuilder, HolderInfo, ServiceUrl};
-use leasehold_core::{Backoff, DEFAULT_TIMEOUT};
+use leasehold_core::Backoff;
 
 use crate::exit::CliError;
 
@@ -50,10 +50,8 @@ impl ConnectionArgs {
         Ok(url)
     }
 
-    /// Returns the hosts and the connect timeout of the URL.
-    pub(crate) fn hosts_and_connect_timeout(&self) -> Result<(String, Duration), CliError> {
-        let url = ServiceUrl::parse(self.url()?).map_err(|error| CliError::usage(error.to_string()))?;
-        Ok((url.hosts().join(","), url.connect_timeout().unwrap_or(DEFAULT_TIMEOUT)))
+    pub(crate) fn parsed_url(&self) -> Result<ServiceUrl, CliError> {
+        ServiceUrl::parse(self.url()?).map_err(|error| CliError::usage(error.to_string()))
     }
 
     /// Creates the backend. `ttl` overrides the URL's TTL, and `purpose` is shown to other clients.

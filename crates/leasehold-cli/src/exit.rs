@@ -83,20 +83,11 @@ pub(crate) struct CliError {
     pub(crate) status: u8,
     /// A single line; empty for a silent exit.
     pub(crate) message: String,
-    /// The remedy, if known. It is a suffix of `message`.
-    remedy: Option<String>,
 }
 
 impl CliError {
     pub(crate) fn new(status: u8, message: impl Into<String>) -> Self {
-        Self { status, message: message.into(), remedy: None }
-    }
-
-    /// Returns the cause, and the remedy if known.
-    pub(crate) fn cause_and_remedy(&self) -> (&str, Option<&str>) {
-        let remedy = self.remedy.as_deref();
-        let cause = remedy.and_then(|remedy| self.message.strip_suffix(remedy)?.strip_suffix("; "));
-        (cause.unwrap_or(&self.message), remedy)
+        Self { status, message: message.into() }
     }
 
     /// Creates a usage error. The message should state the correct usage.
@@ -137,7 +128,7 @@ impl From<Error> for CliError {
             }
             _ => error.detail().to_owned(),
         };
-        Self { status, message, remedy: error.remedy().map(str::to_owned) }
+        Self { status, message }
     }
 }
 

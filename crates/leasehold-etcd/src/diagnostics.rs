@@ -111,11 +111,13 @@ fn read_status(status: &StatusResponse, report: &mut ServerReport) {
     // A missing leader is reported above.
     let errors = status.errors().iter().filter(|error| !error.ends_with("no leader"));
     report.findings.extend(errors.map(|error| {
-        Finding::new(
-            Severity::Problem,
-            format!("the member reports: {error}"),
-            "see etcdctl alarm list and etcd's log",
-        )
+        let remedy = match error.contains("NOSPACE") {
+            true => {
+                "delete keys or raise the quota, run etcdctl compact and defrag, then etcdctl alarm disarm"
+            }
+            false => "see etcdctl alarm list and etcd's log",
+        };
+        Finding::new(Severity::Problem, format!("the member reports: {error}"), remedy)
     }));
     report.findings.extend(bugs_of(status.version()));
 }

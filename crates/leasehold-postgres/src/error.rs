@@ -93,7 +93,12 @@ pub(crate) fn dial_error(what: &str, endpoint: &str, error: Error) -> BackendErr
     } else {
         BackendErrorKind::Unavailable
     };
-    BackendError::new(kind, format!("{what}: PostgreSQL at {endpoint}: {description}")).with_source(error)
+    let remedy = match description.contains("does not allow writes") {
+        true => "name the primary in the URL, and leave default_transaction_read_only off",
+        false => "",
+    };
+    let message = format!("{what}: PostgreSQL at {endpoint}: {description}");
+    BackendError::new(kind, message).with_remedy(kind, remedy).with_source(error)
 }
 
 /// Returns the server's or client's message.

@@ -117,6 +117,12 @@ fn read_srvr(response: &str, report: &mut ServerReport) {
             "the server serves no requests: it is starting, or belongs to no majority",
             "if this continues, restore a majority of the servers and the network between them",
         ));
+    } else if report.role.as_deref() == Some("read-only") {
+        report.findings.push(Finding::new(
+            Severity::Problem,
+            "the server is read-only, because it belongs to no majority",
+            "restore a majority of the servers and the network between them",
+        ));
     } else if response.is_empty() {
         report.findings.push(Finding::new(
             Severity::Problem,

@@ -150,7 +150,7 @@ async fn attempt(
             ));
         }
         let _ = succeed.send(());
-        if let Err(CliError { status, message, .. }) = completion.await.map_err(CliError::from) {
+        if let Err(CliError { status, message }) = completion.await.map_err(CliError::from) {
             let problem = "the command succeeded, but may run again: its completion is not confirmed";
             return Err(CliError::new(status, format!("{problem}: {message}")));
         }

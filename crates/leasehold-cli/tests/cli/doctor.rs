@@ -7,7 +7,7 @@ use tokio::time::timeout;
 use crate::support::{TEST_TIMEOUT, output};
 
 /// Returns the findings and the exit status.
-async fn run_doctor(url: &str, more: &[&str]) -> (Vec<Value>, Option<i32>) {
+pub(crate) async fn run_doctor(url: &str, more: &[&str]) -> (Vec<Value>, Option<i32>) {
     let mut arguments = vec!["doctor", "--json"];
     arguments.extend(more);
     let output = output(url, &arguments).await;
@@ -23,7 +23,7 @@ async fn run_doctor(url: &str, more: &[&str]) -> (Vec<Value>, Option<i32>) {
 }
 
 /// Counts the findings of `check` with this severity and these words.
-fn count(findings: &[Value], check: &str, severity: &str, words: &str) -> usize {
+pub(crate) fn count(findings: &[Value], check: &str, severity: &str, words: &str) -> usize {
     let such = |finding: &&Value| {
         finding["check"] == check
             && finding["severity"] == severity

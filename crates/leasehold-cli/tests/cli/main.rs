@@ -5,6 +5,7 @@
 mod bad_input;
 mod docs;
 mod doctor;
+mod doctor_trial;
 mod elections;
 mod foreign_path;
 mod limits;

@@ -243,6 +243,11 @@ impl CoordinatorBuilder {
         self.start(None)
     }
 
+    /// Returns the backend's name.
+    pub fn backend_name(&self) -> &'static str {
+        self.backend.name()
+    }
+
     /// Queries the servers for diagnostic reports, without opening a session.
     ///
     /// # Errors

@@ -8,8 +8,8 @@ use crate::proxy::{Frame, Framing};
 ///
 /// The client never returns the flow control credit for dropped frames. Its window of more than a
 /// megabyte is enough for a test.
-#[derive(Default)]
-pub(super) struct EtcdFraming {
+#[derive(Debug, Default)]
+pub struct EtcdFraming {
     /// The open streams that have delivered data. The first message of a stream is always a reply.
     streams: HashSet<[u8; 4]>,
 }
@@ -60,8 +60,8 @@ fn take_varint(bytes: &mut &[u8]) -> Option<u64> {
 }
 
 /// ZooKeeper's packets: a length, then the id of the request. A watch event has the id -1.
-#[derive(Default)]
-pub(super) struct ZooKeeperFraming;
+#[derive(Debug, Default)]
+pub struct ZooKeeperFraming;
 
 impl Framing for ZooKeeperFraming {
     fn next_frame(&mut self, bytes: &[u8]) -> Option<Frame> {
@@ -73,8 +73,8 @@ impl Framing for ZooKeeperFraming {
 }
 
 /// The values of RESP2. A notification is an array that begins with `message`.
-#[derive(Default)]
-pub(super) struct RedisFraming;
+#[derive(Debug, Default)]
+pub struct RedisFraming;
 
 impl Framing for RedisFraming {
     fn next_frame(&mut self, bytes: &[u8]) -> Option<Frame> {

@@ -1,0 +1,156 @@
+//! A failed step of `leasehold doctor`, with the remedy for its cause.
+
+use std::error::Error as _;
+use std::sync::Arc;
+
+use leasehold::{BackendError, Error, ErrorKind, Finding, Severity};
+
+use crate::exit::{CliError, SOFTWARE};
+
+/// A step of an application's use of a lock.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Step {
+    /// Opening a session, although no server has reported its version.
+    Reach,
+    Open,
+    OpenSecond,
+    Lock,
+    List,
+    Wait,
+    Release,
+    Handoff,
+}
+
+impl Step {
+    /// Returns the name of the check in the JSON output, and the action in words.
+    fn check_and_action(self) -> (&'static str, &'static str) {
+        match self {
+            Step::Reach | Step::Open => ("reach", "open a session"),
+            Step::OpenSecond => ("handoff", "open a second session"),
+            Step::Lock => ("lock", "take a lock"),
+            Step::List => ("list", "list the contenders of a lock"),
+            Step::Wait => ("wait", "wait for a lock"),
+            Step::Release => ("release", "release a lock"),
+            Step::Handoff => ("handoff", "hand a lock to a waiter"),
+        }
+    }
+
+    /// Creates the failure for a cause without an error.
+    pub(super) fn problem(self, cause: &str, remedy: &str) -> Failure {
+        let (check, action) = self.check_and_action();
+        let finding = Finding::new(Severity::Problem, format!("cannot {action}: {cause}"), remedy);
+        Failure { check, finding, status: SOFTWARE }
+    }
+
+    /// Creates the failure for the error of a call.
+    pub(super) fn failed(self, error: impl Into<Error>) -> Failure {
+        let error = refusal_behind(error.into());
+        let (cause, remedy) = cause_and_remedy(&error, self);
+        Failure { status: CliError::from(error.clone()).status, ..self.problem(cause, remedy) }
+    }
+}
+
+/// A failed step.
+pub(super) struct Failure {
+    pub(super) check: &'static str,
+    pub(super) finding: Finding,
+    /// The exit status.
+    pub(super) status: u8,
+}
+
+/// Returns the refusal behind a timeout, or else `error`. A release is retried after any error.
+fn refusal_behind(error: Error) -> Error {
+    match error.source().and_then(|source| source.downcast_ref::<BackendError>()) {
+        Some(cause) if error.loss_reason().is_none() && !cause.is_transient() => {
+            Error::from_backend("doctor", Arc::new(cause.duplicate()))
+                .with_backend(error.backend().unwrap_or_default())
+        }
+        _ => error,
+    }
+}
+
+/// Returns the cause and the backend's remedy. Without a remedy, the error's kind decides.
+pub(super) fn cause_and_remedy(error: &Error, step: Step) -> (&str, &str) {
+    let split = |remedy| Some((error.detail().strip_suffix(remedy)?.strip_suffix("; ")?, remedy));
+    error.remedy().and_then(split).unwrap_or_else(|| match (error.kind(), error.backend()) {
+        // The script of each step reads, writes and publishes, so the step names no right.
+        (ErrorKind::PermissionDenied, Some("redis")) => (error.detail(), redis_rights(error.detail())),
+        (kind, _) => (error.detail(), remedy_of(kind, step)),
+    })
+}
+
+fn redis_rights(refusal: &str) -> &'static str {
+    if refusal.contains("channel") {
+        "let this user use the channels &{NAMESPACE}:*"
+    } else if refusal.contains("key") {
+        "let this user use the keys ~{NAMESPACE}:*"
+    } else {
+        "let this user run +@read +@write +@scripting +@pubsub +@connection +time +info; ACL LOG names the refused command"
+    }
+}
+
+/// Returns an empty text if no remedy is known.
+fn remedy_of(kind: ErrorKind, step: Step) -> &'static str {
+    use ErrorKind::{Indeterminate, PermissionDenied, Unavailable};
+    match (kind, step) {
+        (Unavailable, Step::Reach) => {
+            "check that a majority of the servers runs, the port is correct and reachable from here, and the URL matches the service's use of TLS"
+        }
+        (Unavailable | Indeterminate, Step::OpenSecond) => {
+            "the first session was opened, so check the connection limit of the servers and of any proxy"
+        }
+        (Unavailable | Indeterminate, _) => {
+            "a server responds, but does not serve the request in time: check for paused writes, a slow disk, or a cluster without a majority"
+        }
+        (ErrorKind::Untrusted, _) => {
+            "check the trusted authorities (tls_ca) and the server's certificate: its hosts, dates and issuer, and whether it may be used as a server certificate"
+        }
+        (ErrorKind::Unauthenticated, _) => {
+            "check the user, the password and the client certificate in the URL"
+        }
+        (PermissionDenied, Step::Lock) => "let this user create and write the locks of the namespace",
+        (PermissionDenied, Step::List) => "let this user read the locks of the namespace",
+        (PermissionDenied, Step::Wait | Step::Handoff) => {
+            "let this user watch the locks of the namespace, and send and receive their notifications"
+        }
+        (PermissionDenied, Step::Release) => "let this user delete the locks of the namespace",
+        (PermissionDenied, _) => "give this user the refused right for the whole namespace",
+        (ErrorKind::TooLarge, _) => "free space in the service, or raise its quota",
+        (ErrorKind::Unsupported, _) => "enable the missing operation on the servers, or upgrade them",
+        (ErrorKind::Lost, _) => {
+            "use a longer TTL, let this user renew sessions, and keep foreign programs from deleting in the namespace"
+        }
+        (ErrorKind::InvalidConfig, _) => "correct the URL or the options",
+        _ => "",
+    }
+}
+
+/// Returns the remedy for missing notifications.
+pub(super) fn notification_remedy(backend: &str) -> &'static str {
+    match backend {
+        "redis" => {
+            "let PUBLISH and SUBSCRIBE work: check rename-command, the user's channels, and any proxy before the server"
+        }
+        "postgres" => {
+            "let LISTEN and NOTIFY work: connect directly, or through a pooler in session mode instead of transaction mode"
+        }
+        _ => {
+            "let watches work: connect to the servers directly, or make the proxy forward their events at once"
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_remedy_depends_on_the_cause_and_the_step() {
+        assert!(remedy_of(ErrorKind::Unavailable, Step::Reach).contains("port"));
+        assert!(!remedy_of(ErrorKind::Unavailable, Step::Open).contains("port"));
+        assert!(remedy_of(ErrorKind::Unauthenticated, Step::Reach).contains("password"));
+        assert!(!remedy_of(ErrorKind::PermissionDenied, Step::Release).contains("password"));
+        assert!(remedy_of(ErrorKind::Untrusted, Step::Reach).contains("tls_ca"));
+        assert_eq!(remedy_of(ErrorKind::Corrupt, Step::Lock), "", "the cause is unknown");
+    }
+}

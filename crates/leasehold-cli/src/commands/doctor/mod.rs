@@ -1,0 +1,199 @@
+//! `leasehold doctor`.
+
+mod failure;
+mod findings;
+mod sessions;
+mod trial;
+
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use leasehold::{ClockSkew, Coordinator, ErrorKind, Finding, ServerReport, Severity, parse_duration};
+use leasehold_core::DEFAULT_TIMEOUT;
+
+use self::failure::{Failure, Step, cause_and_remedy};
+use self::findings::{Findings, rounded};
+use self::sessions::Sessions;
+use self::trial::Trial;
+use crate::connection::ConnectionArgs;
+use crate::exit::{CliError, CliResult, Exit, SOFTWARE};
+use crate::output::Format;
+use crate::shortened_ttl;
+use crate::signals::Signals;
+
+/// A smaller clock skew does not matter for displayed times.
+const CLOCK_SKEW_THRESHOLD: Duration = Duration::from_secs(1);
+
+/// Check the service for problems, and suggest remedies
+///
+/// Checks the connection, the servers' versions, known bugs and guarantees, the granted TTL, and
+/// the clock skew to this machine. Then tries what an application does: takes a private lock, and
+/// hands the lock to a second session, which a notification must wake.
+///
+/// The lock and the sessions are removed, also after a failure or Ctrl-C. A new namespace is set up
+/// as by any first session, and stays. Use the application's URL, to check its user's rights.
+///
+/// The exit status is 0 if there are only notes and warnings. A failed request gives its usual
+/// status, such as 69 or 77. Any other problem gives 70.
+#[derive(Debug, Args)]
+pub(crate) struct Arguments {
+    /// The TTL to request; defaults to the URL's TTL, or 15s
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    ttl: Option<Duration>,
+    #[command(flatten)]
+    format: Format,
+}
+
+pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> CliResult {
+    let mut signals = Signals::listen()?;
+    let (mut findings, mut sessions) = (Findings::new(arguments.format), Sessions::default());
+    let checked = tokio::select! {
+        checked = run_checks(connection, arguments.ttl, &mut sessions, &mut findings) => checked,
+        signal = signals.next_terminating(|| ()) => Ok(Exit::Signal(signal)),
+    };
+    // A further signal does not end this short wait, because `timeout` sends its signal twice.
+    let is_clean = sessions.close().await;
+    let exit = checked?;
+    if !is_clean {
+        let what = "the service has not confirmed the removal of the trial's lock";
+        let remedy = "wait until its session has expired; the lock blocks no application";
+        findings.report("cleanup", &Finding::new(Severity::Warning, what, remedy))?;
+    }
+    Ok(exit)
+}
+
+async fn run_checks(
+    connection: &ConnectionArgs,
+    ttl: Option<Duration>,
+    sessions: &mut Sessions,
+    findings: &mut Findings,
+) -> CliResult {
+    let builder = connection.builder(ttl, Some("leasehold doctor"))?;
+    // The server reports matter most when no session can be opened.
+    let servers = builder.clone().server_reports().await;
+    for server in servers.iter().flatten() {
+        report_server(builder.backend_name(), server, findings)?;
+    }
+    let begun = Instant::now();
+    let coordinator = match sessions.open(builder).await {
+        Ok(coordinator) => coordinator,
+        Err(error) if findings.server_responded => return report_failure(Step::Open.failed(error), findings),
+        // The server reports have named the problem.
+        Err(error) if findings.worst == Some(Severity::Problem) => {
+            return Ok(Exit::Status(CliError::from(error).status));
+        }
+        // The command line is wrong, not the service.
+        Err(error) if error.kind() == ErrorKind::InvalidConfig => return Err(error.into()),
+        Err(error) => return report_failure(Step::Reach.failed(error), findings),
+    };
+    let (status, took) = (coordinator.status().borrow(), rounded(begun.elapsed()));
+    if let Err(error) = servers {
+        let (cause, remedy) = cause_and_remedy(&error, Step::Open);
+        let what = format!("cannot read the server reports: {cause}");
+        findings.report("servers", &Finding::new(Severity::Note, what, remedy))?;
+    }
+    findings.report_ok(
+        "reach",
+        &format!("{} at {} opens a session in {took:?}", status.backend, status.endpoint),
+    )?;
+    report_capabilities(&coordinator, findings)?;
+    report_ttl(&coordinator, findings)?;
+
+    let trial =
+        Trial::new(coordinator, connection.parsed_url()?.request_timeout().unwrap_or(DEFAULT_TIMEOUT));
+    match trial.measure_lock_cycles().await {
+        Ok(times) => report_latency(&times, status.ttl.unwrap_or(Duration::MAX), findings)?,
+        Err(failure) => return report_failure(failure, findings),
+    }
+    match trial.hand_over(sessions).await {
+        Ok(took) => {
+            let what = format!("a notification hands the lock to a second session in {:?}", rounded(took));
+            findings.report_ok("handoff", &what)?;
+        }
+        Err(failure) => return report_failure(failure, findings),
+    }
+    findings.report_ok("cleanup", "the trial's lock is removed")?;
+    Ok(Exit::Status(if findings.worst == Some(Severity::Problem) { SOFTWARE } else { 0 }))
+}
+
+fn report_failure(failure: Failure, findings: &mut Findings) -> CliResult {
+    findings.report(failure.check, &failure.finding)?;
+    Ok(Exit::Status(failure.status))
+}
+
+fn report_server(backend: &str, server: &ServerReport, findings: &mut Findings) -> Result<(), CliError> {
+    let at = &server.endpoint;
+    if let Some(version) = &server.version {
+        let role = server.role.as_ref().map(|role| format!(", {role}")).unwrap_or_default();
+        findings.report_ok("server", &format!("{at} is {backend} {version}{role}"))?;
+        findings.server_responded = true;
+    }
+    for Finding { severity, description, remedy, .. } in &server.findings {
+        findings.report("server", &Finding::new(*severity, format!("{at}: {description}"), remedy))?;
+    }
+    let apart = match server.clock_skew {
+        Some(ClockSkew::Ahead(by)) if by >= CLOCK_SKEW_THRESHOLD => Some((by, "ahead of")),
+        Some(ClockSkew::Behind(by)) if by >= CLOCK_SKEW_THRESHOLD => Some((by, "behind")),
+        Some(_) => None,
+        None => return Ok(()),
+    };
+    match apart {
+        None => findings.report_ok("clock", &format!("{at}: its clock agrees with this machine's")),
+        Some((by, how)) => {
+            let what = format!("{at}: its clock is {:?} {how} this machine's", rounded(by));
+            let remedy =
+                "synchronise both clocks with NTP; the skew affects displayed times, but not deadlines";
+            findings.report("clock", &Finding::new(Severity::Note, what, remedy))
+        }
+    }
+}
+
+fn report_capabilities(coordinator: &Coordinator, findings: &mut Findings) -> Result<(), CliError> {
+    let (promises, remedy) = (
+        coordinator.capabilities(),
+        "pass the fencing token to the protected resource; if that is not enough, use etcd or ZooKeeper",
+    );
+    if !promises.safe_deadline {
+        let what =
+            "a jump of the servers' clock, a failover or an eviction can give a lock away while it is held";
+        findings.report("promises", &Finding::new(Severity::Note, what, remedy))?;
+    }
+    if !promises.durable_tokens {
+        let what = "a failover may lose the newest fencing tokens";
+        findings.report("promises", &Finding::new(Severity::Note, what, remedy))?;
+    }
+    Ok(())
+}
+
+fn report_ttl(coordinator: &Coordinator, findings: &mut Findings) -> Result<(), CliError> {
+    if let Some(finding) = shortened_ttl::finding(coordinator) {
+        return findings.report("ttl", &finding);
+    }
+    let status = coordinator.status().borrow();
+    let (Some(granted), requested) = (status.ttl, status.requested_ttl) else { return Ok(()) };
+    if granted <= requested {
+        return findings.report_ok("ttl", &format!("the service grants a TTL of {granted:?}"));
+    }
+    let what = format!("the service grants a TTL of {granted:?} instead of the requested {requested:?}");
+    let remedy = match status.backend {
+        "zookeeper" => "for a faster takeover, lower minSessionTimeout (by default 2 ticks) on the servers",
+        _ => "request the granted TTL; etcd grants whole seconds, and at least 1.5 election timeouts",
+    };
+    findings.report("ttl", &Finding::new(Severity::Note, what, remedy))
+}
+
+fn report_latency(times: &[Duration], ttl: Duration, findings: &mut Findings) -> Result<(), CliError> {
+    let (median, worst) = (times[times.len() / 2], times[times.len() - 1]);
+    let what = format!(
+        "a lock is acquired and released in {:?} (median), {:?} (slowest of {})",
+        rounded(median),
+        rounded(worst),
+        times.len()
+    );
+    if worst > ttl / 3 {
+        let remedy = "such a slow renewal can lose locks; use a longer TTL, faster disks or a nearer service";
+        findings.report("lock", &Finding::new(Severity::Warning, what, remedy))
+    } else {
+        findings.report_ok("lock", &what)
+    }
+}

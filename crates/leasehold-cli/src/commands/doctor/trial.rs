@@ -1,0 +1,144 @@
+//! The trial of a lock: acquisitions, and a handoff to a second session.
+//!
+//! # Implementation
+//!
+//! 1. The lock's name contains the id of the holder's session, so no other process uses the lock.
+//! 2. A waiter can learn of a release without a notification in two ways. The trial excludes both:
+//!    - Its first reads can see the release. So the holder keeps the lock for [`SETTLE_TIME`] after
+//!      the entry has appeared, plus the time of a connect, which a watch may need.
+//!    - Its session compares itself with the service, first after a third of the TTL. So the waiter
+//!      has a new session with a long TTL, and must be granted long before then.
+//! 3. See [`super::sessions`] for the effect of a drop.
+
+use std::pin::pin;
+use std::time::{Duration, Instant};
+
+use leasehold::{Coordinator, Mutex, MutexGuard, Recipe};
+use tokio::time::{sleep, timeout};
+
+use super::failure::{Failure, Step, notification_remedy};
+use super::findings::rounded;
+use super::sessions::Sessions;
+
+/// Number of lock cycles in the latency check.
+const LATENCY_SAMPLES: usize = 20;
+
+/// A waiter with a silent watch reads the queue once more, after at most a second.
+const SETTLE_TIME: Duration = Duration::from_millis(1_200);
+
+const MIN_WAITER_TTL: Duration = Duration::from_secs(60);
+
+/// The time for a notification, unless the service grants only a short TTL.
+const NOTIFICATION_TIMEOUT: Duration = Duration::from_secs(5);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+pub(super) struct Trial {
+    holder: Coordinator,
+    mutex: Mutex,
+    name: String,
+    request_timeout: Duration,
+}
+
+impl Trial {
+    pub(super) fn new(holder: Coordinator, request_timeout: Duration) -> Self {
+        let session = holder.status().borrow().session.clone().unwrap_or_default();
+        let name = format!("leasehold doctor/{}-{session}", std::process::id());
+        Self { mutex: holder.mutex(&name), holder, name, request_timeout }
+    }
+
+    /// Acquires and releases the uncontended lock. Returns the sorted cycle durations.
+    pub(super) async fn measure_lock_cycles(&self) -> Result<Vec<Duration>, Failure> {
+        let mut times = Vec::with_capacity(LATENCY_SAMPLES);
+        for _ in 0..LATENCY_SAMPLES {
+            let begun = Instant::now();
+            release(self.lock().await?).await?;
+            times.push(begun.elapsed());
+        }
+        times.sort_unstable();
+        Ok(times)
+    }
+
+    /// Hands the lock to a second session, which then releases. Returns the time of the handoff.
+    pub(super) async fn hand_over(&self, sessions: &mut Sessions) -> Result<Duration, Failure> {
+        let (ttl, begun) = (self.holder.status().borrow().requested_ttl.max(MIN_WAITER_TTL), Instant::now());
+        let waiter = sessions.open(self.holder.session().ttl(ttl)).await;
+        let waiter = waiter.map_err(|error| Step::OpenSecond.failed(error))?;
+        let settle_time = SETTLE_TIME + begun.elapsed();
+        let limit = NOTIFICATION_TIMEOUT.min(waiter.status().borrow().ttl.unwrap_or(ttl) / 8);
+
+        let (guard, mutex) = (self.lock().await?, waiter.mutex(&self.name));
+        let mut granted = pin!(async { mutex.lock().await.map_err(|error| Step::Wait.failed(error)) });
+        let settled = async {
+            self.wait_for_second_entry().await?;
+            sleep(settle_time).await;
+            Ok(())
+        };
+        tokio::select! {
+            settled = settled => settled?,
+            early = &mut granted => {
+                let _early = early?;
+                return Err(match guard.release().await {
+                    Err(lost) if lost.is_lost() => Step::Handoff.failed(lost),
+                    _ => Step::Wait.problem(
+                        "a second session got the lock before the release",
+                        "list only servers of a single cluster in the URL, or behind its host name",
+                    ),
+                });
+            }
+        }
+
+        let begun = Instant::now();
+        release(guard).await?;
+        let Ok(granted) = timeout(limit, granted).await else {
+            let cause = format!(
+                "no notification came within {:?} of the release, so each handoff takes up to a third of the TTL",
+                rounded(limit)
+            );
+            return Err(Step::Handoff.problem(&cause, notification_remedy(self.holder.backend_name())));
+        };
+        let took = begun.elapsed();
+        release(granted?).await?;
+        match self.count_entries().await? {
+            0 => Ok(took),
+            _ => Err(Step::Release.problem(
+                "its entry is still listed after the service confirmed the removal",
+                "check whether the servers have the same data, and whether a proxy caches reads",
+            )),
+        }
+    }
+
+    async fn lock(&self) -> Result<MutexGuard, Failure> {
+        // Longer than a request, so the error of a slow request names the server.
+        let locked = self.mutex.try_lock_for(self.request_timeout.saturating_mul(2)).await;
+        locked.map_err(|error| Step::Lock.failed(error))?.ok_or_else(|| {
+            Step::Lock.problem(
+                "a released entry still blocks the lock",
+                "check whether the servers have the same data, and whether a proxy caches reads",
+            )
+        })
+    }
+
+    async fn wait_for_second_entry(&self) -> Result<(), Failure> {
+        let begun = Instant::now();
+        while self.count_entries().await? < 2 {
+            if begun.elapsed() / 2 > self.request_timeout {
+                return Err(Step::Wait.problem(
+                    "the entry of the second session does not appear in the queue",
+                    "list only writable servers of a single cluster in the URL",
+                ));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    async fn count_entries(&self) -> Result<usize, Failure> {
+        let contenders = self.holder.admin().contenders(Recipe::Mutex, &self.name).await;
+        contenders.map(|contenders| contenders.len()).map_err(|error| Step::List.failed(error))
+    }
+}
+
+async fn release(guard: MutexGuard) -> Result<(), Failure> {
+    guard.release().await.map_err(|error| Step::Release.failed(error))
+}
