@@ -2,8 +2,11 @@
 
 use std::time::Duration;
 
-use leasehold_core::{AttemptIds, BackendErrorKind, EnqueueStatus, LossReason, UpdateEntry, WithdrawOutcome};
+use leasehold_core::{
+    AttemptIds, BackendErrorKind, Coordinator, EnqueueStatus, LossReason, UpdateEntry, WithdrawOutcome,
+};
 use leasehold_redis::RedisConfig;
+use leasehold_testkit::proxy::Proxy;
 use leasehold_testkit::servers::RedisServer;
 use leasehold_tests::{spawn_lock, until_queued};
 
@@ -127,6 +130,31 @@ async fn a_server_that_forgets_everything_ends_the_sessions_and_tokens_still_ris
     assert!(again.fencing_token() > before);
     let later = open(&server.endpoint(), TTL).await;
     assert!(written(later.write(&register("r"), write("v")).await) > version);
+}
+
+/// The guide warns about both effects.
+#[tokio::test]
+async fn flushdb_gives_two_holders_and_repeats_a_completed_job() {
+    let server = server().await;
+    let job = async |node: &Coordinator, result: &'static str| {
+        let done = node.once("job").run(async |_| Ok::<_, ()>(result)).await;
+        done.unwrap().unwrap().result().clone()
+    };
+    let link = Proxy::start(&server.endpoint()).await;
+    let old = coordinator(&link.endpoint(), LONG_TTL).await;
+    assert_eq!(job(&old, "first").await, "first");
+    assert_eq!(job(&old, "skipped").await, "first");
+    let old_guard = old.mutex("b").lock().await.unwrap();
+    // Delays the old holder's next request, which reveals the loss.
+    link.black_hole();
+
+    server.command(&["FLUSHDB"]).await;
+    let new = coordinator(&server.endpoint(), LONG_TTL).await;
+    let new_guard = new.mutex("b").try_lock().await.unwrap().expect("the lock is free at once");
+    assert!(old_guard.is_held() && new_guard.fencing_token() > old_guard.fencing_token());
+    assert_eq!(job(&new, "second").await, "second");
+    link.heal();
+    assert!(old_guard.release().await.unwrap_err().is_lost());
 }
 
 #[tokio::test]
