@@ -54,6 +54,7 @@ async fn a_slow_login_is_awaited_across_attempts_and_endpoints() {
     impatient.connect_timeout = Duration::from_millis(100);
     while logins(&server).await == 0 {
         backend.open_session(impatient.clone()).await.map(drop).unwrap_err();
+        impatient.connect_timeout += Duration::from_millis(300);
     }
     records.set(&[server.endpoint()]);
     join_all([(); 5].map(|()| connect(backend.clone()))).await;
@@ -78,7 +79,7 @@ async fn failovers_need_no_login() {
 async fn a_login_without_a_reply_is_repeated_at_another_endpoint() {
     let (server, mute) = server_behind_proxy().await;
     enable_auth(&server).await;
-    mute.delay(Duration::from_secs(2));
+    mute.delay(Duration::from_secs(1));
     let records = Records::new(&[mute.endpoint()]);
     let add_endpoint = async {
         until(async || logins(&server).await > 0).await;

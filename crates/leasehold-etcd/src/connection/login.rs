@@ -44,8 +44,12 @@ const LOGIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// The pause between the probes of a member during a login.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The time without a successful probe after which another member may get a login.
+/// The time without a successful probe after which another member may get a login. Doubles with
+/// each further login for the same token.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Likewise for the first token. No lock is at stake yet, and the member has just passed a probe.
+const FIRST_SILENCE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Cheap to clone.
 #[derive(Clone)]
@@ -66,6 +70,7 @@ struct State {
     failure: Option<(u64, RequestFailure)>,
     backoff: Backoff,
     paused_until: Option<Instant>,
+    silence_timeout: Duration,
 }
 
 /// The newest login, while its task lives.
@@ -92,6 +97,7 @@ impl Login {
             failure: None,
             backoff: new_backoff(),
             paused_until: None,
+            silence_timeout: FIRST_SILENCE_TIMEOUT,
         };
         Self { user: None, state: watch::Sender::new(state) }
     }
@@ -112,7 +118,13 @@ impl Login {
     /// Returns the generation of the current token. Logs a configured user in for the first time.
     pub(crate) async fn current(&self, server: &ServerConnection) -> Result<u64, RequestFailure> {
         let generation = self.state.borrow().generation;
-        if generation > 0 || self.user.is_none() { Ok(generation) } else { self.renew(server, 0).await }
+        if generation > 0 || self.user.is_none() {
+            return Ok(generation);
+        }
+        // A stalled member holds up the probe instead of the login, and the caller fails over. If
+        // the probe fails, the login reports the cause.
+        Box::pin(server.probe()).await;
+        self.renew(server, 0).await
     }
 
     /// Waits for a token that is newer than the generation `rejected`, and returns its generation.
@@ -131,6 +143,9 @@ impl Login {
                 outcome = state.outcome(rejected, awaited);
                 let is_needed = |running: &Running| running.is_silent && !running.server.is_same(server);
                 if outcome.is_none() && state.running.as_ref().is_none_or(is_needed) {
+                    if state.running.is_some() {
+                        state.silence_timeout = LOGIN_TIMEOUT.min(state.silence_timeout * 2);
+                    }
                     state.started += 1;
                     state.running = Some(Running { server: server.clone(), is_silent: false });
                     task = Some(LoginTask { login: self.clone(), number: state.started });
@@ -168,7 +183,7 @@ impl Login {
                 }
             }
         };
-        let token = password.log_in(|password| authenticate(password)).await;
+        let token = password.log_in(&authenticate).await;
         token.map_err(|_| last_failure.into_inner().unwrap_or_else(unanswered))
     }
 }
@@ -208,6 +223,7 @@ impl LoginTask {
                 Ok(mut token) => {
                     token.iter_mut().for_each(|token| token.set_sensitive(true));
                     (state.token, state.backoff, state.paused_until) = (token, new_backoff(), None);
+                    state.silence_timeout = SILENCE_TIMEOUT;
                     state.generation += 1;
                 }
                 Err(_) if state.started != self.number => {}
@@ -236,7 +252,8 @@ impl LoginTask {
         loop {
             sleep(PROBE_INTERVAL).await;
             let mut serves = pin!(server.wait_until_serving());
-            if timeout(SILENCE_TIMEOUT, &mut serves).await.is_err() {
+            let limit = self.login.state.borrow().silence_timeout;
+            if timeout(limit, &mut serves).await.is_err() {
                 set_silent(true);
                 serves.await;
                 set_silent(false);

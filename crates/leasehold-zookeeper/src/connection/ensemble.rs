@@ -108,7 +108,7 @@ impl Ensemble {
             diagnostics::answers(self, endpoint).await
         };
         let endpoints = if settings.is_single_server { Vec::new() } else { self.endpoints.known() };
-        let mut silent: FuturesUnordered<_> = endpoints.into_iter().map(|endpoint| probe(endpoint)).collect();
+        let mut silent: FuturesUnordered<_> = endpoints.into_iter().map(&probe).collect();
         let mut any_answers = false;
         loop {
             tokio::select! {
