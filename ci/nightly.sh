@@ -131,7 +131,7 @@ nightly zookeeper 'core zookeeper tls testkit' programs conformance_zookeeper zo
 nightly redis 'core redis tls testkit' programs conformance_redis conformance_redis_cluster redis_backend
 nightly postgres 'core postgres testkit' programs conformance postgres
 nightly clients 'core etcd zookeeper redis' programs interop_etcd interop_zookeeper redis_py
-nightly processes 'leasehold core memory etcd zookeeper redis postgres' programs processes services many_waiters cut_from_quorum
+nightly processes 'leasehold core memory etcd zookeeper redis postgres' programs processes services many_waiters recovery cut_from_quorum
 nightly tables '' tables
 nightly cli 'leasehold core postgres cli' programs cli
 nightly tools 'testkit history bench chaos' tools

@@ -9,6 +9,7 @@
 //! - [`ReplicaSource`] opens a watch and loads snapshots.
 //! - [`QueueReplica`] and [`RegisterReplica`] store the state, its revision and the waiters.
 //! - [`ReplicaTask`] updates a replica from its source while the replica is in use.
+//! - [`WatchPacer`] opens the watches of waiters before the watches of holders.
 //! - [`PathCache`] shares state between the handles for a path.
 //! - [`Subscriptions`] serves all watches of a session over one publish/subscribe connection.
 //! - [`ExpirySweeper`] schedules sweeps for a service that does not report expired sessions.
@@ -25,7 +26,7 @@
 //! use futures_util::{Stream, StreamExt, stream};
 //! use leasehold_core::replica::{
 //!     EntryChange, ListedEntry, QueueReplica, QueueSnapshot, ReplicaSource, ReplicaTask,
-//!     WatchEvent,
+//!     WatchEvent, WatchPacer,
 //! };
 //! use leasehold_core::{AttemptIds, BackendError, Contender, Contenders, WatchTarget, Mode};
 //! use tokio::sync::broadcast::{self, error::RecvError};
@@ -85,12 +86,12 @@
 //!     changes: broadcast::channel(16).0,
 //! });
 //!
-//! // In the backend's queue handle; `closing` belongs to the session.
-//! let closing = CancellationToken::new();
-//! let task = Arc::new(ReplicaTask::new(Entries(service.clone()), closing.clone()));
+//! // In the backend's queue handle; `closing` and `pacer` belong to the session.
+//! let (closing, pacer) = (CancellationToken::new(), WatchPacer::default());
+//! let task = Arc::new(ReplicaTask::new(Entries(service.clone()), closing.clone(), pacer));
 //! let copy = task.handle();
 //! let target = WatchTarget::Entry { attempt: first.attempt, mode: first.mode, version: None };
-//! let (gone, ()) = tokio::join!(copy.changed(target), async {
+//! let (gone, ()) = tokio::join!(task.changed(target), async {
 //!     // Later reads must show the session's own change.
 //!     copy.require_revision(service.remove_first());
 //! });
@@ -101,7 +102,7 @@
 //! // Waits fail when the session ends.
 //! closing.cancel();
 //! let target = WatchTarget::Queue { revision: 3 };
-//! assert!(copy.changed(target).await.is_err());
+//! assert!(task.changed(target).await.is_err());
 //! # Ok(()) }
 //! ```
 
@@ -111,6 +112,7 @@ mod register;
 mod replica_task;
 mod source;
 mod subscriptions;
+mod watch_pacer;
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
@@ -129,6 +131,7 @@ pub use register::{RegisterReplica, RegisterState};
 pub use replica_task::{ReplicaHandle, ReplicaTask};
 pub use source::{Change, Replica, ReplicaSource, Snapshot, WatchEvent};
 pub use subscriptions::{Subscriber, SubscriberEvent, Subscription, Subscriptions};
+pub use watch_pacer::{WatchPacer, WatchTurn};
 
 /// A table of waiters by topic. Keep it under the same lock as the watched state.
 ///

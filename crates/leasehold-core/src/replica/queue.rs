@@ -25,6 +25,7 @@
 //!    A dropped future unregisters itself.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use tokio::sync::Notify;
 use tokio::sync::futures::OwnedNotified;
@@ -267,6 +268,21 @@ impl QueueReplica {
 }
 
 impl<S: ReplicaSource<Replica = QueueReplica>> ReplicaTask<S> {
+    /// Waits like [`QueueReplica::changed`], and keeps the replica up to date meanwhile.
+    ///
+    /// Only a holder or an observer waits for an entry's version. Such a wait is not
+    /// [urgent](super::WatchPacer).
+    ///
+    /// # Errors
+    /// As [`QueueReplica::changed`].
+    ///
+    /// # Cancel safety
+    /// Dropping the future leaves nothing behind.
+    pub async fn changed(self: &Arc<Self>, target: WatchTarget) -> Result<(), BackendError> {
+        let is_urgent = !matches!(target, WatchTarget::Entry { version: Some(_), .. });
+        self.handle_with_urgency(is_urgent).changed(target).await
+    }
+
     /// Reports that an enqueue created the entry at `position`, and that the queue then had `len`
     /// entries. A replica that has seen another length has missed an event, and is loaded again.
     ///

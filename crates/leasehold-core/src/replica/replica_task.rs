@@ -17,6 +17,9 @@
 //!    Clearing `running` releases the callers, because the next user starts with a new load.
 //! 7. When the session closes, the task fails the replica and ends. It is dropped only with its
 //!    runtime.
+//! 8. The task waits for its [turn](WatchPacer) before it opens the watch, also after an
+//!    interruption. The watch is urgent while there is an urgent handle or a caller of `reload`.
+//!    Both notify `urgent_signal`, which the task awaits from before its check.
 
 use std::ops::Deref;
 use std::pin::pin;
@@ -28,7 +31,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use super::{Replica, ReplicaSource, WatchEvent};
+use super::{Replica, ReplicaSource, WatchEvent, WatchPacer};
 use crate::contract::backend_error::BackendError;
 use crate::util::environment::Backoff;
 use crate::util::sync::Mutex;
@@ -41,14 +44,17 @@ pub struct ReplicaTask<S: ReplicaSource> {
     source: S,
     replica: S::Replica,
     closing: CancellationToken,
+    pacer: WatchPacer,
     usage: Mutex<Usage>,
     stop_signal: Notify,
     reload_signal: Notify,
+    urgent_signal: Notify,
 }
 
 #[derive(Debug)]
 struct Usage {
     users: usize,
+    urgent_users: usize,
     last_used: Instant,
     running: bool,
     /// `true` if no handle was created since `stop_if_unused`.
@@ -66,42 +72,49 @@ impl Usage {
 
 /// A handle that gives access to a replica and keeps it up to date.
 #[must_use]
-pub struct ReplicaHandle<'a, S: ReplicaSource>(&'a ReplicaTask<S>);
+pub struct ReplicaHandle<'a, S: ReplicaSource> {
+    task: &'a ReplicaTask<S>,
+    is_urgent: bool,
+}
 
 impl<S: ReplicaSource> Deref for ReplicaHandle<'_, S> {
     type Target = S::Replica;
 
     fn deref(&self) -> &S::Replica {
-        &self.0.replica
+        &self.task.replica
     }
 }
 
 impl<S: ReplicaSource> Drop for ReplicaHandle<'_, S> {
     fn drop(&mut self) {
-        let mut usage = self.0.usage.lock();
+        let mut usage = self.task.usage.lock();
         usage.users -= 1;
+        usage.urgent_users -= usize::from(self.is_urgent);
         usage.last_used = Instant::now();
     }
 }
 
 impl<S: ReplicaSource> ReplicaTask<S> {
     /// Creates an idle replica task. Cancelling `closing` fails all waiters with `SessionLost`.
-    pub fn new(source: S, closing: CancellationToken) -> Self {
+    /// All replicas of a session must share `pacer`.
+    pub fn new(source: S, closing: CancellationToken, pacer: WatchPacer) -> Self {
         let usage = Usage {
             users: 0,
+            urgent_users: 0,
             last_used: Instant::now(),
             running: false,
             stop_requested: false,
             reloads: Vec::new(),
         };
-        let (stop_signal, reload_signal) = (Notify::new(), Notify::new());
         Self {
             source,
             replica: S::Replica::default(),
             closing,
+            pacer,
             usage: Mutex::new(usage),
-            stop_signal,
-            reload_signal,
+            stop_signal: Notify::new(),
+            reload_signal: Notify::new(),
+            urgent_signal: Notify::new(),
         }
     }
 
@@ -121,15 +134,24 @@ impl<S: ReplicaSource> ReplicaTask<S> {
     /// # Panics
     /// Outside a runtime, if the task is not already running.
     pub fn handle(self: &Arc<Self>) -> ReplicaHandle<'_, S> {
+        self.handle_with_urgency(true)
+    }
+
+    pub(super) fn handle_with_urgency(self: &Arc<Self>, is_urgent: bool) -> ReplicaHandle<'_, S> {
         let mut usage = self.usage.lock();
         usage.users += 1;
+        usage.urgent_users += usize::from(is_urgent);
         usage.stop_requested = false;
         if !usage.running {
             usage.running = true;
             self.replica.reset();
             tokio::spawn(self.clone().run());
         }
-        ReplicaHandle(self)
+        drop(usage);
+        if is_urgent {
+            self.urgent_signal.notify_waiters();
+        }
+        ReplicaHandle { task: self, is_urgent }
     }
 
     /// Stops the task without the usual delay, unless a handle exists or is created first.
@@ -160,6 +182,7 @@ impl<S: ReplicaSource> ReplicaTask<S> {
             usage.reloads.push(done);
         }
         self.reload_signal.notify_one();
+        self.urgent_signal.notify_waiters();
         let _ = reloaded.await;
     }
 
@@ -182,6 +205,27 @@ impl<S: ReplicaSource> ReplicaTask<S> {
 
     /// Updates the replica until a permanent error occurs.
     async fn apply_events(&self) -> BackendError {
+        loop {
+            if let Err(error) = self.follow_watch().await {
+                return error;
+            }
+        }
+    }
+
+    async fn wait_until_urgent(&self) {
+        let signal = self.urgent_signal.notified();
+        let is_urgent = {
+            let usage = self.usage.lock();
+            usage.urgent_users > 0 || !usage.reloads.is_empty()
+        };
+        if !is_urgent {
+            signal.await;
+        }
+    }
+
+    /// Opens a watch, and updates the replica until the watch is interrupted.
+    async fn follow_watch(&self) -> Result<(), BackendError> {
+        let mut turn = Some(self.pacer.turn(self.wait_until_urgent()).await);
         let mut events = pin!(self.source.watch());
         loop {
             let event = tokio::select! {
@@ -196,13 +240,13 @@ impl<S: ReplicaSource> ReplicaTask<S> {
             };
             match event {
                 Some(WatchEvent::Resync) => {
-                    if let Err(error) = self.load().await {
-                        return error;
-                    }
+                    self.load().await?;
+                    drop(turn.take());
                 }
                 Some(WatchEvent::Changed(change)) => self.replica.apply(change),
-                Some(WatchEvent::Denied(error)) => return error,
-                None => return BackendError::session_ended("watch"),
+                Some(WatchEvent::Interrupted) => return Ok(()),
+                Some(WatchEvent::Denied(error)) => return Err(error),
+                None => return Err(BackendError::session_ended("watch")),
             }
         }
     }

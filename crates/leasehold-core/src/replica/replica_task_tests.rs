@@ -56,7 +56,7 @@ fn scripted(
         loads: Mutex::new(loads.into_iter().map(load).collect()),
         ..ScriptedSource::default()
     };
-    Arc::new(ReplicaTask::new(source, CancellationToken::new()))
+    Arc::new(ReplicaTask::new(source, CancellationToken::new(), WatchPacer::default()))
 }
 
 /// Lets the task run until it waits.
@@ -215,4 +215,44 @@ async fn a_reload_returns_if_the_load_is_refused() {
     let handle = task.handle();
     task.reload().await;
     assert_eq!(handle.changed(0).await.unwrap_err().kind(), BackendErrorKind::PermissionDenied);
+}
+
+#[tokio::test(start_paused = true)]
+async fn urgent_watches_open_before_the_watches_of_holders() {
+    const HOLDERS: usize = 1_000;
+    let pacer = WatchPacer::default();
+    let new_task = |_| {
+        let loads = (0..2).map(|_| Ok(RegisterState { version: 1, revision: 1 })).collect();
+        let source = ScriptedSource { loads: Mutex::new(loads), ..ScriptedSource::default() };
+        Arc::new(ReplicaTask::new(source, CancellationToken::new(), pacer.clone()))
+    };
+    let (holders, waiter): (Vec<_>, _) = ((0..HOLDERS).map(new_task).collect(), new_task(0));
+    let _held: Vec<_> = holders.iter().map(|task| task.handle_with_urgency(false)).collect();
+    let _waiting = waiter.handle();
+    for watch in 1..=2 {
+        let is_opening = |task: &&Arc<ReplicaTask<ScriptedSource>>| {
+            task.source().watches().0 == watch && task.source().loads.lock().len() == 3 - watch
+        };
+        run_until_idle().await;
+        assert!(is_opening(&&waiter));
+        assert_eq!(holders.iter().filter(is_opening).count(), 64);
+
+        // A read and a reload each make a watch urgent.
+        let mut delayed = holders.iter().filter(|task| !is_opening(task));
+        let (read, reloaded) = (delayed.next().unwrap(), delayed.next().unwrap());
+        drop(read.handle());
+        reloaded.reload().await;
+        run_until_idle().await;
+        assert_eq!((read.source().watches().0, reloaded.source().watches().0), (watch, watch));
+
+        let mut round_trips = 0;
+        while holders.iter().any(|task| is_opening(&task)) {
+            let opening = holders.iter().chain([&waiter]).filter(is_opening);
+            opening.for_each(|task| task.source().send_event(WatchEvent::Resync));
+            round_trips += 1;
+            run_until_idle().await;
+        }
+        assert_eq!(round_trips, HOLDERS.div_ceil(64));
+        holders.iter().chain([&waiter]).for_each(|task| task.source().send_event(WatchEvent::Interrupted));
+    }
 }

@@ -11,7 +11,8 @@ use crate::contract::backend_error::BackendError;
 /// # Contract
 ///
 /// 1. After a [`WatchEvent::Resync`], the stream reports every change in order, until the next
-///    `Resync` or its end. Every gap, such as a broken connection, is followed by a `Resync`.
+///    `Resync` or its end. Every gap is followed by a `Resync`, or by an
+///    [`Interrupted`](WatchEvent::Interrupted) if the watch is lost, as with a broken connection.
 /// 2. A snapshot requested after receiving a `Resync` contains all changes before the `Resync`. It
 ///    may contain later changes too: the replica skips events up to the snapshot's revision.
 /// 3. Revisions and versions come from a single sequence, which increases with every change of the
@@ -23,7 +24,8 @@ pub trait ReplicaSource: Send + Sync + 'static {
     /// [`RegisterReplica`](super::RegisterReplica).
     type Replica: Replica;
 
-    /// Opens a watch. Dropping the stream closes the watch. The stream ends only with the session.
+    /// Opens a watch. Dropping the stream closes the watch. The stream ends only with the session,
+    /// or after its last event: `Interrupted` or `Denied`.
     fn watch(&self) -> impl Stream<Item = WatchEvent<Change<Self>>> + Send;
 
     /// Loads a snapshot from the service.
@@ -49,6 +51,9 @@ pub enum WatchEvent<T> {
     Resync,
     /// The watched data changed.
     Changed(T),
+    /// The watch is lost. No events follow, and the caller opens a new watch when it is its
+    /// [turn](super::WatchPacer).
+    Interrupted,
     /// The service refused the watch. No events follow.
     Denied(BackendError),
 }
@@ -59,6 +64,7 @@ impl<T> WatchEvent<T> {
         match self {
             Self::Resync => WatchEvent::Resync,
             Self::Changed(changed) => WatchEvent::Changed(read(changed)),
+            Self::Interrupted => WatchEvent::Interrupted,
             Self::Denied(error) => WatchEvent::Denied(error),
         }
     }

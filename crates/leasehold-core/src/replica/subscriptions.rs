@@ -7,8 +7,10 @@
 //!    channel's name. The task unsubscribes if the channel has no open receiver left.
 //! 2. The connection exists only while there are subscriptions. The task connects, subscribes to
 //!    all channels, and sends each subscription a [`Resync`](WatchEvent::Resync), because earlier
-//!    messages are lost. Then it forwards messages in order. If the connection breaks, the task
-//!    starts again. So every gap is followed by a `Resync`.
+//!    messages are lost. Then it forwards messages in order. If the connection breaks, all
+//!    subscriptions end with [`Interrupted`](WatchEvent::Interrupted). Their owners subscribe
+//!    again, [waiters first](super::WatchPacer). The backoff grows while connections are
+//!    short-lived.
 //! 3. Queued commands run in batches, so a new subscription does not wait a round trip for each
 //!    earlier command. A batch unsubscribes first and subscribes second, so a channel that was
 //!    dropped and added again ends up subscribed. The connection buffers messages meanwhile.
@@ -25,7 +27,7 @@ use std::time::Duration;
 
 use futures_util::Stream;
 use tokio::sync::{Notify, mpsc};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::WatchEvent;
 use crate::contract::backend_error::BackendError;
@@ -33,6 +35,9 @@ use crate::util::environment::Backoff;
 
 /// Channels per request. Limited because a backend may send its renewals on the same connection.
 const MAX_BATCH_SIZE: usize = 100;
+
+/// The lifetime of a connection after which the backoff is reset.
+const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(2);
 
 /// A backend's connection for subscriptions. Its methods are never called concurrently.
 ///
@@ -87,7 +92,7 @@ pub enum SubscriberEvent<M> {
     ServerChanged,
 }
 
-/// A stream of a channel's events, which ends with the session.
+/// A stream of a channel's events, which ends with the connection or the session.
 #[derive(Debug)]
 pub struct Subscription<M> {
     channel: String,
@@ -184,8 +189,15 @@ impl<S: Subscriber> SubscriptionTask<S> {
             }
             let end = match self.open().await {
                 Ok(()) => {
-                    backoff = new_backoff();
-                    self.serve().await
+                    let opened_at = Instant::now();
+                    let end = self.serve().await;
+                    if matches!(end, DisconnectReason::Unused) || opened_at.elapsed() >= BACKOFF_RESET_AFTER {
+                        backoff = new_backoff();
+                    }
+                    for reader in self.readers.drain().flat_map(|(_, readers)| readers) {
+                        let _ = reader.send(WatchEvent::Interrupted);
+                    }
+                    end
                 }
                 Err(error) if error.is_transient() => DisconnectReason::Broken,
                 Err(error) => {

@@ -8,25 +8,31 @@
 //!
 //! A watch is first *queued*, then *pending*, then *open*.
 //!
-//! 1. Watches are created sequentially, so a creation reply always belongs to the last request.
-//!    Watch IDs cannot match replies to requests: etcd omits the ID after a failure, and its gRPC
-//!    proxy assigns its own IDs.
+//! 1. Up to [`MAX_PENDING`] creations are pending at a time. Their watch IDs count from zero on
+//!    each stream, and match the replies to the requests. etcd's gRPC proxy reorders the replies
+//!    and ignores the requested IDs, but counts in the same way until it refuses a watch.
 //! 2. A watch starts at the current revision, because etcd serves lagging watches only every 100
 //!    ms. So the subscriber must read the current state after each [`WatchEvent::Resync`].
-//! 3. If the stream fails or ends, or after a failover, all watches are queued again for a new
-//!    stream. The backoff grows while streams are short-lived, and is reset by a failover. A
-//!    compaction queues only the affected watch again. The session always watches its key, so a
-//!    new stream also reports each reconnection to the engine.
+//! 3. If the stream fails or ends, or after a failover, the pending watches are queued again. The
+//!    open watches end with [`WatchEvent::Interrupted`], and their owners subscribe again,
+//!    [waiters first](leasehold_core::replica::WatchPacer). A compaction interrupts only the
+//!    affected watch. The backoff grows while streams are short-lived, and is reset by a failover.
+//!    The session always watches its key, so a new stream also reports each reconnection to the
+//!    engine.
 //! 4. A silent member does not break the stream. The [`Connection`] detects this and fails over.
 //! 5. The auth token is fixed in the stream's headers, and may have expired when a watch is
 //!    created. So after an auth error, the task reads the watched keys. A read needs the same
 //!    permission, and refreshes the token. If the read is denied too, the subscriber gets
-//!    [`WatchEvent::Denied`]. Otherwise a new stream opens immediately, with the fresh token.
+//!    [`WatchEvent::Denied`]. Otherwise the next stream has the fresh token. The backoff is reset
+//!    if the previously refused watch has opened since, because new tokens then help.
+//! 6. A refusal has no watch ID, and ends the stream. The oldest pending watch is the suspect. It
+//!    is the first watch of the next stream, and a first watch is pending alone. So each stream
+//!    either opens the suspect or proves its refusal.
 //!
 //! Dropping a subscription cancels its watch. Dropping the task, or the last handle of the
 //! multiplexer, ends all subscriptions. The stream opens with the first watch and stays open.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -44,6 +50,10 @@ use crate::error::{ErrorClass, Idempotency, classify_watch_refusal};
 
 /// The stream lifetime after which the backoff is reset.
 const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(2);
+
+/// The maximum number of creations without a reply. Leaves room for urgent watches beside the turns
+/// of the pacer. The client buffers 100 requests, so sending seldom delays the reading of replies.
+const MAX_PENDING: usize = 96;
 
 /// The keys of a watch.
 #[derive(Debug, Clone)]
@@ -105,7 +115,9 @@ impl WatchMux {
             watches: HashMap::new(),
             by_server_id: HashMap::new(),
             to_create: VecDeque::new(),
-            pending: None,
+            pending: BTreeMap::new(),
+            next_server_id: 0,
+            last_refused: None,
         };
         (Self { commands, next_id: Arc::default() }, task)
     }
@@ -139,7 +151,7 @@ enum StreamEnd {
     Reopen,
     /// A new stream to another endpoint is needed.
     SwitchServer,
-    /// This watch was rejected with an auth error.
+    /// This watch, or a later pending watch, was rejected with an auth error.
     Refused(u64),
     /// All handles and subscriptions were dropped.
     MuxDropped,
@@ -160,7 +172,11 @@ pub(crate) struct WatchTask {
     watches: HashMap<u64, Watch>,
     by_server_id: HashMap<i64, u64>,
     to_create: VecDeque<u64>,
-    pending: Option<PendingWatch>,
+    /// The creations by their watch ID at etcd.
+    pending: BTreeMap<i64, PendingWatch>,
+    next_server_id: i64,
+    /// The watch with the last auth error, until it opens.
+    last_refused: Option<u64>,
 }
 
 fn new_backoff() -> Backoff {
@@ -203,7 +219,7 @@ impl WatchTask {
                 _ = choices.changed() => StreamEnd::Reopen,
                 never = connection.run_health_checks() => match never {},
             };
-            self.resubscribe_all();
+            self.on_stream_ended();
             if opened_at.elapsed() >= BACKOFF_RESET_AFTER {
                 backoff = new_backoff();
             }
@@ -212,7 +228,12 @@ impl WatchTask {
                 StreamEnd::SwitchServer => {
                     connection.fail_over(&active).await;
                 }
-                StreamEnd::Reopen | StreamEnd::Refused(_) => {}
+                StreamEnd::Refused(id) => {
+                    if self.last_refused.replace(id).is_none() {
+                        backoff = new_backoff();
+                    }
+                }
+                StreamEnd::Reopen => {}
             }
             wait_before_reopening(&connection, &active, &mut backoff).await;
             if let StreamEnd::Refused(id) = stream_end {
@@ -235,13 +256,13 @@ impl WatchTask {
         if let Err(error) = read.await
             && !error.is_transient()
         {
-            self.fail_watch(id, error);
+            self.end_watch(id, WatchEvent::Denied(error));
         }
     }
 
-    fn fail_watch(&mut self, id: u64, error: BackendError) {
+    fn end_watch(&mut self, id: u64, last_event: WatchEvent) {
         if let Some(watch) = self.watches.remove(&id) {
-            let _ = watch.events.send(WatchEvent::Denied(error));
+            let _ = watch.events.send(last_event);
         }
     }
 
@@ -267,24 +288,28 @@ impl WatchTask {
         }
     }
 
-    fn resubscribe_all(&mut self) {
-        self.pending = None;
-        self.by_server_id.clear();
-        self.to_create.clear();
-        for (id, watch) in &mut self.watches {
-            watch.server_id = None;
-            self.to_create.push_back(*id);
+    fn on_stream_ended(&mut self) {
+        self.next_server_id = 0;
+        for pending in std::mem::take(&mut self.pending).into_values().rev() {
+            self.to_create.push_front(pending.id);
+        }
+        for id in std::mem::take(&mut self.by_server_id).into_values() {
+            self.end_watch(id, WatchEvent::Interrupted);
         }
     }
 
-    /// Marks the next queued watch as pending and returns its request.
+    /// Marks the next queued watch as pending and returns its request, if there is room.
     fn next_create_request(&mut self) -> Option<(u64, String, WatchOptions)> {
         loop {
+            if self.pending.len() >= MAX_PENDING || self.pending.contains_key(&0) {
+                return None;
+            }
             let id = self.to_create.pop_front()?;
             let Some(watch) = self.watches.get_mut(&id) else { continue };
             let until = Instant::now().checked_add(self.connection.request_timeout());
-            self.pending = Some(PendingWatch { id, deadline: until });
-            let mut options = WatchOptions::new();
+            self.pending.insert(self.next_server_id, PendingWatch { id, deadline: until });
+            let mut options = WatchOptions::new().with_watch_id(self.next_server_id);
+            self.next_server_id += 1;
             if let Some(to) = &watch.range.to {
                 options = options.with_range(to.as_str());
             }
@@ -334,15 +359,13 @@ impl WatchTask {
         responses: &mut WatchResponseStream,
     ) -> StreamEnd {
         loop {
-            if self.pending.is_none()
-                && let Some((_, key, options)) = self.next_create_request()
-            {
+            while let Some((_, key, options)) = self.next_create_request() {
                 match timeout(self.connection.request_timeout(), requests.watch(key, Some(options))).await {
                     Ok(Ok(())) => {}
                     _ => return StreamEnd::Reopen,
                 }
             }
-            let overdue = self.pending.as_ref().and_then(|pending| pending.deadline);
+            let overdue = self.pending.values().next().and_then(|pending| pending.deadline);
             tokio::select! {
                 response = responses.message() => match response {
                     Ok(Some(response)) => {
@@ -386,13 +409,8 @@ impl WatchTask {
         if response.canceled() {
             // An unknown ID means that this task cancelled the watch.
             let Some(id) = self.by_server_id.remove(&server_id) else { return Ok(()) };
-            let Some(watch) = self.watches.get_mut(&id) else { return Ok(()) };
-            watch.server_id = None;
-            if response.compact_revision() == 0 {
-                return Err(StreamEnd::Reopen);
-            }
-            self.to_create.push_back(id);
-            return Ok(());
+            self.end_watch(id, WatchEvent::Interrupted);
+            return if response.compact_revision() == 0 { Err(StreamEnd::Reopen) } else { Ok(()) };
         }
         let watch = self.by_server_id.get(&server_id).and_then(|id| self.watches.get(id));
         if let Some(watch) = watch
@@ -404,36 +422,40 @@ impl WatchTask {
         Ok(())
     }
 
-    /// Handles the reply to the pending creation.
+    /// Handles the reply to a pending creation.
     async fn handle_created(
         &mut self,
         response: WatchResponse,
         requests: &mut WatchRequestSender,
     ) -> Result<(), StreamEnd> {
-        let Some(pending) = self.pending.take() else { return Err(StreamEnd::Reopen) };
-        let server_id = response.watch_id();
-        let Some(watch) = self.watches.get_mut(&pending.id) else {
-            return if response.canceled() { Ok(()) } else { self.cancel(server_id, requests).await };
-        };
         if response.canceled() {
-            let why = response.cancel_reason();
-            let class = classify_watch_refusal(why);
-            if class.is_auth_error() {
-                return Err(StreamEnd::Refused(pending.id));
-            }
-            let message = format!("watch: etcd at {}: {why}", self.connection.endpoint());
-            let error = BackendError::new(class.kind(Idempotency::ReadOnly), message);
-            if error.is_transient() {
-                return Err(StreamEnd::from_class(class));
-            }
-            self.fail_watch(pending.id, error);
-            return Ok(());
+            return Err(self.handle_refusal(response.cancel_reason()));
         }
+        let server_id = response.watch_id();
+        let Some(pending) = self.pending.remove(&server_id) else { return Err(StreamEnd::Reopen) };
+        self.last_refused.take_if(|id| *id == pending.id);
+        let Some(watch) = self.watches.get_mut(&pending.id) else {
+            return self.cancel(server_id, requests).await;
+        };
         watch.server_id = Some(server_id);
         self.by_server_id.insert(server_id, pending.id);
         // If the subscription was just dropped, `Unsubscribe` follows.
         let _ = watch.events.send(WatchEvent::Resync);
         Ok(())
+    }
+
+    fn handle_refusal(&mut self, why: &str) -> StreamEnd {
+        let Some(&PendingWatch { id, .. }) = self.pending.values().next() else { return StreamEnd::Reopen };
+        let class = classify_watch_refusal(why);
+        if class.is_auth_error() {
+            return StreamEnd::Refused(id);
+        }
+        let message = format!("watch: etcd at {}: {why}", self.connection.endpoint());
+        let error = BackendError::new(class.kind(Idempotency::ReadOnly), message);
+        if !error.is_transient() && self.pending.len() == 1 {
+            self.end_watch(id, WatchEvent::Denied(error));
+        }
+        StreamEnd::from_class(class)
     }
 
     async fn cancel(&mut self, server_id: i64, requests: &mut WatchRequestSender) -> Result<(), StreamEnd> {

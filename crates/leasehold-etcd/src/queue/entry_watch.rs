@@ -3,8 +3,10 @@
 //! # Implementation
 //!
 //! The key is read each time the watch opens, and events report all later changes. Dropping the
-//! future cancels the watch.
+//! future cancels the watch. A holder's watch waits for its
+//! [turn](leasehold_core::replica::WatchPacer), also after an interruption.
 
+use std::future::pending;
 use std::time::Duration;
 
 use etcd_client::{GetOptions, KeyValue};
@@ -29,31 +31,39 @@ pub(crate) async fn wait_deleted(
     replica_context: &ReplicaContext,
     key: &str,
     order: u64,
+    is_urgent: bool,
     mut on_version: impl FnMut(u64),
 ) -> Result<(), BackendError> {
-    let mut subscription =
-        replica_context.watch_mux.watch(KeyRange { from: key.to_owned(), to: None, with_previous: false });
-    let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
+    let range = KeyRange { from: key.to_owned(), to: None, with_previous: false };
     loop {
-        match subscription.next().await {
-            Some(WatchEvent::Resync) => loop {
-                match read_version(&replica_context.connection, key, order).await {
-                    Ok(None) => return Ok(()),
-                    Ok(Some(version)) => break on_version(version),
-                    Err(error) if error.is_transient() => sleep(backoff.next_delay()).await,
-                    Err(error) => return Err(error),
-                }
-            },
-            Some(WatchEvent::Changed(response)) => {
-                for kv in response.events().iter().filter_map(|event| event.kv()) {
-                    match version_of(kv, order) {
+        let urgent = async {
+            if !is_urgent {
+                pending::<()>().await;
+            }
+        };
+        let mut turn = Some(replica_context.pacer.turn(urgent).await);
+        let mut subscription = replica_context.watch_mux.watch(range.clone());
+        loop {
+            match subscription.next().await {
+                Some(WatchEvent::Resync) => {
+                    match read_version(&replica_context.connection, key, order).await? {
                         Some(version) => on_version(version),
                         None => return Ok(()),
                     }
+                    drop(turn.take());
                 }
+                Some(WatchEvent::Changed(response)) => {
+                    for kv in response.events().iter().filter_map(|event| event.kv()) {
+                        match version_of(kv, order) {
+                            Some(version) => on_version(version),
+                            None => return Ok(()),
+                        }
+                    }
+                }
+                Some(WatchEvent::Interrupted) => break,
+                Some(WatchEvent::Denied(error)) => return Err(error),
+                None => return Err(BackendError::session_ended(WHAT)),
             }
-            Some(WatchEvent::Denied(error)) => return Err(error),
-            None => return Err(BackendError::session_ended(WHAT)),
         }
     }
 }
@@ -64,12 +74,17 @@ fn version_of(kv: &KeyValue, order: u64) -> Option<u64> {
     keys::revision(kv.mod_revision()).filter(|_| is_it)
 }
 
+/// Reads the entry's version, and retries after transient errors.
 async fn read_version(connection: &Connection, key: &str, order: u64) -> Result<Option<u64>, BackendError> {
-    let response = connection
-        .call(WHAT, Idempotency::ReadOnly, |server| {
+    let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
+    loop {
+        let read = connection.call(WHAT, Idempotency::ReadOnly, |server| {
             let mut kv = server.kv.clone();
             async move { kv.get(key, Some(GetOptions::new().with_keys_only())).await }
-        })
-        .await?;
-    Ok(response.kvs().first().and_then(|kv| version_of(kv, order)))
+        });
+        match read.await {
+            Err(error) if error.is_transient() => sleep(backoff.next_delay()).await,
+            response => return Ok(response?.kvs().first().and_then(|kv| version_of(kv, order))),
+        }
+    }
 }

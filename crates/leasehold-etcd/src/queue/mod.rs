@@ -244,7 +244,7 @@ impl Queue for EtcdQueue {
         // A holder that watches its own entry tolerates a late event, and needs no health checks.
         let is_own = matches!(interest, WatchTarget::Entry { attempt, .. } if self.context.key_pool.get(attempt).is_some());
         let _listening = (!is_own).then(|| self.context.connection.register_listener());
-        self.replica_task.handle().changed(interest).await
+        self.replica_task.changed(interest).await
     }
 
     async fn predecessor(&self, look: VisitContenders<'_>) -> Result<(), BackendError> {

@@ -6,7 +6,7 @@ use etcd_client::{Event, EventType, GetOptions, WatchResponse};
 use futures_util::{Stream, StreamExt};
 use leasehold_core::replica::{
     EntryChange, ListedEntry, QueueReplica, QueueSnapshot, RegisterReplica, RegisterState, ReplicaSource,
-    ReplicaTask, WatchEvent,
+    ReplicaTask, WatchEvent, WatchPacer,
 };
 use leasehold_core::{BackendError, Contender};
 use tokio_util::sync::CancellationToken;
@@ -24,6 +24,7 @@ pub(crate) type RegisterReplicaTask = ReplicaTask<RegisterSource>;
 pub(crate) struct ReplicaContext {
     pub(crate) connection: Arc<Connection>,
     pub(crate) watch_mux: WatchMux,
+    pub(crate) pacer: WatchPacer,
     /// Cancelled when the session closes.
     pub(crate) closing: CancellationToken,
 }
@@ -31,13 +32,13 @@ pub(crate) struct ReplicaContext {
 impl ReplicaContext {
     pub(crate) fn queue(&self, layout: Layout) -> QueueReplicaTask {
         let entries = QueueSource { replica_context: self.clone(), layout };
-        ReplicaTask::new(entries, self.closing.clone())
+        ReplicaTask::new(entries, self.closing.clone(), self.pacer.clone())
     }
 
     /// Creates the replica of a register or of the session key.
     pub(crate) fn register(&self, key: &str) -> RegisterReplicaTask {
         let register = RegisterSource { replica_context: self.clone(), key: key.to_owned() };
-        ReplicaTask::new(register, self.closing.clone())
+        ReplicaTask::new(register, self.closing.clone(), self.pacer.clone())
     }
 }
 
@@ -98,6 +99,7 @@ impl ReplicaSource for QueueSource {
         self.replica_context.watch_mux.watch(range).map(move |event| match event {
             WatchEvent::Changed(response) => self.changes(response.events()),
             WatchEvent::Resync => WatchEvent::Resync,
+            WatchEvent::Interrupted => WatchEvent::Interrupted,
             WatchEvent::Denied(error) => WatchEvent::Denied(error),
         })
     }

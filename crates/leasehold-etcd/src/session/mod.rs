@@ -44,7 +44,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use etcd_client::{Compare, Error, LeaseGrantOptions, Txn, TxnOp};
-use leasehold_core::replica::PathCache;
+use leasehold_core::replica::{PathCache, WatchPacer};
 use leasehold_core::{
     BackendError, BackendErrorKind, Backoff, Clock, KeyPath, Kind, LivenessCell, LossReason, Namespace,
     OwnEntry, Queue, RandomSource, RegisterWrite, RegisterWriteOutcome, Session, SessionTasks,
@@ -123,8 +123,12 @@ impl EtcdSession {
         let tasks = SessionTasks::new(liveness);
         let (watch_mux, task) = WatchMux::new(connection.clone());
         tasks.spawn(task.run(liveness.clone()));
-        let replica_context =
-            ReplicaContext { connection: connection.clone(), watch_mux, closing: tasks.closing().clone() };
+        let replica_context = ReplicaContext {
+            connection: connection.clone(),
+            watch_mux,
+            pacer: WatchPacer::default(),
+            closing: tasks.closing().clone(),
+        };
         tasks.spawn(lease.keep_renewed(connection.clone(), liveness.clone(), key.clone()));
         let watched = Arc::new(replica_context.register(key.as_str()));
         tasks.spawn(watch_session_key(watched, key.revision(), liveness.clone()));

@@ -115,7 +115,7 @@ impl Queue for PostgresQueue {
     }
 
     async fn changed(&self, interest: WatchTarget) -> Result<(), BackendError> {
-        self.replica_task.handle().changed(interest).await
+        self.replica_task.changed(interest).await
     }
 
     async fn withdraw(

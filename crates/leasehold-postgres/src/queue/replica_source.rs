@@ -15,7 +15,7 @@ use std::time::Duration;
 use futures_util::{Stream, StreamExt};
 use leasehold_core::replica::{
     EntryChange, ExpirySweeper, QueueReplica, QueueSnapshot, RegisterReplica, RegisterState, ReplicaSource,
-    ReplicaTask, Subscriptions, WatchEvent,
+    ReplicaTask, Subscriptions, WatchEvent, WatchPacer,
 };
 use leasehold_core::{BackendError, KeyPath};
 use tokio_util::sync::CancellationToken;
@@ -33,6 +33,7 @@ pub(crate) type RegisterReplicaTask = ReplicaTask<RegisterSource>;
 pub(crate) struct ReplicaContext {
     pub(crate) context: Arc<SessionContext>,
     pub(crate) subscriptions: Subscriptions<String>,
+    pub(crate) pacer: WatchPacer,
     pub(crate) sweeper: Arc<ExpirySweeper>,
     /// Cancelled when the session closes.
     pub(crate) closing: CancellationToken,
@@ -43,6 +44,7 @@ impl ReplicaContext {
         ReplicaTask::new(
             QueueSource { replica_context: self.clone(), path: path.clone() },
             self.closing.clone(),
+            self.pacer.clone(),
         )
     }
 
@@ -50,6 +52,7 @@ impl ReplicaContext {
         ReplicaTask::new(
             RegisterSource { replica_context: self.clone(), path: path.clone() },
             self.closing.clone(),
+            self.pacer.clone(),
         )
     }
 }

@@ -29,7 +29,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use leasehold_core::replica::{ExpirySweeper, PathCache, Subscriptions};
+use leasehold_core::replica::{ExpirySweeper, PathCache, Subscriptions, WatchPacer};
 use leasehold_core::{
     BackendError, Backoff, KeyPath, Kind, LivenessCell, LossReason, Namespace, OwnEntry, Queue,
     RegisterWrite, RegisterWriteOutcome, Session, SessionTasks, VersionedValue, keep_renewed,
@@ -147,7 +147,13 @@ impl PostgresSession {
                 .await;
         });
         let closing = tasks.closing().clone();
-        let replica_context = ReplicaContext { context: context.clone(), subscriptions, sweeper, closing };
+        let replica_context = ReplicaContext {
+            context: context.clone(),
+            subscriptions,
+            pacer: WatchPacer::default(),
+            sweeper,
+            closing,
+        };
         Self { context, namespace, replica_context, queues, registers: PathCache::default(), tasks }
     }
 }

@@ -161,7 +161,7 @@ impl Queue for RedisQueue {
     }
 
     async fn changed(&self, interest: WatchTarget) -> Result<(), BackendError> {
-        self.replica_task(ReplicaScope::Queue).handle().changed(interest).await
+        self.replica_task(ReplicaScope::Queue).changed(interest).await
     }
 
     async fn predecessor(&self, visit: VisitContenders<'_>) -> Result<(), BackendError> {
@@ -169,7 +169,7 @@ impl Queue for RedisQueue {
     }
 
     async fn predecessor_changed(&self, interest: WatchTarget) -> Result<(), BackendError> {
-        self.replica_task(ReplicaScope::Predecessors).handle().changed(interest).await
+        self.replica_task(ReplicaScope::Predecessors).changed(interest).await
     }
 
     async fn withdraw(

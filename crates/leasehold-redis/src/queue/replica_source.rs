@@ -10,7 +10,7 @@ use std::sync::Arc;
 use futures::{Stream, StreamExt};
 use leasehold_core::replica::{
     EntryChange, ExpirySweeper, PathCache, QueueReplica, QueueSnapshot, RegisterReplica, RegisterState,
-    ReplicaSource, ReplicaTask, Subscriptions, WatchEvent,
+    ReplicaSource, ReplicaTask, Subscriptions, WatchEvent, WatchPacer,
 };
 use leasehold_core::{BackendError, KeyPath};
 use tokio_util::sync::CancellationToken;
@@ -29,6 +29,7 @@ pub(crate) type RegisterReplicaTask = ReplicaTask<RegisterSource>;
 pub(crate) struct ReplicaContext {
     pub(crate) context: Arc<SessionContext>,
     pub(crate) subscriptions: Subscriptions<Vec<u8>>,
+    pub(crate) pacer: WatchPacer,
     pub(crate) sweeper: Arc<ExpirySweeper>,
     /// Cancelled when the session closes.
     pub(crate) closing: CancellationToken,
@@ -37,7 +38,11 @@ pub(crate) struct ReplicaContext {
 impl ReplicaContext {
     pub(crate) fn register(&self, path: &KeyPath) -> RegisterReplicaTask {
         let name = self.context.keyspace.name(path);
-        ReplicaTask::new(RegisterSource { replica_context: self.clone(), name }, self.closing.clone())
+        ReplicaTask::new(
+            RegisterSource { replica_context: self.clone(), name },
+            self.closing.clone(),
+            self.pacer.clone(),
+        )
     }
 }
 
@@ -72,6 +77,7 @@ impl QueueReplicas {
             ReplicaTask::new(
                 QueueSource { replica_context: replica_context.clone(), name, scope },
                 replica_context.closing.clone(),
+                replica_context.pacer.clone(),
             )
         })
     }

@@ -38,7 +38,8 @@
 //! 3. When the predecessor is deleted, the waiter lists the queue again ([`Predecessor::Unknown`]).
 //! 4. A notification for a withdrawn entry is forwarded to the new head.
 //! 5. When the watch on the notification key reopens, notifications may have been missed. All
-//!    waiters then list the queue again.
+//!    waiters then list the queue again. While no entry waits, the watch reopens only at its
+//!    [turn](leasehold_core::replica::WatchPacer).
 //!
 //! **Races.**
 //!
@@ -63,6 +64,7 @@ use std::time::Duration;
 use leasehold_core::replica::{Registration, WakeList};
 use leasehold_core::sync::Mutex;
 use leasehold_core::{AttemptId, BackendError, Contender, Contenders, Mode, VisitContenders};
+use tokio::sync::Notify;
 use tokio::sync::futures::OwnedNotified;
 use tokio::time::sleep;
 
@@ -97,6 +99,7 @@ pub(crate) struct HeadWaiters {
     /// `true` if the last deletion with a handoff failed.
     delete_failed: AtomicBool,
     state: Mutex<WaiterTable>,
+    entry_added: Notify,
     /// Held during a listing, so concurrent waiters share the result.
     listing_lock: tokio::sync::Mutex<()>,
 }
@@ -139,6 +142,7 @@ impl HeadWaiters {
             is_flagged: AtomicBool::new(false),
             delete_failed: AtomicBool::new(false),
             state: Mutex::default(),
+            entry_added: Notify::new(),
             listing_lock: tokio::sync::Mutex::default(),
         }
     }
@@ -201,6 +205,7 @@ impl HeadWaiters {
             predecessor: Predecessor::Unknown,
             may_have_missed_notification: false,
         });
+        self.entry_added.notify_waiters();
         if !state.running {
             (state.running, state.failure) = (true, None);
             tokio::spawn(self.clone().run(self.layout.notification_key(attempt.session_nonce())));
@@ -308,9 +313,13 @@ impl HeadWaiters {
                 return Ok(());
             };
             let key = self.layout.entry_key(slot);
-            entry_watch::wait_deleted(&self.replica_context, &key, order, |version| {
-                self.on_version_seen(seen.attempt, version)
-            })
+            entry_watch::wait_deleted(
+                &self.replica_context,
+                &key,
+                order,
+                seen.version.is_none(),
+                |version| self.on_version_seen(seen.attempt, version),
+            )
             .await?;
             // The same transaction may have written a notification, and the two events can arrive
             // in either order.

@@ -9,7 +9,7 @@ use leasehold_core::replica::WatchEvent;
 use leasehold_core::{AttemptId, BackendError};
 use tokio::time::{Instant, sleep_until};
 
-use super::{HeadWaiters, READ_QUEUE, WaiterTable};
+use super::{HeadWaiters, Predecessor, READ_QUEUE, WaiterTable};
 use crate::connection::listing;
 use crate::connection::watch_mux::KeyRange;
 use crate::error::Idempotency;
@@ -38,11 +38,32 @@ impl HeadWaiters {
 
     /// Handles notifications until the watch fails permanently.
     async fn watch_notifications(&self, key: &str) -> BackendError {
+        loop {
+            if let Err(error) = self.follow_watch(key).await {
+                return error;
+            }
+        }
+    }
+
+    /// Waits until the session has an entry that is not known to be the head.
+    async fn wait_for_waiter(&self) {
+        let entry_added = self.entry_added.notified();
+        if self.state.lock().entries.values().all(|own| matches!(own.predecessor, Predecessor::AtHead(_))) {
+            entry_added.await;
+        }
+    }
+
+    /// Opens a watch, and handles notifications until the watch is interrupted.
+    async fn follow_watch(&self, key: &str) -> Result<(), BackendError> {
+        let mut turn = Some(self.replica_context.pacer.turn(self.wait_for_waiter()).await);
         let range = KeyRange { from: key.to_owned(), to: None, with_previous: false };
         let mut subscription = self.replica_context.watch_mux.watch(range);
         loop {
             match subscription.next().await {
-                Some(WatchEvent::Resync) => self.update_state(WaiterTable::invalidate_predecessors),
+                Some(WatchEvent::Resync) => {
+                    self.update_state(WaiterTable::invalidate_predecessors);
+                    drop(turn.take());
+                }
                 Some(WatchEvent::Changed(response)) => {
                     for event in response.events() {
                         let Some(kv) = event.kv() else { continue };
@@ -52,8 +73,9 @@ impl HeadWaiters {
                         }
                     }
                 }
-                Some(WatchEvent::Denied(error)) => return error,
-                None => return BackendError::session_ended(READ_QUEUE),
+                Some(WatchEvent::Interrupted) => return Ok(()),
+                Some(WatchEvent::Denied(error)) => return Err(error),
+                None => return Err(BackendError::session_ended(READ_QUEUE)),
             }
         }
     }

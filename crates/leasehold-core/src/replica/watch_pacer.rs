@@ -1,0 +1,52 @@
+//! A limit on the watches that a session opens at the same time for its holders.
+//!
+//! A session has a watch per held lock. After a reconnection, each watch costs a request to open it
+//! and a read. If all were sent at once, a waiter's requests would queue behind them.
+//!
+//! # Implementation
+//!
+//! 1. A watch is *urgent* if a caller needs it to proceed. It opens immediately.
+//! 2. Any other watch waits for a [`WatchTurn`], and keeps the turn until its read has ended. So
+//!    at most [`MAX_TURNS`] such requests are ahead of a waiter, however many locks are held.
+//! 3. A holder tolerates the delay. Its read shows all earlier changes, and its deadline and the
+//!    session's reconciliation need no watch.
+//! 4. Turns are given in order of arrival. A dropped wait gives up its place.
+
+use std::sync::Arc;
+
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+/// The number of watches that open at the same time, apart from urgent watches.
+const MAX_TURNS: usize = 64;
+
+/// A session's limit on watches that are being opened. Clones share the limit.
+#[derive(Debug, Clone)]
+pub struct WatchPacer(Arc<Semaphore>);
+
+/// The permission to open a watch and to read its state. Drop it after the read.
+#[derive(Debug)]
+#[must_use]
+pub struct WatchTurn<'a> {
+    _permit: Option<SemaphorePermit<'a>>,
+}
+
+impl Default for WatchPacer {
+    fn default() -> Self {
+        Self(Arc::new(Semaphore::new(MAX_TURNS)))
+    }
+}
+
+impl WatchPacer {
+    /// Waits until few other watches are being opened, or until `urgent` completes.
+    ///
+    /// # Cancel safety
+    /// Dropping the future gives up the place in the order.
+    pub async fn turn(&self, urgent: impl Future<Output = ()>) -> WatchTurn<'_> {
+        tokio::select! {
+            biased;
+            () = urgent => WatchTurn { _permit: None },
+            // The semaphore is never closed.
+            permit = self.0.acquire() => WatchTurn { _permit: permit.ok() },
+        }
+    }
+}
