@@ -10,8 +10,9 @@
 //!
 //! All keys except registers are attached to a session's lease. Values are empty unless stated.
 //!
-//! - `<path>/<lease>-<number>`: an entry of the queue `<path>`. The value is the attempt, the mode,
-//!   a line feed and the entry's value.
+//! - `<path>/<class><lease>-<number>`: an entry of the queue `<path>`. The value is the attempt,
+//!   the mode, a line feed and the entry's value. The class is empty for an exclusive entry, `s-`
+//!   for a shared entry, and `p<limit>w<n>-` for at most 2ⁿ permits.
 //! - `<path>!<attempt>`: a tombstone. The attempt was withdrawn while its enqueue request was still
 //!   pending.
 //! - `<path>!near`: the flag of a long queue, in which a waiter expects a notification.
@@ -51,6 +52,8 @@
 //!
 //! - An uncontended acquisition is one transaction, and so is the release. An exclusive waiter
 //!   needs a second transaction if its session has not waited for the lock in the last seconds.
+//! - A try for permits or for a read lock is a listing and a transaction. Concurrent tries succeed
+//!   together while there is room for all. A try on a busy lock writes nothing.
 //! - When a session has many pending transactions, it batches transactions on different locks into
 //!   a single request and Raft log entry. With thousands of concurrent acquisitions, each request
 //!   carries dozens.

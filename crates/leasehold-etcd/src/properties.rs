@@ -61,6 +61,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::queue::entry_class::EntryClass;
     use crate::queue::key_pool::KeySlot;
 
     fn modes() -> impl Strategy<Value = Mode> {
@@ -75,7 +76,11 @@ mod tests {
     }
 
     fn slots() -> impl Strategy<Value = KeySlot> {
-        any::<(u64, u64)>().prop_map(|(session, number)| KeySlot { session, number })
+        any::<(u64, u64)>().prop_map(|(session, number)| KeySlot {
+            class: EntryClass::Exclusive,
+            session,
+            number,
+        })
     }
 
     proptest! {

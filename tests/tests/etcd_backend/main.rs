@@ -12,3 +12,4 @@ mod operators;
 mod overload;
 mod restores;
 mod silent_endpoint;
+mod tries;

@@ -19,12 +19,12 @@ async fn open(backend: &dyn LockBackend) -> Arc<dyn Session> {
     backend.open_session(options).await.unwrap()
 }
 
-async fn only_one_format_is_accepted(scheme: impl Scheme, url: String) {
+async fn only_one_format_is_accepted(scheme: impl Scheme, url: String, format: u32) {
     let backend = scheme.backend(&mut ServiceUrl::parse(&url).unwrap()).unwrap();
     let (admin, first, second) = tokio::join!(open(&backend), open(&backend), open(&backend));
     let path = KeyPath::format_version(&Namespace::default());
     let stored = admin.read(&path).await.unwrap().unwrap();
-    assert_eq!(stored.value, concat!("1 leasehold ", env!("CARGO_PKG_VERSION")));
+    assert_eq!(stored.value, format!("{format} leasehold {}", env!("CARGO_PKG_VERSION")));
 
     // Two builds with different formats race for a new namespace.
     let new = Namespace::parse("new").unwrap();
@@ -33,22 +33,24 @@ async fn only_one_format_is_accepted(scheme: impl Scheme, url: String) {
     assert_ne!(a.is_ok(), b.is_ok());
     assert_eq!((first.liveness().is_alive(), second.liveness().is_alive()), (a.is_ok(), b.is_ok()));
 
-    let connect_with = async |stored: &'static str| {
+    let connect_with = async |stored: &str| {
         admin
-            .write(&path, RegisterWrite { value: stored.into(), if_version: None, if_held: None })
+            .write(&path, RegisterWrite { value: stored.to_owned().into(), if_version: None, if_held: None })
             .await
             .unwrap();
         let connected = Coordinator::builder(backend.clone()).connect_timeout(LONG).connect().await;
         assert_eq!(admin.read(&path).await.unwrap().unwrap().value, stored, "a session never overwrites it");
         connected
     };
-    let refused = connect_with("2 leasehold 9.0.0").await.unwrap_err();
+    let refused = connect_with("99 leasehold 9.0.0").await.unwrap_err();
     assert_eq!(refused.kind(), ErrorKind::Unsupported);
-    for part in ["has format 2, written by leasehold 9.0.0", "supports only format 1"] {
+    for part in ["has format 99, written by leasehold 9.0.0", &format!("supports only format {format}")] {
         assert!(refused.to_string().contains(part), "{refused}");
     }
     assert_eq!(connect_with("garbage").await.unwrap_err().kind(), ErrorKind::Corrupt);
-    connect_with("1 leasehold 9.0.0").await.expect("a newer build with the same format is compatible");
+    connect_with(&format!("{format} leasehold 9.0.0"))
+        .await
+        .expect("a newer build with the same format is compatible");
 }
 
 #[tokio::test(start_paused = true)]
@@ -62,24 +64,25 @@ async fn a_lost_reply_to_the_first_write_is_resolved_by_a_read() {
 #[tokio::test]
 async fn etcd_accepts_only_one_format() {
     let server = EtcdServer::start(ServerOptions::default()).await;
-    only_one_format_is_accepted(leasehold_etcd::EtcdScheme, format!("etcd://{}", server.endpoint())).await;
+    only_one_format_is_accepted(leasehold_etcd::EtcdScheme, format!("etcd://{}", server.endpoint()), 2).await;
 }
 
 #[tokio::test]
 async fn zookeeper_accepts_only_one_format() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     let url = format!("zookeeper://{}", server.endpoint());
-    only_one_format_is_accepted(leasehold_zookeeper::ZooKeeperScheme, url).await;
+    only_one_format_is_accepted(leasehold_zookeeper::ZooKeeperScheme, url, 1).await;
 }
 
 #[tokio::test]
 async fn redis_accepts_only_one_format() {
     let server = RedisServer::start(ServerOptions::default()).await;
-    only_one_format_is_accepted(leasehold_redis::RedisScheme, format!("redis://{}", server.endpoint())).await;
+    only_one_format_is_accepted(leasehold_redis::RedisScheme, format!("redis://{}", server.endpoint()), 1)
+        .await;
 }
 
 #[tokio::test]
 async fn postgres_accepts_only_one_format() {
     let server = PostgresServer::start(ServerOptions::default()).await;
-    only_one_format_is_accepted(leasehold_postgres::PostgresScheme, server.url("leasehold")).await;
+    only_one_format_is_accepted(leasehold_postgres::PostgresScheme, server.url("leasehold"), 1).await;
 }

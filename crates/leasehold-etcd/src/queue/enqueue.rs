@@ -7,7 +7,8 @@
 //!
 //! With `only_if_free`, an exclusive contender also requires an empty queue. For other modes, or if
 //! the queue has keys not created by leasehold, the contender lists the queue first. The
-//! transaction then requires that no key was added or changed since the listing.
+//! transaction then requires that the queue [still admits](entry_class) the contender. Otherwise
+//! the contender lists again, after a growing random pause.
 //!
 //! # The fast path
 //!
@@ -29,16 +30,16 @@ use etcd_client::{
     Compare, CompareOp, GetOptions, GetResponse, KeyValue, PutOptions, Txn, TxnOp, TxnOpResponse,
 };
 use leasehold_core::{
-    AttemptId, BackendError, BackendErrorKind, Contender, Contenders, EnqueueOutcome, Mode, NewEntry,
+    AttemptId, BackendError, BackendErrorKind, Backoff, Contender, Contenders, EnqueueOutcome, Mode, NewEntry,
 };
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::connection::listing;
 use crate::error::corrupt;
-use crate::queue::EtcdQueue;
 use crate::queue::head_notify::PendingEnqueue;
 use crate::queue::head_notify::notification::{self, EntryRef};
 use crate::queue::keys::{self, MAX_VALUE_BYTES};
+use crate::queue::{EtcdQueue, entry_class};
 
 const WHAT: &str = "creation of an entry";
 
@@ -52,9 +53,10 @@ const MAX_ROUNDS: usize = 16;
 enum QueueCondition {
     Nothing,
     Empty,
-    /// No key was added or changed after `revision`. `contenders` and the count `keys` describe the
-    /// queue at this revision.
-    UnchangedSince {
+    /// The queue still admits the entry. `contenders` and the count `keys` describe the queue at
+    /// `revision`.
+    Admits {
+        conditions: Vec<Compare>,
         revision: i64,
         contenders: Contenders,
         keys: i64,
@@ -106,6 +108,8 @@ async fn enqueue_if_free(queue: &EtcdQueue, entry: &NewEntry) -> Result<EnqueueO
             }
         }
     }
+    let mut backoff = Backoff::new(Duration::from_millis(4), Duration::from_millis(250));
+    let mut last_listed = u64::MAX;
     for _ in 0..MAX_ROUNDS {
         let listing = listing::list(&queue.context.connection, WHAT, layout.prefix()).await?;
         let contenders: Contenders = listing
@@ -120,11 +124,15 @@ async fn enqueue_if_free(queue: &EtcdQueue, entry: &NewEntry) -> Result<EnqueueO
             return Ok(EnqueueOutcome::Busy);
         }
         let keys = i64::try_from(listing.kvs.len()).unwrap_or(i64::MAX);
-        let condition = QueueCondition::UnchangedSince { revision: listing.revision, contenders, keys };
+        let revision = listing.revision;
+        let conditions = entry_class::conditions(layout, entry.mode, (&contenders, revision), last_listed);
+        let condition = QueueCondition::Admits { conditions, revision, contenders, keys };
         if let CreateOutcome::Placed(placed) = try_create_entry(queue, entry, condition, None).await?.outcome
         {
             return Ok(placed);
         }
+        last_listed = keys::revision(revision).unwrap_or_default();
+        sleep(backoff.next_delay()).await;
     }
     let message = format!("{WHAT}: the queue changed {MAX_ROUNDS} times between the read and the write");
     Err(BackendError::new(BackendErrorKind::Unavailable, message))
@@ -137,7 +145,7 @@ async fn enqueue_to_wait(queue: &EtcdQueue, entry: &NewEntry) -> Result<EnqueueO
     if !queue.try_use_notification(entry.attempt, entry.mode) {
         return require_placed(try_create_entry(queue, entry, QueueCondition::Nothing, None).await?.outcome);
     }
-    let slot = queue.context.key_pool.allocate(entry.attempt);
+    let slot = queue.context.key_pool.allocate(entry.attempt, entry.mode);
     let pending = head_waiters.is_long().then(|| {
         queue.replica_task.stop_if_unused();
         head_waiters.begin_enqueue(entry.attempt, slot)
@@ -208,7 +216,7 @@ fn notification_ops(queue: &EtcdQueue, entry: AttemptId, needs_key: bool) -> imp
 
 /// Registers an existing entry for a notification.
 async fn register_waiter(queue: &EtcdQueue, entry: AttemptId, order: u64) -> Result<(), BackendError> {
-    let slot = queue.context.key_pool.allocate(entry);
+    let slot = queue.context.key_pool.allocate(entry, Mode::Exclusive);
     let pending = queue.head_waiters.begin_enqueue(entry, slot);
     let exists = notification::entry_exists(queue.layout(), EntryRef { attempt: entry, slot, order });
     let then = notification_ops(queue, entry, pending.needs_key).collect();
@@ -248,7 +256,7 @@ fn is_empty(queue: &EtcdQueue) -> Compare {
 fn put_entry(queue: &EtcdQueue, entry: &NewEntry) -> TxnOp {
     let value = queue.layout().encode(entry.attempt, entry.mode, &entry.value);
     let lease = PutOptions::new().with_lease(queue.context.lease.id);
-    TxnOp::put(queue.new_key(entry.attempt), value, Some(lease))
+    TxnOp::put(queue.new_key(entry.attempt, entry.mode), value, Some(lease))
 }
 
 async fn try_create_entry(
@@ -259,22 +267,23 @@ async fn try_create_entry(
 ) -> Result<CreateResponse, BackendError> {
     let layout = queue.layout();
     let prefix = layout.prefix();
-    let key = queue.new_key(entry.attempt);
+    let key = queue.new_key(entry.attempt, entry.mode);
     let tombstone = layout.tombstone_key(entry.attempt);
     let mut conditions = vec![
         Compare::create_revision(key.as_str(), CompareOp::Equal, 0),
         Compare::create_revision(tombstone.as_str(), CompareOp::Equal, 0),
     ];
+    let some = |limit| GetOptions::new().with_range(keys::prefix_end(prefix)).with_limit(limit);
+    let mut then = vec![put_entry(queue, entry), TxnOp::get(prefix, Some(some(2).with_keys_only()))];
     match &condition {
         QueueCondition::Nothing => {}
         QueueCondition::Empty => conditions.push(is_empty(queue)),
-        QueueCondition::UnchangedSince { revision, .. } => {
-            let unchanged = Compare::mod_revision(prefix, CompareOp::Less, revision.saturating_add(1));
-            conditions.push(unchanged.with_range(keys::prefix_end(prefix)));
+        QueueCondition::Admits { conditions: admits, revision, .. } => {
+            conditions.extend_from_slice(admits);
+            // etcd evaluates a nested condition before the write.
+            then.push(TxnOp::txn(Txn::new().when([entry_class::unchanged_since(layout, *revision)])));
         }
     }
-    let some = |limit| GetOptions::new().with_range(keys::prefix_end(prefix)).with_limit(limit);
-    let mut then = vec![put_entry(queue, entry), TxnOp::get(prefix, Some(some(2).with_keys_only()))];
     if let Some(pending) = &waits {
         then.extend(notification_ops(queue, entry.attempt, pending.needs_key));
     }
@@ -296,12 +305,14 @@ async fn try_create_entry(
         let keys = usize::try_from(count).unwrap_or_default();
         queue.replica_task.require_len(order, keys);
         queue.replica_task.replica().require_revision(order);
+        let is_unchanged =
+            matches!(response.responses.get(2), Some(TxnOpResponse::Txn(txn)) if txn.succeeded());
         let contenders = match condition {
             _ if count == 1 => Some(Contenders::single(entry.attempt, order, entry.mode)),
             // No key was added, so an unchanged count means that none was deleted. The revision
             // check excludes a restored server, which may have different keys.
-            QueueCondition::UnchangedSince { revision: seen, mut contenders, keys }
-                if count == keys.saturating_add(1) && revision > seen =>
+            QueueCondition::Admits { revision: seen, mut contenders, keys, .. }
+                if is_unchanged && count == keys.saturating_add(1) && revision > seen =>
             {
                 contenders.insert(Contender { attempt: entry.attempt, position: order, mode: entry.mode });
                 contenders.set_revision(order);

@@ -20,11 +20,14 @@ use std::fmt;
 use std::str::FromStr;
 
 use leasehold_core::sync::Mutex;
-use leasehold_core::{AttemptId, BackendError, BackendErrorKind, KeyPath, OwnEntry};
+use leasehold_core::{AttemptId, BackendError, BackendErrorKind, KeyPath, Mode, OwnEntry};
 
-/// The suffix of an entry key: `<session>-<number>`, in hexadecimal.
+use crate::queue::entry_class::EntryClass;
+
+/// The suffix of an entry key: the class, then `<session>-<number>` in hexadecimal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct KeySlot {
+    pub(crate) class: EntryClass,
     /// The ID of the session's lease.
     pub(crate) session: u64,
     pub(crate) number: u64,
@@ -32,7 +35,7 @@ pub(crate) struct KeySlot {
 
 impl fmt::Display for KeySlot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:x}-{:x}", self.session, self.number)
+        write!(f, "{}{:x}-{:x}", self.class, self.session, self.number)
     }
 }
 
@@ -44,9 +47,10 @@ impl FromStr for KeySlot {
     type Err = ParseSlotError;
 
     fn from_str(text: &str) -> Result<Self, ParseSlotError> {
-        let (session, number) = text.split_once('-').ok_or(ParseSlotError)?;
+        let (class, rest) = EntryClass::split(text).ok_or(ParseSlotError)?;
+        let (session, number) = rest.split_once('-').ok_or(ParseSlotError)?;
         let number_of = |digits| u64::from_str_radix(digits, 16).map_err(|_| ParseSlotError);
-        let slot = Self { session: number_of(session)?, number: number_of(number)? };
+        let slot = Self { class, session: number_of(session)?, number: number_of(number)? };
         // Accept only the canonical form.
         if slot.to_string() == text { Ok(slot) } else { Err(ParseSlotError) }
     }
@@ -89,8 +93,8 @@ impl KeyPool {
         Self { session, state: Mutex::default() }
     }
 
-    /// Returns the attempt's slot, and allocates it if necessary.
-    pub(crate) fn allocate(&self, attempt: AttemptId) -> KeySlot {
+    /// Returns the attempt's slot, and allocates a slot for `mode` if necessary.
+    pub(crate) fn allocate(&self, attempt: AttemptId, mode: Mode) -> KeySlot {
         let mut state = self.state.lock();
         let PoolState { allocated, free, next } = &mut *state;
         let allocated = allocated.entry(attempt).or_insert_with(|| {
@@ -101,7 +105,7 @@ impl KeyPool {
                 },
                 |Reverse(number)| number,
             );
-            let slot = KeySlot { session: self.session, number };
+            let slot = KeySlot { class: EntryClass::of(mode), session: self.session, number };
             Allocation { slot, placed: None, is_verified: false, is_retired: false, unanswered: 0 }
         });
         allocated.slot
@@ -206,7 +210,7 @@ mod tests {
     #[tokio::test]
     async fn a_number_is_used_again_unless_a_request_went_unanswered() {
         let (key_pool, ids) = (KeyPool::new(7), AttemptIds::new().unwrap());
-        let number = |attempt| key_pool.allocate(attempt).number;
+        let number = |attempt| key_pool.allocate(attempt, Mode::Exclusive).number;
         let [a, b, c] = [ids.next(), ids.next(), ids.next()];
         assert_eq!((number(a), number(b), number(a)), (0, 1, 0));
         key_pool.track_request(a, async { Ok(()) }).await.unwrap();
@@ -234,26 +238,39 @@ mod tests {
     async fn a_response_counts_only_for_the_slot_of_its_request() {
         let (key_pool, attempt) = (KeyPool::new(7), AttemptIds::new().unwrap().next());
         let (response, answered) = tokio::sync::oneshot::channel();
-        assert_eq!(key_pool.allocate(attempt).number, 0);
+        assert_eq!(key_pool.allocate(attempt, Mode::Exclusive).number, 0);
         let mut early = Box::pin(key_pool.track_request(attempt, async {
             answered.await.unwrap();
             Ok(())
         }));
         assert!(tokio::time::timeout(Duration::ZERO, &mut early).await.is_err());
         key_pool.release(attempt);
-        assert_eq!(key_pool.allocate(attempt).number, 1, "the first request may still arrive");
+        assert_eq!(
+            key_pool.allocate(attempt, Mode::Exclusive).number,
+            1,
+            "the first request may still arrive"
+        );
         let late = key_pool.track_request(attempt, std::future::pending::<Result<(), _>>());
         assert!(tokio::time::timeout(Duration::ZERO, late).await.is_err());
         response.send(()).unwrap();
         early.await.unwrap();
         key_pool.release(attempt);
-        assert_eq!(key_pool.allocate(attempt).number, 2, "the second request is still unanswered");
+        assert_eq!(
+            key_pool.allocate(attempt, Mode::Exclusive).number,
+            2,
+            "the second request is still unanswered"
+        );
     }
 
     #[test]
     fn slots_read_back_and_nothing_else_does() {
-        for slot in [KeySlot { session: 7, number: 0 }, KeySlot { session: u64::MAX, number: 0x1f }] {
-            assert_eq!(slot.to_string().parse(), Ok(slot));
+        let permits = Mode::Permits { count: 5, limit: 100, granted: false };
+        for (mode, text) in [(Mode::Exclusive, "7-1f"), (Mode::Shared, "s-7-1f"), (permits, "p100w03-7-1f")] {
+            let slot = KeySlot { class: EntryClass::of(mode), session: 7, number: 0x1f };
+            assert_eq!((slot.to_string(), text.parse()), (text.to_owned(), Ok(slot)));
+        }
+        for bad in ["s-7", "s7-0", "p1-7-0", "p1w0-7-0", "p01w00-7-0", "s-s-7-0"] {
+            assert_eq!(bad.parse::<KeySlot>(), Err(ParseSlotError), "{bad}");
         }
         for bad in ["", "-", "7", "7-", "-0", "07-0", "7-00", "7-A", "+7-0", "7-0-0", "7-0/x", " 7-0"] {
             assert_eq!(bad.parse::<KeySlot>(), Err(ParseSlotError), "{bad}");

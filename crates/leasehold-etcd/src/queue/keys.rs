@@ -2,7 +2,8 @@
 //!
 //! In the native layout:
 //!
-//! - An entry is `<path>/<slot>`, a key that the session [reuses](crate::queue::key_pool).
+//! - An entry is `<path>/<slot>`, a key that the session [reuses](crate::queue::key_pool). The slot
+//!   starts with the entry's [class](crate::queue::entry_class).
 //! - Its value is the attempt, the mode, a line feed and the caller's value.
 //! - All other keys below the path are ignored.
 //! - A tombstone is `<path>!<attempt>`.
@@ -236,8 +237,9 @@ mod tests {
     use leasehold_core::{AttemptIds, ClientLayout, ForeignQueueLayout, Kind};
 
     use super::*;
+    use crate::queue::entry_class::EntryClass;
 
-    const SLOT: KeySlot = KeySlot { session: 0x1f, number: 2 };
+    const SLOT: KeySlot = KeySlot { class: EntryClass::Exclusive, session: 0x1f, number: 2 };
 
     fn path(name: &str) -> KeyPath {
         KeyPath::new(&Namespace::default(), Kind::Lock, name).unwrap()

@@ -2,6 +2,7 @@
 
 mod delete_entry;
 mod enqueue;
+pub(crate) mod entry_class;
 mod entry_key;
 mod entry_watch;
 pub(crate) mod head_notify;
@@ -73,11 +74,11 @@ impl EtcdQueue {
         self.replica_task.source().layout()
     }
 
-    /// Returns the key for an entry of this session, and allocates a slot if necessary.
-    pub(crate) fn new_key(&self, attempt: AttemptId) -> String {
+    /// Returns the key for an entry of this session, and allocates a slot for `mode` if necessary.
+    pub(crate) fn new_key(&self, attempt: AttemptId, mode: Mode) -> String {
         match self.layout().is_foreign() {
             true => self.layout().foreign_entry_key(self.context.lease.id, attempt),
-            false => self.layout().entry_key(self.context.key_pool.allocate(attempt)),
+            false => self.layout().entry_key(self.context.key_pool.allocate(attempt, mode)),
         }
     }
 
@@ -173,7 +174,7 @@ impl EtcdQueue {
     ) -> Result<DeleteOutcome, BackendError> {
         let lease = PutOptions::new().with_lease(self.context.lease.id);
         let tombstone = TxnOp::put(self.layout().tombstone_key(attempt), "", Some(lease));
-        let key = EntryKey::new(self.layout(), attempt, self.new_key(attempt), None);
+        let key = EntryKey::new(self.layout(), attempt, self.new_key(attempt, Mode::Exclusive), None);
         let removed = delete_entry::delete_entry(self, attempt, key, &[tombstone]).await?;
         if removed.0 || is_own { Ok(removed) } else { self.find_and_delete(attempt).await }
     }
@@ -273,7 +274,7 @@ impl Queue for EtcdQueue {
         let is_own = own_entry_key(&self.context, self.layout(), attempt).is_some();
         if certainty == EnqueueStatus::Unknown {
             // The enqueue may still arrive, so make sure that the attempt has a key.
-            self.new_key(attempt);
+            self.new_key(attempt, Mode::Exclusive);
         }
         let removed = timeout(limit, async {
             match certainty {

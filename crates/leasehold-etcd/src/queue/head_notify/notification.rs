@@ -87,11 +87,12 @@ mod tests {
     use leasehold_core::AttemptIds;
 
     use super::*;
+    use crate::queue::entry_class::EntryClass;
 
     #[test]
     fn only_valid_notifications_are_decoded() {
         let ids = AttemptIds::new().unwrap();
-        let slot = KeySlot { session: 7, number: 3 };
+        let slot = KeySlot { class: EntryClass::Exclusive, session: 7, number: 3 };
         let entries: Vec<EntryRef> =
             (1..40).map(|order| EntryRef { attempt: ids.next(), slot, order }).collect();
         for successors in [0, 1, MAX_SUCCESSORS] {

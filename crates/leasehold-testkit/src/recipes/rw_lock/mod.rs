@@ -4,7 +4,7 @@
 //!
 //! * Readers share the lock and writers are exclusive, across many nodes.
 //! * Grants follow FIFO order, so writers are not starved. `try_read` and `try_write` neither
-//!   overtake nor wait.
+//!   overtake nor wait. Concurrent calls of `try_read` all succeed.
 //! * A release wakes only the granted waiters. Readers do not wait for each other, and a cancelled
 //!   waiter blocks no later waiter.
 //! * A downgrade keeps the hold, even if the reply is lost, and fails for a lost hold. An upgrade
@@ -30,6 +30,7 @@ table! {
     sharing::first_come_first_served [8]
     sharing::a_stream_of_readers_does_not_starve_a_writer [37]
     sharing::tries_neither_overtake_nor_wait [7]
+    sharing::concurrent_tries_to_read_all_succeed
     sharing::a_release_wakes_only_the_granted_waiters [36]
     sharing::readers_do_not_wait_for_each_other [36]
     sharing::a_cancelled_waiter_does_not_block_later_waiters [36]

@@ -274,3 +274,14 @@ pub(super) async fn a_cancelled_waiter_does_not_block_later_waiters(fixture: Fix
     release_when_granted("the last writer is granted", last).await;
     fixture.wait_until_empty().await;
 }
+
+pub(super) async fn concurrent_tries_to_read_all_succeed(fixture: Fixture) {
+    let nodes = [fixture.node().await, fixture.node().await, fixture.node().await, fixture.node().await];
+    let mut tries = JoinSet::new();
+    for node in nodes.iter().cycle().take(40) {
+        let lock = node.rw_lock("one");
+        tries.spawn(async move { lock.try_read().await.expect("answered").expect("there is no writer") });
+    }
+    drop(soon("all tries answer", tries.join_all()).await);
+    fixture.wait_until_empty().await;
+}

@@ -4,7 +4,7 @@
 //!
 //! * The limit is reached but never exceeded, also with weighted permits.
 //! * Grants follow FIFO order, so large requests are not starved. `try_acquire` neither overtakes
-//!   nor deadlocks.
+//!   nor deadlocks. Concurrent tries get all free permits.
 //! * The number of wake-ups is proportional to the number of grants.
 //! * A release can grant several waiters in order, through grant announcements. A missing
 //!   announcement only delays the next grant.
@@ -20,6 +20,7 @@ mod limits;
 mod loss;
 mod order;
 mod sharing;
+mod tries;
 mod wakeups;
 
 use cancel::{cancelled_while_waiting, dropped_at_every_poll, nothing_is_left_behind, timeout_while_waiting};
@@ -38,6 +39,7 @@ use order::{
 use sharing::{
     mixed_limits_keep_the_smallest, the_limit_is_reached_and_never_exceeded, weighted_permits_keep_the_limit,
 };
+use tries::concurrent_tries_get_exactly_the_free_permits;
 use wakeups::{
     a_cancelled_waiter_does_not_block_later_waiters, a_dead_predecessor_only_delays_the_grant,
     a_frozen_predecessor_only_delays_the_grant, a_release_wakes_two_at_most,
@@ -53,6 +55,7 @@ table! {
     a_large_request_is_not_overtaken [49]
     small_requests_do_not_starve_a_large_one [49]
     tries_neither_overtake_nor_wait [7, 43]
+    concurrent_tries_get_exactly_the_free_permits
     a_release_wakes_two_at_most
     new_waiters_wake_only_the_first_waiter
     one_release_grants_several_waiters_in_order

@@ -109,25 +109,11 @@ pub(super) async fn tries_neither_overtake_nor_wait(service: Arc<dyn TestService
             let semaphore = node.semaphore(&name, 4);
             spawn(async move { semaphore.try_acquire_many(2).await })
         });
-        let (mut permits, mut undecided) = (Vec::new(), 0);
+        let mut permits = Vec::new();
         for tried in tries.collect::<Vec<_>>() {
-            match soon("a try answers", tried).await.expect("no panic") {
-                Ok(permit) => permits.extend(permit),
-                // The queue changed so often that the service could not decide in time.
-                Err(error) => {
-                    assert!(error.is_retryable(), "{error}");
-                    undecided += 1;
-                }
-            }
+            permits.extend(soon("a try answers", tried).await.expect("no panic").expect("answered"));
         }
-        assert!(permits.len() <= 2, "the limit is not exceeded");
-        // If a backend places an entry and then withdraws it, two calls may briefly block each
-        // other.
-        while permits.len() < 2 {
-            assert!(undecided < 100, "free permits are never granted");
-            undecided += 1;
-            permits.extend(nodes[0].semaphore(&name, 4).try_acquire_many(2).await.expect("answered"));
-        }
+        assert_eq!(permits.len(), 2, "the limit is reached and not exceeded");
         // Compare only the count, because a pending grant announcement may rename a key.
         let before = fixture.list_keys().await.len();
         for node in &nodes {

@@ -1,0 +1,125 @@
+//! The classes of entry keys, which let concurrent tries succeed together.
+//!
+//! A try lists the queue, and then creates its entry on a condition. If the condition demanded an
+//! unchanged queue, only one of many concurrent tries would succeed per round. etcd cannot count
+//! keys in a condition, but it can compare the revisions of all keys in a range. So the key of an
+//! entry starts with its class, and the condition tolerates new keys in a range of classes.
+//!
+//! # Implementation
+//!
+//! The listing admits the try. The queue still admits it if [`conditions`] hold:
+//!
+//! 1. No key outside the tolerated range was added or changed. Deletions only make room.
+//! 2. No entry asks for more than its class allows. The engine changes a mode only to downgrade or
+//!    to announce a grant.
+//! 3. A reader tolerates any number of new readers.
+//! 4. A request for permits tolerates new requests with the same limit, up to a weight. Let `n`
+//!    such requests fit beside the listed entries and the try. Each revision adds at most one entry
+//!    to a queue. So it is enough that no key in the range is more than `n` revisions newer than
+//!    the listing.
+//!
+//! Other writes use up revisions too, which only causes another round. A failed try writes nothing,
+//! so it never makes another try fail.
+
+use std::fmt;
+
+use etcd_client::{Compare, CompareOp};
+use leasehold_core::{Contenders, Mode};
+
+use crate::queue::keys::{self, Layout};
+
+/// The most that an entry asks for. The text form is the start of the entry's key name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum EntryClass {
+    Exclusive,
+    Shared,
+    /// At most `2^weight` permits. The rounding keeps the number of different keys small.
+    Permits {
+        limit: u32,
+        weight: u32,
+    },
+}
+
+impl EntryClass {
+    pub(crate) fn of(mode: Mode) -> Self {
+        match mode {
+            Mode::Exclusive => Self::Exclusive,
+            Mode::Shared => Self::Shared,
+            Mode::Permits { count, limit, .. } => Self::Permits { limit, weight: weight_of(count) },
+        }
+    }
+
+    /// Splits a key name into its class and the rest. Also accepts forms that are not canonical.
+    pub(crate) fn split(name: &str) -> Option<(Self, &str)> {
+        if let Some(rest) = name.strip_prefix("s-") {
+            return Some((Self::Shared, rest));
+        }
+        let Some(permits) = name.strip_prefix('p') else { return Some((Self::Exclusive, name)) };
+        let (class, rest) = permits.split_once('-')?;
+        let (limit, weight) = class.split_once('w')?;
+        Some((Self::Permits { limit: limit.parse().ok()?, weight: weight.parse().ok()? }, rest))
+    }
+}
+
+impl fmt::Display for EntryClass {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Exclusive => Ok(()),
+            Self::Shared => f.write_str("s-"),
+            // With two digits, the keys of a limit are sorted by weight.
+            Self::Permits { limit, weight } => write!(f, "p{limit}w{weight:02}-"),
+        }
+    }
+}
+
+fn weight_of(count: u32) -> u32 {
+    u64::from(count).next_power_of_two().ilog2()
+}
+
+/// Returns the condition that no key of the queue was added or changed after `revision`.
+pub(crate) fn unchanged_since(layout: &Layout, revision: i64) -> Compare {
+    range_unchanged(layout.prefix(), &keys::prefix_end(layout.prefix()), revision)
+}
+
+fn range_unchanged(from: &str, to: &str, revision: i64) -> Compare {
+    Compare::mod_revision(from, CompareOp::Less, revision.saturating_add(1)).with_range(to)
+}
+
+/// Returns conditions under which the queue still admits `mode`. It had `listed` at `revision`.
+///
+/// The entries after the position `rivals_after` show which weights to expect. Old entries are left
+/// out, because a single large holder would leave no room for small requests.
+pub(crate) fn conditions(
+    layout: &Layout,
+    mode: Mode,
+    (listed, revision): (&Contenders, i64),
+    rivals_after: u64,
+) -> Vec<Compare> {
+    let prefix = layout.prefix();
+    let (from, to, room) = match mode {
+        Mode::Shared if !layout.is_foreign() => (format!("{prefix}s-"), format!("{prefix}s."), None),
+        Mode::Permits { count, limit, .. } if !layout.is_foreign() => {
+            let (mut taken, mut smallest_limit, mut weight) = (u64::from(count), limit, weight_of(count));
+            for other in listed.iter() {
+                let Mode::Permits { count, limit: other_limit, .. } = other.mode else { continue };
+                (taken, smallest_limit) = (taken + u64::from(count), smallest_limit.min(other_limit));
+                if other.position > rivals_after && other_limit == limit {
+                    weight = weight.max(weight_of(count));
+                }
+            }
+            let start_of = |weight| format!("{prefix}{}", EntryClass::Permits { limit, weight });
+            let room = u64::from(smallest_limit).saturating_sub(taken) >> weight;
+            (start_of(0), start_of(weight + 1), Some(room))
+        }
+        _ => return vec![unchanged_since(layout, revision)],
+    };
+    let mut conditions = vec![
+        range_unchanged(prefix, &from, revision),
+        range_unchanged(&to, &keys::prefix_end(prefix), revision),
+    ];
+    conditions.extend(room.map(|room| {
+        Compare::create_revision(from, CompareOp::Less, revision.saturating_add_unsigned(room + 1))
+            .with_range(to)
+    }));
+    conditions
+}
