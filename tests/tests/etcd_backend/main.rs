@@ -13,3 +13,4 @@ mod overload;
 mod restores;
 mod silent_endpoint;
 mod tries;
+mod watches;
