@@ -49,9 +49,10 @@ pub use client::coordinator::{Coordinator, ShutdownError};
 pub use client::foreign_path::ForeignPath;
 pub use client::guard::{Guard, SharedGuard};
 pub use contract::backend::{
-    Capabilities, EnqueueOutcome, EnqueueStatus, Entry, HeldEntry, LockBackend, MAX_SESSION_TIME, NewEntry,
-    OwnEntry, Queue, RegisterWrite, RegisterWriteOutcome, Session, SessionOptions, UpdateEntry,
-    UpdateEntryOutcome, VersionedValue, VisitContenders, WatchTarget, WithdrawOutcome, random_id,
+    Capabilities, EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation, HeldEntry, LockBackend,
+    MAX_SESSION_TIME, NewEntry, OwnEntry, Queue, RegisterWrite, RegisterWriteOutcome, Session,
+    SessionOptions, UpdateEntry, UpdateEntryOutcome, VersionedValue, VisitContenders, WatchTarget,
+    WithdrawOutcome, random_id,
 };
 pub use contract::backend_error::{BackendError, BackendErrorKind, Idempotency};
 pub use contract::client_layout::{ClientLayout, ForeignQueueLayout, ParseClientLayoutError};

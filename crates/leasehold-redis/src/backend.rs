@@ -48,7 +48,7 @@ pub struct RedisBackend {
 
 impl RedisBackend {
     /// Creates a backend without connecting. Each session opens its own connection, and a second
-    /// connection while it has waiters.
+    /// connection while it has waiters. [`RedisConfig::replicas`] adds another connection.
     ///
     /// # Errors
     /// [`InvalidConfig`](BackendErrorKind::InvalidConfig) if an endpoint is malformed or missing, a
@@ -119,7 +119,11 @@ impl LockBackend for RedisBackend {
         let asked = SystemTime::now();
         let reports = self.inspect(limit).await?;
         let answered = SystemTime::now();
-        Ok(reports.iter().map(|report| diagnostics::server_report(report, asked, answered)).collect())
+        let replicas = self.dialer.config().required_replicas();
+        Ok(reports
+            .iter()
+            .map(|report| diagnostics::server_report(report, replicas, asked, answered))
+            .collect())
     }
 
     async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {

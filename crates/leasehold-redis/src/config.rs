@@ -36,6 +36,7 @@ pub struct RedisConfig {
     database: u32,
     user: Option<User>,
     accept_eviction: bool,
+    replicas: u32,
     address_map: BTreeMap<String, String>,
     #[cfg(feature = "tls")]
     tls: Option<Tls>,
@@ -93,6 +94,7 @@ impl RedisConfig {
             database: 0,
             user: None,
             accept_eviction: false,
+            replicas: 0,
             address_map: BTreeMap::new(),
             #[cfg(feature = "tls")]
             tls: None,
@@ -172,6 +174,15 @@ impl RedisConfig {
         self
     }
 
+    /// Reports a grant or a register write only when `count` Redis replicas have it. Defaults to 0.
+    ///
+    /// See [what this option closes](crate#waiting-for-redis-replicas). The user needs `+wait`,
+    /// which is part of `+@connection` since Redis 7.
+    pub fn replicas(mut self, count: u32) -> Self {
+        self.replicas = count;
+        self
+    }
+
     /// Returns the description of the service for error messages.
     pub(crate) fn endpoint(&self) -> String {
         match &self.servers {
@@ -200,6 +211,10 @@ impl RedisConfig {
 
     pub(crate) fn accepts_eviction(&self) -> bool {
         self.accept_eviction
+    }
+
+    pub(crate) fn required_replicas(&self) -> u32 {
+        self.replicas
     }
 
     /// Returns the address to use for an advertised address.
@@ -253,6 +268,7 @@ impl fmt::Debug for RedisConfig {
             .field("database", &self.database)
             .field("user", &self.user)
             .field("accept_eviction", &self.accept_eviction)
+            .field("replicas", &self.replicas)
             .field("address_map", &self.address_map);
         #[cfg(feature = "tls")]
         shown.field("tls", &self.tls);

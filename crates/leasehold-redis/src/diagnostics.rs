@@ -9,6 +9,7 @@ use crate::server_settings::ServerSettings;
 /// Builds a server's report. `sent_at` and `received_at` are local times of the request.
 pub(crate) fn server_report(
     report: &ServerSettings,
+    required_replicas: u32,
     sent_at: SystemTime,
     received_at: SystemTime,
 ) -> ServerReport {
@@ -44,7 +45,18 @@ pub(crate) fn server_report(
         let what = format!("a machine crash loses the latest acknowledged writes (appendfsync {how})");
         find(Severity::Note, &what, "set appendfsync always, which costs a disk write each time");
     }
-    if report.replicas == 0 && report.primary && !report.cluster {
+    if report.primary && report.replicas < required_replicas {
+        let what = format!(
+            "replicas={required_replicas}, but the server has {}: it grants no lock and confirms no write",
+            report.replicas
+        );
+        // In a cluster, another primary may serve the namespace.
+        let severity = if report.cluster { Severity::Warning } else { Severity::Problem };
+        find(severity, &what, "bring its replicas back, or lower the option");
+    } else if report.replicas > 0 && required_replicas == 0 {
+        let what = "locks are granted before a replica has them, so a failover can give a lock two holders";
+        find(Severity::Warning, what, "add replicas=1 to the URL");
+    } else if report.replicas == 0 && report.primary && !report.cluster {
         find(
             Severity::Note,
             "the server has no replica: no lock can be acquired while it is down",
@@ -68,7 +80,7 @@ mod tests {
     #[test]
     fn clock_skew_is_reported_only_beyond_the_round_trip() {
         let at = |millis| SystemTime::UNIX_EPOCH + Duration::from_millis(millis);
-        let clock = |info: &str| server_report(&report(info), at(1_000), at(1_500)).clock_skew;
+        let clock = |info: &str| server_report(&report(info), 0, at(1_000), at(1_500)).clock_skew;
         assert_eq!(clock(""), None);
         assert_eq!(clock("server_time_usec:1200000\r\n"), Some(ClockSkew::InSync));
         assert_eq!(clock("server_time_usec:1000000\r\n"), Some(ClockSkew::InSync));
@@ -78,20 +90,25 @@ mod tests {
 
     #[test]
     fn valkey_is_named_with_its_version() {
-        let version =
-            |info: &str| server_report(&report(info), SystemTime::UNIX_EPOCH, SystemTime::UNIX_EPOCH).version;
+        let version = |info: &str| {
+            server_report(&report(info), 0, SystemTime::UNIX_EPOCH, SystemTime::UNIX_EPOCH).version
+        };
         assert_eq!(version("").unwrap(), "7.0.15");
         assert_eq!(version("valkey_version:9.1.2\r\n").unwrap(), "7.0.15 (Valkey 9.1.2)");
     }
 
     #[test]
     fn missing_persistence_and_replicas_are_reported() {
-        let worst = |info: &str| {
-            let diagnosis = server_report(&report(info), SystemTime::UNIX_EPOCH, SystemTime::UNIX_EPOCH);
+        let worst = |info: &str, replicas| {
+            let diagnosis =
+                server_report(&report(info), replicas, SystemTime::UNIX_EPOCH, SystemTime::UNIX_EPOCH);
             diagnosis.findings.iter().map(|finding| finding.severity).max()
         };
-        assert_eq!(worst("aof_enabled:0\r\n"), Some(Severity::Warning));
-        assert_eq!(worst("aof_enabled:1\r\n"), Some(Severity::Note), "it has no replica");
-        assert_eq!(worst("aof_enabled:1\r\nconnected_slaves:1\r\n"), None);
+        assert_eq!(worst("aof_enabled:0\r\n", 0), Some(Severity::Warning));
+        assert_eq!(worst("aof_enabled:1\r\n", 0), Some(Severity::Note), "it has no replica");
+        let replicated = "aof_enabled:1\r\nconnected_slaves:1\r\n";
+        assert_eq!(worst(replicated, 0), Some(Severity::Warning), "grants do not wait for the replica");
+        assert_eq!(worst(replicated, 1), None);
+        assert_eq!(worst(replicated, 2), Some(Severity::Problem));
     }
 }

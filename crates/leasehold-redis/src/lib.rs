@@ -10,7 +10,8 @@
 //!   entries, sessions and sequence numbers. A server can also lose this data in a crash, unless it
 //!   syncs its append-only file on every write. In the worst case, tokens do not increase. A single
 //!   server with `appendonly yes` and `appendfsync always` loses nothing in a crash. With Redis
-//!   replicas, `min-replicas-to-write` reduces the risk but does not remove it.
+//!   replicas, the option [`replicas`](#waiting-for-redis-replicas) and `min-replicas-to-write`
+//!   reduce the risk but do not remove it.
 //! * **A clock jump.** Redis expires keys by the server's wall clock. A forward jump by a TTL ends
 //!   every session at once, up to a TTL before the holder's own deadline
 //!   ([details](#a-clock-that-is-set)). Slew the server's clock and never step it (see `makestep`
@@ -79,6 +80,44 @@
 //!   decision stored only in a register (a job ran *once*, a latch opened) can be made again. A
 //!   wait for a change from a lost version ends with the next write.
 //!
+//! # Waiting for Redis replicas
+//!
+//! With [`RedisConfig::replicas`] (`replicas=N` in the URL), a grant and a register write are
+//! reported only when N Redis replicas have them. This holds for every recipe and for single-key
+//! locks. Give all clients of a namespace the same option.
+//!
+//! **What this closes.** A failover to one of these replicas keeps the entry, its session and its
+//! token, and keeps the register's value. A primary that is cut off from its replicas grants
+//! nothing.
+//!
+//! **What stays open:**
+//!
+//! * A replica that has not confirmed can be promoted. Sentinels and clusters prefer the replica
+//!   with the most data, but that replica may be down too. Only N equal to the number of replicas
+//!   excludes this case.
+//! * Renewals do not wait. If the replicas are cut off during a hold, the session expires there
+//!   while the primary still renews it. A failover then gives the lock a second holder, with a
+//!   greater token. `min-replicas-to-write` with a small `min-replicas-max-lag` shortens this
+//!   overlap to about the lag, but ends all holds when the replicas are down.
+//! * Releases, downgrades and new values of entries, such as a proclamation, do not wait. A lost
+//!   release or downgrade admits no second holder. A lost downgrade ends the hold.
+//! * A server that restarts without its data, clock jumps, and eviction.
+//!
+//! **With too few replicas**, holders keep their locks and can release them. Sessions still open.
+//!
+//! | Operation | Result |
+//! |---|---|
+//! | `lock` | Keeps its place in the queue, and waits. |
+//! | `try_lock`, `try_lock_for` | `Unavailable` after the timeout, if the lock is free. No entry stays. |
+//! | A register write | `Indeterminate`: the primary has the value, and a failover may lose it. |
+//! | A read of such a value | `Unavailable` until the replicas have the value. Other reads succeed. |
+//!
+//! A failover leaves one replica fewer until the old primary returns. So run N + 1 replicas.
+//!
+//! The replicas must confirm within half the request timeout. Each grant and each write costs two
+//! more round trips, and one round trip from the primary to its replicas. Concurrent operations
+//! share a `WAIT` on a separate connection, so renewals are never delayed.
+//!
 //! # In a cluster
 //!
 //! [`RedisConfig::cluster`] takes some nodes of a cluster. All keys of a namespace share a slot, so
@@ -116,7 +155,8 @@
 //! * `…:index` (sorted set): `<kind>/<name>/<order>/<attempt>`, and each session's items as
 //!   `!<session>/…`.
 //! * `…:seq` (string): the newest sequence number. Never expires.
-//! * `…:register:<kind>/<name>` (hash): a register's version and value. Never expires.
+//! * `…:register:<kind>/<name>` (hash): a register's version and value. Never expires. The field
+//!   `unconfirmed` marks a version that the Redis replicas have not confirmed yet.
 //! * `…:register:!format`: the register for the [format version](leasehold_core::check_format).
 //!
 //! `sessions`, `entries` and `index` expire soon after the last session, so an unused lock leaves

@@ -9,8 +9,8 @@ use crate::config::RedisConfig;
 
 /// The Redis URL schemes.
 ///
-/// * `redis://USER:PASSWORD@HOST:PORT/DATABASE/NAMESPACE?accept_eviction=false` names a single
-///   primary.
+/// * `redis://USER:PASSWORD@HOST:PORT/DATABASE/NAMESPACE?accept_eviction=false&replicas=0` names a
+///   single primary.
 /// * `redis+sentinel://` and `redis+cluster://` take several hosts.
 /// * With the feature `tls`, each scheme has a `rediss` variant.
 ///
@@ -51,6 +51,8 @@ pub(crate) fn config(url: &mut ServiceUrl) -> Result<RedisConfig, BackendError> 
     };
     let config = config.database(url.take_number().unwrap_or(0));
     let accept_eviction = url.take_flag("accept_eviction")?.unwrap_or(false);
+    let replicas = url.take_option("replicas").map_or(Ok(0), |count| count.parse());
+    let replicas = replicas.map_err(|_| invalid("the URL's option replicas must be a number, such as 1"))?;
     let config = match (url.user(), url.password()) {
         (Some(user), password) => config.user(user, password.cloned().unwrap_or_default()),
         (None, Some(password)) => config.password(password.clone()),
@@ -62,7 +64,7 @@ pub(crate) fn config(url: &mut ServiceUrl) -> Result<RedisConfig, BackendError> 
     } else {
         config
     };
-    Ok(config.accept_eviction(accept_eviction))
+    Ok(config.accept_eviction(accept_eviction).replicas(replicas))
 }
 
 fn sentinel(url: &mut ServiceUrl) -> Result<RedisConfig, BackendError> {

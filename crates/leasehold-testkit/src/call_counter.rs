@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use async_trait::async_trait;
 use leasehold_core::{
-    AttemptId, BackendError, Contenders, EnqueueOutcome, EnqueueStatus, Entry, KeyPath, NewEntry, Queue,
-    Session, UpdateEntry, UpdateEntryOutcome, VisitContenders, WatchTarget, WithdrawOutcome,
+    AttemptId, BackendError, Contenders, EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation, KeyPath,
+    NewEntry, Queue, Session, UpdateEntry, UpdateEntryOutcome, VisitContenders, WatchTarget, WithdrawOutcome,
 };
 
 use crate::hooks::BackendHooks;
@@ -157,5 +157,9 @@ impl Queue for CountingQueue {
 
     async fn reload(&self) {
         self.inner.reload().await;
+    }
+
+    fn confirm_grant(&self, attempt: AttemptId) -> Option<GrantConfirmation<'_>> {
+        self.inner.confirm_grant(attempt)
     }
 }

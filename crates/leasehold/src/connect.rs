@@ -25,6 +25,8 @@ use crate::connector::Connector;
 /// * All services: `ttl=15s`, `connect_timeout=5s`, `request_timeout=5s`, `epoch=0`.
 /// * ZooKeeper: `tick=2s`, the ensemble's `tickTime`.
 /// * Redis: `accept_eviction=false`. Set `true` to accept a server that may evict lock keys.
+/// * Redis: `replicas=0`. With `replicas=N`, a grant or a register write is reported only when N
+///   Redis replicas have it.
 ///
 /// # Users, passwords and certificates
 ///

@@ -28,6 +28,12 @@ pub(crate) async fn server_with(args: &[&str]) -> RedisServer {
     RedisServer::start(options).await
 }
 
+pub(crate) async fn replica_of(primary: &RedisServer) -> RedisServer {
+    let endpoint = primary.endpoint();
+    let (host, port) = endpoint.split_once(':').unwrap();
+    server_with(&["--replicaof", host, port, "--repl-diskless-sync-delay", "0"]).await
+}
+
 pub(crate) fn options(ttl: Duration) -> SessionOptions {
     session_options(ttl, Duration::from_secs(2))
 }

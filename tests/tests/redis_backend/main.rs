@@ -15,5 +15,6 @@ mod leftovers;
 mod operators;
 mod predecessor;
 mod quorum_lock;
+mod replicas;
 mod sentinel;
 mod tls;

@@ -42,6 +42,7 @@
 //! - **Administration:** `queues` and `entries`. A release request is an `update_entry` of the
 //!   holder's entry. A forced release also flags the entry, and then calls `withdraw`.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -352,6 +353,8 @@ pub enum RegisterWriteOutcome {
 /// 8. Dropping an operation's future leaves at most a request with an unknown outcome.
 /// 9. `entry` and `entries` ask the service. After `reload` returns, no other read or wait uses a
 ///    state that the session cached before the call. None of them needs a working watch.
+/// 10. If a failover can lose acknowledged writes, `confirm_grant` may make each grant wait until
+///     it is safe from a failover.
 ///
 /// # Errors
 /// The general kinds listed for [`Session`], unless stated otherwise.
@@ -424,7 +427,20 @@ pub trait Queue: Send + Sync + 'static {
     /// May wait until the service answers. If the future is dropped after its first poll, the
     /// reload continues. A failure is reported to the next read or wait.
     async fn reload(&self);
+
+    /// Returns a request that must succeed before the engine reports the grant of `attempt`, or
+    /// `None` if grants need no confirmation. A wrapper of a queue must forward this method.
+    ///
+    /// The request asks the service for the attempt's entry and all entries ahead, with their
+    /// orders as positions. It returns when enough servers have this state. The engine then applies
+    /// the rule again. After a transient error the entry stays, and the engine asks again.
+    fn confirm_grant(&self, _attempt: AttemptId) -> Option<GrantConfirmation<'_>> {
+        None
+    }
 }
+
+/// The request of [`Queue::confirm_grant`].
+pub type GrantConfirmation<'a> = Pin<Box<dyn Future<Output = Result<Contenders, BackendError>> + Send + 'a>>;
 
 /// A callback that reads the contenders. It runs under a backend lock, so it must never wait and
 /// must return quickly.

@@ -31,7 +31,9 @@
 //! 5. **The task watches its own entry only after a second**, which saves a watch for short waits.
 //!    This is safe, because every read of the queue first checks that the entry exists.
 //! 6. **A grant has three conditions**, checked in this order:
-//!    - The rule grants the entry, in a state of the queue that contains the entry.
+//!    - The rule grants the entry, in a state of the queue that contains the entry. If the backend
+//!      [confirms grants](crate::Queue::confirm_grant), the rule also grants it in the confirmed
+//!      state.
 //!    - The session is alive and its local deadline has not passed.
 //!    - The caller is still waiting. Otherwise the [`Grant`] is dropped with the reply channel,
 //!      which withdraws the entry.
@@ -158,6 +160,8 @@ enum AcquirePhase {
     Enqueuing,
     /// Contenders are ahead in the queue. A timeout returns `None`.
     Waiting,
+    /// The rule has granted the entry, and the backend confirms the grant. A timeout is an error.
+    Confirming,
 }
 
 struct Acquisition {
@@ -370,10 +374,17 @@ impl Acquisition {
         let may_warn = cfg!(feature = "tracing") && !matches!(own.mode, Mode::Permits { .. });
         let mut unchecked_since = may_warn.then_some(caller.since);
         loop {
-            let decision = match contenders.take() {
+            let mut decision = match contenders.take() {
                 Some(contenders) => Ok(rule.decide(&contenders, own.attempt)),
                 None => self.unless_stopped(own, caller, pin!(own.evaluate(rule))).await?,
             };
+            if let Ok(granted @ Decision::Granted { .. }) = &decision
+                && let Some(confirmation) = own.queue.confirm_grant(own.attempt)
+            {
+                caller.phase = AcquirePhase::Confirming;
+                let confirmed = pin!(own.evaluate_confirmed(rule, granted.clone(), confirmation));
+                decision = self.unless_stopped(own, caller, confirmed).await?;
+            }
             let target = match decision {
                 // Check the deadline last, so an expired session never gets a grant.
                 Ok(Decision::Granted { announce }) if own.live.liveness().is_alive() => return Ok(announce),
@@ -489,6 +500,9 @@ impl Acquisition {
             AbortReason::TimedOut if caller.phase == AcquirePhase::Waiting => Ok(None),
             AbortReason::TimedOut => Err(match last_error.or_else(|| self.engine.connection_error()) {
                 Some(error) => self.backend_error(error),
+                None if caller.phase == AcquirePhase::Confirming => {
+                    self.error(ErrorKind::Unavailable, "the replicas did not confirm the grant in time")
+                }
                 None => self.error(ErrorKind::Unavailable, "the service did not answer in time"),
             }),
         });

@@ -27,7 +27,9 @@ use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::contract::backend::{EnqueueStatus, Entry, Queue, WatchTarget, WithdrawOutcome};
+use crate::contract::backend::{
+    EnqueueStatus, Entry, GrantConfirmation, Queue, WatchTarget, WithdrawOutcome,
+};
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::contenders::{AttemptId, Contenders, Mode};
 use crate::contract::holder_info::HolderInfo;
@@ -139,6 +141,32 @@ impl QueueEntry {
             }
             decision => Ok(decision),
         }
+    }
+
+    /// Applies the rule to the state that the backend confirms. Returns `granted` if the rule still
+    /// grants the entry.
+    pub(crate) async fn evaluate_confirmed(
+        &self,
+        rule: &dyn GrantRule,
+        granted: Decision,
+        confirmation: GrantConfirmation<'_>,
+    ) -> Result<Decision, BackendError> {
+        let decision = {
+            let contenders = confirmation.await?;
+            match contenders.get(self.attempt) {
+                Some(own) if own.mode == self.mode && own.position == self.order => {
+                    rule.decide(&contenders, self.attempt)
+                }
+                _ => Decision::NotQueued,
+            }
+        };
+        if let Decision::Granted { .. } = decision {
+            // The announcement may depend on entries behind, which are not confirmed.
+            return Ok(granted);
+        }
+        // The cache is from before a failover.
+        self.queue.reload().await;
+        Ok(decision)
     }
 
     /// Waits until the waiter's entry is removed or changes mode. Starts watching at `watch_from`.

@@ -11,6 +11,8 @@
 //!    wrong cluster node. Requests in flight keep using it.
 //! 3. Discarding compares generations, so a late failure does not affect a newer connection.
 //! 4. The `current` lock is never held across an await.
+//! 5. A [wait connection](replication) belongs to a generation. It is opened on demand, to the same
+//!    server. A failed request on either connection discards both.
 //!
 //! For requests:
 //!
@@ -23,6 +25,7 @@
 pub(crate) mod address;
 pub(crate) mod dialer;
 mod read_after_write;
+pub(crate) mod replication;
 pub(crate) mod subscriber;
 pub(crate) mod topology;
 
@@ -35,9 +38,10 @@ use leasehold_core::{BackendError, BackendErrorKind, Backoff, Namespace, renewal
 use redis::aio::PubSub;
 use redis::{Cmd, FromRedisValue, RedisError, Script, Value};
 use tokio::sync::{Mutex, watch};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use self::dialer::{Dialer, OpenClient};
+use self::replication::{Receipt, WaitConnection};
 use self::topology::Topology;
 use crate::error::{ErrorClass, Idempotency, backend_error, corrupt};
 use crate::server_settings::ServerSettings;
@@ -60,6 +64,18 @@ struct ServerConnection {
     generation: u64,
     endpoint: Arc<str>,
     opened: Arc<OpenClient>,
+    wait_connection: Arc<Mutex<Option<Arc<WaitConnection>>>>,
+}
+
+/// A command, and the way to send it.
+struct Request<'a> {
+    what: &'a str,
+    effect: Idempotency,
+    command: &'a Cmd,
+    /// The script to load if the server does not know it.
+    script: Option<&'a Script>,
+    /// `true` to use the wait connection.
+    is_confirmed: bool,
 }
 
 pub(crate) struct Connection {
@@ -77,8 +93,10 @@ pub(crate) struct Connection {
 
 #[derive(Default)]
 struct RequestProgress {
-    /// The generation of the connection on which a reply is pending.
-    sent: Option<u64>,
+    /// The generation of the connection from whose server a reply is pending.
+    generation: Option<u64>,
+    /// `true` if the request itself was sent.
+    is_sent: bool,
     /// The last refusal of the request.
     refusal: Option<BackendError>,
 }
@@ -132,12 +150,37 @@ impl Connection {
 
     /// Runs a script like [`Connection::run`], within `limit`.
     pub(crate) async fn run_within(&self, limit: Duration, call: &Call<'_>) -> Result<Reply, BackendError> {
-        let Call { what, effect, script, keys, args } = call;
+        self.run_script(limit, call, false).await.map(|(reply, _)| reply)
+    }
+
+    /// Runs a script whose writes the caller can await at the Redis replicas, all within `limit`.
+    pub(crate) async fn run_with_receipt(
+        &self,
+        limit: Duration,
+        call: &Call<'_>,
+    ) -> Result<(Reply, Receipt), BackendError> {
+        let deadline = Instant::now() + limit;
+        let (reply, connection) = self.run_script(limit, call, self.needs_replicas()).await?;
+        Ok((reply, Receipt { connection, deadline }))
+    }
+
+    /// Returns `true` if Redis replicas must confirm grants and writes.
+    pub(crate) fn needs_replicas(&self) -> bool {
+        self.dialer.config().required_replicas() > 0
+    }
+
+    async fn run_script(
+        &self,
+        limit: Duration,
+        call: &Call<'_>,
+        is_confirmed: bool,
+    ) -> Result<(Reply, Option<Arc<WaitConnection>>), BackendError> {
+        let &Call { what, effect, script, keys, args } = call;
         let words = keys.iter().map(|key| key.len()).chain(args.iter().map(|arg| arg.len()));
         let mut command = Cmd::with_capacity(keys.len() + args.len() + 3, words.sum::<usize>() + 64);
-        command.arg("EVALSHA").arg(script.get_hash()).arg(keys.len()).arg(*keys).arg(*args);
-        let replied = self.exchange(limit, what, *effect, &command, Some(script)).await;
-        match replied {
+        command.arg("EVALSHA").arg(script.get_hash()).arg(keys.len()).arg(keys).arg(args);
+        let request = Request { what, effect, command: &command, script: Some(script), is_confirmed };
+        match self.exchange(limit, &request).await {
             Err(error) if error.kind() == BackendErrorKind::Corrupt => {
                 Err(self.diagnose_key_types(error, keys).await)
             }
@@ -162,10 +205,8 @@ impl Connection {
 
     pub(crate) async fn server_settings(&self) -> Result<ServerSettings, BackendError> {
         const WHAT: &str = "opening of a session";
-        let limit = self.request_timeout;
         let endpoint = self.get_or_connect(WHAT).await?.endpoint;
-        let info: String =
-            self.exchange(limit, WHAT, Idempotency::ReadOnly, &redis::cmd("INFO"), None).await?;
+        let info: String = self.read(WHAT, &redis::cmd("INFO")).await?;
         if info.lines().any(|line| line.trim() == "redis_mode:sentinel") {
             let kind = BackendErrorKind::InvalidConfig;
             let message = format!("{WHAT}: Redis at {endpoint} is a sentinel");
@@ -175,8 +216,7 @@ impl Connection {
         let mut get = redis::cmd("CONFIG");
         get.arg("GET").arg("appendfsync");
         // Many services forbid `CONFIG`. The value is only used for reports.
-        let reply: Result<Vec<String>, _> =
-            self.exchange(limit, WHAT, Idempotency::ReadOnly, &get, None).await;
+        let reply: Result<Vec<String>, _> = self.read(WHAT, &get).await;
         let append_fsync = reply.ok().and_then(|reply| reply.into_iter().nth(1));
         ServerSettings::parse(&endpoint, &info, append_fsync).ok_or_else(|| corrupt(WHAT))
     }
@@ -184,7 +224,12 @@ impl Connection {
     /// Rejects a server that cannot give the session's guarantees.
     pub(crate) async fn check_server(&self) -> Result<(), BackendError> {
         let settings = self.server_settings().await?;
-        settings.check(self.topology.is_cluster(), self.dialer.config().accepts_eviction())
+        settings.check(self.topology.is_cluster(), self.dialer.config().accepts_eviction())?;
+        if self.needs_replicas() {
+            const WHAT: &str = "opening of a session";
+            self.wait_connection(WHAT, &self.get_or_connect(WHAT).await?).await?;
+        }
+        Ok(())
     }
 
     /// Reads some fields of a hash.
@@ -196,7 +241,7 @@ impl Connection {
     ) -> Result<Vec<Option<Vec<u8>>>, BackendError> {
         let mut command = redis::cmd("HMGET");
         command.arg(key).arg(fields);
-        match self.exchange(self.request_timeout, what, Idempotency::ReadOnly, &command, None).await {
+        match self.read(what, &command).await {
             Err(error) if error.kind() == BackendErrorKind::Corrupt => {
                 Err(self.diagnose_key_types(error, &[key]).await)
             }
@@ -214,23 +259,35 @@ impl Connection {
         Ok((subscriber, endpoint))
     }
 
+    /// Sends a command that changes nothing.
+    async fn read<T: FromRedisValue>(&self, what: &str, command: &Cmd) -> Result<T, BackendError> {
+        let request =
+            Request { what, effect: Idempotency::ReadOnly, command, script: None, is_confirmed: false };
+        self.exchange(self.request_timeout, &request).await.map(|(reply, _)| reply)
+    }
+
+    /// Returns the reply, and the wait connection if the request used it.
     async fn exchange<T: FromRedisValue>(
         &self,
         limit: Duration,
-        what: &str,
-        effect: Idempotency,
-        command: &Cmd,
-        script: Option<&Script>,
-    ) -> Result<T, BackendError> {
+        request: &Request<'_>,
+    ) -> Result<(T, Option<Arc<WaitConnection>>), BackendError> {
+        let &Request { what, effect, command, script, is_confirmed } = request;
         let progress = SyncMutex::new(RequestProgress::default());
         let at = || progress.lock();
         let exchange = async {
             let mut backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(200));
             loop {
                 let server = self.get_or_connect(what).await?;
-                at().sent = Some(server.generation);
-                let error = match request(&server, command, script).await {
-                    Ok(value) => return redis::from_redis_value(value).map_err(|_| corrupt(what)),
+                at().generation = Some(server.generation);
+                let waiting =
+                    if is_confirmed { Some(self.wait_connection(what, &server).await?) } else { None };
+                let client = waiting.as_ref().map_or(&server.opened, |waiting| &waiting.opened);
+                at().is_sent = true;
+                let error = match send(client, command, script).await {
+                    Ok(value) => {
+                        return Ok((redis::from_redis_value(value).map_err(|_| corrupt(what))?, waiting));
+                    }
                     Err(error) => error,
                 };
                 let class = ErrorClass::of(&error);
@@ -244,7 +301,7 @@ impl Connection {
                 if !matches!(class, ErrorClass::WrongServer | ErrorClass::SlotMigrating) {
                     return Err(error);
                 }
-                *at() = RequestProgress { sent: None, refusal: Some(error) };
+                *at() = RequestProgress { refusal: Some(error), ..RequestProgress::default() };
                 sleep(backoff.next_delay()).await;
             }
         };
@@ -253,10 +310,11 @@ impl Connection {
         }
         let progress = progress.into_inner();
         Err(match progress {
-            RequestProgress { sent: Some(generation), .. } => {
+            RequestProgress { generation: Some(generation), is_sent, .. } => {
                 self.discard(generation);
                 let message = format!("{what}: Redis at {} did not answer within {limit:?}", self.name);
-                BackendError::new(effect.no_response_kind(), message)
+                let kind = if is_sent { effect.no_response_kind() } else { BackendErrorKind::Unavailable };
+                BackendError::new(kind, message)
             }
             RequestProgress { refusal: Some(refusal), .. } => refusal,
             RequestProgress { .. } => self.not_connected_error(what),
@@ -278,10 +336,35 @@ impl Connection {
             generation: *connect_count,
             endpoint: endpoint.into(),
             opened: Arc::new(opened),
+            wait_connection: Arc::default(),
         };
         *self.current.lock() = Some(server.clone());
         self.newest.send_replace((server.generation, Some(server.endpoint.clone())));
         Ok(server)
+    }
+
+    /// Returns the server's wait connection, and opens it if needed. The caller sets the timeout.
+    async fn wait_connection(
+        &self,
+        what: &str,
+        server: &ServerConnection,
+    ) -> Result<Arc<WaitConnection>, BackendError> {
+        let mut current = server.wait_connection.lock().await;
+        if let Some(current) = current.as_ref().filter(|current| current.try_reuse()) {
+            return Ok(current.clone());
+        }
+        let opened = self.dialer.open(what, &server.endpoint).await;
+        // The server may be gone without closing the main connection. If it only refuses new
+        // connections, the session needs the main connection for its renewals.
+        if opened.is_err()
+            && server.opened.request(&redis::cmd("PING")).await.is_err_and(|error| error.is_io_error())
+        {
+            self.discard(server.generation);
+        }
+        let replicas = self.dialer.config().required_replicas();
+        let opened =
+            WaitConnection::new(opened?, server.endpoint.clone(), replicas, self.request_timeout).await?;
+        Ok(current.insert(Arc::new(opened)).clone())
     }
 
     /// Connects to the current primary.
@@ -343,15 +426,7 @@ impl Connection {
         for key in keys {
             let mut command = redis::cmd("TYPE");
             command.arg(key);
-            let reply: Result<String, _> = self
-                .exchange(
-                    self.request_timeout,
-                    "check of a key's type",
-                    Idempotency::ReadOnly,
-                    &command,
-                    None,
-                )
-                .await;
+            let reply: Result<String, _> = self.read("check of a key's type", &command).await;
             match reply {
                 Ok(kind) if kind != "none" && kind != expected_key_type(key) => {
                     odd.push(format!("{key} is a {kind}"))
@@ -380,12 +455,7 @@ fn expected_key_type(key: &str) -> &'static str {
 }
 
 /// Sends a command. If the server does not know the script, loads the script and resends.
-async fn request(
-    server: &ServerConnection,
-    command: &Cmd,
-    script: Option<&Script>,
-) -> Result<Value, RedisError> {
-    let client = &server.opened;
+async fn send(client: &OpenClient, command: &Cmd, script: Option<&Script>) -> Result<Value, RedisError> {
     match (client.request(command).await, script) {
         (Err(error), Some(script)) if ErrorClass::of(&error) == ErrorClass::UnknownScript => {
             // If loading fails, the script has not run.

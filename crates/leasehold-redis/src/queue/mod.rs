@@ -9,8 +9,9 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use futures::future::join_all;
 use leasehold_core::{
-    AttemptId, BackendError, BackendErrorKind, Contenders, EnqueueOutcome, EnqueueStatus, Entry, KeyPath,
-    NewEntry, Queue, UpdateEntry, UpdateEntryOutcome, VisitContenders, WatchTarget, WithdrawOutcome,
+    AttemptId, BackendError, BackendErrorKind, Contenders, EnqueueOutcome, EnqueueStatus, Entry,
+    GrantConfirmation, KeyPath, NewEntry, Queue, UpdateEntry, UpdateEntryOutcome, VisitContenders,
+    WatchTarget, WithdrawOutcome,
 };
 use redis::Script;
 use tokio::time::timeout;
@@ -95,7 +96,7 @@ impl RedisQueue {
     }
 }
 
-fn flag(flag: bool) -> &'static [u8] {
+pub(crate) fn flag(flag: bool) -> &'static [u8] {
     if flag { b"1" } else { b"0" }
 }
 
@@ -254,5 +255,23 @@ impl Queue for RedisQueue {
         let tasks: Vec<_> =
             scopes.into_iter().filter_map(|scope| self.replicas.find(&self.path, scope)).collect();
         join_all(tasks.iter().map(|task| task.reload())).await;
+    }
+
+    /// Reads the queue again, because the cache may come from a primary that has been replaced.
+    fn confirm_grant(&self, attempt: AttemptId) -> Option<GrantConfirmation<'_>> {
+        const WHAT: &str = "confirmation of the grant";
+        if !self.context.connection.needs_replicas() {
+            return None;
+        }
+        Some(Box::pin(async move {
+            let (keys, text) = (self.context.keyspace.script_keys(), attempt.to_string());
+            let (script, args) =
+                (&scripts::CONFIRM_GRANT, self.context.args(&[self.name.as_bytes(), text.as_bytes()]));
+            let call = Call { what: WHAT, effect: Idempotency::ReadOnly, script, keys: &keys, args: &args };
+            let (reply, receipt) = self.context.run_with_receipt(&call).await?;
+            let rows = codec::parse_listing(&reply).ok_or_else(|| corrupt(WHAT))?;
+            receipt.wait(WHAT, BackendErrorKind::Unavailable).await?;
+            Ok(codec::contenders(&rows))
+        }))
     }
 }

@@ -37,5 +37,8 @@ scripts! {
     OWN_ENTRIES = "prelude", "own_entries";
     QUEUES = "prelude", "expiry", "queues";
     WRITE = "prelude", "write";
+    READ = "prelude", "touch", "read";
+    MARK_CONFIRMED = "mark_confirmed";
+    CONFIRM_GRANT = "prelude", "touch", "confirm_grant";
     VERSION = "prelude", "version";
 }

@@ -1,7 +1,8 @@
 -- Writes a register. KEYS: the session's, the register. ARGV: id, register, value, expected version
--- or '', and optionally the queue, attempt, order and mode (without the hint) of a required entry.
-local name, value, if_version, queue, attempt = ARGV[2], ARGV[3], ARGV[4], ARGV[5], ARGV[6]
-local order, mode = ARGV[7], ARGV[8]
+-- or '', '1' if Redis replicas must confirm, and optionally the queue, attempt, order and mode
+-- (without the hint) of a required entry.
+local name, value, if_version, unconfirmed = ARGV[2], ARGV[3], ARGV[4], ARGV[5] == '1'
+local queue, attempt, order, mode = ARGV[6], ARGV[7], ARGV[8], ARGV[9]
 local register = KEYS[6]
 local ended = over()
 if ended then
@@ -22,4 +23,7 @@ end
 version = advance()
 redis.call('PUBLISH', start .. ':register:' .. name, version)
 redis.call('HSET', register, 'version', version, 'value', value)
+if unconfirmed then
+    redis.call('HSET', register, 'unconfirmed', version)
+end
 return { 'written', version }

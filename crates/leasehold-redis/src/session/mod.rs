@@ -38,6 +38,7 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use self::expiry_sweep::sweep;
+use crate::connection::replication::Receipt;
 use crate::connection::subscriber::RedisSubscriber;
 use crate::connection::{Call, Connection, Reply};
 use crate::error::{Idempotency, corrupt};
@@ -66,7 +67,17 @@ impl SessionContext {
 
     /// Runs a script. Ends the liveness if the service no longer knows the session.
     pub(crate) async fn run(&self, call: &Call<'_>) -> Result<Reply, BackendError> {
-        let reply = self.connection.run(call).await?;
+        self.check_alive(call, self.connection.run(call).await?)
+    }
+
+    /// Runs a script like [`SessionContext::run`], and returns a receipt for its writes.
+    pub(crate) async fn run_with_receipt(&self, call: &Call<'_>) -> Result<(Reply, Receipt), BackendError> {
+        let (reply, receipt) =
+            self.connection.run_with_receipt(self.connection.request_timeout(), call).await?;
+        Ok((self.check_alive(call, reply)?, receipt))
+    }
+
+    fn check_alive(&self, call: &Call<'_>, reply: Reply) -> Result<Reply, BackendError> {
         if is_session_lost(&reply) {
             self.liveness.end(LossReason::SessionEnded);
             return Err(BackendError::session_ended(call.what));

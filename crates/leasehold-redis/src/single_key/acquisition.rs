@@ -148,7 +148,8 @@ impl Acquisition {
         };
         let limit = limit.min(keys.connection.request_timeout());
         let first = (limit / 4).max(MIN_REQUEST_TIMEOUT).min(limit);
-        if first == limit || !keys.connection.is_connected() {
+        // A wait connection may be blocked for longer, and is replaced when idle.
+        if first == limit || !keys.connection.is_connected() || keys.connection.needs_replicas() {
             return acquire_once(owner, limit).await;
         }
         let again = owner.for_retry()?;

@@ -108,7 +108,8 @@ impl SingleKeyLock {
     /// # Errors
     /// As [`SingleKeyLock::lock`], and [`ErrorKind::Unavailable`] or [`ErrorKind::Indeterminate`]
     /// if the server did not reply within the request timeout. The key is then cleaned up as after
-    /// a cancellation.
+    /// a cancellation. [`ErrorKind::Unavailable`] also if too few [Redis
+    /// replicas](crate::RedisConfig::replicas) confirm the key.
     ///
     /// # Cancel safety
     /// As [`SingleKeyLock::lock`].

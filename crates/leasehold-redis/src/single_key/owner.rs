@@ -15,6 +15,7 @@ static EXTEND: LazyLock<Script> = LazyLock::new(|| Script::new(include_str!("scr
 pub(super) static REMOVE: LazyLock<Script> =
     LazyLock::new(|| Script::new(include_str!("scripts/remove.lua")));
 
+#[derive(Clone)]
 pub(super) struct KeyOwner {
     connection: Arc<Connection>,
     key: Arc<str>,
@@ -57,12 +58,28 @@ impl KeyOwner {
         self.ttl
     }
 
-    /// Sets the key unless another holder has it.
+    /// Sets the key unless another holder has it. Removes the key again if too few Redis replicas
+    /// confirm it.
     pub(super) async fn acquire(&self, limit: Duration) -> Result<AcquireReply, BackendError> {
         const WHAT: &str = "creation of the key";
-        let reply = self.run(WHAT, Idempotency::AtMostOnce, &ACQUIRE, limit).await?;
+        let ttl = self.ttl.as_millis().to_string();
+        let args = &[self.token.as_bytes(), ttl.as_bytes(), self.previous_token.as_bytes()];
+        let call =
+            Call { what: WHAT, effect: Idempotency::AtMostOnce, script: &ACQUIRE, keys: &[&self.key], args };
+        let (reply, receipt) = self.connection.run_with_receipt(limit, &call).await?;
         match reply.as_slice() {
-            [word] if word == b"taken" => Ok(AcquireReply::Acquired),
+            [word] if word == b"taken" => match receipt.wait(WHAT, BackendErrorKind::Unavailable).await {
+                Ok(()) => Ok(AcquireReply::Acquired),
+                Err(error) => {
+                    // The caller's next attempt should not find this key.
+                    let removal = tokio::spawn({
+                        let owner = self.clone();
+                        async move { owner.remove().await }
+                    });
+                    let _ = timeout_at(receipt.deadline, removal).await;
+                    Err(error)
+                }
+            },
             // A key that has expired just now has no type any more.
             [word, kind, remaining] if word == b"busy" && matches!(kind.as_slice(), b"string" | b"none") => {
                 Ok(AcquireReply::Busy(parse_expiry(remaining).ok_or_else(|| corrupt(WHAT))?))
@@ -113,23 +130,10 @@ impl KeyOwner {
 
     async fn remove_once(&self) -> Result<bool, BackendError> {
         const WHAT: &str = "removal of the key";
-        parse_done(
-            WHAT,
-            &self.run(WHAT, Idempotency::AtMostOnce, &REMOVE, self.connection.request_timeout()).await?,
-        )
-    }
-
-    async fn run(
-        &self,
-        what: &'static str,
-        effect: Idempotency,
-        script: &Script,
-        limit: Duration,
-    ) -> Result<Reply, BackendError> {
-        let ttl = self.ttl.as_millis().to_string();
-        let (keys, args) =
-            ([&*self.key], [self.token.as_bytes(), ttl.as_bytes(), self.previous_token.as_bytes()]);
-        self.connection.run_within(limit, &Call { what, effect, script, keys: &keys, args: &args }).await
+        let args = &[self.token.as_bytes()];
+        let call =
+            Call { what: WHAT, effect: Idempotency::AtMostOnce, script: &REMOVE, keys: &[&self.key], args };
+        parse_done(WHAT, &self.connection.run(&call).await?)
     }
 }
 

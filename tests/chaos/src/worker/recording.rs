@@ -13,8 +13,8 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use leasehold_core::sync::Mutex;
 use leasehold_core::{
-    AttemptId, BackendError, EnqueueOutcome, EnqueueStatus, Entry, KeyPath, NewEntry, Queue, Session,
-    UpdateEntry, UpdateEntryOutcome, VisitContenders, WatchTarget, WithdrawOutcome,
+    AttemptId, BackendError, EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation, KeyPath, NewEntry,
+    Queue, Session, UpdateEntry, UpdateEntryOutcome, VisitContenders, WatchTarget, WithdrawOutcome,
 };
 use leasehold_history::{EventKind, Recorder};
 use leasehold_testkit::hooks::BackendHooks;
@@ -135,5 +135,9 @@ impl Queue for RecordingQueue {
 
     async fn reload(&self) {
         self.inner.reload().await;
+    }
+
+    fn confirm_grant(&self, attempt: AttemptId) -> Option<GrantConfirmation<'_>> {
+        self.inner.confirm_grant(attempt)
     }
 }

@@ -20,8 +20,9 @@ use super::beliefs::{Awaited, Beliefs, SeenEntry};
 use super::period;
 use super::refused_logins::RefusedLogins;
 use crate::contract::backend::{
-    EnqueueOutcome, EnqueueStatus, Entry, NewEntry, OwnEntry, Queue, RegisterWrite, RegisterWriteOutcome,
-    Session, UpdateEntry, UpdateEntryOutcome, VersionedValue, VisitContenders, WatchTarget, WithdrawOutcome,
+    EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation, NewEntry, OwnEntry, Queue, RegisterWrite,
+    RegisterWriteOutcome, Session, UpdateEntry, UpdateEntryOutcome, VersionedValue, VisitContenders,
+    WatchTarget, WithdrawOutcome,
 };
 use crate::contract::backend_error::BackendError;
 use crate::contract::contenders::AttemptId;
@@ -206,5 +207,9 @@ impl Queue for ReconciledQueue {
 
     async fn reload(&self) {
         self.inner.reload().await;
+    }
+
+    fn confirm_grant(&self, attempt: AttemptId) -> Option<GrantConfirmation<'_>> {
+        self.inner.confirm_grant(attempt)
     }
 }

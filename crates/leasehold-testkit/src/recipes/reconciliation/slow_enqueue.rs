@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use leasehold_core::{
-    AttemptId, BackendError, EnqueueOutcome, EnqueueStatus, Entry, KeyPath, NewEntry, Queue, Session,
-    UpdateEntry, UpdateEntryOutcome, VisitContenders, WatchTarget, WithdrawOutcome,
+    AttemptId, BackendError, EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation, KeyPath, NewEntry,
+    Queue, Session, UpdateEntry, UpdateEntryOutcome, VisitContenders, WatchTarget, WithdrawOutcome,
 };
 use tokio_util::sync::CancellationToken;
 
@@ -71,5 +71,9 @@ impl Queue for SlowQueue {
 
     async fn reload(&self) {
         self.inner.reload().await;
+    }
+
+    fn confirm_grant(&self, attempt: AttemptId) -> Option<GrantConfirmation<'_>> {
+        self.inner.confirm_grant(attempt)
     }
 }

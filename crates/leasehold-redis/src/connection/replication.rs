@@ -1,0 +1,146 @@
+//! Waiting for Redis replicas, for [`RedisConfig::replicas`](crate::RedisConfig::replicas).
+//!
+//! # Implementation
+//!
+//! 1. `WAIT` counts the Redis replicas that have the last write *of its own connection*. Redis
+//!    replicates in order, so they also have all earlier writes of all clients.
+//! 2. So a script whose result needs confirmation runs on the [`WaitConnection`], and writes. Its
+//!    [`Receipt`] waits on the same socket, and so at the same server. A script that only reads
+//!    repeats a write (`touch.lua`).
+//! 3. `WAIT` blocks its connection. Renewals and releases use the main connection, so they never
+//!    wait.
+//! 4. The `WAIT` requests are numbered *rounds*, and only one round is in flight. A receipt notes
+//!    the newest round after its script's reply, and accepts the result of any later round. So any
+//!    number of concurrent receipts wait for at most two rounds.
+//! 5. A round lasts at most half the request timeout, so a script behind it still has time.
+//! 6. A round is a shared future. If all its receipts are dropped, the next receipt completes it.
+//!    The `round` lock is never held across an await.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::{BoxFuture, Shared, ready};
+use leasehold_core::sync::Mutex;
+use leasehold_core::{BackendError, BackendErrorKind};
+use redis::Cmd;
+use tokio::time::{Instant, timeout_at};
+
+use super::dialer::OpenClient;
+use crate::error::{Idempotency, backend_error, corrupt};
+
+const WHAT: &str = "wait for replicas";
+
+/// An unused connection is replaced after this time, because a firewall may have dropped it.
+const MAX_IDLE_TIME: Duration = Duration::from_secs(60);
+
+/// A second connection to the primary, for scripts that wait for Redis replicas.
+pub(crate) struct WaitConnection {
+    pub(super) opened: Arc<OpenClient>,
+    endpoint: Arc<str>,
+    replicas: u32,
+    round_timeout: Duration,
+    round: Mutex<Round>,
+    used_at: Mutex<Instant>,
+}
+
+#[derive(Clone)]
+struct Round {
+    number: u64,
+    /// The number of Redis replicas that have confirmed.
+    confirmed: Shared<BoxFuture<'static, Result<u32, Arc<BackendError>>>>,
+}
+
+/// The means to wait until the Redis replicas have a script's writes.
+pub(crate) struct Receipt {
+    /// `None` if no Redis replicas are required.
+    pub(super) connection: Option<Arc<WaitConnection>>,
+    /// The end of the script's timeout.
+    pub(crate) deadline: Instant,
+}
+
+impl WaitConnection {
+    /// Checks that the server allows `WAIT`, so that a refusal comes before any write.
+    pub(super) async fn new(
+        opened: OpenClient,
+        endpoint: Arc<str>,
+        replicas: u32,
+        request_timeout: Duration,
+    ) -> Result<Self, BackendError> {
+        wait(&opened, &endpoint, 0, Duration::ZERO).await?;
+        Ok(Self {
+            opened: Arc::new(opened),
+            endpoint,
+            replicas,
+            round_timeout: request_timeout / 2,
+            round: Mutex::new(Round { number: 0, confirmed: ready(Ok(0)).boxed().shared() }),
+            used_at: Mutex::new(Instant::now()),
+        })
+    }
+
+    /// Records a use. Returns `false` if the connection must be replaced instead.
+    pub(super) fn try_reuse(&self) -> bool {
+        let mut used_at = self.used_at.lock();
+        let has_failed = matches!(self.round.lock().confirmed.peek(), Some(Err(_)));
+        if has_failed || self.opened.is_closed() || used_at.elapsed() > MAX_IDLE_TIME {
+            return false;
+        }
+        *used_at = Instant::now();
+        true
+    }
+
+    /// Returns the result of a round that starts after this call.
+    async fn next_round(&self) -> Result<u32, Arc<BackendError>> {
+        let earlier = self.round.lock().clone();
+        let _ = earlier.confirmed.await;
+        let confirmed = {
+            let mut round = self.round.lock();
+            if round.number == earlier.number {
+                let (opened, endpoint) = (self.opened.clone(), self.endpoint.clone());
+                let (replicas, limit) = (self.replicas, self.round_timeout);
+                let request =
+                    async move { wait(&opened, &endpoint, replicas, limit).await.map_err(Arc::new) };
+                *round = Round { number: earlier.number + 1, confirmed: request.boxed().shared() };
+            }
+            round.confirmed.clone()
+        };
+        confirmed.await
+    }
+}
+
+impl Receipt {
+    /// Waits until enough Redis replicas have the script's writes. Every failure has the given
+    /// `kind`, because the script has already run.
+    pub(crate) async fn wait(&self, what: &str, kind: BackendErrorKind) -> Result<(), BackendError> {
+        let Some(connection) = &self.connection else { return Ok(()) };
+        let WaitConnection { endpoint, replicas, .. } = &**connection;
+        match timeout_at(self.deadline, connection.next_round()).await {
+            Ok(Ok(confirmed)) if confirmed >= *replicas => Ok(()),
+            Ok(Err(error)) => Err(BackendError::new(kind, format!("{what}: {error}")).with_source(error)),
+            Ok(Ok(_)) | Err(_) => {
+                let message = format!("{what}: Redis at {endpoint}: too few replicas confirmed in time");
+                let remedy = format!("bring its replicas back, or lower the option replicas={replicas}");
+                Err(BackendError::new(kind, message).with_remedy(kind, &remedy))
+            }
+        }
+    }
+}
+
+/// Sends `WAIT`, and returns the number of Redis replicas that have confirmed within `limit`.
+async fn wait(
+    opened: &OpenClient,
+    endpoint: &str,
+    replicas: u32,
+    limit: Duration,
+) -> Result<u32, BackendError> {
+    let mut command = Cmd::new();
+    // Zero would mean no limit.
+    command.arg("WAIT").arg(replicas).arg(limit.as_millis().max(1).to_string());
+    let reply = opened.request(&command).await.map_err(|error| {
+        let remedy = "the option replicas needs the command WAIT: allow it (+wait), or remove the option";
+        backend_error(WHAT, endpoint, error, Idempotency::ReadOnly)
+            .with_remedy(BackendErrorKind::PermissionDenied, remedy)
+            .with_remedy(BackendErrorKind::Unsupported, remedy)
+    })?;
+    redis::from_redis_value(reply).map_err(|_| corrupt(WHAT))
+}
