@@ -14,6 +14,9 @@ pub(crate) use leasehold_core::Idempotency;
 use leasehold_core::{BackendError, BackendErrorKind};
 use redis::{ErrorKind, RedisError};
 
+/// A part of the message of Redis 6 to 8 and Valkey for a script that calls a disabled command.
+pub(crate) const UNKNOWN_IN_SCRIPT: &str = "command called from";
+
 /// The state of a request after an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ErrorClass {
@@ -97,7 +100,7 @@ impl ErrorClass {
         if detail.contains("cript attempted to ") {
             return ErrorClass::Unanswered;
         }
-        if detail.starts_with("unknown command") {
+        if detail.starts_with("unknown command") || detail.contains(UNKNOWN_IN_SCRIPT) {
             return ErrorClass::Refused(Kind::Unsupported);
         }
         if detail.starts_with("max number of clients") || detail.contains("SCRIPT KILL") {
@@ -158,15 +161,28 @@ pub(crate) fn backend_error(
     error: RedisError,
     effect: Idempotency,
 ) -> BackendError {
-    let (kind, detail) = (ErrorClass::of(&error).kind(effect), detail(&error));
+    described(what, endpoint, ErrorClass::of(&error).kind(effect), &detail(&error)).with_source(error)
+}
+
+/// Converts the server's refusal of `AUTH`.
+pub(crate) fn login_error(what: &str, endpoint: &str, refusal: &str) -> BackendError {
+    let refusal = without_arguments(refusal);
+    let (code, detail) = refusal.split_once(' ').unwrap_or((refusal, ""));
+    described(what, endpoint, ErrorClass::of_reply(code, detail).kind(Idempotency::ReadOnly), refusal)
+}
+
+fn described(what: &str, endpoint: &str, kind: BackendErrorKind, detail: &str) -> BackendError {
     let remedy = REMEDIES.iter().find(|(words, _)| detail.contains(words)).map_or("", |(_, remedy)| remedy);
-    BackendError::new(kind, format!("{what}: Redis at {endpoint}: {detail}"))
-        .with_remedy(kind, remedy)
-        .with_source(error)
+    BackendError::new(kind, format!("{what}: Redis at {endpoint}: {detail}")).with_remedy(kind, remedy)
+}
+
+/// Removes the arguments that the server quotes for an unknown command. They may be secret.
+fn without_arguments(message: &str) -> &str {
+    message.split(", with args beginning").next().unwrap_or(message)
 }
 
 /// Fragments of error messages, with their remedies.
-const REMEDIES: [(&str, &str); 9] = [
+const REMEDIES: [(&str, &str); 12] = [
     ("OOM", "raise the server's maxmemory, or remove data from it"),
     ("NOREPLICAS", "bring its replicas back, or see min-replicas-to-write"),
     ("max number of clients", "raise the server's maxclients, or close connections of other programs"),
@@ -174,10 +190,13 @@ const REMEDIES: [(&str, &str); 9] = [
     ("LOADING", "wait until it has loaded its data"),
     ("DENIED Redis is running in protected mode", "set a password for the server's default user"),
     ("MISCONF", "see the server's log: its disk may be full, or a fork may have failed"),
+    ("unknown command", "enable this command: see rename-command in the server's settings"),
     (
-        "unknown command 'EVAL",
-        "let this user run EVAL and EVALSHA, and see rename-command in the server's settings",
+        UNKNOWN_IN_SCRIPT,
+        "enable the commands that scripts need, such as TIME: see rename-command in the server's settings",
     ),
+    ("'info' command", "give this user +info, after any -@dangerous"),
+    ("holds no number", "delete this key, and raise the epoch of all clients"),
     // The `redis` crate reports this if the peer closes the connection.
     ("broken pipe", "see which program answers at this port"),
 ];
@@ -190,7 +209,7 @@ fn detail(error: &RedisError) -> String {
             if let Some((_, odd)) = detail.split_once("LEASEHOLD-CORRUPT ") {
                 return odd.split(" script: ").next().unwrap_or(odd).trim_end_matches('.').to_owned();
             }
-            let detail = detail.split(", with args beginning").next().unwrap_or(detail);
+            let detail = without_arguments(detail);
             format!("{code} {}", detail.split(" script: ").next().unwrap_or(detail).trim_end_matches('.'))
         }
         // The parser's message has several lines.
@@ -288,6 +307,12 @@ mod tests {
             ),
             (reply("CROSSSLOT Keys in request"), Kind::Unsupported, Kind::Unsupported, false),
             (reply("ERR unknown command 'EVALSHA'"), Kind::Unsupported, Kind::Unsupported, false),
+            (
+                reply("ERR Unknown Redis command called from script"),
+                Kind::Unsupported,
+                Kind::Unsupported,
+                false,
+            ),
             (reply("WRONGTYPE Operation against a key"), Kind::Corrupt, Kind::Corrupt, false),
             (
                 reply("ERR Error running script (call to f_1): @user_script:9: WRONGTYPE Operation"),

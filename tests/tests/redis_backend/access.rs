@@ -131,18 +131,25 @@ async fn missing_subscribe_permission_fails_the_wait() {
 }
 
 #[tokio::test]
-async fn servers_that_are_refused() {
-    let scriptless = server_with(&["--rename-command", "EVALSHA", ""]).await;
-    assert_eq!(kind(try_open(RedisConfig::new(scriptless.endpoint())).await), BackendErrorKind::Unsupported);
+async fn a_disabled_command_is_named_with_its_remedy() {
+    for command in ["TIME", "ZADD", "PUBLISH", "INFO", "SCRIPT", "EVALSHA", "AUTH"] {
+        let server = server_with(&["--rename-command", command, ""]).await;
+        let opened = try_open(RedisConfig::new(server.endpoint()).user("default", "hunter2")).await;
+        let error = assert_fails(opened, BackendErrorKind::Unsupported, command);
+        assert!(error.remedy().unwrap().contains("rename-command"), "{error}");
+        assert!(!format!("{error:?}").contains("hunter2"), "{error:?}");
+    }
+}
 
+#[tokio::test]
+async fn servers_that_are_refused() {
     // The default cluster bus port, the client port plus 10,000, may be out of range.
     let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port().to_string();
     let node = server_with(&["--cluster-enabled", "yes", "--cluster-port", &free]).await;
     assert_eq!(kind(try_open(RedisConfig::new(node.endpoint())).await), BackendErrorKind::Unsupported);
 
-    let primary = scriptless.endpoint();
-    let (host, port) = primary.split_once(':').unwrap();
-    let replica = server_with(&["--replicaof", host, port]).await;
+    let primary = server().await;
+    let replica = replica_of(&primary).await;
     let error = try_open(RedisConfig::new(replica.endpoint())).await.map(drop).unwrap_err();
     assert_eq!(error.kind(), BackendErrorKind::Unavailable, "a Redis replica may be promoted: {error:?}");
     assert!(error.to_string().contains("is a replica"), "{error}");

@@ -25,7 +25,7 @@ use crate::config::{RedisConfig, User};
 #[cfg(feature = "tls")]
 use crate::connection::address;
 use crate::connection::read_after_write::ReadAfterWrite;
-use crate::error::{ErrorClass, Idempotency, backend_error};
+use crate::error::{ErrorClass, Idempotency, backend_error, login_error};
 
 /// The time between the attempts at two addresses of a host, as recommended by RFC 8305.
 const CONNECT_ATTEMPT_DELAY: Duration = Duration::from_millis(250);
@@ -193,10 +193,7 @@ impl Dialer {
             auth.arg(name.as_slice()).arg(password);
             let answer = request_line(&mut *stream, &auth).await.map_err(failed)?;
             if let Some(refusal) = answer.strip_prefix('-') {
-                let refusal = refusal.trim_end();
-                let (code, detail) = refusal.split_once(' ').unwrap_or((refusal, ""));
-                let kind = ErrorClass::of_reply(code, detail).kind(Idempotency::ReadOnly);
-                return Err(BackendError::new(kind, format!("{what}: Redis at {endpoint}: {refusal}")));
+                return Err(login_error(what, endpoint, refusal.trim_end()));
             }
         }
         Ok(stream)

@@ -23,6 +23,7 @@
 //!    keys, and a key not yet migrated would look like an expired session.
 
 pub(crate) mod address;
+mod diagnosis;
 pub(crate) mod dialer;
 mod read_after_write;
 pub(crate) mod replication;
@@ -181,9 +182,7 @@ impl Connection {
         command.arg("EVALSHA").arg(script.get_hash()).arg(keys.len()).arg(keys).arg(args);
         let request = Request { what, effect, command: &command, script: Some(script), is_confirmed };
         match self.exchange(limit, &request).await {
-            Err(error) if error.kind() == BackendErrorKind::Corrupt => {
-                Err(self.diagnose_key_types(error, keys).await)
-            }
+            Err(error) => Err(self.diagnose(error, keys).await),
             replied => replied,
         }
     }
@@ -242,9 +241,7 @@ impl Connection {
         let mut command = redis::cmd("HMGET");
         command.arg(key).arg(fields);
         match self.read(what, &command).await {
-            Err(error) if error.kind() == BackendErrorKind::Corrupt => {
-                Err(self.diagnose_key_types(error, &[key]).await)
-            }
+            Err(error) => Err(self.diagnose(error, &[key]).await),
             read => read,
         }
     }
@@ -418,39 +415,6 @@ impl Connection {
             return error.with_remedy(BackendErrorKind::Unavailable, remedy);
         }
         error
-    }
-
-    /// Adds the names of keys with a wrong type to a `Corrupt` error.
-    async fn diagnose_key_types(&self, error: BackendError, keys: &[&str]) -> BackendError {
-        let mut odd = Vec::new();
-        for key in keys {
-            let mut command = redis::cmd("TYPE");
-            command.arg(key);
-            let reply: Result<String, _> = self.read("check of a key's type", &command).await;
-            match reply {
-                Ok(kind) if kind != "none" && kind != expected_key_type(key) => {
-                    odd.push(format!("{key} is a {kind}"))
-                }
-                Ok(_) => {}
-                Err(_) => return error,
-            }
-        }
-        odd.retain(|key| !error.message().contains(key));
-        let found = [&[error.message().to_owned()], &*odd].concat().join(", ");
-        let remedy = "another program has written there: remove its keys, or use another namespace";
-        BackendError::new(BackendErrorKind::Corrupt, found)
-            .with_remedy(BackendErrorKind::Corrupt, remedy)
-            .with_source(error)
-    }
-}
-
-fn expected_key_type(key: &str) -> &'static str {
-    // The database number may follow the namespace.
-    let name = key.split_once('}').and_then(|(_, rest)| rest.split_once(':')).map_or(key, |(_, name)| name);
-    match name.split(':').next().unwrap_or_default() {
-        "index" | "sessions" => "zset",
-        "entries" | "register" => "hash",
-        _ => "string",
     }
 }
 

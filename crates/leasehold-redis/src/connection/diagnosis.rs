@@ -1,0 +1,92 @@
+//! Further requests that find the cause of an error, where the server's message does not name it.
+
+use leasehold_core::{BackendError, BackendErrorKind};
+use redis::Value;
+
+use super::Connection;
+use crate::error::UNKNOWN_IN_SCRIPT;
+
+const WHAT: &str = "search for the cause of an error";
+
+/// The commands that the scripts call.
+const SCRIPT_COMMANDS: &str = "DEL EXISTS GET HDEL HEXISTS HGET HMGET HSET MGET PEXPIRE PTTL PUBLISH SET \
+    TIME TYPE ZADD ZLEXCOUNT ZRANGE ZRANGEBYLEX ZRANGEBYSCORE ZREM ZREVRANGEBYLEX ZSCORE";
+
+impl Connection {
+    /// Adds the cause to the error of a request for `keys`, if the server reveals the cause.
+    pub(super) async fn diagnose(&self, error: BackendError, keys: &[&str]) -> BackendError {
+        match error.kind() {
+            BackendErrorKind::Corrupt => self.name_foreign_keys(error, keys).await,
+            BackendErrorKind::Unsupported if error.message().contains(UNKNOWN_IN_SCRIPT) => {
+                self.name_missing_commands(error).await
+            }
+            _ => error,
+        }
+    }
+
+    async fn name_foreign_keys(&self, error: BackendError, keys: &[&str]) -> BackendError {
+        let mut foreign = Vec::new();
+        for key in keys {
+            match self.read::<String>(WHAT, redis::cmd("TYPE").arg(key)).await {
+                Ok(kind) if kind != "none" && kind != expected_key_type(key) => {
+                    foreign.push(format!("{key} is a {kind}"));
+                }
+                Ok(_) => {}
+                Err(_) => return error,
+            }
+        }
+        if foreign.is_empty() {
+            return error;
+        }
+        foreign.retain(|key| !error.message().contains(key));
+        let found = [&[error.message().to_owned()], &*foreign].concat().join(", ");
+        let remedy = "another program has written there: remove its keys, or use another namespace";
+        BackendError::new(BackendErrorKind::Corrupt, found)
+            .with_remedy(BackendErrorKind::Corrupt, remedy)
+            .with_source(error)
+    }
+
+    async fn name_missing_commands(&self, error: BackendError) -> BackendError {
+        let commands: Vec<&str> = SCRIPT_COMMANDS.split(' ').collect();
+        let known = self.read::<Vec<Value>>(WHAT, redis::cmd("COMMAND").arg("INFO").arg(&commands)).await;
+        let known = commands.into_iter().zip(known.unwrap_or_default());
+        let missing: Vec<&str> =
+            known.filter(|(_, info)| *info == Value::Nil).map(|(name, _)| name).collect();
+        if missing.is_empty() {
+            return error;
+        }
+        let remedy = format!("enable {}: see rename-command in the server's settings", missing.join(", "));
+        error.with_remedy(BackendErrorKind::Unsupported, &remedy)
+    }
+}
+
+fn expected_key_type(key: &str) -> &'static str {
+    // The database number may follow the namespace.
+    let name = key.split_once('}').and_then(|(_, rest)| rest.split_once(':')).map_or(key, |(_, name)| name);
+    match name.split(':').next().unwrap_or_default() {
+        "index" | "sessions" => "zset",
+        "entries" | "register" => "hash",
+        _ => "string",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn the_list_has_the_commands_of_all_scripts() {
+        let mut called = BTreeSet::new();
+        for folder in ["scripts", "single_key/scripts"] {
+            for file in fs::read_dir(format!("{}/src/{folder}", env!("CARGO_MANIFEST_DIR"))).unwrap() {
+                let text = fs::read_to_string(file.unwrap().path()).unwrap();
+                let calls = text.split("call('").skip(1);
+                called.extend(calls.map(|call| call.split('\'').next().unwrap().to_owned()));
+            }
+        }
+        assert_eq!(Vec::from_iter(called).join(" "), SCRIPT_COMMANDS);
+    }
+}
