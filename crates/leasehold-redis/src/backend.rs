@@ -77,15 +77,8 @@ impl RedisBackend {
     /// Dropping the future closes the connections.
     pub async fn inspect(&self, limit: Duration) -> Result<Vec<ServerSettings>, BackendError> {
         let limit = limit.min(MAX_SESSION_TIME);
-        let asking = async {
-            let topology = Topology::of(self.dialer.config(), &Namespace::default());
-            let primaries = topology.primaries(&self.dialer, "opening of a session", limit / 2).await?;
-            let reports = primaries.into_iter().map(async |endpoint| {
-                let (dialer, namespace) = (self.dialer.for_endpoint(endpoint), Namespace::default());
-                Connection::new(dialer, &namespace, limit, limit).server_settings().await
-            });
-            futures::future::try_join_all(reports).await
-        };
+        let topology = Topology::of(self.dialer.config(), &Namespace::default());
+        let asking = topology.inspect(&self.dialer, "opening of a session", limit);
         timeout(limit, asking).await.unwrap_or_else(|_| Err(self.timeout_error(limit)))
     }
 }

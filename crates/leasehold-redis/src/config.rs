@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use leasehold_core::endpoints::{Host, Resolver};
 use leasehold_core::{BackendError, BackendErrorKind, Secret};
 #[cfg(feature = "tls")]
 use leasehold_tls::Tls;
-
-use crate::connection::address;
 
 /// Endpoints, credentials and safety options for Redis.
 ///
@@ -38,6 +37,7 @@ pub struct RedisConfig {
     accept_eviction: bool,
     replicas: u32,
     address_map: BTreeMap<String, String>,
+    resolver: Resolver,
     #[cfg(feature = "tls")]
     tls: Option<Tls>,
 }
@@ -65,6 +65,9 @@ impl fmt::Debug for User {
 
 impl RedisConfig {
     /// Configures a single server, as `host:port` or `[address]:port` for IPv6.
+    ///
+    /// If the name has several addresses, sessions use the first that replies as a primary. The
+    /// addresses must not belong to independent primaries.
     pub fn new(endpoint: impl Into<String>) -> Self {
         Self::of(Servers::Single(endpoint.into()))
     }
@@ -72,7 +75,7 @@ impl RedisConfig {
     /// Configures the primary that `sentinels` (each `host:port`) monitor under the name `master`.
     ///
     /// Each new connection asks the sentinels for the primary's address, then checks the server's
-    /// role.
+    /// role. Each address of a name counts as a sentinel.
     pub fn sentinel(
         master: impl Into<String>,
         sentinels: impl IntoIterator<Item = impl Into<String>>,
@@ -96,6 +99,7 @@ impl RedisConfig {
             accept_eviction: false,
             replicas: 0,
             address_map: BTreeMap::new(),
+            resolver: Resolver::system(),
             #[cfg(feature = "tls")]
             tls: None,
         }
@@ -154,6 +158,12 @@ impl RedisConfig {
     /// Use this behind NAT, where clients cannot reach the addresses that the servers know.
     pub fn map_address(mut self, advertised: impl Into<String>, actual: impl Into<String>) -> Self {
         self.address_map.insert(advertised.into(), actual.into());
+        self
+    }
+
+    /// Sets the resolver of the host names, including the names that servers advertise.
+    pub fn resolver(mut self, resolver: Resolver) -> Self {
+        self.resolver = resolver;
         self
     }
 
@@ -217,14 +227,24 @@ impl RedisConfig {
         self.replicas
     }
 
-    /// Returns the address to use for an advertised address.
-    pub(crate) fn mapped_address<'a>(&'a self, advertised: &'a str) -> &'a str {
-        self.address_map.get(advertised).map_or(advertised, String::as_str)
+    pub(crate) fn host_resolver(&self) -> &Resolver {
+        &self.resolver
     }
 
-    /// Returns a copy that connects only to `endpoint`.
-    pub(crate) fn for_endpoint(&self, endpoint: String) -> Self {
-        Self { servers: Servers::Single(endpoint), ..self.clone() }
+    /// Parses the hosts of the primary, the sentinels or the cluster nodes.
+    pub(crate) fn hosts(&self) -> Result<Vec<Host>, BackendError> {
+        let (service, hosts) = match &self.servers {
+            Servers::Single(host) => ("Redis", std::slice::from_ref(host)),
+            Servers::Sentinel { sentinels, .. } => ("a sentinel", &sentinels[..]),
+            Servers::Cluster(nodes) => ("a node of Redis", &nodes[..]),
+        };
+        hosts.iter().map(|host| Host::parse(service, host)).collect()
+    }
+
+    /// Parses the pairs of an advertised and an actual host.
+    pub(crate) fn address_map(&self) -> Result<Vec<(Host, Host)>, BackendError> {
+        let parse = |host| Host::parse("Redis", host);
+        self.address_map.iter().map(|(advertised, actual)| Ok((parse(advertised)?, parse(actual)?))).collect()
     }
 
     /// Validates the configuration without connecting.
@@ -233,21 +253,13 @@ impl RedisConfig {
         if self.database > 0 && matches!(self.servers, Servers::Cluster(_)) {
             return invalid("a Redis cluster has the database 0 only");
         }
-        let (what, endpoints) = match &self.servers {
-            Servers::Single(endpoint) => ("Redis", std::slice::from_ref(endpoint)),
-            Servers::Sentinel { master, .. } if master.is_empty() => {
-                return invalid("the name by which sentinels watch the primary is empty");
-            }
-            Servers::Sentinel { sentinels, .. } => ("a sentinel", &sentinels[..]),
-            Servers::Cluster(nodes) => ("a node of Redis", &nodes[..]),
-        };
-        if endpoints.is_empty() {
+        if matches!(&self.servers, Servers::Sentinel { master, .. } if master.is_empty()) {
+            return invalid("the name by which sentinels watch the primary is empty");
+        }
+        if self.hosts()?.is_empty() {
             return invalid("there is no endpoint to ask where the primary is");
         }
-        endpoints.iter().try_for_each(|one| address::check(what, one))?;
-        for one in self.address_map.iter().flat_map(|(advertised, actual)| [advertised, actual]) {
-            address::check("Redis", one)?;
-        }
+        self.address_map()?;
         let sentinel_user = match &self.servers {
             Servers::Sentinel { user, .. } => user.as_ref(),
             _ => None,
@@ -269,7 +281,8 @@ impl fmt::Debug for RedisConfig {
             .field("user", &self.user)
             .field("accept_eviction", &self.accept_eviction)
             .field("replicas", &self.replicas)
-            .field("address_map", &self.address_map);
+            .field("address_map", &self.address_map)
+            .field("resolver", &self.resolver);
         #[cfg(feature = "tls")]
         shown.field("tls", &self.tls);
         shown.finish()

@@ -8,7 +8,7 @@
 //! This module does not retry. [`ErrorClass::breaks_connection`] decides whether a connection is
 //! reused.
 
-use std::io;
+use std::fmt::Display;
 
 pub(crate) use leasehold_core::Idempotency;
 use leasehold_core::{BackendError, BackendErrorKind};
@@ -125,15 +125,6 @@ impl ErrorClass {
         }
     }
 
-    /// Classifies an error while connecting.
-    pub(crate) fn of_dial(error: &io::Error) -> Self {
-        match error.kind() {
-            // The host name is invalid.
-            io::ErrorKind::InvalidInput => ErrorClass::Refused(BackendErrorKind::InvalidConfig),
-            _ => ErrorClass::NotSent,
-        }
-    }
-
     /// Returns `true` if the connection must not be used again.
     pub(crate) fn breaks_connection(self) -> bool {
         matches!(
@@ -157,7 +148,7 @@ impl ErrorClass {
 /// Converts the client error of the operation `what`.
 pub(crate) fn backend_error(
     what: &str,
-    endpoint: &str,
+    endpoint: impl Display,
     error: RedisError,
     effect: Idempotency,
 ) -> BackendError {
@@ -165,13 +156,13 @@ pub(crate) fn backend_error(
 }
 
 /// Converts the server's refusal of `AUTH`.
-pub(crate) fn login_error(what: &str, endpoint: &str, refusal: &str) -> BackendError {
+pub(crate) fn login_error(what: &str, endpoint: impl Display, refusal: &str) -> BackendError {
     let refusal = without_arguments(refusal);
     let (code, detail) = refusal.split_once(' ').unwrap_or((refusal, ""));
     described(what, endpoint, ErrorClass::of_reply(code, detail).kind(Idempotency::ReadOnly), refusal)
 }
 
-fn described(what: &str, endpoint: &str, kind: BackendErrorKind, detail: &str) -> BackendError {
+fn described(what: &str, endpoint: impl Display, kind: BackendErrorKind, detail: &str) -> BackendError {
     let remedy = REMEDIES.iter().find(|(words, _)| detail.contains(words)).map_or("", |(_, remedy)| remedy);
     BackendError::new(kind, format!("{what}: Redis at {endpoint}: {detail}")).with_remedy(kind, remedy)
 }
@@ -228,6 +219,8 @@ pub(crate) fn corrupt(what: &str) -> BackendError {
 
 #[cfg(test)]
 mod tests {
+    use std::io;
+
     use super::*;
     use BackendErrorKind as Kind;
 
@@ -351,13 +344,6 @@ mod tests {
             assert_eq!(class.kind(Idempotency::AtMostOnce), write, "write: {error:?}");
             assert_eq!(class.kind(Idempotency::ReadOnly), read, "read: {error:?}");
             assert_eq!(class.breaks_connection(), breaks, "{error:?}");
-        }
-    }
-
-    #[test]
-    fn connect_errors_are_classified_as_not_sent() {
-        for kind in [io::ErrorKind::ConnectionRefused, io::ErrorKind::TimedOut, io::ErrorKind::NotFound] {
-            assert_eq!(ErrorClass::of_dial(&kind.into()), ErrorClass::NotSent);
         }
     }
 

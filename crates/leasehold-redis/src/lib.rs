@@ -50,6 +50,16 @@
 //!
 //! Tokens increase in all these cases, because a new sequence number always exceeds the last.
 //!
+//! # Names with several addresses
+//!
+//! Each new connection resolves the names again. Every address of a name counts as a server:
+//!
+//! * With `redis://`, sessions use the first address that replies as a primary. So a name may cover
+//!   a primary and its Redis replicas, but never two independent primaries.
+//! * Every address of a sentinel or a cluster node has a vote. So one name can cover them all.
+//!
+//! All connections of a session go to the same address. TLS verifies the name.
+//!
 //! # Failovers
 //!
 //! [`RedisConfig::sentinel`] finds the primary through sentinels. Each new connection asks all

@@ -3,7 +3,11 @@
 use std::collections::HashMap;
 use std::time::{Duration, SystemTime};
 
+use leasehold_core::endpoints::Endpoint;
 use leasehold_core::{BackendError, BackendErrorKind};
+
+use crate::connection::dialer::OpenClient;
+use crate::error::{Idempotency, backend_error, corrupt};
 
 /// The oldest tested version. Older servers may replicate scripts instead of their effects.
 const MIN_VERSION: (u32, u32) = (6, 0);
@@ -49,6 +53,28 @@ impl ServerSettings {
     /// have an expiry, so the `volatile-*` policies evict them first.
     pub fn may_evict(&self) -> bool {
         self.max_memory > 0 && self.eviction_policy != "noeviction"
+    }
+
+    /// Asks a server for its settings. The caller sets the timeout.
+    pub(crate) async fn read(
+        what: &str,
+        endpoint: &Endpoint,
+        opened: &OpenClient,
+    ) -> Result<Self, BackendError> {
+        let info = opened.request(&redis::cmd("INFO")).await;
+        let info = info.map_err(|error| backend_error(what, endpoint, error, Idempotency::ReadOnly))?;
+        let info: String = redis::from_redis_value(info).map_err(|_| corrupt(what))?;
+        if info.lines().any(|line| line.trim() == "redis_mode:sentinel") {
+            let kind = BackendErrorKind::InvalidConfig;
+            let message = format!("{what}: Redis at {endpoint} is a sentinel");
+            let remedy = "name the primary that it watches: redis+sentinel://HOST:PORT/PRIMARY/NAMESPACE";
+            return Err(BackendError::new(kind, message).with_remedy(kind, remedy));
+        }
+        // Many services forbid `CONFIG`. The value is only used for reports.
+        let reply = opened.request(redis::cmd("CONFIG").arg("GET").arg("appendfsync")).await.ok();
+        let reply: Option<Vec<String>> = reply.and_then(|reply| redis::from_redis_value(reply).ok());
+        let append_fsync = reply.and_then(|reply| reply.into_iter().nth(1));
+        Self::parse(&endpoint.to_string(), &info, append_fsync).ok_or_else(|| corrupt(what))
     }
 
     /// Parses the replies to `INFO` and `CONFIG GET appendfsync`.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use leasehold_core::endpoints::Resolver;
 use leasehold_core::{
     AttemptIds, BackendError, Coordinator, FencingToken, LockBackend, MutexGuard, Queue, Session,
     SessionOptions,
@@ -32,6 +33,12 @@ pub(crate) async fn replica_of(primary: &RedisServer) -> RedisServer {
     let endpoint = primary.endpoint();
     let (host, port) = endpoint.split_once(':').unwrap();
     server_with(&["--replicaof", host, port, "--repl-diskless-sync-delay", "0"]).await
+}
+
+/// Returns a resolver that gives every name these addresses.
+pub(crate) fn resolving_to(addresses: impl IntoIterator<Item = String>) -> Resolver {
+    let addresses: Vec<_> = addresses.into_iter().map(|address| address.parse().unwrap()).collect();
+    Resolver::new(move |_| std::future::ready(Ok(addresses.clone())))
 }
 
 pub(crate) fn options(ttl: Duration) -> SessionOptions {

@@ -12,6 +12,7 @@ mod faults;
 mod fixture;
 mod late_replies;
 mod leftovers;
+mod names;
 mod operators;
 mod predecessor;
 mod quorum_lock;

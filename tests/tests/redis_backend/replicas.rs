@@ -6,6 +6,7 @@ use leasehold::redis::SingleKeyClient;
 use leasehold::{Coordinator, Error, ErrorKind};
 use leasehold_core::{BackendErrorKind, Severity};
 use leasehold_redis::RedisConfig;
+use leasehold_testkit::proxy::Proxy;
 use leasehold_testkit::servers::{RedisCluster, RedisSentinels, RedisServer, ServerOptions};
 use leasehold_tests::{spawn_lock, until, until_queued};
 
@@ -124,6 +125,29 @@ async fn a_waiter_outlasts_missing_replicas_and_keeps_its_place() {
     pair.heal().await;
     soon(first).await.unwrap().unwrap().release().await.unwrap();
     soon(second).await.unwrap().unwrap().release().await.unwrap();
+}
+
+/// The holder's session expires at a primary that is cut off, but lives on at the successor.
+#[tokio::test]
+async fn a_handoff_at_a_replaced_primary_is_no_grant() {
+    let pair = Pair::start().await;
+    let (route, holder) = (Proxy::start(&pair.primary.endpoint()).await, pair.connect(PATIENT).await);
+    let resolver = resolving_to([route.endpoint(), pair.replica.endpoint()]);
+    let config = RedisConfig::new("redis.test:6379").resolver(resolver).replicas(1);
+    let waiter = coordinator_over(config, LONG_TTL).await;
+    let _guard = holder.mutex("a").lock().await.unwrap();
+    let waiting = spawn_lock(waiter.mutex("a"));
+    until_queued(&holder.mutex("a"), 2).await;
+    holder.register("replicated").write("?").await.unwrap();
+    pair.replica.command(&["REPLICAOF", "NO", "ONE"]).await;
+    let _spare = replica_of(&pair.replica).await;
+    pair.primary.command(&["DEL", &key(&format!("session:{}", session_of(&holder).unwrap()))]).await;
+    until_queued(&waiter.mutex("a"), 1).await;
+    pair.until_blocked().await;
+    route.cut();
+    soon(waiter.mutex("b").lock()).await.unwrap().release().await.unwrap();
+    until_queued(&waiter.mutex("a"), 2).await;
+    assert!(!waiting.is_finished(), "the lock has two holders");
 }
 
 #[tokio::test]

@@ -225,7 +225,7 @@ async fn a_primary_that_is_cut_off_from_its_replicas_and_refuses_writes_is_left(
 }
 
 /// Starts a sentinel that replies to every request with the address `points_to`.
-async fn fake_sentinel(points_to: &str) -> String {
+pub(crate) async fn fake_sentinel(points_to: &str) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let endpoint = listener.local_addr().unwrap().to_string();
     let (host, port) = points_to.rsplit_once(':').unwrap();

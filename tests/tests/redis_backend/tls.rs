@@ -102,6 +102,57 @@ async fn server_requires_a_client_certificate() {
 }
 
 #[tokio::test]
+async fn the_name_is_verified_and_not_the_address() {
+    let authority = Authority::new("ours");
+    let named = tls_server(presenting(authority.sign_for(&["redis.test"]), &authority)).await;
+    let local = tls_server(presenting(authority.sign_for(&LOCAL_HOSTS), &authority)).await;
+    let config = |server: &RedisServer| {
+        let resolver = resolving_to([server.tls_endpoint()]);
+        RedisConfig::new("redis.test:6379").resolver(resolver).tls(trusts(&authority))
+    };
+    try_open(config(&named)).await.unwrap().close().await;
+    assert_fails(try_open(config(&local)).await, BackendErrorKind::Untrusted, "for another host");
+}
+
+#[tokio::test]
+async fn renewed_certificates_need_no_restart() {
+    let (old, new) = (Authority::new("old"), Authority::new("new"));
+    let server = tls_server(presenting(old.sign_for(&LOCAL_HOSTS), &old).require_client_certificate()).await;
+    let (ca, (certificate, key)) =
+        (authority_file(&server, &old), old.sign_client("app").write(server.dir(), "app"));
+    let tls = Tls::new().authorities_file(&ca).unwrap().identity_files(&certificate, &key).unwrap();
+    let node = coordinator_over(config(&server, tls), LONG_TTL).await;
+    let guard = node.mutex("kept").lock().await.unwrap();
+    let reconnect = async || {
+        server.command(&["CLIENT", "KILL", "LADDR", &server.tls_endpoint()]).await;
+        soon(node.mutex("other").lock()).await.unwrap().release().await.unwrap();
+    };
+    // The files are in the middle of their renewal.
+    std::fs::write(&ca, &new.pem[..100]).unwrap();
+    std::fs::remove_file(&key).unwrap();
+    reconnect().await;
+
+    authority_file(&server, &new);
+    new.sign_client("app").write(server.dir(), "app");
+    let (certificate, key) = new.sign_for(&LOCAL_HOSTS).write(server.dir(), "server");
+    let [ca, certificate, key] = [&ca, &certificate, &key].map(|path| path.to_str().unwrap());
+    server
+        .command(&[
+            "CONFIG",
+            "SET",
+            "tls-ca-cert-file",
+            ca,
+            "tls-cert-file",
+            certificate,
+            "tls-key-file",
+            key,
+        ])
+        .await;
+    reconnect().await;
+    guard.release().await.unwrap();
+}
+
+#[tokio::test]
 async fn one_side_only_speaks_tls() {
     let authority = Authority::new("ours");
     let server = tls_server(presenting(authority.sign_for(&LOCAL_HOSTS), &authority)).await;

@@ -5,30 +5,27 @@
 //! This module opens the sockets itself, because the `redis` crate drops the server's message for a
 //! rejected password. Callers set the timeouts. Dropping a future closes its socket.
 
+use std::collections::HashMap;
 use std::io;
-use std::net::SocketAddr;
-use std::time::Duration;
+use std::sync::Arc;
 
-use futures::StreamExt;
-use futures::stream::FuturesUnordered;
-use leasehold_core::BackendError;
+use leasehold_core::endpoints::{Endpoint, Endpoints, Host};
+use leasehold_core::sync::Mutex;
+use leasehold_core::{BackendError, BackendErrorKind};
 #[cfg(feature = "tls")]
 use leasehold_tls::{TlsClient, TlsErrorKind};
 use redis::aio::{MultiplexedConnection, PubSub};
 use redis::{AsyncConnectionConfig, Cmd, RedisConnectionInfo, RedisError, Value};
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
-use tokio::net::{TcpStream, lookup_host};
-use tokio::time::timeout;
+use tokio::net::TcpStream;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::config::{RedisConfig, User};
-#[cfg(feature = "tls")]
-use crate::connection::address;
 use crate::connection::read_after_write::ReadAfterWrite;
-use crate::error::{ErrorClass, Idempotency, backend_error, login_error};
+use crate::error::{Idempotency, backend_error, login_error};
 
-/// The time between the attempts at two addresses of a host, as recommended by RFC 8305.
-const CONNECT_ATTEMPT_DELAY: Duration = Duration::from_millis(250);
+/// The number of advertised hosts whose addresses are kept for an outage of DNS.
+const MAX_ADVERTISED_HOSTS: usize = 256;
 
 /// The longest reply line during the handshake.
 const MAX_LINE_BYTES: u64 = 4096;
@@ -63,10 +60,16 @@ impl OpenClient {
     }
 }
 
-/// A factory for connections with a given configuration.
+/// A factory for connections with a given configuration. Clones share the known addresses.
 #[derive(Clone)]
 pub(crate) struct Dialer {
     config: RedisConfig,
+    /// The configured primary, sentinels or cluster nodes.
+    configured: Endpoints,
+    /// The endpoints of the hosts that sentinels or cluster nodes have named.
+    advertised: Arc<Mutex<HashMap<Host, Endpoints>>>,
+    /// Pairs of an advertised and an actual host.
+    address_map: Arc<[(Host, Host)]>,
     #[cfg(feature = "tls")]
     tls: Option<TlsClient>,
 }
@@ -81,7 +84,12 @@ impl Dialer {
     /// `InvalidConfig` if the configuration cannot work.
     pub(crate) fn new(config: RedisConfig) -> Result<Self, BackendError> {
         config.validate()?;
+        let address_map: Arc<[_]> = config.address_map()?.into();
+        let hosts = config.hosts()?.into_iter().map(|host| mapped(&address_map, host));
         Ok(Self {
+            configured: Endpoints::new(hosts, config.host_resolver().clone()),
+            advertised: Arc::default(),
+            address_map,
             #[cfg(feature = "tls")]
             tls: config.tls_config().map(|tls| TlsClient::new(tls, &[])).transpose()?,
             config,
@@ -92,20 +100,37 @@ impl Dialer {
         &self.config
     }
 
-    /// Returns a copy that connects only to `endpoint`.
-    pub(crate) fn for_endpoint(&self, endpoint: String) -> Self {
-        let mut only = self.clone();
-        only.config = self.config.for_endpoint(endpoint);
-        only
+    pub(crate) fn configured(&self) -> &Endpoints {
+        &self.configured
     }
 
-    /// Opens a connection to the advertised `endpoint`.
-    pub(crate) async fn open(&self, what: &str, endpoint: &str) -> Result<OpenClient, BackendError> {
+    /// Returns the endpoints of a host that a sentinel or a cluster node has named.
+    pub(crate) fn endpoints_of(&self, advertised: Host) -> Endpoints {
+        let (host, mut known) = (mapped(&self.address_map, advertised), self.advertised.lock());
+        if known.len() > MAX_ADVERTISED_HOSTS {
+            known.clear();
+        }
+        let resolver = self.config.host_resolver().clone();
+        known.entry(host.clone()).or_insert_with(|| Endpoints::new([host], resolver)).clone()
+    }
+
+    /// Returns the name under which the servers know the host of `endpoint`.
+    pub(crate) fn advertised_name<'a>(&'a self, endpoint: &'a Endpoint) -> &'a str {
+        let pair = self.address_map.iter().find(|(_, actual)| actual == endpoint.host());
+        pair.map_or(endpoint.host(), |(advertised, _)| advertised).name()
+    }
+
+    /// Opens a connection for requests. A frozen server may go unnoticed until the first request.
+    pub(crate) async fn open(&self, what: &str, endpoint: &Endpoint) -> Result<OpenClient, BackendError> {
         self.open_as(self.config.credentials(), self.config.database_number(), what, endpoint).await
     }
 
     /// Opens a connection for subscriptions.
-    pub(crate) async fn open_subscriber(&self, what: &str, endpoint: &str) -> Result<PubSub, BackendError> {
+    pub(crate) async fn open_subscriber(
+        &self,
+        what: &str,
+        endpoint: &Endpoint,
+    ) -> Result<PubSub, BackendError> {
         let stream = self.dial(self.config.credentials(), what, endpoint).await?;
         let info = connection_info().set_db(self.config.database_number().into());
         let connected = PubSub::new(&info, stream).await;
@@ -117,7 +142,7 @@ impl Dialer {
         &self,
         user: Option<&User>,
         what: &str,
-        endpoint: &str,
+        endpoint: &Endpoint,
         command: &Cmd,
     ) -> Result<Value, BackendError> {
         let opened = self.open_as(user, 0, what, endpoint).await?;
@@ -130,7 +155,7 @@ impl Dialer {
         user: Option<&User>,
         database: u32,
         what: &str,
-        endpoint: &str,
+        endpoint: &Endpoint,
     ) -> Result<OpenClient, BackendError> {
         let failed = |error| backend_error(what, endpoint, error, Idempotency::ReadOnly);
         let opened = OpenClient::new(self.dial(user, what, endpoint).await?).await.map_err(failed)?;
@@ -141,82 +166,58 @@ impl Dialer {
         Ok(opened)
     }
 
-    /// Opens a socket and authenticates.
+    /// Opens a socket and authenticates with the current password.
     async fn dial(
         &self,
         user: Option<&User>,
         what: &str,
-        endpoint: &str,
+        endpoint: &Endpoint,
     ) -> Result<Box<dyn Socket>, BackendError> {
-        let Some(User { name, password }) = user else { return self.dial_as(None, what, endpoint).await };
-        password.log_in(|password| self.dial_as(Some((name.clone(), password)), what, endpoint)).await
+        let Some(User { name, password }) = user else { return self.open_socket(what, endpoint).await };
+        let log_in = async |password: String| {
+            let mut stream = self.open_socket(what, endpoint).await?;
+            let answer =
+                request_line(&mut *stream, redis::cmd("AUTH").arg(name.as_slice()).arg(password)).await;
+            match answer.map_err(|error| socket_error(what, endpoint, error))?.strip_prefix('-') {
+                Some(refusal) => Err(login_error(what, endpoint, refusal.trim_end())),
+                None => Ok(stream),
+            }
+        };
+        password.log_in(log_in).await
     }
 
-    async fn dial_as(
-        &self,
-        user: Option<(Option<String>, String)>,
-        what: &str,
-        endpoint: &str,
-    ) -> Result<Box<dyn Socket>, BackendError> {
-        let endpoint = self.config.mapped_address(endpoint);
-        let failed = |error: io::Error| {
-            let kind = ErrorClass::of_dial(&error).kind(Idempotency::ReadOnly);
-            BackendError::new(kind, format!("{what}: Redis at {endpoint}: {error}")).with_source(error)
-        };
-        let socket = connect(lookup_host(endpoint).await.map_err(failed)?).await.map_err(failed)?;
+    async fn open_socket(&self, what: &str, endpoint: &Endpoint) -> Result<Box<dyn Socket>, BackendError> {
+        let failed = |error| socket_error(what, endpoint, error);
+        let socket = TcpStream::connect(endpoint.address()).await.map_err(failed)?;
         socket.set_nodelay(true).map_err(failed)?;
         #[cfg(feature = "tls")]
-        let mut stream: Box<dyn Socket> = match &self.tls {
-            Some(tls_client) => {
-                let server = format!("{what}: Redis at {endpoint}");
-                let mut stream =
-                    Box::new(tls_client.connect(&server, address::host(endpoint), socket).await?);
-                // Only the first reply shows whether the client certificate was accepted.
-                let ping = request_line(&mut *stream, &redis::cmd("PING")).await;
-                ping.map_err(|error| match TlsErrorKind::of(&error, false) {
-                    TlsErrorKind::Interrupted => {
-                        let kind = leasehold_core::BackendErrorKind::Unavailable;
-                        BackendError::new(kind, format!("{server}: the server closed the TLS connection"))
-                            .with_remedy(kind, "see which program answers at this port")
-                            .with_source(error)
-                    }
-                    _ => tls_client.handshake_error(&server, &error),
-                })?;
-                stream
-            }
-            None => Box::new(socket),
-        };
-        #[cfg(not(feature = "tls"))]
-        let mut stream: Box<dyn Socket> = Box::new(socket);
-        if let Some((name, password)) = user {
-            let mut auth = redis::cmd("AUTH");
-            auth.arg(name.as_slice()).arg(password);
-            let answer = request_line(&mut *stream, &auth).await.map_err(failed)?;
-            if let Some(refusal) = answer.strip_prefix('-') {
-                return Err(login_error(what, endpoint, refusal.trim_end()));
-            }
+        if let Some(tls_client) = &self.tls {
+            let server = format!("{what}: Redis at {endpoint}");
+            let mut stream = Box::new(tls_client.connect(&server, endpoint.host().name(), socket).await?);
+            // Only the first reply shows whether the client certificate was accepted.
+            let ping = request_line(&mut *stream, &redis::cmd("PING")).await;
+            ping.map_err(|error| match TlsErrorKind::of(&error, false) {
+                TlsErrorKind::Interrupted => {
+                    let kind = BackendErrorKind::Unavailable;
+                    BackendError::new(kind, format!("{server}: the server closed the TLS connection"))
+                        .with_remedy(kind, "see which program answers at this port")
+                        .with_source(error)
+                }
+                _ => tls_client.handshake_error(&server, &error),
+            })?;
+            return Ok(stream);
         }
-        Ok(stream)
+        Ok(Box::new(socket))
     }
 }
 
-/// Connects to the first address that accepts. Tries the next address after a failure, or after
-/// [`CONNECT_ATTEMPT_DELAY`] without a reply.
-async fn connect(mut addresses: impl Iterator<Item = SocketAddr>) -> io::Result<TcpStream> {
-    let mut attempts = FuturesUnordered::new();
-    let mut failure = io::Error::new(io::ErrorKind::NotFound, "the host has no address");
-    loop {
-        match addresses.next() {
-            Some(address) => attempts.push(TcpStream::connect(address)),
-            None if attempts.is_empty() => return Err(failure),
-            None => {}
-        }
-        match timeout(CONNECT_ATTEMPT_DELAY, attempts.next()).await {
-            Ok(Some(Ok(socket))) => return Ok(socket),
-            Ok(Some(Err(error))) => failure = error,
-            Ok(None) | Err(_) => {}
-        }
-    }
+fn mapped(address_map: &[(Host, Host)], host: Host) -> Host {
+    address_map.iter().find(|(advertised, _)| *advertised == host).map_or(host, |(_, actual)| actual.clone())
+}
+
+fn socket_error(what: &str, endpoint: &Endpoint, error: io::Error) -> BackendError {
+    BackendError::new(BackendErrorKind::Unavailable, format!("{what}: Redis at {endpoint}: {error}"))
+        .with_source(error)
 }
 
 /// Sends a command and reads its single-line reply.
@@ -231,9 +232,6 @@ async fn request_line(stream: &mut dyn Socket, command: &Cmd) -> io::Result<Stri
 
 #[cfg(test)]
 mod tests {
-    use leasehold_core::BackendErrorKind;
-    use tokio::net::{TcpListener, TcpSocket};
-
     use super::*;
 
     /// Returns the error of the first request to a peer that has already sent `bytes` and nothing
@@ -276,34 +274,5 @@ mod tests {
             assert_eq!(error.kind(), BackendErrorKind::Indeterminate, "{error}");
             assert!(!error.to_string().contains('\n'), "{error}");
         }
-    }
-
-    /// Returns a listener with a full backlog, so connection attempts hang.
-    async fn silent_listener() -> (TcpListener, Vec<TcpStream>) {
-        let socket = TcpSocket::new_v4().unwrap();
-        socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
-        let listener = socket.listen(0).unwrap();
-        let (address, mut waiting) = (listener.local_addr().unwrap(), Vec::new());
-        while let Ok(socket) = timeout(Duration::from_secs(1), TcpStream::connect(address)).await {
-            waiting.push(socket.unwrap());
-        }
-        (listener, waiting)
-    }
-
-    #[tokio::test]
-    async fn a_silent_address_does_not_keep_the_next_one_waiting() {
-        let (silent, _waiting) = silent_listener().await;
-        let server = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let addresses = [silent.local_addr().unwrap(), server.local_addr().unwrap()];
-        let connected = timeout(Duration::from_secs(60), connect(addresses.into_iter())).await;
-        assert_eq!(connected.unwrap().unwrap().peer_addr().unwrap(), addresses[1]);
-    }
-
-    #[tokio::test]
-    async fn connect_returns_the_last_failure() {
-        let free = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
-        let refused = connect([free, free].into_iter()).await.unwrap_err();
-        assert_eq!(refused.kind(), io::ErrorKind::ConnectionRefused);
-        assert_eq!(connect(std::iter::empty()).await.unwrap_err().kind(), io::ErrorKind::NotFound);
     }
 }

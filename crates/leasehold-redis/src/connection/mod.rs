@@ -5,14 +5,17 @@
 //! The `redis` crate's connection is multiplexed but never reconnects. [`Connection`] replaces it
 //! when needed:
 //!
-//! 1. A caller that finds no open connection connects under the `connect_count` lock, so concurrent
-//!    callers share the result. The [topology](crate::connection::topology) names the primary.
+//! 1. A caller that finds no open connection connects under the `connecting` lock, so concurrent
+//!    callers share the result. The [topology](crate::connection::topology) finds the primary.
+//!    A renewal continues without the lock when the next renewal is due. So a slow attempt is
+//!    awaited, and a silent attempt does not block a new attempt. The first connection wins.
 //! 2. A connection is discarded after a failure, a timeout, or a reply from a Redis replica or the
 //!    wrong cluster node. Requests in flight keep using it.
 //! 3. Discarding compares generations, so a late failure does not affect a newer connection.
 //! 4. The `current` lock is never held across an await.
-//! 5. A [wait connection](replication) belongs to a generation. It is opened on demand, to the same
-//!    server. A failed request on either connection discards both.
+//! 5. A [wait connection](replication) belongs to a generation. A failed request on either
+//!    connection discards both.
+//! 6. The wait connection and the subscriber use the main connection's address, and not its name.
 //!
 //! For requests:
 //!
@@ -22,11 +25,12 @@
 //! 4. `ASK` redirects are not followed during a slot migration. The scripts read undeclared session
 //!    keys, and a key not yet migrated would look like an expired session.
 
-pub(crate) mod address;
 mod diagnosis;
 pub(crate) mod dialer;
+mod pacer;
 mod read_after_write;
 pub(crate) mod replication;
+mod server;
 pub(crate) mod subscriber;
 pub(crate) mod topology;
 
@@ -34,6 +38,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use leasehold_core::endpoints::Endpoint;
 use leasehold_core::sync::Mutex as SyncMutex;
 use leasehold_core::{BackendError, BackendErrorKind, Backoff, Namespace, renewal_timeout};
 use redis::aio::PubSub;
@@ -42,7 +47,9 @@ use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use self::dialer::{Dialer, OpenClient};
+use self::pacer::Pacer;
 use self::replication::{Receipt, WaitConnection};
+use self::server::ServerConnection;
 use self::topology::Topology;
 use crate::error::{ErrorClass, Idempotency, backend_error, corrupt};
 use crate::server_settings::ServerSettings;
@@ -58,14 +65,6 @@ pub(crate) struct Call<'a> {
     pub(crate) script: &'a Script,
     pub(crate) keys: &'a [&'a str],
     pub(crate) args: &'a [&'a [u8]],
-}
-
-#[derive(Clone)]
-struct ServerConnection {
-    generation: u64,
-    endpoint: Arc<str>,
-    opened: Arc<OpenClient>,
-    wait_connection: Arc<Mutex<Option<Arc<WaitConnection>>>>,
 }
 
 /// A command, and the way to send it.
@@ -85,17 +84,16 @@ pub(crate) struct Connection {
     name: String,
     connect_timeout: Duration,
     request_timeout: Duration,
-    current: SyncMutex<Option<ServerConnection>>,
-    /// The number of connections made so far.
-    connect_count: Mutex<u64>,
+    current: SyncMutex<Option<Arc<ServerConnection>>>,
+    connecting: Mutex<Pacer>,
     /// The generation and endpoint of the newest connection.
-    newest: watch::Sender<(u64, Option<Arc<str>>)>,
+    newest: watch::Sender<(u64, Option<Endpoint>)>,
 }
 
 #[derive(Default)]
 struct RequestProgress {
-    /// The generation of the connection from whose server a reply is pending.
-    generation: Option<u64>,
+    /// The generation of the connection on which a reply is pending, and the start of this wait.
+    pending: Option<(u64, Instant)>,
     /// `true` if the request itself was sent.
     is_sent: bool,
     /// The last refusal of the request.
@@ -111,9 +109,9 @@ impl Connection {
         request_timeout: Duration,
     ) -> Self {
         let (topology, name) = (Topology::of(dialer.config(), namespace), dialer.config().endpoint());
-        let (current, connect_count, newest) =
+        let (current, connecting, newest) =
             (SyncMutex::default(), Mutex::default(), watch::Sender::default());
-        Self { dialer, topology, name, connect_timeout, request_timeout, current, connect_count, newest }
+        Self { dialer, topology, name, connect_timeout, request_timeout, current, connecting, newest }
     }
 
     /// Returns the description of the service for error messages.
@@ -134,9 +132,9 @@ impl Connection {
     }
 
     /// Waits until requests go to a different server than `here`.
-    pub(crate) async fn wait_server_changed(&self, here: &str) {
+    pub(crate) async fn wait_server_changed(&self, here: &Endpoint) {
         let mut newest = self.newest.subscribe();
-        let elsewhere = |there: &Option<Arc<str>>| there.as_deref().is_some_and(|there| there != here);
+        let elsewhere = |there: &Option<Endpoint>| there.as_ref().is_some_and(|there| there != here);
         let _ = newest.wait_for(|(_, there)| elsewhere(there)).await.map(drop);
     }
 
@@ -192,8 +190,8 @@ impl Connection {
     pub(crate) async fn renew(&self, ttl: Duration, call: &Call<'_>) -> Result<Reply, BackendError> {
         // Discard shortly before the next renewal, which must use a new connection.
         let renewal_limit = renewal_timeout(ttl).mul_f32(0.9);
-        let connected = timeout(renewal_limit, self.get_or_connect(call.what)).await;
-        let server = connected.unwrap_or_else(|_| Err(self.not_connected_error(call.what)))?;
+        let connect_limit = self.connect_timeout.min(ttl / 2).max(renewal_limit);
+        let server = self.get_or_connect_within(call.what, connect_limit, renewal_limit).await?;
         let mut answer = pin!(self.run_within(ttl, call));
         if let Ok(answer) = timeout(renewal_limit, &mut answer).await {
             return answer;
@@ -202,31 +200,14 @@ impl Connection {
         answer.await
     }
 
-    pub(crate) async fn server_settings(&self) -> Result<ServerSettings, BackendError> {
-        const WHAT: &str = "opening of a session";
-        let endpoint = self.get_or_connect(WHAT).await?.endpoint;
-        let info: String = self.read(WHAT, &redis::cmd("INFO")).await?;
-        if info.lines().any(|line| line.trim() == "redis_mode:sentinel") {
-            let kind = BackendErrorKind::InvalidConfig;
-            let message = format!("{WHAT}: Redis at {endpoint} is a sentinel");
-            let remedy = "name the primary that it watches: redis+sentinel://HOST:PORT/PRIMARY/NAMESPACE";
-            return Err(BackendError::new(kind, message).with_remedy(kind, remedy));
-        }
-        let mut get = redis::cmd("CONFIG");
-        get.arg("GET").arg("appendfsync");
-        // Many services forbid `CONFIG`. The value is only used for reports.
-        let reply: Result<Vec<String>, _> = self.read(WHAT, &get).await;
-        let append_fsync = reply.ok().and_then(|reply| reply.into_iter().nth(1));
-        ServerSettings::parse(&endpoint, &info, append_fsync).ok_or_else(|| corrupt(WHAT))
-    }
-
-    /// Rejects a server that cannot give the session's guarantees.
+    /// Rejects a server that cannot give the session's guarantees. The caller sets the timeout.
     pub(crate) async fn check_server(&self) -> Result<(), BackendError> {
-        let settings = self.server_settings().await?;
+        const WHAT: &str = "opening of a session";
+        let server = self.get_or_connect(WHAT).await?;
+        let settings = ServerSettings::read(WHAT, &server.endpoint, &server.opened).await?;
         settings.check(self.topology.is_cluster(), self.dialer.config().accepts_eviction())?;
         if self.needs_replicas() {
-            const WHAT: &str = "opening of a session";
-            self.wait_connection(WHAT, &self.get_or_connect(WHAT).await?).await?;
+            server.wait_connection(&self.dialer, WHAT, self.request_timeout).await?;
         }
         Ok(())
     }
@@ -247,9 +228,9 @@ impl Connection {
     }
 
     /// Opens a subscription connection to the current server. Also returns the endpoint.
-    pub(crate) async fn open_subscriber(&self) -> Result<(PubSub, Arc<str>), BackendError> {
+    pub(crate) async fn open_subscriber(&self) -> Result<(PubSub, Endpoint), BackendError> {
         const WHAT: &str = "subscription";
-        let endpoint = self.get_or_connect(WHAT).await?.endpoint;
+        let endpoint = self.get_or_connect(WHAT).await?.endpoint.clone();
         let opening = self.dialer.open_subscriber(WHAT, &endpoint);
         let opened = timeout(self.connect_timeout, opening).await;
         let subscriber = opened.unwrap_or_else(|_| Err(self.not_connected_error(WHAT)))?;
@@ -271,14 +252,16 @@ impl Connection {
     ) -> Result<(T, Option<Arc<WaitConnection>>), BackendError> {
         let &Request { what, effect, command, script, is_confirmed } = request;
         let progress = SyncMutex::new(RequestProgress::default());
-        let at = || progress.lock();
+        let (at, begun) = (|| progress.lock(), Instant::now());
         let exchange = async {
             let mut backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(200));
             loop {
                 let server = self.get_or_connect(what).await?;
-                at().generation = Some(server.generation);
-                let waiting =
-                    if is_confirmed { Some(self.wait_connection(what, &server).await?) } else { None };
+                at().pending = Some((server.generation, Instant::now()));
+                let waiting = match is_confirmed {
+                    true => Some(server.wait_connection(&self.dialer, what, self.request_timeout).await?),
+                    false => None,
+                };
                 let client = waiting.as_ref().map_or(&server.opened, |waiting| &waiting.opened);
                 at().is_sent = true;
                 let error = match send(client, command, script).await {
@@ -292,7 +275,10 @@ impl Connection {
                     self.discard(server.generation);
                 }
                 if class == ErrorClass::WrongServer {
-                    self.topology.on_moved(&server.endpoint, error.detail().unwrap_or_default());
+                    self.topology.on_moved(
+                        self.dialer.advertised_name(&server.endpoint),
+                        error.detail().unwrap_or_default(),
+                    );
                 }
                 let error = backend_error(what, &server.endpoint, error, effect);
                 if !matches!(class, ErrorClass::WrongServer | ErrorClass::SlotMigrating) {
@@ -307,8 +293,11 @@ impl Connection {
         }
         let progress = progress.into_inner();
         Err(match progress {
-            RequestProgress { generation: Some(generation), is_sent, .. } => {
-                self.discard(generation);
+            RequestProgress { pending: Some((generation, since)), is_sent, .. } => {
+                // If connecting took most of the time, a new connection would fail in the same way.
+                if since - begun < limit / 2 {
+                    self.discard(generation);
+                }
                 let message = format!("{what}: Redis at {} did not answer within {limit:?}", self.name);
                 let kind = if is_sent { effect.no_response_kind() } else { BackendErrorKind::Unavailable };
                 BackendError::new(kind, message)
@@ -318,80 +307,49 @@ impl Connection {
         })
     }
 
-    async fn get_or_connect(&self, what: &str) -> Result<ServerConnection, BackendError> {
-        if let Some(current) = self.usable_server() {
-            return Ok(current);
-        }
-        let mut connect_count = self.connect_count.lock().await;
-        if let Some(current) = self.usable_server() {
-            return Ok(current);
-        }
-        let connected = timeout(self.connect_timeout, self.connect(what)).await;
-        let (opened, endpoint) = connected.unwrap_or_else(|_| Err(self.not_connected_error(what)))?;
-        *connect_count += 1;
-        let server = ServerConnection {
-            generation: *connect_count,
-            endpoint: endpoint.into(),
-            opened: Arc::new(opened),
-            wait_connection: Arc::default(),
-        };
-        *self.current.lock() = Some(server.clone());
-        self.newest.send_replace((server.generation, Some(server.endpoint.clone())));
-        Ok(server)
+    /// Returns the open connection, or connects within the connect timeout.
+    async fn get_or_connect(&self, what: &str) -> Result<Arc<ServerConnection>, BackendError> {
+        self.get_or_connect_within(what, self.connect_timeout, Duration::MAX).await
     }
 
-    /// Returns the server's wait connection, and opens it if needed. The caller sets the timeout.
-    async fn wait_connection(
+    /// Returns the open connection, or connects within `limit`. After `turn`, the attempt continues
+    /// without the `connecting` lock.
+    async fn get_or_connect_within(
         &self,
         what: &str,
-        server: &ServerConnection,
-    ) -> Result<Arc<WaitConnection>, BackendError> {
-        let mut current = server.wait_connection.lock().await;
-        if let Some(current) = current.as_ref().filter(|current| current.try_reuse()) {
-            return Ok(current.clone());
+        limit: Duration,
+        turn: Duration,
+    ) -> Result<Arc<ServerConnection>, BackendError> {
+        if let Some(current) = self.usable_server() {
+            return Ok(current);
         }
-        let opened = self.dialer.open(what, &server.endpoint).await;
-        // The server may be gone without closing the main connection. If it only refuses new
-        // connections, the session needs the main connection for its renewals.
-        if opened.is_err()
-            && server.opened.request(&redis::cmd("PING")).await.is_err_and(|error| error.is_io_error())
-        {
-            self.discard(server.generation);
-        }
-        let replicas = self.dialer.config().required_replicas();
-        let opened =
-            WaitConnection::new(opened?, server.endpoint.clone(), replicas, self.request_timeout).await?;
-        Ok(current.insert(Arc::new(opened)).clone())
-    }
-
-    /// Connects to the current primary.
-    async fn connect(&self, what: &str) -> Result<(OpenClient, String), BackendError> {
-        // A silent sentinel or node must not use up the whole timeout.
-        let endpoint = self.topology.primary(&self.dialer, what, self.connect_timeout / 3).await?;
-        let opening = async {
-            let opened = self.dialer.open(what, &endpoint).await?;
-            self.topology.check(what, &endpoint, &opened).await?;
-            Ok(opened)
-        };
-        // The advertised primary may be unreachable. A shorter timeout lets the error name the
-        // primary instead of the servers that replied.
-        let limit = if endpoint == self.name { Duration::MAX } else { self.connect_timeout / 2 };
-        let opened = timeout(limit, opening).await.unwrap_or_else(|_| {
-            let message = format!("{what}: Redis at {endpoint} did not answer");
-            Err(BackendError::new(BackendErrorKind::Unavailable, message))
-        });
-        let opened = opened.map_err(|error| match error.remedy() {
-            None if endpoint != self.name => {
-                let remedy =
-                    format!("{} names it as the primary; see whether it is reached from here", self.name);
-                error.with_remedy(BackendErrorKind::Unavailable, &remedy)
+        let asked_at = Instant::now();
+        // Boxed, because this rarely used future would enlarge every request.
+        let mut attempt = Box::pin(async {
+            if let Some(current) = self.usable_server() {
+                return Ok(current);
             }
-            _ => error,
-        })?;
-        Ok((opened, endpoint))
+            let connected = timeout(limit, self.topology.connect(&self.dialer, what, limit)).await;
+            let (candidates, endpoint, opened) =
+                connected.unwrap_or_else(|_| Err(self.not_connected_error(what)))?;
+            let mut current = self.current.lock();
+            if let Some(faster) = current.as_ref().filter(|current| !current.opened.is_closed()) {
+                return Ok(faster.clone());
+            }
+            let (generation, opened, wait_connection) =
+                (self.generation() + 1, Arc::new(opened), Mutex::default());
+            self.newest.send_replace((generation, Some(endpoint.clone())));
+            let server = ServerConnection { generation, endpoint, candidates, opened, wait_connection };
+            Ok(current.insert(Arc::new(server)).clone())
+        });
+        let in_turn = async { self.connecting.lock().await.run(asked_at, &mut attempt).await };
+        match timeout(turn, in_turn).await {
+            Ok(connected) => connected,
+            Err(_) => attempt.await,
+        }
     }
 
-    fn usable_server(&self) -> Option<ServerConnection> {
+    fn usable_server(&self) -> Option<Arc<ServerConnection>> {
         self.current.lock().as_ref().filter(|current| !current.opened.is_closed()).cloned()
     }
 
@@ -400,9 +358,13 @@ impl Connection {
         self.usable_server().is_some()
     }
 
-    /// Stops new requests from using the connection of this generation.
+    /// Stops new requests from using the connection of this generation. The next connection tries
+    /// the host's other addresses first.
     fn discard(&self, generation: u64) {
-        self.current.lock().take_if(|current| current.generation == generation);
+        let discarded = self.current.lock().take_if(|current| current.generation == generation);
+        if let Some(server) = discarded {
+            server.candidates.mark_bad(&server.endpoint);
+        }
     }
 
     fn not_connected_error(&self, what: &str) -> BackendError {

@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared, ready};
+use leasehold_core::endpoints::Endpoint;
 use leasehold_core::sync::Mutex;
 use leasehold_core::{BackendError, BackendErrorKind};
 use redis::Cmd;
@@ -37,7 +38,7 @@ const MAX_IDLE_TIME: Duration = Duration::from_secs(60);
 /// A second connection to the primary, for scripts that wait for Redis replicas.
 pub(crate) struct WaitConnection {
     pub(super) opened: Arc<OpenClient>,
-    endpoint: Arc<str>,
+    endpoint: Endpoint,
     replicas: u32,
     round_timeout: Duration,
     round: Mutex<Round>,
@@ -63,7 +64,7 @@ impl WaitConnection {
     /// Checks that the server allows `WAIT`, so that a refusal comes before any write.
     pub(super) async fn new(
         opened: OpenClient,
-        endpoint: Arc<str>,
+        endpoint: Endpoint,
         replicas: u32,
         request_timeout: Duration,
     ) -> Result<Self, BackendError> {
@@ -129,7 +130,7 @@ impl Receipt {
 /// Sends `WAIT`, and returns the number of Redis replicas that have confirmed within `limit`.
 async fn wait(
     opened: &OpenClient,
-    endpoint: &str,
+    endpoint: &Endpoint,
     replicas: u32,
     limit: Duration,
 ) -> Result<u32, BackendError> {

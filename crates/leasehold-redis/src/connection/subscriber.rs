@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use leasehold_core::BackendError;
+use leasehold_core::endpoints::Endpoint;
 use leasehold_core::replica::{Subscriber, SubscriberEvent};
 use redis::Value;
 use redis::aio::{PubSubSink, PubSubStream};
@@ -28,7 +29,7 @@ pub(crate) struct RedisSubscriber {
 struct PubSubConnection {
     sink: PubSubSink,
     messages: PubSubStream,
-    endpoint: Arc<str>,
+    endpoint: Endpoint,
     check_at: Instant,
 }
 
@@ -41,9 +42,8 @@ impl RedisSubscriber {
         &mut self,
         command: impl AsyncFnOnce(&mut PubSubSink) -> Result<T, redis::RedisError>,
     ) -> Result<(), BackendError> {
-        let endpoint = self.connection.endpoint();
-        let Some(pubsub) = &mut self.pubsub else { return Ok(()) };
-        match timeout(self.confirm_timeout, command(&mut pubsub.sink)).await {
+        let Some(PubSubConnection { sink, endpoint, .. }) = &mut self.pubsub else { return Ok(()) };
+        match timeout(self.confirm_timeout, command(sink)).await {
             Ok(confirmed) => confirmed
                 .map(drop)
                 .map_err(|error| backend_error(WHAT, endpoint, error, Idempotency::ReadOnly)),

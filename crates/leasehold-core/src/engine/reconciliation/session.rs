@@ -210,6 +210,7 @@ impl Queue for ReconciledQueue {
     }
 
     fn confirm_grant(&self, attempt: AttemptId) -> Option<GrantConfirmation<'_>> {
-        self.inner.confirm_grant(attempt)
+        let confirmation = self.inner.confirm_grant(attempt)?;
+        Some(Box::pin(async { self.logins.tolerate(confirmation.await) }))
     }
 }

@@ -6,16 +6,18 @@
 //! client for long. Without a redirect, the configured and the discovered nodes are asked for the
 //! slots. So the cluster is found even after all configured nodes were replaced.
 
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 use std::time::Duration;
 
+use futures::future::join_all;
+use leasehold_core::endpoints::{ATTEMPT_DELAY, Endpoint, Host};
 use leasehold_core::sync::Mutex;
 use leasehold_core::{BackendError, BackendErrorKind};
 use redis::Value;
+use tokio::time::timeout;
 
 use super::majority::majority_response;
 use super::unavailable;
-use crate::connection::address;
 use crate::connection::dialer::Dialer;
 use crate::error::corrupt;
 
@@ -25,7 +27,6 @@ const SLOTS: u16 = 16_384;
 const MAX_DISCOVERED_NODES: usize = 8;
 
 pub(crate) struct Cluster {
-    configured: Vec<String>,
     slot: u16,
     discovered: Mutex<DiscoveredNodes>,
 }
@@ -33,8 +34,8 @@ pub(crate) struct Cluster {
 #[derive(Default)]
 struct DiscoveredNodes {
     /// The target of the last `MOVED` reply.
-    redirect: Option<String>,
-    nodes: BTreeSet<String>,
+    redirect: Option<Host>,
+    nodes: HashSet<Host>,
 }
 
 /// The slots of one primary.
@@ -42,12 +43,12 @@ struct DiscoveredNodes {
 struct SlotRange {
     from: u16,
     to: u16,
-    primary: String,
+    primary: Host,
 }
 
 impl Cluster {
-    pub(super) fn new(nodes: &[String], hash_tag: &str) -> Self {
-        Self { configured: nodes.to_vec(), slot: slot_of(hash_tag), discovered: Mutex::default() }
+    pub(super) fn new(hash_tag: &str) -> Self {
+        Self { slot: slot_of(hash_tag), discovered: Mutex::default() }
     }
 
     pub(super) async fn primary(
@@ -55,7 +56,7 @@ impl Cluster {
         dialer: &Dialer,
         what: &str,
         limit: Duration,
-    ) -> Result<String, BackendError> {
+    ) -> Result<Host, BackendError> {
         if let Some(hint) = self.discovered.lock().redirect.take() {
             return Ok(hint);
         }
@@ -73,10 +74,10 @@ impl Cluster {
         dialer: &Dialer,
         what: &str,
         limit: Duration,
-    ) -> Result<Vec<String>, BackendError> {
+    ) -> Result<Vec<Host>, BackendError> {
         let ranges = self.slots(dialer, what, limit).await?;
-        let primaries: BTreeSet<String> = ranges.into_iter().map(|range| range.primary).collect();
-        Ok(primaries.into_iter().collect())
+        let mut seen = HashSet::new();
+        Ok(ranges.into_iter().map(|range| range.primary).filter(|host| seen.insert(host.clone())).collect())
     }
 
     async fn slots(
@@ -85,8 +86,15 @@ impl Cluster {
         what: &str,
         limit: Duration,
     ) -> Result<Vec<SlotRange>, BackendError> {
-        let mut nodes = self.discovered.lock().nodes.clone();
-        nodes.extend(self.configured.iter().cloned());
+        let mut nodes = dialer.configured().resolve().await?;
+        let discovered = self.discovered.lock().nodes.clone();
+        let lookups = discovered.into_iter().map(|host| async move {
+            // A name that was never resolved must not delay the vote for long.
+            timeout(ATTEMPT_DELAY * 2, dialer.endpoints_of(host).resolve()).await.ok()?.ok()
+        });
+        nodes.extend(join_all(lookups).await.into_iter().flatten().flatten());
+        let mut seen = HashSet::new();
+        nodes.retain(|node| seen.insert(node.address()));
         let ranges =
             majority_response(nodes.iter().map(|node| query_slots(dialer, what, node)), limit).await?;
         let primaries = ranges.iter().map(|range| range.primary.clone());
@@ -94,16 +102,16 @@ impl Cluster {
         Ok(ranges)
     }
 
-    /// Records a `MOVED <slot> <endpoint>` reply. An empty host means the host of `reported_by`.
+    /// Records a `MOVED <slot> <endpoint>` reply. An empty host means `reported_by`.
     pub(super) fn on_moved(&self, reported_by: &str, refusal: &str) {
         let target = refusal.split(' ').next_back().and_then(|target| target.rsplit_once(':'));
         let Some((host, Ok(port))) = target.map(|(host, port)| (host, port.parse())) else { return };
-        let host = if host.is_empty() { address::host(reported_by) } else { host };
-        self.discovered.lock().redirect = Some(address::join(host, port));
+        let host = if host.is_empty() { reported_by } else { host };
+        self.discovered.lock().redirect = Some(Host::new(host, port));
     }
 }
 
-async fn query_slots(dialer: &Dialer, what: &str, node: &str) -> Result<Vec<SlotRange>, BackendError> {
+async fn query_slots(dialer: &Dialer, what: &str, node: &Endpoint) -> Result<Vec<SlotRange>, BackendError> {
     let mut command = redis::cmd("CLUSTER");
     command.arg("SLOTS");
     let answer = dialer.request_once(dialer.config().credentials(), what, node, &command).await;
@@ -117,12 +125,12 @@ async fn query_slots(dialer: &Dialer, what: &str, node: &str) -> Result<Vec<Slot
         let message = format!("{what}: Redis at {node} is not a cluster node");
         BackendError::new(BackendErrorKind::InvalidConfig, message).with_source(error)
     })?;
-    let mut ranges = parse_slots(node, answer).ok_or_else(|| corrupt(what))?;
+    let mut ranges = parse_slots(dialer.advertised_name(node), answer).ok_or_else(|| corrupt(what))?;
     ranges.sort_unstable_by_key(|range| range.from);
     Ok(ranges)
 }
 
-/// Parses `[[from, to, [host, port, …], replica…]…]`. A missing host means the host of `asked`.
+/// Parses `[[from, to, [host, port, …], replica…]…]`. A missing host means `asked`.
 fn parse_slots(asked: &str, answer: Value) -> Option<Vec<SlotRange>> {
     let ranges: Vec<Vec<Value>> = redis::from_redis_value(answer).ok()?;
     let range = |range: &Vec<Value>| {
@@ -130,8 +138,8 @@ fn parse_slots(asked: &str, answer: Value) -> Option<Vec<SlotRange>> {
         let [host, port, ..] = primary.as_slice() else { return None };
         let host: Option<String> = redis::from_redis_value_ref(host).ok()?;
         let host = host.filter(|host| !host.is_empty() && host != "?");
-        let host = host.as_deref().unwrap_or_else(|| address::host(asked));
-        let primary = address::join(host, redis::from_redis_value_ref(port).ok()?);
+        let host = host.as_deref().unwrap_or(asked);
+        let primary = Host::new(host, redis::from_redis_value_ref(port).ok()?);
         let [from, to] = [redis::from_redis_value_ref(from).ok()?, redis::from_redis_value_ref(to).ok()?];
         Some(SlotRange { from, to, primary })
     };
@@ -179,8 +187,11 @@ mod tests {
             slot_reply(201, 300, Value::Nil, 3),
             slot_reply(301, 16_383, text(""), 4),
         ]);
-        let primaries: Vec<String> =
-            parse_slots("[fe80::1]:9", answer).unwrap().into_iter().map(|range| range.primary).collect();
+        let primaries: Vec<String> = parse_slots("fe80::1", answer)
+            .unwrap()
+            .into_iter()
+            .map(|range| range.primary.to_string())
+            .collect();
         assert_eq!(primaries, ["10.0.0.1:1", "[::1]:2", "[fe80::1]:3", "[fe80::1]:4"]);
         assert_eq!(parse_slots("a:1", Value::Array(vec![Value::Array(vec![Value::Int(1)])])), None);
         assert_eq!(parse_slots("a:1", text("x")), None);
@@ -188,15 +199,14 @@ mod tests {
 
     #[tokio::test]
     async fn a_moved_redirect_is_used_once() {
-        let nodes = ["127.0.0.1:1".to_owned()];
-        let dialer = Dialer::new(RedisConfig::cluster(nodes.clone())).unwrap();
-        let cluster = Cluster::new(&nodes, "leasehold");
+        let dialer = Dialer::new(RedisConfig::cluster(["127.0.0.1:1"])).unwrap();
+        let cluster = Cluster::new("leasehold");
         for (refusal, hint) in
             [("MOVED 1 b:2", "b:2"), ("MOVED 1 :3", "a:3"), ("MOVED 1 fe80::1:4", "[fe80::1]:4")]
         {
-            cluster.on_moved("a:1", refusal);
+            cluster.on_moved("a", refusal);
             let limit = Duration::from_secs(5);
-            assert_eq!(cluster.primary(&dialer, "test", limit).await.unwrap(), hint);
+            assert_eq!(cluster.primary(&dialer, "test", limit).await.unwrap().to_string(), hint);
             let error = cluster.primary(&dialer, "test", limit).await.unwrap_err();
             assert_eq!(error.kind(), BackendErrorKind::Unavailable, "no server listens there");
         }

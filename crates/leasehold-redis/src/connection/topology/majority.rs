@@ -12,7 +12,7 @@ use super::unavailable;
 /// Returns the most common reply, as soon as more than half of all servers agree.
 ///
 /// Without such a majority, counts the replies received within `limit`. The earlier reply wins a
-/// tie.
+/// tie. If no request has ended by then, waits for the first. The caller sets the timeout.
 ///
 /// # Errors
 /// If no server replies. A permanent error is preferred to a transient error.
@@ -24,7 +24,12 @@ pub(super) async fn majority_response<T: PartialEq>(
     let (all, deadline) = (requests.len(), Instant::now() + limit);
     let mut answers: Vec<(T, usize)> = Vec::new();
     let mut failure = None;
-    while let Ok(Some(answer)) = timeout_at(deadline, requests.next()).await {
+    loop {
+        let answer = match answers.is_empty() && failure.is_none() {
+            true => requests.next().await,
+            false => timeout_at(deadline, requests.next()).await.unwrap_or(None),
+        };
+        let Some(answer) = answer else { break };
         match answer {
             Ok(answer) => {
                 let at = answers.iter().position(|(known, _)| *known == answer).unwrap_or_else(|| {
@@ -43,7 +48,7 @@ pub(super) async fn majority_response<T: PartialEq>(
     let most = answers.iter().map(|(_, count)| *count).max();
     match answers.into_iter().find(|(_, count)| Some(*count) == most) {
         Some((answer, _)) => Ok(answer),
-        None => Err(failure.unwrap_or_else(|| unavailable(format!("no server replied within {limit:?}")))),
+        None => Err(failure.unwrap_or_else(|| unavailable("there is no server to ask".into()))),
     }
 }
 
@@ -93,7 +98,8 @@ mod tests {
                 .unwrap(),
             "one"
         );
-        assert_eq!(majority_response([silent(), silent()], LIMIT).await.unwrap_err().kind(), Unavailable);
+        let slow = tokio::time::sleep(LIMIT * 2).then(|()| responds("late")).boxed();
+        assert_eq!(majority_response([silent(), slow], LIMIT).await.unwrap(), "late");
         let no_servers: [BoxFuture<Result<&str, _>>; 0] = [];
         let error = majority_response(no_servers, LIMIT).await.unwrap_err();
         assert_eq!(error.kind(), Unavailable);

@@ -4,10 +4,11 @@
 //!
 //! 1. Each new connection looks up the primary again. The only cached result is a cluster node's
 //!    last redirect.
-//! 2. Unreachable servers are skipped, and the most common timely reply wins ([`majority`]). So a
-//!    single sentinel or node that lags, or is partitioned with an old primary, is outvoted while
-//!    the rest are reachable.
-//! 3. The chosen server is used only if it is a primary by its own account.
+//! 2. Each address of a sentinel or a node has a vote. Unreachable servers are skipped, and the most
+//!    common timely reply wins ([`majority`]). So a single sentinel or node that lags, or is
+//!    partitioned with an old primary, is outvoted while the rest are reachable.
+//! 3. If the primary's name has several addresses, the first that replies as a primary is used. So
+//!    neither a frozen server nor a Redis replica is chosen.
 
 mod cluster;
 mod majority;
@@ -15,15 +16,20 @@ mod sentinel;
 
 use std::time::Duration;
 
+use futures::future::try_join_all;
+use leasehold_core::endpoints::{Endpoint, Endpoints};
 use leasehold_core::{BackendError, BackendErrorKind, Namespace};
+use tokio::time::{Instant, timeout_at};
 
 use crate::config::{RedisConfig, Servers};
 use crate::connection::dialer::{Dialer, OpenClient};
+use crate::error::{Idempotency, backend_error, corrupt};
+use crate::server_settings::ServerSettings;
 use cluster::Cluster;
 use sentinel::Sentinels;
 
 pub(crate) enum Topology {
-    Single(String),
+    Single,
     Sentinel(Sentinels),
     Cluster(Cluster),
 }
@@ -31,57 +37,109 @@ pub(crate) enum Topology {
 impl Topology {
     pub(crate) fn of(config: &RedisConfig, namespace: &Namespace) -> Self {
         match config.servers() {
-            Servers::Single(endpoint) => Self::Single(endpoint.clone()),
-            Servers::Sentinel { master, sentinels, user } => {
-                Self::Sentinel(Sentinels::new(master, sentinels, user.as_ref()))
+            Servers::Single(_) => Self::Single,
+            Servers::Sentinel { master, user, .. } => Self::Sentinel(Sentinels::new(master, user.as_ref())),
+            Servers::Cluster(_) => Self::Cluster(Cluster::new(namespace.as_str())),
+        }
+    }
+
+    /// Connects to the primary, and returns the endpoints of its host and the chosen endpoint.
+    /// `limit` is the caller's timeout.
+    pub(super) async fn connect(
+        &self,
+        dialer: &Dialer,
+        what: &str,
+        limit: Duration,
+    ) -> Result<(Endpoints, Endpoint, OpenClient), BackendError> {
+        let begun = Instant::now();
+        // A silent sentinel or node must not use up the whole timeout.
+        let candidates = self.primary(dialer, what, limit / 3).await?;
+        let connecting = candidates.connect(|endpoint| self.open(dialer, what, &candidates, endpoint));
+        let (endpoint, opened) = if matches!(self, Self::Single) {
+            connecting.await?
+        } else {
+            // The advertised primary may be unreachable. A shorter timeout lets the error name the
+            // primary instead of the servers that replied.
+            let silent = || unavailable(format!("{what}: Redis at {candidates} did not answer"));
+            timeout_at(begun + limit * 5 / 6, connecting).await.unwrap_or_else(|_| Err(silent())).map_err(
+                |error| {
+                    if error.remedy().is_some() {
+                        return error;
+                    }
+                    let service = dialer.config().endpoint();
+                    let remedy =
+                        format!("{service} names it as the primary; see whether it is reached from here");
+                    error.with_remedy(BackendErrorKind::Unavailable, &remedy)
+                },
+            )?
+        };
+        Ok((candidates, endpoint, opened))
+    }
+
+    /// Reads the settings of all primaries, for every namespace. `limit` is the caller's timeout.
+    pub(crate) async fn inspect(
+        &self,
+        dialer: &Dialer,
+        what: &str,
+        limit: Duration,
+    ) -> Result<Vec<ServerSettings>, BackendError> {
+        let hosts = match self {
+            Self::Cluster(cluster) => {
+                let primaries = cluster.primaries(dialer, what, limit / 2).await?;
+                primaries.into_iter().map(|host| dialer.endpoints_of(host)).collect()
             }
-            Servers::Cluster(nodes) => Self::Cluster(Cluster::new(nodes, namespace.as_str())),
-        }
+            Self::Single | Self::Sentinel(_) => vec![self.primary(dialer, what, limit / 2).await?],
+        };
+        let inspect = |host: Endpoints| async move {
+            let (endpoint, opened) =
+                host.connect(|endpoint| self.open(dialer, what, &host, endpoint)).await?;
+            ServerSettings::read(what, &endpoint, &opened).await
+        };
+        try_join_all(hosts.into_iter().map(inspect)).await
     }
 
-    /// Returns the primary's endpoint. Skips servers that do not reply within `limit`.
-    pub(crate) async fn primary(
+    /// Returns the endpoints of the primary's host. Skips voters that do not reply within `limit`.
+    async fn primary(&self, dialer: &Dialer, what: &str, limit: Duration) -> Result<Endpoints, BackendError> {
+        let advertised = match self {
+            Self::Single => return Ok(dialer.configured().clone()),
+            Self::Sentinel(sentinels) => sentinels.primary(dialer, what, limit).await?,
+            Self::Cluster(cluster) => cluster.primary(dialer, what, limit).await?,
+        };
+        Ok(dialer.endpoints_of(advertised))
+    }
+
+    /// Opens a connection to one of the `candidates`, and checks the server's role if needed.
+    async fn open(
         &self,
         dialer: &Dialer,
         what: &str,
-        limit: Duration,
-    ) -> Result<String, BackendError> {
-        match self {
-            Self::Single(endpoint) => Ok(endpoint.clone()),
-            Self::Sentinel(sentinels) => sentinels.primary(dialer, what, limit).await,
-            Self::Cluster(cluster) => cluster.primary(dialer, what, limit).await,
+        candidates: &Endpoints,
+        endpoint: Endpoint,
+    ) -> Result<OpenClient, BackendError> {
+        let opened = dialer.open(what, &endpoint).await?;
+        // Without a choice, the check only costs time: a Redis replica refuses writes or redirects.
+        // But sentinels may still name an old primary after its demotion.
+        if candidates.known().len() == 1 && !matches!(self, Self::Sentinel(_)) {
+            return Ok(opened);
         }
+        let info = opened.request(redis::cmd("INFO").arg("replication")).await;
+        let info = info.map_err(|error| backend_error(what, &endpoint, error, Idempotency::ReadOnly))?;
+        let info: String = redis::from_redis_value(info).map_err(|_| corrupt(what))?;
+        // A sentinel has no role. The check of the settings rejects it with a better error.
+        if info.lines().filter_map(|line| line.strip_prefix("role:")).all(|role| role.trim() == "master") {
+            return Ok(opened);
+        }
+        let remedy = match self {
+            Self::Single => "name the primary, or its sentinels by redis+sentinel://",
+            Self::Sentinel(_) => "a failover may be under way; see what the sentinels say of their primary",
+            Self::Cluster(_) => "a failover may be under way; see what `redis-cli cluster nodes` says",
+        };
+        // Transient: the server may be promoted, or its name may resolve to the primary later.
+        let error = unavailable(format!("{what}: Redis at {endpoint} is a replica"));
+        Err(error.with_remedy(BackendErrorKind::Unavailable, remedy))
     }
 
-    /// Returns the endpoints of all primaries, for every namespace.
-    pub(crate) async fn primaries(
-        &self,
-        dialer: &Dialer,
-        what: &str,
-        limit: Duration,
-    ) -> Result<Vec<String>, BackendError> {
-        match self {
-            Self::Cluster(cluster) => cluster.primaries(dialer, what, limit).await,
-            Self::Single(_) | Self::Sentinel(_) => Ok(vec![self.primary(dialer, what, limit).await?]),
-        }
-    }
-
-    /// Checks the server's role, where a refused request would reveal a wrong role too late.
-    pub(crate) async fn check(
-        &self,
-        what: &str,
-        endpoint: &str,
-        client: &OpenClient,
-    ) -> Result<(), BackendError> {
-        match self {
-            Self::Sentinel(_) => sentinel::check_primary(what, endpoint, client).await,
-            // A single server is the primary by configuration, and otherwise refuses writes. A
-            // cluster node serves only its own slots.
-            Self::Single(_) | Self::Cluster(_) => Ok(()),
-        }
-    }
-
-    /// Records a `MOVED` reply.
+    /// Records a `MOVED` reply from the host with the name `reported_by`.
     pub(crate) fn on_moved(&self, reported_by: &str, refusal: &str) {
         if let Self::Cluster(cluster) = self {
             cluster.on_moved(reported_by, refusal);

@@ -1,0 +1,51 @@
+//! Pauses between failed attempts to connect.
+//!
+//! # Implementation
+//!
+//! 1. Callers use a [`Pacer`] one at a time, under the lock of the connection that it guards.
+//! 2. A caller shares the failure of an attempt that began after the caller asked. So the number of
+//!    attempts does not grow with the number of callers.
+//! 3. A dropped attempt records nothing, and the next caller waits for the rest of the pause.
+
+use std::time::Duration;
+
+use leasehold_core::{BackendError, Backoff};
+use tokio::time::{Instant, sleep_until};
+
+/// The pauses stay short, because renewals wait for them too.
+const MAX_PAUSE: Duration = Duration::from_millis(200);
+
+#[derive(Default)]
+pub(super) struct Pacer(Option<Failure>);
+
+struct Failure {
+    error: BackendError,
+    begun_at: Instant,
+    retry_at: Instant,
+    backoff: Backoff,
+}
+
+impl Pacer {
+    /// Runs `attempt` after the current pause, unless an attempt since `asked_at` has failed.
+    pub(super) async fn run<T>(
+        &mut self,
+        asked_at: Instant,
+        attempt: impl Future<Output = Result<T, BackendError>>,
+    ) -> Result<T, BackendError> {
+        match &self.0 {
+            Some(failure) if failure.begun_at > asked_at => return Err(failure.error.duplicate()),
+            Some(failure) => sleep_until(failure.retry_at).await,
+            None => {}
+        }
+        let begun_at = Instant::now();
+        let result = attempt.await;
+        let earlier = self.0.take();
+        if let Err(error) = &result {
+            let mut backoff =
+                earlier.map_or_else(|| Backoff::new(MAX_PAUSE / 16, MAX_PAUSE), |earlier| earlier.backoff);
+            let retry_at = Instant::now() + backoff.next_delay();
+            self.0 = Some(Failure { error: error.duplicate(), begun_at, retry_at, backoff });
+        }
+        result
+    }
+}

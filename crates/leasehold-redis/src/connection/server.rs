@@ -1,0 +1,55 @@
+//! The connections of one generation, which all go to the same server.
+//!
+//! # Implementation
+//!
+//! The wait connection is opened under its lock, so concurrent callers share it. Callers set the
+//! timeouts. A dropped caller closes its new socket, and the next caller connects again.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasehold_core::BackendError;
+use leasehold_core::endpoints::{Endpoint, Endpoints};
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+
+use super::dialer::{Dialer, OpenClient};
+use super::pacer::Pacer;
+use super::replication::WaitConnection;
+
+pub(super) struct ServerConnection {
+    pub(super) generation: u64,
+    pub(super) endpoint: Endpoint,
+    /// All addresses of the endpoint's host.
+    pub(super) candidates: Endpoints,
+    pub(super) opened: Arc<OpenClient>,
+    pub(super) wait_connection: Mutex<(Option<Arc<WaitConnection>>, Pacer)>,
+}
+
+impl ServerConnection {
+    /// Returns the wait connection, and opens it if needed.
+    pub(super) async fn wait_connection(
+        &self,
+        dialer: &Dialer,
+        what: &str,
+        request_timeout: Duration,
+    ) -> Result<Arc<WaitConnection>, BackendError> {
+        let asked_at = Instant::now();
+        let (current, pacer) = &mut *self.wait_connection.lock().await;
+        if let Some(current) = current.as_ref().filter(|current| current.try_reuse()) {
+            return Ok(current.clone());
+        }
+        let opening = async {
+            let opened = dialer.open(what, &self.endpoint).await;
+            if opened.is_err() {
+                // If the server is gone, this request closes the main connection. If the server only
+                // refuses new connections, the main connection stays for the renewals.
+                let _ = self.opened.request(&redis::cmd("PING")).await;
+            }
+            let replicas = dialer.config().required_replicas();
+            WaitConnection::new(opened?, self.endpoint.clone(), replicas, request_timeout).await
+        };
+        let opened = pacer.run(asked_at, Box::pin(opening)).await?;
+        Ok(current.insert(Arc::new(opened)).clone())
+    }
+}
