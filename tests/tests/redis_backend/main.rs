@@ -17,5 +17,6 @@ mod operators;
 mod predecessor;
 mod quorum_lock;
 mod replicas;
+mod rotation;
 mod sentinel;
 mod tls;
