@@ -54,9 +54,9 @@
 //!
 //! Each new connection resolves the names again. Every address of a name counts as a server:
 //!
-//! * With `redis://`, sessions use the first address that replies as a primary. So a name may cover
-//!   a primary and its Redis replicas, but never two independent primaries.
-//! * Every address of a sentinel or a cluster node has a vote. So one name can cover them all.
+//! * With `redis://`, sessions use the first address that replies as a primary. So a name may
+//!   cover a primary and its Redis replicas, but never two independent primaries.
+//! * Every address of a sentinel or a cluster node has a vote. So a single name can cover them all.
 //!
 //! All connections of a session go to the same address. TLS verifies the name.
 //!
@@ -96,14 +96,13 @@
 //! reported only when N Redis replicas have them. This holds for every recipe and for single-key
 //! locks. Give all clients of a namespace the same option.
 //!
-//! **What this closes.** A failover to one of these replicas keeps the entry, its session and its
-//! token, and keeps the register's value. A primary that is cut off from its replicas grants
-//! nothing.
+//! **What this closes.** A failover to any of these replicas keeps the entry, its session and its
+//! token, and keeps the register's value. A primary cut off from its replicas grants nothing.
 //!
 //! **What stays open:**
 //!
-//! * A replica that has not confirmed can be promoted. Sentinels and clusters prefer the replica
-//!   with the most data, but that replica may be down too. Only N equal to the number of replicas
+//! * A replica can be promoted without having confirmed. Sentinels and clusters prefer the replica
+//!   with the most data, but this replica may be down too. Only N equal to the number of replicas
 //!   excludes this case.
 //! * Renewals do not wait. If the replicas are cut off during a hold, the session expires there
 //!   while the primary still renews it. A failover then gives the lock a second holder, with a
@@ -111,21 +110,19 @@
 //!   overlap to about the lag, but ends all holds when the replicas are down.
 //! * Releases, downgrades and new values of entries, such as a proclamation, do not wait. A lost
 //!   release or downgrade admits no second holder. A lost downgrade ends the hold.
-//! * A server that restarts without its data, clock jumps, and eviction.
+//! * A restart without data, clock jumps, and eviction.
 //!
 //! **With too few replicas**, holders keep their locks and can release them. Sessions still open.
 //!
-//! | Operation | Result |
-//! |---|---|
-//! | `lock` | Keeps its place in the queue, and waits. |
-//! | `try_lock`, `try_lock_for` | `Unavailable` after the timeout, if the lock is free. No entry stays. |
-//! | A register write | `Indeterminate`: the primary has the value, and a failover may lose it. |
-//! | A read of such a value | `Unavailable` until the replicas have the value. Other reads succeed. |
+//! * `lock` keeps its place in the queue, and waits.
+//! * A try on a free lock fails with `Unavailable` after its timeout, and leaves no entry.
+//! * A register write is `Indeterminate`: the primary has the value, and a failover may lose it.
+//! * A read of such a value fails with `Unavailable`. Reads of confirmed values succeed.
 //!
 //! A failover leaves one replica fewer until the old primary returns. So run N + 1 replicas.
 //!
 //! The replicas must confirm within half the request timeout. Each grant and each write costs two
-//! more round trips, and one round trip from the primary to its replicas. Concurrent operations
+//! more round trips, and a round trip from the primary to its replicas. Concurrent operations
 //! share a `WAIT` on a separate connection, so renewals are never delayed.
 //!
 //! # In a cluster

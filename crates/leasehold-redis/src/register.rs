@@ -6,9 +6,9 @@
 //! before the Redis replicas have it. A read could otherwise report a failed write as done.
 //!
 //! 1. A write stores its version in the field `unconfirmed` too, and waits for the Redis replicas.
-//! 2. A read that finds the current version in this field reads again, and waits in the same way.
-//! 3. After a successful wait, both remove the field if it still has this version. So other reads
-//!    need no Redis replica. A field that stays only costs the next read a wait.
+//! 2. If this field has the current version, a read is repeated, and waits in the same way.
+//! 3. After a successful wait, both remove the field unless the version has changed. So later
+//!    reads need no Redis replica. A remaining field only costs the next read a wait.
 //! 4. The format version is exempt, so a session opens without Redis replicas. After a loss, the
 //!    next session writes the format version again.
 

@@ -1,4 +1,4 @@
-//! Further requests that find the cause of an error, where the server's message does not name it.
+//! Further requests for the cause of an error, where the server's message names no cause.
 
 use leasehold_core::{BackendError, BackendErrorKind};
 use redis::Value;
@@ -8,7 +8,7 @@ use crate::error::UNKNOWN_IN_SCRIPT;
 
 const WHAT: &str = "search for the cause of an error";
 
-/// The commands that the scripts call.
+/// The commands called by the scripts.
 const SCRIPT_COMMANDS: &str = "DEL EXISTS GET HDEL HEXISTS HGET HMGET HSET MGET PEXPIRE PTTL PUBLISH SET \
     TIME TYPE ZADD ZLEXCOUNT ZRANGE ZRANGEBYLEX ZRANGEBYSCORE ZREM ZREVRANGEBYLEX ZSCORE";
 

@@ -24,7 +24,7 @@ use crate::config::{RedisConfig, User};
 use crate::connection::read_after_write::ReadAfterWrite;
 use crate::error::{Idempotency, backend_error, login_error};
 
-/// The number of advertised hosts whose addresses are kept for an outage of DNS.
+/// The most advertised hosts to keep. Their known addresses outlast an outage of DNS.
 const MAX_ADVERTISED_HOSTS: usize = 256;
 
 /// The longest reply line during the handshake.
@@ -66,7 +66,7 @@ pub(crate) struct Dialer {
     config: RedisConfig,
     /// The configured primary, sentinels or cluster nodes.
     configured: Endpoints,
-    /// The endpoints of the hosts that sentinels or cluster nodes have named.
+    /// The endpoints of the hosts named by sentinels or cluster nodes.
     advertised: Arc<Mutex<HashMap<Host, Endpoints>>>,
     /// Pairs of an advertised and an actual host.
     address_map: Arc<[(Host, Host)]>,
@@ -104,7 +104,7 @@ impl Dialer {
         &self.configured
     }
 
-    /// Returns the endpoints of a host that a sentinel or a cluster node has named.
+    /// Returns the endpoints of a host named by a sentinel or a cluster node.
     pub(crate) fn endpoints_of(&self, advertised: Host) -> Endpoints {
         let (host, mut known) = (mapped(&self.address_map, advertised), self.advertised.lock());
         if known.len() > MAX_ADVERTISED_HOSTS {

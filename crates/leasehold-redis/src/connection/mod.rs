@@ -152,7 +152,7 @@ impl Connection {
         self.run_script(limit, call, false).await.map(|(reply, _)| reply)
     }
 
-    /// Runs a script whose writes the caller can await at the Redis replicas, all within `limit`.
+    /// Runs a script, and returns a receipt for its writes. `limit` covers the receipt's wait too.
     pub(crate) async fn run_with_receipt(
         &self,
         limit: Duration,

@@ -2,8 +2,8 @@
 //!
 //! # Implementation
 //!
-//! 1. Callers use a [`Pacer`] one at a time, under the lock of the connection that it guards.
-//! 2. A caller shares the failure of an attempt that began after the caller asked. So the number of
+//! 1. Callers use a [`Pacer`] in turn, under the lock of its connection.
+//! 2. A caller shares the failure of an attempt begun after the caller asked. So the number of
 //!    attempts does not grow with the number of callers.
 //! 3. A dropped attempt records nothing, and the next caller waits for the rest of the pause.
 

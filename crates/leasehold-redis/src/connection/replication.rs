@@ -2,16 +2,16 @@
 //!
 //! # Implementation
 //!
-//! 1. `WAIT` counts the Redis replicas that have the last write *of its own connection*. Redis
+//! 1. `WAIT` counts the Redis replicas with the last write *of its own connection*. Redis
 //!    replicates in order, so they also have all earlier writes of all clients.
-//! 2. So a script whose result needs confirmation runs on the [`WaitConnection`], and writes. Its
-//!    [`Receipt`] waits on the same socket, and so at the same server. A script that only reads
-//!    repeats a write (`touch.lua`).
+//! 2. So a script that needs confirmation runs on the [`WaitConnection`], and writes. Its
+//!    [`Receipt`] waits on the same socket, and so at the same server. A reading script repeats a
+//!    write (`touch.lua`).
 //! 3. `WAIT` blocks its connection. Renewals and releases use the main connection, so they never
 //!    wait.
-//! 4. The `WAIT` requests are numbered *rounds*, and only one round is in flight. A receipt notes
-//!    the newest round after its script's reply, and accepts the result of any later round. So any
-//!    number of concurrent receipts wait for at most two rounds.
+//! 4. The `WAIT` requests are numbered *rounds*, and only a single round is in flight. A receipt
+//!    notes the newest round after its script's reply, and accepts the result of any later round.
+//!    So any number of concurrent receipts wait for at most two rounds.
 //! 5. A round lasts at most half the request timeout, so a script behind it still has time.
 //! 6. A round is a shared future. If all its receipts are dropped, the next receipt completes it.
 //!    The `round` lock is never held across an await.
@@ -48,7 +48,7 @@ pub(crate) struct WaitConnection {
 #[derive(Clone)]
 struct Round {
     number: u64,
-    /// The number of Redis replicas that have confirmed.
+    /// The number of confirmations from Redis replicas.
     confirmed: Shared<BoxFuture<'static, Result<u32, Arc<BackendError>>>>,
 }
 
@@ -61,7 +61,7 @@ pub(crate) struct Receipt {
 }
 
 impl WaitConnection {
-    /// Checks that the server allows `WAIT`, so that a refusal comes before any write.
+    /// Checks the permission for `WAIT`, so a refusal comes before any write.
     pub(super) async fn new(
         opened: OpenClient,
         endpoint: Endpoint,
@@ -90,7 +90,7 @@ impl WaitConnection {
         true
     }
 
-    /// Returns the result of a round that starts after this call.
+    /// Returns the result of a round started after this call.
     async fn next_round(&self) -> Result<u32, Arc<BackendError>> {
         let earlier = self.round.lock().clone();
         let _ = earlier.confirmed.await;
@@ -127,7 +127,7 @@ impl Receipt {
     }
 }
 
-/// Sends `WAIT`, and returns the number of Redis replicas that have confirmed within `limit`.
+/// Sends `WAIT`, and returns the number of Redis replicas confirming within `limit`.
 async fn wait(
     opened: &OpenClient,
     endpoint: &Endpoint,

@@ -1,9 +1,9 @@
-//! The connections of one generation, which all go to the same server.
+//! The connections of a generation, which all go to the same server.
 //!
 //! # Implementation
 //!
-//! The wait connection is opened under its lock, so concurrent callers share it. Callers set the
-//! timeouts. A dropped caller closes its new socket, and the next caller connects again.
+//! The wait connection is opened under its lock, so concurrent callers share the result. Callers
+//! set the timeouts. A dropped caller closes its new socket, and the next caller connects again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +27,7 @@ pub(super) struct ServerConnection {
 }
 
 impl ServerConnection {
-    /// Returns the wait connection, and opens it if needed.
+    /// Returns the wait connection, after connecting if needed.
     pub(super) async fn wait_connection(
         &self,
         dialer: &Dialer,
@@ -42,8 +42,8 @@ impl ServerConnection {
         let opening = async {
             let opened = dialer.open(what, &self.endpoint).await;
             if opened.is_err() {
-                // If the server is gone, this request closes the main connection. If the server only
-                // refuses new connections, the main connection stays for the renewals.
+                // If the server is gone, this request closes the main connection. Otherwise the
+                // main connection stays for the renewals.
                 let _ = self.opened.request(&redis::cmd("PING")).await;
             }
             let replicas = dialer.config().required_replicas();

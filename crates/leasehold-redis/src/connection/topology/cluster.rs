@@ -89,7 +89,7 @@ impl Cluster {
         let mut nodes = dialer.configured().resolve().await?;
         let discovered = self.discovered.lock().nodes.clone();
         let lookups = discovered.into_iter().map(|host| async move {
-            // A name that was never resolved must not delay the vote for long.
+            // A name without known addresses must not delay the vote for long.
             timeout(ATTEMPT_DELAY * 2, dialer.endpoints_of(host).resolve()).await.ok()?.ok()
         });
         nodes.extend(join_all(lookups).await.into_iter().flatten().flatten());

@@ -4,9 +4,9 @@
 //!
 //! 1. Each new connection looks up the primary again. The only cached result is a cluster node's
 //!    last redirect.
-//! 2. Each address of a sentinel or a node has a vote. Unreachable servers are skipped, and the most
-//!    common timely reply wins ([`majority`]). So a single sentinel or node that lags, or is
-//!    partitioned with an old primary, is outvoted while the rest are reachable.
+//! 2. Each address of a sentinel or a node has a vote. Unreachable servers are skipped, and the
+//!    most common timely reply wins ([`majority`]). So a single lagging sentinel or node is
+//!    outvoted while the rest are reachable, even in a partition with an old primary.
 //! 3. If the primary's name has several addresses, the first that replies as a primary is used. So
 //!    neither a frozen server nor a Redis replica is chosen.
 
@@ -98,7 +98,7 @@ impl Topology {
         try_join_all(hosts.into_iter().map(inspect)).await
     }
 
-    /// Returns the endpoints of the primary's host. Skips voters that do not reply within `limit`.
+    /// Returns the endpoints of the primary's host. Skips voters slower than `limit`.
     async fn primary(&self, dialer: &Dialer, what: &str, limit: Duration) -> Result<Endpoints, BackendError> {
         let advertised = match self {
             Self::Single => return Ok(dialer.configured().clone()),
@@ -108,7 +108,7 @@ impl Topology {
         Ok(dialer.endpoints_of(advertised))
     }
 
-    /// Opens a connection to one of the `candidates`, and checks the server's role if needed.
+    /// Connects to an endpoint among `candidates`, and checks the server's role if needed.
     async fn open(
         &self,
         dialer: &Dialer,
