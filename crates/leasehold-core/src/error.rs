@@ -31,8 +31,8 @@ pub enum ErrorKind {
     SchemeTaken,
     /// The backend of the URL's scheme was not compiled in.
     FeatureNotEnabled,
-    /// The service was unreachable or did not reply in time. The call had no effect and holds
-    /// nothing.
+    /// The service was unreachable, is full, or did not reply in time. The call had no effect and
+    /// holds nothing.
     ///
     /// For a release: the service did not confirm it in time. For a shutdown: a lock was still held
     /// at the end of the grace period.
@@ -44,8 +44,8 @@ pub enum ErrorKind {
     Unauthenticated,
     /// The service denies this user the operation.
     PermissionDenied,
-    /// A value exceeds the service's size limit, the service is full, or the session has reached
-    /// its maximum number of locks.
+    /// A value exceeds the service's size limit, or the session has reached its maximum number of
+    /// locks.
     TooLarge,
     /// The lock is no longer held.
     Lost,

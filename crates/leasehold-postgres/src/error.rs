@@ -41,7 +41,6 @@ impl ErrorClass {
             // A server may report its shutdown after the commit.
             "40003" | "57P01" | "57P02" => ErrorClass::Unanswered,
             "40001" | "40P01" | "55P03" | "57014" | "54000" => ErrorClass::Refused(Kind::Unavailable),
-            "53100" => ErrorClass::Refused(Kind::TooLarge),
             // A standby: a former or future primary.
             "25006" => ErrorClass::RefusedNeedsReconnect(Kind::Unavailable),
             // A connection pooler, or another service with the same protocol.
@@ -77,7 +76,14 @@ pub(crate) fn backend_error(what: &str, endpoint: &str, error: Error, effect: Id
         _ => "",
     };
     let message = format!("{what}: PostgreSQL at {endpoint}: {}{hint}", detail(&error));
-    BackendError::new(kind, message).with_source(error)
+    let remedy = match error.code().map(|state| state.code()) {
+        Some("53100") => "free space on the server's disk",
+        Some("53300") => {
+            "raise max_connections or the CONNECTION LIMIT, or close connections of other programs"
+        }
+        _ => "",
+    };
+    BackendError::new(kind, message).with_remedy(kind, remedy).with_source(error)
 }
 
 /// Converts an error while connecting. No request was sent.
@@ -138,7 +144,7 @@ mod tests {
             ),
             (&["40001", "40P01", "55P03", "57014", "54000"], Kind::Unavailable, Kind::Unavailable, false),
             (&["53000", "53200", "53400", "58000", "58030"], Kind::Unavailable, Kind::Unavailable, false),
-            (&["53100"], Kind::TooLarge, Kind::TooLarge, false),
+            (&["53100"], Kind::Unavailable, Kind::Unavailable, false),
             (&["25006"], Kind::Unavailable, Kind::Unavailable, true),
             (&["26000", "42P05", "0A000"], Kind::Unsupported, Kind::Unsupported, true),
             (&["22001", "23505", "42703", "42P13"], Kind::Corrupt, Kind::Corrupt, false),

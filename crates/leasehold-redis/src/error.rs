@@ -75,9 +75,8 @@ impl ErrorClass {
             "READONLY" | "MASTERDOWN" | "NOREPLICAS" | "CLUSTERDOWN" => {
                 ErrorClass::RefusedNeedsReconnect(Kind::Unavailable)
             }
-            // Transient: loading data, busy with a script, or unable to persist.
-            "LOADING" | "BUSY" | "MISCONF" => ErrorClass::Refused(Kind::Unavailable),
-            "OOM" => ErrorClass::Refused(Kind::TooLarge),
+            // Transient: loading data, busy with a script, unable to persist, or out of memory.
+            "LOADING" | "BUSY" | "MISCONF" | "OOM" => ErrorClass::Refused(Kind::Unavailable),
             "MOVED" => ErrorClass::WrongServer,
             "ASK" | "TRYAGAIN" => ErrorClass::SlotMigrating,
             "CROSSSLOT" => ErrorClass::Refused(Kind::Unsupported),
@@ -289,7 +288,7 @@ mod tests {
                 Kind::Unavailable,
                 false,
             ),
-            (reply("OOM command not allowed"), Kind::TooLarge, Kind::TooLarge, false),
+            (reply("OOM command not allowed"), Kind::Unavailable, Kind::Unavailable, false),
             (reply("MOVED 1 a:1"), Kind::Unavailable, Kind::Unavailable, true),
             (reply("ASK 1 a:1"), Kind::Unavailable, Kind::Unavailable, false),
             (
@@ -315,8 +314,8 @@ mod tests {
             ),
             (
                 reply("ERR Error running script (call to f_1): @user_script:9: OOM command not allowed"),
-                Kind::TooLarge,
-                Kind::TooLarge,
+                Kind::Unavailable,
+                Kind::Unavailable,
                 false,
             ),
             (

@@ -28,15 +28,16 @@ pub(crate) fn kind_of(error: &Error, effect: Idempotency) -> BackendErrorKind {
             unanswered(BackendErrorKind::Corrupt)
         }
         // Rejected without effect. A retry may succeed later or on another server.
-        Error::NoHosts | Error::SessionMoved | Error::NotReadOnly | Error::Throttled => {
-            BackendErrorKind::Unavailable
-        }
+        Error::NoHosts
+        | Error::SessionMoved
+        | Error::NotReadOnly
+        | Error::Throttled
+        | Error::QuotaExceeded => BackendErrorKind::Unavailable,
         // The session has ended, so all further requests are rejected.
         Error::SessionExpired | Error::ClientClosed => BackendErrorKind::SessionLost,
         Error::AuthFailed => BackendErrorKind::Unauthenticated,
         Error::NoAuth => BackendErrorKind::PermissionDenied,
         Error::InvalidAcl | Error::BadArguments(_) => BackendErrorKind::InvalidConfig,
-        Error::QuotaExceeded => BackendErrorKind::TooLarge,
         Error::Unimplemented | Error::ReconfigDisabled => BackendErrorKind::Unsupported,
         // Operations handle these errors where they are expected. Anywhere else, they mean that the
         // nodes do not match this backend's layout.
@@ -70,6 +71,11 @@ pub(crate) fn backend_error(what: &str, effect: Idempotency, error: Error) -> Ba
         BackendErrorKind::InvalidConfig if error == Error::UnexpectedErrorCode(LOCAL_SESSION) => {
             let message = format!("{what}: ZooKeeper gives local sessions, which cannot hold locks");
             let remedy = "set localSessionsUpgradingEnabled=true on its servers";
+            return BackendError::new(kind, message).with_remedy(kind, remedy).with_source(error);
+        }
+        BackendErrorKind::Unavailable if error == Error::QuotaExceeded => {
+            let message = format!("{what}: a hard quota of ZooKeeper is reached");
+            let remedy = "delete nodes, or raise the quota with setquota";
             return BackendError::new(kind, message).with_remedy(kind, remedy).with_source(error);
         }
         BackendErrorKind::Unavailable => format!("{what}: no ZooKeeper server took the request"),
@@ -119,7 +125,7 @@ mod tests {
             (Error::InvalidAcl, Kind::InvalidConfig, Kind::InvalidConfig),
             (Error::UnexpectedErrorCode(LOCAL_SESSION), Kind::InvalidConfig, Kind::InvalidConfig),
             (Error::BadArguments(&"?"), Kind::InvalidConfig, Kind::InvalidConfig),
-            (Error::QuotaExceeded, Kind::TooLarge, Kind::TooLarge),
+            (Error::QuotaExceeded, Kind::Unavailable, Kind::Unavailable),
             (Error::Unimplemented, Kind::Unsupported, Kind::Unsupported),
             (Error::ReconfigDisabled, Kind::Unsupported, Kind::Unsupported),
             (Error::NoNode, Kind::Corrupt, Kind::Corrupt),

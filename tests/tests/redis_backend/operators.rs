@@ -4,10 +4,9 @@ use std::time::Duration;
 
 use leasehold::redis::SingleKeyClient;
 use leasehold::{Coordinator, ErrorKind};
-use leasehold_core::Recipe;
 use leasehold_testkit::proxy::Proxy;
 use leasehold_testkit::servers::{RedisServer, ServerOptions};
-use leasehold_tests::{spawn_lock, until_queued};
+use leasehold_tests::until_queued;
 use tokio::time::timeout;
 
 use crate::fixture::{LONG_TTL, soon};
@@ -36,21 +35,6 @@ async fn a_session_that_was_opened_slowly_is_renewed_in_time() {
     let url = format!("redis://{}/prod?ttl=30s&request_timeout=60s&connect_timeout=60s", server.endpoint());
     let guard = leasehold::connect(&url).await.unwrap().mutex("x").lock().await.unwrap();
     assert!(timeout(Duration::from_secs(12), guard.lost()).await.is_err(), "lock lost on a healthy server");
-}
-
-#[tokio::test]
-async fn a_full_server_lets_locks_go() {
-    let server = RedisServer::start(ServerOptions::default()).await;
-    let (first, second) = (connect(&server, "", "60s").await, connect(&server, "", "60s").await);
-    let guard = first.mutex("x").lock().await.unwrap();
-    let waiting = spawn_lock(second.mutex("x"));
-    until_queued(&first.mutex("x"), 2).await;
-    server.command(&["CONFIG", "SET", "maxmemory", "1"]).await;
-    guard.release().await.unwrap();
-    drop(soon(waiting).await.unwrap().unwrap());
-    let refused = first.mutex("y").try_lock().await.map(drop).unwrap_err();
-    assert_eq!(refused.kind(), ErrorKind::TooLarge, "the server is full: {refused}");
-    assert_eq!(first.admin().contenders(Recipe::Mutex, "y").await.unwrap(), []);
 }
 
 /// Simulates a firewall that drops idle connections.

@@ -7,8 +7,8 @@ use std::fmt;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum BackendErrorKind {
-    /// The service was unreachable or rejected the request early. The request was certainly not
-    /// applied and can be retried.
+    /// The service was unreachable, is full, or rejected the request early. The request was
+    /// certainly not applied and can be retried.
     Unavailable,
     /// The reply was lost. The request may have been applied, or may still be applied later.
     Indeterminate,
@@ -24,8 +24,8 @@ pub enum BackendErrorKind {
     Unauthenticated,
     /// The service denies this user the operation.
     PermissionDenied,
-    /// A value exceeds the service's size limit, the service is full, or the session has reached
-    /// its maximum number of entries.
+    /// A value exceeds the service's size limit, or the session has reached its maximum number of
+    /// entries.
     TooLarge,
     /// The configuration is invalid, such as a malformed host name or a TTL the service rejects.
     InvalidConfig,

@@ -213,7 +213,7 @@ impl Mutex {
     ///   [`PermissionDenied`](crate::ErrorKind::PermissionDenied),
     ///   [`TooLarge`](crate::ErrorKind::TooLarge), … if the service refuses permanently.
     ///
-    /// While the service is unreachable, the call keeps waiting.
+    /// While the service is unreachable or full, the call keeps waiting.
     ///
     /// # Cancel safety
     /// Dropping the future gives up the position in the queue, and nothing stays held. The entry is
