@@ -69,6 +69,8 @@ impl ErrorClass {
         match code {
             "NOSCRIPT" => ErrorClass::UnknownScript,
             "NOAUTH" | "WRONGPASS" => ErrorClass::RefusedNeedsReconnect(Kind::Unauthenticated),
+            // `DENIED` comes from a server in protected mode, which then closes the connection.
+            "DENIED" => ErrorClass::RefusedNeedsReconnect(Kind::PermissionDenied),
             "NOPERM" => ErrorClass::Refused(Kind::PermissionDenied),
             // The server is a Redis replica (a former or future primary), or a primary cut off from
             // its replicas or cluster. There may be a new primary.
@@ -289,6 +291,12 @@ mod tests {
                 false,
             ),
             (reply("OOM command not allowed"), Kind::Unavailable, Kind::Unavailable, false),
+            (
+                reply("DENIED Redis is running in protected mode"),
+                Kind::PermissionDenied,
+                Kind::PermissionDenied,
+                true,
+            ),
             (reply("MOVED 1 a:1"), Kind::Unavailable, Kind::Unavailable, true),
             (reply("ASK 1 a:1"), Kind::Unavailable, Kind::Unavailable, false),
             (
