@@ -146,7 +146,13 @@ impl BackendError {
     /// Returns a copy without the source, to report the same failure to several waiters.
     #[must_use]
     pub fn duplicate(&self) -> Self {
-        Self { remedy: self.remedy.clone(), ..Self::new(self.kind, self.message.clone()) }
+        self.reworded(self.kind, &self.message)
+    }
+
+    /// Returns an error with the same advice, but another kind and message, and no source.
+    #[must_use]
+    pub fn reworded(&self, kind: BackendErrorKind, message: impl Into<String>) -> Self {
+        Self { remedy: self.remedy.clone(), ..Self::new(kind, message) }
     }
 
     /// Returns the backend's advice, if any.

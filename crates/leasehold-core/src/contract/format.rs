@@ -40,12 +40,15 @@ pub async fn check_format(
     limit: Duration,
 ) -> Result<Arc<dyn Session>, BackendError> {
     let (path, begun) = (KeyPath::format_version(namespace), Instant::now());
-    let mut reason = "the service did not reply within the connect timeout".to_owned();
+    let mut reason = BackendError::new(
+        BackendErrorKind::Unavailable,
+        "the service did not reply within the connect timeout",
+    );
     let checked = timeout(limit, async {
         let mut backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
         loop {
             match read_or_create(&*session, &path, version).await {
-                Err(error) if error.is_transient() => reason = error.to_string(),
+                Err(error) if error.is_transient() => reason = error,
                 checked => return checked,
             }
             sleep(backoff.next_delay()).await;
@@ -58,7 +61,10 @@ pub async fn check_format(
             let remedy = format!("the user needs to read and create the register {path}");
             Err(error.with_remedy(BackendErrorKind::PermissionDenied, &remedy))
         }
-        Err(_) => Err(BackendError::new(BackendErrorKind::Unavailable, format!("check of {path}: {reason}"))),
+        Err(_) => {
+            Err(reason
+                .reworded(BackendErrorKind::Unavailable, format!("check of {path}: {}", reason.message())))
+        }
     }
 }
 

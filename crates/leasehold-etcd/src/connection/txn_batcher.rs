@@ -165,9 +165,8 @@ impl TxnBatcher {
             }
             Err(error) if error.is_transient() || error.kind() == BackendErrorKind::SessionLost => {
                 for one in batch {
-                    let _ = one
-                        .response
-                        .send(Err(BackendError::new(error.kind(), format!("{}: {error}", one.what))));
+                    let message = format!("{}: {}", one.what, error.message());
+                    let _ = one.response.send(Err(error.reworded(error.kind(), message)));
                 }
             }
             Err(_) => return batch,
