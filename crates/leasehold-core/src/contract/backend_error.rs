@@ -60,12 +60,21 @@ impl Idempotency {
 ///
 /// A backend maps every client error explicitly. If the request may have been applied, the kind is
 /// [`BackendErrorKind::Indeterminate`], never [`BackendErrorKind::Unavailable`].
+///
+/// `Display` prints one line of at most 300 characters. It omits the middle of a longer message,
+/// such as a long list of hosts, but never a part of the advice. `Debug` omits nothing.
 pub struct BackendError {
     kind: BackendErrorKind,
     message: String,
     remedy: Option<String>,
     source: Option<Box<dyn StdError + Send + Sync>>,
 }
+
+/// The maximum length of an error's line, in characters.
+const MAX_LINE_CHARS: usize = 300;
+
+/// The characters that remain of a message, even beside very long advice.
+const MIN_MESSAGE_CHARS: usize = 100;
 
 /// Fragments of connection errors from operating systems and client crates, with their remedies.
 const CONNECT_REMEDIES: [(&str, &str); 7] = [
@@ -138,7 +147,7 @@ impl BackendError {
         Self { kind: BackendErrorKind::Unavailable, ..self }
     }
 
-    /// Returns the message without the advice.
+    /// Returns the whole message, without the advice.
     pub fn message(&self) -> &str {
         &self.message
     }
@@ -160,6 +169,11 @@ impl BackendError {
         self.remedy.as_deref()
     }
 
+    /// Returns the text that follows the message.
+    fn advice(&self) -> String {
+        self.remedy.as_ref().map(|remedy| format!("; {remedy}")).unwrap_or_default()
+    }
+
     /// Returns the kind of the error.
     pub fn kind(&self) -> BackendErrorKind {
         self.kind
@@ -173,14 +187,31 @@ impl BackendError {
 
 impl fmt::Display for BackendError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)?;
-        self.remedy.iter().try_for_each(|remedy| write!(f, "; {remedy}"))
+        let advice = self.advice();
+        let room = MAX_LINE_CHARS.saturating_sub(advice.chars().count()).max(MIN_MESSAGE_CHARS);
+        write!(f, "{}{advice}", shorten(&self.message, room).replace(char::is_control, " "))
     }
+}
+
+/// Returns at most `limit` characters of `text`. Keeps whole words at the start, which names the
+/// operation, and at the end, which names the cause.
+fn shorten(text: &str, limit: usize) -> String {
+    const GAP: &str = " … ";
+    const SEPARATORS: [char; 2] = [' ', ','];
+    let starts: Vec<usize> = text.char_indices().map(|(start, _)| start).collect();
+    if starts.len() <= limit {
+        return text.to_owned();
+    }
+    let half = (limit - GAP.chars().count()) / 2;
+    let (head, tail) = (&text[..starts[half]], &text[starts[starts.len() - half]..]);
+    let head = head.rsplit_once(SEPARATORS).map_or(head, |(words, _)| words);
+    let tail = tail.split_once(SEPARATORS).map_or(tail, |(_, words)| words);
+    format!("{}{GAP}{}", head.trim_end(), tail.trim_start())
 }
 
 impl fmt::Debug for BackendError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "BackendError({:?}: {self}", self.kind)?;
+        write!(f, "BackendError({:?}: {}{}", self.kind, self.message, self.advice())?;
         if let Some(source) = &self.source {
             write!(f, ": {source}")?;
         }
@@ -197,6 +228,21 @@ impl StdError for BackendError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_long_message_keeps_its_operation_cause_and_remedy_in_one_short_line() {
+        let kind = BackendErrorKind::Unavailable;
+        for middle in [["größe.example:2379"; 50].join(","), "ä".repeat(1000), "a\nb\r".repeat(100)] {
+            let error = BackendError::new(kind, format!("write: at {middle}: no space"))
+                .with_remedy(kind, "free space");
+            let line = error.to_string();
+            assert!(line.starts_with("write: at") && line.ends_with("no space; free space"), "{line}");
+            assert!(line.chars().count() <= MAX_LINE_CHARS && !line.contains(char::is_control), "{line}");
+            assert!(format!("{error:?}").contains(&middle));
+        }
+        let longest = "a".repeat(MAX_LINE_CHARS);
+        assert_eq!(BackendError::new(kind, &longest).to_string(), longest);
+    }
 
     /// Redis at `maxclients` resets the connection during the handshake.
     #[test]
