@@ -5,11 +5,15 @@ use std::sync::Arc;
 
 use leasehold_core::LockBackend;
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
-use leasehold_testkit::contract::TestService;
+use leasehold_testkit::contract::{Access, TestService};
 use leasehold_testkit::services::EtcdTestService;
 
-fn connect(endpoint: &str) -> Arc<dyn LockBackend> {
-    Arc::new(EtcdBackend::new(EtcdConfig::new([endpoint])).expect("an endpoint"))
+fn connect(access: Access) -> Arc<dyn LockBackend> {
+    let mut config = EtcdConfig::new(access.hosts).resolver(access.resolver);
+    if let Some((user, password)) = access.login {
+        config = config.user(user, password);
+    }
+    Arc::new(EtcdBackend::new(config).expect("an endpoint"))
 }
 
 async fn etcd() -> Arc<dyn TestService> {
@@ -17,5 +21,5 @@ async fn etcd() -> Arc<dyn TestService> {
 }
 
 fn main() -> ExitCode {
-    leasehold_testkit::conformance::main(&connect("127.0.0.1:1"), etcd)
+    leasehold_testkit::conformance::main(&connect(Access::new(["127.0.0.1:1"])), etcd)
 }

@@ -5,13 +5,15 @@ use std::sync::Arc;
 
 use leasehold_core::LockBackend;
 use leasehold_redis::{RedisBackend, RedisConfig};
-use leasehold_testkit::contract::TestService;
+use leasehold_testkit::contract::{Access, TestService};
 use leasehold_testkit::services::{RedisAddress, RedisTestService};
 
-/// Returns a backend with a single seed node.
-fn connect(nodes: &[RedisAddress]) -> Arc<dyn LockBackend> {
-    let known = RedisConfig::cluster([&nodes[0].advertised]);
-    let config = nodes.iter().fold(known, |config, node| config.map_address(&node.advertised, &node.actual));
+fn connect(access: Access, nodes: &[RedisAddress]) -> Arc<dyn LockBackend> {
+    let mut config = RedisConfig::cluster(access.hosts).resolver(access.resolver);
+    if let Some((user, password)) = access.login {
+        config = config.user(user, password);
+    }
+    let config = nodes.iter().fold(config, |config, node| config.map_address(&node.advertised, &node.actual));
     Arc::new(RedisBackend::new(config).expect("endpoints"))
 }
 
@@ -20,6 +22,5 @@ async fn cluster() -> Arc<dyn TestService> {
 }
 
 fn main() -> ExitCode {
-    let nowhere = RedisAddress { advertised: "127.0.0.1:1".into(), actual: "127.0.0.1:1".into() };
-    leasehold_testkit::conformance::main(&connect(&[nowhere]), cluster)
+    leasehold_testkit::conformance::main(&connect(Access::new(["127.0.0.1:1"]), &[]), cluster)
 }

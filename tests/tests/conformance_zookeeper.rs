@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_core::LockBackend;
-use leasehold_testkit::contract::TestService;
+use leasehold_testkit::contract::{Access, TestService};
 use leasehold_testkit::services::ZooKeeperTestService;
 use leasehold_zookeeper::{ZooKeeperBackend, ZooKeeperConfig};
 
@@ -13,11 +13,15 @@ async fn zookeeper() -> Arc<dyn TestService> {
     Arc::new(ZooKeeperTestService::start(connect).await)
 }
 
-fn connect(endpoint: &str) -> Arc<dyn LockBackend> {
-    let config = ZooKeeperConfig::new([endpoint]).tick(Duration::from_millis(500));
+fn connect(access: Access) -> Arc<dyn LockBackend> {
+    let mut config =
+        ZooKeeperConfig::new(access.hosts).resolver(access.resolver).tick(Duration::from_millis(500));
+    if let Some((user, password)) = access.login {
+        config = config.digest(user, password);
+    }
     Arc::new(ZooKeeperBackend::new(config).expect("a sound configuration"))
 }
 
 fn main() -> ExitCode {
-    leasehold_testkit::conformance::main(&connect("127.0.0.1:1"), zookeeper)
+    leasehold_testkit::conformance::main(&connect(Access::new(["127.0.0.1:1"])), zookeeper)
 }

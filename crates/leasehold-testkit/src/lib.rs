@@ -3,7 +3,7 @@
 //! * [`guide`] explains how to write a backend that passes the suites.
 //! * [`conformance`] runs all suites from a single test file.
 //! * [`contract`] tests the backend contract. [`mutex`] tests the mutex on any backend, and
-//!   [`recipes`] tests the remaining recipes.
+//!   [`recipes`] tests the remaining recipes. [`operators`] tests failover, passwords and limits.
 //! * [`services`] wraps real servers for use by the suites.
 //! * [`servers`] starts etcd, Redis and ZooKeeper on free ports, as single servers or clusters of
 //!   three. Tests can kill, restart and pause the servers.
@@ -29,6 +29,8 @@ pub mod interop;
 pub mod mutex;
 #[cfg(target_os = "linux")]
 pub mod network;
+#[cfg(target_os = "linux")]
+pub mod operators;
 pub mod polls;
 #[cfg(target_os = "linux")]
 pub mod process;

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use leasehold_core::{KeyPath, LockBackend};
+use leasehold_core::{KeyPath, LockBackend, Namespace};
 use leasehold_postgres::{PostgresBackend, PostgresConfig};
-use leasehold_testkit::contract::TestService;
+use leasehold_testkit::contract::{Access, TestService};
 use leasehold_testkit::proxy::{Frame, Framing, Proxy};
 use leasehold_testkit::servers::{PostgresServer, ServerOptions};
 use leasehold_testkit::services::{PooledServer, ServerPool};
@@ -38,6 +38,22 @@ impl Framing for PostgresFraming {
     }
 }
 
+/// Only the administrator needs no password. SCRAM is too slow in a build without optimisation.
+const CLIENT_AUTHENTICATION: &str = "host all leasehold all trust\nhost all all all password\n";
+
+/// Triggers that refuse new rows with the error of a full disk. A really full disk needs a mount,
+/// and stops the server if the log is on the same disk.
+const FILL_DISK: [&str; 3] = [
+    "CREATE FUNCTION leasehold.no_space() RETURNS trigger LANGUAGE plpgsql AS $$
+        BEGIN RAISE disk_full USING MESSAGE = 'could not extend file: No space left on device'; END $$",
+    "CREATE TRIGGER no_space BEFORE INSERT ON leasehold.sessions FOR EACH ROW EXECUTE FUNCTION leasehold.no_space()",
+    "CREATE TRIGGER no_space BEFORE INSERT ON leasehold.entries FOR EACH ROW EXECUTE FUNCTION leasehold.no_space()",
+];
+
+/// A statement that disables the triggers. Dropping them would lock the tables.
+const FREE_DISK: &str = "CREATE OR REPLACE FUNCTION leasehold.no_space() RETURNS trigger LANGUAGE plpgsql
+    AS $$ BEGIN RETURN NEW; END $$";
+
 static SERVER_POOL: ServerPool<PostgresServer> = ServerPool::new();
 
 struct PostgresTestService {
@@ -65,6 +81,13 @@ async fn reset_server(server: &PostgresServer) -> Result<(), Error> {
 }
 
 impl PostgresTestService {
+    /// Runs statements as the administrator, each in its own transaction.
+    async fn admin_execute(&self, statements: &[&str]) {
+        for statement in statements {
+            self.admin_query(statement, &[]).await;
+        }
+    }
+
     /// Runs a statement as the administrator, bypassing the backend.
     async fn admin_query(&self, statement: &str, with: &[&(dyn ToSql + Sync)]) -> Vec<tokio_postgres::Row> {
         let admin = client(&self.server.endpoint()).await.expect("the server serves");
@@ -181,4 +204,46 @@ impl TestService for PostgresTestService {
 
     /// There is no history. After a gap in the notifications, the current state is loaded.
     async fn compact(&self) {}
+
+    fn address(&self) -> String {
+        self.proxy.endpoint()
+    }
+
+    /// Without a login, only the password is missing, because every connection names a user.
+    fn backend_with(&self, access: Access) -> Arc<dyn LockBackend> {
+        let (user, password) = access.login.unwrap_or_else(|| (Access::USER.to_owned(), "".into()));
+        let config = PostgresConfig::new(access.hosts).user(user, password).database("postgres");
+        Arc::new(PostgresBackend::new(config).expect("a sound configuration"))
+    }
+
+    /// Grants the rights for all namespaces, because they share the tables.
+    async fn require_password(&self, _namespace: &Namespace, password: &str) {
+        self.server.retire();
+        let (user, guest) = (Access::USER, Access::GUEST);
+        self.admin_execute(&[
+            &format!("CREATE ROLE {user} LOGIN PASSWORD '{password}'"),
+            &format!("CREATE ROLE {guest} LOGIN PASSWORD '{password}'"),
+            &format!("GRANT USAGE ON SCHEMA leasehold TO {user}"),
+            &format!("GRANT ALL ON ALL TABLES IN SCHEMA leasehold TO {user}"),
+            &format!("GRANT ALL ON ALL SEQUENCES IN SCHEMA leasehold TO {user}"),
+        ])
+        .await;
+        let file = self.server.dir().join("data/pg_hba.conf");
+        std::fs::write(file, CLIENT_AUTHENTICATION).expect("the file is written");
+        // A reload would not tell when the file applies.
+        self.restart().await;
+    }
+
+    async fn change_password(&self, password: &str) {
+        self.admin_execute(&[&format!("ALTER ROLE {} PASSWORD '{password}'", Access::USER)]).await;
+    }
+
+    async fn set_storage_full(&self, full: bool) {
+        self.admin_execute(if full { &FILL_DISK } else { &[FREE_DISK] }).await;
+    }
+
+    async fn set_connections_full(&self, full: bool) {
+        let limit = if full { 0 } else { -1 };
+        self.admin_execute(&[&format!("ALTER ROLE {} CONNECTION LIMIT {limit}", Access::USER)]).await;
+    }
 }

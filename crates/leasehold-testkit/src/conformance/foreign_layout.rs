@@ -14,7 +14,7 @@ use leasehold_core::{
     ClientLayout, ForeignQueueLayout, KeyPath, Kind, LockBackend, Namespace, Queue, Session,
 };
 
-use crate::contract::TestService;
+use crate::contract::{Access, TestService};
 use crate::hooks::{BackendHooks, HookedBackend};
 
 /// The parent of all redirected queues.
@@ -123,6 +123,30 @@ impl TestService for ForeignLayoutService {
 
     async fn compact(&self) {
         self.inner.compact().await;
+    }
+
+    fn address(&self) -> String {
+        self.inner.address()
+    }
+
+    fn backend_with(&self, access: Access) -> Arc<dyn LockBackend> {
+        self.with_layout(self.inner.backend_with(access))
+    }
+
+    async fn require_password(&self, namespace: &Namespace, password: &str) {
+        self.inner.require_password(namespace, password).await;
+    }
+
+    async fn change_password(&self, password: &str) {
+        self.inner.change_password(password).await;
+    }
+
+    async fn set_storage_full(&self, full: bool) {
+        self.inner.set_storage_full(full).await;
+    }
+
+    async fn set_connections_full(&self, full: bool) {
+        self.inner.set_connections_full(full).await;
     }
 }
 

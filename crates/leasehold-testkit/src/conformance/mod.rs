@@ -28,6 +28,9 @@
 //! * The case is not in the sample. On a real service, each mutex case runs with the mutex and
 //!   *one* further recipe, chosen in rotation. With `LEASEHOLD_NIGHTLY=1`, and always on the memory
 //!   backend, each mutex case runs with all recipes.
+//! * The backend states why an [operators' case](crate::operators) does not apply. The backends of
+//!   this repository list such behaviours in `reasons.tsv`. Any test file can name cases and
+//!   reasons in [`main_except`].
 //! * The case needs a fast server. On a real service, it runs only with `LEASEHOLD_NIGHTLY=1`.
 //!
 //! `--include-ignored` runs the skipped cases too.
@@ -105,8 +108,28 @@ pub fn main<F>(backend: &dyn LockBackend, make_service: fn() -> F) -> ExitCode
 where
     F: Future<Output = Arc<dyn TestService>> + 'static,
 {
+    main_except(backend, make_service, &[])
+}
+
+/// Like [`main`], but skips some cases. `skipped` has the full name and the reason of each.
+///
+/// # Panics
+/// If a name is unknown.
+pub fn main_except<F>(
+    backend: &dyn LockBackend,
+    make_service: fn() -> F,
+    skipped: &[(&str, &str)],
+) -> ExitCode
+where
+    F: Future<Output = Arc<dyn TestService>> + 'static,
+{
     let service = backend.name();
-    let planned = plan(service, backend.capabilities(), is_nightly());
+    let mut planned = plan(service, backend.capabilities(), is_nightly());
+    for (name, reason) in skipped {
+        let case = planned.iter_mut().find(|case| case.run.case == *name);
+        case.unwrap_or_else(|| panic!("no case is named {name}")).run.outcome =
+            CaseOutcome::NotRun((*reason).to_owned());
+    }
     let mut arguments = Arguments::from_args();
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let per_core = if service == "memory" { CASES_PER_CORE_IN_MEMORY } else { CASES_PER_CORE };

@@ -7,6 +7,7 @@ use leasehold_core::{Capabilities, ClientLayout};
 
 use super::foreign_layout::ForeignLayoutService;
 use super::record::{CaseOutcome, CaseRun};
+use super::table::{Reason, reasons};
 use crate::contract::{self, TestService};
 use crate::mutex::adapters::{ADAPTERS, MutexAdapter};
 use crate::{mutex, recipes};
@@ -18,6 +19,12 @@ const NIGHTLY: &str = "LEASEHOLD_NIGHTLY";
 pub fn is_nightly() -> bool {
     std::env::var_os(NIGHTLY).is_some_and(|value| value == "1")
 }
+
+/// The operators' cases need the proxy.
+#[cfg(target_os = "linux")]
+const OPERATORS: &[super::Case] = crate::operators::CASES;
+#[cfg(not(target_os = "linux"))]
+const OPERATORS: &[super::Case] = &[];
 
 /// A case planned for a specific backend.
 pub(super) struct PlannedCase {
@@ -36,6 +43,16 @@ impl PlannedCase {
         match &self.run.outcome {
             CaseOutcome::NotRun(reason) => Some(reason),
             CaseOutcome::Passed | CaseOutcome::Failed => None,
+        }
+    }
+
+    /// Skips the case if the backend has its own skip reason for a behaviour of the case.
+    fn skip_if_declared(&mut self, reasons: &[Reason]) {
+        let applies = |(number, backend, _): &&Reason| {
+            *backend == self.run.backend && self.run.behaviours.contains(number)
+        };
+        if let Some((_, _, reason)) = reasons.iter().find(applies) {
+            self.run.outcome = CaseOutcome::NotRun(reason.clone());
         }
     }
 
@@ -69,7 +86,14 @@ pub(super) fn plan(service: &str, capabilities: Capabilities, everything: bool) 
             body: Box::new(case.run),
         }
     };
-    let mut planned: Vec<PlannedCase> = contract.map(plain).collect();
+    // The operators' cases come first, because most of them wait for a TTL.
+    let operators = OPERATORS.iter().map(|case| (format!("operators::{}", case.name), case));
+    let mut planned: Vec<PlannedCase> = operators.map(plain).collect();
+    let reasons = reasons();
+    for case in &mut planned {
+        case.skip_if_declared(&reasons);
+    }
+    planned.extend(contract.map(plain));
     // The cohort runs the same sample of cases as the adapter at index 1.
     let cohort = (1, MutexAdapter::AsCohort);
     for (adapter_index, exclusive) in ADAPTERS.into_iter().enumerate().chain([cohort]) {
@@ -216,7 +240,11 @@ mod tests {
     #[test]
     fn the_selection_runs_each_case_over_the_mutex_and_one_more() {
         let mut all = unskipped_cases("redis", true);
-        all.retain(|case| !case.needs_fast_server());
+        let is_sampled = |case: &PlannedCase| !case.run.case.starts_with("operators::");
+        all.retain(|case| !case.needs_fast_server() && is_sampled(case));
+        let unskipped_cases = |service, everything| {
+            unskipped_cases(service, everything).into_iter().filter(is_sampled).collect::<Vec<_>>()
+        };
         for service in ["etcd", "redis", "zookeeper"] {
             let selected = unskipped_cases(service, false);
             let of = |planned: &[PlannedCase], adapter: &str| {
@@ -272,6 +300,17 @@ mod tests {
         for name in SKIPPED_IN_LAYOUTS.map(|(name, _)| name).into_iter().chain(LOST_ENQUEUE_REPLY_CASES) {
             assert!(mutex::CASES.iter().any(|case| case.name == name), "{name}");
         }
+    }
+
+    #[test]
+    fn an_operators_case_is_skipped_only_with_a_declared_reason() {
+        let skipped = |service| {
+            let mut planned = plan(service, Capabilities::full(Duration::ZERO, 1), false);
+            planned.retain(|case| case.run.case.starts_with("operators::"));
+            planned.iter().filter_map(|case| case.skip_reason().map(str::to_owned)).collect::<Vec<_>>()
+        };
+        assert_eq!(skipped("new"), [""; 0]);
+        assert_eq!(skipped("etcd"), ["etcd has no connection limit"]);
     }
 
     #[test]

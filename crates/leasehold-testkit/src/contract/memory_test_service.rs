@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use leasehold_core::sync::Mutex;
-use leasehold_core::{KeyPath, LockBackend};
+use leasehold_core::{KeyPath, LockBackend, Namespace};
 use leasehold_memory::{Backup, Fault, MemoryBackend, MemoryService, Operation};
 
-use super::TestService;
+use super::{Access, TestService};
 
 /// A test service with its own in-memory service.
 pub struct MemoryTestService {
@@ -111,4 +111,31 @@ impl TestService for MemoryTestService {
 
     /// Does nothing. There is no history: waiters compare the current state.
     async fn compact(&self) {}
+
+    fn address(&self) -> String {
+        unreachable!("the memory service has no address")
+    }
+
+    fn backend_with(&self, _access: Access) -> Arc<dyn LockBackend> {
+        unreachable!("the memory service has no address")
+    }
+
+    async fn require_password(&self, _namespace: &Namespace, _password: &str) {
+        unreachable!("the memory service has no users")
+    }
+
+    async fn change_password(&self, _password: &str) {
+        unreachable!("the memory service has no users")
+    }
+
+    async fn set_storage_full(&self, full: bool) {
+        self.service.on_call(move |call| match call.operation {
+            Operation::OpenSession | Operation::Enqueue | Operation::Write if full => Fault::Refuse,
+            _ => Fault::None,
+        });
+    }
+
+    async fn set_connections_full(&self, _full: bool) {
+        unreachable!("the memory service has no connections")
+    }
 }

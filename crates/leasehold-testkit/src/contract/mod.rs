@@ -14,6 +14,7 @@
 //! * The withdrawal of an enqueue that is really still in flight (Queue 5). This needs a network
 //!   that holds requests back.
 
+mod access;
 mod enqueueing;
 mod entry_updates;
 mod fault_injection;
@@ -28,6 +29,7 @@ mod test_service;
 mod waiting;
 mod withdrawal;
 
+pub use access::Access;
 pub use memory_test_service::MemoryTestService;
 pub use test_service::TestService;
 

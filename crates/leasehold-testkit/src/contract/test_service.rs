@@ -4,12 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use leasehold_core::{KeyPath, LockBackend};
+use leasehold_core::{KeyPath, LockBackend, Namespace};
+
+use super::Access;
 
 /// A service under test, with methods to connect to it and to inject faults.
 ///
 /// Cases run concurrently, each in its own namespace. They cut the network and restart the server,
 /// so every case needs a new test service with its own network and server.
+///
+/// A method may panic if the backend has a [skip reason](crate::conformance#skipped-cases) for all
+/// cases that call the method.
 ///
 /// # Cancel safety
 /// The methods need not be cancel safe, because cases await them to completion.
@@ -72,4 +77,27 @@ pub trait TestService: Send + Sync {
     /// Discards the service's history, so that a lagging watch cannot replay missed events. Does
     /// nothing if watches use no history.
     async fn compact(&self);
+
+    /// Returns the `ip:port` that [`backend`](TestService::backend) connects to.
+    fn address(&self) -> String;
+
+    /// Returns a new backend with the given settings. All working hosts lead to
+    /// [`address`](TestService::address).
+    fn backend_with(&self, access: Access) -> Arc<dyn LockBackend>;
+
+    /// Creates [`Access::USER`] and [`Access::GUEST`] with `password`, and closes `namespace` to
+    /// all clients except [`Access::USER`].
+    ///
+    /// Afterwards a case calls only `address`, `backend_with`, `cut`, `heal`, `change_password` and
+    /// `set_connections_full`.
+    async fn require_password(&self, namespace: &Namespace, password: &str);
+
+    /// Replaces the password of [`Access::USER`]. New logins with the old password fail.
+    async fn change_password(&self, password: &str);
+
+    /// Makes the service refuse new data for lack of space, or ends this state.
+    async fn set_storage_full(&self, full: bool);
+
+    /// Makes the service refuse new connections as at its limit, or ends this state.
+    async fn set_connections_full(&self, full: bool);
 }

@@ -51,7 +51,7 @@ pub static SUITES: [(&str, &[Case]); 16] = [
 macro_rules! table {
     ($($module:ident::$case:ident $([$($behaviour:literal),*])? $({$($requirement:tt)*})?)+) => {
         $(use $module::$case;)+
-        table! { $($case $([$($behaviour),*])? $({$($requirement)*})?)+ }
+        $crate::recipes::table! { $($case $([$($behaviour),*])? $({$($requirement)*})?)+ }
     };
     ($($case:ident $([$($behaviour:literal),*])? $({$($requirement:tt)*})?)*) => {
         /// All cases.
@@ -65,4 +65,4 @@ macro_rules! table {
     };
 }
 
-use table;
+pub(crate) use table;

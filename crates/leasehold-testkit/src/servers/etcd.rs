@@ -103,6 +103,17 @@ impl Server<Etcd> {
         self.expect(&format!("request {path}"), self.try_gateway(path, json).await)
     }
 
+    /// Like `gateway`, but logs in first.
+    pub(crate) async fn gateway_as(&self, user: &str, password: &str, path: &str, json: &str) -> String {
+        let login = format!(r#"{{"name":"{user}","password":"{password}"}}"#);
+        let reply = self.gateway("/v3/auth/authenticate", &login).await;
+        let token = reply.split_once(r#""token":""#).and_then(|(_, rest)| rest.split_once('"'));
+        let (token, _) = token.unwrap_or_else(|| panic!("{reply} has no token"));
+        let header = format!("Authorization: {token}\r\n");
+        let reply = http::request_with_headers(&self.endpoint(), path, &header, Some(json)).await;
+        self.expect(&format!("request {path}"), reply)
+    }
+
     /// Like `gateway`, but returns an error instead of panicking.
     ///
     /// # Errors

@@ -7,10 +7,22 @@ use tokio::net::TcpStream;
 ///
 /// Uses HTTP/1.0, so the body is not chunked and ends with the connection.
 pub(super) async fn request(endpoint: &str, path: &str, body: Option<&str>) -> io::Result<String> {
+    request_with_headers(endpoint, path, "", body).await
+}
+
+/// Like [`request`], with further header lines. Each line ends with CRLF.
+pub(super) async fn request_with_headers(
+    endpoint: &str,
+    path: &str,
+    headers: &str,
+    body: Option<&str>,
+) -> io::Result<String> {
     let method = if body.is_some() { "POST" } else { "GET" };
     let body = body.unwrap_or_default();
-    let head =
-        format!("{method} {path} HTTP/1.0\r\nHost: {endpoint}\r\nContent-Length: {}\r\n\r\n", body.len());
+    let head = format!(
+        "{method} {path} HTTP/1.0\r\nHost: {endpoint}\r\n{headers}Content-Length: {}\r\n\r\n",
+        body.len()
+    );
     let mut stream = TcpStream::connect(endpoint).await?;
     stream.write_all(head.as_bytes()).await?;
     stream.write_all(body.as_bytes()).await?;

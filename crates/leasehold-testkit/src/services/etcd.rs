@@ -6,28 +6,32 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use base64::prelude::{BASE64_STANDARD, Engine};
-use leasehold_core::{KeyPath, LockBackend};
+use leasehold_core::{KeyPath, LockBackend, Namespace};
 
 use super::framings::EtcdFraming;
 use super::server_pool::{PooledServer, ServerPool};
-use crate::contract::TestService;
+use crate::contract::{Access, TestService};
 use crate::proxy::Proxy;
 use crate::servers::{EtcdServer, ServerOptions};
 
 static POOL: ServerPool<EtcdServer> = ServerPool::new();
 
+const ROOT_PASSWORD: &str = "of the administrator";
+
 /// A test service with its own etcd server behind a proxy.
 pub struct EtcdTestService {
     server: PooledServer<EtcdServer>,
     proxy: Proxy,
-    connect: fn(&str) -> Arc<dyn LockBackend>,
+    connect: fn(Access) -> Arc<dyn LockBackend>,
 }
 
 impl EtcdTestService {
     /// Resets and reuses a server from an earlier test service of this process, or starts a new
-    /// server. `connect` creates the backend for a server at `host:port`.
-    pub async fn start(connect: fn(&str) -> Arc<dyn LockBackend>) -> Self {
-        let server = POOL.reuse_or_start(reset_server, EtcdServer::start(ServerOptions::default())).await;
+    /// server. `connect` creates a backend.
+    pub async fn start(connect: fn(Access) -> Arc<dyn LockBackend>) -> Self {
+        // The lowest cost makes logins fast.
+        let options = ServerOptions::default().arg("--bcrypt-cost=4");
+        let server = POOL.reuse_or_start(reset_server, EtcdServer::start(options)).await;
         let proxy = Proxy::start_with_framing::<EtcdFraming>(&server.endpoint()).await;
         Self { server, proxy, connect }
     }
@@ -69,11 +73,11 @@ impl TestService for EtcdTestService {
     }
 
     fn backend(&self) -> Arc<dyn LockBackend> {
-        (self.connect)(&self.proxy.endpoint())
+        self.backend_with(Access::new([self.address()]))
     }
 
     fn direct_backend(&self) -> Arc<dyn LockBackend> {
-        (self.connect)(&self.server.endpoint())
+        self.backend_with(Access::new([self.server.endpoint()]))
     }
 
     /// Long enough for a busy machine to renew the session in time.
@@ -154,5 +158,46 @@ impl TestService for EtcdTestService {
         let (revision, _) = revision.unwrap_or_else(|| panic!("{answer} has no revision"));
         let compaction = format!(r#"{{"revision":"{revision}","physical":true}}"#);
         self.server.gateway("/v3/kv/compaction", &compaction).await;
+    }
+
+    fn address(&self) -> String {
+        self.proxy.endpoint()
+    }
+
+    fn backend_with(&self, access: Access) -> Arc<dyn LockBackend> {
+        (self.connect)(access)
+    }
+
+    async fn require_password(&self, namespace: &Namespace, password: &str) {
+        self.server.retire();
+        let auth = async |path: &str, fields: String| {
+            self.server.gateway(&format!("/v3/auth/{path}"), &format!("{{{fields}}}")).await;
+        };
+        for (user, password) in [("root", ROOT_PASSWORD), (Access::USER, password), (Access::GUEST, password)]
+        {
+            // The gateway of etcd 3.4 needs the options.
+            auth("user/add", format!(r#""name":"{user}","password":"{password}","options":{{}}"#)).await;
+            auth("role/add", format!(r#""name":"{user}""#)).await;
+            auth("user/grant", format!(r#""user":"{user}","role":"{user}""#)).await;
+        }
+        let (role, keys) = (Access::USER, range(&format!("{}/", namespace.as_str())));
+        auth("role/grant", format!(r#""name":"{role}","perm":{{"permType":"READWRITE",{keys}}}"#)).await;
+        auth("enable", String::new()).await;
+    }
+
+    async fn change_password(&self, password: &str) {
+        let change = format!(r#"{{"name":"{}","password":"{password}"}}"#, Access::USER);
+        self.server.gateway_as("root", ROOT_PASSWORD, "/v3/auth/user/changepw", &change).await;
+    }
+
+    /// Sets the alarm that a member raises at its quota.
+    async fn set_storage_full(&self, full: bool) {
+        let action = if full { "ACTIVATE" } else { "DEACTIVATE" };
+        let alarm = format!(r#"{{"action":"{action}","memberID":"1","alarm":"NOSPACE"}}"#);
+        self.server.gateway("/v3/maintenance/alarm", &alarm).await;
+    }
+
+    async fn set_connections_full(&self, _full: bool) {
+        unreachable!("etcd has no connection limit")
     }
 }

@@ -1,13 +1,14 @@
 //! [Test services](crate::contract::TestService) that use real servers.
 //!
-//! Each test service takes a function that creates the backend for an endpoint, so this crate does
-//! not depend on the backend crates.
+//! Each test service takes a function that creates the backend, so this crate does not depend on
+//! the backend crates.
 //!
 //! Cancelling a start stops the server.
 
 mod etcd;
 mod framings;
 mod redis;
+mod redis_admin;
 mod server_pool;
 mod zookeeper;
 

@@ -7,11 +7,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use leasehold_core::{KeyPath, LockBackend};
+use leasehold_core::{KeyPath, LockBackend, Namespace};
+use tokio::sync::{Mutex, MutexGuard};
 
 use super::framings::RedisFraming;
+use super::redis_admin::RedisAdmin;
 use super::server_pool::{PooledServer, ServerPool};
-use crate::contract::TestService;
+use crate::contract::{Access, TestService};
 use crate::proxy::Proxy;
 use crate::servers::{
     Redis, RedisClient, RedisCluster, RedisNode, RedisProtocol, RedisReply, RedisServer, Server,
@@ -42,8 +44,8 @@ pub struct RedisAddress {
     pub actual: String,
 }
 
-/// A function that creates a backend for the given servers.
-type Connect = Box<dyn Fn(&[RedisAddress]) -> Arc<dyn LockBackend> + Send + Sync>;
+/// A function that creates a backend with the given settings and servers.
+type Connect = Box<dyn Fn(Access, &[RedisAddress]) -> Arc<dyn LockBackend> + Send + Sync>;
 
 static CLUSTER_POOL: ServerPool<Vec<Server<RedisNode>>> = ServerPool::new();
 
@@ -52,22 +54,24 @@ pub struct RedisTestService<S: RedisProtocol> {
     servers: PooledServer<Vec<Server<S>>>,
     proxies: Vec<Proxy>,
     connect: Connect,
+    admin: Mutex<RedisAdmin>,
     /// The index of the server that owned the keys of the previous command.
     last_server_index: AtomicUsize,
 }
 
 impl RedisTestService<Redis> {
-    /// Starts a server. `connect` creates the backend for a server at `host:port`.
-    pub async fn start(connect: fn(&str) -> Arc<dyn LockBackend>) -> Self {
+    /// Starts a server. `connect` creates a backend.
+    pub async fn start(connect: fn(Access) -> Arc<dyn LockBackend>) -> Self {
         let server = RedisServer::start(ServerOptions::default()).await;
-        Self::with_proxies(vec![server].into(), Box::new(move |servers| connect(&servers[0].actual))).await
+        Self::with_proxies(vec![server].into(), Box::new(move |access, _| connect(access))).await
     }
 }
 
 impl RedisTestService<RedisNode> {
     /// Resets and reuses a cluster from an earlier test service of this process, or starts a new
-    /// cluster of three primaries. `connect` creates the backend for the nodes.
-    pub async fn start_cluster(connect: fn(&[RedisAddress]) -> Arc<dyn LockBackend>) -> Self {
+    /// cluster of three primaries. `connect` creates a backend from its settings, in which the
+    /// hosts are seeds, and from the addresses of all nodes.
+    pub async fn start_cluster(connect: fn(Access, &[RedisAddress]) -> Arc<dyn LockBackend>) -> Self {
         let start = async { RedisCluster::start(ServerOptions::default(), 0).await.into_nodes() };
         let nodes = CLUSTER_POOL.reuse_or_start(async |nodes| reset_cluster(nodes).await, start).await;
         Self::with_proxies(nodes, Box::new(connect)).await
@@ -80,7 +84,15 @@ impl<S: RedisProtocol> RedisTestService<S> {
         for server in servers.iter() {
             proxies.push(Proxy::start_with_framing::<RedisFraming>(&server.endpoint()).await);
         }
-        Self { servers, proxies, connect, last_server_index: AtomicUsize::new(0) }
+        Self { servers, proxies, connect, admin: Mutex::default(), last_server_index: AtomicUsize::new(0) }
+    }
+
+    /// Returns the administrator. The servers cannot be reused afterwards.
+    async fn admin(&self) -> MutexGuard<'_, RedisAdmin> {
+        self.servers.retire();
+        let mut admin = self.admin.lock().await;
+        admin.connect(self.servers.iter().map(Server::endpoint).collect()).await;
+        admin
     }
 
     /// Sends a command to the server that has its keys.
@@ -186,11 +198,7 @@ impl<S: RedisProtocol> TestService for RedisTestService<S> {
     }
 
     fn backend(&self) -> Arc<dyn LockBackend> {
-        let pairs = self.servers.iter().zip(&self.proxies);
-        let reached: Vec<_> = pairs
-            .map(|(server, proxy)| RedisAddress { advertised: server.endpoint(), actual: proxy.endpoint() })
-            .collect();
-        (self.connect)(&reached)
+        self.backend_with(Access::new([self.address()]))
     }
 
     fn direct_backend(&self) -> Arc<dyn LockBackend> {
@@ -198,7 +206,7 @@ impl<S: RedisProtocol> TestService for RedisTestService<S> {
         let directly: Vec<_> = directly
             .map(|endpoint| RedisAddress { advertised: endpoint.clone(), actual: endpoint })
             .collect();
-        (self.connect)(&directly)
+        (self.connect)(Access::new([&directly[0].actual]), &directly)
     }
 
     /// Long enough for a busy machine to renew the session in time.
@@ -334,4 +342,32 @@ impl<S: RedisProtocol> TestService for RedisTestService<S> {
     /// Does nothing. Redis has no history: after missed messages, the backend reads the state
     /// again.
     async fn compact(&self) {}
+
+    fn address(&self) -> String {
+        self.proxies[0].endpoint()
+    }
+
+    fn backend_with(&self, access: Access) -> Arc<dyn LockBackend> {
+        let pairs = self.servers.iter().zip(&self.proxies);
+        let reached: Vec<_> = pairs
+            .map(|(server, proxy)| RedisAddress { advertised: server.endpoint(), actual: proxy.endpoint() })
+            .collect();
+        (self.connect)(access, &reached)
+    }
+
+    async fn require_password(&self, namespace: &Namespace, password: &str) {
+        self.admin().await.require_password(namespace, password).await;
+    }
+
+    async fn change_password(&self, password: &str) {
+        self.admin().await.change_password(password).await;
+    }
+
+    async fn set_storage_full(&self, full: bool) {
+        self.admin().await.set("maxmemory", if full { "1" } else { "0" }).await;
+    }
+
+    async fn set_connections_full(&self, full: bool) {
+        self.admin().await.set("maxclients", if full { "1" } else { "500" }).await;
+    }
 }

@@ -10,6 +10,7 @@
 
 use std::future::pending;
 use std::ops::Deref;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use leasehold_core::sync::Mutex;
 use tokio::runtime::Handle;
@@ -58,10 +59,10 @@ impl<T: Send> ServerPool<T> {
     ) -> PooledServer<T> {
         while let Some(servers) = self.take() {
             if reset(&servers).await.is_ok() {
-                return PooledServer { servers: Some(servers), pool: Some(self) };
+                return PooledServer::new(servers, Some(self));
             }
         }
-        PooledServer { servers: Some(start.await), pool: Some(self) }
+        PooledServer::new(start.await, Some(self))
     }
 
     fn take(&self) -> Option<T> {
@@ -96,11 +97,23 @@ pub struct PooledServer<T: Send + 'static> {
     /// `None` only during `drop`.
     servers: Option<T>,
     pool: Option<&'static ServerPool<T>>,
+    is_retired: AtomicBool,
+}
+
+impl<T: Send> PooledServer<T> {
+    fn new(servers: T, pool: Option<&'static ServerPool<T>>) -> Self {
+        Self { servers: Some(servers), pool, is_retired: AtomicBool::new(false) }
+    }
+
+    /// Keeps the servers from returning to the pool, after a change that a reset does not undo.
+    pub fn retire(&self) {
+        self.is_retired.store(true, Ordering::Relaxed);
+    }
 }
 
 impl<T: Send> From<T> for PooledServer<T> {
     fn from(servers: T) -> Self {
-        Self { servers: Some(servers), pool: None }
+        Self::new(servers, None)
     }
 }
 
@@ -116,6 +129,7 @@ impl<T: Send> Drop for PooledServer<T> {
     fn drop(&mut self) {
         if let (Some(servers), Some(to)) = (self.servers.take(), self.pool)
             && !std::thread::panicking()
+            && !*self.is_retired.get_mut()
         {
             to.return_after_runtime_ends(servers);
         }

@@ -7,17 +7,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use leasehold_core::{KeyPath, LockBackend};
+use leasehold_core::{KeyPath, LockBackend, Namespace};
 
 use super::framings::ZooKeeperFraming;
 use super::server_pool::{PooledServer, ServerPool};
-use crate::contract::TestService;
+use crate::contract::{Access, TestService};
 use crate::proxy::Proxy;
 use crate::servers::{ServerOptions, ZooKeeperServer};
 use raw_client::RawClient;
 use reset::reset_server;
 
 static POOL: ServerPool<ZooKeeperServer> = ServerPool::new();
+
+/// The quota of the node above the namespaces of all cases.
+const QUOTA: &str = "/zookeeper/quota/conformance";
 
 /// An upper bound for the writes between reading a server's zxid and killing the server.
 const ZXID_MARGIN: u64 = 200;
@@ -42,15 +45,15 @@ pub async fn end_zookeeper_session(endpoint: &str, id: &str) -> std::io::Result<
 pub struct ZooKeeperTestService {
     server: PooledServer<ZooKeeperServer>,
     proxy: Proxy,
-    connect: fn(&str) -> Arc<dyn LockBackend>,
+    connect: fn(Access) -> Arc<dyn LockBackend>,
 }
 
 impl ZooKeeperTestService {
     /// Resets and reuses a server from an earlier test service of this process, or starts a new
-    /// server with a tick of 500 ms. `connect` creates the backend for a server at `host:port`.
-    pub async fn start(connect: fn(&str) -> Arc<dyn LockBackend>) -> Self {
-        let server =
-            POOL.reuse_or_start(reset_server, ZooKeeperServer::start(ServerOptions::default())).await;
+    /// server with a tick of 500 ms. `connect` creates a backend.
+    pub async fn start(connect: fn(Access) -> Arc<dyn LockBackend>) -> Self {
+        let options = ServerOptions::default().arg("-Dzookeeper.enforceQuota=true");
+        let server = POOL.reuse_or_start(reset_server, ZooKeeperServer::start(options)).await;
         let proxy = Proxy::start_with_framing::<ZooKeeperFraming>(&server.endpoint()).await;
         Self { server, proxy, connect }
     }
@@ -75,11 +78,11 @@ impl TestService for ZooKeeperTestService {
     }
 
     fn backend(&self) -> Arc<dyn LockBackend> {
-        (self.connect)(&self.proxy.endpoint())
+        self.backend_with(Access::new([self.address()]))
     }
 
     fn direct_backend(&self) -> Arc<dyn LockBackend> {
-        (self.connect)(&self.server.endpoint())
+        self.backend_with(Access::new([self.server.endpoint()]))
     }
 
     /// Long enough to outlive a restart of the server.
@@ -195,4 +198,44 @@ impl TestService for ZooKeeperTestService {
     /// Does nothing. ZooKeeper has no history: after a reconnect, the server compares the client's
     /// watches with the current state.
     async fn compact(&self) {}
+
+    fn address(&self) -> String {
+        self.proxy.endpoint()
+    }
+
+    fn backend_with(&self, access: Access) -> Arc<dyn LockBackend> {
+        (self.connect)(access)
+    }
+
+    /// Changes nothing. The server has no list of digest users, and the first session closes the
+    /// namespace to all others. So a reset could not delete the nodes.
+    async fn require_password(&self, _namespace: &Namespace, _password: &str) {
+        self.server.retire();
+    }
+
+    async fn change_password(&self, _password: &str) {
+        unreachable!("a digest user has no password on the server")
+    }
+
+    /// Sets a hard quota of one node, which needs ZooKeeper 3.7.
+    async fn set_storage_full(&self, full: bool) {
+        let mut client = self.raw_client().await;
+        let limits = format!("{QUOTA}/zookeeper_limits");
+        if full {
+            self.server.retire();
+            for (node, data) in [
+                (QUOTA, ""),
+                (&limits, "count=-1,bytes=-1=;byteHardLimit=-1;countHardLimit=1"),
+                (&format!("{QUOTA}/zookeeper_stats"), "count=0,bytes=0"),
+            ] {
+                client.create(node, data.as_bytes()).await.expect("the quota is set");
+            }
+        } else {
+            client.delete(&limits).await.expect("the quota is removed");
+        }
+    }
+
+    async fn set_connections_full(&self, _full: bool) {
+        unreachable!("ZooKeeper reads its connection limit only at the start")
+    }
 }

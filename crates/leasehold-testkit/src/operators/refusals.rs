@@ -1,0 +1,27 @@
+//! Refusals for security reasons.
+
+use leasehold_core::ErrorKind::{PermissionDenied, Unauthenticated};
+
+use super::{PASSWORD, access, assert_short_error, builder};
+use crate::contract::Access;
+use crate::fixture::{Fixture, TEST_TIMEOUT, acquire_and_release, soon};
+
+pub(super) async fn refused_users_fail_at_once(fixture: Fixture) {
+    fixture.service.require_password(&fixture.namespace, PASSWORD).await;
+    let login = |user, password: &str| access(&fixture).with_login(user, password);
+    let owner = fixture.connect(builder(&fixture, login(Access::USER, PASSWORD))).await;
+    // A service may take a client with bad credentials for a user without rights.
+    let bad_credentials = &[Unauthenticated, PermissionDenied][..];
+    for (access, kinds) in [
+        (login(Access::USER, "wrong-hunter2"), bad_credentials),
+        (login("unknown", PASSWORD), bad_credentials),
+        (access(&fixture), bad_credentials),
+        (login(Access::GUEST, PASSWORD), &[PermissionDenied]),
+    ] {
+        // A backend that retries until the connect timeout exceeds the limit of `soon`.
+        let connect = builder(&fixture, access).connect_timeout(TEST_TIMEOUT * 2).connect();
+        let error = assert_short_error(soon("the connection is refused", connect).await, kinds);
+        assert!(!error.is_retryable(), "{error}");
+    }
+    acquire_and_release("the user with all rights locks", owner.mutex("free").lock()).await;
+}

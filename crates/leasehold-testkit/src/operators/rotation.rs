@@ -1,0 +1,121 @@
+//! Passwords in a file that changes while sessions are open.
+
+use std::fs;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use leasehold_core::{Coordinator, ErrorKind, LockBackend, Secret};
+use tempfile::TempDir;
+use tokio::time::sleep;
+
+use super::{BusyLock, PASSWORD, access, assert_new_coordinator_locks, assert_short_error};
+use crate::contract::Access;
+use crate::fixture::{Fixture, QUIET_PERIOD, SHORT_TIMEOUT, retry_on, soon};
+
+const NEW_PASSWORD: &str = "second-hunter2";
+
+/// Two coordinators with a password from a file.
+struct Deployment {
+    fixture: Fixture,
+    file: PathBuf,
+    backend: Arc<dyn LockBackend>,
+    holder: Coordinator,
+    waiter: Coordinator,
+    _directory: TempDir,
+}
+
+impl Deployment {
+    async fn start(fixture: Fixture) -> Self {
+        let fixture = fixture.with_session_kills();
+        fixture.service.require_password(&fixture.namespace, PASSWORD).await;
+        let directory = tempfile::tempdir().expect("a directory");
+        let file = directory.path().join("password");
+        fs::write(&file, PASSWORD).expect("the file is written");
+        let [backend, of_waiter] = [(); 2].map(|()| {
+            let secret = Secret::from_file(&file).expect("the file is read");
+            fixture.service.backend_with(access(&fixture).with_login(Access::USER, secret))
+        });
+        let holder = fixture.connect(fixture.builder_over(backend.clone())).await;
+        let waiter = fixture.connect(fixture.builder_over(of_waiter)).await;
+        Self { fixture, file, backend, holder, waiter, _directory: directory }
+    }
+
+    fn write_file(&self, password: &str) {
+        fs::write(&self.file, password).expect("the file is written");
+    }
+
+    async fn busy_lock(&self) -> BusyLock {
+        BusyLock::new("busy", &self.holder, &self.waiter).await
+    }
+
+    async fn break_connections(&self) {
+        self.fixture.service.cut().await;
+        self.fixture.service.heal().await;
+    }
+
+    async fn assert_new_session_locks(&self) {
+        assert_new_coordinator_locks(&self.fixture, self.fixture.builder_over(self.backend.clone())).await;
+    }
+
+    /// Asserts that the hold and the wait outlive their connections, and that new sessions work.
+    async fn assert_reconnects(&self, busy: BusyLock) {
+        self.break_connections().await;
+        busy.assert_kept(&self.fixture).await;
+        busy.hand_over().await;
+        self.assert_new_session_locks().await;
+    }
+}
+
+pub(super) async fn the_password_changes_on_the_server_first(fixture: Fixture) {
+    let deployment = Deployment::start(fixture).await;
+    let busy = deployment.busy_lock().await;
+    deployment.fixture.service.change_password(NEW_PASSWORD).await;
+    // The service refuses the logins until the file changes.
+    deployment.break_connections().await;
+    sleep(QUIET_PERIOD * 2).await;
+    deployment.write_file(NEW_PASSWORD);
+    deployment.assert_reconnects(busy).await;
+}
+
+pub(super) async fn the_password_changes_in_the_file_first(fixture: Fixture) {
+    let deployment = Deployment::start(fixture).await;
+    deployment.write_file(NEW_PASSWORD);
+    deployment.assert_new_session_locks().await;
+    deployment.fixture.service.change_password(NEW_PASSWORD).await;
+    // These sessions have never waited, so they may need further connections now.
+    deployment.busy_lock().await.hand_over().await;
+    deployment.assert_reconnects(deployment.busy_lock().await).await;
+}
+
+pub(super) async fn an_outdated_password_is_reported_until_the_file_changes(fixture: Fixture) {
+    let deployment = Deployment::start(fixture).await;
+    deployment.fixture.service.change_password(NEW_PASSWORD).await;
+    deployment.break_connections().await;
+    let mutex = deployment.holder.mutex("free");
+    // A session retries for up to a TTL. Then the caller must learn the cause.
+    let kinds = [ErrorKind::Unavailable, ErrorKind::Unauthenticated];
+    soon("the refusal is reported", async {
+        while assert_short_error(mutex.try_lock_for(SHORT_TIMEOUT).await, &kinds).is_retryable() {}
+    })
+    .await;
+    deployment.write_file(NEW_PASSWORD);
+    let lock = async || {
+        sleep(QUIET_PERIOD).await;
+        mutex.lock().await
+    };
+    drop(retry_on(&kinds, "the new password is used", lock).await);
+}
+
+pub(super) async fn a_missing_password_file_costs_no_lock(fixture: Fixture) {
+    let deployment = Deployment::start(fixture).await;
+    let busy = deployment.busy_lock().await;
+    fs::remove_file(&deployment.file).expect("the file is removed");
+    deployment.assert_reconnects(busy).await;
+}
+
+pub(super) async fn a_half_written_password_file_costs_no_lock(fixture: Fixture) {
+    let deployment = Deployment::start(fixture).await;
+    let busy = deployment.busy_lock().await;
+    deployment.write_file(&NEW_PASSWORD[..NEW_PASSWORD.len() / 2]);
+    deployment.assert_reconnects(busy).await;
+}
