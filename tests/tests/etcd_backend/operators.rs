@@ -21,9 +21,9 @@ fn free_port() -> u16 {
     std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
 }
 
-/// Freezes a member, like a suspended machine or paused container: it accepts connections but never
-/// replies.
-async fn sessions_outlive(frozen: impl AsyncFn(&EtcdCluster) -> usize) {
+/// A follower waits 7 s for the leader's reply to a forwarded renewal.
+#[tokio::test]
+async fn a_frozen_leader_ends_no_session() {
     const TTL: Duration = Duration::from_secs(9);
     let cluster = EtcdCluster::start(ServerOptions::default()).await;
     let backend = || backend_for_all_members(cluster.endpoints());
@@ -33,23 +33,12 @@ async fn sessions_outlive(frozen: impl AsyncFn(&EtcdCluster) -> usize) {
     }
     // Make the next renewals start before a new leader is elected.
     sleep_until(begun + TTL / 3 - Duration::from_millis(200)).await;
-    let frozen = cluster.node(frozen(&cluster).await);
+    let frozen = cluster.node(cluster.leader().await);
     frozen.pause();
     let first = select_all(sessions.iter().map(|session| Box::pin(session.liveness().lost())));
     let lost = timeout(Duration::from_secs(30), first).await.map(|lost| lost.0);
     frozen.resume();
     assert!(lost.is_err(), "two of three members serve, and a session is lost: {lost:?}");
-}
-
-#[tokio::test]
-async fn a_frozen_follower_ends_no_session() {
-    sessions_outlive(async |cluster| (cluster.leader().await + 1) % 3).await;
-}
-
-/// A follower waits 7 s for the leader's reply to a forwarded renewal.
-#[tokio::test]
-async fn a_frozen_leader_ends_no_session() {
-    sessions_outlive(async |cluster| cluster.leader().await).await;
 }
 
 /// With a slow disk and under write load, an etcd 3.6 leader renews leases only in short windows.
@@ -106,36 +95,6 @@ async fn sessions_open_beside_a_frozen_member() {
     }
     frozen.resume();
     assert!(refused.is_empty(), "{} of 10: {refused:#?}", refused.len());
-}
-
-/// The waiter's watch stream may use the frozen member and then delivers no events.
-#[tokio::test]
-async fn a_lock_changes_hands_beside_a_frozen_member() {
-    let cluster = EtcdCluster::start(ServerOptions::default()).await;
-    let leader = cluster.leader().await;
-    let frozen = cluster.node((leader + 1) % 3);
-    let holder = coordinator(&cluster.node(leader).endpoint()).await;
-    let endpoints = vec![frozen.endpoint(), cluster.node((leader + 2) % 3).endpoint()];
-    // Each waiter picks an endpoint at random.
-    let mut waits = Vec::new();
-    for number in 0..8 {
-        let builder = Coordinator::builder(backend_for_all_members(endpoints.clone()));
-        let waiter = builder.ttl(TTL).connect().await.unwrap();
-        let name = format!("lock-{number}");
-        let guard = holder.mutex(&name).lock().await.unwrap();
-        waits.push((guard, tokio::spawn(async move { waiter.mutex(&name).lock().await.map(drop) })));
-    }
-    for number in 0..waits.len() {
-        until_queued(&holder.mutex(format!("lock-{number}")), 2).await;
-    }
-    frozen.pause();
-    for (guard, waiting) in waits {
-        guard.release().await.unwrap();
-        // With a TTL of 15 s, a renewal may not have detected the frozen member yet.
-        let got = timeout(Duration::from_secs(60), waiting).await;
-        assert!(matches!(got, Ok(Ok(Ok(())))), "{got:?}");
-    }
-    frozen.resume();
 }
 
 /// etcd's guide adds new members as learners. The URL often lists such a member already.

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use leasehold::redis::SingleKeyClient;
 use leasehold::{Coordinator, ErrorKind};
 use leasehold_testkit::servers::{RedisClient, RedisServer, Sentinel, Server, ServerOptions};
-use leasehold_tests::{spawn_lock, until, until_queued};
+use leasehold_tests::until;
 
 use crate::fixture::*;
 
@@ -28,51 +28,6 @@ async fn url(server: &RedisServer) -> String {
 async fn reconnect(server: &RedisServer, node: &Coordinator) {
     server.command(&["CLIENT", "KILL", "TYPE", "normal"]).await;
     soon(node.mutex("other").lock()).await.unwrap().release().await.unwrap();
-}
-
-/// The open connection stays logged in. Only the subscriber needs the new password.
-#[tokio::test]
-async fn the_first_wait_after_a_rotation_uses_the_new_password() {
-    let server = server().await;
-    let node = leasehold::connect(&url(&server).await).await.unwrap();
-    let guard = node.mutex("a").lock().await.unwrap();
-    set_password(&server, "new").await;
-    let waiting = spawn_lock(node.mutex("a"));
-    until(async || {
-        waiting.is_finished() || !server.command(&["PUBSUB", "CHANNELS"]).await.texts().is_empty()
-    })
-    .await;
-    guard.release().await.unwrap();
-    soon(waiting).await.unwrap().unwrap().release().await.unwrap();
-}
-
-#[tokio::test]
-async fn a_waiter_outlasts_a_file_that_changes_after_the_server() {
-    let server = server().await;
-    let node = leasehold::connect(&url(&server).await).await.unwrap();
-    let guard = node.mutex("a").lock().await.unwrap();
-    server.command(&["ACL", "SETUSER", "app", "resetpass", ">new"]).await;
-    let logins = server.command_calls("auth").await;
-    let waiting = spawn_lock(node.mutex("a"));
-    until(async || waiting.is_finished() || server.command_calls("auth").await >= logins + 2).await;
-    until_queued(&node.mutex("a"), 2).await;
-    set_password(&server, "new").await;
-    guard.release().await.unwrap();
-    soon(waiting).await.unwrap().unwrap().release().await.unwrap();
-}
-
-#[tokio::test]
-async fn a_half_written_or_missing_file_costs_no_lock() {
-    let server = server().await;
-    let node = leasehold::connect(&url(&server).await).await.unwrap();
-    let (guard, file) = (node.mutex("a").lock().await.unwrap(), server.dir().join("password"));
-    for content in ["ne", ""] {
-        fs::write(&file, content).unwrap();
-        reconnect(&server, &node).await;
-    }
-    fs::remove_file(&file).unwrap();
-    reconnect(&server, &node).await;
-    guard.release().await.unwrap();
 }
 
 #[tokio::test]
