@@ -188,7 +188,7 @@ mod tests {
             crate::contract::CASES.iter().flat_map(|case| case.clauses.split(", ")).collect();
         // Clause 1 of LockBackend binds the engine. Clause 4 covers secrets, which differ between
         // services.
-        let all: Vec<String> = [("LockBackend", 2..=3), ("Session", 1..=6), ("Queue", 1..=8)]
+        let all: Vec<String> = [("LockBackend", 2..=3), ("Session", 1..=7), ("Queue", 1..=9)]
             .into_iter()
             .flat_map(|(of, numbers)| numbers.map(move |number| format!("{of} {number}")))
             .collect();
