@@ -115,7 +115,7 @@ fn remedy_of(kind: ErrorKind, step: Step) -> &'static str {
         }
         (PermissionDenied, Step::Release) => "let this user delete the locks of the namespace",
         (PermissionDenied, _) => "give this user the refused right for the whole namespace",
-        (ErrorKind::TooLarge, _) => "free space in the service, or raise its quota",
+        (ErrorKind::TooLarge, _) => "raise the service's limit for the size of a request",
         (ErrorKind::Unsupported, _) => "enable the missing operation on the servers, or upgrade them",
         (ErrorKind::Lost, _) => {
             "use a longer TTL, let this user renew sessions, and keep foreign programs from deleting in the namespace"
