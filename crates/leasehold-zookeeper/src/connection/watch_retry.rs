@@ -2,15 +2,17 @@
 
 use std::time::Duration;
 
-use leasehold_core::{BackendError, BackendErrorKind};
+use leasehold_core::{BackendError, BackendErrorKind, Backoff};
 use zookeeper_client::Error;
 
 use crate::connection::watches::{NodeEvent, RegisteredWatch, WatchKind};
 use crate::connection::{Connection, session_lost, wait_connected};
 use crate::error::{self, Idempotency};
 
-/// The delay after a connected server has rejected a request.
-const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// Returns the pauses after a connected server has rejected a request.
+pub(crate) fn new_backoff() -> Backoff {
+    Backoff::new(Duration::from_millis(100), Duration::from_secs(1))
+}
 
 const WHAT: &str = "waiting for a change";
 
@@ -23,6 +25,7 @@ pub(crate) async fn register_watch(
     kind: WatchKind,
     path: &str,
 ) -> Result<WatchHandle, BackendError> {
+    let mut backoff = new_backoff();
     loop {
         let watch = connection.watches.watch(&connection.client()?, kind, path);
         let registered = tokio::select! {
@@ -34,7 +37,7 @@ pub(crate) async fn register_watch(
             Ok(registered) => {
                 return Ok(WatchHandle { initial: registered.initial.clone(), registered, _watch: watch });
             }
-            Err(error) => wait_before_retry(connection, error).await?,
+            Err(error) => wait_before_retry(connection, error, &mut backoff).await?,
         }
     }
 }
@@ -63,7 +66,11 @@ pub(crate) async fn wait_fired(
 ///
 /// # Errors
 /// Returns `error` if it is permanent.
-pub(crate) async fn wait_before_retry(connection: &Connection, error: Error) -> Result<(), BackendError> {
+pub(crate) async fn wait_before_retry(
+    connection: &Connection,
+    error: Error,
+    backoff: &mut Backoff,
+) -> Result<(), BackendError> {
     if error::kind_of(&error, Idempotency::ReadOnly) != BackendErrorKind::Unavailable {
         return Err(error::backend_error(WHAT, Idempotency::ReadOnly, error));
     }
@@ -72,7 +79,7 @@ pub(crate) async fn wait_before_retry(connection: &Connection, error: Error) -> 
         // After a disconnection, the client's state changes before the request fails, so
         // `wait_connected` waits. After a rejection, the client is still connected.
         if error::is_definite(&error) {
-            tokio::time::sleep(RETRY_DELAY).await;
+            tokio::time::sleep(backoff.next_delay()).await;
         }
         wait_connected(&client).await
     };

@@ -100,6 +100,7 @@ async fn list_with_retry(
     connection: &Connection,
     reader: &Arc<QueueReader>,
 ) -> Result<Arc<Listing>, BackendError> {
+    let mut backoff = watch_retry::new_backoff();
     loop {
         let outcome = tokio::select! {
             biased;
@@ -108,7 +109,7 @@ async fn list_with_retry(
         };
         match outcome {
             Ok(listing) => return Ok(listing),
-            Err(error) => watch_retry::wait_before_retry(connection, error).await?,
+            Err(error) => watch_retry::wait_before_retry(connection, error, &mut backoff).await?,
         }
     }
 }
