@@ -138,6 +138,20 @@ impl Connection {
         let _ = newest.wait_for(|(_, there)| elsewhere(there)).await.map(drop);
     }
 
+    /// Returns the result of `request`, or `None` after `limit` or when requests leave `server`.
+    async fn while_current<T>(
+        &self,
+        server: &Endpoint,
+        limit: Duration,
+        request: impl Future<Output = T>,
+    ) -> Option<T> {
+        tokio::select! {
+            biased;
+            reply = timeout(limit, request) => reply.ok(),
+            () = self.wait_server_changed(server) => None,
+        }
+    }
+
     pub(crate) fn request_timeout(&self) -> Duration {
         self.request_timeout
     }
@@ -232,8 +246,8 @@ impl Connection {
         const WHAT: &str = "subscription";
         let endpoint = self.get_or_connect(WHAT).await?.endpoint.clone();
         let opening = self.dialer.open_subscriber(WHAT, &endpoint);
-        let opened = timeout(self.connect_timeout, opening).await;
-        let subscriber = opened.unwrap_or_else(|_| Err(self.not_connected_error(WHAT)))?;
+        let opened = self.while_current(&endpoint, self.connect_timeout, opening).await;
+        let subscriber = opened.unwrap_or_else(|| Err(self.not_connected_error(WHAT)))?;
         Ok((subscriber, endpoint))
     }
 

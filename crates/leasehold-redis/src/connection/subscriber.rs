@@ -12,7 +12,7 @@ use leasehold_core::endpoints::Endpoint;
 use leasehold_core::replica::{Subscriber, SubscriberEvent};
 use redis::Value;
 use redis::aio::{PubSubSink, PubSubStream};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until};
 
 use crate::connection::Connection;
 use crate::error::{ErrorClass, Idempotency, backend_error};
@@ -43,13 +43,12 @@ impl RedisSubscriber {
         command: impl AsyncFnOnce(&mut PubSubSink) -> Result<T, redis::RedisError>,
     ) -> Result<(), BackendError> {
         let Some(PubSubConnection { sink, endpoint, .. }) = &mut self.pubsub else { return Ok(()) };
-        match timeout(self.confirm_timeout, command(sink)).await {
-            Ok(confirmed) => confirmed
+        match self.connection.while_current(endpoint, self.confirm_timeout, command(sink)).await {
+            Some(confirmed) => confirmed
                 .map(drop)
                 .map_err(|error| backend_error(WHAT, endpoint, error, Idempotency::ReadOnly)),
-            Err(_) => {
-                let message =
-                    format!("{WHAT}: Redis at {endpoint} did not answer within {:?}", self.confirm_timeout);
+            None => {
+                let message = format!("{WHAT}: Redis at {endpoint} did not answer in time");
                 Err(BackendError::new(ErrorClass::Unanswered.kind(Idempotency::ReadOnly), message))
             }
         }
