@@ -67,10 +67,27 @@ async fn a_session_follows_a_member_to_a_new_address() {
 
 #[tokio::test]
 async fn a_name_with_mostly_silent_addresses_opens_a_session() {
-    let (server, first) = server_behind_proxy().await;
-    let second = Proxy::start(&server.endpoint()).await;
+    let cluster = EtcdCluster::start(ServerOptions::default()).await;
+    let member = cluster.node(0).endpoint();
+    let (first, second) = (Proxy::start(&member).await, Proxy::start(&member).await);
     first.black_hole();
     second.black_hole();
-    let records = Records::new(&[first.endpoint(), second.endpoint(), server.endpoint()]);
+    let records = Records::new(&[first.endpoint(), second.endpoint(), member]);
     connect(&records).await.mutex("a").lock().await.unwrap().release().await.unwrap();
+}
+
+/// A member that loses its data and restarts as a new cluster knows no locks.
+#[tokio::test]
+async fn a_member_of_another_cluster_grants_no_lock_while_the_rest_of_its_name_stalls() {
+    let ((server, first), (other, _)) = tokio::join!(server_behind_proxy(), server_behind_proxy());
+    let second = Proxy::start(&server.endpoint()).await;
+    let guard = coordinator(&server.endpoint()).await.mutex("a").lock().await.unwrap();
+    for member in [&first, &second] {
+        member.delay(Duration::from_secs(2));
+    }
+    let records = Records::new(&[first.endpoint(), second.endpoint(), other.endpoint()]);
+    if let Ok(late) = Coordinator::builder(by_name(&records)).ttl(TTL).connect().await {
+        assert!(!matches!(late.mutex("a").try_lock().await, Ok(Some(_))), "two holders");
+    }
+    assert!(guard.is_held());
 }

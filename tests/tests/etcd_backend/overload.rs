@@ -110,6 +110,24 @@ async fn refused_logins_are_paced_and_reported_after_a_ttl() {
     assert!(logins < 10 + begun.elapsed().as_secs() as usize, "{logins} logins");
 }
 
+/// A simple token names a Raft index, and a member holds a request until it has applied this index.
+/// A restore sets the index back, so the member neither serves nor rejects the token.
+#[tokio::test]
+async fn a_new_session_opens_after_a_restore_to_before_the_login() {
+    let server = EtcdServer::start(ServerOptions::default().arg("--bcrypt-cost=4")).await;
+    let mut admin = enable_auth(&server).await;
+    server.back_up().await;
+    admin.update_user(Some(("root".into(), "secret".into()))).await.unwrap();
+    for _ in 0..200 {
+        admin.put("elsewhere", "", None).await.unwrap();
+    }
+    let backend = as_root(EtcdConfig::new([server.endpoint()]));
+    backend.open_session(options(TTL)).await.unwrap();
+    server.restore().await;
+    server.restart().await;
+    until(async || backend.open_session(options(TTL)).await.is_ok()).await;
+}
+
 /// A member that is 5,000 entries behind answers each write with "too many requests".
 #[tokio::test]
 async fn sessions_leave_a_member_that_defragments() {

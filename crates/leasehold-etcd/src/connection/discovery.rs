@@ -4,12 +4,14 @@
 //! and would grant locks that are held in the real cluster. Every reply contains the cluster ID.
 //!
 //! 1. [`choose_endpoint`] asks all endpoints at once, and selects the cluster of the majority.
-//! 2. Without a majority, the replies must not name different clusters. Also, at least half of the
-//!    hosts must reply, unless all remaining endpoints have failed. Hosts count here instead of
-//!    endpoints, because a name can have stale addresses, or addresses without a route.
+//! 2. Without a majority, the replies must not name different clusters. Also, the silent endpoints
+//!    must not be able to form the real cluster. One of these conditions suffices:
+//!    - At least half of the endpoints of an address family have replied. The second family may
+//!      have no route.
+//!    - A member with a leader has peers, or has users. A member that lost its data has neither.
+//!    - All remaining endpoints have failed.
 //! 3. Afterwards, the session rejects every reply from another cluster.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,6 +35,8 @@ struct EndpointStatus {
     cluster: Option<u64>,
     /// `true` if the member has a leader and is not a learner.
     is_serving: bool,
+    /// `true` if the member has peers or users.
+    is_established: bool,
 }
 
 /// Selects the session's cluster, and returns an endpoint in this cluster. A backend's first
@@ -42,7 +46,7 @@ struct EndpointStatus {
 ///
 /// # Errors
 /// `InvalidConfig` if there are several clusters and none has the majority. `Unavailable` if no
-/// name has an address, or too few hosts have replied to decide.
+/// name has an address, or too few endpoints have replied to decide.
 pub(crate) async fn choose_endpoint(
     members: &Arc<Members>,
     settings: &Settings,
@@ -52,10 +56,6 @@ pub(crate) async fn choose_endpoint(
     if let [only] = &endpoints[..] {
         return Ok(only.clone());
     }
-    let count_hosts = |indexes: &mut dyn Iterator<Item = usize>| {
-        indexes.map(|index| endpoints[index].host()).collect::<HashSet<_>>().len()
-    };
-    let enough_hosts = count_hosts(&mut (0..endpoints.len())).div_ceil(2);
     let query =
         |(index, endpoint): (usize, &Endpoint)| query_status(members, index, endpoint.clone(), settings);
     let mut asked: FuturesUnordered<_> = endpoints.iter().enumerate().map(query).collect();
@@ -72,7 +72,7 @@ pub(crate) async fn choose_endpoint(
         if majority_cluster(&responses, endpoints.len()).is_some() {
             break true;
         }
-        if count_hosts(&mut responses.iter().map(|seen| seen.index)) >= enough_hosts {
+        if are_enough(&responses, &endpoints) {
             enough_since.get_or_insert_with(Instant::now);
         }
     };
@@ -103,6 +103,17 @@ pub(crate) async fn choose_endpoint(
     Ok(chosen.clone())
 }
 
+/// Returns `true` if the silent endpoints can be ignored.
+fn are_enough(responses: &[EndpointStatus], endpoints: &[Endpoint]) -> bool {
+    let is_ipv4 = |seen: &EndpointStatus| endpoints[seen.index].address().is_ipv4();
+    responses.iter().any(|seen| {
+        let replied = responses.iter().filter(|other| is_ipv4(other) == is_ipv4(seen)).count();
+        let family =
+            endpoints.iter().filter(|endpoint| endpoint.address().is_ipv4() == is_ipv4(seen)).count();
+        replied * 2 >= family || (seen.is_serving && seen.is_established)
+    })
+}
+
 /// Returns the cluster that more than half of the endpoints report.
 fn majority_cluster(responses: &[EndpointStatus], endpoints: usize) -> Option<Option<u64>> {
     let says = |cluster| responses.iter().filter(|seen| seen.cluster == cluster).count();
@@ -129,14 +140,22 @@ async fn query_status(
 ) -> Option<EndpointStatus> {
     // A member without a leader still knows its cluster.
     let server = members.connect(endpoint, &settings.for_status()).await.ok()?;
-    match server.maintenance().status().await {
+    let (mut maintenance, mut cluster) =
+        (server.anonymous().maintenance_client(), server.anonymous().cluster_client());
+    let (status, listed) = tokio::join!(maintenance.status(), cluster.member_list());
+    let is_established = match listed {
+        Ok(listed) => listed.members().len() > 1,
+        Err(error) => ErrorClass::of(&error).is_auth_error(),
+    };
+    match status {
         Ok(status) => Some(EndpointStatus {
             index,
             cluster: status.header().map(ResponseHeader::cluster_id),
             is_serving: status.leader() != 0 && !status.is_learner(),
+            is_established,
         }),
         Err(error) if ErrorClass::of(&error).is_auth_error() => {
-            Some(EndpointStatus { index, cluster: None, is_serving: true })
+            Some(EndpointStatus { index, cluster: None, is_serving: true, is_established: true })
         }
         Err(_) => None,
     }
@@ -174,6 +193,7 @@ mod tests {
             index,
             cluster: *cluster,
             is_serving: true,
+            is_established: false,
         };
         clusters.iter().enumerate().map(seen).collect()
     }

@@ -4,10 +4,13 @@
 //!
 //! 1. The client connects on the first request, and reconnects after a disconnection.
 //! 2. [`ServerConnection::request`] waits for a [login](super::login) before the first request, and
-//!    again when the member rejects the auth token. A probe never causes a login.
+//!    again when the member rejects the auth token. A probe has no token, and causes no login.
 //! 3. A reply from another [cluster](super::discovery) counts as a rejection, which causes a
 //!    failover.
-//! 4. A cancelled [`ServerConnection::request`] may have sent the request.
+//! 4. A simple token names a Raft index, and a member holds a request until it has applied this
+//!    index. After a restore this can take for ever (issue 11377). So a token that is
+//!    [overtaken](ServerConnection::replace_stuck_token) by several probes counts as rejected.
+//! 5. A cancelled [`ServerConnection::request`] may have sent the request.
 
 use std::future::Future;
 use std::sync::{Arc, OnceLock};
@@ -18,6 +21,7 @@ use etcd_client::{
     LeaseTimeToLiveResponse, MaintenanceClient, ResponseHeader, StatusResponse, TxnResponse, WatchClient,
     WatchStream,
 };
+use futures_util::FutureExt;
 use leasehold_core::Backoff;
 use leasehold_core::endpoints::Endpoint;
 use tokio::time::{sleep, timeout};
@@ -32,6 +36,10 @@ const MAX_MESSAGE: usize = i32::MAX as usize;
 /// The maximum number of new auth tokens per request. A token can expire before its first use.
 const MAX_TOKEN_REFRESHES: usize = 4;
 
+/// The number of probes that must overtake a read with a stuck token, and the pause before each.
+const OVERTAKING_PROBES: usize = 3;
+const OVERTAKING_PAUSE: Duration = Duration::from_millis(100);
+
 /// The clients that share one connection. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct ServerConnection {
@@ -43,6 +51,8 @@ pub(crate) struct ServerConnection {
 
 struct Shared {
     client: Client,
+    /// A client without the token on the same channel, or the application's client.
+    anonymous: Client,
     /// `None` for the application's client.
     endpoint: Option<Endpoint>,
     /// `None` without a user, or for the user of the TLS certificate.
@@ -75,7 +85,7 @@ impl Clone for RequestFailure {
 
 impl ServerConnection {
     pub(crate) fn new(
-        client: Client,
+        (client, anonymous): (Client, Client),
         endpoint: Option<Endpoint>,
         login: Option<Login>,
         settings: &Settings,
@@ -85,16 +95,16 @@ impl ServerConnection {
             kv: client.kv_client().max_decoding_message_size(MAX_MESSAGE),
             watch: client.watch_client().max_decoding_message_size(MAX_MESSAGE),
             lease: client.lease_client(),
-            shared: Arc::new(Shared { client, endpoint, login, cluster, request_timeout }),
+            shared: Arc::new(Shared { client, anonymous, endpoint, login, cluster, request_timeout }),
         }
     }
 
-    pub(super) fn client(&self) -> &Client {
-        &self.shared.client
+    pub(super) fn anonymous(&self) -> &Client {
+        &self.shared.anonymous
     }
 
     pub(crate) fn maintenance(&self) -> MaintenanceClient {
-        self.client().maintenance_client()
+        self.shared.client.maintenance_client()
     }
 
     pub(super) fn endpoint(&self) -> Option<&Endpoint> {
@@ -141,10 +151,33 @@ impl ServerConnection {
     /// Returns `true` if the endpoint serves a read, which requires a majority of the members. An
     /// auth error counts too, because etcd checks the user after reaching the majority.
     pub(crate) async fn probe(&self) -> bool {
-        let mut kv = self.kv.clone();
-        let read = kv.get("leasehold", Some(GetOptions::new().with_count_only()));
+        let read = read_nothing(self.anonymous().kv_client());
         let Ok(reply) = timeout(self.shared.request_timeout, read).await else { return false };
         self.check_reply(reply).err().is_none_or(|failed| failed.class.is_auth_error())
+    }
+
+    /// Logs in again if the member serves reads, but holds back the reads with the token.
+    pub(super) async fn replace_stuck_token(&self) {
+        let Some((login, generation)) =
+            self.shared.login.as_ref().and_then(|login| Some((login, login.token_generation()?)))
+        else {
+            return;
+        };
+        let overtaken = async {
+            for _ in 0..OVERTAKING_PROBES {
+                sleep(OVERTAKING_PAUSE).await;
+                self.probe().await.then_some(())?;
+            }
+            Some(())
+        };
+        tokio::select! {
+            biased;
+            _ = read_nothing(self.kv.clone()) => {}
+            // The login runs in a task, so the caller's check does not wait for it.
+            overtaken = overtaken => if overtaken.is_some() {
+                login.renew(self, generation).now_or_never();
+            },
+        }
     }
 
     pub(crate) async fn wait_until_serving(&self) {
@@ -153,6 +186,11 @@ impl ServerConnection {
             sleep(backoff.next_delay()).await;
         }
     }
+}
+
+/// Sends a linearizable read that costs the member almost nothing.
+async fn read_nothing(mut kv: KvClient) -> Result<GetResponse, Error> {
+    kv.get("leasehold", Some(GetOptions::new().with_count_only())).await
 }
 
 /// Returns a retryable failure: the request had no effect on the session's cluster.

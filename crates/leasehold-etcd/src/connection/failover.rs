@@ -114,8 +114,9 @@ impl Connection {
     async fn check_silence(&self, active: &ActiveServer) {
         let mut checks = self.checks.lock().await;
         if self.is_active(active) && checks.silence_checked.is_none_or(|end| end.elapsed() >= CHECK_DELAY) {
-            if let Some(server) = self.find_faster(&active.server).await {
-                self.set_active(active, server);
+            match self.find_faster(&active.server).await {
+                Some(server) => self.set_active(active, server),
+                None => drop(timeout(CHECK_DELAY * 4, active.server.replace_stuck_token()).await),
             }
             checks.silence_checked = Some(Instant::now());
         }

@@ -106,13 +106,16 @@ impl Login {
     pub(crate) fn attach_token(&self, channel: tonic::transport::Channel) -> Channel {
         let state = self.state.subscribe();
         let attach = move |mut request: Request<Body>| {
-            // Some versions refuse a login that carries an expired token.
-            if !request.uri().path().ends_with("/Authenticate") {
-                request.headers_mut().extend(state.borrow().token.clone().map(|token| (TOKEN, token)));
-            }
+            request.headers_mut().extend(state.borrow().token.clone().map(|token| (TOKEN, token)));
             request
         };
         Channel::Custom(BoxCloneSyncService::new(channel.map_request(attach).map_err(BoxError::from)))
+    }
+
+    /// Returns the generation of the token, if requests carry a token of this login.
+    pub(crate) fn token_generation(&self) -> Option<u64> {
+        let state = self.state.borrow();
+        state.token.as_ref().map(|_| state.generation)
     }
 
     /// Returns the generation of the current token. Logs a configured user in for the first time.
@@ -168,11 +171,11 @@ impl Login {
     /// Asks `server` for a token.
     async fn request_token(&self, server: &ServerConnection) -> Result<Option<HeaderValue>, RequestFailure> {
         let Some((name, password)) = self.user.as_deref() else {
-            return Ok(server.client().refresh_token().await.map(|()| None)?);
+            return Ok(server.anonymous().refresh_token().await.map(|()| None)?);
         };
         let last_failure = Mutex::new(None);
         let authenticate = async |password| {
-            let response = server.client().auth_client().authenticate(name.clone(), password).await;
+            let response = server.anonymous().auth_client().authenticate(name.clone(), password).await;
             match response.map_err(RequestFailure::from) {
                 Ok(response) => Ok(HeaderValue::from_str(response.token()).ok()),
                 Err(RequestFailure { class: ErrorClass::AuthDisabled, .. }) => Ok(None),

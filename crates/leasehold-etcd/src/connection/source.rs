@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_client::{Client, ConnectOptions, Error};
+use etcd_client::{Channel, Client, ConnectOptions, Error};
 use hyper_util::rt::TokioIo;
 use leasehold_core::endpoints::{Endpoint, Endpoints};
 use leasehold_core::{BackendError, BackendErrorKind};
@@ -92,9 +92,12 @@ impl ClientSource {
             Self::Config(members) => {
                 members.connect(endpoint.ok_or(Error::EndpointsNotManaged)?, settings).await
             }
-            Self::Provided(client, login) => {
-                Ok(ServerConnection::new((**client).clone(), None, Some(login.clone()), settings))
-            }
+            Self::Provided(client, login) => Ok(ServerConnection::new(
+                ((**client).clone(), (**client).clone()),
+                None,
+                Some(login.clone()),
+                settings,
+            )),
         }
     }
 
@@ -164,13 +167,13 @@ impl Members {
             .keep_alive_timeout(PING_TIMEOUT)
             .keep_alive_while_idle(false)
             .connect_with_connector_lazy(dial);
-        let channel = match &self.login {
-            Some(login) => login.attach_token(channel),
-            None => etcd_client::Channel::Tonic(channel),
-        };
         let options = ConnectOptions::new().with_require_leader(settings.needs_leader);
-        let client = Client::from_channel(channel, Some(options)).await?;
-        Ok(ServerConnection::new(client, Some(endpoint), self.login.clone(), settings))
+        let anonymous = Client::from_channel(Channel::Tonic(channel.clone()), Some(options.clone())).await?;
+        let client = match &self.login {
+            Some(login) => Client::from_channel(login.attach_token(channel), Some(options)).await?,
+            None => anonymous.clone(),
+        };
+        Ok(ServerConnection::new((client, anonymous), Some(endpoint), self.login.clone(), settings))
     }
 
     /// Opens a socket. The channel calls this again after each disconnection.
