@@ -55,7 +55,10 @@
 //! Each new connection resolves the names again. Every address of a name counts as a server:
 //!
 //! * With `redis://`, sessions use the first address that replies as a primary. So a name may
-//!   cover a primary and its Redis replicas, but never two independent primaries.
+//!   cover a primary and its Redis replicas, but never two independent primaries. A new session
+//!   refuses a second primary only if it replies within 1.5 s.
+//! * A session stays at its address while the server is a primary. So **demote or stop the old
+//!   primary before you move a name**. Otherwise old and new sessions hold the same lock.
 //! * Every address of a sentinel or a cluster node has a vote. So a single name can cover them all.
 //!
 //! All connections of a session go to the same address. TLS verifies the name.

@@ -41,6 +41,8 @@ pub struct ServerSettings {
     pub eviction_policy: String,
     /// The server's wall clock at the time of the reply, if reported.
     pub time: Option<SystemTime>,
+    /// The identity of the server's process, if reported.
+    pub(crate) run_id: Option<String>,
 }
 
 impl ServerSettings {
@@ -94,6 +96,7 @@ impl ServerSettings {
             // The server has no limit, or a proxy hides the field. Let the policy decide.
             max_memory: fields.get("maxmemory").map_or(Some(u64::MAX), |bytes| bytes.parse().ok())?,
             eviction_policy: (*fields.get("maxmemory_policy").unwrap_or(&"unknown")).to_owned(),
+            run_id: fields.get("run_id").map(|id| (*id).to_owned()),
             time: fields.get("server_time_usec").and_then(|micros| {
                 SystemTime::UNIX_EPOCH.checked_add(Duration::from_micros(micros.parse().ok()?))
             }),

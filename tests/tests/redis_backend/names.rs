@@ -126,3 +126,18 @@ async fn concurrent_requests_share_a_failed_connection() {
     let logins = server.command_calls("auth").await - before;
     assert!(logins <= 10, "{logins} logins for {REQUESTS} requests");
 }
+
+/// After a failover, the old primary can restart as a primary until it is reconfigured.
+#[tokio::test]
+async fn a_slow_primary_is_not_replaced_by_a_second_primary_of_its_name() {
+    let (current, restarted) = (server().await, server().await);
+    let slow = Proxy::start(&current.endpoint()).await;
+    let config = RedisConfig::new(NAME).resolver(resolving_to([slow.endpoint(), restarted.endpoint()]));
+    let guard = coordinator(&current.endpoint(), LONG_TTL).await.mutex("a").lock().await.unwrap();
+    slow.delay(Duration::from_millis(400));
+    let builder = Coordinator::builder(RedisBackend::new(config).unwrap());
+    if let Ok(late) = builder.connect().await {
+        assert!(!matches!(late.mutex("a").try_lock().await, Ok(Some(_))), "two holders");
+    }
+    assert!(guard.is_held());
+}

@@ -54,6 +54,9 @@ use self::topology::Topology;
 use crate::error::{ErrorClass, Idempotency, backend_error, corrupt};
 use crate::server_settings::ServerSettings;
 
+/// The time that a new session waits for the remaining addresses of its primary's name.
+const RIVAL_TIMEOUT: Duration = Duration::from_millis(1500);
+
 /// A script's reply: status words and values.
 pub(crate) type Reply = Vec<Vec<u8>>;
 
@@ -220,6 +223,11 @@ impl Connection {
         let server = self.get_or_connect(WHAT).await?;
         let settings = ServerSettings::read(WHAT, &server.endpoint, &server.opened).await?;
         settings.check(self.topology.is_cluster(), self.dialer.config().accepts_eviction())?;
+        if !settings.cluster {
+            let (at, limit) =
+                ((&server.candidates, &server.endpoint), RIVAL_TIMEOUT.min(self.connect_timeout / 3));
+            topology::check_single_primary(&self.dialer, WHAT, at, &settings, limit).await?;
+        }
         if self.needs_replicas() {
             server.wait_connection(&self.dialer, WHAT, self.request_timeout).await?;
         }

@@ -9,6 +9,7 @@
 //!    outvoted while the rest are reachable, even in a partition with an old primary.
 //! 3. If the primary's name has several addresses, the first that replies as a primary is used. So
 //!    neither a frozen server nor a Redis replica is chosen.
+//! 4. A new session also asks the remaining addresses, and refuses a name with two primaries.
 
 mod cluster;
 mod majority;
@@ -16,10 +17,10 @@ mod sentinel;
 
 use std::time::Duration;
 
-use futures::future::try_join_all;
+use futures::future::{join_all, try_join_all};
 use leasehold_core::endpoints::{Endpoint, Endpoints};
 use leasehold_core::{BackendError, BackendErrorKind, Namespace};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::config::{RedisConfig, Servers};
 use crate::connection::dialer::{Dialer, OpenClient};
@@ -149,6 +150,28 @@ impl Topology {
     pub(crate) fn is_cluster(&self) -> bool {
         matches!(self, Self::Cluster(_))
     }
+}
+
+/// Fails if another address of `host` answers within `limit` as a primary beside `chosen`.
+pub(super) async fn check_single_primary(
+    dialer: &Dialer,
+    what: &str,
+    (host, chosen): (&Endpoints, &Endpoint),
+    settings: &ServerSettings,
+    limit: Duration,
+) -> Result<(), BackendError> {
+    let rival = async |endpoint: Endpoint| {
+        let opened = dialer.open(what, &endpoint).await.ok()?;
+        let info = opened.request(&redis::cmd("INFO")).await.ok()?;
+        let other = ServerSettings::parse("", &redis::from_redis_value::<String>(info).ok()?, None)?;
+        (other.primary && other.run_id != settings.run_id).then_some(endpoint)
+    };
+    let others = host.known().into_iter().filter(|endpoint| endpoint != chosen);
+    let rivals = join_all(others.map(|endpoint| timeout(limit, rival(endpoint)))).await;
+    let Some(rival) = rivals.into_iter().flatten().flatten().next() else { return Ok(()) };
+    // Transient: a former primary is reconfigured soon after its restart.
+    let error = unavailable(format!("{what}: Redis at {chosen} and at {rival} are both primaries"));
+    Err(error.with_remedy(BackendErrorKind::Unavailable, "make one a replica, or take it out of the name"))
 }
 
 fn unavailable(message: String) -> BackendError {
