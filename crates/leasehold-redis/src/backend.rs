@@ -162,7 +162,7 @@ impl RedisBackend {
         let call = Call { what, effect, script, keys: &keys, args: &args };
         let answer = connection.run_within(options.connect_timeout, &call).await.map_err(|error| {
             let remedy = format!(
-                "the user needs +@read +@write +@scripting +@pubsub +@connection +time +info ~{0}:* &{0}:*",
+                "the user needs +@read +@write +@scripting +@pubsub +@connection -@dangerous +time +info ~{0}:* &{0}:*",
                 keyspace.key_prefix()
             );
             error.with_remedy(BackendErrorKind::PermissionDenied, &remedy)

@@ -41,9 +41,17 @@ pub(crate) fn server_report(
         let what = "the server has no append-only file: a crash loses the locks and token counters written since the last snapshot";
         find(Severity::Warning, what, "set appendonly yes and appendfsync always, or rely only on fencing");
     } else if !report.is_durable() {
-        let how = report.append_fsync.as_deref().unwrap_or("unknown");
-        let what = format!("a machine crash loses the latest acknowledged writes (appendfsync {how})");
-        find(Severity::Note, &what, "set appendfsync always, which costs a disk write each time");
+        match &report.append_fsync {
+            Some(how) => {
+                let what =
+                    format!("a machine crash loses the latest acknowledged writes (appendfsync {how})");
+                find(Severity::Note, &what, "set appendfsync always, which costs a disk write each time");
+            }
+            None => {
+                let what = "this user cannot read the setting appendfsync";
+                find(Severity::Note, what, "check that it is always, or a machine crash loses writes");
+            }
+        }
     }
     if report.primary && report.replicas < required_replicas {
         let what = format!(
@@ -55,7 +63,11 @@ pub(crate) fn server_report(
         find(severity, &what, "bring its replicas back, or lower the option");
     } else if report.replicas > 0 && required_replicas == 0 {
         let what = "locks are granted before a replica has them, so a failover can give a lock two holders";
-        find(Severity::Warning, what, "add replicas=1 to the URL");
+        find(
+            Severity::Warning,
+            what,
+            "add replicas=1 to the URL, and run two replicas, so that one is left after a failover",
+        );
     } else if report.replicas == 0 && report.primary && !report.cluster {
         find(
             Severity::Note,

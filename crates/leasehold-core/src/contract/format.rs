@@ -58,7 +58,8 @@ pub async fn check_format(
         Ok(Ok(())) => Ok(session),
         Ok(Err(error)) => {
             let _ = timeout(limit.saturating_sub(begun.elapsed()), session.close()).await;
-            let remedy = format!("the user needs to read and create the register {path}");
+            let general = || format!("the user needs to read and create the register {path}");
+            let remedy = error.remedy().map_or_else(general, str::to_owned);
             Err(error.with_remedy(BackendErrorKind::PermissionDenied, &remedy))
         }
         Err(_) => {

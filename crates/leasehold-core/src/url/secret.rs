@@ -34,7 +34,7 @@ impl Secret {
     /// restart. Removes a trailing line feed, carriage return, or both.
     ///
     /// While the file is missing, or the service refuses its content, logins use the password that
-    /// was last accepted. So the file may change before the service does, and may be half written.
+    /// was last accepted. So the file may be half written for a moment.
     ///
     /// # Errors
     /// `InvalidConfig`, naming the file, if it is unreadable, empty, over 64 KiB, or not UTF-8.

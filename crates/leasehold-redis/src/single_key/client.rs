@@ -109,8 +109,8 @@ impl fmt::Debug for SingleKeyClient {
 
 /// A builder for [`SingleKeyClient`].
 ///
-/// An ACL [user](RedisConfig::user) needs `+@read +@write +@scripting +@connection +info` and
-/// access to the keys of the locks.
+/// An ACL [user](RedisConfig::user) needs access to the keys of the locks, and
+/// `+@read +@write +@scripting +@connection -@dangerous +info`.
 #[derive(Debug, Clone)]
 #[must_use = "a builder does nothing until it connects"]
 pub struct SingleKeyClientBuilder {

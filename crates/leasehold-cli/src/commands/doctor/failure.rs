@@ -85,7 +85,7 @@ fn redis_rights(refusal: &str) -> &'static str {
     } else if refusal.contains("key") {
         "let this user use the keys ~{NAMESPACE}:*"
     } else {
-        "let this user run +@read +@write +@scripting +@pubsub +@connection +time +info; ACL LOG names the refused command"
+        "let this user run +@read +@write +@scripting +@pubsub +@connection -@dangerous +time +info; ACL LOG names the refused command"
     }
 }
 
