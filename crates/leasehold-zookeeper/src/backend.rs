@@ -1,5 +1,6 @@
 //! The ZooKeeper backend, which opens sessions.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -337,11 +338,14 @@ impl ZooKeeperBackend {
         let problem_of = |server: &ServerReport| {
             server.findings.iter().find(|finding| finding.severity == Severity::Problem).cloned()
         };
-        let found = reports.iter().map(|server| {
+        // Name each cause once, to keep the line short.
+        let mut causes = BTreeMap::<String, Vec<&str>>::new();
+        for server in &reports {
             let what = problem_of(server)
                 .map_or("it answers, but opens no session".into(), |found| found.description);
-            format!("{}: {what}", server.endpoint)
-        });
+            causes.entry(what).or_default().push(&server.endpoint);
+        }
+        let found = causes.iter().map(|(what, servers)| format!("{}: {what}", servers.join(",")));
         let message =
             format!("no ZooKeeper server opens a session. {}", found.collect::<Vec<_>>().join(", "));
         let remedy = reports.iter().find_map(problem_of).map(|found| found.remedy).unwrap_or_default();

@@ -16,7 +16,7 @@ async fn refused_connection_is_reported() {
     let (began, options) = (Instant::now(), options(&namespace()));
     let error = backend.open_session(options.clone()).await.map(|_| ()).unwrap_err();
     assert_eq!(error.kind(), BackendErrorKind::Unavailable);
-    assert!(["127.0.0.1:1:", "127.0.0.1:2:"].iter().all(|at| error.to_string().contains(at)), "{error}");
+    assert!(error.to_string().contains("127.0.0.1:1,127.0.0.1:2: the server does not answer"), "{error}");
     assert!(began.elapsed() < options.connect_timeout, "fails before the timeout");
 }
 
