@@ -7,7 +7,9 @@ use leasehold_core::{
 };
 use leasehold_redis::{RedisBackend, RedisConfig};
 use leasehold_testkit::proxy::Proxy;
-use leasehold_testkit::servers::{RedisClient, RedisSentinels, RedisServer, Sentinel, Server, ServerOptions};
+use leasehold_testkit::servers::{
+    RedisClient, RedisReply, RedisSentinels, RedisServer, Sentinel, Server, ServerOptions,
+};
 use leasehold_tests::until;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
@@ -83,7 +85,13 @@ async fn a_primary_that_is_demoted_is_left_for_its_successor() {
     let waiting = tokio::spawn(async move { second.mutex("a").lock().await });
     let before = sentinels.primary().await;
     replicated(before).await;
-    sentinels.sentinels()[0].command(&["SENTINEL", "FAILOVER", RedisSentinels::NAME]).await;
+    // The sentinel refuses until it has seen the replica in a good state.
+    until(async || {
+        let mut sentinel = RedisClient::connect(&sentinels.endpoints()[0]).await.unwrap();
+        let reply = sentinel.command(&["SENTINEL", "FAILOVER", RedisSentinels::NAME]).await.unwrap();
+        !matches!(reply, RedisReply::Error(_))
+    })
+    .await;
     until(async || sentinels.primary().await.endpoint() != before.endpoint()).await;
     let token = guard.fencing_token();
     soon(release(guard)).await;
