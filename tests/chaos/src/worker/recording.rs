@@ -12,12 +12,9 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use leasehold_core::sync::Mutex;
-use leasehold_core::{
-    AttemptId, BackendError, EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation, KeyPath, NewEntry,
-    Queue, Session, UpdateEntry, UpdateEntryOutcome, VisitContenders, WatchTarget, WithdrawOutcome,
-};
+use leasehold_core::{BackendError, EnqueueOutcome, KeyPath, Queue, Session};
 use leasehold_history::{EventKind, Recorder};
-use leasehold_testkit::hooks::BackendHooks;
+use leasehold_testkit::hooks::{BackendHooks, after_enqueue};
 
 /// The recorded reason for a session closed by its owner.
 pub(crate) const CLOSED: &str = "Closed";
@@ -38,6 +35,14 @@ struct EntrySessions {
 const REMEMBERED: usize = 5000;
 
 impl Sessions {
+    fn record(&self, lock: &str, order: u64, session: &str) {
+        let mut known = self.0.lock();
+        if known.entries.len() >= REMEMBERED {
+            known.earlier = std::mem::take(&mut known.entries);
+        }
+        known.entries.insert((lock.to_owned(), order), session.to_owned());
+    }
+
     /// Returns the session of the entry with this order.
     pub(crate) fn session_of(&self, lock: &str, order: u64) -> Option<String> {
         let known = self.0.lock();
@@ -64,80 +69,17 @@ impl BackendHooks for SessionRecorder {
     }
 
     fn queue(&self, session: &Arc<dyn Session>, path: &KeyPath) -> Arc<dyn Queue> {
-        Arc::new(RecordingQueue {
-            inner: session.queue(path),
-            lock: path.to_string(),
-            session: session.id(),
-            sessions: Arc::clone(&self.sessions),
+        let (sessions, lock, id) = (Arc::clone(&self.sessions), path.to_string(), session.id());
+        after_enqueue(session.queue(path), move |reply| {
+            if let Ok(EnqueueOutcome::Placed { order, .. }) = reply {
+                sessions.record(&lock, *order, &id);
+            }
+            std::future::ready(())
         })
     }
 
     fn on_session_close(&self, session: &Arc<dyn Session>) {
         // The owner no longer relies on the session, so later removals do not count as expiries.
         self.recorder.record(EventKind::SessionLost { session: session.id(), reason: CLOSED.into() });
-    }
-}
-
-struct RecordingQueue {
-    inner: Arc<dyn Queue>,
-    lock: String,
-    session: String,
-    sessions: Arc<Sessions>,
-}
-
-impl RecordingQueue {
-    fn record_entry_session(&self, order: u64) {
-        let mut known = self.sessions.0.lock();
-        if known.entries.len() >= REMEMBERED {
-            known.earlier = std::mem::take(&mut known.entries);
-        }
-        known.entries.insert((self.lock.clone(), order), self.session.clone());
-    }
-}
-
-#[async_trait]
-impl Queue for RecordingQueue {
-    async fn enqueue(&self, entry: NewEntry) -> Result<EnqueueOutcome, BackendError> {
-        let enqueued = self.inner.enqueue(entry).await?;
-        if let EnqueueOutcome::Placed { order, .. } = &enqueued {
-            self.record_entry_session(*order);
-        }
-        Ok(enqueued)
-    }
-
-    async fn contenders(&self, look: VisitContenders<'_>) -> Result<(), BackendError> {
-        self.inner.contenders(look).await
-    }
-
-    async fn changed(&self, interest: WatchTarget) -> Result<(), BackendError> {
-        self.inner.changed(interest).await
-    }
-
-    async fn withdraw(
-        &self,
-        attempt: AttemptId,
-        certainty: EnqueueStatus,
-    ) -> Result<WithdrawOutcome, BackendError> {
-        self.inner.withdraw(attempt, certainty).await
-    }
-
-    async fn update_entry(&self, change: UpdateEntry) -> Result<UpdateEntryOutcome, BackendError> {
-        self.inner.update_entry(change).await
-    }
-
-    async fn entry(&self, attempt: AttemptId) -> Result<Option<Entry>, BackendError> {
-        self.inner.entry(attempt).await
-    }
-
-    async fn entries(&self) -> Result<Vec<Entry>, BackendError> {
-        self.inner.entries().await
-    }
-
-    async fn reload(&self) {
-        self.inner.reload().await;
-    }
-
-    fn confirm_grant(&self, attempt: AttemptId) -> Option<GrantConfirmation<'_>> {
-        self.inner.confirm_grant(attempt)
     }
 }

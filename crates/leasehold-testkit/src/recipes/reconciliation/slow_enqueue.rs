@@ -2,14 +2,10 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
-use leasehold_core::{
-    AttemptId, BackendError, EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation, KeyPath, NewEntry,
-    Queue, Session, UpdateEntry, UpdateEntryOutcome, VisitContenders, WatchTarget, WithdrawOutcome,
-};
+use leasehold_core::{KeyPath, Queue, Session};
 use tokio_util::sync::CancellationToken;
 
-use crate::hooks::BackendHooks;
+use crate::hooks::{BackendHooks, after_enqueue};
 
 /// Hooks that hold back the replies to enqueues, and to no further requests.
 #[derive(Clone, Default)]
@@ -24,56 +20,7 @@ impl SlowEnqueues {
 
 impl BackendHooks for SlowEnqueues {
     fn queue(&self, session: &Arc<dyn Session>, path: &KeyPath) -> Arc<dyn Queue> {
-        Arc::new(SlowQueue { inner: session.queue(path), delivery: self.0.clone() })
-    }
-}
-
-struct SlowQueue {
-    inner: Arc<dyn Queue>,
-    delivery: CancellationToken,
-}
-
-#[async_trait]
-impl Queue for SlowQueue {
-    async fn enqueue(&self, entry: NewEntry) -> Result<EnqueueOutcome, BackendError> {
-        let reply = self.inner.enqueue(entry).await;
-        self.delivery.cancelled().await;
-        reply
-    }
-
-    async fn contenders(&self, visit: VisitContenders<'_>) -> Result<(), BackendError> {
-        self.inner.contenders(visit).await
-    }
-
-    async fn changed(&self, target: WatchTarget) -> Result<(), BackendError> {
-        self.inner.changed(target).await
-    }
-
-    async fn withdraw(
-        &self,
-        attempt: AttemptId,
-        status: EnqueueStatus,
-    ) -> Result<WithdrawOutcome, BackendError> {
-        self.inner.withdraw(attempt, status).await
-    }
-
-    async fn update_entry(&self, change: UpdateEntry) -> Result<UpdateEntryOutcome, BackendError> {
-        self.inner.update_entry(change).await
-    }
-
-    async fn entry(&self, attempt: AttemptId) -> Result<Option<Entry>, BackendError> {
-        self.inner.entry(attempt).await
-    }
-
-    async fn entries(&self) -> Result<Vec<Entry>, BackendError> {
-        self.inner.entries().await
-    }
-
-    async fn reload(&self) {
-        self.inner.reload().await;
-    }
-
-    fn confirm_grant(&self, attempt: AttemptId) -> Option<GrantConfirmation<'_>> {
-        self.inner.confirm_grant(attempt)
+        let delivery = self.0.clone();
+        after_enqueue(session.queue(path), move |_| delivery.clone().cancelled_owned())
     }
 }
