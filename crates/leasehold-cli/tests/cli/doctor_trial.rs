@@ -3,11 +3,11 @@
 use std::os::unix::process::ExitStatusExt;
 
 use futures_util::future::join_all;
-use leasehold_testkit::proxy::{Frame, Framing, Proxy};
+use leasehold_testkit::proxy::{Framing, Proxy};
 use leasehold_testkit::servers::{
     EtcdServer, PostgresServer, RedisServer, ServerOptions, ZooKeeperCluster, ZooKeeperServer,
 };
-use leasehold_testkit::services::{EtcdFraming, RedisFraming, ZooKeeperFraming};
+use leasehold_testkit::services::{EtcdFraming, PostgresFraming, RedisFraming, ZooKeeperFraming};
 use leasehold_testkit::soon;
 use tokio::process::Command;
 
@@ -99,18 +99,6 @@ async fn a_handoff_needs_a_notification_and_leaves_nothing_on_redis() {
     };
     let at = server.endpoint();
     check_trial::<RedisFraming>(&format!("redis://{at}/doctor?epoch=0"), &at, stored).await;
-}
-
-/// The server's messages: a type, and a length that includes itself.
-#[derive(Default)]
-struct PostgresFraming;
-
-impl Framing for PostgresFraming {
-    fn next_frame(&mut self, bytes: &[u8]) -> Option<Frame> {
-        let (kind, rest) = bytes.split_first()?;
-        let length = 1 + u32::from_be_bytes(*rest.first_chunk()?) as usize;
-        (length <= bytes.len()).then_some(Frame { length, is_notification: *kind == b'A' })
-    }
 }
 
 async fn query(server: &PostgresServer, sql: &str) -> Vec<String> {

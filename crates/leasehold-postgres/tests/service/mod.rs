@@ -7,8 +7,9 @@ use async_trait::async_trait;
 use leasehold_core::{KeyPath, LockBackend, Namespace};
 use leasehold_postgres::{PostgresBackend, PostgresConfig};
 use leasehold_testkit::contract::{Access, TestService};
-use leasehold_testkit::proxy::{Frame, Framing, Proxy};
+use leasehold_testkit::proxy::Proxy;
 use leasehold_testkit::servers::{PostgresServer, ServerOptions};
+use leasehold_testkit::services::PostgresFraming;
 use leasehold_testkit::services::{PooledServer, ServerPool};
 use tokio_postgres::{Client, Error, NoTls, types::ToSql};
 
@@ -24,18 +25,6 @@ pub(crate) async fn client(endpoint: &str) -> Result<Client, Error> {
 pub(crate) fn connect(endpoint: &str) -> Arc<dyn LockBackend> {
     let config = PostgresConfig::new([endpoint]).user("leasehold", "").database("postgres");
     Arc::new(PostgresBackend::new(config).expect("a sound configuration"))
-}
-
-/// The server's messages: a type, and a length that includes itself.
-#[derive(Default)]
-struct PostgresFraming;
-
-impl Framing for PostgresFraming {
-    fn next_frame(&mut self, bytes: &[u8]) -> Option<Frame> {
-        let (kind, rest) = bytes.split_first()?;
-        let length = 1 + u32::from_be_bytes(*rest.first_chunk()?) as usize;
-        (length <= bytes.len()).then_some(Frame { length, is_notification: *kind == b'A' })
-    }
 }
 
 /// Only the administrator needs no password. SCRAM is too slow in a build without optimisation.

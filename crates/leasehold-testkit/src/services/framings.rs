@@ -97,6 +97,18 @@ impl Framing for RedisFraming {
     }
 }
 
+/// The messages of PostgreSQL: a type, and a length that includes itself.
+#[derive(Debug, Default)]
+pub struct PostgresFraming;
+
+impl Framing for PostgresFraming {
+    fn next_frame(&mut self, bytes: &[u8]) -> Option<Frame> {
+        let (kind, rest) = bytes.split_first()?;
+        let length = 1 + u32::from_be_bytes(*rest.first_chunk()?) as usize;
+        (length <= bytes.len()).then_some(Frame { length, is_notification: *kind == b'A' })
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -13,7 +13,7 @@ mod server_pool;
 mod zookeeper;
 
 pub use etcd::EtcdTestService;
-pub use framings::{EtcdFraming, RedisFraming, ZooKeeperFraming};
+pub use framings::{EtcdFraming, PostgresFraming, RedisFraming, ZooKeeperFraming};
 pub use redis::{RedisAddress, RedisTestService};
 pub use server_pool::{PooledServer, ServerPool};
 pub use zookeeper::{ZooKeeperTestService, end_zookeeper_session};
