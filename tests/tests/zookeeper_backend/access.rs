@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use leasehold_core::{AttemptIds, BackendErrorKind, LockBackend, SessionOptions};
+use leasehold_core::{AttemptIds, BackendErrorKind, LockBackend, Secret, SessionOptions};
 use leasehold_testkit::servers::{ServerOptions, ZooKeeperCluster};
 use leasehold_zookeeper::{ZooKeeperBackend, ZooKeeperConfig};
 use zookeeper_client::{Acls, CreateMode};
@@ -95,4 +95,23 @@ async fn nodes_of_a_digest_user_are_closed_to_others() {
     let (acls, _) = owning.unwrap().get_acl(&format!("/{}", ns.as_str())).await.unwrap();
     assert!(acls.iter().all(|acl| acl.scheme() == "digest" && acl.id().starts_with("locks:")), "{acls:?}");
     assert_eq!(attempts(&*queue).await, [x], "nothing was left");
+}
+
+#[tokio::test]
+async fn a_new_digest_password_is_used_only_where_its_user_has_access() {
+    let (server, file) = (server().await, tempfile::NamedTempFile::new().unwrap());
+    let with = |password: Secret| {
+        let config = ZooKeeperConfig::new([server.endpoint()]).digest("app", password).tick(TICK);
+        ZooKeeperBackend::new(config).unwrap()
+    };
+    let (of_old, of_new) = (options(&namespace()), options(&namespace()));
+    with("new".into()).open_session(of_new.clone()).await.unwrap();
+    std::fs::write(&file, "old").unwrap();
+    let backend = with(Secret::from_file(&file).unwrap());
+    backend.open_session(of_old.clone()).await.unwrap();
+    assert_eq!(kind(backend.open_session(of_new.clone()).await), BackendErrorKind::PermissionDenied);
+
+    std::fs::write(&file, "new").unwrap();
+    backend.open_session(of_old).await.expect("the last accepted password");
+    backend.open_session(of_new).await.expect("the password in the file");
 }

@@ -83,3 +83,22 @@ async fn namespace_under_an_owned_node_needs_no_write_access_to_root() {
         assert_eq!(leasehold::connect(&url).await.err().map(|error| error.kind()), expected, "/{path}");
     }
 }
+
+/// An application takes a lock per order. Each name leaves a directory until the server removes it.
+#[tokio::test]
+async fn the_directories_of_many_names_are_not_listed_and_go_away() {
+    let options = ServerOptions::default().container_check_interval(Duration::from_secs(1));
+    let server = ZooKeeperServer::start(options).await;
+    let coordinator = connect(&server).await;
+    let guards = take(&coordinator, 500).await;
+    for released in join_all(guards.into_iter().map(|guard| guard.unwrap().release())).await {
+        released.unwrap();
+    }
+    assert!(coordinator.admin().names(leasehold::Recipe::Mutex, "").await.unwrap().is_empty());
+    let client = Client::connect(&server.endpoint()).await.unwrap();
+    leasehold_tests::until(async || match client.list_children("/prod/locks").await {
+        Err(zookeeper_client::Error::NoNode) => true,
+        listed => listed.unwrap().is_empty(),
+    })
+    .await;
+}

@@ -200,6 +200,21 @@ mod tests {
         assert_eq!(sent(&secret, "new").await, ["new"]);
     }
 
+    /// A shell passes such a pipe for `<(command)`.
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn a_pipe_is_read_only_once() {
+        use std::io::Write;
+        use std::os::fd::AsRawFd;
+        let (reader, mut writer) = std::io::pipe().unwrap();
+        let path = format!("/proc/self/fd/{}", reader.as_raw_fd());
+        writer.write_all(b"first").unwrap();
+        drop(writer);
+        let secret = Secret::from_file(&path).unwrap();
+        std::fs::write(&path, "second").unwrap();
+        assert_eq!(sent(&secret, "first").await, ["first"]);
+    }
+
     #[test]
     fn invalid_file_error_names_the_path_but_not_the_content() {
         for (name, bytes, why) in [
