@@ -3,12 +3,10 @@
 use std::pin::pin;
 use std::sync::Arc;
 
-use leasehold_core::ErrorKind;
-
 use super::scenario::{Scenario, run_scenarios};
 use super::{NAME, expect_entry_removed, wait_for_leader, wait_for_members};
 use crate::contract::TestService;
-use crate::fixture::{Fixture, granted, joined, next_matching, retry_on, spawn};
+use crate::fixture::{Fixture, granted, joined, next_matching, spawn, write_after_outage};
 use crate::recipes::common::{spawn_lock, spawn_read};
 
 pub(super) async fn waits_after_a_restore(service: Arc<dyn TestService>) {
@@ -63,8 +61,7 @@ async fn a_register_watch_shows_a_new_value_with_a_repeated_version(scenario: &S
     register.write("forgotten").await.expect("written");
     let _ = next_matching(&mut watch, "the first value", |_| true).await;
     scenario.restore().await;
-    let retried = [ErrorKind::Unavailable, ErrorKind::Indeterminate];
-    retry_on(&retried, "the next write", async || register.write("new").await).await;
+    write_after_outage("the next write", &register, "new").await;
     let _ = next_matching(&mut watch, "the new value", |seen| {
         seen.as_ref().expect("read").as_ref().is_some_and(|seen| seen.value == "new")
     })

@@ -3,7 +3,7 @@
 use futures::StreamExt;
 use leasehold_core::{ErrorKind, VersionedValue};
 
-use crate::fixture::{Fixture, TEST_TIMEOUT, assert_pending, joined, retry_on, soon, spawn};
+use crate::fixture::{Fixture, TEST_TIMEOUT, assert_pending, joined, soon, spawn, write_after_outage};
 
 pub(super) async fn watch_continues_across_cuts_restarts_and_lost_sessions(fixture: Fixture) {
     let fixture = fixture.with_cuts();
@@ -25,8 +25,7 @@ pub(super) async fn watch_continues_across_cuts_restarts_and_lost_sessions(fixtu
             "a lost session" => fixture.expire(&node).await,
             _ => {}
         }
-        let transient = [ErrorKind::Unavailable, ErrorKind::Indeterminate];
-        let version = retry_on(&transient, "written", || theirs.write(disturb)).await;
+        let version = write_after_outage("written", &theirs, disturb).await;
         fixture.service.heal().await;
         let expected = VersionedValue { value: disturb.into(), version };
         let changed = joined("the change is reported", changed).await.expect("the wait goes on");
