@@ -358,7 +358,8 @@ impl ZooKeeperBackend {
         let ttl = client.session_timeout();
         let tick = config::effective_tick(self.tick, ttl);
         let clock: Clock = options.clock;
-        let liveness = Arc::new(LivenessCell::new(clock, renewed_at, ttl));
+        let liveness = LivenessCell::new(clock, renewed_at, ttl);
+        let liveness = Arc::new(liveness.with_min_remaining(renewal::min_remaining(ttl, tick)));
         let connection = Arc::new(Connection::new(client, ownership, acl, liveness, options.request_timeout));
         tokio::spawn(renewal::keep_renewed(connection.clone(), ttl, tick, renewed_at));
         ZooKeeperSession::new(connection, options.namespace, ttl)

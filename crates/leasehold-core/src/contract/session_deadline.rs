@@ -14,6 +14,8 @@
 //!    session use it: the session manager and the backend's tasks.
 //! 5. The many waiters and holders use [`LivenessCell::wait_loss_noticed`], which has no timer.
 //!    They wake only when another task notices the loss.
+//! 6. [`LivenessCell::expiring`] sleeps until the deadline would be near, and then reads the state
+//!    again. The deadline only moves later, so a renewal need not wake the task.
 
 use std::fmt;
 use std::sync::Arc;
@@ -93,6 +95,8 @@ pub struct LivenessCell {
     /// Cancelled after the state has become lost.
     ended: CancellationToken,
     reconnected: Notify,
+    /// The largest margin of [`LivenessCell::expiring`].
+    max_margin: Duration,
 }
 
 impl LivenessCell {
@@ -101,7 +105,17 @@ impl LivenessCell {
     pub fn new(clock: Clock, sent_at: Timestamp, ttl: Duration) -> Self {
         let until = local_deadline(sent_at, ttl);
         let (state, ended) = (watch::Sender::new(Liveness::Live { until }), CancellationToken::new());
-        Self { clock, state, ended, reconnected: Notify::new() }
+        Self { clock, state, ended, reconnected: Notify::new(), max_margin: ttl / 4 }
+    }
+
+    /// Declares that a healthy session's deadline can come as near as `remaining`. The early
+    /// warning of [`LivenessCell::expiring`] then takes at most half of this time.
+    ///
+    /// Only a backend with less than half of the TTL remaining between renewals needs this method.
+    #[must_use]
+    pub fn with_min_remaining(mut self, remaining: Duration) -> Self {
+        self.max_margin = self.max_margin.min(remaining / 2);
+        self
     }
 
     /// Returns the clock for the deadline.
@@ -209,6 +223,24 @@ impl LivenessCell {
             let remaining = until.saturating_since(self.clock.now()).min(MAX_SLEEP);
             let _ =
                 tokio::time::timeout(remaining, states.wait_for(|s| matches!(s, Liveness::Lost(_)))).await;
+        }
+    }
+
+    /// Waits until the deadline is nearer than `margin`, or the session is lost. The margin is
+    /// limited to a quarter of the TTL, so a healthy session never comes that near.
+    ///
+    /// # Panics
+    /// If polled outside a tokio runtime with timers.
+    ///
+    /// # Cancel safety
+    /// Dropping the future has no effect.
+    pub async fn expiring(&self, margin: Duration) {
+        while let Liveness::Live { until } | Liveness::Suspect { until } = self.current() {
+            let left = until.saturating_since(self.clock.now()).saturating_sub(margin.min(self.max_margin));
+            if left.is_zero() {
+                return;
+            }
+            let _ = tokio::time::timeout(left.min(MAX_SLEEP), self.ended.cancelled()).await;
         }
     }
 

@@ -14,6 +14,7 @@
 //! 6. A guarded write names the *confirmed* mode, which changes only after the service has applied
 //!    the change. So the condition is true from the start of the write, or never.
 
+pub(crate) mod interruption;
 mod local_turn;
 
 use std::fmt;
@@ -28,6 +29,7 @@ use futures_util::future::{FutureExt, select_all};
 use tokio::sync::SetOnce;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::contract::backend::HeldEntry;
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
@@ -40,6 +42,7 @@ use crate::engine::{Engine, LiveSession};
 use crate::error::{Error, ErrorKind};
 use crate::observability::Reporter;
 use crate::util::sync::Mutex;
+use interruption::Interruption;
 use local_turn::ParentHold;
 
 pub(crate) struct HoldState {
@@ -59,6 +62,7 @@ pub(crate) struct HoldState {
     stop: OnceLock<CancellationToken>,
     /// The requester of the first release request.
     release_requested_by: SetOnce<Arc<str>>,
+    interruption: Interruption,
     /// `true` once the application has received the guard.
     delivered: AtomicBool,
     since: Instant,
@@ -94,6 +98,7 @@ impl HoldState {
             ended: SetOnce::new(),
             stop: OnceLock::new(),
             release_requested_by: SetOnce::new(),
+            interruption: Interruption::default(),
             delivered: AtomicBool::new(false),
             since: Instant::now(),
             parent: None,
@@ -332,9 +337,57 @@ impl Held {
         async move { state.wait_ended().await }
     }
 
+    /// Waits until renewals have failed for so long that the hold will end within `margin`. Also
+    /// completes when the hold ends.
+    ///
+    /// Pass the time that the work needs to stop. Work that stops only at the [loss](Held::lost)
+    /// overlaps the next holder for this time. The hold continues if a renewal still succeeds.
+    ///
+    /// The margin is limited to a quarter of the TTL, so a healthy session never comes that near.
+    /// On ZooKeeper the limit is lower if the TTL is below three ticks. A hold that ends for
+    /// another reason, such as a revoked session or a paused process, gets no warning in advance.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # async fn serve() {}
+    /// # async fn flush() {}
+    /// # async fn example(held: leasehold_core::Held) {
+    /// tokio::select! {
+    ///     () = serve() => {}
+    ///     () = held.expiring(Duration::from_secs(2)) => {}
+    /// }
+    /// flush().await; // takes up to two seconds
+    /// # }
+    /// ```
+    ///
+    /// # Cancel safety
+    /// Dropping the future has no effect.
+    pub fn expiring(&self, margin: Duration) -> impl Future<Output = ()> + Send + 'static {
+        let state = self.state.clone();
+        async move {
+            // The timer runs on the driver, so the caller needs no tokio runtime.
+            let timer = state.engine.upgrade().map(|engine| {
+                let liveness = state.liveness.clone();
+                AbortOnDropHandle::new(engine.driver.spawn(async move { liveness.expiring(margin).await }))
+            });
+            if let Some(timer) = timer {
+                tokio::select! {
+                    biased;
+                    _ = state.wait_ended() => {}
+                    _ = timer => {}
+                }
+            }
+            state.interruption.note_told_to_stop();
+        }
+    }
+
     /// Returns `true` if a release request has arrived. See [`Held::asked_to_release`].
     pub fn is_asked_to_release(&self) -> bool {
-        self.state.entry_hold().release_requested_by.initialized()
+        let is_asked = self.state.entry_hold().release_requested_by.initialized();
+        if is_asked {
+            self.state.interruption.note_told_to_stop();
+        }
+        is_asked
     }
 
     /// Waits for a release request, and returns the name that the requester gave.
@@ -346,7 +399,11 @@ impl Held {
     /// Dropping the future has no effect.
     pub fn asked_to_release(&self) -> impl Future<Output = String> + Send + 'static {
         let state = self.state.clone();
-        async move { state.entry_hold().release_requested_by.wait().await.to_string() }
+        async move {
+            let requester = state.entry_hold().release_requested_by.wait().await.to_string();
+            state.interruption.note_told_to_stop();
+            requester
+        }
     }
 
     /// Returns a token that is cancelled when the work should stop.
@@ -355,6 +412,7 @@ impl Held {
     /// [`Election::lead`](crate::Election::lead) shuts down and waits for the work. Then
     /// [`Held::is_held`] stays `true`, so the work can finish cleanly.
     pub fn cancellation_token(&self) -> CancellationToken {
+        self.state.interruption.note_token_taken();
         self.state.stop_token().clone()
     }
 

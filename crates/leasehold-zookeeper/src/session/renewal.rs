@@ -44,6 +44,11 @@ pub(crate) fn max_tick(ttl: Duration) -> Duration {
     ttl - 2 * (ttl / RENEWALS_PER_TTL)
 }
 
+/// Returns the shortest time until the deadline of a healthy session, without the round trips.
+pub(crate) fn min_remaining(ttl: Duration, tick: Duration) -> Duration {
+    ttl.saturating_sub(tick + interval(ttl, tick))
+}
+
 /// Returns the renewal interval. The interval divides the tick evenly, because a renewal is proven
 /// by a renewal sent a tick later.
 fn interval(ttl: Duration, tick: Duration) -> Duration {

@@ -12,6 +12,7 @@ use std::fmt;
 use std::future::Future;
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use futures_util::future::{FutureExt, select_all};
 use tokio_util::sync::CancellationToken;
@@ -20,6 +21,7 @@ use crate::client::coordinator::Coordinator;
 use crate::contract::fencing_token::FencingToken;
 use crate::contract::key_path::Namespace;
 use crate::contract::session_deadline::LossReason;
+use crate::engine::held::interruption::note_token_taken;
 use crate::engine::held::{Held, work_while_held};
 use crate::error::Error;
 
@@ -100,8 +102,10 @@ impl MultiHeld {
     /// `members` must be held. `coordinator` is the coordinator of any member.
     pub(super) fn new(members: Vec<MemberHeld>, coordinator: &Coordinator) -> Self {
         let stop = CancellationToken::new();
-        let stops: Vec<_> =
-            members.iter().map(|member| member.cancellation_token().cancelled_owned().boxed()).collect();
+        let stops: Vec<_> = members
+            .iter()
+            .map(|member| member.state().stop_token().clone().cancelled_owned().boxed())
+            .collect();
         let cancel_when_dropped = stop.clone().drop_guard();
         coordinator.engine().driver.spawn(async move {
             select_all(stops).await;
@@ -166,9 +170,19 @@ impl MultiHeld {
         }
     }
 
+    /// Waits until any member's hold will end within `margin`, or has ended. See
+    /// [`Held::expiring`].
+    ///
+    /// # Cancel safety
+    /// Dropping the future has no effect.
+    pub fn expiring(&self, margin: Duration) -> impl Future<Output = ()> + Send + 'static {
+        select_all(self.members().iter().map(|member| member.expiring(margin).boxed())).map(drop)
+    }
+
     /// Returns a token that is cancelled when any member's hold ends or its coordinator starts to
     /// shut down. See [`Held::cancellation_token`].
     pub fn cancellation_token(&self) -> CancellationToken {
+        note_token_taken();
         self.state.stop.clone()
     }
 

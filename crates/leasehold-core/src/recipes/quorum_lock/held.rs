@@ -27,6 +27,7 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 use crate::contract::session_deadline::LossReason;
+use crate::engine::held::interruption::note_token_taken;
 use crate::engine::held::{Held, work_while_held};
 use crate::error::Error;
 use crate::util::sync::Mutex;
@@ -265,6 +266,7 @@ impl QuorumHeld {
     /// Returns a token that is cancelled when the lock is lost or released, or when coordinator
     /// shutdowns would leave no majority. See [`Held::cancellation_token`].
     pub fn cancellation_token(&self) -> CancellationToken {
+        note_token_taken();
         self.state.stop.clone()
     }
 
