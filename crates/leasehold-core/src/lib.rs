@@ -43,14 +43,15 @@ mod util;
 
 pub use admin::{
     Admin, ContenderInfo, ContenderState, EntryDetails, EntryId, ParseEntryIdError, QueueStream, Released,
+    Stored,
 };
 pub use client::builder::{CoordinatorBuilder, DEFAULT_TIMEOUT, DEFAULT_TTL};
 pub use client::coordinator::{Coordinator, ShutdownError};
 pub use client::foreign_path::ForeignPath;
 pub use client::guard::{Guard, SharedGuard};
 pub use contract::backend::{
-    Capabilities, EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation, HeldEntry, LockBackend,
-    MAX_SESSION_TIME, NewEntry, OwnEntry, Queue, RegisterWrite, RegisterWriteOutcome, Session,
+    Capabilities, DeleteOutcome, EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation, HeldEntry,
+    LockBackend, MAX_SESSION_TIME, NewEntry, OwnEntry, Queue, RegisterWrite, RegisterWriteOutcome, Session,
     SessionOptions, UpdateEntry, UpdateEntryOutcome, VersionedValue, VisitContenders, WatchTarget,
     WithdrawOutcome, random_id,
 };
@@ -60,7 +61,7 @@ pub use contract::contenders::{
     AttemptId, AttemptIds, Contender, Contenders, Mode, ParseAttemptIdError, ParseModeError,
 };
 pub use contract::fencing_token::{FencingToken, ParseTokenError};
-pub use contract::format::check_format;
+pub use contract::format::{check_deletable, check_format};
 pub use contract::holder_info::HolderInfo;
 pub use contract::key_path::{KeyPath, Kind, MAX_NAME_BYTES, NameError, Namespace};
 pub use contract::recipe::Recipe;

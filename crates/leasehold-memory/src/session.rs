@@ -19,8 +19,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use leasehold_core::{
-    BackendError, BackendErrorKind, KeyPath, Kind, LivenessCell, LossReason, Namespace, OwnEntry, PollHook,
-    Queue, RegisterWrite, RegisterWriteOutcome, Session, VersionedValue,
+    BackendError, BackendErrorKind, DeleteOutcome, KeyPath, Kind, LivenessCell, LossReason, Namespace,
+    OwnEntry, PollHook, Queue, RegisterWrite, RegisterWriteOutcome, Session, VersionedValue, check_deletable,
 };
 use tokio::task::AbortHandle;
 use tokio::time::sleep;
@@ -100,11 +100,8 @@ impl Session for MemorySession {
         self.connection
             .call(CallContext::new(Operation::Queues), move |state, _| {
                 state.session(session)?;
-                let below = |path: &&Arc<KeyPath>| {
-                    // A path with more segments belongs to a nested namespace.
-                    path.as_str().strip_prefix(&prefix).is_some_and(|name| !name.contains('/'))
-                };
-                Ok(state.queues.keys().filter(below).map(|path| KeyPath::clone(path)).collect())
+                let paths = state.queues.keys().filter(|path| is_below(path, &prefix));
+                Ok(paths.map(|path| KeyPath::clone(path)).collect())
             })
             .await
     }
@@ -145,6 +142,36 @@ impl Session for MemorySession {
             .await
     }
 
+    async fn delete(&self, register: &KeyPath, version: u64) -> Result<DeleteOutcome, BackendError> {
+        check_deletable(register)?;
+        let (session, path) = (self.session, Arc::new(register.clone()));
+        self.connection
+            .call(CallContext::at(Operation::Delete, register, None), move |state, _| {
+                state.session(session)?;
+                Ok(state.delete(&path, version))
+            })
+            .await
+    }
+
+    async fn registers(&self, kind: Kind, after: &str, count: usize) -> Result<Vec<KeyPath>, BackendError> {
+        let (session, prefix) = (self.session, KeyPath::prefix(&self.namespace, kind));
+        let after = after.to_owned();
+        self.connection
+            .call(CallContext::new(Operation::Registers), move |state, _| {
+                state.session(session)?;
+                let is_listed =
+                    |path: &&Arc<KeyPath>| is_below(path, &prefix) && *path.last_segment() > *after;
+                Ok(state
+                    .registers
+                    .keys()
+                    .filter(is_listed)
+                    .take(count)
+                    .map(|path| KeyPath::clone(path))
+                    .collect())
+            })
+            .await
+    }
+
     async fn register_changed(&self, register: &KeyPath, seen: u64) -> Result<(), BackendError> {
         let topic = Topic::Register(Arc::new(register.clone()));
         let call_context = CallContext::at(Operation::RegisterChanged, register, None);
@@ -179,6 +206,11 @@ impl Session for MemorySession {
             }
         }
     }
+}
+
+/// Returns `true` if `path` is `prefix` and a segment. A longer path belongs to a nested namespace.
+fn is_below(path: &KeyPath, prefix: &str) -> bool {
+    path.as_str().strip_prefix(prefix).is_some_and(|name| !name.contains('/'))
 }
 
 /// The background task of a session.

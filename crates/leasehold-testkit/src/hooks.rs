@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use leasehold_core::{
-    AttemptId, BackendError, Capabilities, Clock, EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation,
-    KeyPath, Kind, LivenessCell, LockBackend, NewEntry, OwnEntry, Queue, RegisterWrite, RegisterWriteOutcome,
-    ServerReport, Session, SessionOptions, UpdateEntry, UpdateEntryOutcome, VersionedValue, VisitContenders,
-    WatchTarget, WithdrawOutcome,
+    AttemptId, BackendError, Capabilities, Clock, DeleteOutcome, EnqueueOutcome, EnqueueStatus, Entry,
+    GrantConfirmation, KeyPath, Kind, LivenessCell, LockBackend, NewEntry, OwnEntry, Queue, RegisterWrite,
+    RegisterWriteOutcome, ServerReport, Session, SessionOptions, UpdateEntry, UpdateEntryOutcome,
+    VersionedValue, VisitContenders, WatchTarget, WithdrawOutcome,
 };
 
 /// Hooks into the calls to a backend. The default methods change nothing.
@@ -137,6 +137,14 @@ impl<A: BackendHooks> Session for HookedSession<A> {
     ) -> Result<RegisterWriteOutcome, BackendError> {
         self.hooks.on_write(&write);
         self.session.write(register, write).await
+    }
+
+    async fn delete(&self, register: &KeyPath, version: u64) -> Result<DeleteOutcome, BackendError> {
+        self.session.delete(register, version).await
+    }
+
+    async fn registers(&self, kind: Kind, after: &str, count: usize) -> Result<Vec<KeyPath>, BackendError> {
+        self.session.registers(kind, after, count).await
     }
 
     async fn register_changed(&self, register: &KeyPath, seen: u64) -> Result<(), BackendError> {

@@ -78,7 +78,7 @@ pub use leasehold_core::{
     QueueStream, QuorumGuard, QuorumHeld, QuorumLock, QuorumLost, QuorumMember, QuorumReleaseError,
     RandomSource, Recipe, ReleaseError, Released, RwLock, RwLockReadGuard, RwLockWriteGuard, Scheme, Secret,
     Semaphore, SemaphorePermit, ServerReport, ServiceUrl, SessionState, Severity, SharedGuard, ShutdownError,
-    Stats, Status, StatusReceiver,
+    Stats, Status, StatusReceiver, Stored,
 };
 pub use leasehold_core::{
     Barrier, Completion, CountDownLatch, Counter, Once, ParseDurationError, Register, Updated,

@@ -65,7 +65,11 @@ impl CallFault {
             // For a read, a ghost is the same as a lost request.
             Self::Ghost => matches!(
                 operation,
-                Operation::Enqueue | Operation::Withdraw | Operation::UpdateEntry | Operation::Write
+                Operation::Enqueue
+                    | Operation::Withdraw
+                    | Operation::UpdateEntry
+                    | Operation::Write
+                    | Operation::Delete
             ),
             Self::Error | Self::Delay | Self::RequestLost | Self::ReplyLost | Self::ReplyLate => !is_wait,
         }

@@ -4,6 +4,7 @@ mod contender_info;
 mod contender_state;
 mod queue_admin;
 mod queue_stream;
+mod stored;
 
 use std::fmt;
 use std::time::Duration;
@@ -12,6 +13,7 @@ pub use contender_info::{ContenderInfo, EntryDetails, EntryId, ParseEntryIdError
 pub use contender_state::ContenderState;
 pub use queue_admin::Released;
 pub use queue_stream::QueueStream;
+pub use stored::Stored;
 
 use crate::client::coordinator::{Coordinator, Resource};
 use crate::contract::client_layout::ClientLayout;

@@ -33,9 +33,9 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use crate::client::coordinator::Resource;
-use crate::contract::backend::{RegisterWrite, RegisterWriteOutcome, VersionedValue};
+use crate::contract::backend::{DeleteOutcome, RegisterWrite, RegisterWriteOutcome, VersionedValue};
 use crate::contract::backend_error::{BackendError, BackendErrorKind, Idempotency};
-use crate::contract::key_path::KeyPath;
+use crate::contract::key_path::{KeyPath, Kind};
 use crate::contract::session_deadline::LossReason;
 use crate::engine::queue_entry::transient_backoff;
 use crate::engine::{Engine, LiveSession, NoSession};
@@ -145,6 +145,64 @@ impl Resource {
             }
         })
         .await
+    }
+
+    /// Deletes a register, if it has `version`.
+    ///
+    /// # Errors
+    /// As [`Resource::write_register`].
+    pub(crate) async fn delete_register(
+        &self,
+        operation: &'static str,
+        register: &KeyPath,
+        version: u64,
+    ) -> Result<DeleteOutcome, Error> {
+        self.write_with_retry(operation, register, move |live, register| async move {
+            live.session.delete(&register, version).await
+        })
+        .await
+    }
+
+    /// Lists the next registers of a kind. See [`Session::registers`](crate::Session::registers).
+    ///
+    /// # Errors
+    /// As [`Resource::read_with_retry`].
+    pub(crate) async fn list_registers_after(
+        &self,
+        operation: &'static str,
+        kind: Kind,
+        after: &str,
+        count: usize,
+    ) -> Result<Vec<KeyPath>, Error> {
+        let after = Arc::<str>::from(after);
+        self.read_with_retry(operation, move |live| {
+            let after = after.clone();
+            async move { live.session.registers(kind, &after, count).await }
+        })
+        .await
+    }
+
+    /// Lists the registers of a kind whose names start with `prefix`, in the order of their paths.
+    /// Each page has its own request timeout.
+    ///
+    /// # Errors
+    /// As [`Resource::read_with_retry`].
+    pub(crate) async fn list_registers(
+        &self,
+        operation: &'static str,
+        kind: Kind,
+        prefix: &str,
+    ) -> Result<Vec<KeyPath>, Error> {
+        const PAGE_SIZE: usize = 1000;
+        let (mut found, mut after) = (Vec::new(), String::new());
+        loop {
+            let page = self.list_registers_after(operation, kind, &after, PAGE_SIZE).await?;
+            let next =
+                page.last().filter(|_| page.len() >= PAGE_SIZE).map(|last| last.last_segment().to_owned());
+            found.extend(page.into_iter().filter(|path| path.name().starts_with(prefix)));
+            let Some(next) = next else { return Ok(found) };
+            after = next;
+        }
     }
 
     /// Sends a request that may change data. The request continues if the caller is dropped.

@@ -1,8 +1,8 @@
 //! The contract between the engine and a coordination service.
 //!
 //! A backend implements three traits. A [`LockBackend`] opens [`Session`]s. A session opens
-//! [`Queue`]s, and reads and writes registers. Backends know no recipes, and recipes know no
-//! specific backend.
+//! [`Queue`]s, and reads, writes, lists and deletes registers. Backends know no recipes, and
+//! recipes know no specific backend.
 //!
 //! # Reconciliation
 //!
@@ -32,7 +32,8 @@
 //! - **Election:** a mutex with values. The leader publishes a new value with `update_entry`.
 //!   Observers use `entries` and `WatchTarget::Entry` with a version.
 //! - **Barrier, latch:** a register, compare-and-set and `register_changed`.
-//! - **Once:** a mutex queue, and a register written with `if_held`.
+//! - **Once:** a mutex queue and a register per occurrence, written with `if_held`. Each completion
+//!   lists a few `registers` and calls `delete` for the expired records.
 //! - **Double barrier:** a group and a register. A party publishes `left` before withdrawing its
 //!   entry, to distinguish leaving from dying.
 //! - **Group, partitioner:** a queue without waiters: `entries` and `WatchTarget::Queue`.
@@ -172,9 +173,9 @@ pub struct SessionOptions {
 /// 4. When `close` returns, the service has removed the session and its entries. If the service was
 ///    unreachable, it removes them within the TTL. A dropped session stops renewing and may end
 ///    immediately.
-/// 5. An absent register has version 0. While a register exists, its version never returns to an
-///    earlier value. A `read` is at least as new as everything that any session observed before the
-///    call.
+/// 5. An absent register has version 0. Each write gives a version above all earlier versions of
+///    the register, also after a deletion. A `read` is at least as new as everything that any
+///    session observed before the call.
 /// 6. `write` checks its conditions and writes in a single transaction of the service. If the reply
 ///    is lost, the backend returns `Indeterminate` and never repeats the write. `if_held` is met
 ///    only by an entry that [matches](HeldEntry::matches), whichever session sends the write.
@@ -182,6 +183,12 @@ pub struct SessionOptions {
 ///    includes entries that the session has withdrawn, if the service has forgotten the withdrawal.
 /// 8. After `reload_register` returns, `register_changed` uses no state that the session cached
 ///    before the call.
+/// 9. `delete` checks the version and deletes in a single transaction, and leaves no data behind.
+///    Waits in `register_changed` then end, and no write or deletion with an earlier version is
+///    applied any more. The format version is never deleted.
+/// 10. `registers` lists every register that exists during the whole call, and no register that
+///     any session saw deleted before the call. Keys that leasehold cannot have written are skipped.
+///     For [`Kind::Once`], the cost depends on `count` rather than on the number of registers.
 ///
 /// # Errors
 /// Unless stated otherwise, operations fail with the *general* kinds: `Unavailable`,
@@ -190,8 +197,8 @@ pub struct SessionOptions {
 /// operation, `Indeterminate` only means that no reply arrived.
 ///
 /// # Cancel safety
-/// Dropping a read or a wait has no effect. A dropped `write` may still be applied. After a dropped
-/// `close`, the session expires within its TTL.
+/// Dropping a read or a wait has no effect. A dropped `write` or `delete` may still be applied.
+/// After a dropped `close`, the session expires within its TTL.
 #[async_trait]
 pub trait Session: Send + Sync + 'static {
     /// Returns the service's id for the session, for people and administration tools.
@@ -233,6 +240,20 @@ pub trait Session: Send + Sync + 'static {
         register: &KeyPath,
         write: RegisterWrite,
     ) -> Result<RegisterWriteOutcome, BackendError>;
+
+    /// Deletes a register, if it has `version`. An absent register never matches. The request is
+    /// safe to repeat.
+    ///
+    /// # Errors
+    /// The error of [`check_deletable`](crate::check_deletable), and the general kinds.
+    async fn delete(&self, register: &KeyPath, version: u64) -> Result<DeleteOutcome, BackendError>;
+
+    /// Lists the next registers of a kind in the session's namespace, sorted by path.
+    ///
+    /// The result starts with the first register whose [last segment](KeyPath::last_segment) is
+    /// greater than `after`, by bytes. An empty `after` starts at the beginning. The result has
+    /// fewer than `count` registers only at the end of the listing, and may have more.
+    async fn registers(&self, kind: Kind, after: &str, count: usize) -> Result<Vec<KeyPath>, BackendError>;
 
     /// Waits until the register's version differs from `seen` (0 means absent). The wait survives
     /// disconnections.
@@ -311,6 +332,15 @@ pub enum RegisterWriteOutcome {
     VersionDiffers,
     /// Nothing was written, because no entry matches `if_held`.
     NotHeld,
+}
+
+/// The outcome of a deletion.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DeleteOutcome {
+    /// The register was deleted.
+    Deleted,
+    /// Nothing was deleted, because the register is absent or has another version.
+    VersionDiffers,
 }
 
 /// A session's handle to the ordered contenders for a name.

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::contract::backend::{RegisterWrite, RegisterWriteOutcome, Session};
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
-use crate::contract::key_path::{KeyPath, Namespace};
+use crate::contract::key_path::{FORMAT_SEGMENT, KeyPath, Namespace};
 use crate::util::environment::Backoff;
 
 const THIS_BUILD: &str = concat!("leasehold ", env!("CARGO_PKG_VERSION"));
@@ -67,6 +67,19 @@ pub async fn check_format(
                 .reworded(BackendErrorKind::Unavailable, format!("check of {path}: {}", reason.message())))
         }
     }
+}
+
+/// Checks that [`Session::delete`] may delete `register`. Every backend calls this function first.
+///
+/// # Errors
+/// `Unsupported` for the format version. Without it, an incompatible build could join the running
+/// sessions.
+pub fn check_deletable(register: &KeyPath) -> Result<(), BackendError> {
+    if register.last_segment() != FORMAT_SEGMENT {
+        return Ok(());
+    }
+    let message = format!("{register} is the format version of the namespace, and cannot be deleted");
+    Err(BackendError::new(BackendErrorKind::Unsupported, message))
 }
 
 async fn read_or_create(session: &dyn Session, path: &KeyPath, version: u32) -> Result<(), BackendError> {

@@ -1,13 +1,18 @@
 //! Names, namespaces and the paths that backends use as keys.
 
 use std::fmt;
+use std::hash::Hasher;
 
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, PercentDecode, percent_decode_str, utf8_percent_encode};
+use siphasher::sip::SipHasher24;
 
 use crate::contract::client_layout::{ClientLayout, ForeignQueueLayout};
 
 /// The maximum length of a name or a namespace, in bytes of UTF-8.
 pub const MAX_NAME_BYTES: usize = 255;
+
+/// The last segment of the format version's path.
+pub(crate) const FORMAT_SEGMENT: &str = "!format";
 
 /// The characters to percent-encode in a path segment.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
@@ -98,7 +103,10 @@ pub enum Kind {
     DoubleBarrierRound,
     /// The registers of count-down latches.
     Latch,
-    /// The registers for the completions of `Once`.
+    /// The records of `Once`: a register for each completed occurrence.
+    ///
+    /// The last segment starts with eight hexadecimal digits of the name's hash, and `!`. So the
+    /// records after any path are a random sample, and a backend can split them by the first digits.
     Once,
     /// The queues of contenders to run the work of a `Once`.
     OnceRun,
@@ -118,6 +126,10 @@ impl Kind {
         Kind::DoubleBarrier,
         Kind::OnceRun,
     ];
+
+    /// The kinds that are registers.
+    pub const REGISTERS: [Kind; 5] =
+        [Kind::Barrier, Kind::DoubleBarrierRound, Kind::Latch, Kind::Once, Kind::Register];
 
     /// Returns the path segment for this kind.
     pub fn segment(self) -> &'static str {
@@ -144,6 +156,13 @@ pub(crate) fn join_names(first: &str, second: &str) -> String {
     format!("{}/{second}", first.replace('%', "%25").replace('/', "%2F"))
 }
 
+/// Reverses [`join_names`]. Returns `None` for any other name.
+pub(crate) fn split_names(name: &str) -> Option<(String, &str)> {
+    let (first, second) = name.split_once('/')?;
+    let first = first.replace("%2F", "/").replace("%25", "%");
+    (join_names(&first, second) == name).then_some((first, second))
+}
+
 /// The location of a queue or register in the service.
 ///
 /// A normal path is `<namespace>/<kind>/<escaped name>`. Each name is escaped to a distinct single
@@ -167,7 +186,14 @@ impl KeyPath {
     /// character.
     pub fn new(namespace: &Namespace, kind: Kind, name: &str) -> Result<Self, NameError> {
         check_name(name)?;
-        Ok(Self { text: format!("{}{}", Self::prefix(namespace, kind), escape(name)), foreign_layout: None })
+        let mut text = Self::prefix(namespace, kind);
+        if kind == Kind::Once {
+            // The hash is part of the stored format, so `std`'s unspecified hasher does not serve.
+            let mut hasher = SipHasher24::new();
+            hasher.write(name.as_bytes());
+            text += &format!("{:08x}!", hasher.finish() >> 32);
+        }
+        Ok(Self { text: text + &escape(name), foreign_layout: None })
     }
 
     /// Returns the path of a queue in another client's layout. Pass `path` exactly as that client
@@ -196,7 +222,7 @@ impl KeyPath {
     /// Returns the path of the register for the [format version](crate::check_format). No name has
     /// this path, because `!` is escaped in names.
     pub fn format_version(namespace: &Namespace) -> Self {
-        Self { text: format!("{}/!format", namespace.as_str()), foreign_layout: None }
+        Self { text: format!("{}/{FORMAT_SEGMENT}", namespace.as_str()), foreign_layout: None }
     }
 
     /// Returns the layout, if the path belongs to another client.
@@ -231,13 +257,13 @@ impl KeyPath {
         if self.foreign_layout.is_some() {
             return self.text.clone();
         }
-        percent_decode_str(self.last_segment()).decode_utf8_lossy().into_owned()
+        unescape(self.last_segment()).decode_utf8_lossy().into_owned()
     }
 
     /// Rebuilds a path from the escaped last segment in a listing. Returns `None` if
     /// [`KeyPath::new`] cannot have produced the segment.
     pub fn from_listing(namespace: &Namespace, kind: Kind, segment: &str) -> Option<Self> {
-        let name = percent_decode_str(segment).decode_utf8().ok()?;
+        let name = unescape(segment).decode_utf8().ok()?;
         let path = Self::new(namespace, kind, &name).ok()?;
         (path.last_segment() == segment).then_some(path)
     }
@@ -249,7 +275,8 @@ impl KeyPath {
         Self::from_listing(namespace, kind, name)
     }
 
-    fn last_segment(&self) -> &str {
+    /// Returns the escaped text after the last slash.
+    pub fn last_segment(&self) -> &str {
         self.text.rsplit('/').next().unwrap_or_default()
     }
 }
@@ -287,6 +314,11 @@ fn check_name(name: &str) -> Result<(), NameError> {
 fn escape(segment: &str) -> String {
     let escaped = utf8_percent_encode(segment, ESCAPED).to_string();
     if escaped.bytes().all(|b| b == b'.') { format!("%2E{}", &escaped[1..]) } else { escaped }
+}
+
+/// Decodes the name in a last segment, which follows the hash, if any.
+fn unescape(segment: &str) -> PercentDecode<'_> {
+    percent_decode_str(segment.split_once('!').map_or(segment, |(_hash, name)| name))
 }
 
 #[cfg(test)]
@@ -337,12 +369,23 @@ mod tests {
     }
 
     #[test]
+    fn a_record_has_a_stable_hash_and_reads_back() {
+        let namespace = Namespace::default();
+        let path = KeyPath::new(&namespace, Kind::Once, "job/1!").unwrap();
+        assert_eq!((path.as_str(), path.name().as_str()), ("leasehold/once/HASH!job%2F1%21", "job/1!"));
+        assert_eq!(KeyPath::from_listing(&namespace, Kind::Once, path.last_segment()), Some(path.clone()));
+        assert_eq!(KeyPath::from_listing(&namespace, Kind::Lock, path.last_segment()), None);
+        assert_eq!(KeyPath::from_listing(&namespace, Kind::Once, "00000000!job%2F1%21"), None);
+    }
+
+    #[test]
     fn joined_names_are_unique() {
         let parts = ["", "a", "a/b", "/", "%2F", "%", "a%2Fb", "b"];
         let mut seen = std::collections::HashSet::new();
         for first in parts {
             for second in parts {
                 assert!(seen.insert(join_names(first, second)), "{first:?} {second:?}");
+                assert_eq!(split_names(&join_names(first, second)), Some((first.to_owned(), second)));
             }
         }
     }

@@ -11,8 +11,8 @@ use tokio::sync::watch;
 
 use crate::client::coordinator::Coordinator;
 use crate::contract::backend::{
-    Capabilities, EnqueueOutcome, EnqueueStatus, Entry, LockBackend, NewEntry, OwnEntry, Queue,
-    RegisterWrite, RegisterWriteOutcome, Session, SessionOptions, UpdateEntry, UpdateEntryOutcome,
+    Capabilities, DeleteOutcome, EnqueueOutcome, EnqueueStatus, Entry, LockBackend, NewEntry, OwnEntry,
+    Queue, RegisterWrite, RegisterWriteOutcome, Session, SessionOptions, UpdateEntry, UpdateEntryOutcome,
     VersionedValue, VisitContenders, WatchTarget, WithdrawOutcome,
 };
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
@@ -202,6 +202,19 @@ impl Session for FakeSession {
         _register: &KeyPath,
         _write: RegisterWrite,
     ) -> Result<RegisterWriteOutcome, BackendError> {
+        unsupported()
+    }
+
+    async fn delete(&self, _register: &KeyPath, _version: u64) -> Result<DeleteOutcome, BackendError> {
+        unsupported()
+    }
+
+    async fn registers(
+        &self,
+        _kind: Kind,
+        _after: &str,
+        _count: usize,
+    ) -> Result<Vec<KeyPath>, BackendError> {
         unsupported()
     }
 

@@ -142,6 +142,8 @@ fn error_name(kind: ErrorKind) -> &'static str {
         ErrorKind::InvalidArgument => "invalid_argument",
         ErrorKind::Mismatch => "mismatch",
         ErrorKind::PeerLost => "peer_lost",
+        ErrorKind::InUse => "in_use",
+        ErrorKind::Interrupted => "interrupted",
         ErrorKind::Indeterminate => "indeterminate",
         ErrorKind::UnknownScheme => "unknown_scheme",
         ErrorKind::SchemeTaken => "scheme_taken",

@@ -46,8 +46,8 @@ use async_trait::async_trait;
 use etcd_client::{Compare, Error, LeaseGrantOptions, Txn, TxnOp};
 use leasehold_core::replica::{PathCache, WatchPacer};
 use leasehold_core::{
-    BackendError, BackendErrorKind, Backoff, Clock, KeyPath, Kind, LivenessCell, LossReason, Namespace,
-    OwnEntry, Queue, RandomSource, RegisterWrite, RegisterWriteOutcome, Session, SessionTasks,
+    BackendError, BackendErrorKind, Backoff, Clock, DeleteOutcome, KeyPath, Kind, LivenessCell, LossReason,
+    Namespace, OwnEntry, Queue, RandomSource, RegisterWrite, RegisterWriteOutcome, Session, SessionTasks,
     VersionedValue, keep_renewed, renewal_timeout,
 };
 use tokio::sync::{Notify, watch};
@@ -209,6 +209,19 @@ impl Session for EtcdSession {
     ) -> Result<RegisterWriteOutcome, BackendError> {
         self.context.liveness.check_alive("write of a register")?;
         register::write(&self.context, register, write).await
+    }
+
+    async fn delete(&self, _register: &KeyPath, _version: u64) -> Result<DeleteOutcome, BackendError> {
+        Ok(DeleteOutcome::VersionDiffers)
+    }
+
+    async fn registers(
+        &self,
+        _kind: Kind,
+        _after: &str,
+        _count: usize,
+    ) -> Result<Vec<KeyPath>, BackendError> {
+        Ok(Vec::new())
     }
 
     async fn register_changed(&self, register: &KeyPath, seen: u64) -> Result<(), BackendError> {

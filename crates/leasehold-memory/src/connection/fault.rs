@@ -37,6 +37,10 @@ pub enum Operation {
     Read,
     /// `Session::write`.
     Write,
+    /// `Session::delete`.
+    Delete,
+    /// `Session::registers`.
+    Registers,
     /// `Session::register_changed`.
     RegisterChanged,
 }
@@ -57,6 +61,8 @@ impl fmt::Display for Operation {
             Operation::OwnEntries => "own_entries",
             Operation::Read => "read",
             Operation::Write => "write",
+            Operation::Delete => "delete",
+            Operation::Registers => "registers",
             Operation::RegisterChanged => "register_changed",
         })
     }

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use leasehold_core::{BackendError, KeyPath, RegisterWrite, RegisterWriteOutcome, VersionedValue};
+use leasehold_core::{
+    BackendError, DeleteOutcome, KeyPath, RegisterWrite, RegisterWriteOutcome, VersionedValue,
+};
 
 use crate::backend::MAX_VALUE_BYTES;
 use crate::service::state::{ServiceState, Topic};
@@ -33,5 +35,15 @@ impl ServiceState {
         self.registers.insert(Arc::clone(register), VersionedValue { value: write.value, version });
         self.notify_waiters(&Topic::Register(Arc::clone(register)));
         Ok(RegisterWriteOutcome::Written { version })
+    }
+
+    pub(crate) fn delete(&mut self, register: &Arc<KeyPath>, version: u64) -> DeleteOutcome {
+        if version == 0 || version != self.register_version(register) {
+            return DeleteOutcome::VersionDiffers;
+        }
+        self.next_revision();
+        self.registers.remove(register);
+        self.notify_waiters(&Topic::Register(Arc::clone(register)));
+        DeleteOutcome::Deleted
     }
 }

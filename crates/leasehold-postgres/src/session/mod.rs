@@ -31,8 +31,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use leasehold_core::replica::{ExpirySweeper, PathCache, Subscriptions, WatchPacer};
 use leasehold_core::{
-    BackendError, Backoff, KeyPath, Kind, LivenessCell, LossReason, Namespace, OwnEntry, Queue,
-    RegisterWrite, RegisterWriteOutcome, Session, SessionTasks, VersionedValue, keep_renewed,
+    BackendError, Backoff, DeleteOutcome, KeyPath, Kind, LivenessCell, LossReason, Namespace, OwnEntry,
+    Queue, RegisterWrite, RegisterWriteOutcome, Session, SessionTasks, VersionedValue, keep_renewed,
     renewal_timeout,
 };
 use tokio::sync::{Notify, mpsc};
@@ -220,6 +220,19 @@ impl Session for PostgresSession {
         write: RegisterWrite,
     ) -> Result<RegisterWriteOutcome, BackendError> {
         register::write(&self.context, register, write).await
+    }
+
+    async fn delete(&self, _register: &KeyPath, _version: u64) -> Result<DeleteOutcome, BackendError> {
+        Ok(DeleteOutcome::VersionDiffers)
+    }
+
+    async fn registers(
+        &self,
+        _kind: Kind,
+        _after: &str,
+        _count: usize,
+    ) -> Result<Vec<KeyPath>, BackendError> {
+        Ok(Vec::new())
     }
 
     async fn register_changed(&self, register: &KeyPath, seen: u64) -> Result<(), BackendError> {

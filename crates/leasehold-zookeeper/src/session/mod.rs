@@ -13,8 +13,8 @@ use async_trait::async_trait;
 use futures::{StreamExt, TryStreamExt, stream};
 use leasehold_core::replica::PathCache;
 use leasehold_core::{
-    BackendError, BackendErrorKind, KeyPath, Kind, LivenessCell, LossReason, Namespace, OwnEntry, Queue,
-    RegisterWrite, RegisterWriteOutcome, Session, VersionedValue,
+    BackendError, BackendErrorKind, DeleteOutcome, KeyPath, Kind, LivenessCell, LossReason, Namespace,
+    OwnEntry, Queue, RegisterWrite, RegisterWriteOutcome, Session, VersionedValue,
 };
 use zookeeper_client::Error;
 
@@ -116,6 +116,19 @@ impl Session for ZooKeeperSession {
         write: RegisterWrite,
     ) -> Result<RegisterWriteOutcome, BackendError> {
         register::write(&self.connection, register, write).await
+    }
+
+    async fn delete(&self, _register: &KeyPath, _version: u64) -> Result<DeleteOutcome, BackendError> {
+        Ok(DeleteOutcome::VersionDiffers)
+    }
+
+    async fn registers(
+        &self,
+        _kind: Kind,
+        _after: &str,
+        _count: usize,
+    ) -> Result<Vec<KeyPath>, BackendError> {
+        Ok(Vec::new())
     }
 
     async fn register_changed(&self, register: &KeyPath, seen: u64) -> Result<(), BackendError> {

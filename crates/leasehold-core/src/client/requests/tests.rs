@@ -11,7 +11,9 @@ use tokio::sync::Notify;
 
 use super::*;
 use crate::client::coordinator::Coordinator;
-use crate::contract::backend::{Capabilities, LockBackend, OwnEntry, Queue, Session, SessionOptions};
+use crate::contract::backend::{
+    Capabilities, DeleteOutcome, LockBackend, OwnEntry, Queue, Session, SessionOptions,
+};
 use crate::contract::key_path::Kind;
 use crate::contract::session_deadline::LivenessCell;
 use crate::util::environment::Clock;
@@ -151,6 +153,19 @@ impl Session for ScriptedSession {
         _write: RegisterWrite,
     ) -> Result<RegisterWriteOutcome, BackendError> {
         self.script.call().await.map(|version| RegisterWriteOutcome::Written { version })
+    }
+
+    async fn delete(&self, _register: &KeyPath, _version: u64) -> Result<DeleteOutcome, BackendError> {
+        self.script.call().await.map(|_| DeleteOutcome::Deleted)
+    }
+
+    async fn registers(
+        &self,
+        _kind: Kind,
+        _after: &str,
+        _count: usize,
+    ) -> Result<Vec<KeyPath>, BackendError> {
+        self.script.call().await.map(|_| Vec::new())
     }
 
     async fn register_changed(&self, _register: &KeyPath, _seen: u64) -> Result<(), BackendError> {

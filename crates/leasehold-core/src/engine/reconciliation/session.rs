@@ -20,9 +20,9 @@ use super::beliefs::{Awaited, Beliefs, SeenEntry};
 use super::period;
 use super::refused_logins::RefusedLogins;
 use crate::contract::backend::{
-    EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation, NewEntry, OwnEntry, Queue, RegisterWrite,
-    RegisterWriteOutcome, Session, UpdateEntry, UpdateEntryOutcome, VersionedValue, VisitContenders,
-    WatchTarget, WithdrawOutcome,
+    DeleteOutcome, EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation, NewEntry, OwnEntry, Queue,
+    RegisterWrite, RegisterWriteOutcome, Session, UpdateEntry, UpdateEntryOutcome, VersionedValue,
+    VisitContenders, WatchTarget, WithdrawOutcome,
 };
 use crate::contract::backend_error::BackendError;
 use crate::contract::contenders::AttemptId;
@@ -104,6 +104,14 @@ impl Session for ReconciledSession {
         write: RegisterWrite,
     ) -> Result<RegisterWriteOutcome, BackendError> {
         self.logins.tolerate(self.inner.write(register, write).await)
+    }
+
+    async fn delete(&self, register: &KeyPath, version: u64) -> Result<DeleteOutcome, BackendError> {
+        self.logins.tolerate(self.inner.delete(register, version).await)
+    }
+
+    async fn registers(&self, kind: Kind, after: &str, count: usize) -> Result<Vec<KeyPath>, BackendError> {
+        self.logins.tolerate(self.inner.registers(kind, after, count).await)
     }
 
     async fn register_changed(&self, register: &KeyPath, seen: u64) -> Result<(), BackendError> {

@@ -1,0 +1,81 @@
+//! Listing of the data that outlives sessions.
+
+use std::fmt;
+
+use super::Admin;
+use crate::client::coordinator::Resource;
+use crate::contract::key_path::{KeyPath, Kind};
+use crate::error::{Error, ErrorKind};
+
+/// A kind of data that stays in the service until it is deleted, for [`Admin::stored`].
+///
+/// Equal names of different kinds are independent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Stored {
+    /// Registers and counters.
+    Register,
+    /// Barriers.
+    Barrier,
+    /// Count-down latches.
+    Latch,
+    /// The rounds of double barriers.
+    DoubleBarrier,
+    /// The records of [`Once`](crate::Once), named `<job>/<occurrence>` like their locks. In the
+    /// job's name, `%` is written as `%25` and `/` as `%2F`.
+    Record,
+}
+
+impl Stored {
+    /// All kinds of stored data.
+    pub const ALL: [Stored; 5] =
+        [Stored::Register, Stored::Barrier, Stored::Latch, Stored::DoubleBarrier, Stored::Record];
+
+    fn kind(self) -> Kind {
+        match self {
+            Stored::Register => Kind::Register,
+            Stored::Barrier => Kind::Barrier,
+            Stored::Latch => Kind::Latch,
+            Stored::DoubleBarrier => Kind::DoubleBarrierRound,
+            Stored::Record => Kind::Once,
+        }
+    }
+}
+
+impl fmt::Display for Stored {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Stored::Register => "register",
+            Stored::Barrier => "barrier",
+            Stored::Latch => "latch",
+            Stored::DoubleBarrier => "double barrier",
+            Stored::Record => "record",
+        })
+    }
+}
+
+impl Admin {
+    /// Returns the sorted names of `stored` data that start with `prefix`, which is plain text.
+    ///
+    /// The list is no snapshot: a name that is created or deleted during the call may be missing or
+    /// listed. The call costs a request per 1,000 names of this kind, whatever the prefix.
+    ///
+    /// # Errors
+    /// Same as [`Admin::contenders`].
+    ///
+    /// # Cancel safety
+    /// Dropping the future has no effect.
+    pub async fn stored(&self, stored: Stored, prefix: impl AsRef<str>) -> Result<Vec<String>, Error> {
+        let (kind, prefix) = (stored.kind(), prefix.as_ref());
+        // The resource's name is only used in errors.
+        let resource = Resource::new(self.coordinator.clone(), kind, prefix);
+        if let Some(layout) = self.layout {
+            let detail = format!("the {layout} layout has no stored data");
+            return Err(resource.error(ErrorKind::Unsupported, "list", &detail));
+        }
+        let paths = resource.list_registers("list", kind, prefix).await?;
+        let mut names: Vec<_> = paths.iter().map(KeyPath::name).collect();
+        names.sort_unstable();
+        Ok(names)
+    }
+}
