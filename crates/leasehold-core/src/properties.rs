@@ -14,7 +14,7 @@ use crate::engine::queue_entry::check_entry_value as entry_value;
 use crate::fencing::Fence;
 use crate::recipes::double_barrier::check_double_barrier as double_barrier;
 use crate::recipes::latch::check_latch as latch;
-use crate::recipes::once::completions::check_completions as completions;
+use crate::recipes::once::record::check_completion as completion;
 
 /// Checks the types with a canonical text form.
 fn texts(bytes: &[u8]) -> bool {
@@ -54,7 +54,7 @@ fn fence(bytes: &[u8]) -> bool {
 
 /// Passes the bytes to each decoder.
 pub fn check(bytes: &[u8]) {
-    for check in [completions, double_barrier, entry_value, latch, record, texts, segment, fence] {
+    for check in [completion, double_barrier, entry_value, latch, record, texts, segment, fence] {
         check(bytes);
     }
 }
@@ -78,7 +78,7 @@ mod tests {
             latch(format!("round={a}&count={b}&left={c}").as_bytes());
             double_barrier(format!("phase=open&round={b}&parties={a:0>32}").as_bytes());
             entry_value(format!("{a}&host={a}&pid={b}&since={c}&purpose={a}&{c}").as_bytes());
-            completions(format!("occurrence={a}&at={b}&by={c:0>32}&result={a}\n").as_bytes());
+            completion(format!("at={b}&took={c}&expires={b}&by={c:0>32}&host={a}\n{a}").as_bytes());
             record(&[format!("leasehold/1 {b}:{a}\n").as_bytes(), &value].concat());
             record(&[format!("leasehold/1 {b}:{a:0>16} -:{c:0>16}\n").as_bytes(), &value].concat());
         }

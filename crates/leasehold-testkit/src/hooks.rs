@@ -20,6 +20,11 @@ pub trait BackendHooks: Clone + Send + Sync + 'static {
         promised
     }
 
+    /// Returns the clock of the coordinator, given the backend's own.
+    fn clock(&self, own: Clock) -> Clock {
+        own
+    }
+
     /// Called with each new session. If this returns an error, `open_session` fails with it.
     async fn on_session_opened(&self, _session: &Arc<dyn Session>) -> Result<(), BackendError> {
         Ok(())
@@ -44,6 +49,13 @@ pub trait BackendHooks: Clone + Send + Sync + 'static {
 impl BackendHooks for Capabilities {
     fn capabilities(&self, _promised: Capabilities) -> Capabilities {
         *self
+    }
+}
+
+/// Replaces the backend's clock.
+impl BackendHooks for Clock {
+    fn clock(&self, _own: Clock) -> Clock {
+        self.clone()
     }
 }
 
@@ -81,7 +93,7 @@ impl<A: BackendHooks> LockBackend for HookedBackend<A> {
     }
 
     fn clock(&self) -> Clock {
-        self.backend.clock()
+        self.hooks.clock(self.backend.clock())
     }
 
     async fn server_reports(&self, limit: Duration) -> Result<Vec<ServerReport>, BackendError> {

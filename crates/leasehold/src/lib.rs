@@ -81,8 +81,8 @@ pub use leasehold_core::{
     Stats, Status, StatusReceiver, Stored,
 };
 pub use leasehold_core::{
-    Barrier, Completion, CountDownLatch, Counter, Once, ParseDurationError, Register, Updated,
-    VersionedValue, parse_duration,
+    Barrier, Completion, CountDownLatch, Counter, Occurrence, OccurrenceState, Once, ParseDurationError,
+    Register, Updated, VersionedValue, parse_duration,
 };
 
 /// TLS settings for all services. See [`connect`] for the URL options.

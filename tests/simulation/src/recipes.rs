@@ -160,7 +160,7 @@ impl Actor {
             None => self.simulation.log.count("dropped"),
             Some(Ok(Ok(completion))) => {
                 self.simulation.log.count("once_completed");
-                if self.simulation.is_forgotten(Kind::Once, "o") {
+                if self.simulation.is_forgotten(Kind::Once, &format!("o/{occurrence}")) {
                     return;
                 }
                 let mut tallies = self.simulation.tallies();

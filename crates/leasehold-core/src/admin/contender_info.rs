@@ -20,6 +20,12 @@ use crate::engine::queue_entry::ValueFormat;
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct EntryId(pub(super) AttemptId);
 
+impl EntryId {
+    pub(crate) fn attempt(self) -> AttemptId {
+        self.0
+    }
+}
+
 impl fmt::Display for EntryId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)

@@ -156,13 +156,6 @@ pub(crate) fn join_names(first: &str, second: &str) -> String {
     format!("{}/{second}", first.replace('%', "%25").replace('/', "%2F"))
 }
 
-/// Reverses [`join_names`]. Returns `None` for any other name.
-pub(crate) fn split_names(name: &str) -> Option<(String, &str)> {
-    let (first, second) = name.split_once('/')?;
-    let first = first.replace("%2F", "/").replace("%25", "%");
-    (join_names(&first, second) == name).then_some((first, second))
-}
-
 /// The location of a queue or register in the service.
 ///
 /// A normal path is `<namespace>/<kind>/<escaped name>`. Each name is escaped to a distinct single
@@ -223,6 +216,11 @@ impl KeyPath {
     /// this path, because `!` is escaped in names.
     pub fn format_version(namespace: &Namespace) -> Self {
         Self { text: format!("{}/{FORMAT_SEGMENT}", namespace.as_str()), foreign_layout: None }
+    }
+
+    /// Returns the path of the register for the times of recent completions of `Once`.
+    pub(crate) fn recent_times(namespace: &Namespace) -> Self {
+        Self { text: format!("{}/!times", namespace.as_str()), foreign_layout: None }
     }
 
     /// Returns the layout, if the path belongs to another client.
@@ -385,7 +383,6 @@ mod tests {
         for first in parts {
             for second in parts {
                 assert!(seen.insert(join_names(first, second)), "{first:?} {second:?}");
-                assert_eq!(split_names(&join_names(first, second)), Some((first.to_owned(), second)));
             }
         }
     }

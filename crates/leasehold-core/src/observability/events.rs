@@ -115,6 +115,13 @@ pub(super) fn held_long(reporter: &Reporter, attempt: AttemptId, token: FencingT
     });
 }
 
+pub(super) fn cleanup_failed(reporter: &Reporter, error: &Error) {
+    let (error_kind, error) = (error_name(error.kind()), error.to_string());
+    lock_event(reporter, move |lock, kind, backend| {
+        warn!(target: TARGET, lock, kind, backend, %error, error_kind, "cleanup failed");
+    });
+}
+
 pub(super) fn session_opened(origin: Origin, session: &dyn Session) {
     let ttl = session.ttl().as_secs_f64();
     session_event(origin, session, move |backend, session| {

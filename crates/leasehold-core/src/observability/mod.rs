@@ -250,6 +250,11 @@ impl Reporter {
         metrics::hold_began(self);
     }
 
+    /// Reports that a runner could not remove expired records.
+    pub(crate) fn cleanup_failed(&self, error: &Error) {
+        events::cleanup_failed(self, error);
+    }
+
     /// Reports a hold that has passed the threshold of [`Alerts::held_longer_than`].
     pub(crate) fn held_long(
         &self,

@@ -45,6 +45,8 @@ pub(super) fn waiting_for_own_process(_: &Reporter, _: Duration) {}
 
 pub(super) fn held_long(_: &Reporter, _: AttemptId, _: FencingToken, _: Duration) {}
 
+pub(super) fn cleanup_failed(_: &Reporter, _: &Error) {}
+
 pub(super) fn session_opened(_: Origin, _: &dyn Session) {}
 
 pub(super) fn ttl_shortened(_: Origin, _: &dyn Session, _: Duration) {}

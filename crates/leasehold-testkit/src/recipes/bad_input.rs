@@ -172,7 +172,8 @@ async fn edited_registers_do_not_end_the_session(fixture: Fixture) {
     let witness = node.mutex("witness").lock().await.expect("locked");
     let edit = async |kind, value: String| {
         let write = RegisterWrite { value: value.into(), if_version: None, if_held: None };
-        editor.write(&fixture.path_of(kind, "one"), write).await.expect("written");
+        let name = if kind == Kind::Once { "one/old" } else { "one" };
+        editor.write(&fixture.path_of(kind, name), write).await.expect("written");
     };
     let check = |what: &str, outcome: Result<(), Error>| {
         let expected = [ErrorKind::Corrupt, ErrorKind::InvalidArgument, ErrorKind::Mismatch];
@@ -201,13 +202,14 @@ async fn edited_registers_do_not_end_the_session(fixture: Fixture) {
         edit(Kind::DoubleBarrierRound, format!("round={number}&phase=done&parties=")).await;
         let barrier = node.double_barrier("one", 1);
         check("a double barrier", soon("an answer", async { barrier.enter().await?.leave().await }).await);
-        edit(Kind::Once, format!("leasehold/1\noccurrence=old&at={number}&by={}&result=\n", new_attempt()))
-            .await;
-        for occurrence in ["old", "new"] {
+        let record = format!("at={number}&took={number}&expires={number}&by={}&host=\n", new_attempt());
+        edit(Kind::Once, record).await;
+        for occurrence in ["old".to_owned(), format!("new {number}")] {
             let once = node.once("one").occurrence(occurrence);
             let ran = soon("an answer", once.run(async |_| Ok::<_, Infallible>(""))).await;
             check("a completion", ran.map(drop));
         }
+        check("a history", soon("an answer", node.once("one").history()).await.map(drop));
     }
     witness.release().await.expect("the session is alive");
 }

@@ -4,7 +4,7 @@ use std::future::ready;
 use std::time::Duration;
 
 use bytes::Bytes;
-use leasehold_core::{Completion, Error, Held, Stats};
+use leasehold_core::{Completion, Error, Held, Occurrence, Stats};
 
 use super::twin;
 use super::wait::wait;
@@ -73,6 +73,16 @@ impl Once {
     twin::waits! {
         /// Returns the recorded completion, if any.
         completion() => Option<Completion>
+    }
+
+    twin::waits! {
+        /// Lists the completed, damaged and running occurrences.
+        history() => Vec<Occurrence>
+    }
+
+    twin::waits! {
+        /// Deletes the record, so the work runs again. Returns `false` if there was no record.
+        forget() => bool
     }
 
     twin::waits! {

@@ -83,4 +83,6 @@ fn once_runs_the_work_on_only_one_thread() {
     assert_eq!(once.try_run(|_| Err::<&str, _>("failed")).unwrap().unwrap().unwrap_err(), "failed");
     assert!(once.completion().unwrap().is_none());
     assert!(once.occurrence("today").wait().is_ok());
+    assert_eq!(once.history().unwrap().len(), 1);
+    assert!(once.occurrence("today").forget().unwrap());
 }

@@ -250,6 +250,8 @@ fn futures_of_barriers_are_send(barrier: &Barrier, latch: &CountDownLatch, once:
     send(&once.run(|_held| async { Ok::<_, Error>("x") }));
     send(&once.try_run(|_held| async { Ok::<_, Error>("x") }));
     send(&once.completion());
+    send(&once.history());
+    send(&once.forget());
     send(&once.wait());
     send(&once.wait_for(Duration::ZERO));
 }

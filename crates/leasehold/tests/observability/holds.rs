@@ -208,3 +208,15 @@ async fn withdrawals_pending() {
     tokio::time::sleep(Duration::from_secs(2)).await;
     assert_eq!(pending(), 0.0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_removal_of_records_is_a_warning() {
+    let test_service = TestService::new();
+    let node = test_service.node().await;
+    test_service
+        .service
+        .on_call(|call| if call.operation == Operation::Registers { Fault::Refuse } else { Fault::None });
+    node.once("billing").run(async |_| Ok::<_, ()>("")).await.unwrap().unwrap();
+    let failed = test_service.trace.event("cleanup failed");
+    assert_eq!((failed.level, &*failed.fields["error_kind"]), (Level::WARN, "unavailable"));
+}

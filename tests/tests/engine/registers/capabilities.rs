@@ -14,12 +14,10 @@ use crate::fixture::builder_for;
 #[tokio::test(start_paused = true)]
 async fn missing_capability_is_reported_before_work_starts() {
     let service = MemoryService::with_tokio_time();
-    let lesser = |conditional_writes, max_value_bytes| {
-        let mut can = service.backend().capabilities();
-        (can.conditional_writes, can.max_value_bytes) = (conditional_writes, max_value_bytes);
-        builder_for(HookedBackend::new(service.backend(), can)).ttl(TTL)
-    };
-    let node = lesser(false, 1 << 20).connect().await.unwrap();
+    let mut capabilities = service.backend().capabilities();
+    capabilities.conditional_writes = false;
+    let node =
+        builder_for(HookedBackend::new(service.backend(), capabilities)).ttl(TTL).connect().await.unwrap();
     let guard = node.mutex("one").lock().await.unwrap();
     let run = async |node: &Coordinator, occurrence: &str| {
         let once = node.once("billing").occurrence(occurrence);
@@ -32,20 +30,4 @@ async fn missing_capability_is_reported_before_work_starts() {
     assert_eq!(run(&node, "1").await, Err(ErrorKind::Unsupported));
     let refused = node.double_barrier("one", 1).enter().await.unwrap_err();
     assert_eq!(refused.kind(), ErrorKind::Unsupported, "{refused}");
-    // A size limit that a few occurrences reach.
-    let node = lesser(true, 15_000).connect().await.unwrap();
-    let mut done = 0;
-    let full = loop {
-        match run(&node, &done.to_string()).await {
-            Ok(ran_here) => assert!(ran_here),
-            Err(kind) => break kind,
-        }
-        done += 1;
-        assert!(done < 100, "the register never filled up");
-    };
-    assert_eq!(full, ErrorKind::TooLarge);
-    let once = node.once("billing").occurrence("another");
-    let refused = once.try_run(|_held| async { Err::<&str, _>("there is no room") });
-    assert_eq!(refused.await.unwrap_err().kind(), ErrorKind::TooLarge);
-    assert_eq!(run(&node, "0").await, Ok(false), "earlier completions are kept");
 }

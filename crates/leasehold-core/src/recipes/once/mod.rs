@@ -3,54 +3,50 @@
 //! # Implementation
 //!
 //! Each job and occurrence has a *run lock*: a queue with the mutex's rule. Its holder is the
-//! *runner*. A register per name stores the completions of all occurrences
-//! ([`crate::recipes::once::completions`]).
+//! *runner*. A completed occurrence has a register of its own, the [`record`].
 //!
 //! ```text
-//! read the register ─ done ─────────────────────────────────────────────────────────→ result
-//!   └─ not done → granted? ─ yes → read again ─ not done → work → record → release ─→ result
-//!                   └─ no → wait for the grant, or for a completion in the register → result
+//! read the record ─ found ──────────────────────────────────────────────────────────→ result
+//!   └─ absent → granted? ─ yes → read again ─ absent → work → record → release → expiry → result
+//!                  └─ no → wait for the grant, or for the record ───────────────────→ result
 //! ```
 //!
-//! 1. **Recorded at most once.** The write requires both the run lock (`if_held`) and the version
-//!    read, checked in a single transaction. So a paused runner that has lost the lock cannot
-//!    record. Concurrent completions of different occurrences are written in sequence, and both are
-//!    kept.
-//! 2. **Retries.** The runner retries the write while it holds the lock, so an outage does not
-//!    discard finished work. A retry is harmless, because it keeps any existing record. Only the
-//!    attempt identifies a record's runner: the next runner may produce the same result at the same
-//!    time.
-//! 3. **Run at least once.** A crashed runner's entry expires with its session. The next waiter
+//! 1. **Recorded at most once.** See [`runner`]. Only [`expiry`] and [`history`] delete records.
+//! 2. **Run at least once.** A crashed runner's entry expires with its session. The next waiter
 //!    finds no record and runs. The crashed runner's effects remain.
-//! 4. **Never run after being recorded.** A runner records before releasing. The next holder's
+//! 3. **Never run after being recorded.** A runner records before releasing. The next holder's
 //!    session has seen the release, and sees the service's history in order. So its read after the
 //!    grant shows the record. After a session loss the read might be older, but then the lock is
 //!    lost too, and the work does not start.
-//! 5. **Wake-ups.** The record wakes all waiters, with a single event per process, and each
-//!    withdraws its entry. A crashed or failed runner wakes the next waiter, as in the mutex.
-//! 6. **Cancellation.** Everything runs in the caller's future. Dropping the future drops the work
+//! 4. **Wake-ups.** The record wakes the waiters of its occurrence, with a single event per
+//!    process, and each withdraws its entry. A crashed or failed runner wakes the next waiter, as
+//!    in the mutex.
+//! 5. **Cancellation.** Everything runs in the caller's future. Dropping the future drops the work
 //!    and withdraws the entry in the background. The service may still apply a record already sent.
 
-pub(crate) mod completions;
+mod expiry;
+mod history;
+pub(crate) mod record;
+mod runner;
 
 use std::fmt;
 use std::future::Future;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use bytes::Bytes;
 
+pub use history::{Occurrence, OccurrenceState};
+pub use record::Completion;
+
 use crate::client::coordinator::{AcquireOptions, Coordinator, HeldGuard, Resource};
-use crate::client::register_record::RegisterRecord;
-use crate::client::register_write::Update;
 use crate::contract::backend::VersionedValue;
-use crate::contract::contenders::{AttemptId, Mode};
+use crate::contract::contenders::Mode;
 use crate::contract::key_path::{KeyPath, Kind, join_names};
 use crate::engine::held::Held;
-use crate::engine::queue_entry::transient_backoff;
 use crate::error::{Error, ErrorKind};
 use crate::observability::stats::Stats;
-use crate::recipes::once::completions::{CompletedRun, Completions};
+use crate::recipes::once::record::Record;
 use crate::rules::FifoRule;
 use crate::util::acquire_timeout::AcquireTimeout;
 
@@ -86,55 +82,62 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// a short job, because it finds the occurrence recorded. (A plain lock would be free again by
 /// then.)
 ///
-/// A register per name keeps completed occurrences for a [retention](Once::retention) period. Each
-/// new completion prunes expired occurrences, but always keeps the latest 10. A pruned occurrence
-/// runs again if requested. So the retention must be **longer than the largest clock difference
-/// between nodes plus the largest scheduling delay**.
+/// # Records
+///
+/// Each completed occurrence has a record of its own: about 100 bytes and the result. A run costs
+/// the same however many records exist. [`Once::history`] lists the records, and [`Once::forget`]
+/// deletes a record.
+///
+/// A record expires after the [retention](Once::retention) that its runner has set, and is removed
+/// some time later. The occurrence then runs again if requested. So the retention must be **longer
+/// than the largest clock difference between nodes plus the largest scheduling delay**.
+///
+/// There is no background task. Each completion examines 8 records of any job in the namespace, and
+/// removes the expired records among them. So about an eighth of the records is expired, and the
+/// records stay while no job completes. If the runner's clock is more than an hour ahead of the
+/// previous completion, the later time is used only after 10 further completions have confirmed it.
+/// So a single node with a wrong clock does not remove the records of the rest.
+///
+/// # Interrupted work
+///
+/// Work that stops on request often returns `Ok`, although the job is half done. Such a run is not
+/// recorded, and fails with [`ErrorKind::Interrupted`]. The next caller runs the work. This applies
+/// in two cases:
+///
+/// - A [shutdown](Coordinator::shutdown) has begun, and the work has taken a
+///   [cancellation token](Held::cancellation_token): of its own hold, or of any lock in its own task.
+/// - The work has seen a [release request](Held::asked_to_release) or an
+///   [early warning](Held::expiring) of its own hold.
+///
+/// Work that has finished nevertheless calls [`Held::mark_finished`]. Work that stops for any
+/// further reason, such as a token of the application, must return an error.
+///
+/// ```
+/// # use leasehold_core::Coordinator;
+/// # async fn import(_batch: u32) -> std::io::Result<()> { Ok(()) }
+/// # async fn example(coordinator: Coordinator) -> Result<(), Box<dyn std::error::Error>> {
+/// coordinator.once("import").run(async |held| {
+///     let stop = held.cancellation_token();
+///     for batch in 0..10 {
+///         if stop.is_cancelled() {
+///             return Ok("stopped early"); // not recorded
+///         }
+///         import(batch).await?;
+///     }
+///     held.mark_finished(); // recorded, even if a shutdown began during the last batch
+///     Ok::<_, std::io::Error>("10 batches")
+/// }).await??;
+/// # Ok(()) }
+/// ```
 #[derive(Clone)]
 pub struct Once {
-    /// The register.
+    /// The job, for errors and requests.
     resource: Resource,
-    /// The queue of the run lock.
+    /// The queue of the run lock. The record has the same name.
     runs: Resource,
-    /// Empty for a non-recurring job.
-    occurrence: Arc<str>,
-    /// `true` if an occurrence was selected.
-    recurs: bool,
+    /// `None` for a non-recurring job.
+    occurrence: Option<Arc<str>>,
     retention: Duration,
-}
-
-/// The record of a completed run.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Completion {
-    result: Bytes,
-    at: SystemTime,
-    ran_here: bool,
-}
-
-impl Completion {
-    /// Returns the result of the work.
-    pub fn result(&self) -> &Bytes {
-        &self.result
-    }
-
-    /// Returns the completion time by the runner's wall clock, to the millisecond.
-    pub fn completed_at(&self) -> SystemTime {
-        self.at
-    }
-
-    /// Returns `true` if the call that returned this completion made the recorded run.
-    pub fn ran_here(&self) -> bool {
-        self.ran_here
-    }
-
-    fn from_run(done: &CompletedRun) -> Self {
-        Self { result: done.result.clone(), at: done.completed_at, ran_here: false }
-    }
-
-    /// Converts `done`, and sets `ran_here` if `attempt` was the runner.
-    fn for_attempt(attempt: AttemptId, done: &CompletedRun) -> Self {
-        Self { ran_here: done.attempt == attempt, ..Self::from_run(done) }
-    }
 }
 
 impl Coordinator {
@@ -145,8 +148,7 @@ impl Coordinator {
         Once {
             resource: Resource::new(self.clone(), Kind::Once, name),
             runs: Resource::new(self.clone(), Kind::OnceRun, &join_names(name, "")),
-            occurrence: "".into(),
-            recurs: false,
+            occurrence: None,
             retention: Once::DEFAULT_RETENTION,
         }
     }
@@ -168,19 +170,16 @@ impl Once {
         let (coordinator, occurrence) = (self.resource.coordinator().clone(), occurrence.as_ref());
         Self {
             runs: Resource::new(coordinator, Kind::OnceRun, &join_names(self.name(), occurrence)),
-            occurrence: occurrence.into(),
-            recurs: true,
+            occurrence: Some(occurrence.into()),
             ..self.clone()
         }
     }
 
-    /// Sets how long completed occurrences are kept, by the next runner's wall clock.
+    /// Sets how long the records of this handle's runs are kept at least, from their completion.
+    /// Existing records keep their own expiry.
     ///
-    /// See the [minimum safe retention](Once#occurrences). The completion of a non-recurring job is
-    /// kept forever.
-    ///
-    /// Each kept occurrence takes about 100 bytes plus its result, all in a single register. Use a
-    /// shorter retention for a job that runs every minute.
+    /// See the [minimum safe retention](Once#records). The record of a non-recurring job is kept
+    /// forever, as with [`Duration::MAX`].
     #[must_use]
     pub fn retention(mut self, time: Duration) -> Self {
         self.retention = time;
@@ -208,7 +207,8 @@ impl Once {
     /// `work` receives the [`Held`] of the job's lock. If the lock is lost, `work` is dropped at
     /// its current await point. If `work` fails, the call records nothing and returns the error,
     /// and the next waiter runs. On success, all callers get the result, of at most
-    /// [`Once::MAX_RESULT_BYTES`].
+    /// [`Once::MAX_RESULT_BYTES`]. The runner's call then removes [expired records](Once#records),
+    /// for at most a request timeout.
     ///
     /// # Errors
     /// The inner error comes from `work`. After these outer errors, `work` did not run:
@@ -216,14 +216,14 @@ impl Once {
     /// - [`ErrorKind::InvalidName`].
     /// - [`ErrorKind::Unsupported`] if the service cannot make a write conditional on a hold.
     /// - [`ErrorKind::Closed`] if the coordinator is shut down.
-    /// - [`ErrorKind::Corrupt`] if the register has a foreign value.
-    /// - [`ErrorKind::TooLarge`] if the register has no space for another occurrence.
+    /// - [`ErrorKind::Corrupt`] if the record of this occurrence is damaged.
     /// - [`ErrorKind::Unavailable`], or a refusal by the service.
     ///
     /// After these errors, `work` may have run, and the next caller runs it again:
     ///
     /// - [`ErrorKind::Lost`] if the lock was lost before the completion was recorded. Causes
     ///   include an unreachable service and the end of a shutdown's grace period.
+    /// - [`ErrorKind::Interrupted`] if `work` [was asked to stop](Once#interrupted-work).
     /// - [`ErrorKind::TooLarge`] if the result is too large.
     /// - [`ErrorKind::Corrupt`], or a refusal by the service, while recording.
     ///
@@ -296,16 +296,14 @@ impl Once {
     /// # Cancel safety
     /// Dropping the future has no effect.
     pub async fn completion(&self) -> Result<Option<Completion>, Error> {
-        const OPERATION: &str = "completion";
-        self.check_name(OPERATION)?;
-        self.read_completion(OPERATION).await
+        self.read_completion("completion").await
     }
 
     /// Waits until the job is completed, without running it.
     ///
     /// The wait survives disconnections, service restarts and session loss. If the occurrence is
-    /// completed and pruned during a disconnection, the wait lasts until it is completed again. See
-    /// the [minimum safe retention](Once#occurrences).
+    /// completed and removed during a disconnection, the wait lasts until it is completed again. See
+    /// the [minimum safe retention](Once#records).
     ///
     /// # Errors
     /// Same as [`Register::changed`](crate::Register::changed).
@@ -331,106 +329,6 @@ impl Once {
         self.wait_until_done("wait_for", timeout.into()).await
     }
 
-    /// Runs, records and awaits the release, so the next caller finds the run lock free. An
-    /// unconfirmed release is not an error.
-    async fn run_and_release<F, W, R, E>(
-        &self,
-        operation: &'static str,
-        guard: HeldGuard,
-        work: F,
-    ) -> Result<Result<Completion, E>, Error>
-    where
-        F: FnOnce(Held) -> W,
-        W: Future<Output = Result<R, E>>,
-        R: Into<Bytes>,
-    {
-        let outcome = self.run_and_record(operation, guard.held(), work).await;
-        let _ = guard.release().await;
-        outcome
-    }
-
-    async fn run_and_record<F, W, R, E>(
-        &self,
-        operation: &'static str,
-        held: &Held,
-        work: F,
-    ) -> Result<Result<Completion, E>, Error>
-    where
-        F: FnOnce(Held) -> W,
-        W: Future<Output = Result<R, E>>,
-        R: Into<Bytes>,
-    {
-        let record = self.resource.read_record(operation).await?;
-        let mut completions = self.completions(operation, &record)?;
-        if let Some(done) = completions.find(&self.occurrence) {
-            return Ok(Ok(Completion::from_run(done)));
-        }
-        completions.prune(self.resource.coordinator().engine().options.clock.wall_time(), self.retention);
-        self.check_capacity(operation, &completions)?;
-        let output = held.run_work(work).await.map_err(|error| self.resource.add_context(error))?;
-        let result: Bytes = match output {
-            Ok(result) => result.into(),
-            Err(error) => return Ok(Err(error)),
-        };
-        if result.len() > Self::MAX_RESULT_BYTES {
-            let detail =
-                format!("the result has {} bytes, the limit is {}", result.len(), Self::MAX_RESULT_BYTES);
-            return Err(self.resource.error(ErrorKind::TooLarge, operation, &detail));
-        }
-        let (occurrence, at) = (
-            self.occurrence.to_string(),
-            whole_millis(self.resource.coordinator().engine().options.clock.wall_time()),
-        );
-        let done = CompletedRun { occurrence, completed_at: at, attempt: held.state().entry().1, result };
-        self.record_completion(operation, held, &done).await.map(Ok)
-    }
-
-    /// Records the completion, retrying while the run lock is held.
-    async fn record_completion(
-        &self,
-        operation: &'static str,
-        held: &Held,
-        done: &CompletedRun,
-    ) -> Result<Completion, Error> {
-        let mut backoff = transient_backoff(&self.resource.coordinator().engine().random_source);
-        let mut in_doubt = None;
-        let error = loop {
-            let recorded = self.resource.update(operation, Some(held), |record| {
-                let mut completions = self.completions(operation, record)?;
-                if let Some(recorded) = completions.find(&self.occurrence) {
-                    return Ok(Update::Keep(Completion::for_attempt(done.attempt, recorded)));
-                }
-                completions.prune(done.completed_at, self.retention);
-                completions.add(done.clone());
-                Ok(Update::Write(completions.encode(), Completion::for_attempt(done.attempt, done)))
-            });
-            match recorded.await {
-                Ok(completion) => return Ok(completion),
-                Err(error) if matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Indeterminate) => {
-                    if error.kind() == ErrorKind::Indeterminate {
-                        in_doubt = Some(error);
-                    }
-                }
-                // The shutdown's grace period has expired, which also ended the hold.
-                Err(error) if error.kind() == ErrorKind::Closed => {
-                    break self.resource.lost_error(operation, held);
-                }
-                Err(error) => break error,
-            }
-            if !held.is_held() {
-                break self.resource.lost_error(operation, held);
-            }
-            self.resource.sleep(backoff.next_delay()).await;
-        };
-        // The error belongs to the last try. An earlier try may have been applied.
-        let Some(in_doubt) = in_doubt else { return Err(error) };
-        match self.find_run(operation).await {
-            Ok(Some(recorded)) => Ok(Completion::for_attempt(done.attempt, &recorded)),
-            // The write may still be applied.
-            Ok(None) | Err(_) => Err(in_doubt),
-        }
-    }
-
     async fn acquire_run_lock(
         &self,
         operation: &'static str,
@@ -441,12 +339,12 @@ impl Once {
     }
 
     async fn read_completion(&self, operation: &'static str) -> Result<Option<Completion>, Error> {
-        Ok(self.find_run(operation).await?.as_ref().map(Completion::from_run))
+        Ok(self.read_record(operation).await?.map(Completion::from))
     }
 
-    async fn find_run(&self, operation: &'static str) -> Result<Option<CompletedRun>, Error> {
-        let record = self.resource.read_record(operation).await?;
-        Ok(self.completions(operation, &record)?.find(&self.occurrence).cloned())
+    async fn read_record(&self, operation: &'static str) -> Result<Option<Record>, Error> {
+        let stored = self.resource.read_register(operation, &self.record_path(operation)?).await?;
+        stored.map(|stored| self.decode(operation, &stored.value)).transpose()
     }
 
     async fn wait_until_done(
@@ -454,73 +352,51 @@ impl Once {
         operation: &'static str,
         timeout: AcquireTimeout,
     ) -> Result<Option<Completion>, Error> {
-        self.check_name(operation)?;
-        let (path, occurrence) = (self.resource.path(operation)?, self.occurrence.clone());
-        let check = move |register: Option<&VersionedValue>| {
-            let record = RegisterRecord::decode(register);
-            match record.and_then(|record| Completions::decode(record.value.as_ref())) {
-                Some(completions) => {
-                    completions.find(&occurrence).map(|done| Some(Completion::from_run(done)))
-                }
-                None => Some(None),
-            }
-        };
-        match self.resource.wait_for_register_within(operation, &path, None, timeout, check).await? {
-            Some(Some(done)) => Ok(Some(done)),
-            Some(None) => Err(self.resource.corrupt_register(operation)),
-            None => Ok(None),
-        }
+        let path = self.record_path(operation)?;
+        let check = |stored: Option<&VersionedValue>| stored.map(|stored| stored.value.clone());
+        let value = self.resource.wait_for_register_within(operation, &path, None, timeout, check).await?;
+        value.map(|value| self.decode(operation, &value).map(Completion::from)).transpose()
     }
 
-    fn completions(&self, operation: &'static str, record: &RegisterRecord) -> Result<Completions, Error> {
-        Completions::decode(record.value.as_ref()).ok_or_else(|| self.resource.corrupt_register(operation))
+    fn decode(&self, operation: &'static str, value: &Bytes) -> Result<Record, Error> {
+        Record::decode(value).ok_or_else(|| {
+            let detail =
+                format!("the record of {} is damaged; forget it to run the work again", self.subject());
+            self.resource.error(ErrorKind::Corrupt, operation, &detail)
+        })
+    }
+
+    /// Names the occurrence in an error message.
+    fn subject(&self) -> String {
+        self.occurrence
+            .as_ref()
+            .map_or("the job".to_owned(), |occurrence| format!("occurrence {occurrence:?}"))
     }
 
     fn check(&self, operation: &'static str) -> Result<(), Error> {
-        self.check_name(operation)?;
+        self.record_path(operation)?;
         self.resource.check_conditional_writes(operation)
     }
 
-    /// Validates the name, the occurrence and their combination. Waiters check this too, so they
-    /// never wait for a job that cannot run.
-    fn check_name(&self, operation: &'static str) -> Result<(), Error> {
+    /// Validates the name, the occurrence and their combination, and returns the record's path.
+    fn record_path(&self, operation: &'static str) -> Result<KeyPath, Error> {
         self.resource.path(operation)?;
         let namespace = self.resource.coordinator().namespace();
-        let check = |name: &str, what: &str| {
-            KeyPath::new(namespace, Kind::OnceRun, name).map(drop).map_err(|error| {
+        let path_of = |name: &str, what: &str| {
+            KeyPath::new(namespace, Kind::Once, name).map_err(|error| {
                 let detail = format!("{what}: {error}");
                 self.resource.error(ErrorKind::InvalidName, operation, &detail).with_source(error)
             })
         };
-        if self.recurs {
-            check(&self.occurrence, "its occurrence")?;
+        if let Some(occurrence) = &self.occurrence {
+            path_of(occurrence, "its occurrence")?;
         }
-        check(self.runs.name(), "together with its occurrence, and with slashes as %2F")
-    }
-
-    /// Fails if a completion might not fit. Unrecordable work would be repeated forever.
-    fn check_capacity(&self, operation: &'static str, completions: &Completions) -> Result<(), Error> {
-        // The maximum size of a completion, with every byte escaped.
-        const RESERVED_BYTES: usize =
-            3 * (Once::MAX_RESULT_BYTES + crate::contract::key_path::MAX_NAME_BYTES) + 1024;
-        let (taken, limit) =
-            (completions.encode().len(), self.resource.coordinator().capabilities().max_value_bytes);
-        if taken.saturating_add(RESERVED_BYTES) <= limit {
-            return Ok(());
-        }
-        let detail = format!("completed occurrences use {taken} bytes of the service's limit of {limit}");
-        Err(self.resource.error(ErrorKind::TooLarge, operation, &detail))
+        path_of(self.runs.name(), "together with its occurrence, and with slashes as %2F")
     }
 
     fn wait_aborted_error(&self, operation: &'static str) -> Error {
         self.resource.error(ErrorKind::Closed, operation, "the wait was given up")
     }
-}
-
-/// Truncates to the stored precision, so the runner and all readers see the same time.
-fn whole_millis(time: SystemTime) -> SystemTime {
-    let since = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    SystemTime::UNIX_EPOCH + Duration::from_millis(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
 }
 
 impl fmt::Debug for Once {

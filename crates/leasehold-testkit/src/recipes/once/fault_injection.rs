@@ -56,24 +56,45 @@ pub(super) async fn waits_outlast_a_restart(fixture: Fixture) {
     fixture.wait_until_empty().await;
 }
 
+/// The shutdown begins while the work runs, and the work then returns `Ok`.
 pub(super) async fn a_shutdown_waits_for_the_run(fixture: Fixture) {
-    let (node, other) = (fixture.node().await, fixture.node().await);
-    let once = node.once("billing");
-    let (begun, beginning) = oneshot::channel();
-    let running = spawn(async move {
-        once.run(|held| async move {
+    let other = fixture.node().await;
+    for (takes_token, marks_finished) in [(false, false), (true, false), (true, true)] {
+        let (node, name) = (fixture.node().await, format!("{takes_token} {marks_finished}"));
+        let witness = node.mutex("witness").lock().await.expect("locked");
+        let (begun, beginning) = oneshot::channel();
+        let (finish, finishing) = oneshot::channel();
+        let once = node.once(&name);
+        let running = once.run(async |held| {
+            let _stop = takes_token.then(|| held.cancellation_token());
             let _ = begun.send(());
-            held.cancellation_token().cancelled().await;
-            Ok::<_, Infallible>("brought to its end")
-        })
-        .await
-    });
-    soon("the work begins", beginning).await.expect("begun");
-    soon("the shutdown waits", node.shutdown(TEST_TIMEOUT)).await.expect("the work has ended");
-    let done = running.await.expect("no panic").expect("recorded").expect("done");
-    assert!(done.ran_here());
-    assert_eq!(expect_completed(&other.once("billing")).await.result(), "brought to its end");
-    assert_fails(run(&node.once("next"), async { "" }).await, ErrorKind::Closed);
+            finishing.await.expect("the shutdown has begun");
+            if marks_finished {
+                held.mark_finished();
+            }
+            Ok::<_, Infallible>("first")
+        });
+        let shutdown = async {
+            beginning.await.expect("begun");
+            node.shutdown(TEST_TIMEOUT).await.expect("the work has ended");
+        };
+        let relay = async {
+            witness.cancellation_token().cancelled().await;
+            drop(witness);
+            let _ = finish.send(());
+        };
+        let (ran, (), ()) =
+            soon("the shutdown waits", async { tokio::join!(running, shutdown, relay) }).await;
+        let next = run(&other.once(&name), async { "second" }).await.expect("done");
+        if takes_token && !marks_finished {
+            assert_fails(ran, ErrorKind::Interrupted);
+            assert_eq!(next.result(), "second");
+        } else {
+            assert!(ran.expect("recorded").expect("done").ran_here());
+            assert_eq!(next.result(), "first");
+        }
+        assert_fails(run(&node.once("next"), async { "" }).await, ErrorKind::Closed);
+    }
     fixture.wait_until_empty().await;
 }
 

@@ -5,7 +5,8 @@
 //! * Only one of many callers runs the work, and all callers get the result.
 //! * A fast job does not run again on a node with a late clock.
 //! * Occurrences of a name do not block or overwrite each other.
-//! * Occurrences older than the retention are forgotten and run again. The newest are kept.
+//! * Each record has its own expiry. A completion of any job removes expired records.
+//! * Records can be listed and deleted. A damaged record affects only its occurrence.
 //! * `try_run` does not wait.
 //! * The work runs at least once: the next waiter takes over after a failure, crash or
 //!   cancellation.
@@ -13,12 +14,13 @@
 //!   lost reply, the completion is confirmed or reported as indeterminate.
 //! * Waiters survive a restart of the service.
 //! * A cancelled run blocks no later run and changes no recorded result.
-//! * A completion can be recorded during a shutdown.
+//! * A completion can be recorded during a shutdown, unless the work may have stopped early.
 //! * Invalid names and results cause typed errors and leave no entry.
 
 mod failing;
 mod fault_injection;
 mod occurrences;
+mod records;
 mod running;
 
 use std::convert::Infallible;
@@ -35,7 +37,10 @@ table! {
     running::a_late_caller_gets_the_recorded_result {if conditional_writes}
     occurrences::occurrences_do_not_block_each_other {if conditional_writes}
     occurrences::occurrences_completed_together_are_all_recorded {if conditional_writes}
-    occurrences::old_occurrences_are_forgotten {if conditional_writes}
+    records::a_completion_removes_the_expired_records_of_any_job {if conditional_writes}
+    records::the_history_shows_completed_and_running_occurrences {if conditional_writes}
+    records::a_forgotten_occurrence_runs_again {if conditional_writes}
+    records::a_damaged_record_affects_only_its_occurrence {if conditional_writes}
     running::a_try_does_not_wait {if conditional_writes}
     failing::the_next_waiter_runs_after_a_failure {if conditional_writes}
     failing::the_next_waiter_runs_after_a_crash {if conditional_writes}

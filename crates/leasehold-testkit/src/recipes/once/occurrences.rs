@@ -1,9 +1,6 @@
-//! Cases for the occurrences of a name and their retention.
-
-use std::time::Duration;
+//! Cases for the occurrences of a name.
 
 use futures::future::join_all;
-use tokio::time::sleep;
 
 use super::{expect_completed, run};
 use crate::fixture::{Fixture, soon};
@@ -37,35 +34,4 @@ pub(super) async fn occurrences_completed_together_are_all_recorded(fixture: Fix
     for name in &names {
         assert_eq!(expect_completed(&nodes[0].once("billing").occurrence(name)).await.result(), name);
     }
-}
-
-pub(super) async fn old_occurrences_are_forgotten(fixture: Fixture) {
-    const KEPT: usize = 10;
-    let node = fixture.node().await;
-    let job = node.once("billing");
-    run(&job, async { "for ever" }).await.expect("done");
-    let remembering = |keep: Duration| {
-        let job = job.clone();
-        move |number: usize| job.occurrence(format!("{number:03}")).retention(keep)
-    };
-    let (long, short) = (remembering(Duration::from_secs(3600)), remembering(Duration::ZERO));
-    for number in 0..15 {
-        assert!(run(&long(number), async { "" }).await.expect("done").ran_here());
-        // Completion times are in milliseconds and must differ.
-        sleep(Duration::from_millis(3)).await;
-    }
-    expect_completed(&long(0)).await;
-    for number in 15..18 {
-        assert!(run(&short(number), async { "" }).await.expect("done").ran_here());
-        sleep(Duration::from_millis(3)).await;
-    }
-    // The last run kept its own occurrence and the `KEPT` newest earlier occurrences.
-    for number in (17 - KEPT)..18 {
-        expect_completed(&long(number)).await;
-    }
-    for number in 0..17 - KEPT {
-        assert_eq!(long(number).completion().await.expect("read"), None, "{number} is forgotten");
-    }
-    assert!(run(&long(0), async { "" }).await.expect("done").ran_here(), "a forgotten occurrence runs again");
-    assert_eq!(expect_completed(&job).await.result(), "for ever");
 }

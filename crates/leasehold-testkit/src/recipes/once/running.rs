@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use leasehold_core::{ErrorKind, Kind, Once};
+use leasehold_core::{ErrorKind, Once};
 use tokio::time::sleep;
 
 use super::{Runner, expect_completed, run};
-use crate::fixture::{Fixture, TEST_TIMEOUT, assert_fails_for, joined, soon, spawn, write_raw};
+use crate::fixture::{Fixture, TEST_TIMEOUT, assert_fails_for, joined, soon, spawn};
 
 pub(super) async fn one_of_many_callers_runs_the_work(fixture: Fixture) {
     let nodes = [fixture.node().await, fixture.node().await, fixture.direct_node().await];
@@ -90,7 +90,7 @@ pub(super) async fn a_try_does_not_wait(fixture: Fixture) {
 }
 
 pub(super) async fn bad_names_and_results_are_refused(fixture: Fixture) {
-    let (node, foreign_client) = (fixture.node().await, fixture.direct_session().await);
+    let node = fixture.node().await;
     let long = "x".repeat(255);
     for once in [
         node.once(""),
@@ -113,19 +113,9 @@ pub(super) async fn bad_names_and_results_are_refused(fixture: Fixture) {
     let once = node.once("large");
     let error = run(&once, async { vec![0; Once::MAX_RESULT_BYTES + 1] }).await.expect_err("too large");
     assert_eq!((error.kind(), error.name()), (ErrorKind::TooLarge, Some("large")), "{error}");
+    assert!(error.to_string().contains(&Once::MAX_RESULT_BYTES.to_string()), "{error}");
     assert_eq!(once.completion().await.expect("read"), None, "nothing is recorded");
     let largest = run(&once, async { vec![0; Once::MAX_RESULT_BYTES] }).await.expect("done");
     assert!(largest.ran_here());
-    for foreign in [&b"x"[..], b"leasehold/1 0:1\nx"] {
-        write_raw(&foreign_client, &fixture.path_of(Kind::Once, "foreign"), foreign).await;
-        let once = node.once("foreign");
-        soon("the foreign data is visible", async { while once.completion().await.is_ok() {} }).await;
-        for error in [
-            run::<Bytes>(&once, async { panic!("the work must not run") }).await.expect_err("foreign"),
-            once.wait().await.expect_err("foreign"),
-        ] {
-            assert_eq!((error.kind(), error.name()), (ErrorKind::Corrupt, Some("foreign")), "{error}");
-        }
-    }
     fixture.wait_until_empty().await;
 }

@@ -1,0 +1,170 @@
+//! The listing and the deletion of a job's records.
+//!
+//! # Implementation
+//!
+//! 1. The history reads the run locks before the records. So an occurrence that completes meanwhile
+//!    appears in at least one listing, and its record takes precedence.
+//! 2. `forget` reads the record, checks the run lock, and deletes the version that it has read. The
+//!    record's runner has then no entry any more, so it cannot write the record again. A new record
+//!    has another version, so the deletion is safe to repeat.
+//! 3. `forget` does not take the run lock, because callers would take it for a runner.
+//! 4. Dropping a future leaves at most a deletion in flight.
+
+use std::collections::BTreeMap;
+use std::time::SystemTime;
+
+use futures_util::stream::{self, StreamExt, TryStreamExt};
+
+use super::Once;
+use super::record::{Completion, Record};
+use crate::admin::ContenderInfo;
+use crate::client::requests::request_idempotent;
+use crate::contract::key_path::{KeyPath, Kind, join_names};
+use crate::contract::recipe::Recipe;
+use crate::error::{Error, ErrorKind};
+
+const HISTORY: &str = "history";
+
+/// The number of requests that a history sends at a time.
+const CONCURRENT_READS: usize = 32;
+
+/// An occurrence in the [history](Once::history) of a job.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Occurrence {
+    /// The name that was given to [`Once::occurrence`], or `None` for a job without occurrences.
+    pub name: Option<String>,
+    /// Running, completed or damaged.
+    pub state: OccurrenceState,
+}
+
+/// The state of an [`Occurrence`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum OccurrenceState {
+    /// The completion is recorded.
+    Completed(Completion),
+    /// This contender holds the run lock. A dead runner is listed until its session expires.
+    Running(ContenderInfo),
+    /// The record cannot be decoded. The occurrence neither runs nor expires until
+    /// [`Once::forget`] deletes the record.
+    Damaged,
+}
+
+impl OccurrenceState {
+    fn sort_key(&self) -> (u8, Option<SystemTime>) {
+        match self {
+            Self::Completed(completion) => (0, Some(completion.completed_at())),
+            Self::Damaged => (1, None),
+            Self::Running(runner) => (2, runner.details.as_ref().map(|details| details.since)),
+        }
+    }
+}
+
+impl Once {
+    /// Lists the job's completed occurrences by time, then the damaged and the running occurrences.
+    /// A handle with an [occurrence](Once::occurrence) lists only this occurrence.
+    ///
+    /// A failed or interrupted run leaves no record, so the occurrence is missing from the list.
+    ///
+    /// The call costs a request per occurrence, and a request per 1,000 records of all jobs in the
+    /// namespace. The list is no snapshot.
+    ///
+    /// # Errors
+    /// Same as [`Admin::contenders`](crate::Admin::contenders).
+    ///
+    /// # Cancel safety
+    /// Dropping the future has no effect.
+    pub async fn history(&self) -> Result<Vec<Occurrence>, Error> {
+        self.record_path(HISTORY)?;
+        let mut states = BTreeMap::new();
+        for kind in [Kind::OnceRun, Kind::Once] {
+            let reads = stream::iter(self.listed_occurrences(kind).await?).map(move |job| async move {
+                let state = match kind {
+                    Kind::OnceRun => job.running_state().await?,
+                    _ => job.recorded_state().await?,
+                };
+                Ok::<_, Error>(state.map(|state| (job.occurrence, state)))
+            });
+            let found: Vec<_> = reads.buffer_unordered(CONCURRENT_READS).try_collect().await?;
+            states.extend(found.into_iter().flatten());
+        }
+        let mut history: Vec<_> = states
+            .into_iter()
+            .map(|(name, state)| Occurrence { name: name.as_deref().map(str::to_owned), state })
+            .collect();
+        history.sort_by_key(|occurrence| occurrence.state.sort_key());
+        Ok(history)
+    }
+
+    /// Deletes the record, so the next caller runs the work again. Returns `false` if there was no
+    /// record. A damaged record is deleted too.
+    ///
+    /// A handle without an occurrence deletes only the record of the job without occurrences.
+    ///
+    /// # Errors
+    /// - [`ErrorKind::InUse`] if the occurrence is running.
+    /// - [`ErrorKind::Indeterminate`] if the deletion got no reply. The call is safe to repeat.
+    /// - The errors of [`Admin::contenders`](crate::Admin::contenders).
+    ///
+    /// # Cancel safety
+    /// Once polled, the record may be deleted even if the future is dropped.
+    pub async fn forget(&self) -> Result<bool, Error> {
+        const OPERATION: &str = "forget";
+        let path = self.record_path(OPERATION)?;
+        let stored = self.resource.read_register(OPERATION, &path).await?;
+        let record = stored.as_ref().and_then(|stored| Record::decode(&stored.value));
+        // Beside a record, further holders are about to find the record, and do not run.
+        let runner = self.runner(OPERATION).await?;
+        if runner.is_some_and(|runner| record.is_none_or(|record| record.attempt == runner.entry.attempt())) {
+            let detail = format!("{} is running; wait for its end, or ask it to release", self.subject());
+            return Err(self.resource.error(ErrorKind::InUse, OPERATION, &detail));
+        }
+        let Some(stored) = stored else { return Ok(false) };
+        let engine = self.resource.coordinator().engine().clone();
+        let deletion = async move {
+            let path = &path;
+            request_idempotent(&engine, |live| async move { live.session.delete(path, stored.version).await })
+                .await
+        };
+        self.resource.run_to_completion(OPERATION, deletion).await.map(|_| true)
+    }
+
+    /// Returns a handle for each occurrence that may have a run lock or a record.
+    async fn listed_occurrences(&self, kind: Kind) -> Result<Vec<Once>, Error> {
+        if self.occurrence.is_some() {
+            return Ok(vec![self.clone()]);
+        }
+        let prefix = join_names(self.name(), "");
+        let paths = match kind {
+            Kind::OnceRun => {
+                self.resource
+                    .read_with_retry(HISTORY, move |live| async move { live.session.queues(kind).await })
+                    .await?
+            }
+            _ => self.resource.list_registers(HISTORY, kind, &prefix).await?,
+        };
+        let handle = |path: &KeyPath| match path.name().strip_prefix(&prefix)? {
+            "" => Some(self.clone()),
+            occurrence => Some(self.occurrence(occurrence)),
+        };
+        Ok(paths.iter().filter_map(handle).collect())
+    }
+
+    async fn runner(&self, operation: &'static str) -> Result<Option<ContenderInfo>, Error> {
+        let contenders = self.runs.contenders(Recipe::Once).await;
+        let contenders =
+            contenders.map_err(|error| self.resource.add_context(error.with_operation(operation)))?;
+        Ok(contenders.into_iter().next())
+    }
+
+    async fn running_state(&self) -> Result<Option<OccurrenceState>, Error> {
+        Ok(self.runner(HISTORY).await?.map(OccurrenceState::Running))
+    }
+
+    async fn recorded_state(&self) -> Result<Option<OccurrenceState>, Error> {
+        match self.read_completion(HISTORY).await {
+            Err(error) if error.kind() == ErrorKind::Corrupt => Ok(Some(OccurrenceState::Damaged)),
+            read => Ok(read?.map(OccurrenceState::Completed)),
+        }
+    }
+}

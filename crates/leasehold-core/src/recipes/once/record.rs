@@ -1,0 +1,164 @@
+//! The record of a completed occurrence.
+//!
+//! A record is a line of ASCII, followed by the result as it is. The line is
+//! `at=<time>&took=<duration>&expires=<time>&by=<attempt>&host=<name>`, with times in milliseconds
+//! since 1970. `expires` is `never` for a permanent record. The host is percent-encoded. Unknown
+//! fields from later versions are ignored.
+//!
+//! Only the attempt identifies the runner: two runners may produce the same result in the same
+//! millisecond.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use bytes::Bytes;
+use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+
+use crate::contract::contenders::AttemptId;
+
+const NEVER: &str = "never";
+
+/// The record of a completed run.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Completion {
+    pub(super) record: Record,
+    pub(super) ran_here: bool,
+}
+
+impl Completion {
+    /// Returns the result of the work.
+    pub fn result(&self) -> &Bytes {
+        &self.record.result
+    }
+
+    /// Returns the completion time by the runner's wall clock, to the millisecond.
+    pub fn completed_at(&self) -> SystemTime {
+        self.record.completed_at
+    }
+
+    /// Returns the time that the work took, to the millisecond. Failed runs are not included.
+    pub fn duration(&self) -> Duration {
+        self.record.duration
+    }
+
+    /// Returns the runner's [host](crate::HolderInfo::host).
+    pub fn host(&self) -> &str {
+        &self.record.host
+    }
+
+    /// Returns the end of the [retention](crate::Once::retention), or `None` if the record never
+    /// expires. An expired record counts until it is removed.
+    pub fn expires_at(&self) -> Option<SystemTime> {
+        self.record.expires_at
+    }
+
+    /// Returns `true` if the call that returned this completion made the recorded run.
+    pub fn ran_here(&self) -> bool {
+        self.ran_here
+    }
+}
+
+impl From<Record> for Completion {
+    fn from(record: Record) -> Self {
+        Self { record, ran_here: false }
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Record {
+    pub(super) completed_at: SystemTime,
+    pub(super) duration: Duration,
+    pub(super) expires_at: Option<SystemTime>,
+    /// The attempt of the runner's queue entry.
+    pub(super) attempt: AttemptId,
+    pub(super) host: String,
+    pub(super) result: Bytes,
+}
+
+impl Record {
+    pub(super) fn encode(&self) -> Bytes {
+        let (at, took, by) = (encode_time(self.completed_at), self.duration.as_millis(), self.attempt);
+        let expires = self.expires_at.map_or(NEVER.to_owned(), encode_time);
+        let host = utf8_percent_encode(&self.host, NON_ALPHANUMERIC);
+        let line = format!("at={at}&took={took}&expires={expires}&by={by}&host={host}\n");
+        [line.as_bytes(), &self.result].concat().into()
+    }
+
+    /// Decodes a register's value. Returns `None` for a damaged value.
+    pub(super) fn decode(value: &Bytes) -> Option<Self> {
+        let end = value.iter().position(|byte| *byte == b'\n')?;
+        let line = std::str::from_utf8(&value[..end]).ok()?;
+        let field = |name: &str| line.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='));
+        Some(Self {
+            completed_at: decode_time(field("at")?)?,
+            duration: Duration::from_millis(field("took")?.parse().ok()?),
+            expires_at: match field("expires")? {
+                NEVER => None,
+                time => Some(decode_time(time)?),
+            },
+            attempt: field("by")?.parse().ok()?,
+            host: percent_decode_str(field("host")?).decode_utf8().ok()?.into_owned(),
+            result: value.slice(end + 1..),
+        })
+    }
+}
+
+/// Truncates to the stored precision, so the runner and all readers see the same duration. Returns
+/// `None` if the duration is too long to store.
+pub(super) fn whole_millis(duration: Duration) -> Option<Duration> {
+    duration.as_millis().try_into().ok().map(Duration::from_millis)
+}
+
+/// Truncates a time like [`whole_millis`].
+pub(super) fn stored_time(time: SystemTime) -> Option<SystemTime> {
+    decode_time(&encode_time(time))
+}
+
+pub(super) fn encode_time(time: SystemTime) -> String {
+    time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis().to_string()
+}
+
+pub(super) fn decode_time(text: &str) -> Option<SystemTime> {
+    UNIX_EPOCH.checked_add(Duration::from_millis(text.parse().ok()?))
+}
+
+/// Checks that a decoded record survives an encoding round trip.
+#[cfg(any(test, fuzzing))]
+pub(crate) fn check_completion(bytes: &[u8]) -> bool {
+    let Some(record) = Record::decode(&Bytes::copy_from_slice(bytes)) else { return false };
+    assert_eq!(Record::decode(&record.encode()), Some(record));
+    true
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const BY: &str = "00000000000000070000000000000001";
+
+    #[test]
+    fn a_record_round_trips_and_stores_the_result_as_it_is() {
+        for expires_at in [None, Some(UNIX_EPOCH + Duration::from_secs(9))] {
+            let record = Record {
+                completed_at: UNIX_EPOCH + Duration::from_millis(1500),
+                duration: Duration::from_millis(7),
+                expires_at,
+                attempt: BY.parse().unwrap(),
+                host: "naïve & a=b\n".to_owned(),
+                result: Bytes::from_static(b"\xff\n&={\"done\"}"),
+            };
+            assert!(record.encode().ends_with(&record.result));
+            assert_eq!(Record::decode(&record.encode()), Some(record));
+        }
+    }
+
+    #[test]
+    fn damaged_values_are_rejected_and_later_fields_are_ignored() {
+        let valid = format!("at=1&took=2&expires=3&by={BY}&host=h&later=x\n");
+        assert!(Record::decode(&valid.clone().into()).is_some());
+        for (part, damage) in
+            [("\n", ""), ("at=1", "at=x"), ("took=2", ""), ("=3", "="), (BY, "x"), ("=h", "=%FF")]
+        {
+            assert_eq!(Record::decode(&valid.replace(part, damage).into()), None, "{part:?}");
+        }
+    }
+}

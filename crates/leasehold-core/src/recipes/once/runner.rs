@@ -1,0 +1,152 @@
+//! The steps under the run lock: the work, and the write of its record.
+//!
+//! # Implementation
+//!
+//! 1. **Recorded at most once.** The write requires both the run lock (`if_held`) and an absent
+//!    record, checked in a single transaction. So a paused runner that has lost the lock cannot
+//!    record.
+//! 2. **Retries.** The runner repeats the write while it holds the lock, so an outage does not
+//!    discard finished work. A repetition keeps any existing record, and the attempt in the record
+//!    shows whether an earlier try was applied.
+//! 3. **Late writes.** The service refuses every try once the runner's entry is gone. So a record
+//!    that is deleted afterwards never returns.
+//! 4. Dropping the future drops the work. The service may still apply a write already sent.
+
+use std::future::Future;
+
+use bytes::Bytes;
+
+use super::Once;
+use super::record::{Completion, Record, stored_time, whole_millis};
+use crate::client::coordinator::HeldGuard;
+use crate::contract::backend::{RegisterWrite, RegisterWriteOutcome};
+use crate::engine::held::Held;
+use crate::engine::queue_entry::transient_backoff;
+use crate::error::{Error, ErrorKind};
+
+impl Once {
+    /// Runs, records and awaits the release, so the next caller finds the run lock free. An
+    /// unconfirmed release is not an error.
+    pub(super) async fn run_and_release<F, W, R, E>(
+        &self,
+        operation: &'static str,
+        guard: HeldGuard,
+        work: F,
+    ) -> Result<Result<Completion, E>, Error>
+    where
+        F: FnOnce(Held) -> W,
+        W: Future<Output = Result<R, E>>,
+        R: Into<Bytes>,
+    {
+        let held = guard.held().clone();
+        let outcome = self.run_and_record(operation, &held, work).await;
+        let _ = guard.release().await;
+        if matches!(&outcome, Ok(Ok(completion)) if completion.ran_here())
+            && let Err(error) = self.remove_expired(operation).await
+        {
+            held.state().reporter().cleanup_failed(&error);
+        }
+        outcome
+    }
+
+    async fn run_and_record<F, W, R, E>(
+        &self,
+        operation: &'static str,
+        held: &Held,
+        work: F,
+    ) -> Result<Result<Completion, E>, Error>
+    where
+        F: FnOnce(Held) -> W,
+        W: Future<Output = Result<R, E>>,
+        R: Into<Bytes>,
+    {
+        if let Some(done) = self.read_completion(operation).await? {
+            return Ok(Ok(done));
+        }
+        let engine = self.resource.coordinator().engine();
+        let begun = engine.options.clock.now();
+        let output = held.observe_work(held.run_work(work)).await;
+        let result: Bytes = match output.map_err(|error| self.resource.add_context(error))? {
+            Ok(result) => result.into(),
+            Err(error) => return Ok(Err(error)),
+        };
+        if held.is_interrupted() {
+            let detail = "the work was asked to stop, so the job is not recorded as complete; \
+                          work that has finished nevertheless must call `Held::mark_finished`";
+            return Err(self.resource.error(ErrorKind::Interrupted, operation, detail));
+        }
+        if result.len() > Self::MAX_RESULT_BYTES {
+            let detail = format!(
+                "the result has {} bytes, the limit is {}; store it elsewhere and return its location",
+                result.len(),
+                Self::MAX_RESULT_BYTES
+            );
+            return Err(self.resource.error(ErrorKind::TooLarge, operation, &detail));
+        }
+        let (clock, now) = (&engine.options.clock, engine.options.clock.wall_time());
+        // A retention beyond the range of the clock never ends.
+        let expires_at = self.occurrence.as_ref().and_then(|_| stored_time(now.checked_add(self.retention)?));
+        let record = Record {
+            completed_at: stored_time(now).unwrap_or(now),
+            duration: whole_millis(clock.now().saturating_since(begun)).unwrap_or_default(),
+            expires_at,
+            attempt: held.attempt(),
+            host: engine.holder.host.clone(),
+            result,
+        };
+        let recorded = self.write_record(operation, held, record).await?;
+        Ok(Ok(Completion { ran_here: recorded.attempt == held.attempt(), record: recorded }))
+    }
+
+    /// Writes `record`, retrying while the run lock is held. Returns the stored record.
+    async fn write_record(
+        &self,
+        operation: &'static str,
+        held: &Held,
+        record: Record,
+    ) -> Result<Record, Error> {
+        let mut backoff = transient_backoff(&self.resource.coordinator().engine().random_source);
+        let mut in_doubt = None;
+        let error = loop {
+            match self.try_write_record(operation, held, &record).await {
+                Ok(Some(recorded)) => return Ok(recorded),
+                Ok(None) => {}
+                Err(error) => match error.kind() {
+                    ErrorKind::Unavailable => {}
+                    ErrorKind::Indeterminate => in_doubt = Some(error),
+                    // The shutdown's grace period has expired, which also ended the hold.
+                    ErrorKind::Closed => break self.resource.lost_error(operation, held),
+                    _ => break error,
+                },
+            }
+            if !held.is_held() {
+                break self.resource.lost_error(operation, held);
+            }
+            self.resource.sleep(backoff.next_delay()).await;
+        };
+        // The error belongs to the last try. An earlier try may have been applied.
+        let Some(in_doubt) = in_doubt else { return Err(error) };
+        // Without a record, the write may still be applied.
+        self.read_record(operation).await.ok().flatten().ok_or(in_doubt)
+    }
+
+    /// Returns the stored record, or `None` if a conflicting record has been deleted meanwhile.
+    async fn try_write_record(
+        &self,
+        operation: &'static str,
+        held: &Held,
+        record: &Record,
+    ) -> Result<Option<Record>, Error> {
+        let if_held = Some(self.resource.held_condition(operation, held)?);
+        let write = RegisterWrite { value: record.encode(), if_version: Some(0), if_held };
+        match self.resource.write_register(operation, &self.record_path(operation)?, write).await? {
+            RegisterWriteOutcome::Written { .. } => Ok(Some(record.clone())),
+            RegisterWriteOutcome::VersionDiffers => self.read_record(operation).await,
+            // The next runner may have completed already.
+            RegisterWriteOutcome::NotHeld => match self.read_record(operation).await {
+                Ok(Some(recorded)) => Ok(Some(recorded)),
+                Ok(None) | Err(_) => Err(self.resource.lost_error(operation, held)),
+            },
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! Cases for the expiry, the listing and the deletion of records.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use bytes::Bytes;
+use leasehold_core::{ErrorKind, HolderInfo, Kind, OccurrenceState, Once, Stored};
+
+use super::{Runner, expect_completed, run};
+use crate::fixture::{Fixture, assert_fails_for, soon, wait_until, write_raw};
+
+/// Returns the name of each occurrence, and a word for its state.
+async fn history_of(job: &Once) -> Vec<String> {
+    let history = soon("the history is listed", job.history()).await.expect("listed");
+    let words = history.iter().map(|occurrence| {
+        let state = match occurrence.state {
+            OccurrenceState::Completed(_) => "completed",
+            OccurrenceState::Running(_) => "running",
+            OccurrenceState::Damaged => "damaged",
+        };
+        format!("{} {state}", occurrence.name.as_deref().unwrap_or("-"))
+    });
+    words.collect()
+}
+
+pub(super) async fn a_completion_removes_the_expired_records_of_any_job(fixture: Fixture) {
+    let node = fixture.node().await;
+    let kept = [
+        node.once("billing").retention(Duration::ZERO),
+        node.once("billing").occurrence("default"),
+        node.once("billing").occurrence("forever").retention(Duration::MAX),
+    ];
+    for job in &kept {
+        run(job, async { "kept" }).await.expect("done");
+    }
+    let order = |id: u32| node.once(format!("order-{id}")).occurrence("x").retention(Duration::ZERO);
+    for id in 0..12 {
+        assert!(run(&order(id), async { "" }).await.expect("done").ran_here());
+    }
+    let next = Cell::new(0_u32);
+    wait_until("the records of the orders are removed", async || {
+        let job = node.once("billing").occurrence(next.replace(next.get() + 1).to_string());
+        run(&job.retention(Duration::ZERO), async { "" }).await.expect("done");
+        node.admin().stored(Stored::Record, "order-").await.expect("listed").is_empty()
+    })
+    .await;
+    for (job, expires) in kept.iter().zip([false, true, false]) {
+        assert_eq!(expect_completed(job).await.expires_at().is_some(), expires, "{job:?}");
+    }
+    assert!(run(&order(0), async { "" }).await.expect("done").ran_here(), "an expired occurrence runs again");
+}
+
+pub(super) async fn the_history_shows_completed_and_running_occurrences(fixture: Fixture) {
+    let holder = HolderInfo { host: "hôte 7".into(), ..HolderInfo::this_process() };
+    let (node, other) = (fixture.connect(fixture.builder().holder(holder)).await, fixture.node().await);
+    let job = other.once("billing");
+    assert_eq!(history_of(&job).await, [""; 0]);
+    let done = run(&node.once("billing").occurrence("a/b"), async { "42" }).await.expect("done");
+    for similar in [node.once("billing/a").occurrence("b"), node.once("billing2"), node.once("bill")] {
+        run(&similar, async { "" }).await.expect("done");
+    }
+    let mut runner = Runner::start(&node);
+    runner.wait_until_started().await;
+    // A read of a queue need not show the latest writes of another session.
+    wait_until("the runner is listed", async || history_of(&job).await == ["a/b completed", "- running"])
+        .await;
+    let states: Vec<_> = job.history().await.expect("listed").into_iter().map(|found| found.state).collect();
+    let [OccurrenceState::Completed(completed), OccurrenceState::Running(running)] = &states[..] else {
+        panic!("{states:?}");
+    };
+    assert_eq!((completed.host(), completed.result()), ("hôte 7", done.result()));
+    assert_eq!((completed.completed_at(), completed.duration()), (done.completed_at(), done.duration()));
+    assert_eq!(completed.expires_at(), Some(done.completed_at() + Once::DEFAULT_RETENTION));
+    assert_eq!(running.details.as_ref().expect("leasehold's entry").holder.host, "hôte 7");
+    assert_eq!(history_of(&job.occurrence("a/b")).await, ["a/b completed"]);
+    assert_eq!(history_of(&job.occurrence("a")).await, [""; 0]);
+    runner.finish_with("").await.expect("done");
+    assert!(history_of(&job).await.contains(&"- completed".to_owned()));
+}
+
+pub(super) async fn a_forgotten_occurrence_runs_again(fixture: Fixture) {
+    let node = fixture.node().await;
+    let (job, today) = (node.once("billing"), node.once("billing").occurrence("today"));
+    assert!(!job.forget().await.expect("answered"));
+    run(&today, async { "today" }).await.expect("done");
+    let mut runner = Runner::start(&node);
+    runner.wait_until_started().await;
+    assert_fails_for(job.forget().await, ErrorKind::InUse, "billing");
+    runner.finish_with("first").await.expect("the refusal has not disturbed the runner");
+    assert!(job.forget().await.expect("forgotten"));
+    assert_eq!(history_of(&job).await, ["today completed"]);
+    assert!(run(&job, async { "second" }).await.expect("done").ran_here());
+    assert_eq!(expect_completed(&job).await.result(), "second");
+    assert!(job.forget().await.expect("forgotten") && today.forget().await.expect("forgotten"));
+    assert_eq!(node.admin().stored(Stored::Record, "").await.expect("listed"), [""; 0]);
+    fixture.wait_until_empty().await;
+}
+
+pub(super) async fn a_damaged_record_affects_only_its_occurrence(fixture: Fixture) {
+    let (node, editor) = (fixture.node().await, fixture.direct_session().await);
+    let job = node.once("billing");
+    let (damaged, sound) = (job.occurrence("1"), job.occurrence("2"));
+    for value in [&b""[..], b"x", b"at=1&expires=1\nx"] {
+        write_raw(&editor, &fixture.path_of(Kind::Once, "billing/1"), value).await;
+        let refused = run::<Bytes>(&damaged, async { panic!("the work must not run") }).await;
+        assert!(refused.as_ref().is_err_and(|error| error.to_string().contains("\"1\"")), "{refused:?}");
+        assert_fails_for(refused, ErrorKind::Corrupt, "billing");
+        assert_fails_for(damaged.wait().await, ErrorKind::Corrupt, "billing");
+        assert!(run(&sound, async { "" }).await.expect("done").ran_here());
+        assert_eq!(history_of(&job).await, ["2 completed", "1 damaged"]);
+        assert!(damaged.forget().await.expect("forgotten") && sound.forget().await.expect("forgotten"));
+    }
+    assert!(run(&damaged, async { "" }).await.expect("done").ran_here());
+    fixture.wait_until_empty().await;
+}
