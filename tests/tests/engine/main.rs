@@ -9,6 +9,7 @@ mod fixture;
 mod gated_semaphore;
 mod holds;
 mod negative_controls;
+mod once_records;
 mod quorum_lock;
 mod races;
 mod reconciliation;

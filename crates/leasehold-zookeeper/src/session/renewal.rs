@@ -190,3 +190,25 @@ pub(crate) async fn prove_alive(
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use leasehold_core::Clock;
+
+    use super::*;
+
+    #[test]
+    fn a_healthy_session_keeps_its_minimum_remaining_time() {
+        let tick = Duration::from_secs(2);
+        for ttl in [3100, 4000, 5000, 6000, 15_000, 40_000].map(Duration::from_millis) {
+            let (mut window, opened_at) = (RenewalWindow::new(tick), Clock::manual().0.now());
+            // A timer is always a little late.
+            let (pace, mut proven) = (interval(ttl, tick) + Duration::from_micros(1), opened_at);
+            for now in (0..100).map(|renewal| opened_at + pace * renewal) {
+                let remaining = (proven + ttl).saturating_since(now) + Duration::from_millis(1);
+                assert!(remaining >= min_remaining(ttl, tick), "{remaining:?} of {ttl:?}");
+                proven = window.on_synced(now, now).unwrap_or(proven);
+            }
+        }
+    }
+}

@@ -2,6 +2,7 @@
 //! faults.
 
 mod force_release;
+mod interruptions;
 mod limits;
 mod pauses;
 

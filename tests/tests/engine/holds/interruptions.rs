@@ -1,0 +1,127 @@
+//! Early warnings, and runs of `Once` that are asked to stop.
+
+use std::convert::Infallible;
+
+use leasehold::{Held, MultiLock, Recipe};
+use tokio::time::timeout;
+
+use super::*;
+
+#[tokio::test(start_paused = true)]
+async fn the_early_warning_comes_by_the_margin_and_at_most_a_quarter_of_the_ttl() {
+    for (margin, expected) in [(secs(1), secs(1)), (Duration::MAX, TTL / 4), (Duration::ZERO, Duration::ZERO)]
+    {
+        let (service, []) = service_with_nodes().await;
+        let backend = service.backend();
+        let node = node_over(&backend).await;
+        let guard = node.mutex("one").lock().await.unwrap();
+        assert!(timeout(TTL * 20, guard.expiring(margin)).await.is_err(), "a healthy session was warned");
+        backend.cut();
+        guard.expiring(margin).await;
+        let (reason, took) = timed(guard.lost()).await;
+        assert_eq!(reason, LossReason::DeadlinePassed);
+        assert!(took <= expected && took + TICK >= expected, "{took:?} instead of {expected:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_end_of_a_hold_completes_the_early_warning() {
+    let (_service, [node]) = service_with_nodes().await;
+    let guard = node.mutex("one").max_hold(secs(30)).lock().await.unwrap();
+    assert_about(timed(guard.expiring(secs(1))).await.1, secs(30));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_multi_lock_is_warned_by_any_member() {
+    let (service, [sound]) = service_with_nodes().await;
+    let backend = service.backend();
+    let cut = node_over(&backend).await;
+    let guard =
+        MultiLock::new().member("a", sound.mutex("a")).member("b", cut.mutex("b")).lock().await.unwrap();
+    backend.cut();
+    guard.expiring(secs(1)).await;
+    assert!(guard.is_held());
+}
+
+/// Runs `work`, and returns `true` if its completion was recorded.
+async fn is_recorded(node: &Coordinator, reader: &Coordinator, work: impl AsyncFnOnce(Held)) -> bool {
+    let work = |held| async {
+        work(held).await;
+        Ok::<_, Infallible>("")
+    };
+    let ran = node.once("nightly").run(work).await.map(drop).map_err(|error| error.kind());
+    let is_recorded = reader.once("nightly").forget().await.unwrap();
+    assert_eq!(ran, if is_recorded { Ok(()) } else { Err(ErrorKind::Interrupted) });
+    is_recorded
+}
+
+/// Like `is_recorded`, with a shutdown after a second.
+async fn is_recorded_in_shutdown(work: impl AsyncFnOnce(&Coordinator, Held)) -> bool {
+    let (_service, [node, reader]) = service_with_nodes().await;
+    let shutdown = async {
+        sleep(secs(1)).await;
+        node.shutdown(secs(20)).await.unwrap();
+    };
+    tokio::join!(is_recorded(&node, &reader, async |held| work(&node, held).await), shutdown).0
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_token_counts_wherever_the_work_takes_it() {
+    let in_a_task = async |_: &Coordinator, held: Held| {
+        tokio::spawn(async move { held.cancellation_token().cancelled().await }).await.unwrap();
+    };
+    let of_a_mutex = async |node: &Coordinator, _| {
+        node.mutex("a").with(async |held| held.cancellation_token().cancelled().await).await.unwrap();
+    };
+    let of_a_multi_lock = async |node: &Coordinator, _| {
+        let guard =
+            MultiLock::new().member("a", node.mutex("a")).member("b", node.mutex("b")).lock().await.unwrap();
+        guard.cancellation_token().cancelled().await;
+    };
+    assert!(!is_recorded_in_shutdown(in_a_task).await);
+    assert!(!is_recorded_in_shutdown(of_a_mutex).await);
+    assert!(!is_recorded_in_shutdown(of_a_multi_lock).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn locks_without_a_token_and_tokens_without_a_shutdown_do_not_count() {
+    let under_locks = async |node: &Coordinator, _| {
+        let _guard =
+            MultiLock::new().member("a", node.mutex("a")).member("b", node.mutex("b")).lock().await.unwrap();
+        sleep(secs(2)).await;
+    };
+    let before_the_shutdown = async |_: &Coordinator, held: Held| drop(held.cancellation_token());
+    assert!(is_recorded_in_shutdown(under_locks).await);
+    assert!(is_recorded_in_shutdown(before_the_shutdown).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn work_that_has_seen_a_release_request_is_not_recorded() {
+    let (_service, [node, other]) = service_with_nodes().await;
+    let ask = async || {
+        assert_eq!(other.admin().ask_to_release(Recipe::Once, "nightly/", "ops").await.unwrap(), 1);
+        sleep(secs(1)).await;
+    };
+    let awaited = async |held: Held| drop(tokio::join!(ask(), held.asked_to_release()));
+    let polled = async |held: Held| {
+        ask().await;
+        assert!(held.is_asked_to_release());
+    };
+    assert!(!is_recorded(&node, &other, awaited).await);
+    assert!(!is_recorded(&node, &other, polled).await);
+    assert!(is_recorded(&node, &other, async |_| ask().await).await, "the work has ignored the request");
+}
+
+#[tokio::test(start_paused = true)]
+async fn work_that_was_warned_is_not_recorded_even_if_renewals_recover() {
+    let (service, [other]) = service_with_nodes().await;
+    let backend = service.backend();
+    let node = node_over(&backend).await;
+    let warned = async |held: Held| {
+        backend.cut();
+        held.expiring(secs(2)).await;
+        backend.heal();
+        sleep(TTL).await;
+    };
+    assert!(!is_recorded(&node, &other, warned).await);
+}
