@@ -124,10 +124,12 @@ impl Once {
             }
             self.resource.sleep(backoff.next_delay()).await;
         };
-        // The error belongs to the last try. An earlier try may have been applied.
-        let Some(in_doubt) = in_doubt else { return Err(error) };
-        // Without a record, the write may still be applied.
-        self.read_record(operation).await.ok().flatten().ok_or(in_doubt)
+        // The error belongs to the last try. An earlier try may have been applied or may still be
+        // applied, and after a loss the next runner may have completed.
+        if in_doubt.is_none() && error.kind() != ErrorKind::Lost {
+            return Err(error);
+        }
+        self.read_record(operation).await.ok().flatten().ok_or(in_doubt.unwrap_or(error))
     }
 
     /// Returns the stored record, or `None` if a conflicting record has been deleted meanwhile.
@@ -142,11 +144,7 @@ impl Once {
         match self.resource.write_register(operation, &self.record_path(operation)?, write).await? {
             RegisterWriteOutcome::Written { .. } => Ok(Some(record.clone())),
             RegisterWriteOutcome::VersionDiffers => self.read_record(operation).await,
-            // The next runner may have completed already.
-            RegisterWriteOutcome::NotHeld => match self.read_record(operation).await {
-                Ok(Some(recorded)) => Ok(Some(recorded)),
-                Ok(None) | Err(_) => Err(self.resource.lost_error(operation, held)),
-            },
+            RegisterWriteOutcome::NotHeld => Err(self.resource.lost_error(operation, held)),
         }
     }
 }
