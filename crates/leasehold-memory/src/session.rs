@@ -14,6 +14,7 @@
 //! Dropping the session cancels `closing` and aborts the task, so the session expires. Queue
 //! handles do not keep the session alive.
 
+use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -155,19 +156,15 @@ impl Session for MemorySession {
 
     async fn registers(&self, kind: Kind, after: &str, count: usize) -> Result<Vec<KeyPath>, BackendError> {
         let (session, prefix) = (self.session, KeyPath::prefix(&self.namespace, kind));
-        let after = after.to_owned();
+        let start = KeyPath::from_listing(&self.namespace, kind, after).map_or(Unbounded, Excluded);
+        let after = format!("{prefix}{after}");
         self.connection
             .call(CallContext::new(Operation::Registers), move |state, _| {
                 state.session(session)?;
-                let is_listed =
-                    |path: &&Arc<KeyPath>| is_below(path, &prefix) && *path.last_segment() > *after;
-                Ok(state
-                    .registers
-                    .keys()
-                    .filter(is_listed)
-                    .take(count)
-                    .map(|path| KeyPath::clone(path))
-                    .collect())
+                let paths = state.registers.range::<KeyPath, _>((start, Unbounded)).map(|(path, _)| &**path);
+                let paths = paths.skip_while(|path| *path.as_str() <= *after);
+                let paths = paths.take_while(|path| path.as_str().starts_with(&prefix));
+                Ok(paths.filter(|path| is_below(path, &prefix)).take(count).cloned().collect())
             })
             .await
     }

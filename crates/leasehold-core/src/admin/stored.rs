@@ -7,7 +7,7 @@ use crate::client::coordinator::Resource;
 use crate::contract::key_path::{KeyPath, Kind};
 use crate::error::{Error, ErrorKind};
 
-/// A kind of data that stays in the service until it is deleted, for [`Admin::stored`].
+/// A kind of data kept in the service until its deletion, for [`Admin::stored`].
 ///
 /// Equal names of different kinds are independent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -57,7 +57,7 @@ impl fmt::Display for Stored {
 impl Admin {
     /// Returns the sorted names of `stored` data that start with `prefix`, which is plain text.
     ///
-    /// The list is no snapshot: a name that is created or deleted during the call may be missing or
+    /// The list is no snapshot: a name created or deleted during the call may be missing or
     /// listed. The call costs a request per 1,000 names of this kind, whatever the prefix.
     ///
     /// # Errors

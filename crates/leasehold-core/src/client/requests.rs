@@ -182,7 +182,7 @@ impl Resource {
         .await
     }
 
-    /// Lists the registers of a kind whose names start with `prefix`, in the order of their paths.
+    /// Lists the registers of a kind with the name prefix `prefix`, in the order of their paths.
     /// Each page has its own request timeout.
     ///
     /// # Errors

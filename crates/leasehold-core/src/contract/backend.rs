@@ -187,8 +187,8 @@ pub struct SessionOptions {
 ///    Waits in `register_changed` then end, and no write or deletion with an earlier version is
 ///    applied any more. The format version is never deleted.
 /// 10. `registers` lists every register that exists during the whole call, and no register that
-///     any session saw deleted before the call. Keys that leasehold cannot have written are skipped.
-///     For [`Kind::Once`], the cost depends on `count` rather than on the number of registers.
+///     any session saw deleted before the call. Keys that leasehold cannot have written are
+///     skipped. For [`Kind::Once`], the cost depends on `count`, not on the number of registers.
 ///
 /// # Errors
 /// Unless stated otherwise, operations fail with the *general* kinds: `Unavailable`,
@@ -250,7 +250,7 @@ pub trait Session: Send + Sync + 'static {
 
     /// Lists the next registers of a kind in the session's namespace, sorted by path.
     ///
-    /// The result starts with the first register whose [last segment](KeyPath::last_segment) is
+    /// The result starts with the first register with a [last segment](KeyPath::last_segment)
     /// greater than `after`, by bytes. An empty `after` starts at the beginning. The result has
     /// fewer than `count` registers only at the end of the listing, and may have more.
     async fn registers(&self, kind: Kind, after: &str, count: usize) -> Result<Vec<KeyPath>, BackendError>;

@@ -106,7 +106,7 @@ pub enum Kind {
     /// The records of `Once`: a register for each completed occurrence.
     ///
     /// The last segment starts with eight hexadecimal digits of the name's hash, and `!`. So the
-    /// records after any path are a random sample, and a backend can split them by the first digits.
+    /// records after any path are a random sample, and a backend can split by the first digits.
     Once,
     /// The queues of contenders to run the work of a `Once`.
     OnceRun,

@@ -7,7 +7,7 @@
 //!
 //! 1. A hold records that its cancellation token was taken, and that a release request or an early
 //!    warning was returned to the application.
-//! 2. Work can also take the token of a lock that it acquires itself. So a task-local names the
+//! 2. Work can also take the token of an inner lock. So a task-local names the
 //!    observed hold while the work is polled, and any token taken then counts for this hold.
 //! 3. The flags are only ever set. They are read after the work has returned, so work that has
 //!    acted on a request has also set its flag.
@@ -20,7 +20,7 @@ tokio::task_local! {
     static OBSERVED: Held;
 }
 
-/// The requests to stop that the work of a hold has had access to.
+/// The requests to stop, as far as visible to the work of a hold.
 #[derive(Default)]
 pub(super) struct Interruption {
     token_taken: AtomicBool,
@@ -45,7 +45,7 @@ impl Interruption {
 }
 
 impl Held {
-    /// Declares that the work is complete, even if it was asked to stop. Call this method after the
+    /// Declares that the work is complete, even after a request to stop. Call this method after the
     /// last step of the work.
     ///
     /// Only [`Once`](crate::Once#interrupted-work) reads the mark.
@@ -53,12 +53,12 @@ impl Held {
         self.state.interruption.finished.store(true, Ordering::Release);
     }
 
-    /// Runs `work`, and attributes the cancellation tokens that it takes to this hold.
+    /// Runs `work`, and attributes each cancellation token taken by the work to this hold.
     pub(crate) async fn observe_work<F: Future>(&self, work: F) -> F::Output {
         OBSERVED.scope(self.clone(), work).await
     }
 
-    /// Returns `true` if the work may have returned because it was asked to stop.
+    /// Returns `true` if the work may have returned because of a request to stop.
     pub(crate) fn is_interrupted(&self) -> bool {
         let Interruption { token_taken, told_to_stop, finished } = &self.state.interruption;
         let is_set = |flag: &AtomicBool| flag.load(Ordering::Acquire);

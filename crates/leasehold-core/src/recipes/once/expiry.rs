@@ -27,13 +27,13 @@ use crate::contract::backend::RegisterWrite;
 use crate::contract::key_path::{KeyPath, Kind};
 use crate::error::{Error, ErrorKind};
 
-/// The number of records that a completion examines.
+/// The number of records examined per completion.
 const SAMPLE_SIZE: usize = 8;
 
-/// The largest jump of the wall clock that is believed at once.
+/// The largest jump of the wall clock without a need for confirmation.
 const TOLERANCE: Duration = Duration::from_secs(3600);
 
-/// The number of consecutive completions that confirm a larger jump.
+/// The number of consecutive completions needed to confirm a larger jump.
 const CONFIRMATIONS: usize = 10;
 
 impl Once {
@@ -114,7 +114,7 @@ impl RecentTimes {
         self.0.iter().copied().map(encode_time).collect::<Vec<_>>().join(" ")
     }
 
-    /// Limits `now` to the time that the recent completions confirm.
+    /// Limits `now` to the time confirmed by the recent completions.
     fn trusted(&self, now: SystemTime) -> SystemTime {
         self.0.iter().filter_map(|time| time.checked_add(TOLERANCE)).fold(now, SystemTime::min)
     }

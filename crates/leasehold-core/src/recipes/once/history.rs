@@ -3,11 +3,11 @@
 //! # Implementation
 //!
 //! 1. The history reads the run locks before the records. So an occurrence that completes meanwhile
-//!    appears in at least one listing, and its record takes precedence.
-//! 2. `forget` reads the record, checks the run lock, and deletes the version that it has read. The
-//!    record's runner has then no entry any more, so it cannot write the record again. A new record
-//!    has another version, so the deletion is safe to repeat.
-//! 3. `forget` does not take the run lock, because callers would take it for a runner.
+//!    appears in either listing, and its record takes precedence.
+//! 2. `forget` reads the record, checks the run lock, and deletes by version. The record's runner
+//!    has then no entry any more, and cannot write the record again. A new record has another
+//!    version, so the deletion is safe to repeat.
+//! 3. `forget` does not take the run lock, because callers would then see a runner.
 //! 4. Dropping a future leaves at most a deletion in flight.
 
 use std::collections::BTreeMap;
@@ -25,14 +25,14 @@ use crate::error::{Error, ErrorKind};
 
 const HISTORY: &str = "history";
 
-/// The number of requests that a history sends at a time.
+/// The number of concurrent requests of a history.
 const CONCURRENT_READS: usize = 32;
 
 /// An occurrence in the [history](Once::history) of a job.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Occurrence {
-    /// The name that was given to [`Once::occurrence`], or `None` for a job without occurrences.
+    /// The name given to [`Once::occurrence`], or `None` for a job without occurrences.
     pub name: Option<String>,
     /// Running, completed or damaged.
     pub state: OccurrenceState,
@@ -116,7 +116,7 @@ impl Once {
         // Beside a record, further holders are about to find the record, and do not run.
         let runner = self.runner(OPERATION).await?;
         if runner.is_some_and(|runner| record.is_none_or(|record| record.attempt == runner.entry.attempt())) {
-            let detail = format!("{} is running; wait for its end, or ask it to release", self.subject());
+            let detail = format!("{} is running; wait for its end, or request a release", self.subject());
             return Err(self.resource.error(ErrorKind::InUse, OPERATION, &detail));
         }
         let Some(stored) = stored else { return Ok(false) };

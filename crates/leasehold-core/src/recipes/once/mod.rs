@@ -72,7 +72,7 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// idempotent, or send the [fencing token](Held::fencing_token) to the resource.
 ///
 /// No node starts the work after the completion is recorded. A former runner cannot record a
-/// completion, however long it was paused. If the service loses confirmed writes, as Redis may in a
+/// completion, even after a long pause. If the service loses confirmed writes, as Redis may in a
 /// failover, completions can be lost too. See [`Register`](crate::Register).
 ///
 /// # Occurrences
@@ -88,14 +88,14 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// the same however many records exist. [`Once::history`] lists the records, and [`Once::forget`]
 /// deletes a record.
 ///
-/// A record expires after the [retention](Once::retention) that its runner has set, and is removed
+/// A record expires after the [retention](Once::retention) set by its runner, and is removed
 /// some time later. The occurrence then runs again if requested. So the retention must be **longer
 /// than the largest clock difference between nodes plus the largest scheduling delay**.
 ///
 /// There is no background task. Each completion examines 8 records of any job in the namespace, and
 /// removes the expired records among them. So about an eighth of the records is expired, and the
 /// records stay while no job completes. If the runner's clock is more than an hour ahead of the
-/// previous completion, the later time is used only after 10 further completions have confirmed it.
+/// previous completion, the later time is used only after 10 further completions agree.
 /// So a single node with a wrong clock does not remove the records of the rest.
 ///
 /// # Interrupted work
@@ -105,7 +105,7 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// in two cases:
 ///
 /// - A [shutdown](Coordinator::shutdown) has begun, and the work has taken a
-///   [cancellation token](Held::cancellation_token): of its own hold, or of any lock in its own task.
+///   [cancellation token](Held::cancellation_token): of its hold, or of any lock in its own task.
 /// - The work has seen a [release request](Held::asked_to_release) or an
 ///   [early warning](Held::expiring) of its own hold.
 ///
@@ -219,7 +219,7 @@ impl Once {
     /// - [`ErrorKind::Corrupt`] if the record of this occurrence is damaged.
     /// - [`ErrorKind::Unavailable`], or a refusal by the service.
     ///
-    /// After these errors, `work` may have run, and the next caller runs it again:
+    /// After these errors, `work` may have run, and the next caller repeats the work:
     ///
     /// - [`ErrorKind::Lost`] if the lock was lost before the completion was recorded. Causes
     ///   include an unreachable service and the end of a shutdown's grace period.
@@ -299,10 +299,10 @@ impl Once {
         self.read_completion("completion").await
     }
 
-    /// Waits until the job is completed, without running it.
+    /// Waits until the job is completed, without running the work.
     ///
     /// The wait survives disconnections, service restarts and session loss. If the occurrence is
-    /// completed and removed during a disconnection, the wait lasts until it is completed again. See
+    /// completed and removed during a disconnection, the wait lasts until the next completion. See
     /// the [minimum safe retention](Once#records).
     ///
     /// # Errors
@@ -360,8 +360,10 @@ impl Once {
 
     fn decode(&self, operation: &'static str, value: &Bytes) -> Result<Record, Error> {
         Record::decode(value).ok_or_else(|| {
-            let detail =
-                format!("the record of {} is damaged; forget it to run the work again", self.subject());
+            let detail = format!(
+                "the record of {} is damaged; forget the record to run the work again",
+                self.subject()
+            );
             self.resource.error(ErrorKind::Corrupt, operation, &detail)
         })
     }

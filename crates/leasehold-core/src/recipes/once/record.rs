@@ -1,6 +1,6 @@
 //! The record of a completed occurrence.
 //!
-//! A record is a line of ASCII, followed by the result as it is. The line is
+//! A record is a line of ASCII, followed by the unchanged result. The line is
 //! `at=<time>&took=<duration>&expires=<time>&by=<attempt>&host=<name>`, with times in milliseconds
 //! since 1970. `expires` is `never` for a permanent record. The host is percent-encoded. Unknown
 //! fields from later versions are ignored.
@@ -35,7 +35,7 @@ impl Completion {
         self.record.completed_at
     }
 
-    /// Returns the time that the work took, to the millisecond. Failed runs are not included.
+    /// Returns the duration of the work, to the millisecond. Failed runs are not included.
     pub fn duration(&self) -> Duration {
         self.record.duration
     }
@@ -46,7 +46,7 @@ impl Completion {
     }
 
     /// Returns the end of the [retention](crate::Once::retention), or `None` if the record never
-    /// expires. An expired record counts until it is removed.
+    /// expires. An expired record counts until its removal.
     pub fn expires_at(&self) -> Option<SystemTime> {
         self.record.expires_at
     }

@@ -5,7 +5,7 @@
 //! 1. **Recorded at most once.** The write requires both the run lock (`if_held`) and an absent
 //!    record, checked in a single transaction. So a paused runner that has lost the lock cannot
 //!    record.
-//! 2. **Retries.** The runner repeats the write while it holds the lock, so an outage does not
+//! 2. **Retries.** The runner repeats the write during its hold, so an outage does not
 //!    discard finished work. A repetition keeps any existing record, and the attempt in the record
 //!    shows whether an earlier try was applied.
 //! 3. **Late writes.** The service refuses every try once the runner's entry is gone. So a record
@@ -77,7 +77,7 @@ impl Once {
         }
         if result.len() > Self::MAX_RESULT_BYTES {
             let detail = format!(
-                "the result has {} bytes, the limit is {}; store it elsewhere and return its location",
+                "the result has {} bytes, the limit is {}; store the data elsewhere and return its location",
                 result.len(),
                 Self::MAX_RESULT_BYTES
             );
