@@ -22,8 +22,8 @@ pub enum ErrorKind {
     Mismatch,
     /// A required peer is gone: a party of a barrier died.
     PeerLost,
-    /// The object cannot be deleted now: a barrier is set, a latch is above zero, or an occurrence
-    /// is running. Nothing was deleted.
+    /// The object cannot be deleted now: a barrier is set, a latch is above zero, a double barrier
+    /// has parties, or an occurrence is running. Nothing was deleted.
     InUse,
     /// The work of a [`Once`](crate::Once) returned after it was asked to stop, so its completion
     /// was not recorded. See [`Held::mark_finished`](crate::Held::mark_finished).

@@ -60,6 +60,10 @@ impl Admin {
     /// The list is no snapshot: a name created or deleted during the call may be missing or
     /// listed. The call costs a request per 1,000 names of this kind, whatever the prefix.
     ///
+    /// After an interrupted first write, a name can be listed without a value. The
+    /// recipe's `delete` removes the name, for example
+    /// [`Register::delete`](crate::Register::delete).
+    ///
     /// # Errors
     /// Same as [`Admin::contenders`].
     ///

@@ -8,21 +8,25 @@
 //! `leasehold/1 <base>:<nonce> <base>:<nonce> …`. The base of an unconditional write is `-`. The
 //! value follows the line.
 //!
+//! A *placeholder* is a register with the line `leasehold/1 reserved` and no value. Applications
+//! see an absent register. See [`crate::client::register_create`].
+//!
 //! # Implementation
 //!
 //! 1. A write with base `b` is applied only while the register has version `b`.
-//! 2. Versions never repeat while a register exists (`Session` contract, clause 5), and leasehold
-//!    never deletes a register.
-//! 3. So at most one write with base `b` is ever applied, including writes still in flight.
+//! 2. A version above 0 never repeats, even after a deletion (`Session` contract, clause 5).
+//!    Version 0 returns with each deletion, so no write of a value has base 0.
+//! 3. So at most one write or deletion with base `b` is ever applied, including requests still in
+//!    flight.
 //! 4. So an id with base `b` in the header is decisive. If the nonce matches, the write was
-//!    applied. Otherwise it never will be. This also holds for a stale read, because history does
-//!    not change.
+//!    applied. Otherwise it never will be, and neither will a deletion of version `b`. This also
+//!    holds for a stale read, because history does not change.
 //! 5. While the version is still `b`, the write is pending. By step 3, resending it with the same
 //!    id is safe.
 //! 6. The status is unknown if the id with base `b` is no longer in the header. The header keeps
-//!    [`MAX_WRITE_IDS`] ids. A write made without reading the header discards all earlier ids.
-//!    This applies to unconditional writes, and to writes for which the caller gives only a version
-//!    number.
+//!    [`MAX_WRITE_IDS`] ids. A deletion discards all ids, and so does a write made without reading
+//!    the header. This applies to unconditional writes, and to writes for which the caller gives
+//!    only a version number.
 //! 7. The header can prove that an unconditional write was applied, but never the opposite.
 
 use std::fmt;
@@ -36,10 +40,18 @@ pub(crate) const MAX_WRITE_IDS: usize = 16;
 
 const FORMAT: &str = "leasehold/1";
 
+/// The content of a placeholder.
+pub(crate) const PLACEHOLDER: &[u8] = b"leasehold/1 reserved\n";
+
+/// Returns `stored`, or `None` for a placeholder.
+pub(crate) fn without_placeholder(stored: Option<&VersionedValue>) -> Option<&VersionedValue> {
+    stored.filter(|stored| stored.value != PLACEHOLDER)
+}
+
 /// The id of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct WriteId {
-    /// The version before the write, or 0 if the register was absent. `None` if unconditional.
+    /// The version before the write. `None` if unconditional.
     pub(crate) base_version: Option<u64>,
     /// A random number that identifies the write.
     pub(crate) nonce: u64,
@@ -64,9 +76,9 @@ pub(crate) enum WriteStatus {
 /// A decoded register.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct RegisterRecord {
-    /// The version, or 0 if the register is absent.
+    /// The version at the service, also of a placeholder. 0 if the register is absent.
     pub(crate) version: u64,
-    /// The value, or `None` if the register is absent.
+    /// The value, or `None` if the register is absent or a placeholder.
     pub(crate) value: Option<Bytes>,
     /// Newest first.
     write_ids: Vec<WriteId>,
@@ -75,8 +87,9 @@ pub(crate) struct RegisterRecord {
 impl RegisterRecord {
     /// Decodes a register. Returns `None` if it is not in leasehold's format.
     pub(crate) fn decode(register: Option<&VersionedValue>) -> Option<Self> {
-        let Some(VersionedValue { value, version }) = register else {
-            return Some(Self { version: 0, value: None, write_ids: Vec::new() });
+        let Some(VersionedValue { value, version }) = without_placeholder(register) else {
+            let version = register.map_or(0, |placeholder| placeholder.version);
+            return Some(Self { version, value: None, write_ids: Vec::new() });
         };
         let line = value.iter().position(|byte| *byte == b'\n')?;
         let mut words = std::str::from_utf8(&value[..line]).ok()?.split(' ');
@@ -87,7 +100,7 @@ impl RegisterRecord {
         Some(Self { version: *version, value: Some(value.slice(line + 1..)), write_ids })
     }
 
-    /// Returns the value and its version, if the register exists.
+    /// Returns the value and its version, if the register has a value.
     pub(crate) fn versioned(&self) -> Option<VersionedValue> {
         self.value.clone().map(|value| VersionedValue { value, version: self.version })
     }
@@ -106,9 +119,14 @@ impl RegisterRecord {
             }
         }
         match wanted.base_version {
-            Some(base) if self.version > base => WriteStatus::Unknown,
+            Some(base) if self.version > base || self.version == 0 => WriteStatus::Unknown,
             _ => WriteStatus::Pending,
         }
+    }
+
+    /// Returns `true` if the header shows that a write replaced `version`.
+    pub(crate) fn is_successor_of(&self, version: u64) -> bool {
+        self.write_ids.iter().any(|write_id| write_id.base_version == Some(version))
     }
 
     /// Encodes a write on top of this record, keeping the earlier write ids.
@@ -159,7 +177,10 @@ impl fmt::Display for WriteId {
 pub(crate) fn check_record(bytes: &[u8]) -> bool {
     let read = |value, version| RegisterRecord::decode(Some(&VersionedValue { value, version }));
     let Some(mut record) = read(Bytes::copy_from_slice(bytes), 1) else { return false };
-    let value = record.value.clone().expect("the register exists");
+    let Some(value) = record.value.clone() else {
+        assert_eq!(bytes, PLACEHOLDER);
+        return true;
+    };
     assert!(bytes.ends_with(&value));
     if record.write_ids.len() <= MAX_WRITE_IDS {
         assert_eq!(encode(record.write_ids.iter(), &value), bytes, "the encoding is canonical");
@@ -271,7 +292,18 @@ mod tests {
     fn stale_record_leaves_the_write_pending() {
         let old = stored(absent().encode_next(make_write_id(0, 9), b"a"), 3);
         assert_eq!(old.write_status(make_write_id(4, 1)), WriteStatus::Pending);
-        assert_eq!(absent().write_status(make_write_id(4, 1)), WriteStatus::Pending);
-        assert_eq!(absent().write_status(make_write_id(0, 1)), WriteStatus::Pending);
+    }
+
+    #[test]
+    fn deletion_leaves_the_status_unknown() {
+        let (mine, placeholder) = (make_write_id(4, 1), |version| stored(PLACEHOLDER.into(), version));
+        assert_eq!(
+            (placeholder(4).versioned(), placeholder(4).write_status(mine)),
+            (None, WriteStatus::Pending)
+        );
+        let recreated = stored(placeholder(7).encode_next(make_write_id(7, 2), b"a"), 8);
+        for record in [absent(), placeholder(7), recreated] {
+            assert_eq!((record.write_status(mine), record.is_successor_of(4)), (WriteStatus::Unknown, false));
+        }
     }
 }

@@ -14,7 +14,8 @@
 //! ```
 //!
 //! 1. The resend has the same id and base version, so at most one of the two requests is applied.
-//!    An unconditional write is only looked up, because a resend could overwrite newer data.
+//!    The base is never 0 ([`crate::client::register_create`]). An unconditional write is only
+//!    looked up, because a resend could overwrite newer data or undo a deletion.
 //! 2. A refused resend says nothing about the first request. The following read decides: it uses
 //!    the same session and is as new as the refusal. `NotHeld` is final for both requests, because
 //!    they name the same [`HeldEntry`].
@@ -24,15 +25,16 @@
 //!    outcome, the result is `Indeterminate`.
 //! 4. An update ([`Resource::update_within`]) reads, computes, and writes if the version is
 //!    unchanged. After a conflict it starts again, with exponential backoff and jitter to spread
-//!    the writers. Some writer always succeeds, because only an applied write causes a conflict.
+//!    the writers. Some caller always succeeds, because only an applied write or deletion causes a
+//!    conflict.
 //! 5. An update with nothing to write ends after the read, which is never stale (`Session`
 //!    contract, clause 5).
 //! 6. A guarded write is registered with its hold until the outcome is known
 //!    ([`HoldState::begin_write`](crate::engine::held::HoldState::begin_write)). The service checks
 //!    only the entry, which several holders may use in turn.
 //! 7. These operations run in the caller's future. Dropping it starts no further write. A write
-//!    already started may still be applied, and the caller does not learn the outcome. Nothing else
-//!    remains at the service.
+//!    already started may still be applied, and the caller does not learn the outcome. At most a
+//!    placeholder remains at the service.
 
 use std::time::Duration;
 
@@ -55,7 +57,7 @@ use crate::util::environment::{Backoff, deadline_after};
 pub(crate) enum Precondition<'a> {
     /// Any state.
     Any,
-    /// This version. 0 means absent.
+    /// This version. 0 means no value.
     Version(u64),
     /// The version of this record.
     Unchanged(&'a RegisterRecord),
@@ -76,6 +78,8 @@ pub(crate) enum Update<T> {
     Keep(T),
     /// Write this value.
     Write(Bytes, T),
+    /// Create a placeholder and compute again, because the first value depends on its version.
+    Reserve,
 }
 
 /// The outcome of an update.
@@ -89,7 +93,7 @@ pub(crate) enum UpdateOutcome<T> {
 }
 
 /// Returns `true` if the failed write may have been applied, or may still be applied.
-fn is_indeterminate(error: &Error) -> bool {
+pub(super) fn is_indeterminate(error: &Error) -> bool {
     matches!(error.kind(), ErrorKind::Indeterminate | ErrorKind::DriverGone)
 }
 
@@ -119,6 +123,25 @@ impl Resource {
     /// As [`Resource::write_register`] and [`Resource::held_condition`]. With [`ErrorKind::Lost`],
     /// the hold has ended or was downgraded, and nothing was written.
     pub(crate) async fn write_record(
+        &self,
+        operation: &'static str,
+        precondition: Precondition<'_>,
+        value: &[u8],
+        held: Option<&Held>,
+    ) -> Result<WriteOutcome, Error> {
+        match precondition {
+            Precondition::Version(0) | Precondition::Unchanged(RegisterRecord { version: 0, .. }) => {
+                self.create_record(operation, value, held).await
+            }
+            Precondition::Unchanged(RegisterRecord { version, value: None, .. }) => {
+                self.replace_placeholder(operation, *version, value, held).await
+            }
+            _ => self.write_value(operation, precondition, value, held).await,
+        }
+    }
+
+    /// Writes like [`Resource::write_record`]. `precondition` must not require an absent register.
+    pub(super) async fn write_value(
         &self,
         operation: &'static str,
         precondition: Precondition<'_>,
@@ -160,30 +183,27 @@ impl Resource {
         write_id: WriteId,
         held: Option<&Held>,
     ) -> Result<WriteOutcome, Error> {
-        let mode = write.if_held.as_ref().map(|entry| entry.mode);
-        let lost = || match held.zip(mode) {
-            Some((held, mode)) => {
-                Err(self.add_context(Error::lost(operation, held.state().refusal_reason(mode))))
-            }
-            None => Err(self.error(
-                ErrorKind::Lost,
-                operation,
-                "the service reported a lost hold for a write that required none",
-            )),
-        };
-        match self.write_register(operation, register, write.clone()).await {
-            Ok(RegisterWriteOutcome::Written { version }) => Ok(WriteOutcome::Written { version }),
-            Ok(RegisterWriteOutcome::VersionDiffers) => Ok(WriteOutcome::VersionDiffers),
-            Ok(RegisterWriteOutcome::NotHeld) => lost(),
+        let if_held = write.if_held.clone();
+        let outcome = match self.write_register(operation, register, write.clone()).await {
             Err(error) if error.kind() == ErrorKind::Indeterminate => {
-                match self.resolve_indeterminate(operation, register, write, write_id, held, error).await? {
-                    RegisterWriteOutcome::Written { version } => Ok(WriteOutcome::Written { version }),
-                    RegisterWriteOutcome::VersionDiffers => Ok(WriteOutcome::VersionDiffers),
-                    RegisterWriteOutcome::NotHeld => lost(),
-                }
+                self.resolve_indeterminate(operation, register, write, write_id, held, error).await?
             }
-            Err(error) => Err(error),
+            outcome => outcome?,
+        };
+        match outcome {
+            RegisterWriteOutcome::Written { version } => Ok(WriteOutcome::Written { version }),
+            RegisterWriteOutcome::VersionDiffers => Ok(WriteOutcome::VersionDiffers),
+            RegisterWriteOutcome::NotHeld => Err(self.not_held_error(operation, held.zip(if_held))),
         }
+    }
+
+    /// Returns the error for a write that the service refused under this hold and condition.
+    pub(super) fn not_held_error(&self, operation: &'static str, guard: Option<(&Held, HeldEntry)>) -> Error {
+        let Some((held, entry)) = guard else {
+            let detail = "the service reported a lost hold for a write that required none";
+            return self.error(ErrorKind::Lost, operation, detail);
+        };
+        self.add_context(Error::lost(operation, held.state().refusal_reason(entry.mode)))
     }
 
     /// Determines the outcome of a write after a lost reply.
@@ -257,15 +277,16 @@ impl Resource {
             AcquireTimeout::After(timeout) => deadline_after(Instant::now(), timeout),
             AcquireTimeout::Never => None,
         };
-        let mut backoff = {
-            let random_source = self.coordinator().engine().random_source.clone();
-            Backoff::with_random_source(Duration::from_millis(2), Duration::from_millis(200), random_source)
-        };
+        let mut backoff = self.conflict_backoff();
         loop {
             let seen = self.read_record(operation).await?;
             let (value, output) = match compute(&seen)? {
                 Update::Keep(output) => return Ok(UpdateOutcome::Kept(output)),
                 Update::Write(value, output) => (value, output),
+                Update::Reserve => {
+                    self.reserve(operation, held).await?;
+                    continue;
+                }
             };
             match self.write_record(operation, Precondition::Unchanged(&seen), &value, held).await? {
                 WriteOutcome::Written { version } => return Ok(UpdateOutcome::Written(version, output)),
@@ -277,6 +298,12 @@ impl Resource {
             }
             self.sleep(delay).await;
         }
+    }
+
+    /// Returns the delays between the tries of a change after conflicts.
+    pub(super) fn conflict_backoff(&self) -> Backoff {
+        let random_source = self.coordinator().engine().random_source.clone();
+        Backoff::with_random_source(Duration::from_millis(2), Duration::from_millis(200), random_source)
     }
 
     /// Updates the register without a timeout.
@@ -331,12 +358,7 @@ impl Resource {
         self.add_context(Error::lost(operation, reason))
     }
 
-    /// Encodes the content for creating an absent register with `value`.
-    pub(crate) fn encode_initial(&self, operation: &'static str, value: &[u8]) -> Result<Bytes, Error> {
-        Ok(encode_first(WriteId { base_version: Some(0), nonce: self.random_nonce(operation)? }, value))
-    }
-
-    fn random_nonce(&self, operation: &'static str) -> Result<u64, Error> {
+    pub(crate) fn random_nonce(&self, operation: &'static str) -> Result<u64, Error> {
         self.coordinator().engine().random_source.next_u64().map_err(|error| {
             self.error(ErrorKind::Unavailable, operation, "the operating system has no random numbers")
                 .with_source(error)

@@ -10,15 +10,12 @@
 //!    [`ErrorKind::Indeterminate`]. If the caller's future is dropped, the write continues until
 //!    its timeout, with an unknown outcome. A shutdown waits for it.
 //! 4. A *wait* lasts until its condition is met, its timeout expires, the caller drops it, or the
-//!    coordinator drains. It survives outages. It reads and then waits for a different version, so
-//!    no change is missed. A spurious wake-up only costs another read.
-//! 5. A wait may create its register. This needs no recovery from a lost reply: the next read shows
-//!    whether the register exists, and the creator does not matter.
-//! 6. A draining coordinator serves reads and writes while its session lasts, so work under a guard
+//!    coordinator drains. It survives outages.
+//! 5. A draining coordinator serves reads and writes while its session lasts, so work under a guard
 //!    can write its final state. It opens no new session.
-//! 7. No request starts after the timeout. A read in flight is then dropped. A write in flight is
+//! 6. No request starts after the timeout. A read in flight is then dropped. A write in flight is
 //!    awaited, so a write takes at most two request timeouts.
-//! 8. A dropped read or wait leaves nothing behind. A write task is dropped only with its runtime,
+//! 7. A dropped read or wait leaves nothing behind. A write task is dropped only with its runtime,
 //!    and its outcome is then unknown.
 
 use std::future::Future;
@@ -28,19 +25,16 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use bytes::Bytes;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use crate::client::coordinator::Resource;
-use crate::contract::backend::{DeleteOutcome, RegisterWrite, RegisterWriteOutcome, VersionedValue};
 use crate::contract::backend_error::{BackendError, BackendErrorKind, Idempotency};
-use crate::contract::key_path::{KeyPath, Kind};
+use crate::contract::key_path::KeyPath;
 use crate::contract::session_deadline::LossReason;
 use crate::engine::queue_entry::transient_backoff;
 use crate::engine::{Engine, LiveSession, NoSession};
 use crate::error::{Error, ErrorKind};
-use crate::util::acquire_timeout::AcquireTimeout;
 use crate::util::environment::{deadline_after, sleep_until_deadline};
 
 /// The reason why a request failed.
@@ -89,124 +83,8 @@ impl Resource {
         self.map_request_error(operation, answer)
     }
 
-    /// Reads a register.
-    ///
-    /// # Errors
-    /// As [`Resource::read_with_retry`].
-    pub(crate) async fn read_register(
-        &self,
-        operation: &'static str,
-        register: &KeyPath,
-    ) -> Result<Option<VersionedValue>, Error> {
-        let register = register.clone();
-        self.read_with_retry(operation, move |live| {
-            let register = register.clone();
-            async move { live.session.read(&register).await }
-        })
-        .await
-    }
-
-    /// Writes a register, if the write's conditions are met.
-    ///
-    /// # Errors
-    /// As [`Resource::read_with_retry`], and [`ErrorKind::Indeterminate`] after a lost reply. With
-    /// [`ErrorKind::DriverGone`], the outcome is also unknown. With any other error, the write was
-    /// not applied.
-    pub(crate) async fn write_register(
-        &self,
-        operation: &'static str,
-        register: &KeyPath,
-        write: RegisterWrite,
-    ) -> Result<RegisterWriteOutcome, Error> {
-        self.write_with_retry(operation, register, move |live, register| {
-            let write = write.clone();
-            async move { live.session.write(&register, write).await }
-        })
-        .await
-    }
-
-    /// Resends a write that is safe to repeat, then reads the register on the same session. The
-    /// read is at least as new as the write's reply.
-    ///
-    /// # Errors
-    /// As [`Resource::write_register`].
-    pub(crate) async fn repeat_write(
-        &self,
-        operation: &'static str,
-        register: &KeyPath,
-        write: RegisterWrite,
-    ) -> Result<(Option<RegisterWriteOutcome>, Option<VersionedValue>), Error> {
-        self.write_with_retry(operation, register, move |live, register| {
-            let write = write.clone();
-            async move {
-                let written = live.session.write(&register, write).await?;
-                let value = live.session.read(&register).await?;
-                Ok((Some(written), value))
-            }
-        })
-        .await
-    }
-
-    /// Deletes a register, if it has `version`.
-    ///
-    /// # Errors
-    /// As [`Resource::write_register`].
-    pub(crate) async fn delete_register(
-        &self,
-        operation: &'static str,
-        register: &KeyPath,
-        version: u64,
-    ) -> Result<DeleteOutcome, Error> {
-        self.write_with_retry(operation, register, move |live, register| async move {
-            live.session.delete(&register, version).await
-        })
-        .await
-    }
-
-    /// Lists the next registers of a kind. See [`Session::registers`](crate::Session::registers).
-    ///
-    /// # Errors
-    /// As [`Resource::read_with_retry`].
-    pub(crate) async fn list_registers_after(
-        &self,
-        operation: &'static str,
-        kind: Kind,
-        after: &str,
-        count: usize,
-    ) -> Result<Vec<KeyPath>, Error> {
-        let after = Arc::<str>::from(after);
-        self.read_with_retry(operation, move |live| {
-            let after = after.clone();
-            async move { live.session.registers(kind, &after, count).await }
-        })
-        .await
-    }
-
-    /// Lists the registers of a kind with the name prefix `prefix`, in the order of their paths.
-    /// Each page has its own request timeout.
-    ///
-    /// # Errors
-    /// As [`Resource::read_with_retry`].
-    pub(crate) async fn list_registers(
-        &self,
-        operation: &'static str,
-        kind: Kind,
-        prefix: &str,
-    ) -> Result<Vec<KeyPath>, Error> {
-        const PAGE_SIZE: usize = 1000;
-        let (mut found, mut after) = (Vec::new(), String::new());
-        loop {
-            let page = self.list_registers_after(operation, kind, &after, PAGE_SIZE).await?;
-            let next =
-                page.last().filter(|_| page.len() >= PAGE_SIZE).map(|last| last.last_segment().to_owned());
-            found.extend(page.into_iter().filter(|path| path.name().starts_with(prefix)));
-            let Some(next) = next else { return Ok(found) };
-            after = next;
-        }
-    }
-
     /// Sends a request that may change data. The request continues if the caller is dropped.
-    async fn write_with_retry<T, F>(
+    pub(super) async fn write_with_retry<T, F>(
         &self,
         operation: &'static str,
         register: &KeyPath,
@@ -225,74 +103,10 @@ impl Resource {
         self.map_request_error(operation, answer)
     }
 
-    /// Waits until `check` returns `Some` for the register's value.
-    ///
-    /// # Errors
-    /// [`ErrorKind::Closed`] if the coordinator shuts down, or a permanent error of the service.
-    pub(crate) async fn wait_for_register<T>(
-        &self,
-        operation: &'static str,
-        register: &KeyPath,
-        check: impl FnMut(Option<&VersionedValue>) -> Option<T> + Send + 'static,
-    ) -> Result<T, Error>
-    where
-        T: Send + 'static,
-    {
-        match self.wait_for_register_within(operation, register, None, AcquireTimeout::Never, check).await? {
-            Some(check) => Ok(check),
-            // Only a timeout gives `None`.
-            None => Err(self.error(ErrorKind::Closed, operation, "the wait was given up")),
-        }
-    }
-
-    /// Waits until `check` returns `Some`. Returns `None` if the register was read, but `check` did
-    /// not accept it before the timeout.
-    ///
-    /// [`AcquireTimeout::Immediate`] checks once. An absent register is first created with
-    /// `initial_value`, if given.
-    ///
-    /// # Errors
-    /// As [`Resource::wait_for_register`], and [`ErrorKind::Unavailable`] if no read succeeds
-    /// within the timeout.
-    pub(crate) async fn wait_for_register_within<T>(
-        &self,
-        operation: &'static str,
-        register: &KeyPath,
-        initial_value: Option<Bytes>,
-        timeout: AcquireTimeout,
-        check: impl FnMut(Option<&VersionedValue>) -> Option<T> + Send + 'static,
-    ) -> Result<Option<T>, Error>
-    where
-        T: Send + 'static,
-    {
-        let (engine, register) = (self.coordinator().engine().clone(), register.clone());
-        let task = async move {
-            let limit = match timeout {
-                AcquireTimeout::Immediate => Some(engine.request_timeout),
-                AcquireTimeout::After(timeout) => Some(timeout),
-                AcquireTimeout::Never => None,
-            };
-            let deadline = limit.and_then(|timeout| deadline_after(Instant::now(), timeout));
-            let once = timeout == AcquireTimeout::Immediate;
-            let mut condition = RegisterCondition { register, initial_value, check, once, was_read: false };
-            let outcome = tokio::select! {
-                outcome = poll_condition(&engine, &mut condition) => Some(outcome),
-                () = sleep_until_deadline(deadline) => None,
-            };
-            match outcome {
-                Some(outcome) => outcome,
-                None if condition.was_read => Ok(None),
-                None => Err(RequestError::TimedOut),
-            }
-        };
-        let answer = AbortOnDrop(self.spawn(task)).await;
-        self.map_request_error(operation, answer)
-    }
-
     /// Waits until `condition` is met.
     ///
     /// # Errors
-    /// As [`Resource::wait_for_register`].
+    /// [`ErrorKind::Closed`] if the coordinator shuts down, or a permanent error of the service.
     pub(crate) async fn wait_for<S: Condition>(
         &self,
         operation: &'static str,
@@ -346,7 +160,7 @@ impl Resource {
         let _ = AbortOnDrop(driver.spawn(async move { sleep(time).await })).await;
     }
 
-    fn spawn<T: Send + 'static>(
+    pub(super) fn spawn<T: Send + 'static>(
         &self,
         task: impl Future<Output = Result<T, RequestError>> + Send + 'static,
     ) -> JoinHandle<Result<T, RequestError>> {
@@ -355,7 +169,7 @@ impl Resource {
     }
 
     /// Converts a task's result. `None` means that the driver's runtime has shut down.
-    fn map_request_error<T>(
+    pub(super) fn map_request_error<T>(
         &self,
         operation: &'static str,
         answer: Option<Result<T, RequestError>>,
@@ -393,45 +207,11 @@ pub(crate) trait Condition: Send + 'static {
     async fn check_or_wait(&mut self, live: &LiveSession) -> Result<Option<Self::Output>, BackendError>;
 }
 
-/// A condition on a register's value.
-struct RegisterCondition<E> {
-    register: KeyPath,
-    /// The value for creating an absent register.
-    initial_value: Option<Bytes>,
-    check: E,
-    /// `true` to check once, without waiting.
-    once: bool,
-    /// `true` once a read has succeeded.
-    was_read: bool,
-}
-
-#[async_trait]
-impl<T, E> Condition for RegisterCondition<E>
-where
-    T: Send + 'static,
-    E: FnMut(Option<&VersionedValue>) -> Option<T> + Send + 'static,
-{
-    type Output = Option<T>;
-
-    async fn check_or_wait(&mut self, live: &LiveSession) -> Result<Option<Option<T>>, BackendError> {
-        let value = live.session.read(&self.register).await?;
-        self.was_read = true;
-        if let (None, Some(value)) = (&value, &self.initial_value) {
-            let write = RegisterWrite { value: value.clone(), if_version: Some(0), if_held: None };
-            live.session.write(&self.register, write).await?;
-            return Ok(None);
-        }
-        let check = (self.check)(value.as_ref());
-        if check.is_some() || self.once {
-            return Ok(Some(check));
-        }
-        let seen = value.map_or(0, |value| value.version);
-        live.session.register_changed(&self.register, seen).await.map(|()| None)
-    }
-}
-
 /// Checks `condition` until it is met or the coordinator drains.
-async fn poll_condition<S: Condition>(engine: &Engine, condition: &mut S) -> Result<S::Output, RequestError> {
+pub(super) async fn poll_condition<S: Condition>(
+    engine: &Engine,
+    condition: &mut S,
+) -> Result<S::Output, RequestError> {
     let steps = async {
         let mut backoff = transient_backoff(&engine.random_source);
         loop {

@@ -24,6 +24,8 @@ use crate::util::sync::Mutex;
 ///
 /// - Nothing is durable. A new process starts with an empty fence, and accepts a stale holder until
 ///   the next holder's first access. If you persist the data, persist the [`Fence`] too.
+/// - Deleting the register, or its stored fence, gives up the marks. A new register accepts a stale
+///   holder in the same way. To remove only the data, write an empty value.
 /// - As with any fence, a stale holder is accepted until the new holder's [first
 ///   touch](crate::fencing#from-first-touch).
 /// - A read and a later write are separate accesses. Only the distributed lock makes them a unit.

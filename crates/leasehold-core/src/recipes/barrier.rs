@@ -2,17 +2,20 @@
 //!
 //! # Implementation
 //!
-//! 1. The state is a register with the value `set` or `lifted`. An unwritten register means lifted.
+//! 1. The state is a register with the value `set` or `lifted`. An absent register means lifted.
 //! 2. `set` and `lift` write only if the state differs, by compare-and-set
 //!    ([`crate::client::register_write`]). So a delayed write cannot undo a later write.
-//! 3. A waiter reads the register at the start and after each change ([`crate::client::requests`]).
-//!    Only a read ends the wait, never a wake-up alone. A single event per process wakes all
-//!    waiters.
-//! 4. A slow waiter may find the barrier set again, and then keeps waiting.
+//! 3. A waiter reads the register at the start and after each change
+//!    ([`crate::client::register_wait`]). Only a read ends the wait, never a wake-up alone. A
+//!    single event per process wakes all waiters.
+//! 4. Only a lifted barrier is deleted ([`crate::client::register_delete`]).
+//! 5. A slow waiter may find the barrier set again. By steps 2 and 4, a higher version with another
+//!    header proves that the barrier was lifted in between. A restore gives a lower version.
 //!
-//! The two linked modules handle dropped futures.
+//! The linked modules handle dropped futures.
 
 use std::fmt;
+use std::future::ready;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -22,7 +25,7 @@ use crate::client::register_record::RegisterRecord;
 use crate::client::register_write::Update;
 use crate::contract::backend::VersionedValue;
 use crate::contract::key_path::Kind;
-use crate::error::Error;
+use crate::error::{Error, ErrorKind};
 use crate::util::acquire_timeout::AcquireTimeout;
 
 const SET: &[u8] = b"set";
@@ -31,7 +34,7 @@ const LIFTED: &[u8] = b"lifted";
 /// A barrier that blocks all waiters while set, and lets them continue when lifted.
 ///
 /// A barrier has no owner: its state outlives the process that set it. A new barrier is lifted. The
-/// service keeps a small register for each name ever set.
+/// service keeps a small register for each name that was set, until [`Barrier::delete`].
 ///
 /// ```
 /// # use leasehold_core::{Coordinator, Error};
@@ -46,9 +49,9 @@ const LIFTED: &[u8] = b"lifted";
 ///
 /// # Guarantees and limits
 ///
-/// [`Barrier::wait`] returns if the service showed the barrier as lifted at some time after the
-/// call. The barrier may have been set again since. Reads are as fresh as
-/// [`Register`](crate::Register) reads.
+/// [`Barrier::wait`] returns if the barrier was lifted at some time after the call. A waiter that
+/// has read the set barrier misses no lift, even if the barrier is deleted or set again before the
+/// next read. Reads are as fresh as [`Register`](crate::Register) reads.
 #[derive(Clone)]
 pub struct Barrier {
     resource: Resource,
@@ -120,13 +123,32 @@ impl Barrier {
     /// lifted. A zero timeout checks once.
     ///
     /// # Errors
-    /// Same as [`Barrier::wait`], and [`ErrorKind::Unavailable`](crate::ErrorKind::Unavailable) if
-    /// the service did not reply within `timeout`.
+    /// Same as [`Barrier::wait`], and [`ErrorKind::Unavailable`] if the service did not reply
+    /// within `timeout`.
     ///
     /// # Cancel safety
     /// Same as [`Barrier::wait`].
     pub async fn wait_for(&self, timeout: Duration) -> Result<bool, Error> {
         self.wait_until_lifted("wait_for", timeout.into()).await
+    }
+
+    /// Deletes a lifted or damaged barrier from the service. Returns `false` if nothing was stored.
+    /// The barrier stays lifted, and can be set again.
+    ///
+    /// # Errors
+    /// Same as [`Register::delete`](crate::Register::delete), and [`ErrorKind::InUse`] if the
+    /// barrier is set.
+    ///
+    /// # Cancel safety
+    /// Same as [`Register::delete`](crate::Register::delete).
+    pub async fn delete(&self) -> Result<bool, Error> {
+        const OPERATION: &str = "delete";
+        let in_use = || self.resource.error(ErrorKind::InUse, OPERATION, "the barrier is set; lift it first");
+        let check = |stored: Option<VersionedValue>| match decode_state(stored.as_ref()) {
+            Some(true) => ready(Err(in_use())),
+            Some(false) | None => ready(Ok(())),
+        };
+        self.resource.delete_record(OPERATION, check).await
     }
 
     async fn wait_until_lifted(
@@ -135,15 +157,15 @@ impl Barrier {
         timeout: AcquireTimeout,
     ) -> Result<bool, Error> {
         let path = self.resource.path(operation)?;
-        let check = |register: Option<&VersionedValue>| match RegisterRecord::decode(register)
-            .as_ref()
-            .and_then(parse_state)
-        {
-            Some(true) => None,
-            Some(false) => Some(true),
-            None => Some(false),
+        let mut last_set = None::<VersionedValue>;
+        let check = move |stored: Option<&VersionedValue>| match (decode_state(stored), stored) {
+            (Some(true), Some(set)) => {
+                let last = last_set.replace(set.clone())?;
+                (set.version > last.version && set.value != last.value).then_some(true)
+            }
+            (state, _) => Some(state.is_some()),
         };
-        match self.resource.wait_for_register_within(operation, &path, None, timeout, check).await? {
+        match self.resource.wait_for_register_within(operation, &path, timeout, check).await? {
             Some(true) => Ok(true),
             Some(false) => Err(self.resource.corrupt_register(operation)),
             None => Ok(false),
@@ -168,6 +190,10 @@ fn parse_state(record: &RegisterRecord) -> Option<bool> {
         Some(SET) => Some(true),
         Some(_) => None,
     }
+}
+
+fn decode_state(stored: Option<&VersionedValue>) -> Option<bool> {
+    parse_state(&RegisterRecord::decode(stored)?)
 }
 
 impl fmt::Debug for Barrier {

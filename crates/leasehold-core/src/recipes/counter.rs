@@ -7,6 +7,7 @@
 //! dropped futures.
 
 use std::fmt;
+use std::future::ready;
 
 use crate::client::coordinator::{Coordinator, Resource};
 use crate::client::register_record::RegisterRecord;
@@ -17,7 +18,7 @@ use crate::error::{Error, ErrorKind};
 /// An integer counter shared by all nodes.
 ///
 /// The number is stored as text in the [`Register`](crate::Register) of the same name. An unwritten
-/// counter is 0.
+/// or deleted counter is 0.
 ///
 /// # Guarantees and limits
 ///
@@ -112,6 +113,18 @@ impl Counter {
                 })
             })
             .await
+    }
+
+    /// Deletes the counter, which is then 0. Returns `false` if no number was stored. See
+    /// [`Register::delete`](crate::Register::delete).
+    ///
+    /// # Errors
+    /// Same as [`Register::delete`](crate::Register::delete).
+    ///
+    /// # Cancel safety
+    /// Same as [`Register::delete`](crate::Register::delete).
+    pub async fn delete(&self) -> Result<bool, Error> {
+        self.resource.delete_record("delete", |_| ready(Ok(()))).await
     }
 
     fn number(&self, operation: &'static str, record: &RegisterRecord) -> Result<i64, Error> {

@@ -3,9 +3,11 @@
 //! # Implementation
 //!
 //! A handle has only a name and a codec. [`crate::client::register_record`] defines the value and
-//! its header of write ids. [`crate::client::register_write`] implements writes, and
-//! [`crate::client::requests`] implements waits. Both also handle dropped futures.
+//! its header of write ids. [`crate::client::register_write`] implements writes,
+//! [`crate::client::register_delete`] deletions, and [`crate::client::register_wait`] waits. They
+//! also handle dropped futures.
 
+use std::future::ready;
 use std::time::Duration;
 use std::{fmt, io};
 
@@ -13,7 +15,7 @@ use bytes::Bytes;
 use futures_util::Stream;
 
 use crate::client::coordinator::{Coordinator, Resource};
-use crate::client::register_record::RegisterRecord;
+use crate::client::register_record::{RegisterRecord, without_placeholder};
 use crate::client::register_write::{Precondition, Update, UpdateOutcome, WriteOutcome};
 use crate::contract::backend::VersionedValue;
 use crate::contract::key_path::Kind;
@@ -28,9 +30,10 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// which the service checks in the same transaction.
 ///
 /// A `Register` is a name and a [`Coordinator`]. Creating it performs no I/O. The value outlives
-/// sessions and processes. Use a register for small data such as settings, positions and numbers.
-/// The size limit is [`Capabilities::max_value_bytes`](crate::Capabilities::max_value_bytes), minus
-/// about 700 bytes for leasehold's header.
+/// sessions and processes, until a [deletion](Register::delete). Use a register for small data
+/// such as settings, positions and numbers. The size limit is
+/// [`Capabilities::max_value_bytes`](crate::Capabilities::max_value_bytes), minus about 700 bytes
+/// for leasehold's header.
 ///
 /// The values are bytes by default. With the feature `serde`, `json` returns a typed register.
 ///
@@ -46,12 +49,18 @@ use crate::util::acquire_timeout::AcquireTimeout;
 ///     text.extend_from_slice(b" size=5");
 ///     Some(text.into())
 /// }).await?;
+/// assert!(settings.delete().await?);
 /// # Ok(()) }
 /// ```
 ///
 /// # Guarantees and limits
 ///
-/// At most one conditional write is applied per version.
+/// At most one conditional write is applied per version. A register without a value has version 0.
+/// No higher version ever repeats, even after a deletion.
+///
+/// A conditional write of the first value costs an additional request, which reserves the name. If
+/// the write is interrupted, [`Admin::stored`](crate::Admin::stored) may list a name
+/// without a value. [`Register::delete`] removes such a name too.
 ///
 /// Each write has a unique id, and the header keeps the latest 16 ids. After a lost reply, the
 /// writer searches the header for its id. If the outcome stays unknown, the error is
@@ -59,8 +68,8 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// failed.
 ///
 /// A write preserves the list of earlier ids only if it reads the register before writing.
-/// [`Register::write`] erases the list, and [`Register::compare_and_set`] keeps only the outcome
-/// for its own version. With several writers, prefer [`Register::update`].
+/// [`Register::write`] and a deletion erase the list, and [`Register::compare_and_set`] keeps only
+/// the outcome for its own version. With several writers, prefer [`Register::update`].
 ///
 /// A read is at least as fresh as every reply to any client before the read began. The exception is
 /// ZooKeeper, while a deposed leader has not yet noticed its replacement. A conditional write based
@@ -68,7 +77,7 @@ use crate::util::acquire_timeout::AcquireTimeout;
 ///
 /// These guarantees have two conditions:
 ///
-/// - The register is never deleted by other means, which may restart the versions.
+/// - The register is never deleted with the service's own tools, which may restart the versions.
 /// - The service keeps confirmed writes. After a failover, Redis can show an older version and
 ///   accept a conditional write on it.
 pub struct Register<T = Bytes> {
@@ -145,7 +154,7 @@ impl<T> Register<T> {
         self.resource.name()
     }
 
-    /// Reads the value and its version. Returns `None` if nothing was ever written.
+    /// Reads the value and its version. Returns `None` if the register is unwritten or deleted.
     ///
     /// # Errors
     /// - [`ErrorKind::InvalidName`].
@@ -204,11 +213,12 @@ impl<T> Register<T> {
     }
 
     /// Writes `value` if the register has `version`. Returns the new version, or `None` if the
-    /// version differs. Version 0 means an unwritten register.
+    /// version differs. Version 0 means an unwritten or deleted register.
     ///
     /// # Errors
     /// Same as [`Register::write`]. [`ErrorKind::Indeterminate`] if the reply was lost, and either
-    /// later writes have removed the outcome from the header or the service stays unreachable.
+    /// the service stays unreachable, or later writes or a deletion have removed the outcome from
+    /// the header.
     ///
     /// # Cancel safety
     /// Same as [`Register::write`].
@@ -271,8 +281,48 @@ impl<T> Register<T> {
         self.update_within("update_for", timeout.into(), compute).await
     }
 
-    /// Waits until the version differs from `version`, and returns the current value. With 0, waits
-    /// for the first write.
+    /// Deletes the register, even if its value is damaged. Returns `false` if there was no value.
+    ///
+    /// Afterwards, reads and waits return `None`, and a write on condition of an earlier version is
+    /// refused. A later write creates the register again, with a higher version. A call never
+    /// deletes twice. After a lost reply, two concurrent calls may both return `true`.
+    ///
+    /// # Fencing
+    /// **A deletion is not fenced**: a stale holder can delete the value of the next holder. Under
+    /// a lock, use [`Register::compare_and_delete`] with the version of your own guarded write.
+    /// [`Register::write_held`] still refuses a stale holder after a deletion.
+    ///
+    /// If the value contains a [`Fence`](crate::fencing::Fence) or a token, the deletion gives up
+    /// this mark. The next write is then accepted from any holder, however stale.
+    ///
+    /// # Errors
+    /// - An error of [`Register::read`], except [`ErrorKind::Corrupt`]: nothing was deleted.
+    /// - [`ErrorKind::Indeterminate`] if the reply was lost, and either the service stays
+    ///   unreachable or the register has a value that may be newer than the deletion.
+    /// - [`ErrorKind::DriverGone`] also leaves the outcome unknown.
+    ///
+    /// # Cancel safety
+    /// Once polled, the register may be deleted even if the future is dropped. A value written
+    /// after the drop is never deleted.
+    pub async fn delete(&self) -> Result<bool, Error> {
+        self.resource.delete_record("delete", |_| ready(Ok(()))).await
+    }
+
+    /// Deletes the register if its version is `version`. Returns `true` if this call made the
+    /// deletion, so only a single caller can get `true` per version. Version 0 never matches.
+    ///
+    /// # Errors
+    /// Same as [`Register::delete`]. [`ErrorKind::Indeterminate`] also if the reply was lost and
+    /// the register is gone, because another caller may have made the deletion.
+    ///
+    /// # Cancel safety
+    /// Same as [`Register::delete`].
+    pub async fn compare_and_delete(&self, version: u64) -> Result<bool, Error> {
+        self.resource.delete_version("compare_and_delete", version).await
+    }
+
+    /// Waits until the version differs from `version`, and returns the current value, or `None`
+    /// after a deletion. With 0, waits until the register has a value.
     ///
     /// The wait survives disconnections, service restarts and session loss.
     ///
@@ -290,9 +340,10 @@ impl<T> Register<T> {
         Ok(self.wait_until("changed", differs).await?.1)
     }
 
-    /// Returns a stream of the current value, then the value after each change.
+    /// Returns a stream of the current value, then the value after each change. A deletion yields
+    /// `None`.
     ///
-    /// Values overwritten before the stream is polled are skipped.
+    /// Values and deletions overwritten before the stream is polled are skipped.
     ///
     /// # Errors
     /// The stream yields any error of [`Register::changed`] and then ends.
@@ -322,7 +373,10 @@ impl<T> Register<T> {
         accepts: impl Fn(Option<&VersionedValue>) -> bool + Send + 'static,
     ) -> Result<(Option<VersionedValue>, Option<VersionedValue<T>>), Error> {
         let path = self.resource.path(operation)?;
-        let check = move |now: Option<&VersionedValue>| accepts(now).then(|| now.cloned());
+        let check = move |now: Option<&VersionedValue>| {
+            let now = without_placeholder(now);
+            accepts(now).then(|| now.cloned())
+        };
         let stored = self.resource.wait_for_register(operation, &path, check).await?;
         let record = RegisterRecord::decode(stored.as_ref());
         let record = record.ok_or_else(|| self.resource.corrupt_register(operation))?;

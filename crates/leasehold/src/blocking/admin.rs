@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_core::{ContenderInfo, EntryId, Recipe, Released};
+use leasehold_core::{ContenderInfo, EntryId, Recipe, Released, Stored};
 
 use super::twin;
 
@@ -61,5 +61,10 @@ impl Admin {
         /// Forces the release of an entry; see
         /// [`Admin::force_release_entry`](crate::Admin::force_release_entry).
         force_release_entry(recipe: Recipe, name: impl AsRef<str>, entry: EntryId, requester: impl AsRef<str>) => Released
+    }
+
+    twin::waits! {
+        /// Returns the sorted names of `stored` data that begin with `prefix`.
+        stored(stored: Stored, prefix: impl AsRef<str>) => Vec<String>
     }
 }

@@ -39,4 +39,9 @@ impl Barrier {
         /// Waits until the barrier is lifted. Returns `false` if `timeout` expires first.
         wait_for(timeout: Duration) => bool
     }
+
+    twin::waits! {
+        /// Deletes a lifted barrier; see [`Barrier::delete`](crate::Barrier::delete).
+        delete() => bool
+    }
 }

@@ -27,4 +27,9 @@ impl Counter {
         /// Sets the value to `new` if it equals `expected`. Returns `true` on success.
         compare_and_set(expected: i64, new: i64) => bool
     }
+
+    twin::waits! {
+        /// Deletes the counter, which is then 0. Returns `false` if no number was stored.
+        delete() => bool
+    }
 }

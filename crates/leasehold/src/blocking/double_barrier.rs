@@ -47,6 +47,11 @@ impl DoubleBarrier {
         /// Enters the barrier and waits until all parties have arrived.
         enter() -> DoubleBarrierGuard
     }
+
+    twin::waits! {
+        /// Deletes the latest round; see [`DoubleBarrier::delete`](crate::DoubleBarrier::delete).
+        delete() => bool
+    }
 }
 
 /// The blocking version of [`DoubleBarrierGuard`](crate::DoubleBarrierGuard).

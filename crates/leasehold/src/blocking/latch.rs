@@ -39,4 +39,9 @@ impl CountDownLatch {
         /// Begins a new round; see [`CountDownLatch::reset`](crate::CountDownLatch::reset).
         reset() => bool
     }
+
+    twin::waits! {
+        /// Deletes a latch at zero; see [`CountDownLatch::delete`](crate::CountDownLatch::delete).
+        delete() => bool
+    }
 }

@@ -33,7 +33,7 @@ impl<T> Register<T> {
     }
 
     twin::waits! {
-        /// Returns the value and its version, or `None` if the register was never written.
+        /// Returns the value and its version, or `None` if the register is unwritten or deleted.
         read() => Option<VersionedValue<T>>
     }
 
@@ -70,6 +70,16 @@ impl<T> Register<T> {
     twin::waits! {
         /// Waits until the version differs from `version`, and returns the current value.
         changed(version: u64) => Option<VersionedValue<T>>
+    }
+
+    twin::waits! {
+        /// Deletes the register; see [`Register::delete`](crate::Register::delete).
+        delete() => bool
+    }
+
+    twin::waits! {
+        /// Deletes the register if its version is `version`. Returns `true` on success.
+        compare_and_delete(version: u64) => bool
     }
 }
 

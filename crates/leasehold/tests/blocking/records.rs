@@ -3,8 +3,8 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
-use leasehold::ErrorKind;
 use leasehold::memory::MemoryService;
+use leasehold::{ErrorKind, Stored};
 
 use crate::{SHORT_TIMEOUT, expire, open};
 
@@ -58,6 +58,28 @@ fn threads_meet_at_barriers_and_latches() {
     });
     assert_eq!(latch.count().unwrap(), 0);
     assert!(latch.reset().unwrap());
+}
+
+#[test]
+fn stored_names_are_listed_and_deleted() {
+    let service = MemoryService::new();
+    let coordinator = open(&service);
+    let (register, counter) = (coordinator.register("one"), coordinator.counter("two"));
+    let (barrier, latch) = (coordinator.barrier("one"), coordinator.latch("one", 1));
+    let double_barrier = coordinator.double_barrier("one", 1);
+    let version = register.write("a").unwrap();
+    counter.add(1).unwrap();
+    barrier.set().unwrap();
+    latch.count_down().unwrap();
+    double_barrier.enter().unwrap().leave().unwrap();
+    assert_eq!(coordinator.admin().stored(Stored::Register, "").unwrap(), ["one", "two"]);
+    assert_eq!(barrier.delete().unwrap_err().kind(), ErrorKind::InUse);
+    barrier.lift().unwrap();
+    assert!(register.compare_and_delete(version).unwrap() && !register.delete().unwrap());
+    for deleted in [counter.delete(), barrier.delete(), latch.delete(), double_barrier.delete()] {
+        assert!(deleted.unwrap());
+    }
+    assert_eq!(service.registers(), []);
 }
 
 #[test]

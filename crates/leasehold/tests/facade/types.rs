@@ -228,10 +228,13 @@ fn futures_on_registers_are_send(held: &Held, register: &Register, counter: &Cou
     send(&register.compare_and_set_held(held, 0, "x"));
     send(&register.update(|_| None));
     send(&register.update_for(Duration::ZERO, |_| None));
+    send(&register.delete());
+    send(&register.compare_and_delete(1));
     send(&register.changed(0));
     independent(register.watch());
     send(&counter.get());
     send(&counter.add(1));
+    send(&counter.delete());
     send(&counter.compare_and_set(0, 1));
 }
 
@@ -239,6 +242,7 @@ fn futures_on_registers_are_send(held: &Held, register: &Register, counter: &Cou
 fn futures_of_barriers_are_send(barrier: &Barrier, latch: &CountDownLatch, once: &Once) {
     send(&barrier.set());
     send(&barrier.lift());
+    send(&barrier.delete());
     send(&barrier.is_set());
     send(&barrier.wait());
     send(&barrier.wait_for(Duration::ZERO));
@@ -247,6 +251,7 @@ fn futures_of_barriers_are_send(barrier: &Barrier, latch: &CountDownLatch, once:
     send(&latch.wait());
     send(&latch.wait_for(Duration::ZERO));
     send(&latch.reset());
+    send(&latch.delete());
     send(&once.run(|_held| async { Ok::<_, Error>("x") }));
     send(&once.try_run(|_held| async { Ok::<_, Error>("x") }));
     send(&once.completion());
@@ -314,5 +319,6 @@ fn futures_of_groups_are_send(
 #[allow(dead_code)]
 fn futures_of_double_barriers_are_send(barrier: &DoubleBarrier, guard: DoubleBarrierGuard) {
     send(&barrier.enter());
+    send(&barrier.delete());
     independent(guard.leave());
 }

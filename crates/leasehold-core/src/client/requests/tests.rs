@@ -12,10 +12,12 @@ use tokio::sync::Notify;
 use super::*;
 use crate::client::coordinator::Coordinator;
 use crate::contract::backend::{
-    Capabilities, DeleteOutcome, LockBackend, OwnEntry, Queue, Session, SessionOptions,
+    Capabilities, DeleteOutcome, LockBackend, OwnEntry, Queue, RegisterWrite, RegisterWriteOutcome, Session,
+    SessionOptions, VersionedValue,
 };
 use crate::contract::key_path::Kind;
 use crate::contract::session_deadline::LivenessCell;
+use crate::util::acquire_timeout::AcquireTimeout;
 use crate::util::environment::Clock;
 use crate::util::sync::Mutex;
 
@@ -212,7 +214,7 @@ impl Fixture {
         let enough = move |read: Option<&VersionedValue>| {
             read.map(|read| read.version).filter(|present| *present >= version)
         };
-        let wait = self.resource.wait_for_register_within("wait", &self.path, None, timeout, enough);
+        let wait = self.resource.wait_for_register_within("wait", &self.path, timeout, enough);
         wait.await.map_err(|error| error.kind())
     }
 }

@@ -155,13 +155,13 @@ impl PartyView {
 /// The wait to enter. Its output is the entered round.
 pub(super) struct Enter {
     view: PartyView,
-    /// A round number, and the parties seen waiting while this round was the latest.
-    seen_waiting: (u64, BTreeSet<AttemptId>),
+    /// A round, and the parties seen waiting while this round was the latest.
+    seen_waiting: (Round, BTreeSet<AttemptId>),
 }
 
 impl Enter {
     pub(super) fn new(view: PartyView) -> Self {
-        Self { view, seen_waiting: (0, BTreeSet::new()) }
+        Self { view, seen_waiting: Default::default() }
     }
 }
 
@@ -188,8 +188,8 @@ impl Condition for Enter {
         {
             return Ok(Some(Err(BarrierFailure::Mismatch(*limit))));
         }
-        if self.seen_waiting.0 != round.number {
-            self.seen_waiting = (round.number, BTreeSet::new());
+        if !self.seen_waiting.0.is_same_round(&round) {
+            self.seen_waiting = (round.clone(), BTreeSet::new());
         }
         let mode = entering_mode(view.parties);
         // Waiters are behind the entries of the latest round.
@@ -270,8 +270,8 @@ impl Condition for Leave {
 
     async fn check_or_wait(&mut self, live: &LiveSession) -> Result<Option<Self::Output>, BackendError> {
         let (version, round) = self.view.round(live).await?;
-        if round.number != self.round.number || round.phase != RoundPhase::Open {
-            let done = round.number == self.round.number && round.phase == RoundPhase::Done;
+        if !round.is_same_round(&self.round) || round.phase != RoundPhase::Open {
+            let done = round.is_same_round(&self.round) && round.phase == RoundPhase::Done;
             return Ok(Some(if done { Ok(()) } else { Err(BarrierFailure::PeerLost) }));
         }
         let queue = live.session.queue(&self.view.entry.queue);

@@ -21,8 +21,8 @@
 //! 4. Read the queue. Fail with `Mismatch` if the first entry has a different number of parties.
 //!    Remember the waiters behind the round's entries.
 //! 5. Wait while any entry of the round exists.
-//! 6. If a waiter seen under this round number has disappeared, write the next round as `broken`,
-//!    for all current waiters.
+//! 6. If a waiter seen under this round has disappeared, write the next round as `broken`, for
+//!    all current waiters.
 //! 7. If n parties wait, write the next round as `open`, for the first n.
 //! 8. Wait for a change of the queue or register, and go to step 2.
 //!
@@ -63,7 +63,7 @@
 //! 3. So *p*'s replica shows every remaining entry of such a round. If it shows none (entering,
 //!    step 5), all have disappeared permanently.
 //! 4. Entries of earlier rounds are even further ahead. So every entry behind the round waits for
-//!    the next round, and has no reason to withdraw while the number is unchanged (entering, step
+//!    the next round, and has no reason to withdraw while the round is the latest (entering, step
 //!    6).
 //! 5. Disappearing and leaving are permanent. If the round has changed meanwhile, the
 //!    compare-and-set fails.
@@ -89,6 +89,16 @@
 //!    left. The first write decides for all parties without a result.
 //! 6. After writing an outcome: the peers read the outcome. The entry blocks the next round until
 //!    the session ends.
+//!
+//! ## Deletion
+//!
+//! 1. A deletion reads the register, then finds the queue empty in a fresh read, and deletes the
+//!    version of the first read. So invariant 2 also holds for a deletion.
+//! 2. A party can arrive between the last two steps. The party finds no entry of the deleted round,
+//!    and continues with an absent register.
+//! 3. A version written while a party's entry exists is not deleted before this entry. The
+//!    party's writes require the entry. So version 0 never returns while such a write is possible.
+//! 4. The numbers restart after a deletion. So a round is identified by its number and its parties.
 //!
 //! ## Wake-ups and cancellation
 //!
@@ -139,7 +149,8 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// The barrier cannot detect a failure of a party's *work*; the parties must report this
 /// themselves. It also cannot stop a party from working after a session loss; see [`Held::lost`].
 ///
-/// The service keeps a small register per name, with the state of the latest round.
+/// The service keeps a small register per name, with the state of the latest round, until
+/// [`DoubleBarrier::delete`].
 ///
 /// A round of *n* parties costs on the order of *n*² requests, since each party watches all
 /// parties.
@@ -230,6 +241,35 @@ impl DoubleBarrier {
         }
     }
 
+    /// Deletes the state of the latest round from the service, even a damaged state. Returns
+    /// `false` if nothing was stored. The number of parties of this handle does not matter.
+    ///
+    /// The barrier stays usable, and its round numbers start again.
+    ///
+    /// # Errors
+    /// Same as [`Register::delete`](crate::Register::delete), and [`InUse`](ErrorKind::InUse) if a
+    /// party is waiting, inside or leaving.
+    ///
+    /// # Cancel safety
+    /// Same as [`Register::delete`](crate::Register::delete).
+    pub async fn delete(&self) -> Result<bool, Error> {
+        const DELETE: &str = "delete";
+        self.rounds.delete_record(DELETE, |_| self.check_unused(DELETE)).await
+    }
+
+    async fn check_unused(&self, operation: &'static str) -> Result<(), Error> {
+        let path = self.resource.path(operation)?;
+        let entries = self.resource.read_with_retry(operation, move |live| {
+            let queue = live.session.queue(&path);
+            async move { queue.entries().await }
+        });
+        if entries.await?.is_empty() {
+            return Ok(());
+        }
+        let detail = "the double barrier has parties; delete it after all have left";
+        Err(self.resource.error(ErrorKind::InUse, operation, detail))
+    }
+
     fn driver_gone_error(&self, operation: &'static str) -> Error {
         self.resource.error(ErrorKind::DriverGone, operation, &LossReason::DriverGone.to_string())
     }
@@ -280,7 +320,7 @@ pub struct DoubleBarrierGuard {
 
 impl DoubleBarrierGuard {
     /// Returns the round number, which all parties of the round share. Numbers rise, but may have
-    /// gaps.
+    /// gaps. They restart after [`DoubleBarrier::delete`].
     pub fn round(&self) -> u64 {
         self.round.number
     }

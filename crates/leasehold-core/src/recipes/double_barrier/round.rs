@@ -42,6 +42,11 @@ impl Round {
         self.parties.contains(&attempt)
     }
 
+    /// Returns `true` if `other` is this round, in any phase.
+    pub(super) fn is_same_round(&self, other: &Round) -> bool {
+        self.number == other.number && self.parties == other.parties
+    }
+
     /// Encodes the round as text, readable with the service's own tools.
     pub(super) fn encode(&self) -> Bytes {
         let parties: Vec<_> = self.parties.iter().map(AttemptId::to_string).collect();

@@ -354,7 +354,7 @@ impl Once {
     ) -> Result<Option<Completion>, Error> {
         let path = self.record_path(operation)?;
         let check = |stored: Option<&VersionedValue>| stored.map(|stored| stored.value.clone());
-        let value = self.resource.wait_for_register_within(operation, &path, None, timeout, check).await?;
+        let value = self.resource.wait_for_register_within(operation, &path, timeout, check).await?;
         value.map(|value| self.decode(operation, &value).map(Completion::from)).transpose()
     }
 

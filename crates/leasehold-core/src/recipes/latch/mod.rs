@@ -2,20 +2,30 @@
 //!
 //! # Implementation
 //!
-//! 1. The state is a register with the value `round=<r>&count=<n>&left=<k>`. An unwritten register
-//!    means round 1 with the full count.
+//! 1. The state is a register with the value `round=<r>&count=<n>&left=<k>`. A register without a
+//!    value means the full count.
 //! 2. A count-down is a compare-and-set, applied at most once ([`crate::client::register_write`]).
-//! 3. A waiter creates the register if needed, and reads it at the start and after each change
-//!    ([`crate::client::requests`]). The wait ends when a read shows zero, or a later round than
-//!    the first read.
-//! 4. Only a latch at zero can be reset, and a reset begins the next round. So a later round proves
-//!    the waiter's round reached zero, even if the waiter never read the zero.
+//! 3. Only a latch at zero can be reset or deleted ([`crate::client::register_delete`]).
+//! 4. The first round's number is the version of the replaced placeholder
+//!    ([`crate::client::register_create`]). A reset adds 1. So the number is below the register's
+//!    version, and rises even across a deletion.
+//! 5. So a later round or an absent register proves that a round reached zero. The module
+//!    [`waiter`] relies on this proof.
 //!
-//! The two linked modules handle dropped futures.
+//! The linked modules handle dropped futures.
+
+mod round;
+mod waiter;
+
+#[cfg(any(test, fuzzing))]
+pub(crate) use round::check_latch;
 
 use std::fmt;
+use std::future::ready;
 use std::time::Duration;
 
+use self::round::{LatchConflict, LatchRound};
+use self::waiter::{LatchWaitOutcome, LatchWaiter};
 use crate::client::coordinator::{Coordinator, Resource};
 use crate::client::register_record::RegisterRecord;
 use crate::client::register_write::Update;
@@ -28,7 +38,8 @@ use crate::util::acquire_timeout::AcquireTimeout;
 ///
 /// The first user of a name sets the count. A client with a different count gets
 /// [`ErrorKind::Mismatch`]. The latch and its count-downs outlive the processes that used it. The
-/// service keeps a small register per name. Use [`CountDownLatch::reset`] to reuse a name.
+/// service keeps a small register per name, until [`CountDownLatch::delete`]. Use
+/// [`CountDownLatch::reset`] to reuse a name.
 ///
 /// ```
 /// # use leasehold_core::{Coordinator, Error};
@@ -47,30 +58,13 @@ use crate::util::acquire_timeout::AcquireTimeout;
 ///
 /// If a participant crashes before counting down, the waiters keep waiting. Use a lock or a group
 /// if participants may crash. Like a [`Register`](crate::Register), the latch is durable unless the
-/// service loses confirmed writes.
+/// service loses confirmed writes. **If the service loses the whole latch, its waiters continue**,
+/// because the loss looks like a deletion. If the service returns to an earlier count above zero,
+/// they keep waiting.
 #[derive(Clone)]
 pub struct CountDownLatch {
     resource: Resource,
     count: u32,
-}
-
-/// The value of the register.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct LatchRound {
-    number: u64,
-    count: u32,
-    remaining: u32,
-}
-
-enum LatchWaitOutcome {
-    Opened,
-    Conflict(LatchConflict),
-}
-
-/// The reason why a register does not match this latch.
-enum LatchConflict {
-    Foreign,
-    OtherCount(u32),
 }
 
 impl Coordinator {
@@ -119,6 +113,9 @@ impl CountDownLatch {
         self.check_count(OPERATION)?;
         self.resource
             .update(OPERATION, None, |record| {
+                if record.version == 0 {
+                    return Ok(Update::Reserve);
+                }
                 let round = self.round(OPERATION, record)?;
                 let Some(remaining) = round.remaining.checked_sub(1) else { return Ok(Update::Keep(0)) };
                 Ok(Update::Write(LatchRound { remaining, ..round }.encode().into(), remaining))
@@ -132,7 +129,8 @@ impl CountDownLatch {
     ///
     /// # Errors
     /// Same as [`Register::changed`](crate::Register::changed), and the errors of
-    /// [`CountDownLatch::count`] for a wrong count.
+    /// [`CountDownLatch::count`] for a wrong count. [`ErrorKind::Indeterminate`] if the call got no
+    /// reply while creating the latch, and the latch was deleted or reset before the next read.
     ///
     /// # Cancel safety
     /// Dropping the future has no effect, but the latch may have been created.
@@ -174,33 +172,51 @@ impl CountDownLatch {
                 if round.remaining > 0 {
                     return Ok(Update::Keep(false));
                 }
-                let next = LatchRound { number: round.number + 1, count: self.count, remaining: self.count };
+                let next = LatchRound::full(round.number + 1, self.count);
                 Ok(Update::Write(next.encode().into(), true))
             })
             .await
     }
 
+    /// Deletes a latch at zero, or a damaged latch, from the service. Returns `false` if nothing
+    /// was stored. The count of this handle does not matter.
+    ///
+    /// All waiters that have read or created the latch continue, even if they have not yet read the
+    /// zero. **A later wait or count-down creates a new latch with the full count.** So delete a
+    /// latch only after all its waits have begun.
+    ///
+    /// # Errors
+    /// Same as [`Register::delete`](crate::Register::delete), and [`ErrorKind::InUse`] if the
+    /// stored count is above zero. To give up such a latch, count down to zero first.
+    ///
+    /// # Cancel safety
+    /// Same as [`Register::delete`](crate::Register::delete).
+    pub async fn delete(&self) -> Result<bool, Error> {
+        const OPERATION: &str = "delete";
+        let check = |stored: Option<VersionedValue>| {
+            let value = RegisterRecord::decode(stored.as_ref()).and_then(|record| record.value);
+            ready(match value.as_deref().and_then(LatchRound::decode) {
+                Some(LatchRound { remaining: remaining @ 1.., .. }) => {
+                    let detail = format!("the count is {remaining}; count down to zero first");
+                    Err(self.resource.error(ErrorKind::InUse, OPERATION, &detail))
+                }
+                _ => Ok(()),
+            })
+        };
+        self.resource.delete_record(OPERATION, check).await
+    }
+
     async fn wait_until_open(&self, operation: &'static str, timeout: AcquireTimeout) -> Result<bool, Error> {
         self.check_count(operation)?;
         let path = self.resource.path(operation)?;
-        let count = self.count;
-        let first = self.resource.encode_initial(operation, LatchRound::first(count).encode().as_bytes())?;
-        let mut begun = None;
-        let check = move |register: Option<&VersionedValue>| {
-            let round = RegisterRecord::decode(register)
-                .ok_or(LatchConflict::Foreign)
-                .and_then(|record| LatchRound::from_record(&record, count));
-            match round {
-                Ok(round) if round.remaining == 0 || round.number > *begun.get_or_insert(round.number) => {
-                    Some(LatchWaitOutcome::Opened)
-                }
-                Ok(_) => None,
-                Err(conflict) => Some(LatchWaitOutcome::Conflict(conflict)),
-            }
-        };
-        match self.resource.wait_for_register_within(operation, &path, Some(first), timeout, check).await? {
+        let waiter = LatchWaiter::new(self.count, self.resource.random_nonce(operation)?);
+        match self.resource.wait_for_register_within(operation, &path, timeout, waiter).await? {
             Some(LatchWaitOutcome::Opened) => Ok(true),
             Some(LatchWaitOutcome::Conflict(conflict)) => Err(self.error(operation, conflict)),
+            Some(LatchWaitOutcome::Unknown) => {
+                let detail = "the latch was deleted or reset after a lost reply, so it may have reached zero";
+                Err(self.resource.error(ErrorKind::Indeterminate, operation, detail))
+            }
             None => Ok(false),
         }
     }
@@ -213,7 +229,10 @@ impl CountDownLatch {
     }
 
     fn round(&self, operation: &'static str, record: &RegisterRecord) -> Result<LatchRound, Error> {
-        LatchRound::from_record(record, self.count).map_err(|conflict| self.error(operation, conflict))
+        let round = LatchRound::from_record(record, self.count).ok_or(LatchConflict::Foreign);
+        round
+            .and_then(|round| round.check_count(self.count))
+            .map_err(|conflict| self.error(operation, conflict))
     }
 
     fn error(&self, operation: &'static str, conflict: LatchConflict) -> Error {
@@ -228,79 +247,11 @@ impl CountDownLatch {
     }
 }
 
-impl LatchRound {
-    fn first(count: u32) -> Self {
-        Self { number: 1, count, remaining: count }
-    }
-
-    /// Decodes the register and checks its initial count.
-    fn from_record(record: &RegisterRecord, count: u32) -> Result<Self, LatchConflict> {
-        match &record.value {
-            None => Ok(Self::first(count)),
-            Some(value) => match Self::decode(value) {
-                Some(round) if round.count == count => Ok(round),
-                Some(round) => Err(LatchConflict::OtherCount(round.count)),
-                None => Err(LatchConflict::Foreign),
-            },
-        }
-    }
-
-    fn encode(self) -> String {
-        format!("round={}&count={}&left={}", self.number, self.count, self.remaining)
-    }
-
-    fn decode(value: &[u8]) -> Option<Self> {
-        let mut fields = std::str::from_utf8(value).ok()?.split('&');
-        let mut field = |name: &str| fields.next()?.strip_prefix(name)?.strip_prefix('=');
-        // The next round number must not overflow.
-        let number = field("round")?.parse().ok().filter(|number| *number < u64::MAX)?;
-        let count = field("count")?.parse().ok()?;
-        let remaining = field("left")?.parse().ok()?;
-        (remaining <= count && count > 0).then_some(Self { number, count, remaining })
-    }
-}
-
 impl fmt::Debug for CountDownLatch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("CountDownLatch")
             .field("name", &self.resource)
             .field("count", &self.count)
             .finish_non_exhaustive()
-    }
-}
-
-/// Checks that a decoded round is valid and survives an encoding round trip.
-#[cfg(any(test, fuzzing))]
-pub(crate) fn check_latch(bytes: &[u8]) -> bool {
-    let Some(round) = LatchRound::decode(bytes) else { return false };
-    assert!(round.remaining <= round.count && round.number < u64::MAX);
-    assert_eq!(LatchRound::decode(round.encode().as_bytes()), Some(round));
-    true
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn rounds_read_back_and_nothing_else_is_accepted() {
-        for round in [
-            LatchRound { number: 1, count: 3, remaining: 3 },
-            LatchRound { number: u64::MAX - 1, count: u32::MAX, remaining: 0 },
-        ] {
-            assert_eq!(LatchRound::decode(round.encode().as_bytes()), Some(round));
-        }
-        for foreign in [
-            "",
-            "3",
-            "round=1&count=3",
-            "round=1&count=3&left=4",
-            "round=1&count=0&left=0",
-            "count=3&left=1",
-            "round=1&count=3&left=-1",
-            "round=18446744073709551615&count=3&left=3",
-        ] {
-            assert_eq!(LatchRound::decode(foreign.as_bytes()), None, "{foreign}");
-        }
     }
 }

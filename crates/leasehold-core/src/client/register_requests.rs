@@ -1,0 +1,126 @@
+//! Single requests for registers. [`crate::client::requests`] retries them, and handles dropped
+//! futures.
+
+use std::sync::Arc;
+
+use crate::client::coordinator::Resource;
+use crate::contract::backend::{DeleteOutcome, RegisterWrite, RegisterWriteOutcome, VersionedValue};
+use crate::contract::key_path::{KeyPath, Kind};
+use crate::error::Error;
+
+impl Resource {
+    /// Reads a register.
+    ///
+    /// # Errors
+    /// As [`Resource::read_with_retry`].
+    pub(crate) async fn read_register(
+        &self,
+        operation: &'static str,
+        register: &KeyPath,
+    ) -> Result<Option<VersionedValue>, Error> {
+        let register = register.clone();
+        self.read_with_retry(operation, move |live| {
+            let register = register.clone();
+            async move { live.session.read(&register).await }
+        })
+        .await
+    }
+
+    /// Writes a register, if the write's conditions are met.
+    ///
+    /// # Errors
+    /// As [`Resource::read_with_retry`], and `Indeterminate` after a lost reply. With `DriverGone`,
+    /// the outcome is also unknown. With any other error, the write was not applied.
+    pub(crate) async fn write_register(
+        &self,
+        operation: &'static str,
+        register: &KeyPath,
+        write: RegisterWrite,
+    ) -> Result<RegisterWriteOutcome, Error> {
+        self.write_with_retry(operation, register, move |live, register| {
+            let write = write.clone();
+            async move { live.session.write(&register, write).await }
+        })
+        .await
+    }
+
+    /// Resends a write that is safe to repeat, then reads the register on the same session. The
+    /// read is at least as new as the write's reply.
+    ///
+    /// # Errors
+    /// As [`Resource::write_register`].
+    pub(crate) async fn repeat_write(
+        &self,
+        operation: &'static str,
+        register: &KeyPath,
+        write: RegisterWrite,
+    ) -> Result<(Option<RegisterWriteOutcome>, Option<VersionedValue>), Error> {
+        self.write_with_retry(operation, register, move |live, register| {
+            let write = write.clone();
+            async move {
+                let written = live.session.write(&register, write).await?;
+                let value = live.session.read(&register).await?;
+                Ok((Some(written), value))
+            }
+        })
+        .await
+    }
+
+    /// Deletes a register, if it has `version`.
+    ///
+    /// # Errors
+    /// As [`Resource::write_register`].
+    pub(crate) async fn delete_register(
+        &self,
+        operation: &'static str,
+        register: &KeyPath,
+        version: u64,
+    ) -> Result<DeleteOutcome, Error> {
+        self.write_with_retry(operation, register, move |live, register| async move {
+            live.session.delete(&register, version).await
+        })
+        .await
+    }
+
+    /// Lists the next registers of a kind. See [`Session::registers`](crate::Session::registers).
+    ///
+    /// # Errors
+    /// As [`Resource::read_with_retry`].
+    pub(crate) async fn list_registers_after(
+        &self,
+        operation: &'static str,
+        kind: Kind,
+        after: &str,
+        count: usize,
+    ) -> Result<Vec<KeyPath>, Error> {
+        let after = Arc::<str>::from(after);
+        self.read_with_retry(operation, move |live| {
+            let after = after.clone();
+            async move { live.session.registers(kind, &after, count).await }
+        })
+        .await
+    }
+
+    /// Lists the registers of a kind with the name prefix `prefix`, in the order of their paths.
+    /// Each page has its own request timeout.
+    ///
+    /// # Errors
+    /// As [`Resource::read_with_retry`].
+    pub(crate) async fn list_registers(
+        &self,
+        operation: &'static str,
+        kind: Kind,
+        prefix: &str,
+    ) -> Result<Vec<KeyPath>, Error> {
+        const PAGE_SIZE: usize = 1000;
+        let (mut found, mut after) = (Vec::new(), String::new());
+        loop {
+            let page = self.list_registers_after(operation, kind, &after, PAGE_SIZE).await?;
+            let next =
+                page.last().filter(|_| page.len() >= PAGE_SIZE).map(|last| last.last_segment().to_owned());
+            found.extend(page.into_iter().filter(|path| path.name().starts_with(prefix)));
+            let Some(next) = next else { return Ok(found) };
+            after = next;
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! Waits for the content of a register.
+//!
+//! # Implementation
+//!
+//! 1. A wait reads the register, and then waits for a different version. So no lasting change is
+//!    missed, and a spurious wake-up only costs another read.
+//! 2. A deletion changes the version to 0. A new register of the same name has a higher version
+//!    (`Session` contract, clause 5). So both end the wait for a different version.
+//! 3. [`crate::client::requests`] continues the wait after outages, and handles dropped futures.
+
+use async_trait::async_trait;
+use tokio::time::Instant;
+
+use crate::client::coordinator::Resource;
+use crate::client::requests::{AbortOnDrop, Condition, RequestError, poll_condition};
+use crate::contract::backend::{Session, VersionedValue};
+use crate::contract::backend_error::BackendError;
+use crate::contract::key_path::KeyPath;
+use crate::engine::LiveSession;
+use crate::error::{Error, ErrorKind};
+use crate::util::acquire_timeout::AcquireTimeout;
+use crate::util::environment::{deadline_after, sleep_until_deadline};
+
+/// A wait's test for each read of its register. Closures implement this trait.
+#[async_trait]
+pub(crate) trait RegisterCheck: Send + 'static {
+    /// The result of the wait.
+    type Output: Send + 'static;
+
+    /// Returns `Some` to end the wait.
+    fn check(&mut self, stored: Option<&VersionedValue>) -> Option<Self::Output>;
+
+    /// Creates the register if necessary, after `check` has returned `None` for `stored`.
+    /// Returns `true` to read again. May be dropped at any await, like a [`Condition`].
+    async fn create(
+        &mut self,
+        _session: &dyn Session,
+        _register: &KeyPath,
+        _stored: Option<&VersionedValue>,
+    ) -> Result<bool, BackendError> {
+        Ok(false)
+    }
+}
+
+impl<T, F> RegisterCheck for F
+where
+    T: Send + 'static,
+    F: FnMut(Option<&VersionedValue>) -> Option<T> + Send + 'static,
+{
+    type Output = T;
+
+    fn check(&mut self, stored: Option<&VersionedValue>) -> Option<T> {
+        self(stored)
+    }
+}
+
+impl Resource {
+    /// Waits until `check` returns `Some` for the register's value.
+    ///
+    /// # Errors
+    /// As [`Resource::wait_for`].
+    pub(crate) async fn wait_for_register<T>(
+        &self,
+        operation: &'static str,
+        register: &KeyPath,
+        check: impl FnMut(Option<&VersionedValue>) -> Option<T> + Send + 'static,
+    ) -> Result<T, Error>
+    where
+        T: Send + 'static,
+    {
+        match self.wait_for_register_within(operation, register, AcquireTimeout::Never, check).await? {
+            Some(check) => Ok(check),
+            // Only a timeout gives `None`.
+            None => Err(self.error(ErrorKind::Closed, operation, "the wait was given up")),
+        }
+    }
+
+    /// Waits until `check` returns `Some`. Returns `None` if the register was read, but `check` did
+    /// not accept it before the timeout.
+    ///
+    /// [`AcquireTimeout::Immediate`] checks once.
+    ///
+    /// # Errors
+    /// As [`Resource::wait_for_register`], and [`ErrorKind::Unavailable`] if no read succeeds
+    /// within the timeout.
+    pub(crate) async fn wait_for_register_within<C: RegisterCheck>(
+        &self,
+        operation: &'static str,
+        register: &KeyPath,
+        timeout: AcquireTimeout,
+        check: C,
+    ) -> Result<Option<C::Output>, Error> {
+        let (engine, register) = (self.coordinator().engine().clone(), register.clone());
+        let task = async move {
+            let limit = match timeout {
+                AcquireTimeout::Immediate => Some(engine.request_timeout),
+                AcquireTimeout::After(timeout) => Some(timeout),
+                AcquireTimeout::Never => None,
+            };
+            let deadline = limit.and_then(|timeout| deadline_after(Instant::now(), timeout));
+            let once = timeout == AcquireTimeout::Immediate;
+            let mut condition = RegisterCondition { register, check, once, was_read: false };
+            let outcome = tokio::select! {
+                outcome = poll_condition(&engine, &mut condition) => Some(outcome),
+                () = sleep_until_deadline(deadline) => None,
+            };
+            match outcome {
+                Some(outcome) => outcome,
+                None if condition.was_read => Ok(None),
+                None => Err(RequestError::TimedOut),
+            }
+        };
+        let answer = AbortOnDrop(self.spawn(task)).await;
+        self.map_request_error(operation, answer)
+    }
+}
+
+/// A condition on a register's value.
+struct RegisterCondition<C> {
+    register: KeyPath,
+    check: C,
+    /// `true` to check once, without waiting.
+    once: bool,
+    /// `true` once a read has succeeded.
+    was_read: bool,
+}
+
+#[async_trait]
+impl<C: RegisterCheck> Condition for RegisterCondition<C> {
+    type Output = Option<C::Output>;
+
+    async fn check_or_wait(&mut self, live: &LiveSession) -> Result<Option<Self::Output>, BackendError> {
+        let stored = live.session.read(&self.register).await?;
+        self.was_read = true;
+        if let Some(output) = self.check.check(stored.as_ref()) {
+            return Ok(Some(Some(output)));
+        }
+        if self.check.create(&*live.session, &self.register, stored.as_ref()).await? {
+            return Ok(None);
+        }
+        if self.once {
+            return Ok(Some(None));
+        }
+        let seen = stored.map_or(0, |stored| stored.version);
+        live.session.register_changed(&self.register, seen).await.map(|()| None)
+    }
+}

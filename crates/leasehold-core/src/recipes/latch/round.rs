@@ -1,0 +1,82 @@
+//! The register value of a count-down latch.
+
+use crate::client::register_record::RegisterRecord;
+
+/// The latest round.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct LatchRound {
+    pub(super) number: u64,
+    pub(super) count: u32,
+    pub(super) remaining: u32,
+}
+
+/// The reason why a register does not match a latch.
+pub(super) enum LatchConflict {
+    Foreign,
+    OtherCount(u32),
+}
+
+impl LatchRound {
+    pub(super) fn full(number: u64, count: u32) -> Self {
+        Self { number, count, remaining: count }
+    }
+
+    /// Decodes the register. Without a value, returns the first round with `count`.
+    pub(super) fn from_record(record: &RegisterRecord, count: u32) -> Option<Self> {
+        record.value.as_deref().map_or(Some(Self::full(record.version, count)), Self::decode)
+    }
+
+    pub(super) fn check_count(self, count: u32) -> Result<Self, LatchConflict> {
+        if self.count == count { Ok(self) } else { Err(LatchConflict::OtherCount(self.count)) }
+    }
+
+    pub(super) fn encode(self) -> String {
+        format!("round={}&count={}&left={}", self.number, self.count, self.remaining)
+    }
+
+    pub(super) fn decode(value: &[u8]) -> Option<Self> {
+        let mut fields = std::str::from_utf8(value).ok()?.split('&');
+        let mut field = |name: &str| fields.next()?.strip_prefix(name)?.strip_prefix('=');
+        // The next round number must not overflow.
+        let number = field("round")?.parse().ok().filter(|number| *number < u64::MAX)?;
+        let count = field("count")?.parse().ok()?;
+        let remaining = field("left")?.parse().ok()?;
+        (remaining <= count && count > 0).then_some(Self { number, count, remaining })
+    }
+}
+
+/// Checks that a decoded round is valid and survives an encoding round trip.
+#[cfg(any(test, fuzzing))]
+pub(crate) fn check_latch(bytes: &[u8]) -> bool {
+    let Some(round) = LatchRound::decode(bytes) else { return false };
+    assert!(round.remaining <= round.count && round.number < u64::MAX);
+    assert_eq!(LatchRound::decode(round.encode().as_bytes()), Some(round));
+    true
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rounds_read_back_and_nothing_else_is_accepted() {
+        for round in [
+            LatchRound { number: 1, count: 3, remaining: 3 },
+            LatchRound { number: u64::MAX - 1, count: u32::MAX, remaining: 0 },
+        ] {
+            assert_eq!(LatchRound::decode(round.encode().as_bytes()), Some(round));
+        }
+        for foreign in [
+            "",
+            "3",
+            "round=1&count=3",
+            "round=1&count=3&left=4",
+            "round=1&count=0&left=0",
+            "count=3&left=1",
+            "round=1&count=3&left=-1",
+            "round=18446744073709551615&count=3&left=3",
+        ] {
+            assert_eq!(LatchRound::decode(foreign.as_bytes()), None, "{foreign}");
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! The wait for a count-down latch.
+//!
+//! # Implementation
+//!
+//! 1. A waiter *joins* a round by reading or creating the round, and reads again after each change
+//!    ([`crate::client::register_wait`]).
+//! 2. The wait ends at zero, or when the joined round is *over*: the register is absent, or has a
+//!    higher round number. A placeholder counts with its version. So a waiter never creates a
+//!    deleted latch again.
+//! 3. After a restore, the number can be lower, and the waiter joins this round. A restore that
+//!    removes the register cannot be told from a deletion.
+//! 4. A waiter creates a missing latch, which protects the count and refuses deletions. The waiter
+//!    uses the two steps of [`crate::client::register_create`], so a late request creates no latch
+//!    after a deletion.
+//! 5. If the second step gets no reply, the next read normally shows the placeholder or the round.
+//!    Otherwise either the round is over, or only the placeholder was deleted. To continue could be
+//!    too early, and to wait could last for ever. So the wait fails.
+
+use async_trait::async_trait;
+
+use super::round::{LatchConflict, LatchRound};
+use crate::client::register_create::{Reservation, reserve_register};
+use crate::client::register_record::{RegisterRecord, WriteId, encode_first, without_placeholder};
+use crate::client::register_wait::RegisterCheck;
+use crate::contract::backend::{RegisterWrite, RegisterWriteOutcome, Session, VersionedValue};
+use crate::contract::backend_error::BackendError;
+use crate::contract::key_path::KeyPath;
+
+pub(super) enum LatchWaitOutcome {
+    Opened,
+    Conflict(LatchConflict),
+    /// See step 5.
+    Unknown,
+}
+
+/// The state of a wait.
+pub(super) struct LatchWaiter {
+    count: u32,
+    /// The nonce of the latch's creation.
+    nonce: u64,
+    /// The number of the joined round.
+    joined: Option<u64>,
+    /// The number of a round that this waiter has tried to create, without a reply.
+    unanswered: Option<u64>,
+}
+
+impl LatchWaiter {
+    pub(super) fn new(count: u32, nonce: u64) -> Self {
+        Self { count, nonce, joined: None, unanswered: None }
+    }
+}
+
+#[async_trait]
+impl RegisterCheck for LatchWaiter {
+    type Output = LatchWaitOutcome;
+
+    fn check(&mut self, stored: Option<&VersionedValue>) -> Option<LatchWaitOutcome> {
+        let round =
+            RegisterRecord::decode(stored).and_then(|record| LatchRound::from_record(&record, self.count));
+        let Some(round) = round else { return Some(LatchWaitOutcome::Conflict(LatchConflict::Foreign)) };
+        let is_over = |number| stored.is_none() || round.number > number;
+        if self.joined.is_some_and(is_over) {
+            return Some(LatchWaitOutcome::Opened);
+        }
+        match round.check_count(self.count) {
+            Ok(round) if round.remaining == 0 => Some(LatchWaitOutcome::Opened),
+            _ if self.unanswered.is_some_and(is_over) => Some(LatchWaitOutcome::Unknown),
+            Ok(round) => {
+                self.joined = without_placeholder(stored).map(|_| round.number);
+                self.unanswered = self.unanswered.filter(|_| self.joined.is_none());
+                None
+            }
+            Err(conflict) => Some(LatchWaitOutcome::Conflict(conflict)),
+        }
+    }
+
+    async fn create(
+        &mut self,
+        session: &dyn Session,
+        register: &KeyPath,
+        stored: Option<&VersionedValue>,
+    ) -> Result<bool, BackendError> {
+        let base = match stored {
+            _ if self.joined.is_some() => return Ok(false),
+            Some(placeholder) => placeholder.version,
+            None => match reserve_register(session, register, None).await? {
+                Reservation::Placeholder(version) => version,
+                Reservation::Occupied | Reservation::NotHeld => return Ok(true),
+            },
+        };
+        let write_id = WriteId { base_version: Some(base), nonce: self.nonce };
+        let value = encode_first(write_id, LatchRound::full(base, self.count).encode().as_bytes());
+        let earlier = self.unanswered.replace(base);
+        match session.write(register, RegisterWrite { value, if_version: Some(base), if_held: None }).await? {
+            RegisterWriteOutcome::Written { .. } => self.joined = Some(base),
+            RegisterWriteOutcome::VersionDiffers | RegisterWriteOutcome::NotHeld => self.unanswered = earlier,
+        }
+        Ok(true)
+    }
+}
