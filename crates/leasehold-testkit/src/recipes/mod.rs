@@ -11,6 +11,7 @@ pub mod bad_input;
 pub mod barriers;
 pub mod cohort;
 mod common;
+pub mod deletion;
 pub mod double_barrier;
 pub mod election;
 pub mod group;
@@ -27,11 +28,12 @@ pub mod shared_guard;
 use crate::conformance::Case;
 
 /// The suites by name.
-pub static SUITES: [(&str, &[Case]); 16] = [
+pub static SUITES: [(&str, &[Case]); 17] = [
     ("admin", admin::CASES),
     ("bad_input", bad_input::CASES),
     ("barriers", barriers::CASES),
     ("cohort", cohort::CASES),
+    ("deletion", deletion::CASES),
     ("double_barrier", double_barrier::CASES),
     ("election", election::CASES),
     ("group", group::CASES),

@@ -17,6 +17,7 @@ const SECOND: Duration = Duration::from_secs(1);
 async fn a_write_reported_as_lost_is_not_applied_under_a_recreated_entry() {
     let (service, first) = MemoryService::for_test().await;
     let second = service.backend().connect().await.unwrap();
+    let version = second.register("data").write("before").await.unwrap();
     let (session, enqueued, written) = (session_of(&first), AtomicBool::new(false), AtomicBool::new(false));
     service.on_call(move |call| match call.operation {
         _ if call.session != session => Fault::None,
@@ -31,12 +32,12 @@ async fn a_write_reported_as_lost_is_not_applied_under_a_recreated_entry() {
     let lost = first.mutex("job").lock().await.unwrap();
     let (attempt, queue) = (service.entries(&path)[0].attempt, path.clone());
     service.after(SECOND / 10, move |service| assert!(service.remove_entry(&queue, attempt)));
-    let error = first.register("data").compare_and_set_held(&lost, 0, "stale").await.unwrap_err();
+    let error = first.register("data").compare_and_set_held(&lost, version, "stale").await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Lost);
     let next = second.mutex("job").lock().await.unwrap();
     sleep(SECOND).await;
     assert!(next.is_held() && service.entries(&path).iter().any(|entry| entry.attempt == attempt));
-    assert_eq!(second.register("data").read().await.unwrap(), None);
+    assert_eq!(second.register("data").read().await.unwrap().unwrap().value, "before");
 }
 
 /// The write arrives before or after the holder gets the reply to its downgrade.

@@ -1,0 +1,263 @@
+//! The conformance suite for listing and deleting registers, counters, latches and barriers.
+//!
+//! The cases prove:
+//!
+//! * Stored names are listed by kind and prefix. Deleted names and refused writes leave no key.
+//! * Waits learn of a deletion. A write or deletion on condition of an earlier version is refused.
+//! * Concurrent deletions lose no increment of a counter, and count none twice.
+//! * A deletion is not fenced, but guarded writes stay fenced afterwards.
+//! * A set barrier, a latch above zero and a double barrier with parties are not deleted.
+//! * A slow waiter passes a latch or barrier that was deleted, or deleted and created again.
+//! * Damaged values and interrupted first writes can be deleted.
+
+use std::pin::pin;
+
+use futures::future::join_all;
+use futures::{StreamExt, stream};
+use leasehold_core::{Coordinator, Error, ErrorKind, Kind, Stored};
+
+use super::table;
+use crate::fixture::{
+    Fixture, assert_fails, assert_fails_for, granted, joined, next_matching, soon, spawn, wait_until,
+    write_raw,
+};
+
+table! {
+    users_are_listed_and_leave_no_key {if conditional_writes}
+    a_deletion_ends_waits_and_outdates_versions
+    deletions_under_contention_lose_no_increment
+    a_deletion_is_not_fenced {if conditional_writes}
+    refused_first_writes_leave_no_key {if conditional_writes}
+    barriers_and_latches_in_use_are_not_deleted
+    a_double_barrier_is_deleted_only_without_parties {if conditional_writes}
+    slow_waiters_pass_after_a_deletion
+    damaged_values_and_placeholders_are_deleted
+}
+
+/// The kinds that [`delete`] supports.
+const KINDS: [(Stored, Kind); 4] = [
+    (Stored::Register, Kind::Register),
+    (Stored::Barrier, Kind::Barrier),
+    (Stored::Latch, Kind::Latch),
+    (Stored::DoubleBarrier, Kind::DoubleBarrierRound),
+];
+
+/// Deletes a name from a listing, without knowledge of its count or parties.
+async fn delete(node: &Coordinator, stored: Stored, name: &str) -> Result<bool, Error> {
+    match stored {
+        Stored::Barrier => node.barrier(name).delete().await,
+        Stored::Latch => node.latch(name, 0).delete().await,
+        Stored::DoubleBarrier => node.double_barrier(name, 0).delete().await,
+        _ => node.register(name).delete().await,
+    }
+}
+
+/// Asserts that the server has no key for any register.
+async fn assert_nothing_stored(fixture: &Fixture, node: &Coordinator) {
+    let keys = fixture.service.list_keys(fixture.namespace.as_str()).await;
+    for (stored, kind) in KINDS {
+        assert_eq!(node.admin().stored(stored, "").await.expect("listed"), [""; 0], "{stored}");
+        let prefix = format!("{}/{}/", fixture.namespace.as_str(), kind.segment());
+        assert!(!keys.iter().any(|key| key.contains(&prefix)), "{stored}: {keys:?}");
+    }
+}
+
+async fn users_are_listed_and_leave_no_key(fixture: Fixture) {
+    let (node, other) = (fixture.node().await, fixture.direct_node().await);
+    let users: Vec<_> = (0..100).map(|user| format!("user/{user:02} ü%")).collect();
+    let visits = stream::iter(&users).for_each_concurrent(10, async |user| {
+        node.counter(user).add(1).await.expect("added");
+        node.latch(user, 1).count_down().await.expect("counted");
+        node.barrier(user).set().await.expect("set");
+        node.barrier(user).lift().await.expect("lifted");
+        node.double_barrier(user, 1).enter().await.expect("entered").leave().await.expect("left");
+    });
+    soon("all users have stored data", visits).await;
+    for (stored, _) in KINDS {
+        let list = async |prefix| other.admin().stored(stored, prefix).await.expect("listed");
+        assert_eq!(list("").await, users, "{stored}");
+        assert_eq!(list("user/1").await, users[10..20], "{stored}");
+        assert_eq!(list("users").await, [""; 0], "{stored}");
+        let deletions = stream::iter(&users).for_each_concurrent(10, async |user| {
+            assert!(delete(&other, stored, user).await.expect("deleted"), "{stored} {user}");
+        });
+        soon("all names are deleted", deletions).await;
+        assert!(!delete(&node, stored, &users[0]).await.expect("answered"), "{stored}");
+        assert_fails_for(delete(&node, stored, "").await, ErrorKind::InvalidName, "");
+    }
+    assert_nothing_stored(&fixture, &node).await;
+}
+
+async fn a_deletion_ends_waits_and_outdates_versions(fixture: Fixture) {
+    let ((node, calls), other) = (fixture.counting_node().await, fixture.direct_node().await);
+    let (mine, theirs) = (node.register("one"), other.register("one"));
+    let mut watch = pin!(mine.watch());
+    let mut versions = Vec::new();
+    for is_conditional in [false, true, false] {
+        let version = theirs.compare_and_set(0, "value").await.expect("answered").expect("no value");
+        assert!(versions.iter().all(|old| *old < version), "{version} after {versions:?}");
+        for old in versions.iter().chain(&[0]) {
+            assert_eq!(mine.compare_and_set(*old, "stale").await.expect("answered"), None);
+            assert!(!mine.compare_and_delete(*old).await.expect("answered"));
+        }
+        versions.push(version);
+        let _ = next_matching(&mut watch, "the value", |seen| matches!(seen, Ok(Some(_)))).await;
+        let (waits, register) = (calls.register_waits(), mine.clone());
+        let changed = spawn(async move { register.changed(version).await });
+        wait_until("the wait has begun", async || calls.register_waits() > waits).await;
+        let deleted =
+            if is_conditional { theirs.compare_and_delete(version).await } else { theirs.delete().await };
+        assert!(deleted.expect("deleted"));
+        assert_eq!(granted("the deletion is reported", changed).await, None);
+        assert_eq!(soon("the next item", watch.next()).await.expect("goes on").expect("read"), None);
+        assert_eq!(mine.compare_and_set(version, "stale").await.expect("answered"), None);
+        assert!(!mine.compare_and_delete(version).await.expect("answered"));
+        assert_nothing_stored(&fixture, &node).await;
+    }
+}
+
+async fn deletions_under_contention_lose_no_increment(fixture: Fixture) {
+    const INCREMENTS: i64 = 15;
+    let nodes = [fixture.node().await, fixture.node().await, fixture.direct_node().await];
+    let tasks = nodes.iter().map(async |node| {
+        let (register, mut taken) = (node.register("one"), 0);
+        for _ in 0..INCREMENTS {
+            node.counter("one").add(1).await.expect("added");
+            let Some(seen) = register.read().await.expect("read") else { continue };
+            if register.compare_and_delete(seen.version).await.expect("answered") {
+                taken += String::from_utf8_lossy(&seen.value).parse::<i64>().expect("a number");
+            }
+        }
+        taken
+    });
+    let taken: i64 = soon("all have counted", join_all(tasks)).await.into_iter().sum();
+    let counter = nodes[0].counter("one");
+    assert_eq!((taken, counter.get().await.expect("read")), (3 * INCREMENTS, 0));
+    assert_eq!(counter.add(5).await.expect("added"), 5);
+    assert!(counter.delete().await.expect("deleted"));
+    assert_eq!(counter.get().await.expect("read"), 0);
+    assert_nothing_stored(&fixture, &nodes[0]).await;
+}
+
+async fn a_deletion_is_not_fenced(fixture: Fixture) {
+    let (node, other) = (fixture.node().await, fixture.direct_node().await);
+    let (register, guard) = (node.register("one"), node.mutex("one").lock().await.expect("locked"));
+    let stale = guard.held();
+    let version = register.write_held(&stale, "first").await.expect("written");
+    guard.release().await.expect("released");
+    let next = other.mutex("one").lock().await.expect("locked");
+    other.register("one").write_held(&next, "second").await.expect("written");
+    assert!(!register.compare_and_delete(version).await.expect("answered"));
+    assert!(register.delete().await.expect("deleted"));
+    assert_fails(register.write_held(&stale, "late").await, ErrorKind::Lost);
+    assert_fails(register.compare_and_set_held(&stale, 0, "late").await, ErrorKind::Lost);
+    assert_nothing_stored(&fixture, &node).await;
+}
+
+async fn refused_first_writes_leave_no_key(fixture: Fixture) {
+    let node = fixture.node().await;
+    let (register, guard) = (node.register("one"), node.mutex("one").lock().await.expect("locked"));
+    let large = || vec![b'x'; node.capabilities().max_value_bytes];
+    assert_fails(register.compare_and_set_held(&guard, 0, large()).await, ErrorKind::TooLarge);
+    assert_nothing_stored(&fixture, &node).await;
+    assert_fails(register.update(|_| Some(large().into())).await, ErrorKind::TooLarge);
+    assert_eq!(register.update(|_| None).await.expect("answered").written(), None);
+    assert!(!node.counter("one").compare_and_set(1, 2).await.expect("answered"));
+    assert_eq!(node.counter("one").add(0).await.expect("answered"), 0);
+    assert!(!node.latch("one", 1).reset().await.expect("answered"));
+    assert_nothing_stored(&fixture, &node).await;
+}
+
+async fn barriers_and_latches_in_use_are_not_deleted(fixture: Fixture) {
+    let ((node, calls), other) = (fixture.counting_node().await, fixture.direct_node().await);
+    let (barrier, latch) = (other.barrier("one"), other.latch("one", 2));
+    barrier.set().await.expect("set");
+    assert_fails_for(barrier.delete().await, ErrorKind::InUse, "one");
+    assert!(barrier.is_set().await.expect("read"));
+    let waiter = node.latch("one", 2);
+    let waiting = spawn(async move { waiter.wait().await });
+    wait_until("the waiter has created the latch", async || calls.register_waits() > 0).await;
+    for remaining in [1, 0] {
+        assert_fails_for(latch.delete().await, ErrorKind::InUse, "one");
+        assert_fails_for(other.latch("one", 7).delete().await, ErrorKind::InUse, "one");
+        assert!(!waiting.is_finished());
+        assert_eq!(latch.count_down().await.expect("counted"), remaining);
+    }
+    assert!(latch.delete().await.expect("deleted"));
+    granted("the waiter passes", waiting).await;
+    assert_eq!(other.latch("one", 7).count_down().await.expect("a new latch"), 6);
+}
+
+async fn a_double_barrier_is_deleted_only_without_parties(fixture: Fixture) {
+    let (node, observer) = (fixture.node().await, fixture.observer().await);
+    let barrier = node.double_barrier("one", 2);
+    let in_use = async || assert_fails_for(barrier.delete().await, ErrorKind::InUse, "one");
+    for leaves in [true, false, true] {
+        let party = barrier.clone();
+        let first = spawn(async move { party.enter().await });
+        observer.wait_for_len_of(Kind::DoubleBarrier, "one", 1).await;
+        in_use().await;
+        let second = soon("both enter", barrier.enter()).await.expect("entered");
+        let first = granted("both enter", first).await;
+        assert_eq!((first.round(), second.round()), (1, 1), "the numbers restart");
+        in_use().await;
+        if leaves {
+            let leaving = spawn(first.leave());
+            in_use().await;
+            soon("both leave", second.leave()).await.expect("left");
+            joined("both leave", leaving).await.expect("left");
+        } else {
+            drop((first, second));
+        }
+        observer.wait_for_len_of(Kind::DoubleBarrier, "one", 0).await;
+        assert!(barrier.delete().await.expect("deleted"));
+        assert_nothing_stored(&fixture, &node).await;
+    }
+}
+
+async fn slow_waiters_pass_after_a_deletion(fixture: Fixture) {
+    let fixture = fixture.with_cuts();
+    let ((node, calls), other) = (fixture.counting_node().await, fixture.direct_node().await);
+    let mut waiting = Vec::new();
+    for name in ["deleted", "recreated"] {
+        other.barrier(name).set().await.expect("set");
+        let (barrier, latch) = (node.barrier(name), node.latch(name, 1));
+        waiting
+            .extend([spawn(async move { barrier.wait().await }), spawn(async move { latch.wait().await })]);
+    }
+    wait_until("all waits have begun", async || calls.register_waits() >= 4).await;
+    fixture.service.cut().await;
+    for name in ["deleted", "recreated"] {
+        other.barrier(name).lift().await.expect("lifted");
+        other.latch(name, 1).count_down().await.expect("counted");
+        assert!(other.barrier(name).delete().await.expect("deleted"));
+        assert!(other.latch(name, 1).delete().await.expect("deleted"));
+    }
+    other.barrier("recreated").set().await.expect("set");
+    other.latch("recreated", 3).count_down().await.expect("counted");
+    fixture.service.heal().await;
+    for waiting in waiting {
+        granted("the waiter passes", waiting).await;
+    }
+    for stored in [Stored::Barrier, Stored::Latch] {
+        assert_eq!(other.admin().stored(stored, "").await.expect("listed"), ["recreated"]);
+    }
+}
+
+async fn damaged_values_and_placeholders_are_deleted(fixture: Fixture) {
+    let (node, editor) = (fixture.node().await, fixture.direct_session().await);
+    let placeholder = &b"leasehold/1 reserved\n"[..];
+    for (stored, kind) in KINDS {
+        for content in [&b""[..], b"\xff\n", b"leasehold/1\nround=x", placeholder] {
+            write_raw(&editor, &fixture.path_of(kind, "one"), content).await;
+            assert_eq!(node.admin().stored(stored, "").await.expect("listed"), ["one"]);
+            let had_value = delete(&node, stored, "one").await.expect("deleted");
+            assert_eq!(had_value, content != placeholder, "{stored}: {content:?}");
+        }
+    }
+    assert_nothing_stored(&fixture, &node).await;
+    write_raw(&editor, &fixture.path_of(Kind::Register, "one"), placeholder).await;
+    let register = node.register("one");
+    assert_eq!(register.read().await.expect("read"), None);
+    assert!(register.compare_and_set(0, "first").await.expect("answered").is_some());
+}

@@ -1,0 +1,167 @@
+//! Waits on registers, latches and barriers that are deleted or restored meanwhile.
+
+use std::pin::pin;
+
+use futures::StreamExt;
+use leasehold::ErrorKind;
+use leasehold::memory::{Fault, Operation};
+use tokio::time::{sleep, timeout};
+
+use super::{Race, TTL};
+use crate::fixture::{
+    disturb, inject, inject_once, millis, secs, service_with_ttl, session_of, wait_until_idle,
+};
+
+/// The rival opens the latch as soon as the waiter has created it.
+#[tokio::test(start_paused = true)]
+async fn a_waiter_passes_its_deleted_latch_whatever_is_lost() {
+    for race in Race::all(6).filter(|race| race.fault != Fault::Deny) {
+        for afterwards in ["nothing", "a count-down", "a wait"] {
+            let (service, [mine, theirs]) = service_with_ttl(TTL).await;
+            let rival = async {
+                while !service.registers().iter().any(|(_, stored)| stored.value.ends_with(b"left=1")) {
+                    sleep(millis(4)).await;
+                }
+                theirs.latch("one", 1).count_down().await.unwrap();
+                assert!(theirs.latch("one", 1).delete().await.unwrap());
+                match afterwards {
+                    "a count-down" => drop(theirs.latch("one", 2).count_down().await.unwrap()),
+                    "a wait" => drop(theirs.latch("one", 1).wait_for(millis(0)).await.unwrap()),
+                    _ => {}
+                }
+            };
+            let latch = mine.latch("one", 1);
+            let (passed, ()) = race.run(&service, &mine, latch.wait_for(secs(60)), rival).await;
+            let context = format!("{race:?}, then {afterwards}: {passed:?}");
+            match passed {
+                Ok(passed) => assert!(passed, "{context}"),
+                // The third call writes the count.
+                Err(error) => {
+                    assert_eq!((error.kind(), race.nth), (ErrorKind::Indeterminate, 3), "{context}")
+                }
+            }
+            if afterwards == "nothing" {
+                assert!(!theirs.latch("one", 1).delete().await.unwrap(), "{context}");
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn deleting_an_unused_latch_lets_no_waiter_pass() {
+    for race in Race::all(5).filter(|race| race.fault != Fault::Deny) {
+        let (service, [mine, theirs]) = service_with_ttl(TTL).await;
+        let (waiter, latch) = (mine.latch("one", 1), theirs.latch("one", 1));
+        let (passed, deleted) = race.run(&service, &mine, waiter.wait_for(secs(20)), latch.delete()).await;
+        let context = format!("{race:?}: {passed:?}, {deleted:?}");
+        assert!(
+            matches!(deleted.map_err(|error| error.kind()), Ok(false) | Err(ErrorKind::InUse)),
+            "{context}"
+        );
+        match passed {
+            Ok(passed) => assert!(!passed, "{context}"),
+            Err(error) => {
+                assert!(error.kind() == ErrorKind::Indeterminate && race.fault != Fault::None, "{context}")
+            }
+        }
+    }
+}
+
+/// The backup has an earlier latch and barrier of the same name, both still closed.
+#[tokio::test(start_paused = true)]
+async fn a_restore_of_an_earlier_incarnation_lets_no_waiter_pass() {
+    let (service, [mine, theirs]) = service_with_ttl(TTL).await;
+    let (barrier, latch) = (theirs.barrier("one"), theirs.latch("one", 2));
+    barrier.set().await.unwrap();
+    latch.count_down().await.unwrap();
+    let backup = service.backup();
+    let open_and_recreate = async || {
+        barrier.lift().await.unwrap();
+        latch.count_down().await.unwrap();
+        assert!(barrier.delete().await.unwrap() && latch.delete().await.unwrap());
+        barrier.set().await.unwrap();
+        latch.count_down().await.unwrap();
+    };
+    open_and_recreate().await;
+    let (my_barrier, my_latch) = (mine.barrier("one"), mine.latch("one", 2));
+    let waits = [
+        tokio::spawn(async move { my_barrier.wait().await }),
+        tokio::spawn(async move { my_latch.wait().await }),
+    ];
+    wait_until_idle().await;
+    disturb(&service, &mine, |_| Fault::Delay(millis(10)));
+    service.restore(&backup);
+    sleep(2 * TTL).await;
+    assert!(waits.iter().all(|wait| !wait.is_finished()));
+    open_and_recreate().await;
+    for wait in waits {
+        timeout(TTL, wait).await.unwrap().unwrap().unwrap();
+    }
+}
+
+/// A documented limit: the loss looks like a deletion.
+#[tokio::test(start_paused = true)]
+async fn a_waiter_passes_a_latch_that_the_service_has_lost() {
+    let (service, [node]) = service_with_ttl(TTL).await;
+    service.after(secs(1), |service| service.restart_without_data());
+    assert!(node.latch("one", 1).wait_for(2 * TTL).await.unwrap());
+}
+
+#[tokio::test(start_paused = true)]
+async fn waits_do_not_report_a_placeholder() {
+    let (service, [mine, theirs]) = service_with_ttl(TTL).await;
+    let (register, counter) = (mine.register("one"), theirs.counter("one"));
+    let mut watch = pin!(register.watch());
+    assert_eq!(watch.next().await.unwrap().unwrap(), None);
+    inject(&service, Operation::Write, Fault::Delay(secs(1)));
+    let (watched, changed, _) = tokio::join!(watch.next(), register.changed(0), counter.add(1));
+    assert_eq!(watched.unwrap().unwrap().unwrap().value, "1");
+    assert_eq!(changed.unwrap().unwrap().value, "1");
+}
+
+/// Both parties arrive after the deletion has found the queue empty.
+#[tokio::test(start_paused = true)]
+async fn a_late_deletion_disturbs_no_round_of_a_double_barrier() {
+    for deletion_delay in (5..100).step_by(10) {
+        let (service, [node]) = service_with_ttl(TTL).await;
+        let barrier = node.double_barrier("one", 2);
+        let party = async |arrival| {
+            sleep(millis(arrival)).await;
+            let inside = barrier.enter().await?;
+            sleep(millis(arrival)).await;
+            inside.leave().await
+        };
+        tokio::try_join!(party(0), party(0)).unwrap();
+        inject_once(&service, Operation::Delete, Fault::Delay(millis(deletion_delay)));
+        let (deleted, met) =
+            tokio::join!(barrier.delete(), timeout(TTL, async { tokio::try_join!(party(10), party(40)) }));
+        met.unwrap().unwrap();
+        assert!(deletion_delay > 40 || deleted.unwrap());
+    }
+}
+
+/// The slow party has seen a waiter under the deleted round 1, and next reads the new round 1.
+#[tokio::test(start_paused = true)]
+async fn a_repeated_round_number_breaks_no_round() {
+    let (service, [slow, fast]) = service_with_ttl(TTL).await;
+    let barrier = fast.double_barrier("one", 2);
+    let party = async |arrival| {
+        sleep(millis(arrival)).await;
+        barrier.enter().await?.leave().await
+    };
+    tokio::try_join!(party(0), party(0)).unwrap();
+    let session = session_of(&slow);
+    service.on_call(move |call| match call.operation {
+        Operation::Delete => Fault::Delay(millis(100)),
+        // The round opens only after the deletion.
+        Operation::Write if call.session == session => Fault::Delay(secs(1)),
+        Operation::Write => Fault::Delay(millis(200)),
+        _ => Fault::None,
+    });
+    let third = async {
+        sleep(millis(30)).await;
+        slow.double_barrier("one", 2).enter().await?.leave().await
+    };
+    let all = async { tokio::try_join!(barrier.delete(), party(10), party(20), third, party(5000)) };
+    assert!(timeout(TTL, all).await.unwrap().unwrap().0);
+}
