@@ -90,6 +90,30 @@ impl Actor {
         }
     }
 
+    pub(crate) async fn take_count_step(&self, coordinator: &Coordinator) {
+        let register = coordinator.register("c");
+        let seen = match register.read().await {
+            Ok(Some(seen)) => seen,
+            Ok(None) => return,
+            Err(error) => return self.check_error(&error, &[ErrorKind::Unavailable]),
+        };
+        let number: i64 = String::from_utf8_lossy(&seen.value).parse().expect("a number");
+        // Undone below once the outcome is known.
+        self.simulation.tallies().perhaps_taken += number;
+        let outcome = register.compare_and_delete(seen.version).await;
+        if !outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::Indeterminate) {
+            self.simulation.tallies().perhaps_taken -= number;
+        }
+        match outcome {
+            Ok(true) => {
+                self.simulation.tallies().taken += number;
+                self.simulation.log.count("counter_deleted");
+            }
+            Ok(false) => {}
+            Err(error) => self.check_error(&error, &REQUEST_ERRORS),
+        }
+    }
+
     pub(crate) async fn barrier_step(&self, coordinator: &Coordinator, step: BarrierStep) {
         let barrier = coordinator.barrier("b");
         let done = match step {
@@ -236,7 +260,7 @@ impl Actor {
         }
     }
 
-    /// Checks the counter's value against the additions.
+    /// Checks the counter's value against the additions and deletions.
     pub(crate) async fn check_counter(simulation: &Simulation, coordinator: &Coordinator) {
         let value = match coordinator.counter("c").get().await {
             Ok(value) => value,
@@ -247,7 +271,8 @@ impl Actor {
             }
         };
         let tallies = simulation.tallies();
-        let (least, most) = (tallies.added, tallies.added + tallies.perhaps_added);
+        let known = tallies.added - tallies.taken;
+        let (least, most) = (known - tallies.perhaps_taken, known + tallies.perhaps_added);
         if !(least..=most).contains(&value) && !simulation.is_forgotten(Kind::Register, "c") {
             simulation.log.record_violation(
                 "Counter",

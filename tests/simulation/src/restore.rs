@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::{KeyPath, Timestamp};
+use leasehold_core::{KeyPath, Kind, Timestamp};
 use tokio::time::sleep;
 
 use crate::plan::Millis;
-use crate::simulation::Simulation;
+use crate::simulation::{Simulation, path};
 
 /// The pending restore, and the effects of earlier restores on registers.
 #[derive(Debug, Default)]
@@ -39,6 +39,7 @@ pub(crate) fn forget(simulation: &Arc<Simulation>, time: Millis, late_replies: b
         restores.late_replies_until = late_replies.then(|| simulation.clock.now() + time);
     }
     let (simulation, backup) = (Arc::clone(simulation), simulation.service.backup());
+    let taken = taken_from_counter(&simulation);
     tokio::spawn(async move {
         sleep(time).await;
         let service = &simulation.service;
@@ -47,7 +48,12 @@ pub(crate) fn forget(simulation: &Arc<Simulation>, time: Millis, late_replies: b
         simulation.ledger.during_restore(|| service.restore(&backup));
         simulation.convergence.restored();
         let after = service.registers();
+        let has_deleted = taken_from_counter(&simulation) != taken;
         let mut restores = simulation.restores.lock();
+        // A counter that was created and deleted again is in neither list.
+        if has_deleted {
+            restores.reverted.insert(path(Kind::Register, "c"));
+        }
         (restores.is_pending, restores.late_replies_until) = (false, None);
         for register in before.iter().chain(&after) {
             if !(before.contains(register) && after.contains(register)) {
@@ -56,4 +62,9 @@ pub(crate) fn forget(simulation: &Arc<Simulation>, time: Millis, late_replies: b
             }
         }
     });
+}
+
+fn taken_from_counter(simulation: &Simulation) -> (i64, i64) {
+    let tallies = simulation.tallies();
+    (tallies.taken, tallies.perhaps_taken)
 }

@@ -54,6 +54,9 @@ pub(crate) struct Simulation {
 pub(crate) struct Tallies {
     pub(crate) added: i64,
     pub(crate) perhaps_added: i64,
+    /// The sums of the counter's deleted numbers.
+    pub(crate) taken: i64,
+    pub(crate) perhaps_taken: i64,
     /// The count-downs that may have taken effect.
     pub(crate) counted_down: u64,
     /// The recorded result of each completed occurrence.

@@ -25,6 +25,8 @@ pub(crate) enum Step {
     Register(RegisterStep),
     /// Adds to the counter, or reads it if `amount` is 0.
     Count { amount: i64, polls: Option<usize> },
+    /// Reads the counter, and deletes this version.
+    TakeCount,
     /// Uses the barrier.
     Barrier(BarrierStep),
     /// Waits for the latch if `wait` is set, or else counts down.
@@ -130,6 +132,7 @@ impl Step {
                 RegisterStep::Write,
                 RegisterStep::CompareAndSet,
             ])),
+            10 if rng.chance(300) => Self::TakeCount,
             10 => Self::Count { amount: i64::try_from(rng.between(0, 5)).expect("small"), polls: polls() },
             11 => Self::Barrier(match rng.below(3) {
                 0 => BarrierStep::Set,
@@ -166,7 +169,11 @@ impl Step {
             Self::Once { work, .. } => *work,
             Self::Join { stay, end, .. } => *stay + end.longest(),
             Self::Pass { max_wait: acquire_timeout, .. } => *acquire_timeout * 2,
-            Self::Register(_) | Self::Count { .. } | Self::Barrier(_) | Self::Admin { .. } => 0,
+            Self::Register(_)
+            | Self::Count { .. }
+            | Self::TakeCount
+            | Self::Barrier(_)
+            | Self::Admin { .. } => 0,
         }
     }
 
@@ -181,7 +188,7 @@ impl Step {
             Self::Campaign { .. } => "campaign",
             Self::Multi { .. } => "multi_lock",
             Self::Register(_) => "register",
-            Self::Count { .. } => "counter",
+            Self::Count { .. } | Self::TakeCount => "counter",
             Self::Barrier(_) => "barrier",
             Self::Latch { .. } => "latch",
             Self::Once { .. } => "once",

@@ -107,6 +107,7 @@ impl Actor {
             }
             Step::Multi { ask, hold } => self.multi_step(coordinator, *ask, hold).await,
             Step::Register(step) => self.register_step(coordinator, *step).await,
+            Step::TakeCount => self.take_count_step(coordinator).await,
             Step::Count { amount, polls } => self.count_step(coordinator, *amount, *polls).await,
             Step::Barrier(step) => self.barrier_step(coordinator, *step).await,
             Step::Latch { wait, polls } => self.latch_step(coordinator, *wait, *polls).await,

@@ -97,6 +97,7 @@ const REACHED: &[&str] = &[
     "lost_max_hold",
     "lost_shutdown",
     "downgrades",
+    "counter_deleted",
     "latch_passed",
     "once_completed",
     "double_barrier_left",

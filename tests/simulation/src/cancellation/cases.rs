@@ -196,6 +196,10 @@ fn double_barriers() -> Vec<Case> {
 
 /// Registers outlive their writers. These cases check that no indeterminate write is applied later.
 fn registers() -> Vec<Case> {
+    async fn write_and_delete(node: &Coordinator) -> Result<bool, Error> {
+        node.register("r").write("node").await?;
+        node.register("r").delete().await
+    }
     let is_settled: Action<bool> = action!(|other| {
         let register = other.register("r");
         let before = register.read().await?;
@@ -211,6 +215,8 @@ fn registers() -> Vec<Case> {
             node.register("r").compare_and_set(0, "node"),
             node.register("r").update(|_| Some("node".into())),
             node.register("r").write_held(&*node.mutex("m0").lock().await?, "node"),
+            node.register("r").compare_and_delete(node.register("r").write("node").await?),
+            write_and_delete(node),
         ],
         None,
         is_settled,
