@@ -155,6 +155,7 @@ async fn an_unconfirmed_write_is_never_reported_as_done() {
     let pair = Pair::start().await;
     let (patient, node) = (pair.connect(PATIENT).await, pair.connect(IMPATIENT).await);
     patient.register("old").write("v").await.unwrap();
+    patient.counter("c").add(1).await.unwrap();
     pair.cut().await;
     let (register, counter) = (node.register("r"), node.counter("c"));
     tokio::join!(async { assert_unconfirmed(register.write("v").await, ErrorKind::Indeterminate) }, async {
@@ -164,7 +165,7 @@ async fn an_unconfirmed_write_is_never_reported_as_done() {
     assert_fails(other.read(&crate::fixture::register("r")).await, BackendErrorKind::Unavailable, "replicas");
     assert_eq!(node.register("old").read().await.unwrap().unwrap().value, "v");
     pair.heal().await;
-    assert_eq!(soon(patient.counter("c").get()).await.unwrap(), 1, "the write was applied once");
+    assert_eq!(soon(patient.counter("c").get()).await.unwrap(), 2, "the write was applied once");
 }
 
 #[tokio::test]
