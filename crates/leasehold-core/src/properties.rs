@@ -75,7 +75,7 @@ mod tests {
         /// Uses valid formats with arbitrary field values.
         #[test]
         fn decoders_handle_arbitrary_field_values(a in "[+0-9a-f%]{0,20}", b in "[+0-9]{0,4}", c in "[+0-9]{0,4}", value: Vec<u8>) {
-            latch(format!("round={a}&count={b}&left={c}").as_bytes());
+            latch(format!("first={b}&round={a}&count={b}&left={c}").as_bytes());
             double_barrier(format!("phase=open&round={b}&parties={a:0>32}").as_bytes());
             entry_value(format!("{a}&host={a}&pid={b}&since={c}&purpose={a}&{c}").as_bytes());
             completion(format!("at={b}&took={c}&expires={b}&by={c:0>32}&host={a}\n{a}").as_bytes());

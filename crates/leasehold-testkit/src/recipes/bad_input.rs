@@ -195,7 +195,7 @@ async fn edited_registers_do_not_end_the_session(fixture: Fixture) {
         for round in
             [format!("round={number}&count=1&left=0"), format!("round=1&count={number}&left={number}")]
         {
-            edit(Kind::Latch, format!("leasehold/1\n{round}")).await;
+            edit(Kind::Latch, format!("leasehold/1\nfirst={number}&{round}")).await;
             check("a latch", soon("an answer", latch.reset()).await.map(drop));
             check("a latch", soon("an answer", latch.count_down()).await.map(drop));
         }

@@ -9,7 +9,8 @@ use tokio::time::{sleep, timeout};
 
 use super::{Race, TTL};
 use crate::fixture::{
-    disturb, inject, inject_once, millis, secs, service_with_ttl, session_of, wait_until_idle,
+    builder_for, disturb, inject, inject_once, millis, node, secs, service_with_ttl, session_of,
+    wait_until_idle,
 };
 
 /// The rival opens the latch as soon as the waiter has created it.
@@ -99,12 +100,40 @@ async fn a_restore_of_an_earlier_incarnation_lets_no_waiter_pass() {
     }
 }
 
-/// A documented limit: the loss looks like a deletion.
 #[tokio::test(start_paused = true)]
-async fn a_waiter_passes_a_latch_that_the_service_has_lost() {
-    let (service, [node]) = service_with_ttl(TTL).await;
-    service.after(secs(1), |service| service.restart_without_data());
-    assert!(node.latch("one", 1).wait_for(2 * TTL).await.unwrap());
+async fn a_waiter_fails_if_the_service_has_lost_its_latch_and_its_session() {
+    for is_created_again in [false, true] {
+        let (service, [mine]) = service_with_ttl(TTL).await;
+        let restart = async {
+            sleep(secs(1)).await;
+            // Delays the waiter's next read beyond the rival's creation.
+            inject_once(&service, Operation::Read, Fault::Delay(secs(1)));
+            service.restart_without_data();
+            sleep(millis(500)).await;
+            if is_created_again {
+                node(&service).await.latch("one", 2).count_down().await.unwrap();
+            }
+        };
+        let latch = mine.latch("one", 2);
+        assert_eq!(tokio::join!(latch.wait(), restart).0.unwrap_err().kind(), ErrorKind::Indeterminate);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiter_without_a_session_passes_a_latch_that_was_reset() {
+    let (service, [theirs]) = service_with_ttl(TTL).await;
+    let backend = service.backend();
+    let mine = builder_for(backend.clone()).connect().await.unwrap();
+    let outage = async {
+        wait_until_idle().await;
+        backend.cut();
+        sleep(2 * TTL).await;
+        theirs.latch("one", 1).count_down().await.unwrap();
+        assert!(theirs.latch("one", 1).reset().await.unwrap());
+        backend.heal();
+    };
+    let latch = mine.latch("one", 1);
+    assert!(tokio::join!(latch.wait_for(4 * TTL), outage).0.unwrap());
 }
 
 #[tokio::test(start_paused = true)]

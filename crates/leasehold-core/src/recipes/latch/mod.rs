@@ -2,8 +2,8 @@
 //!
 //! # Implementation
 //!
-//! 1. The state is a register with the value `round=<r>&count=<n>&left=<k>`. A register without a
-//!    value means the full count.
+//! 1. The state is a register with the value `first=<f>&round=<r>&count=<n>&left=<k>`. A register
+//!    without a value means the full count.
 //! 2. A count-down is a compare-and-set, applied at most once ([`crate::client::register_write`]).
 //! 3. Only a latch at zero can be reset or deleted ([`crate::client::register_delete`]).
 //! 4. The first round's number is the version of the replaced placeholder
@@ -58,9 +58,13 @@ use crate::util::acquire_timeout::AcquireTimeout;
 ///
 /// If a participant crashes before counting down, the waiters keep waiting. Use a lock or a group
 /// if participants may crash. Like a [`Register`](crate::Register), the latch is durable unless the
-/// service loses confirmed writes. **If the service loses the whole latch, its waiters continue**,
-/// because the loss looks like a deletion. If the service returns to an earlier count above zero,
-/// they keep waiting.
+/// service loses confirmed writes. If the service returns to an earlier count above zero, the waiters
+/// keep waiting.
+///
+/// A lost latch looks like a deleted latch. So a waiter fails with [`ErrorKind::Indeterminate`] if
+/// both its session and its latch are gone, as after a restart without data. **If the service loses
+/// only the latch, its waiters continue.** Causes are a failover or a restore to a state before the
+/// latch's creation, an eviction, and a deletion with the service's own tools.
 #[derive(Clone)]
 pub struct CountDownLatch {
     resource: Resource,
@@ -129,8 +133,9 @@ impl CountDownLatch {
     ///
     /// # Errors
     /// Same as [`Register::changed`](crate::Register::changed), and the errors of
-    /// [`CountDownLatch::count`] for a wrong count. [`ErrorKind::Indeterminate`] if the call got no
-    /// reply while creating the latch, and the latch was deleted or reset before the next read.
+    /// [`CountDownLatch::count`] for a wrong count. [`ErrorKind::Indeterminate`] if the latch is
+    /// gone after a lost session, or after a lost reply to the latch's creation. The count may then
+    /// have reached zero, or not.
     ///
     /// # Cancel safety
     /// Dropping the future has no effect, but the latch may have been created.
@@ -172,8 +177,7 @@ impl CountDownLatch {
                 if round.remaining > 0 {
                     return Ok(Update::Keep(false));
                 }
-                let next = LatchRound::full(round.number + 1, self.count);
-                Ok(Update::Write(next.encode().into(), true))
+                Ok(Update::Write(round.next().encode().into(), true))
             })
             .await
     }
@@ -214,7 +218,7 @@ impl CountDownLatch {
             Some(LatchWaitOutcome::Opened) => Ok(true),
             Some(LatchWaitOutcome::Conflict(conflict)) => Err(self.error(operation, conflict)),
             Some(LatchWaitOutcome::Unknown) => {
-                let detail = "the latch was deleted or reset after a lost reply, so it may have reached zero";
+                let detail = "the latch vanished during an outage: deleted at zero, or lost by the service";
                 Err(self.resource.error(ErrorKind::Indeterminate, operation, detail))
             }
             None => Ok(false),

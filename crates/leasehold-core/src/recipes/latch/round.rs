@@ -5,6 +5,8 @@ use crate::client::register_record::RegisterRecord;
 /// The latest round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct LatchRound {
+    /// The number of the first round, which identifies the latch until its deletion.
+    pub(super) first: u64,
     pub(super) number: u64,
     pub(super) count: u32,
     pub(super) remaining: u32,
@@ -17,13 +19,17 @@ pub(super) enum LatchConflict {
 }
 
 impl LatchRound {
-    pub(super) fn full(number: u64, count: u32) -> Self {
-        Self { number, count, remaining: count }
+    pub(super) fn first(number: u64, count: u32) -> Self {
+        Self { first: number, number, count, remaining: count }
+    }
+
+    pub(super) fn next(self) -> Self {
+        Self { number: self.number + 1, remaining: self.count, ..self }
     }
 
     /// Decodes the register. Without a value, returns the first round with `count`.
     pub(super) fn from_record(record: &RegisterRecord, count: u32) -> Option<Self> {
-        record.value.as_deref().map_or(Some(Self::full(record.version, count)), Self::decode)
+        record.value.as_deref().map_or(Some(Self::first(record.version, count)), Self::decode)
     }
 
     pub(super) fn check_count(self, count: u32) -> Result<Self, LatchConflict> {
@@ -31,17 +37,18 @@ impl LatchRound {
     }
 
     pub(super) fn encode(self) -> String {
-        format!("round={}&count={}&left={}", self.number, self.count, self.remaining)
+        format!("first={}&round={}&count={}&left={}", self.first, self.number, self.count, self.remaining)
     }
 
     pub(super) fn decode(value: &[u8]) -> Option<Self> {
         let mut fields = std::str::from_utf8(value).ok()?.split('&');
         let mut field = |name: &str| fields.next()?.strip_prefix(name)?.strip_prefix('=');
+        let first = field("first")?.parse().ok()?;
         // The next round number must not overflow.
         let number = field("round")?.parse().ok().filter(|number| *number < u64::MAX)?;
         let count = field("count")?.parse().ok()?;
         let remaining = field("left")?.parse().ok()?;
-        (remaining <= count && count > 0).then_some(Self { number, count, remaining })
+        (remaining <= count && count > 0).then_some(Self { first, number, count, remaining })
     }
 }
 
@@ -61,20 +68,20 @@ mod tests {
     #[test]
     fn rounds_read_back_and_nothing_else_is_accepted() {
         for round in [
-            LatchRound { number: 1, count: 3, remaining: 3 },
-            LatchRound { number: u64::MAX - 1, count: u32::MAX, remaining: 0 },
+            LatchRound { first: 1, number: 1, count: 3, remaining: 3 },
+            LatchRound { first: 1, number: u64::MAX - 1, count: u32::MAX, remaining: 0 },
         ] {
             assert_eq!(LatchRound::decode(round.encode().as_bytes()), Some(round));
         }
         for foreign in [
             "",
             "3",
-            "round=1&count=3",
-            "round=1&count=3&left=4",
-            "round=1&count=0&left=0",
+            "first=1&round=1&count=3",
+            "first=1&round=1&count=3&left=4",
+            "first=1&round=1&count=0&left=0",
             "count=3&left=1",
-            "round=1&count=3&left=-1",
-            "round=18446744073709551615&count=3&left=3",
+            "first=1&round=1&count=3&left=-1",
+            "first=1&round=18446744073709551615&count=3&left=3",
         ] {
             assert_eq!(LatchRound::decode(foreign.as_bytes()), None, "{foreign}");
         }

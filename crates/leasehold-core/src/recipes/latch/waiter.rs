@@ -7,14 +7,17 @@
 //! 2. The wait ends at zero, or when the joined round is *over*: the register is absent, or has a
 //!    higher round number. A placeholder counts with its version. So a waiter never creates a
 //!    deleted latch again.
-//! 3. After a restore, the number can be lower, and the waiter joins this round. A restore that
-//!    removes the register cannot be told from a deletion.
+//! 3. After a restore, the number can be lower, and the waiter joins this round. A loss of the
+//!    register cannot be told from a deletion. A service without its data has also lost the
+//!    sessions, so the wait fails if the latch's first round has changed together with the session.
 //! 4. A waiter creates a missing latch, which protects the count and refuses deletions. The waiter
 //!    uses the two steps of [`crate::client::register_create`], so a late request creates no latch
 //!    after a deletion.
 //! 5. If the second step gets no reply, the next read normally shows the placeholder or the round.
 //!    Otherwise either the round is over, or only the placeholder was deleted. To continue could be
 //!    too early, and to wait could last for ever. So the wait fails.
+
+use std::sync::Arc;
 
 use async_trait::async_trait;
 
@@ -25,11 +28,12 @@ use crate::client::register_wait::RegisterCheck;
 use crate::contract::backend::{RegisterWrite, RegisterWriteOutcome, Session, VersionedValue};
 use crate::contract::backend_error::BackendError;
 use crate::contract::key_path::KeyPath;
+use crate::contract::session_deadline::LivenessCell;
 
 pub(super) enum LatchWaitOutcome {
     Opened,
     Conflict(LatchConflict),
-    /// See step 5.
+    /// See steps 3 and 5.
     Unknown,
 }
 
@@ -38,8 +42,8 @@ pub(super) struct LatchWaiter {
     count: u32,
     /// The nonce of the latch's creation.
     nonce: u64,
-    /// The number of the joined round.
-    joined: Option<u64>,
+    /// The joined round, and the session that has last seen this round.
+    joined: Option<(LatchRound, Arc<LivenessCell>)>,
     /// The number of a round that this waiter has tried to create, without a reply.
     unanswered: Option<u64>,
 }
@@ -54,19 +58,20 @@ impl LatchWaiter {
 impl RegisterCheck for LatchWaiter {
     type Output = LatchWaitOutcome;
 
-    fn check(&mut self, stored: Option<&VersionedValue>) -> Option<LatchWaitOutcome> {
+    fn check(&mut self, session: &dyn Session, stored: Option<&VersionedValue>) -> Option<LatchWaitOutcome> {
         let round =
             RegisterRecord::decode(stored).and_then(|record| LatchRound::from_record(&record, self.count));
         let Some(round) = round else { return Some(LatchWaitOutcome::Conflict(LatchConflict::Foreign)) };
         let is_over = |number| stored.is_none() || round.number > number;
-        if self.joined.is_some_and(is_over) {
-            return Some(LatchWaitOutcome::Opened);
+        if let Some((joined, seen_in)) = self.joined.as_ref().filter(|(joined, _)| is_over(joined.number)) {
+            let is_proven = round.first == joined.first || Arc::ptr_eq(seen_in, session.liveness());
+            return Some(if is_proven { LatchWaitOutcome::Opened } else { LatchWaitOutcome::Unknown });
         }
         match round.check_count(self.count) {
             Ok(round) if round.remaining == 0 => Some(LatchWaitOutcome::Opened),
             _ if self.unanswered.is_some_and(is_over) => Some(LatchWaitOutcome::Unknown),
             Ok(round) => {
-                self.joined = without_placeholder(stored).map(|_| round.number);
+                self.joined = without_placeholder(stored).map(|_| (round, session.liveness().clone()));
                 self.unanswered = self.unanswered.filter(|_| self.joined.is_none());
                 None
             }
@@ -89,10 +94,11 @@ impl RegisterCheck for LatchWaiter {
             },
         };
         let write_id = WriteId { base_version: Some(base), nonce: self.nonce };
-        let value = encode_first(write_id, LatchRound::full(base, self.count).encode().as_bytes());
+        let round = LatchRound::first(base, self.count);
+        let value = encode_first(write_id, round.encode().as_bytes());
         let earlier = self.unanswered.replace(base);
         match session.write(register, RegisterWrite { value, if_version: Some(base), if_held: None }).await? {
-            RegisterWriteOutcome::Written { .. } => self.joined = Some(base),
+            RegisterWriteOutcome::Written { .. } => self.joined = Some((round, session.liveness().clone())),
             RegisterWriteOutcome::VersionDiffers | RegisterWriteOutcome::NotHeld => self.unanswered = earlier,
         }
         Ok(true)
