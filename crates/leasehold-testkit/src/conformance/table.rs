@@ -187,11 +187,12 @@ mod tests {
         let cited: Vec<&str> =
             crate::contract::CASES.iter().flat_map(|case| case.clauses.split(", ")).collect();
         // Clause 1 of LockBackend binds the engine. Clause 4 covers secrets, which differ between
-        // services.
-        let all: Vec<String> = [("LockBackend", 2..=3), ("Session", 1..=7), ("Queue", 1..=9)]
-            .into_iter()
-            .flat_map(|(of, numbers)| numbers.map(move |number| format!("{of} {number}")))
-            .collect();
+        // services. The reconciliation suite covers clause 8 of Session.
+        let all: Vec<String> =
+            [("LockBackend", 2..=3), ("Session", 1..=7), ("Session", 9..=10), ("Queue", 1..=9)]
+                .into_iter()
+                .flat_map(|(of, numbers)| numbers.map(move |number| format!("{of} {number}")))
+                .collect();
         for clause in &all {
             assert!(cited.contains(&clause.as_str()), "no case cites {clause}");
         }

@@ -9,11 +9,16 @@ use super::queue_client::*;
 use super::registers::{apply, put, read};
 
 /// Enqueues an entry in the queue `q`, and returns the condition that names the entry.
-async fn place(fixture: &Fixture, client: &QueueClient, attempt: AttemptId, mode: Mode) -> HeldEntry {
+pub(super) async fn place(
+    fixture: &Fixture,
+    client: &QueueClient,
+    attempt: AttemptId,
+    mode: Mode,
+) -> HeldEntry {
     HeldEntry { queue: fixture.path("q"), attempt, order: client.enqueue(attempt, mode).await, mode }
 }
 
-fn guarded(held: &HeldEntry, if_version: Option<u64>) -> RegisterWrite {
+pub(super) fn guarded(held: &HeldEntry, if_version: Option<u64>) -> RegisterWrite {
     RegisterWrite { if_held: Some(held.clone()), ..write("value", if_version) }
 }
 

@@ -9,12 +9,13 @@
 //!
 //! This suite does not test:
 //!
-//! * The number of round trips, connections and events (Queue 4, Session 3). Counting needs tools
-//!   specific to the service.
+//! * The number of round trips, connections and events (Queue 4, Session 3 and 10). Counting needs
+//!   tools specific to the service.
 //! * The withdrawal of an enqueue that is really still in flight (Queue 5). This needs a network
 //!   that holds requests back.
 
 mod access;
+mod deletion;
 mod enqueueing;
 mod entry_updates;
 mod fault_injection;
@@ -23,6 +24,7 @@ mod memory_test_service;
 mod model_based;
 mod naming;
 mod queue_client;
+mod register_listing;
 mod registers;
 mod sessions;
 mod test_service;
@@ -107,5 +109,21 @@ table! {
     guarded_writes::conditional_write_requires_the_same_access "Session 6" [if conditional_writes]
     guarded_writes::a_recreated_entry_meets_no_condition_on_the_removed_entry "Session 6, Queue 5, Queue 6" [if conditional_writes]
     guarded_writes::conditional_write_is_refused_if_unsupported "Session 6" [unless conditional_writes]
+    deletion::a_deletion_needs_the_current_version "Session 9"
+    deletion::versions_rise_across_deletions "Session 5"
+    deletion::versions_of_an_earlier_incarnation_are_refused "Session 9"
+    deletion::guarded_writes_to_an_earlier_incarnation_are_refused "Session 6, Session 9" [if conditional_writes]
+    deletion::a_session_can_change_an_incarnation_that_it_never_read "Session 6, Session 9"
+    deletion::waiters_learn_of_a_deletion "Session 9"
+    deletion::a_deletion_during_a_cut_is_not_missed "Session 9"
+    deletion::concurrent_writers_and_deleters_lose_no_update "Session 5, Session 6, Session 9"
+    deletion::unconditional_writes_succeed_between_deletions "Session 5, Session 9"
+    deletion::a_deletion_leaves_no_data "Session 9"
+    deletion::the_format_version_is_never_deleted "Session 9"
+    register_listing::each_kind_is_listed_alone "Session 10"
+    register_listing::a_page_starts_after_any_text "Session 10"
+    register_listing::hostile_names_are_listed_and_deleted_apart "Session 9, Session 10"
+    register_listing::foreign_keys_and_nested_namespaces_are_skipped "Session 10"
+    register_listing::a_listing_has_every_lasting_register_during_changes "Session 10"
     model_based::random_operations_match_the_queue_model "Queue 1, Queue 2, Queue 3, Queue 5, Queue 6, Session 1, Session 4"
 }

@@ -33,12 +33,15 @@ const HOSTILE: [&str; 24] = [
     "locks",
 ];
 
-pub(super) async fn hostile_names_are_kept_apart(fixture: Fixture) {
-    let (session, other) = (fixture.session().await, fixture.session().await);
+pub(super) fn hostile_names() -> impl Iterator<Item = String> {
     let longest = "x".repeat(leasehold_core::MAX_NAME_BYTES);
     let widest = "锁".repeat(leasehold_core::MAX_NAME_BYTES / 3);
-    let mut paths: Vec<_> =
-        HOSTILE.iter().copied().chain([&longest[..], &widest]).map(|name| fixture.path(name)).collect();
+    HOSTILE.into_iter().map(str::to_owned).chain([longest, widest])
+}
+
+pub(super) async fn hostile_names_are_kept_apart(fixture: Fixture) {
+    let (session, other) = (fixture.session().await, fixture.session().await);
+    let mut paths: Vec<_> = hostile_names().map(|name| fixture.path(&name)).collect();
     for path in &paths {
         let client = QueueClient::new(Arc::clone(&session), path);
         assert!(client.enqueue_if_free(new_attempt(), Mode::Exclusive).await.is_some(), "{path} is free");

@@ -80,7 +80,7 @@ pub(super) async fn one_of_many_writers_wins(fixture: Fixture) {
 }
 
 /// Waits until the register's version differs from `seen`, and returns the new version.
-async fn wait_for_new_version(session: &Arc<dyn Session>, register: &KeyPath, seen: u64) -> u64 {
+pub(super) async fn wait_for_new_version(session: &Arc<dyn Session>, register: &KeyPath, seen: u64) -> u64 {
     soon("the register changes", async {
         loop {
             session.register_changed(register, seen).await.expect("the wait succeeds");

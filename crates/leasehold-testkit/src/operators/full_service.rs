@@ -1,15 +1,21 @@
 //! A service that is full for a while.
 
-use leasehold_core::{Error, ErrorKind};
+use leasehold_core::{DeleteOutcome, Error, ErrorKind, Kind};
 
 use super::{BusyLock, PASSWORD, access, assert_new_coordinator_locks, assert_short_error, builder};
 use crate::contract::Access;
-use crate::fixture::{Fixture, Release, SHORT_TIMEOUT, assert_pending, release_when_granted, soon, spawn};
+use crate::fixture::{
+    Fixture, Release, SHORT_TIMEOUT, assert_pending, release_when_granted, soon, spawn, write_raw,
+};
 
 pub(super) async fn full_storage_is_waited_out(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
     let (holder, waiter, expired) = (fixture.node().await, fixture.node().await, fixture.node().await);
     let busy = BusyLock::new("busy", &holder, &waiter).await;
+    let cleaner = fixture.direct_session().await;
+    for kind in Kind::REGISTERS {
+        write_raw(&cleaner, &fixture.path_of(kind, "old"), b"value").await;
+    }
     fixture.service.set_storage_full(true).await;
     // This coordinator needs a new session, which the service may refuse too.
     fixture.expire(&expired).await;
@@ -30,6 +36,13 @@ pub(super) async fn full_storage_is_waited_out(fixture: Fixture) {
         assert_pending("the service is full", waiting).await;
     }
     busy.hand_over().await;
+    // Deleting data is the remedy for a full service.
+    for kind in Kind::REGISTERS {
+        let register = fixture.path_of(kind, "old");
+        assert_eq!(cleaner.registers(kind, "", 2).await.expect("listed"), std::slice::from_ref(&register));
+        let version = cleaner.read(&register).await.expect("read").expect("the register exists").version;
+        assert_eq!(cleaner.delete(&register, version).await.expect("deleted"), DeleteOutcome::Deleted);
+    }
     fixture.service.set_storage_full(false).await;
     for waiting in waiting {
         release_when_granted("the service has space again", waiting).await;
