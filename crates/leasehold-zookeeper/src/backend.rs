@@ -33,7 +33,7 @@ const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(1);
 const OPENING: &str = "opening a session";
 
 /// The version of the stored data. See [`check_format`].
-const FORMAT: u32 = 1;
+const FORMAT: u32 = 2;
 
 /// The ZooKeeper backend.
 ///

@@ -11,14 +11,20 @@
 //! | queue | `/<namespace>/<kind>/<name>` | container |
 //! | entry | `<queue>/<attempt>-<mode>-<sequence>` | ephemeral, sequential |
 //! | entry after a mode change | `<queue>/<attempt>-<mode>-<first zxid>-<sequence>` | ephemeral |
-//! | register | `/<namespace>/<kind>/<name>` | persistent |
+//! | register | `/<namespace>/!<kind>/<name>` | persistent |
+//! | record of `Once` | `/<namespace>/!once/<shard>/<hash>!<name>` | persistent |
+//! | marker of a register or record | `<register>/<random id>` | persistent, empty |
 //! | [format version](leasehold_core::check_format) | `/<namespace>/!format` | persistent, public |
 //! | session | `/<namespace>/!sessions/<id>` | ephemeral, empty |
 //!
-//! Entries and registers store their value as the node's data. The server deletes an empty
-//! container after some time. The ancestors of queues and registers are persistent. Unknown
-//! children of a queue are ignored. Sessions on [an existing client](ZooKeeperBackend::from_client)
-//! have no node below `!sessions`.
+//! Entries and registers store their value as the node's data. A shard is a container, named by the
+//! first two digits of the hash. The server deletes an empty container after some time. All further
+//! ancestors are persistent. Unknown children of a queue are ignored. Sessions on
+//! [an existing client](ZooKeeperBackend::from_client) have no node below `!sessions`.
+//!
+//! A register's version is the zxid of its last write. The marker tells a register from a deleted
+//! register with the same name. So a register counts as two nodes in a quota, and deleting a
+//! register by hand needs `deleteall`. A register with foreign children cannot be deleted.
 //!
 //! # Access control
 //!
@@ -30,8 +36,8 @@
 //! ACL: any client may list and create children. So `team/prod` does not block access to `team`.
 //! Changing such a node or deleting its children stays restricted.
 //!
-//! Other users cannot list, read, release or forge restricted locks. But ZooKeeper's ACLs leave
-//! three gaps:
+//! Other users cannot list, read, release or forge restricted locks, nor list, read, write or
+//! delete restricted registers. But ZooKeeper's ACLs leave three gaps:
 //!
 //! 1. Any client can see whether a node exists, and which session owns the node.
 //! 2. The servers derive a session's password from the session ID alone. So an attacker can take
@@ -133,7 +139,11 @@
 //! * A waiter sets a one-shot watch on its predecessor. A session's waiters share watches on the
 //!   same entry.
 //! * A handoff is the deletion and its event. A listing from the last 50 ms can be reused.
-//! * A register read is a `sync` and a pipelined read.
+//! * A register read is a `sync` and two pipelined reads, for the value and for the marker.
+//! * A register write or deletion is one transaction. With an expected version, a `sync` and a read
+//!   come first, unless the session has recently read or conditionally written this version.
+//! * A page of records lists the shards, and reads only the needed shards. A shard has a 256th of
+//!   the records. Any other kind of register is listed in a single reply, which may exceed 1 MB.
 //! * A session uses one connection and sends a `sync` every tick. If this gives fewer than six
 //!   renewals per TTL, the session sends two or more per tick, enough for at least six per TTL.
 //!   While the client is disconnected, short extra connections renew the session at the same
@@ -161,7 +171,6 @@ mod error;
 pub mod properties;
 mod queue;
 mod register;
-mod register_version;
 mod scheme;
 mod session;
 

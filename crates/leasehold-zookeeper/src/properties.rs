@@ -76,7 +76,6 @@ mod tests {
 
     use super::*;
     use crate::queue::layout::NodeName;
-    use crate::register_version;
 
     fn attempt(id: u128) -> AttemptId {
         format!("{id:032x}").parse().expect("an attempt's text")
@@ -161,15 +160,6 @@ mod tests {
             kept.sort_by_key(|(name, _)| name.attempt.session_nonce().wrapping_mul(shuffle | 1));
             let names: Vec<_> = kept.iter().map(|(name, _)| Layout::Native.format_name(name)).collect();
             prop_assert_eq!(order_of(Children::new(Layout::Native, &names, 900), &kept), expected);
-        }
-
-        #[test]
-        fn versions_of_registers_rise_and_read_back(earlier: u32, later: u32) {
-            let of = |version: u32| register_version::from_data_version(version.cast_signed());
-            prop_assert_eq!(of(earlier).cmp(&of(later)), earlier.cmp(&later));
-            prop_assert!(of(earlier) > 0, "0 means an absent register");
-            let asked = (earlier != u32::MAX).then_some(earlier.cast_signed());
-            prop_assert_eq!(register_version::to_data_version(of(earlier)), asked);
         }
     }
 }

@@ -121,9 +121,10 @@ async fn a_digest_user_has_its_nodes_to_itself() {
         eve.create(&format!("{queue}/forged"), b"", &CreateMode::Ephemeral.with_acls(Acls::anyone_all()))
             .await
             .map(drop),
-        eve.get_data("/team/prod/registers/r").await.map(drop),
-        eve.set_data("/team/prod/registers/r", b"x", None).await.map(drop),
-        eve.delete("/team/prod/registers/r", None).await,
+        eve.get_data("/team/prod/!registers/r").await.map(drop),
+        eve.set_data("/team/prod/!registers/r", b"x", None).await.map(drop),
+        eve.delete("/team/prod/!registers/r", None).await,
+        eve.list_children("/team/prod/!registers").await.map(drop),
         eve.list_children("/team/prod/!sessions").await.map(drop),
         eve.delete("/team/prod", None).await,
     ] {

@@ -2,7 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use leasehold_core::{AttemptIds, BackendErrorKind, LockBackend, Secret, SessionOptions};
+use leasehold_core::{
+    AttemptIds, BackendErrorKind, DeleteOutcome, KeyPath, Kind, LockBackend, Secret, SessionOptions,
+};
 use leasehold_testkit::servers::{ServerOptions, ZooKeeperCluster};
 use leasehold_zookeeper::{ZooKeeperBackend, ZooKeeperConfig};
 use zookeeper_client::{Acls, CreateMode};
@@ -59,8 +61,32 @@ async fn other_users_can_read_but_not_change_the_format_version() {
     let alice = ZooKeeperBackend::new(ZooKeeperConfig::new([&endpoint]).digest("alice", "a")).unwrap();
     alice.open_session(options(&ns)).await.unwrap();
     let (other, path) = (observer(&endpoint).await, format!("/{}/!format", ns.as_str()));
-    assert!(other.get_data(&path).await.unwrap().0.starts_with(b"1 "));
+    assert!(other.get_data(&path).await.unwrap().0.starts_with(b"2 "));
     assert_eq!(other.set_data(&path, b"2", None).await, Err(zookeeper_client::Error::NoAuth));
+}
+
+#[tokio::test]
+async fn a_namespace_of_format_1_is_refused() {
+    let (endpoint, ns) = (server().await.endpoint(), namespace());
+    let (client, path) = (observer(&endpoint).await, format!("/{}/!format", ns.as_str()));
+    client.mkdir(&path, &CreateMode::Persistent.with_acls(Acls::anyone_all())).await.unwrap();
+    client.set_data(&path, b"1 leasehold 0.0.1", None).await.unwrap();
+    let opened = backend(&endpoint).open_session(options(&ns)).await;
+    assert_fails(opened, BackendErrorKind::Unsupported, "has format 1");
+}
+
+#[tokio::test]
+async fn a_shared_user_can_delete_registers() {
+    let (endpoint, ns) = (server().await.endpoint(), namespace());
+    let user = async |name: &str| {
+        let config = ZooKeeperConfig::new([&endpoint]).digest(name, "secret").share_with("ip", "127.0.0.0/8");
+        ZooKeeperBackend::new(config.tick(TICK)).unwrap().open_session(options(&ns)).await.unwrap()
+    };
+    let (alice, bob) = (user("alice").await, user("bob").await);
+    let record = KeyPath::new(&ns, Kind::Once, "r").unwrap();
+    let version = written(alice.write(&record, write("v")).await);
+    let version = written(bob.write(&record, crate::registers::write("w", Some(version))).await);
+    assert_eq!(bob.delete(&record, version).await.unwrap(), DeleteOutcome::Deleted);
 }
 
 #[tokio::test]
@@ -76,6 +102,11 @@ async fn below_a_chroot() {
     enqueue_exclusive(&*queue, x).await;
     assert_eq!(outside.list_children(&format!("/apps/ours/{path}")).await.unwrap().len(), 1);
     withdraw(&*queue, x).await;
+    let record = KeyPath::new(&ns, Kind::Once, "r").unwrap();
+    let version = written(session.write(&record, write("v")).await);
+    assert_eq!(outside.get_data(&format!("/apps/ours{}", node_of(&record))).await.unwrap().0, b"v");
+    assert_eq!(session.registers(Kind::Once, "", 8).await.unwrap(), std::slice::from_ref(&record));
+    assert_eq!(session.delete(&record, version).await.unwrap(), DeleteOutcome::Deleted);
     session.close().await;
 }
 

@@ -12,7 +12,7 @@ const ROUNDS: u64 = 200;
 const OTHERS: u64 = ROUNDS;
 
 /// Returns the number of packets that the server has received.
-async fn received(server: &ZooKeeperServer) -> u64 {
+pub(crate) async fn received(server: &ZooKeeperServer) -> u64 {
     let told = server.four_letter("srvr").await;
     let received = told.lines().find_map(|line| line.strip_prefix("Received:"));
     received.and_then(|number| number.trim().parse().ok()).expect("srvr counts packets")

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use leasehold_core::{
     AttemptIds, BackendErrorKind, EnqueueOutcome, EnqueueStatus, LockBackend, Mode, SessionOptions,
-    VersionedValue, WatchTarget, WithdrawOutcome,
+    WatchTarget, WithdrawOutcome,
 };
 use leasehold_testkit::conformance::record_behaviours;
 use leasehold_testkit::polls::{poll_counts, poll_times};
@@ -129,16 +129,18 @@ async fn register_write_with_lost_reply_is_not_repeated() {
     let proxy = Proxy::start(&server.endpoint()).await;
     let a = open(&proxy.endpoint(), &ns).await;
     let register = lock(&ns, "r");
-    a.write(&register, write("1")).await.unwrap();
+    let first = written(a.write(&register, write("1")).await);
     let b = open(&server.endpoint(), &ns).await;
     proxy.drop_replies();
     let (outcome, _) = futures::join!(a.write(&register, write("2")), async {
-        soon(b.register_changed(&register, 1)).await.unwrap();
+        soon(b.register_changed(&register, first)).await.unwrap();
         wait_for_lost_reply(&proxy, 0).await;
         proxy.heal();
     });
     assert_eq!(kind(outcome), BackendErrorKind::Indeterminate);
-    assert_eq!(a.read(&register).await.unwrap(), Some(VersionedValue { value: "2".into(), version: 2 }));
+    assert_eq!(a.read(&register).await.unwrap().unwrap().value, "2");
+    let stat = observer(&server.endpoint()).await.check_stat(&node_of(&register)).await.unwrap();
+    assert_eq!(stat.unwrap().version, 1, "a single write followed the creation");
 }
 
 /// A withdrawal cleans up after an enqueue that was dropped at any point.

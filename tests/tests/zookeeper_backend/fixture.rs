@@ -63,6 +63,15 @@ pub(crate) fn lock(namespace: &Namespace, name: &str) -> KeyPath {
     KeyPath::new(namespace, Kind::Lock, name).unwrap()
 }
 
+/// Returns the node of a register, as the crate's documentation describes it.
+pub(crate) fn node_of(register: &KeyPath) -> String {
+    let (directory, name) = register.as_str().rsplit_once('/').unwrap();
+    match directory.rsplit_once('/').unwrap() {
+        (namespace, "once") => format!("/{namespace}/!once/{}/{name}", &name[..2]),
+        (namespace, kind) => format!("/{namespace}/!{kind}/{name}"),
+    }
+}
+
 /// Returns the path of a mutex in each layout.
 pub(crate) fn lock_in_each_layout(namespace: &Namespace, name: &str) -> [KeyPath; 3] {
     let verbatim = |profile| {

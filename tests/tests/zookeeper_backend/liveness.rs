@@ -176,7 +176,7 @@ async fn a_restart_while_waiting() {
     assert!(stays_pending(&mut entry_changed).await);
     server.restart().await;
     let outcome = soon(retry_transient(async || a.write(&register, write("x")).await)).await;
-    assert_eq!(outcome, leasehold_core::RegisterWriteOutcome::Written { version: 1 });
+    written(Ok(outcome));
     soon(register_changed).await.unwrap();
     assert!(stays_pending(&mut entry_changed).await);
     withdraw(&*qa, x).await;

@@ -11,6 +11,7 @@ mod fixture;
 mod liveness;
 mod names;
 mod operators;
+mod register_costs;
 mod registers;
 mod saturation;
 mod shared_client;

@@ -4,14 +4,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use leasehold_core::{
-    AttemptIds, BackendErrorKind, HeldEntry, KeyPath, Kind, Mode, RegisterWrite, RegisterWriteOutcome,
-    UpdateEntry, VersionedValue,
+    AttemptIds, BackendErrorKind, DeleteOutcome, HeldEntry, KeyPath, Kind, Mode, RegisterWrite,
+    RegisterWriteOutcome, UpdateEntry, VersionedValue,
 };
-use leasehold_testkit::servers::{ServerOptions, ZooKeeperCluster};
+use leasehold_testkit::servers::{ServerOptions, ZooKeeperCluster, ZooKeeperServer};
+use zookeeper_client::{Acls, CreateMode};
 
 use crate::fixture::*;
 
-fn write(value: &'static str, if_version: Option<u64>) -> RegisterWrite {
+pub(crate) fn write(value: &'static str, if_version: Option<u64>) -> RegisterWrite {
     RegisterWrite { value: Bytes::from_static(value.as_bytes()), if_version, if_held: None }
 }
 
@@ -56,19 +57,20 @@ async fn only_while_held() {
     enqueue_exclusive(&*qa, x).await;
     entry.order = qa.entry(x).await.unwrap().unwrap().order;
     let held = |value, if_version| under(&entry, value, if_version);
-    assert_eq!(written(a.write(&register, held("1", None)).await), 1);
+    let first = written(a.write(&register, held("1", None)).await);
     assert_eq!(a.write(&register, held("2", Some(0))).await.unwrap(), RegisterWriteOutcome::VersionDiffers);
-    assert_eq!(written(b.write(&register, held("2", Some(1))).await), 2);
+    written(b.write(&register, held("2", Some(first))).await);
     // A mode change replaces the holder's node.
     let change = UpdateEntry { attempt: x, mode: Mode::Shared, value: Bytes::new(), if_version: None };
     qa.update_entry(change).await.unwrap();
     entry.mode = Mode::Shared;
     let held = |value, if_version| under(&entry, value, if_version);
-    assert_eq!(written(a.write(&register, held("3", None)).await), 3);
-    assert_eq!(written(b.write(&register, held("4", None)).await), 4);
+    written(a.write(&register, held("3", None)).await);
+    let last = written(b.write(&register, held("4", None)).await);
+    a.read(&register).await.unwrap();
     // `b` withdraws the entry, so only the server can reject `a`'s write.
     withdraw(&*qb, x).await;
-    assert_eq!(a.write(&register, held("5", Some(4))).await.unwrap(), RegisterWriteOutcome::NotHeld);
+    assert_eq!(a.write(&register, held("5", Some(last))).await.unwrap(), RegisterWriteOutcome::NotHeld);
     assert_eq!(a.write(&register, held("5", Some(u64::MAX))).await.unwrap(), RegisterWriteOutcome::NotHeld);
     assert_eq!(a.read(&register).await.unwrap().unwrap().value, "4");
 }
@@ -80,17 +82,22 @@ async fn register_changes_are_reported() {
     let register = KeyPath::new(&ns, Kind::Barrier, "r").unwrap();
     let mut created = Box::pin(b.register_changed(&register, 0));
     assert!(stays_pending(&mut created).await);
-    a.write(&register, write("x", None)).await.unwrap();
+    let first = written(a.write(&register, write("x", None)).await);
     soon(created).await.unwrap();
     soon(b.register_changed(&register, 0)).await.unwrap();
-    let mut changed = Box::pin(b.register_changed(&register, 1));
+    let mut changed = Box::pin(b.register_changed(&register, first));
     assert!(stays_pending(&mut changed).await);
-    a.write(&register, write("x", None)).await.unwrap();
+    let second = written(a.write(&register, write("x", None)).await);
     soon(changed).await.unwrap();
-    let deleted = b.register_changed(&register, 2);
-    observer(&server.endpoint()).await.delete(&format!("/{register}"), None).await.unwrap();
+    let mut deleted = Box::pin(b.register_changed(&register, second));
+    assert!(stays_pending(&mut deleted).await);
+    // Delete the register like `deleteall`.
+    let (client, node) = (observer(&server.endpoint()).await, node_of(&register));
+    let [marker] = &client.list_children(&node).await.unwrap()[..] else { panic!("a single marker") };
+    client.delete(&format!("{node}/{marker}"), None).await.unwrap();
+    client.delete(&node, None).await.unwrap();
     soon(deleted).await.unwrap();
-    soon(b.register_changed(&register, 2)).await.unwrap();
+    soon(b.register_changed(&register, second)).await.unwrap();
 }
 
 /// A server is paused during a write, and receives a read before it has caught up.
@@ -118,4 +125,81 @@ async fn read_from_a_lagging_server_sees_confirmed_writes() {
         assert_eq!(seen.value, [round][..]);
         assert_eq!(written, RegisterWriteOutcome::Written { version: seen.version });
     }
+    // The reader has no stamp of these versions, and must not trust its server either.
+    let record = KeyPath::new(&ns, Kind::Once, "r").unwrap();
+    for _ in 0..10 {
+        lagging.pause();
+        let version = written(writer.write(&record, write("v", None)).await);
+        let resume = async {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+            lagging.resume();
+        };
+        let (deleted, ()) = tokio::join!(reader.delete(&record, version), resume);
+        assert_eq!(deleted.unwrap(), DeleteOutcome::Deleted);
+    }
+}
+
+#[tokio::test]
+async fn nodes_made_by_hand_can_be_written_and_deleted() {
+    let (server, ns) = (server().await, namespace());
+    let (session, client) = (open(&server.endpoint(), &ns).await, observer(&server.endpoint()).await);
+    let options = CreateMode::Persistent.with_acls(Acls::anyone_all());
+    let register = KeyPath::new(&ns, Kind::Once, "r").unwrap();
+    let node = node_of(&register);
+    client.mkdir(&node, &options).await.unwrap();
+    let by_hand = session.read(&register).await.unwrap().unwrap().version;
+    // The next node has the same data version.
+    let other = open(&server.endpoint(), &ns).await;
+    assert_eq!(other.delete(&register, by_hand).await.unwrap(), DeleteOutcome::Deleted);
+    let version = written(other.write(&register, write("v", Some(0))).await);
+    let stale = session.write(&register, write("stale", Some(by_hand))).await;
+    assert_eq!(stale.unwrap(), RegisterWriteOutcome::VersionDiffers);
+
+    client.set_data(&node, b"edited", None).await.unwrap();
+    assert_eq!(other.delete(&register, version).await.unwrap(), DeleteOutcome::VersionDiffers);
+    let edited = session.read(&register).await.unwrap().unwrap();
+    assert_eq!(edited.value, "edited");
+    client.mkdir(&format!("{node}/foreign"), &options).await.unwrap();
+    let version = written(session.write(&register, write("v", Some(edited.version))).await);
+    assert_fails(session.delete(&register, version).await, BackendErrorKind::Corrupt, "foreign children");
+    client.delete(&format!("{node}/foreign"), None).await.unwrap();
+    assert_eq!(session.delete(&register, version).await.unwrap(), DeleteOutcome::Deleted);
+}
+
+#[tokio::test]
+async fn foreign_nodes_are_not_listed() {
+    let (server, ns) = (server().await, namespace());
+    let (session, client) = (open(&server.endpoint(), &ns).await, observer(&server.endpoint()).await);
+    let options = CreateMode::Persistent.with_acls(Acls::anyone_all());
+    for kind in [Kind::Register, Kind::Once] {
+        let register = KeyPath::new(&ns, kind, "r").unwrap();
+        written(session.write(&register, write("v", None)).await);
+        let misplaced = KeyPath::new(&ns, Kind::Once, "misplaced").unwrap();
+        let misplaced = misplaced.last_segment();
+        let shard = if misplaced.starts_with("00") { "01" } else { "00" };
+        let (in_shard, outside) = (format!("{shard}/{misplaced}"), format!("x y/{misplaced}"));
+        let in_shard = (kind == Kind::Once).then_some(in_shard.as_str());
+        for node in ["a b", "%zz", "锁", misplaced, &outside].into_iter().chain(in_shard) {
+            client.mkdir(&format!("/{}/!{}/{node}", ns.as_str(), kind.segment()), &options).await.unwrap();
+        }
+        assert_eq!(session.registers(kind, "", 100).await.unwrap(), [register]);
+    }
+}
+
+/// After a restore, another write gets the marker and the data version of a forgotten write.
+#[tokio::test]
+async fn a_version_from_before_a_restore_is_refused() {
+    let (server, ns) = (ZooKeeperServer::start(ServerOptions::default()).await, namespace());
+    let session = open(&server.endpoint(), &ns).await;
+    let register = KeyPath::new(&ns, Kind::Register, "r").unwrap();
+    let saved = written(session.write(&register, write("saved", Some(0))).await);
+    server.back_up().await;
+    let forgotten = written(session.write(&register, write("forgotten", Some(saved))).await);
+    server.restore().await;
+    server.restart().await;
+    // The new session raises the zxid, so the server accepts the first session again.
+    let other = open(&server.endpoint(), &ns).await;
+    assert!(written(other.write(&register, write("new", Some(saved))).await) > forgotten);
+    let late = soon(retry_transient(async || session.write(&register, write("late", Some(forgotten))).await));
+    assert_eq!(late.await, RegisterWriteOutcome::VersionDiffers);
 }

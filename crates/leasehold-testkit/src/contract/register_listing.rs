@@ -28,7 +28,7 @@ async fn list(session: &Arc<dyn Session>, kind: Kind, count: usize) -> Vec<KeyPa
     }
 }
 
-/// Creates registers whose values are their names, and returns the sorted paths.
+/// Creates registers with their names as values, and returns the sorted paths.
 async fn create(
     fixture: &Fixture,
     session: &Arc<dyn Session>,

@@ -297,18 +297,11 @@ impl Request<'_> {
         self.create_directory(&directory.path, directory.layout.directory_mode(), above).await
     }
 
-    /// Creates the missing ancestors of a node.
-    pub(crate) async fn create_parents(&self, path: &str) -> Result<(), BackendError> {
+    /// Creates the missing ancestors of a node. The direct parent gets `mode`.
+    pub(crate) async fn create_parents(&self, path: &str, mode: CreateMode) -> Result<(), BackendError> {
         match path.rfind('/') {
             None | Some(0) => Ok(()),
-            Some(end) => {
-                self.create_directory(
-                    &path[..end],
-                    CreateMode::Persistent,
-                    self.connection.acl.for_namespace(),
-                )
-                .await
-            }
+            Some(end) => self.create_directory(&path[..end], mode, self.connection.acl.for_namespace()).await,
         }
     }
 

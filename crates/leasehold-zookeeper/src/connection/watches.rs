@@ -31,7 +31,6 @@ use zookeeper_client::{Client, Error, EventType, OneshotWatcher, Stat, StateWatc
 
 use crate::queue::layout::Layout;
 use crate::queue::listing::{Children, as_unsigned};
-use crate::register_version;
 
 /// The maximum total length of a session's watched paths.
 const MAX_PATH_BYTES: usize = 96 * 1024;
@@ -60,10 +59,9 @@ pub(crate) enum WatchKind {
 pub(crate) enum InitialState {
     /// There is no such node.
     Absent,
-    /// The zxid of the node's last change, and its data version.
+    /// The zxid of the node's last change.
     Node {
         changed: u64,
-        version: u64,
     },
     Children(Arc<Children>),
 }
@@ -194,10 +192,7 @@ async fn register_watch(
         let fired = watcher.map(|watcher| wait_event(watcher, states).boxed().shared());
         Ok(RegisteredWatch { initial, is_watched, fired })
     };
-    let node = |stat: &Stat| InitialState::Node {
-        changed: as_unsigned(stat.mzxid),
-        version: register_version::from_data_version(stat.version),
-    };
+    let node = |stat: &Stat| InitialState::Node { changed: as_unsigned(stat.mzxid) };
     let children = |layout, children: &[String], stat: &Stat| {
         InitialState::Children(Arc::new(Children::new(layout, children, stat.pzxid)))
     };

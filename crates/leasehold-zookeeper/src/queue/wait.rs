@@ -32,7 +32,7 @@ pub(crate) async fn entry_changed(
         let kind = if version.is_some() { WatchKind::KnownEntry } else { WatchKind::Data };
         let watch = watch_retry::register_watch(connection, kind, &reader.path_of(&name)).await?;
         match watch.initial {
-            InitialState::Node { changed, .. } if version.is_none_or(|version| version == changed) => {}
+            InitialState::Node { changed } if version.is_none_or(|version| version == changed) => {}
             _ => return invalidate_cache(reader),
         }
         match watch_retry::wait_fired(connection, watch).await? {

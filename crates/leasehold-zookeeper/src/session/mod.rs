@@ -22,7 +22,7 @@ use crate::connection::{Connection, Request};
 use crate::queue::ZooKeeperQueue;
 use crate::queue::layout::{Directory, parse_node};
 use crate::queue::listing::Children;
-use crate::register;
+use crate::register::{self, Registers};
 
 /// The maximum number of concurrent requests for a single listing.
 pub(crate) const MAX_IN_FLIGHT: usize = 64;
@@ -32,6 +32,7 @@ pub(crate) struct ZooKeeperSession {
     namespace: Namespace,
     ttl: Duration,
     queues: PathCache<ZooKeeperQueue>,
+    registers: Registers,
     /// `false` once the server has refused the listing. ZooKeeper 3.5 then also disconnects.
     lists_ephemerals: AtomicBool,
 }
@@ -39,6 +40,7 @@ pub(crate) struct ZooKeeperSession {
 impl ZooKeeperSession {
     pub(crate) fn new(connection: Arc<Connection>, namespace: Namespace, ttl: Duration) -> Self {
         Self {
+            registers: Registers::new(connection.clone()),
             connection,
             namespace,
             ttl,
@@ -107,7 +109,7 @@ impl Session for ZooKeeperSession {
     }
 
     async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
-        register::read(&self.connection, register).await
+        self.registers.read(register).await
     }
 
     async fn write(
@@ -115,24 +117,19 @@ impl Session for ZooKeeperSession {
         register: &KeyPath,
         write: RegisterWrite,
     ) -> Result<RegisterWriteOutcome, BackendError> {
-        register::write(&self.connection, register, write).await
+        self.registers.write(register, write).await
     }
 
-    async fn delete(&self, _register: &KeyPath, _version: u64) -> Result<DeleteOutcome, BackendError> {
-        Ok(DeleteOutcome::VersionDiffers)
+    async fn delete(&self, register: &KeyPath, version: u64) -> Result<DeleteOutcome, BackendError> {
+        self.registers.delete(register, version).await
     }
 
-    async fn registers(
-        &self,
-        _kind: Kind,
-        _after: &str,
-        _count: usize,
-    ) -> Result<Vec<KeyPath>, BackendError> {
-        Ok(Vec::new())
+    async fn registers(&self, kind: Kind, after: &str, count: usize) -> Result<Vec<KeyPath>, BackendError> {
+        register::list(&self.connection, &self.namespace, kind, after, count).await
     }
 
     async fn register_changed(&self, register: &KeyPath, seen: u64) -> Result<(), BackendError> {
-        register::changed(&self.connection, register, seen).await
+        self.registers.changed(register, seen).await
     }
 
     /// Does nothing. A watch ends with its last waiter, and each new watch reads the register.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use leasehold_core::{KeyPath, LockBackend, Namespace};
+use leasehold_core::{KeyPath, Kind, LockBackend, Namespace};
 
 use super::framings::ZooKeeperFraming;
 use super::server_pool::{PooledServer, ServerPool};
@@ -71,6 +71,23 @@ impl ZooKeeperTestService {
     }
 }
 
+/// Returns the key paths of the registers in the node `!<name>` of a namespace. Omits shards, which
+/// the server deletes, and markers, which cannot outlive their registers.
+async fn registers(client: &mut RawClient, namespace: &str, name: &str) -> Vec<String> {
+    let directory = format!("/{namespace}/!{name}");
+    if !Kind::REGISTERS.iter().chain(&Kind::QUEUES).any(|kind| kind.segment() == name) {
+        return vec![directory[1..].to_owned()];
+    }
+    let mut names = client.children(&directory).await.expect("the node is listed");
+    if name == Kind::Once.segment() {
+        for shard in std::mem::take(&mut names) {
+            names
+                .extend(client.children(&format!("{directory}/{shard}")).await.expect("the shard is listed"));
+        }
+    }
+    names.iter().map(|register| format!("{namespace}/{name}/{register}")).collect()
+}
+
 #[async_trait]
 impl TestService for ZooKeeperTestService {
     fn name(&self) -> &'static str {
@@ -131,23 +148,23 @@ impl TestService for ZooKeeperTestService {
 
     async fn list_keys(&self, prefix: &str) -> Vec<String> {
         let mut client = self.raw_client().await;
-        let top = prefix.rsplit_once('/').map_or("", |(top, _)| top);
-        let mut unread = vec![top.to_owned()];
+        let mut unread = vec![String::new()];
         let mut keys = Vec::new();
         while let Some(node) = unread.pop() {
             for child in client.children(&format!("/{node}")).await.expect("the node is listed") {
-                if child == "!sessions" {
-                    continue;
-                }
-                let key = if node.is_empty() { child } else { format!("{node}/{child}") };
-                if key.starts_with(prefix) {
-                    keys.push(key.clone());
-                }
-                if key.starts_with(prefix) || prefix.starts_with(&key) {
-                    unread.push(key);
+                let path = if node.is_empty() { child.clone() } else { format!("{node}/{child}") };
+                match child.strip_prefix('!') {
+                    Some("sessions") => {}
+                    Some(kind) => keys.extend(registers(&mut client, &node, kind).await),
+                    None if path.starts_with(prefix) || prefix.starts_with(&path) => {
+                        keys.push(path.clone());
+                        unread.push(path);
+                    }
+                    None => {}
                 }
             }
         }
+        keys.retain(|key| key.starts_with(prefix));
         keys
     }
 

@@ -1,0 +1,58 @@
+//! The paths of registers.
+//!
+//! The directory of a kind starts with `!`, which no namespace contains. Otherwise the node of a
+//! nested namespace could not be told from a register.
+//!
+//! ZooKeeper lists only whole directories. So the records of [`Kind::Once`] are split into 256
+//! *shards* by the first digits of their hash.
+
+use leasehold_core::{AttemptId, KeyPath, Kind};
+use zookeeper_client::CreateMode;
+
+/// The length of a shard's name, in hexadecimal digits.
+pub(super) const SHARD_DIGITS: usize = 2;
+
+/// The kind with shards.
+pub(super) const SHARDED: Kind = Kind::Once;
+
+/// Returns the directory for the registers of a kind.
+pub(super) fn kind_directory(namespace: &str, kind_segment: &str) -> String {
+    format!("/{namespace}/!{kind_segment}")
+}
+
+/// Returns the names of all shards, in order.
+pub(super) fn shards() -> impl Iterator<Item = String> {
+    (0..=u8::MAX).map(|shard| format!("{shard:02x}"))
+}
+
+/// The location of a register.
+pub(super) struct RegisterNode {
+    pub(super) path: String,
+    /// The mode of the parent. The server deletes an empty shard.
+    pub(super) parent_mode: CreateMode,
+}
+
+impl RegisterNode {
+    pub(super) fn of(register: &KeyPath) -> Self {
+        let in_directory = |path| Self { path, parent_mode: CreateMode::Persistent };
+        let mut parts = register.as_str().rsplitn(3, '/');
+        match (parts.next(), parts.next(), parts.next()) {
+            (Some(name), Some(kind), Some(namespace)) if !name.starts_with('!') => {
+                let directory = kind_directory(namespace, kind);
+                match name.get(..SHARD_DIGITS).filter(|_| kind == SHARDED.segment()) {
+                    Some(shard) => Self {
+                        path: format!("{directory}/{shard}/{name}"),
+                        parent_mode: CreateMode::Container,
+                    },
+                    None => in_directory(format!("{directory}/{name}")),
+                }
+            }
+            // A register of the namespace itself, such as the format version.
+            _ => in_directory(format!("/{register}")),
+        }
+    }
+
+    pub(super) fn marker_path(&self, marker: AttemptId) -> String {
+        format!("{}/{marker}", self.path)
+    }
+}

@@ -1,0 +1,91 @@
+//! The listing of registers.
+//!
+//! # Implementation
+//!
+//! 1. All requests follow a `sync`, so no listing shows a register that was seen deleted.
+//! 2. The shards are listed in order, and each in full. A shard exists as long as its records, so
+//!    the list of shards covers every record that exists during the whole call.
+//! 3. The first shard is listed together with the list of shards. The records are spread evenly, so
+//!    the sizes of the listed shards predict how many more shards the page needs.
+
+use futures::future::try_join_all;
+use leasehold_core::{BackendError, KeyPath, Kind, Namespace};
+use zookeeper_client::Error;
+
+use super::layout::{SHARD_DIGITS, SHARDED, kind_directory, shards};
+use crate::connection::{Connection, Request};
+
+/// Returns the next registers after the segment `after`: at least `count`, if there are so many.
+pub(crate) async fn list(
+    connection: &Connection,
+    namespace: &Namespace,
+    kind: Kind,
+    after: &str,
+    count: usize,
+) -> Result<Vec<KeyPath>, BackendError> {
+    let request = connection.request("listing the registers")?;
+    let directory = kind_directory(namespace.as_str(), kind.segment());
+    let listing = Listing { request: &request, directory, namespace, kind, after };
+    let mut found = request.run(listing.run(count)).await?;
+    found.sort_unstable();
+    Ok(found)
+}
+
+struct Listing<'a> {
+    request: &'a Request<'a>,
+    directory: String,
+    namespace: &'a Namespace,
+    kind: Kind,
+    after: &'a str,
+}
+
+impl Listing<'_> {
+    async fn run(&self, count: usize) -> Result<Vec<KeyPath>, BackendError> {
+        let synced = self.request.read(self.request.client().sync(&self.directory));
+        let top = self.children(self.directory.clone());
+        if self.kind != SHARDED {
+            let (_, names) = futures::try_join!(synced, top)?;
+            return Ok(self.registers(&names).collect());
+        }
+        let start = &self.after.as_bytes()[..self.after.len().min(SHARD_DIGITS)];
+        let mut candidates = shards().skip_while(|shard| shard.as_bytes() < start);
+        let Some(first) = candidates.next() else { return Ok(Vec::new()) };
+        let (_, mut existing, names) = futures::try_join!(synced, top, self.shard(&first))?;
+        existing.sort_unstable();
+        let mut unread = candidates.filter(|shard| existing.binary_search(shard).is_ok());
+        let mut found: Vec<_> = self.registers(&names).collect();
+        let (mut listed_shards, mut listed_names) = (1_usize, names.len());
+        while found.len() < count {
+            let needed = (count - found.len()).saturating_mul(listed_shards).div_ceil(listed_names.max(1));
+            let batch: Vec<_> = unread.by_ref().take(needed).collect();
+            if batch.is_empty() {
+                break;
+            }
+            for names in try_join_all(batch.iter().map(|shard| self.shard(shard))).await? {
+                found.extend(self.registers(&names));
+                listed_names += names.len();
+            }
+            listed_shards += batch.len();
+        }
+        Ok(found)
+    }
+
+    /// Lists a shard, without the nodes that belong elsewhere.
+    async fn shard(&self, shard: &str) -> Result<Vec<String>, BackendError> {
+        let mut names = self.children(format!("{}/{shard}", self.directory)).await?;
+        names.retain(|name| name.starts_with(shard));
+        Ok(names)
+    }
+
+    async fn children(&self, directory: String) -> Result<Vec<String>, BackendError> {
+        match self.request.client().list_children(&directory).await {
+            Err(Error::NoNode) => Ok(Vec::new()),
+            names => names.map_err(|error| self.request.read_error(error)),
+        }
+    }
+
+    fn registers(&self, names: &[String]) -> impl Iterator<Item = KeyPath> {
+        let later = names.iter().filter(|name| name.as_str() > self.after);
+        later.filter_map(|name| KeyPath::from_listing(self.namespace, self.kind, name))
+    }
+}

@@ -1,0 +1,180 @@
+//! Registers, stored as persistent nodes.
+//!
+//! # Implementation
+//!
+//! 1. **Reads.** A server serves reads from its local state, which may be stale. So each read is
+//!    pipelined behind a `sync`, and sees at least the synced state. A limit of ZooKeeper remains:
+//!    a deposed leader also replies to `sync` until it notices the new leader.
+//! 2. **Versions.** A register's version is the zxid of its last write. Zxids rise across the whole
+//!    ensemble, so versions also rise across deletions.
+//! 3. **Conditions.** A transaction cannot compare a zxid. It can compare the data version, which
+//!    starts again with each new node. So a register is created together with a *marker*: a child
+//!    with a random name. A deletion removes both in a single transaction.
+//! 4. The marker and the data version together identify a write, like the zxid. A single listing of
+//!    the node returns all three as a [`Stamp`]. A conditional write or deletion takes the stamp
+//!    with the expected zxid, and requires its marker and its data version in the transaction.
+//! 5. **Cache.** Reads and writes keep their stamps in a [`StampCache`]. An outdated stamp only
+//!    fails its transaction. Without a stamp of the expected zxid, the server is asked, as in 1.
+//! 6. A node without a marker was made by hand. Only its data version is required.
+
+mod layout;
+mod listing;
+mod stamp;
+mod writer;
+
+use std::sync::Arc;
+
+use leasehold_core::{
+    BackendError, BackendErrorKind, DeleteOutcome, KeyPath, RegisterWrite, RegisterWriteOutcome,
+    VersionedValue, check_deletable,
+};
+use zookeeper_client::Error;
+
+use crate::backend::MAX_VALUE_BYTES;
+use crate::connection::watches::{InitialState, NodeEvent, WatchKind};
+use crate::connection::{Connection, Request, watch_retry};
+use crate::queue::enqueue::commit;
+use crate::queue::listing::as_unsigned;
+use layout::RegisterNode;
+pub(crate) use listing::list;
+use stamp::{Stamp, StampCache};
+use writer::RegisterWriter;
+
+/// A session's access to registers.
+pub(crate) struct Registers {
+    connection: Arc<Connection>,
+    stamps: StampCache,
+}
+
+impl Registers {
+    pub(crate) fn new(connection: Arc<Connection>) -> Self {
+        Self { stamps: StampCache::new(connection.states()), connection }
+    }
+
+    pub(crate) async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
+        let request = self.connection.request("reading a register")?;
+        let (client, path) = (request.client(), RegisterNode::of(register).path);
+        request
+            .run(async {
+                let (stamp, data) = (self.load_stamp(&request, &path), client.get_data(&path));
+                stamp.await?;
+                match data.await {
+                    Ok((value, stat)) => {
+                        Ok(Some(VersionedValue { value: value.into(), version: as_unsigned(stat.mzxid) }))
+                    }
+                    Err(Error::NoNode) => Ok(None),
+                    Err(error) => Err(request.read_error(error)),
+                }
+            })
+            .await
+    }
+
+    pub(crate) async fn write(
+        &self,
+        register: &KeyPath,
+        write: RegisterWrite,
+    ) -> Result<RegisterWriteOutcome, BackendError> {
+        const WHAT: &str = "writing a register";
+        BackendError::check_size(WHAT, &write.value, MAX_VALUE_BYTES)?;
+        let request = self.connection.persistent_request(WHAT)?;
+        let node = RegisterNode::of(register);
+        let writer = RegisterWriter { registers: self, request: &request, node, write: &write };
+        request.run(writer.run()).await
+    }
+
+    pub(crate) async fn delete(
+        &self,
+        register: &KeyPath,
+        version: u64,
+    ) -> Result<DeleteOutcome, BackendError> {
+        check_deletable(register)?;
+        let request = self.connection.persistent_request("deleting a register")?;
+        let node = RegisterNode::of(register);
+        request
+            .run(async {
+                let Some(stamp) = self.stamp_of(&request, &node.path, version).await? else {
+                    return Ok(DeleteOutcome::VersionDiffers);
+                };
+                let committed = commit(request.client(), |writer| {
+                    if let Some(marker) = stamp.marker {
+                        writer.add_delete(&node.marker_path(marker), None)?;
+                    }
+                    writer.add_delete(&node.path, Some(stamp.data_version))
+                });
+                match request.write(async { committed.await.map_err(|(_, error)| error) }).await {
+                    Ok(_) => Ok(DeleteOutcome::Deleted),
+                    Err(Error::NoNode | Error::BadVersion) => Ok(DeleteOutcome::VersionDiffers),
+                    Err(Error::NotEmpty) => {
+                        let message = format!("{} has foreign children; delete them first", node.path);
+                        Err(BackendError::new(BackendErrorKind::Corrupt, message))
+                    }
+                    Err(error) => Err(request.write_error(error)),
+                }
+            })
+            .await
+    }
+
+    pub(crate) async fn changed(&self, register: &KeyPath, seen: u64) -> Result<(), BackendError> {
+        let (connection, path) = (&self.connection, RegisterNode::of(register).path);
+        loop {
+            let mut watch = watch_retry::register_watch(connection, WatchKind::Data, &path).await?;
+            if matches!(watch.initial, InitialState::Absent) && seen == 0 {
+                watch = watch_retry::register_watch(connection, WatchKind::Creation, &path).await?;
+            }
+            let now = match watch.initial {
+                InitialState::Node { changed } => changed,
+                InitialState::Absent | InitialState::Children(_) => 0,
+            };
+            if now != seen {
+                return Ok(());
+            }
+            if matches!(
+                watch_retry::wait_fired(connection, watch).await?,
+                NodeEvent::Deleted | NodeEvent::DeletedAfterReconnect
+            ) && seen != 0
+            {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Returns the stamp for a condition on `version`, or `None` if the version differs.
+    async fn stamp_of(
+        &self,
+        request: &Request<'_>,
+        path: &str,
+        version: u64,
+    ) -> Result<Option<Stamp>, BackendError> {
+        let is_expected = |stamp: &Stamp| stamp.version == version;
+        let stamp = match self.stamps.take(path).filter(is_expected) {
+            None => self.load_stamp(request, path).await?.filter(is_expected),
+            cached => cached,
+        };
+        // The data version is −1 after 2³² − 1 writes, and the server reads −1 as "any version".
+        if stamp.is_some_and(|stamp| stamp.data_version == -1) {
+            let message = format!("the data version of {path} has run out; write once without a condition");
+            return Err(BackendError::new(BackendErrorKind::Unsupported, message));
+        }
+        Ok(stamp)
+    }
+
+    /// Reads and caches the current stamp. Passes the requests to the client when called, so a
+    /// later request is also behind the `sync`.
+    fn load_stamp<'a>(
+        &'a self,
+        request: &'a Request<'_>,
+        path: &'a str,
+    ) -> impl Future<Output = Result<Option<Stamp>, BackendError>> + Send + 'a {
+        let (synced, listed) = (request.client().sync(path), request.client().get_children(path));
+        async move {
+            request.read(synced).await?;
+            let (children, stat) = match listed.await {
+                Err(Error::NoNode) => return Ok(None),
+                listed => listed.map_err(|error| request.read_error(error))?,
+            };
+            let stamp = Stamp::of_listing(&children, &stat);
+            self.stamps.insert(path, stamp);
+            Ok(Some(stamp))
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! The conditions that stand for a register's version in a transaction.
+
+use std::collections::HashMap;
+
+use futures::FutureExt;
+use leasehold_core::AttemptId;
+use leasehold_core::sync::Mutex;
+use zookeeper_client::{Stat, StateWatcher};
+
+use crate::queue::listing::as_unsigned;
+
+/// The number of stamps at which a session's cache is emptied.
+const MAX_STAMPS: usize = 1024;
+
+/// The identity of a write to a register.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Stamp {
+    /// The zxid of the write.
+    pub(super) version: u64,
+    /// The name of the child that was created with the node.
+    pub(super) marker: Option<AttemptId>,
+    pub(super) data_version: i32,
+}
+
+impl Stamp {
+    pub(super) fn new(marker: Option<AttemptId>, stat: &Stat) -> Self {
+        Self { version: as_unsigned(stat.mzxid), marker, data_version: stat.version }
+    }
+
+    pub(super) fn of_listing(children: &[String], stat: &Stat) -> Self {
+        Self::new(children.iter().find_map(|child| child.parse().ok()), stat)
+    }
+}
+
+/// The last known stamps of recently used registers, by path.
+pub(super) struct StampCache(Mutex<(HashMap<String, Stamp>, StateWatcher)>);
+
+impl StampCache {
+    pub(super) fn new(states: StateWatcher) -> Self {
+        Self(Mutex::new((HashMap::new(), states)))
+    }
+
+    /// Removes a stamp, because every outcome of its transaction makes the stamp useless.
+    pub(super) fn take(&self, path: &str) -> Option<Stamp> {
+        self.with_stamps(|stamps| stamps.remove(path))
+    }
+
+    /// Keeps a stamp, unless the stamp has no marker and could thus match a later node.
+    pub(super) fn insert(&self, path: &str, stamp: Stamp) {
+        if stamp.marker.is_some() {
+            self.with_stamps(|stamps| {
+                if stamps.len() >= MAX_STAMPS {
+                    stamps.clear();
+                }
+                stamps.insert(path.to_owned(), stamp);
+            });
+        }
+    }
+
+    fn with_stamps<T>(&self, action: impl FnOnce(&mut HashMap<String, Stamp>) -> T) -> T {
+        let (stamps, states) = &mut *self.0.lock();
+        // After a reconnection the server may run on a backup, and repeat its data versions. An
+        // exhausted task budget would hide the change of state.
+        if tokio::task::unconstrained(states.changed()).now_or_never().is_some() {
+            stamps.clear();
+        }
+        action(stamps)
+    }
+}
