@@ -65,6 +65,7 @@ pub use contract::format::{check_deletable, check_format};
 pub use contract::holder_info::HolderInfo;
 pub use contract::key_path::{KeyPath, Kind, MAX_NAME_BYTES, NameError, Namespace};
 pub use contract::recipe::Recipe;
+pub use contract::register_scan::scan_registers;
 pub use contract::renewal::{keep_renewed, renewal_timeout};
 pub use contract::server_report::{ClockSkew, Finding, ServerReport, Severity};
 pub use contract::session_deadline::{Liveness, LivenessCell, LossReason, SessionTasks, local_deadline};

@@ -11,6 +11,7 @@ pub(crate) mod format;
 pub(crate) mod holder_info;
 pub(crate) mod key_path;
 pub(crate) mod recipe;
+pub(crate) mod register_scan;
 pub(crate) mod renewal;
 pub(crate) mod server_report;
 pub(crate) mod session_deadline;
