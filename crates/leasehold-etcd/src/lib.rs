@@ -20,6 +20,7 @@
 //!   attempt IDs. The value lists the new head of the queue, then its successors. Each line has an
 //!   attempt, the key suffix and the create revision.
 //! - `<path>`: a register, with its value.
+//! - `<namespace>/once/<hash>!<job>%2F<occurrence>`: the register for a completed occurrence.
 //! - `<namespace>/!format`: the register for the [format version](leasehold_core::check_format).
 //! - `<namespace>/!sessions/<lease>`: the session key, which shows that the session exists.
 //!
@@ -65,6 +66,8 @@
 //!   the next waiter's session. So a handoff is a single event for any number of sessions. A
 //!   crashed holder sends no notification, so after a second a waiter also watches its predecessor.
 //! - All watches of a session share a stream, including the watch on the session key.
+//! - A deletion of a register is one transaction, which a full etcd accepts. A page of a listing
+//!   reads only keys, with one request, or with up to three requests for the records of `Once`.
 //! - A renewal is a keep-alive message and a read of the session key, every third of the TTL.
 //!
 //! # Guarantees

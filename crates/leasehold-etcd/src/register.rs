@@ -8,11 +8,16 @@
 //!    foreign layout, its key may contain the lease of another session.
 //! 3. The write is then sent again for the entry that was found. The refusal changed nothing, so
 //!    the write is applied at most once.
+//!
+//! # Listings
+//!
+//! etcd counts all keys of a range, also beyond the request's limit. So a listing of records first
+//! asks for a narrow range of hashes, and continues with wider ranges only if keys are missing.
 
-use etcd_client::{Compare, CompareOp, TxnOp, TxnOpResponse};
+use etcd_client::{Compare, CompareOp, GetOptions, TxnOp, TxnOpResponse};
 use leasehold_core::{
-    BackendError, BackendErrorKind, HeldEntry, KeyPath, Mode, RegisterWrite, RegisterWriteOutcome,
-    VersionedValue,
+    BackendError, BackendErrorKind, DeleteOutcome, HeldEntry, KeyPath, Kind, Mode, RegisterWrite,
+    RegisterWriteOutcome, VersionedValue, check_deletable,
 };
 use tokio::time::Instant;
 
@@ -25,6 +30,9 @@ use crate::queue::{EntryKey, find_entry, locate_entry};
 use crate::session::SessionContext;
 
 const WRITE: &str = "write of a register";
+
+/// The widths of the first ranges in a listing of records: 1/256 and 1/16 of all hashes.
+const HASH_RANGE_WIDTHS: [u32; 2] = [1 << 24, 1 << 28];
 
 pub(crate) async fn read(
     connection: &Connection,
@@ -113,12 +121,7 @@ async fn send(
     match write.if_version {
         None => {}
         Some(0) => conditions.push(Compare::create_revision(key, CompareOp::Equal, 0)),
-        // A version outside etcd's range becomes -1 and never matches. Zero would match an absent
-        // register.
-        Some(version) => {
-            let version = i64::try_from(version).unwrap_or(-1);
-            conditions.push(Compare::mod_revision(key, CompareOp::Equal, version));
-        }
+        Some(version) => conditions.push(exists_with_version(key, version)),
     }
     context.txn(WRITE, None, conditions, vec![TxnOp::put(key, write.value.clone(), None)], otherwise).await
 }
@@ -130,4 +133,66 @@ fn outcome_of(response: &TxnOutcome) -> Result<RegisterWriteOutcome, BackendErro
     }
     let version = keys::revision(response.revision).ok_or_else(|| corrupt(WRITE))?;
     Ok(RegisterWriteOutcome::Written { version })
+}
+
+fn exists_with_version(key: &str, version: u64) -> Compare {
+    // Zero would match an absent register, and -1 never matches.
+    let version = i64::try_from(version).ok().filter(|version| *version > 0).unwrap_or(-1);
+    Compare::mod_revision(key, CompareOp::Equal, version)
+}
+
+/// Deletes a register. The transaction stores nothing, so a full etcd accepts the request.
+pub(crate) async fn delete(
+    context: &SessionContext,
+    register: &KeyPath,
+    version: u64,
+) -> Result<DeleteOutcome, BackendError> {
+    const WHAT: &str = "deletion of a register";
+    check_deletable(register)?;
+    context.liveness.check_alive(WHAT)?;
+    let key = register.as_str();
+    let (conditions, then) = (vec![exists_with_version(key, version)], vec![TxnOp::delete(key, None)]);
+    let response = context.txn(WHAT, None, conditions, then, Vec::new()).await?;
+    Ok(if response.succeeded { DeleteOutcome::Deleted } else { DeleteOutcome::VersionDiffers })
+}
+
+/// Reads a page for [`scan_registers`](leasehold_core::scan_registers).
+pub(crate) async fn read_keys(
+    context: &SessionContext,
+    kind: Kind,
+    after: Vec<u8>,
+    limit: usize,
+) -> Result<Vec<Vec<u8>>, BackendError> {
+    const WHAT: &str = "listing of registers";
+    let prefix = KeyPath::prefix(&context.namespace, kind);
+    let hash = leading_hash(&after).filter(|_| kind == Kind::Once);
+    let ends = HASH_RANGE_WIDTHS.into_iter().filter_map(|width| hash?.checked_add(width));
+    let mut ends: Vec<_> = ends.map(|end| format!("{prefix}{end:08x}")).collect();
+    ends.push(keys::prefix_end(&prefix));
+    let (mut found, mut from) = (Vec::new(), [prefix.as_bytes(), &after, b"\0"].concat());
+    for end in ends {
+        let missing = i64::try_from(limit - found.len()).unwrap_or(i64::MAX);
+        let options = GetOptions::new().with_range(end.as_str()).with_limit(missing).with_keys_only();
+        let response = context
+            .connection
+            .call(WHAT, Idempotency::ReadOnly, |server| {
+                let (mut kv, from, options) = (server.kv.clone(), from.clone(), options.clone());
+                async move { kv.get(from, Some(options)).await }
+            })
+            .await?;
+        for kv in response.kvs() {
+            found.push(kv.key().strip_prefix(prefix.as_bytes()).ok_or_else(|| corrupt(WHAT))?.to_vec());
+        }
+        if found.len() >= limit {
+            break;
+        }
+        from = end.into_bytes();
+    }
+    Ok(found)
+}
+
+/// Parses the hash at the start of a record's key. Missing digits count as zeros.
+fn leading_hash(key: &[u8]) -> Option<u32> {
+    let mut digits = key.iter().chain(std::iter::repeat(&b'0')).take(8);
+    digits.try_fold(0, |hash, digit| Some(hash << 4 | char::from(*digit).to_digit(16)?))
 }
