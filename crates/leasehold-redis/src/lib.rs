@@ -95,9 +95,9 @@
 //!
 //! # Waiting for Redis replicas
 //!
-//! With [`RedisConfig::replicas`] (`replicas=N` in the URL), a grant and a register write are
-//! reported only when N Redis replicas have them. This holds for every recipe and for single-key
-//! locks. Give all clients of a namespace the same option.
+//! With [`RedisConfig::replicas`] (`replicas=N` in the URL), a grant, a register write and a
+//! deletion are reported only when N Redis replicas have them. This holds for every recipe and for
+//! single-key locks. Give all clients of a namespace the same option.
 //!
 //! **What this closes.** A failover to any of these replicas keeps the entry, its session and its
 //! token, and keeps the register's value. A primary cut off from its replicas grants nothing.
@@ -119,8 +119,9 @@
 //!
 //! * `lock` keeps its place in the queue, and waits.
 //! * A try on a free lock fails with `Unavailable` after its timeout, and leaves no entry.
-//! * A register write is `Indeterminate`: the primary has the value, and a failover may lose it.
-//! * A read of such a value fails with `Unavailable`. Reads of confirmed values succeed.
+//! * A write or deletion of a register is `Indeterminate`: the primary has the change, and a
+//!   failover may lose it.
+//! * A read of such a register fails with `Unavailable`. Reads of confirmed values succeed.
 //!
 //! A failover leaves one replica fewer until the old primary returns. So run N + 1 replicas.
 //!
@@ -147,7 +148,8 @@
 //!
 //! * Redis 6.0 or later, or a compatible server (Valkey): a primary, or a cluster.
 //! * Permission for scripts, `INFO` and subscriptions; see [`RedisConfig::user`].
-//! * Free memory. A full server renews and releases locks, but accepts no new acquisitions.
+//! * Free memory. A full server renews and releases locks and deletes registers, but accepts no new
+//!   acquisitions.
 //! * A TTL between 100 ms and a year.
 //!
 //! With this crate's feature `tls`, `RedisConfig::tls` encrypts all connections, also to sentinels
@@ -166,7 +168,10 @@
 //!   `!<session>/…`.
 //! * `…:seq` (string): the newest sequence number. Never expires.
 //! * `…:register:<kind>/<name>` (hash): a register's version and value. Never expires. The field
-//!   `unconfirmed` marks a version that the Redis replicas have not confirmed yet.
+//!   `unconfirmed` marks a write or a deletion that the Redis replicas have not confirmed yet.
+//! * `…:registers` (sorted set): `<kind>/<name>` of each register, for listings. Never expires. A
+//!   listing removes the names of evicted or manually deleted registers. If the set itself is lost,
+//!   a register is listed again only after its next write.
 //! * `…:register:!format`: the register for the [format version](leasehold_core::check_format).
 //!
 //! `sessions`, `entries` and `index` expire soon after the last session, so an unused lock leaves

@@ -1,4 +1,4 @@
-//! Versioned registers: hashes with a version and a value.
+//! Versioned registers: hashes with a version and a value, and a sorted set of their names.
 //!
 //! # Implementation
 //!
@@ -11,9 +11,13 @@
 //!    reads need no Redis replica. A remaining field only costs the next read a wait.
 //! 4. The format version is exempt, so a session opens without Redis replicas. After a loss, the
 //!    next session writes the format version again.
+//! 5. A deletion leaves a tombstone: a hash with only the field `unconfirmed`, which stays listed.
+//!    The deletion and each read of a tombstone wait for the Redis replicas, and report the
+//!    register as absent only after they have removed the tombstone.
 
 use leasehold_core::{
-    BackendError, BackendErrorKind, KeyPath, RegisterWrite, RegisterWriteOutcome, VersionedValue,
+    BackendError, BackendErrorKind, DeleteOutcome, KeyPath, Kind, RegisterWrite, RegisterWriteOutcome,
+    VersionedValue, check_deletable,
 };
 use tokio::time::{Instant, timeout_at};
 
@@ -33,11 +37,14 @@ pub(crate) async fn read(
     register: &KeyPath,
 ) -> Result<Option<VersionedValue>, BackendError> {
     const WHAT: &str = "read of a register";
-    let key = context.keyspace.register_key(&context.keyspace.name(register));
+    let name = context.keyspace.name(register);
+    let key = context.keyspace.register_key(&name);
     let (connection, begun) = (&context.connection, Instant::now());
     let fields = connection.read_hash_fields(WHAT, &key, &["version", "value", "unconfirmed"]).await?;
     let [mut version, mut value, unconfirmed] = <[_; 3]>::try_from(fields).map_err(|_| corrupt(WHAT))?;
-    if connection.needs_replicas() && value.is_some() && unconfirmed.is_some() && unconfirmed == version {
+    let is_tombstone = version.is_none() && value.is_none();
+    let is_current = connection.needs_replicas() && value.is_some() && unconfirmed == version;
+    if unconfirmed.is_some() && (is_tombstone || is_current) {
         let (mut keys, args) = (context.keyspace.script_keys(), context.args(&[]));
         keys.push(&key);
         let call = Call {
@@ -51,8 +58,11 @@ pub(crate) async fn read(
         let (reply, receipt) = connection.run_with_receipt(limit, &call).await?;
         let mut fields = reply.into_iter();
         (version, value) = (fields.next(), fields.next());
-        if let Some(version) = &version {
-            confirm(context, WHAT, BackendErrorKind::Unavailable, &receipt, &key, version).await?;
+        let kind = BackendErrorKind::Unavailable;
+        if let Some(number) = version.take_if(|_| value.is_none()) {
+            confirm_deletion(context, WHAT, kind, &receipt, &name, &number).await?;
+        } else if let Some(version) = &version {
+            confirm_write(context, WHAT, kind, &receipt, &name, version).await?;
         }
     }
     match (version, value) {
@@ -69,19 +79,47 @@ pub(crate) async fn read(
 }
 
 /// Waits until the Redis replicas have `version`, and records this for later reads.
-async fn confirm(
+async fn confirm_write(
     context: &SessionContext,
     what: &'static str,
     kind: BackendErrorKind,
     receipt: &Receipt,
-    key: &str,
+    name: &str,
     version: &[u8],
 ) -> Result<(), BackendError> {
     receipt.wait(what, kind).await?;
-    let script = &scripts::MARK_CONFIRMED;
-    let call = Call { what, effect: Idempotency::Idempotent, script, keys: &[key], args: &[version] };
-    let _ = timeout_at(receipt.deadline, context.connection.run(&call)).await;
+    mark_confirmed(context, what, receipt, name, version).await;
     Ok(())
+}
+
+/// Waits until the Redis replicas have the deletion with `number`, and removes its tombstone.
+async fn confirm_deletion(
+    context: &SessionContext,
+    what: &'static str,
+    kind: BackendErrorKind,
+    receipt: &Receipt,
+    name: &str,
+    number: &[u8],
+) -> Result<(), BackendError> {
+    receipt.wait(what, kind).await?;
+    if mark_confirmed(context, what, receipt, name, number).await {
+        return Ok(());
+    }
+    Err(BackendError::new(kind, format!("{what}: Redis did not remove the tombstone of {name} in time")))
+}
+
+/// Returns `true` if the server has recorded the confirmation of the change with `number`.
+async fn mark_confirmed(
+    context: &SessionContext,
+    what: &'static str,
+    receipt: &Receipt,
+    name: &str,
+    number: &[u8],
+) -> bool {
+    let (key, index) = (context.keyspace.register_key(name), context.keyspace.register_index());
+    let (script, args) = (&scripts::MARK_CONFIRMED, &[name.as_bytes(), number]);
+    let call = Call { what, effect: Idempotency::Idempotent, script, keys: &[&key, &index], args };
+    matches!(timeout_at(receipt.deadline, context.connection.run(&call)).await, Ok(Ok(_)))
 }
 
 fn foreign_key_error(what: &str, key: &str) -> BackendError {
@@ -98,9 +136,12 @@ pub(crate) async fn write(
     BackendError::check_size(WHAT, &write.value, MAX_VALUE_BYTES)?;
     let keyspace = &context.keyspace;
     let name = keyspace.name(register);
-    let key = keyspace.register_key(&name);
+    let (key, index) = (keyspace.register_key(&name), keyspace.register_index());
     let mut keys = keyspace.script_keys();
     keys.push(&key);
+    if name != FORMAT_NAME {
+        keys.push(&index);
+    }
     let held = write.if_held.map(|held| {
         let (order, mode) = (codec::encode_version(held.order), held.mode.without_hint().to_string());
         [keyspace.name(&held.queue), held.attempt.to_string(), order, mode]
@@ -122,12 +163,63 @@ pub(crate) async fn write(
             let text = reply.get(1).ok_or_else(|| corrupt(WHAT))?;
             let version = codec::parse_number(text).ok_or_else(|| corrupt(WHAT))?;
             if is_confirmed {
-                confirm(context, WHAT, BackendErrorKind::Indeterminate, &receipt, &key, text).await?;
+                confirm_write(context, WHAT, BackendErrorKind::Indeterminate, &receipt, &name, text).await?;
             }
             Ok(RegisterWriteOutcome::Written { version })
         }
         Some(b"differs") => Ok(RegisterWriteOutcome::VersionDiffers),
         Some(b"not-held") => Ok(RegisterWriteOutcome::NotHeld),
         _ => Err(corrupt(WHAT)),
+    }
+}
+
+pub(crate) async fn delete(
+    context: &SessionContext,
+    register: &KeyPath,
+    version: u64,
+) -> Result<DeleteOutcome, BackendError> {
+    const WHAT: &str = "deletion of a register";
+    check_deletable(register)?;
+    context.liveness.check_alive(WHAT)?;
+    let keyspace = &context.keyspace;
+    let (name, version) = (keyspace.name(register), codec::encode_version(version));
+    let (key, index) = (keyspace.register_key(&name), keyspace.register_index());
+    let keys = [keyspace.script_keys(), vec![&key, &index]].concat();
+    let is_confirmed = context.connection.needs_replicas();
+    let (script, args) =
+        (&scripts::DELETE, context.args(&[name.as_bytes(), version.as_bytes(), flag(is_confirmed)]));
+    let call = Call { what: WHAT, effect: Idempotency::AtMostOnce, script, keys: &keys, args: &args };
+    let (reply, receipt) = context.run_with_receipt(&call).await?;
+    match reply.as_slice() {
+        [word, number] if word == b"deleted" => {
+            if is_confirmed {
+                confirm_deletion(context, WHAT, BackendErrorKind::Indeterminate, &receipt, &name, number)
+                    .await?;
+            }
+            Ok(DeleteOutcome::Deleted)
+        }
+        [word] if word == b"differs" => Ok(DeleteOutcome::VersionDiffers),
+        _ => Err(corrupt(WHAT)),
+    }
+}
+
+/// Reads a page for [`scan_registers`](leasehold_core::scan_registers).
+pub(crate) async fn read_keys(
+    context: &SessionContext,
+    kind: Kind,
+    after: Vec<u8>,
+    limit: usize,
+) -> Result<Vec<Vec<u8>>, BackendError> {
+    const WHAT: &str = "listing of registers";
+    let (index, prefix) = (context.keyspace.register_index(), context.keyspace.register_key(""));
+    let (script, limit) = (&scripts::REGISTERS, limit.to_string());
+    let args = &[prefix.as_bytes(), kind.segment().as_bytes(), &after, limit.as_bytes()];
+    let call = Call { what: WHAT, effect: Idempotency::ReadOnly, script, keys: &[&index], args };
+    loop {
+        match context.connection.run(&call).await?.as_slice() {
+            [word, keys @ ..] if word == b"ok" => return Ok(keys.to_vec()),
+            [word, ..] if word == b"again" => {}
+            _ => return Err(corrupt(WHAT)),
+        }
     }
 }

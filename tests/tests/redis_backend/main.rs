@@ -16,6 +16,7 @@ mod names;
 mod operators;
 mod predecessor;
 mod quorum_lock;
+mod registers;
 mod replicas;
 mod rotation;
 mod sentinel;

@@ -64,7 +64,7 @@ fn expected_key_type(key: &str) -> &'static str {
     // The database number may follow the namespace.
     let name = key.split_once('}').and_then(|(_, rest)| rest.split_once(':')).map_or(key, |(_, name)| name);
     match name.split(':').next().unwrap_or_default() {
-        "index" | "sessions" => "zset",
+        "index" | "registers" | "sessions" => "zset",
         "entries" | "register" => "hash",
         _ => "string",
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use leasehold_core::replica::{EntryChange, ListedEntry};
+use leasehold_core::replica::{EntryChange, ListedEntry, RegisterState};
 use leasehold_core::{Contender, Contenders, Entry};
 
 /// Parses a sequence number.
@@ -78,6 +78,14 @@ pub(crate) fn parse_change(message: &[u8]) -> Option<EntryChange> {
             Some(EntryChange::Predecessor { of, ahead, revision })
         }
         _ => None,
+    }
+}
+
+/// Parses the message of a write or a deletion. Returns `None` for a foreign message.
+pub(crate) fn parse_register_state(message: &[u8]) -> Option<RegisterState> {
+    match message.strip_prefix(b"- ") {
+        Some(number) => parse_number(number).map(|revision| RegisterState { version: 0, revision }),
+        None => parse_number(message).map(|version| RegisterState { version, revision: version }),
     }
 }
 

@@ -59,6 +59,11 @@ impl Keyspace {
         format!("{}:register:{name}", self.key_prefix)
     }
 
+    /// Returns the key of the sorted set with the names of the registers.
+    pub(crate) fn register_index(&self) -> String {
+        format!("{}:registers", self.key_prefix)
+    }
+
     /// Returns the channel for all changes of a queue.
     pub(crate) fn queue_channel(&self, name: &str) -> String {
         format!("{}:queue:{name}", self.key_prefix)
@@ -90,6 +95,7 @@ mod tests {
         let mut all = keyspace.script_keys();
         let more = [
             keyspace.register_key(&name),
+            keyspace.register_index(),
             keyspace.queue_channel(&name),
             keyspace.predecessor_channel(&name),
         ];

@@ -150,10 +150,7 @@ impl ReplicaSource for RegisterSource {
 
     fn watch(&self) -> impl Stream<Item = WatchEvent<Vec<RegisterState>>> + Send {
         let channel = self.replica_context.context.keyspace.register_channel(&self.name);
-        let changes = |message: Vec<u8>| {
-            let written = codec::parse_number(&message);
-            written.map(|version| RegisterState { version, revision: version }).into_iter().collect()
-        };
+        let changes = |message: Vec<u8>| codec::parse_register_state(&message).into_iter().collect();
         self.replica_context.subscriptions.subscribe(channel).map(move |event| event.map(changes))
     }
 

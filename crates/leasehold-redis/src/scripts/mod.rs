@@ -38,6 +38,8 @@ scripts! {
     QUEUES = "prelude", "expiry", "queues";
     WRITE = "prelude", "write";
     READ = "prelude", "touch", "read";
+    DELETE = "prelude", "delete";
+    REGISTERS = "registers";
     MARK_CONFIRMED = "mark_confirmed";
     CONFIRM_GRANT = "prelude", "touch", "confirm_grant";
     VERSION = "prelude", "version";

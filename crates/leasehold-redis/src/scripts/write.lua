@@ -1,9 +1,10 @@
--- Writes a register. KEYS: the session's, the register. ARGV: id, register, value, expected version
--- or '', '1' if Redis replicas must confirm, and optionally the queue, attempt, order and mode
--- (without the hint) of a required entry.
+-- Writes a register. KEYS: the session's, the register, and the index of registers unless the
+-- register is unlisted. ARGV: id, register, value, expected version or '', '1' if Redis replicas
+-- must confirm, and optionally the queue, attempt, order and mode (without the hint) of a required
+-- entry.
 local name, value, if_version, unconfirmed = ARGV[2], ARGV[3], ARGV[4], ARGV[5] == '1'
 local queue, attempt, order, mode = ARGV[6], ARGV[7], ARGV[8], ARGV[9]
-local register = KEYS[6]
+local register, registers = KEYS[6], KEYS[7]
 local ended = over()
 if ended then
     return { ended }
@@ -20,8 +21,12 @@ end
 if if_version ~= '' and if_version ~= version then
     return { 'differs' }
 end
+local is_missing = registers and not redis.call('ZSCORE', registers, name)
 version = advance()
 redis.call('PUBLISH', start .. ':register:' .. name, version)
+if is_missing then
+    redis.call('ZADD', registers, 0, name)
+end
 redis.call('HSET', register, 'version', version, 'value', value)
 if unconfirmed then
     redis.call('HSET', register, 'unconfirmed', version)

@@ -32,7 +32,7 @@ use leasehold_core::replica::{ExpirySweeper, PathCache, Subscriptions, WatchPace
 use leasehold_core::{
     BackendError, Backoff, DeleteOutcome, KeyPath, Kind, LivenessCell, LossReason, Namespace, OwnEntry,
     Queue, RegisterWrite, RegisterWriteOutcome, Session, SessionTasks, VersionedValue, keep_renewed,
-    renewal_timeout,
+    renewal_timeout, scan_registers,
 };
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
@@ -232,17 +232,13 @@ impl Session for RedisSession {
         register::write(&self.context, register, write).await
     }
 
-    async fn delete(&self, _register: &KeyPath, _version: u64) -> Result<DeleteOutcome, BackendError> {
-        Ok(DeleteOutcome::VersionDiffers)
+    async fn delete(&self, register: &KeyPath, version: u64) -> Result<DeleteOutcome, BackendError> {
+        register::delete(&self.context, register, version).await
     }
 
-    async fn registers(
-        &self,
-        _kind: Kind,
-        _after: &str,
-        _count: usize,
-    ) -> Result<Vec<KeyPath>, BackendError> {
-        Ok(Vec::new())
+    async fn registers(&self, kind: Kind, after: &str, count: usize) -> Result<Vec<KeyPath>, BackendError> {
+        let read_keys = |after, limit| register::read_keys(&self.context, kind, after, limit);
+        scan_registers(&self.namespace, kind, after, count, read_keys).await
     }
 
     async fn register_changed(&self, register: &KeyPath, seen: u64) -> Result<(), BackendError> {

@@ -267,7 +267,7 @@ impl<S: RedisProtocol> TestService for RedisTestService<S> {
             keys.extend(self.keys(&format!("{{{}}}:*", &prefix[..end])).await);
         }
         let mut lines = Vec::new();
-        let mut namespaces = BTreeSet::new();
+        let (mut namespaces, mut registers) = (BTreeSet::new(), BTreeSet::new());
         for key in keys {
             let key = key.strip_prefix('{').unwrap_or(&key);
             let Some((namespace, name)) = key.split_once("}:") else {
@@ -279,10 +279,18 @@ impl<S: RedisProtocol> TestService for RedisTestService<S> {
                 ("index" | "entries", _) => {
                     namespaces.insert(namespace.to_owned());
                 }
-                ("register", register) => lines.push(format!("{namespace}/{register}")),
+                ("registers", "") => {
+                    let names = self.command(&["ZRANGE", &key_of(namespace, name), "0", "-1"]).await.texts();
+                    let paths = names.iter().map(|name| format!("{namespace}/{name}"));
+                    registers.extend(paths);
+                }
+                ("register", register) => {
+                    registers.insert(format!("{namespace}/{register}"));
+                }
                 _ => lines.push(format!("{namespace}/{name}")),
             }
         }
+        lines.extend(registers);
         for namespace in namespaces {
             lines.extend(self.entries(&namespace).await);
         }
