@@ -2,7 +2,7 @@ CREATE SCHEMA leasehold;
 
 -- A single row with the layout's version. A client rejects an unknown version.
 CREATE TABLE leasehold.layout (version int NOT NULL);
-INSERT INTO leasehold.layout VALUES (2);
+INSERT INTO leasehold.layout VALUES (3);
 
 -- Orders, versions and revisions. CACHE 1 (the default) is required: cached numbers could be older
 -- than another connection's.
@@ -280,6 +280,18 @@ BEGIN
     INSERT INTO leasehold.registers VALUES (where_to, written, content, this_op)
         ON CONFLICT (path) DO UPDATE SET version = written, value = content, op = this_op;
     outcome := 'written';
+END $$;
+
+CREATE FUNCTION leasehold.remove(sid text, where_from text, if_version bigint, OUT outcome text) LANGUAGE plpgsql AS $$
+BEGIN
+    outcome := leasehold.over(sid);
+    IF outcome IS NOT NULL THEN
+        RETURN;
+    END IF;
+    -- Lock the path before the row, as a write does. The opposite order could deadlock.
+    PERFORM leasehold.alone(where_from);
+    DELETE FROM leasehold.registers WHERE path = where_from AND version = if_version;
+    outcome := CASE WHEN FOUND THEN 'deleted' ELSE 'differs' END;
 END $$;
 
 -- Returns the version created by a write, if this write is still the register's latest.

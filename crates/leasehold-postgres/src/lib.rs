@@ -35,6 +35,8 @@
 //! * Dedicated connections. A pooler in transaction mode does not work.
 //! * The layout, `src/layout.sql`, in the database. The first session creates a missing layout,
 //!   which needs permission to create a schema.
+//! * For a role that does not own the layout: `USAGE` on the schema `leasehold`, `SELECT` and
+//!   `USAGE` on its sequence, and `SELECT`, `INSERT`, `UPDATE` and `DELETE` on its tables.
 //! * A TTL between 100 ms and a year.
 //!
 //! There is no TLS yet. A URL that requests TLS (`sslmode=require`) is rejected.

@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use leasehold_core::{
-    BackendError, BackendErrorKind, KeyPath, RegisterWrite, RegisterWriteOutcome, VersionedValue, random_id,
+    BackendError, BackendErrorKind, DeleteOutcome, KeyPath, Kind, Namespace, RegisterWrite,
+    RegisterWriteOutcome, VersionedValue, check_deletable, random_id,
 };
 use tokio::time::Instant;
 
@@ -79,4 +80,44 @@ async fn find_written_version(context: &SessionContext, path: &str, op: &str, un
     let left = until.saturating_duration_since(Instant::now());
     let rows = context.connection.run_within(left, &call).await.ok()?;
     column::<Option<i64>>(rows.first()?, 0, WHAT).ok()?.and_then(|version| u64::try_from(version).ok())
+}
+
+pub(crate) async fn delete(
+    context: &SessionContext,
+    register: &KeyPath,
+    version: u64,
+) -> Result<DeleteOutcome, BackendError> {
+    const WHAT: &str = "deletion of a register";
+    check_deletable(register)?;
+    context.liveness.check_alive(WHAT)?;
+    let statement = "SELECT outcome FROM leasehold.remove($1, $2, $3)";
+    let (path, version) = (register.as_str(), codec::encode_version(version));
+    let args = &[text(&context.id), text(&path), connection::int(&version)];
+    let row = context.run(&Call { what: WHAT, effect: Idempotency::AtMostOnce, statement, args }).await?;
+    match column(&row, 0, WHAT)? {
+        "deleted" => Ok(DeleteOutcome::Deleted),
+        "differs" => Ok(DeleteOutcome::VersionDiffers),
+        _ => Err(corrupt(WHAT)),
+    }
+}
+
+/// Reads a page for [`scan_registers`](leasehold_core::scan_registers).
+pub(crate) async fn read_keys(
+    context: &SessionContext,
+    namespace: &Namespace,
+    kind: Kind,
+    after: Vec<u8>,
+    limit: usize,
+) -> Result<Vec<Vec<u8>>, BackendError> {
+    const WHAT: &str = "listing of registers";
+    let statement =
+        "SELECT path FROM leasehold.registers WHERE path > $1 AND path < $2 ORDER BY path LIMIT $3";
+    let prefix = KeyPath::prefix(namespace, kind);
+    let (start, end) = (format!("{prefix}{}", String::from_utf8_lossy(&after)), codec::prefix_end(&prefix));
+    let limit = i64::try_from(limit).unwrap_or(i64::MAX);
+    let args = &[text(&start), text(&end), connection::int(&limit)];
+    let call = Call { what: WHAT, effect: Idempotency::ReadOnly, statement, args };
+    let rows = context.connection.run(&call).await?;
+    let key = |row| column::<&str>(row, 0, WHAT)?.strip_prefix(&prefix).ok_or_else(|| corrupt(WHAT));
+    rows.iter().map(|row| key(row).map(Vec::from)).collect()
 }

@@ -23,6 +23,12 @@ pub(crate) fn encode_version(version: u64) -> i64 {
     i64::try_from(version).unwrap_or(-1)
 }
 
+/// Returns the exclusive end of the paths under `prefix`, which ends with a slash.
+pub(crate) fn prefix_end(prefix: &str) -> String {
+    // `0` follows `/` in ASCII.
+    format!("{}0", prefix.trim_end_matches('/'))
+}
+
 /// Parses decimal digits. Rejects a sign, which the SQL functions never write.
 fn parse_number(text: &str) -> Option<u64> {
     text.parse().ok().filter(|_| text.bytes().all(|byte| byte.is_ascii_digit()))

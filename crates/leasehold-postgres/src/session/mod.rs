@@ -33,7 +33,7 @@ use leasehold_core::replica::{ExpirySweeper, PathCache, Subscriptions, WatchPace
 use leasehold_core::{
     BackendError, Backoff, DeleteOutcome, KeyPath, Kind, LivenessCell, LossReason, Namespace, OwnEntry,
     Queue, RegisterWrite, RegisterWriteOutcome, Session, SessionTasks, VersionedValue, keep_renewed,
-    renewal_timeout,
+    renewal_timeout, scan_registers,
 };
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{sleep, timeout};
@@ -44,7 +44,7 @@ use crate::connection::subscriber::PostgresSubscriber;
 use crate::connection::{Call, Connection, text};
 use crate::error::{Idempotency, corrupt};
 use crate::queue::PostgresQueue;
-use crate::queue::codec::column;
+use crate::queue::codec::{column, prefix_end};
 use crate::queue::replica_source::{QueueReplicaTask, RegisterReplicaTask, ReplicaContext};
 use crate::register;
 
@@ -182,8 +182,7 @@ impl Session for PostgresSession {
         let statement =
             "SELECT DISTINCT queue FROM leasehold.entries WHERE queue >= $1 AND queue < $2 ORDER BY queue";
         let prefix = KeyPath::prefix(&self.namespace, kind);
-        // `0` follows `/` in ASCII.
-        let end = format!("{}0", prefix.trim_end_matches('/'));
+        let end = prefix_end(&prefix);
         let call =
             Call { what: WHAT, effect: Idempotency::ReadOnly, statement, args: &[text(&prefix), text(&end)] };
         let rows = self.context.connection.run(&call).await?;
@@ -222,17 +221,14 @@ impl Session for PostgresSession {
         register::write(&self.context, register, write).await
     }
 
-    async fn delete(&self, _register: &KeyPath, _version: u64) -> Result<DeleteOutcome, BackendError> {
-        Ok(DeleteOutcome::VersionDiffers)
+    async fn delete(&self, register: &KeyPath, version: u64) -> Result<DeleteOutcome, BackendError> {
+        register::delete(&self.context, register, version).await
     }
 
-    async fn registers(
-        &self,
-        _kind: Kind,
-        _after: &str,
-        _count: usize,
-    ) -> Result<Vec<KeyPath>, BackendError> {
-        Ok(Vec::new())
+    async fn registers(&self, kind: Kind, after: &str, count: usize) -> Result<Vec<KeyPath>, BackendError> {
+        let read_keys =
+            |after, limit| register::read_keys(&self.context, &self.namespace, kind, after, limit);
+        scan_registers(&self.namespace, kind, after, count, read_keys).await
     }
 
     async fn register_changed(&self, register: &KeyPath, seen: u64) -> Result<(), BackendError> {

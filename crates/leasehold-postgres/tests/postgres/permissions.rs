@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use crate::service::client;
 use leasehold_core::{
-    AttemptIds, BackendError, BackendErrorKind, EnqueueOutcome, KeyPath, Kind, LockBackend, Mode, Namespace,
-    NewEntry, Session, SessionOptions,
+    AttemptIds, BackendError, BackendErrorKind, DeleteOutcome, EnqueueOutcome, KeyPath, Kind, LockBackend,
+    Mode, Namespace, NewEntry, RegisterWrite, Session, SessionOptions,
 };
 use leasehold_postgres::{PostgresBackend, PostgresConfig};
 use leasehold_testkit::conformance::record_behaviours;
@@ -42,8 +42,8 @@ async fn a_role_without_privileges_is_denied_and_leaves_no_rows() {
 
     open(&endpoint, "leasehold").await.unwrap().close().await;
     let grants = "GRANT USAGE ON SCHEMA leasehold TO locker, visitor; \
-        GRANT ALL ON ALL TABLES IN SCHEMA leasehold TO locker; \
-        GRANT ALL ON ALL SEQUENCES IN SCHEMA leasehold TO locker, visitor; \
+        GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA leasehold TO locker; \
+        GRANT SELECT, USAGE ON ALL SEQUENCES IN SCHEMA leasehold TO locker, visitor; \
         GRANT SELECT ON leasehold.layout, leasehold.entries, leasehold.registers TO visitor; \
         GRANT ALL ON leasehold.sessions TO visitor";
     admin.batch_execute("CREATE ROLE locker LOGIN; CREATE ROLE visitor LOGIN").await.unwrap();
@@ -62,6 +62,14 @@ async fn a_role_without_privileges_is_denied_and_leaves_no_rows() {
     assert!(locker.queue(&path).entries().await.unwrap().is_empty(), "nothing is left");
     let placed = locker.queue(&path).enqueue(entry()).await.unwrap();
     assert!(matches!(placed, EnqueueOutcome::Placed { .. }), "{placed:?}");
+    let register = KeyPath::new(&Namespace::default(), Kind::Register, "permitted").unwrap();
+    let write = RegisterWrite { value: "".into(), if_version: None, if_held: None };
+    locker.write(&register, write).await.unwrap();
+    let version = visitor.read(&register).await.unwrap().unwrap().version;
+    let refused = visitor.delete(&register, version).await.unwrap_err();
+    assert_eq!(refused.kind(), BackendErrorKind::PermissionDenied, "{refused:?}");
+    assert_eq!(visitor.registers(Kind::Register, "", 10).await.unwrap().len(), 1);
+    assert_eq!(locker.delete(&register, version).await.unwrap(), DeleteOutcome::Deleted);
     visitor.close().await;
     locker.close().await;
     let left: i64 = admin.query_one("SELECT count(*) FROM leasehold.sessions", &[]).await.unwrap().get(0);
