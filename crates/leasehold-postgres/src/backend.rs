@@ -22,7 +22,7 @@ use crate::session::{MAX_VALUE_BYTES, PostgresSession, SessionContext};
 const MIN_TTL: Duration = Duration::from_millis(100);
 
 /// The version of the stored data. See [`check_format`].
-const FORMAT: u32 = 1;
+const FORMAT: u32 = 2;
 
 /// The PostgreSQL backend. Cheap to clone.
 ///

@@ -64,7 +64,7 @@ async fn a_lost_reply_to_the_first_write_is_resolved_by_a_read() {
 #[tokio::test]
 async fn etcd_accepts_only_one_format() {
     let server = EtcdServer::start(ServerOptions::default()).await;
-    only_one_format_is_accepted(leasehold_etcd::EtcdScheme, format!("etcd://{}", server.endpoint()), 2).await;
+    only_one_format_is_accepted(leasehold_etcd::EtcdScheme, format!("etcd://{}", server.endpoint()), 3).await;
 }
 
 #[tokio::test]
@@ -77,12 +77,12 @@ async fn zookeeper_accepts_only_one_format() {
 #[tokio::test]
 async fn redis_accepts_only_one_format() {
     let server = RedisServer::start(ServerOptions::default()).await;
-    only_one_format_is_accepted(leasehold_redis::RedisScheme, format!("redis://{}", server.endpoint()), 1)
+    only_one_format_is_accepted(leasehold_redis::RedisScheme, format!("redis://{}", server.endpoint()), 2)
         .await;
 }
 
 #[tokio::test]
 async fn postgres_accepts_only_one_format() {
     let server = PostgresServer::start(ServerOptions::default()).await;
-    only_one_format_is_accepted(leasehold_postgres::PostgresScheme, server.url("leasehold"), 1).await;
+    only_one_format_is_accepted(leasehold_postgres::PostgresScheme, server.url("leasehold"), 2).await;
 }
