@@ -12,8 +12,8 @@
 //! 4. The format version is exempt, so a session opens without Redis replicas. After a loss, the
 //!    next session writes the format version again.
 //! 5. A deletion leaves a tombstone: a hash with only the field `unconfirmed`, which stays listed.
-//!    The deletion and each read of a tombstone wait for the Redis replicas, and report the
-//!    register as absent only after they have removed the tombstone.
+//!    The deletion waits for the Redis replicas, and so does each read or deletion that finds a
+//!    tombstone. They return only after they have removed the tombstone.
 
 use leasehold_core::{
     BackendError, BackendErrorKind, DeleteOutcome, KeyPath, Kind, RegisterWrite, RegisterWriteOutcome,
@@ -190,15 +190,12 @@ pub(crate) async fn delete(
         (&scripts::DELETE, context.args(&[name.as_bytes(), version.as_bytes(), flag(is_confirmed)]));
     let call = Call { what: WHAT, effect: Idempotency::AtMostOnce, script, keys: &keys, args: &args };
     let (reply, receipt) = context.run_with_receipt(&call).await?;
-    match reply.as_slice() {
-        [word, number] if word == b"deleted" => {
-            if is_confirmed {
-                confirm_deletion(context, WHAT, BackendErrorKind::Indeterminate, &receipt, &name, number)
-                    .await?;
-            }
-            Ok(DeleteOutcome::Deleted)
-        }
-        [word] if word == b"differs" => Ok(DeleteOutcome::VersionDiffers),
+    if let Some(number) = reply.get(1) {
+        confirm_deletion(context, WHAT, BackendErrorKind::Indeterminate, &receipt, &name, number).await?;
+    }
+    match reply.first().map(Vec::as_slice) {
+        Some(b"deleted") => Ok(DeleteOutcome::Deleted),
+        Some(b"differs") => Ok(DeleteOutcome::VersionDiffers),
         _ => Err(corrupt(WHAT)),
     }
 }

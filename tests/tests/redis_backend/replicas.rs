@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold::redis::SingleKeyClient;
 use leasehold::{Coordinator, Error, ErrorKind};
-use leasehold_core::{BackendErrorKind, DeleteOutcome, Kind, Severity};
+use leasehold_core::{BackendErrorKind, Kind, Severity};
 use leasehold_redis::RedisConfig;
 use leasehold_testkit::proxy::Proxy;
 use leasehold_testkit::servers::{RedisCluster, RedisSentinels, RedisServer, ServerOptions};
@@ -172,15 +172,17 @@ async fn an_unconfirmed_write_is_never_reported_as_done() {
 async fn an_unconfirmed_deletion_is_never_reported_as_done() {
     let pair = Pair::start().await;
     let session = open_over(RedisConfig::new(pair.primary.endpoint()).replicas(1), LONG_TTL).await;
-    let create = async |name| {
-        written(retry_transient(async || session.write(&register(name), write("v")).await.map(Ok)).await)
-    };
-    let (confirmed, unconfirmed) = (create("a").await, create("r").await);
-    let deleted = retry_transient(async || session.delete(&register("a"), confirmed).await).await;
-    assert!(deleted == DeleteOutcome::Deleted || session.read(&register("a")).await.unwrap().is_none());
+    let plain = open(&pair.primary.endpoint(), LONG_TTL).await;
+    let confirmed = written(plain.write(&register("a"), write("v")).await);
+    let unconfirmed = written(plain.write(&register("r"), write("v")).await);
+    soon(retry_transient(async || session.delete(&register("a"), confirmed).await)).await;
+    let replicated = pair.replica.command(&["HEXISTS", &key("register:registers/a"), "value"]).await;
+    assert_eq!(replicated.text(), "0");
     pair.cut().await;
     let path = register("r");
-    assert_fails(session.delete(&path, unconfirmed).await, BackendErrorKind::Indeterminate, "replicas");
+    for _ in ["first", "repeated"] {
+        assert_fails(session.delete(&path, unconfirmed).await, BackendErrorKind::Indeterminate, "replicas");
+    }
     assert_fails(session.read(&path).await, BackendErrorKind::Unavailable, "replicas");
     assert_eq!(session.registers(Kind::Register, "", 10).await.unwrap(), [register("r")]);
     pair.heal().await;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold_core::{
-    AttemptIds, BackendErrorKind, Coordinator, LockBackend, LossReason, MutexGuard, SessionOptions,
+    AttemptIds, BackendErrorKind, Coordinator, Kind, LockBackend, LossReason, MutexGuard, SessionOptions,
 };
 use leasehold_redis::{RedisBackend, RedisConfig};
 use leasehold_testkit::proxy::Proxy;
@@ -74,6 +74,25 @@ async fn a_failover_that_loses_nothing_keeps_the_holder_the_order_and_the_tokens
     let now = sentinels.primary().await;
     assert_eq!(now.keys("*:register:registers/r").await.len(), 1);
     assert_eq!(primary.keys("*:register:registers/r").await.len(), 0);
+}
+
+#[tokio::test]
+async fn a_failover_keeps_the_listing_and_a_waiter_learns_of_a_later_deletion() {
+    let sentinels = RedisSentinels::start(ServerOptions::default()).await;
+    let (session, waiter) =
+        (open_over(config(&sentinels), LONG_TTL).await, open_over(config(&sentinels), LONG_TTL).await);
+    let (deleted, kept) = (register("deleted"), register("kept"));
+    let version = written(session.write(&deleted, write("v")).await);
+    session.delete(&deleted, version).await.unwrap();
+    let version = written(session.write(&kept, write("v")).await);
+    let waiting = tokio::spawn(async move { waiter.register_changed(&register("kept"), version).await });
+    let primary = sentinels.primary().await;
+    replicated(primary).await;
+    fail_over(&sentinels, primary).await;
+    let listed = soon(retry_transient(async || session.registers(Kind::Register, "", 10).await)).await;
+    assert_eq!(listed, [register("kept")]);
+    soon(retry_transient(async || session.delete(&kept, version).await)).await;
+    soon(waiting).await.unwrap().unwrap();
 }
 
 /// A planned failover: the old primary keeps running and reports itself as a Redis replica.

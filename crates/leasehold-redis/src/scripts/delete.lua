@@ -1,23 +1,24 @@
 -- Deletes a register. KEYS: the session's, the register, the index of registers. ARGV: id, register,
--- expected version, '1' if Redis replicas must confirm.
+-- expected version, '1' if Redis replicas must confirm. Returns the outcome, and the number of the
+-- tombstone if the register has a tombstone. After touch.lua, a full server allows the writes.
 local register, registers = KEYS[6], KEYS[7]
 local name, if_version, unconfirmed = ARGV[2], ARGV[3], ARGV[4] == '1'
 local ended = over()
 if ended then
     return { ended }
 end
-if redis.call('HGET', register, 'version') ~= if_version then
-    return { 'differs' }
+local version, tombstone = unpack(redis.call('HMGET', register, 'version', 'unconfirmed'))
+if version ~= if_version then
+    return { 'differs', not version and tombstone or nil }
 end
--- A no-op that checks the key's type, and lets the next writes pass on a full server. Redis checks
--- free memory only at a script's first write, and always allows removals.
-redis.call('ZREM', registers, '')
+-- Fails before the message if the index has a wrong type.
+redis.call('ZSCORE', registers, name)
 local number = advance()
 redis.call('PUBLISH', start .. ':register:' .. name, '- ' .. number)
 redis.call('DEL', register)
 if unconfirmed then
     redis.call('HSET', register, 'unconfirmed', number)
-else
-    redis.call('ZREM', registers, name)
+    return { 'deleted', number }
 end
-return { 'deleted', number }
+redis.call('ZREM', registers, name)
+return { 'deleted' }

@@ -38,7 +38,7 @@ scripts! {
     QUEUES = "prelude", "expiry", "queues";
     WRITE = "prelude", "write";
     READ = "prelude", "touch", "read";
-    DELETE = "prelude", "delete";
+    DELETE = "prelude", "touch", "delete";
     REGISTERS = "registers";
     MARK_CONFIRMED = "mark_confirmed";
     CONFIRM_GRANT = "prelude", "touch", "confirm_grant";
