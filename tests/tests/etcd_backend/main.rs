@@ -10,6 +10,7 @@ mod head_notify;
 mod names;
 mod operators;
 mod overload;
+mod records;
 mod registers;
 mod restores;
 mod silent_endpoint;
