@@ -3,7 +3,8 @@
 use clap::{Parser, Subcommand};
 
 use crate::commands::{
-    ask, bench, completions, doctor, elect, force_release, ls, observe, once, run, watch, who,
+    ask, bench, completions, doctor, elect, force_release, forget, history, ls, observe, once, run, watch,
+    who,
 };
 use crate::connection::ConnectionArgs;
 use crate::exit::EXIT_STATUS_HELP;
@@ -36,6 +37,8 @@ pub(crate) struct Cli {
 pub(crate) enum Command {
     Run(run::Arguments),
     Once(once::Arguments),
+    History(history::Arguments),
+    Forget(forget::Arguments),
     Elect(elect::Arguments),
     Observe(observe::Arguments),
     Ls(ls::Arguments),

@@ -7,6 +7,8 @@ use rustix::process::Signal;
 
 /// `who` or `ask` found no holder.
 pub(crate) const NO_HOLDER: u8 = 1;
+/// `history` or `forget` found no record.
+pub(crate) const NO_RECORD: u8 = 1;
 /// The command line, the URL or a name is invalid.
 pub(crate) const USAGE: u8 = 64;
 /// The service is unreachable.
@@ -17,7 +19,7 @@ pub(crate) const SOFTWARE: u8 = 70;
 pub(crate) const OS: u8 = 71;
 /// The lock was lost.
 pub(crate) const LOST: u8 = 74;
-/// The lock was not obtained in time.
+/// The lock was not obtained in time, or the occurrence is running.
 pub(crate) const NOT_OBTAINED: u8 = 75;
 /// The server's certificate is not trusted.
 pub(crate) const UNTRUSTED: u8 = 76;
@@ -34,12 +36,15 @@ Exit status:
   0    success; with a command to run: the command's exit status
          once: also if another process has completed the job
   1    who, ask: the lock has no holder
+         history, forget: the job has no such record
   64   the command line, the URL or a name is invalid
   69   the service is unreachable
   70   the service sent an invalid reply, or lacks a needed feature
+         once, history: also if the occurrence has a damaged record
   71   the operating system returned an error
   74   the lock was lost, or held for --max-hold: the command was ended
   75   the lock was not obtained in time
+         history, forget: the occurrence is running
   76   the server's certificate is not trusted
   77   the service rejected the user, or denied permission
   126  the command cannot be run
@@ -118,7 +123,8 @@ impl From<Error> for CliError {
             ErrorKind::Unavailable | ErrorKind::Indeterminate => UNAVAILABLE,
             ErrorKind::Untrusted => UNTRUSTED,
             ErrorKind::Unauthenticated | ErrorKind::PermissionDenied => NO_PERMISSION,
-            ErrorKind::Lost => LOST,
+            ErrorKind::Lost | ErrorKind::Interrupted => LOST,
+            ErrorKind::InUse => NOT_OBTAINED,
             _ => SOFTWARE,
         };
         // Omit the operation, which is a method name, and the sources, which repeat the cause.
@@ -164,6 +170,8 @@ mod tests {
         assert_eq!(status(ErrorKind::Untrusted), UNTRUSTED);
         assert_eq!(status(ErrorKind::PermissionDenied), NO_PERMISSION);
         assert_eq!(status(ErrorKind::Lost), LOST);
+        assert_eq!(status(ErrorKind::Interrupted), LOST);
+        assert_eq!(status(ErrorKind::InUse), NOT_OBTAINED);
         assert_eq!(status(ErrorKind::Corrupt), SOFTWARE);
     }
 

@@ -9,6 +9,7 @@ mod contender;
 mod exit;
 mod lock_request;
 mod lock_target;
+mod occurrence;
 mod output;
 mod progress;
 mod service;
@@ -17,6 +18,7 @@ mod signals;
 #[cfg(feature = "redis")]
 mod single_key;
 mod status_line;
+mod stored_names;
 mod supervise;
 mod usage;
 
@@ -65,6 +67,8 @@ async fn dispatch(Cli { connection, command }: Cli) -> CliResult {
     match command {
         Command::Run(arguments) => commands::run::run(&connection, arguments).await,
         Command::Once(arguments) => commands::once::run(&connection, &arguments).await,
+        Command::History(arguments) => commands::history::run(&connection, &arguments).await,
+        Command::Forget(arguments) => commands::forget::run(&connection, &arguments).await,
         Command::Elect(arguments) => commands::elect::run(&connection, arguments).await,
         Command::Observe(arguments) => commands::observe::run(&connection, &arguments).await,
         Command::Ls(arguments) => commands::ls::run(&connection, &arguments).await,

@@ -63,7 +63,7 @@ pub use contract::contenders::{
 pub use contract::fencing_token::{FencingToken, ParseTokenError};
 pub use contract::format::{check_deletable, check_format};
 pub use contract::holder_info::HolderInfo;
-pub use contract::key_path::{KeyPath, Kind, MAX_NAME_BYTES, NameError, Namespace};
+pub use contract::key_path::{KeyPath, Kind, MAX_NAME_BYTES, NameError, Namespace, join_names, split_names};
 pub use contract::recipe::Recipe;
 pub use contract::register_scan::scan_registers;
 pub use contract::renewal::{keep_renewed, renewal_timeout};

@@ -15,10 +15,15 @@ use crate::contender::{RecipeArg, queue_json};
 use crate::exit::{CliError, CliResult, Exit, UNAVAILABLE};
 use crate::output::{self, Format, format_duration, format_timestamp};
 use crate::progress::REFRESH_INTERVAL;
+use crate::stored_names::StoredNames;
 
-/// List the names that have a holder or a waiter
+/// List the names that have a holder, a waiter or stored data
 ///
-/// Shows the first holder of each name, the age of its queue entry, and the number of waiters.
+/// Shows the first holder of each name, the age of its queue entry, and the number of waiters. A
+/// running job of leasehold once is named NAME/OCCURRENCE.
+///
+/// A second table shows the stored data: registers (also of counters), barriers, latches and the
+/// records of completed jobs. A job with more than 5 records gets a single line, except with --json.
 ///
 /// Lists only the URL's namespace. Other programs' locks (--path and --layout) cannot be listed,
 /// because nothing marks them as locks.
@@ -30,8 +35,11 @@ pub(crate) struct Arguments {
     /// Only names of this recipe
     #[arg(long, value_enum, value_name = "RECIPE")]
     recipe: Option<RecipeArg>,
-    /// Read all names every second, until interrupted. On a terminal, shows a live view. Otherwise
-    /// prints the list when it has changed, with --json as a single array
+    /// Omit the stored data
+    #[arg(long)]
+    no_stored: bool,
+    /// Read all holders and waiters every second, until interrupted. On a terminal, shows a live
+    /// view. Otherwise prints the list when it has changed, with --json as a single array
     #[arg(long)]
     watch: bool,
     /// Always refused: other programs' locks cannot be listed
@@ -64,10 +72,19 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
 
 async fn list(admin: &Admin, arguments: &Arguments) -> CliResult {
     let queues = read_queues(admin, arguments).await?;
+    let stored = match arguments.no_stored {
+        true => StoredNames::default(),
+        false => StoredNames::read(admin, arguments.recipe, &arguments.prefix).await?,
+    };
     if arguments.format.json {
-        queues.iter().try_for_each(|queue| output::json(&queue.json()))?;
-    } else if !queues.is_empty() {
-        output::write(&table(&queues))?;
+        queues
+            .iter()
+            .map(Queue::json)
+            .chain(stored.json())
+            .try_for_each(|document| output::json(&document))?;
+    } else {
+        let tables = (!queues.is_empty()).then(|| table(&queues)).into_iter().chain(stored.table());
+        output::write(&tables.collect::<Vec<_>>().join("\n"))?;
     }
     Ok(Exit::SUCCESS)
 }

@@ -20,6 +20,8 @@ const EXAMPLES: &str = "\
 export LEASEHOLD_URL=etcd://127.0.0.1:2379/prod
 leasehold run nightly --wait 30s -- ./backup.sh
 leasehold once nightly --occurrence \"$(date -u +%F)\" -- ./job.sh
+leasehold history nightly --within 26h
+leasehold forget nightly --occurrence 2026-01-31
 leasehold run table --shared -- ./report.sh
 leasehold run exports --permits 1/3 --max-hold 1h -- ./export.sh
 leasehold elect boss --value \"$HOSTNAME\" -- ./serve.sh

@@ -6,6 +6,8 @@ pub(crate) mod completions;
 pub(crate) mod doctor;
 pub(crate) mod elect;
 pub(crate) mod force_release;
+pub(crate) mod forget;
+pub(crate) mod history;
 pub(crate) mod ls;
 pub(crate) mod man;
 pub(crate) mod observe;

@@ -1,12 +1,14 @@
 //! `leasehold who`.
 
 use clap::Args;
-use leasehold::ContenderInfo;
+use leasehold::{ContenderInfo, Coordinator, Error, ErrorKind, Occurrence, OccurrenceState};
+use leasehold_core::{join_names, split_names};
 
 use crate::connection::{ConnectionArgs, close_session};
 use crate::contender::{self, RecipeArg};
-use crate::exit::{CliResult, Exit, NO_HOLDER};
+use crate::exit::{CliError, CliResult, Exit, NO_HOLDER};
 use crate::lock_target::LockTarget;
+use crate::occurrence::{self, MAX_SHOWN_RECORDS};
 use crate::output::{self, Format};
 
 /// Show the holders and waiters of a name
@@ -15,6 +17,9 @@ use crate::output::{self, Format};
 /// the contender. Each recipe (lock, read/write lock, semaphore and so on) has its own queue for a
 /// name. Empty queues are omitted. A redis-py key shows only the holder's token and the expiry. The
 /// exit status is 1 if there is no holder.
+///
+/// For a job of leasehold once, prints the queue of each running occurrence, and the latest 5
+/// records. NAME/OCCURRENCE selects a single occurrence.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
@@ -33,9 +38,26 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
         return show_single_key(connection, arguments).await;
     }
     let coordinator = connection.connect().await?;
-    let (admin, name) = (arguments.lock_target.admin(&coordinator), arguments.lock_target.name_or_path());
+    let outcome = show(&coordinator, arguments).await;
+    close_session(&coordinator).await;
+    outcome
+}
+
+async fn show(coordinator: &Coordinator, arguments: &Arguments) -> CliResult {
+    let (admin, name) = (arguments.lock_target.admin(coordinator), arguments.lock_target.name_or_path());
+    let recipes = arguments.lock_target.recipes(arguments.recipe);
+    let mut queues: Vec<_> = recipes.iter().map(|kind| (*kind, name.to_owned())).collect();
+    let mut jobs = match recipes.contains(&RecipeArg::Once) {
+        true => read_jobs(coordinator, name).await?,
+        false => Vec::new(),
+    };
+    for (job, history) in &mut jobs {
+        let running = history.extract_if(.., |found| matches!(found.state, OccurrenceState::Running(_)));
+        let locks = running.map(|found| join_names(job, &found.name.unwrap_or_default()));
+        queues.extend(locks.filter(|lock| lock != name).map(|lock| (RecipeArg::Once, lock)));
+    }
     let (mut is_empty, mut is_held) = (true, false);
-    for kind in arguments.lock_target.recipes(arguments.recipe) {
+    for (kind, name) in &queues {
         let contenders = admin.contenders(kind.recipe(), name).await?;
         if contenders.is_empty() {
             continue;
@@ -43,7 +65,7 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
         is_empty = false;
         is_held |= contenders.iter().any(ContenderInfo::holds);
         if arguments.format.json {
-            output::json(&contender::queue_json(kind, name, &contenders))?;
+            output::json(&contender::queue_json(*kind, name, &contenders))?;
         } else {
             output::line(&format!("{} {name:?}", kind.cli_name()))?;
             output::write(&contender::table(&contenders))?;
@@ -52,8 +74,42 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
     if is_empty && !arguments.format.json {
         output::line(&format!("{name:?} has no holder or waiter"))?;
     }
-    close_session(&coordinator).await;
+    for (job, records) in jobs.into_iter().filter(|(_, records)| !records.is_empty()) {
+        show_records(&job, records, arguments.format)?;
+    }
     Ok(exit_for(is_held))
+}
+
+/// Reads the history of the job `name`, and of the occurrence with the lock `name`.
+async fn read_jobs(coordinator: &Coordinator, name: &str) -> Result<Vec<(String, Vec<Occurrence>)>, Error> {
+    let read = async |job: &str, occurrence| match occurrence::select(coordinator, job, occurrence)
+        .history()
+        .await
+    {
+        // A valid name of a lock can be invalid for a job.
+        Err(error) if error.kind() == ErrorKind::InvalidName => Ok(Vec::new()),
+        history => history,
+    };
+    let mut jobs = vec![(name.to_owned(), read(name, None).await?)];
+    if let Some((job, occurrence)) = split_names(name) {
+        let occurrence = Some(occurrence).filter(|occurrence| !occurrence.is_empty());
+        let mut history = read(&job, occurrence).await?;
+        history.retain(|found| found.name.as_deref() == occurrence);
+        jobs.push((job, history));
+    }
+    Ok(jobs)
+}
+
+fn show_records(job: &str, mut records: Vec<Occurrence>, format: Format) -> Result<(), CliError> {
+    let omitted = occurrence::keep_latest(&mut records, MAX_SHOWN_RECORDS);
+    if format.json {
+        return output::write(&occurrence::json_lines(job, &records));
+    }
+    output::line(&match omitted {
+        0 => format!("records of {job:?}"),
+        _ => format!("latest records of {job:?}; leasehold history lists {omitted} more"),
+    })?;
+    output::write(&occurrence::table(&records))
 }
 
 fn exit_for(is_held: bool) -> Exit {

@@ -94,9 +94,11 @@ async fn times_after_the_year_9999_are_printed_as_its_end() {
     };
 
     assert_eq!(status(url, &["once", "job", "--", "true"]).await, Some(0));
-    edit(&server.keys("*:register:*job").await[0], "&at=").await;
+    edit(&server.keys("*:register:*job*").await[0], "at=").await;
     let again = output(url, &["once", "job", "--", "false"]).await;
     assert!(again.status.success() && text(&again.stderr).contains(END), "{again:?}");
+
+    assert_eq!(json_output(url, &["history", "job", "--json"]).await["completed_at"], END);
 
     let _holder = spawn_holder(url, "held", &[]).await;
     edit("{edited}:entries", "&since=").await;

@@ -8,9 +8,11 @@ use tokio::time::timeout;
 
 use crate::support::{TEST_TIMEOUT, output, text};
 
-const SUBCOMMANDS: [&str; 13] = [
+const SUBCOMMANDS: [&str; 15] = [
     "run",
     "once",
+    "history",
+    "forget",
     "elect",
     "observe",
     "ls",
@@ -99,5 +101,10 @@ async fn completions_load_and_complete() {
     let mut bash = Command::new("bash");
     bash.args(["-c", &format!("{script}\n{ask}")]).stdin(Stdio::null()).kill_on_drop(true);
     let message = timeout(TEST_TIMEOUT, bash.output()).await.expect("the process exits").unwrap();
-    assert_eq!(text(&message.stdout), "force-release\nterm\nkill\nwarn\n", "{}", text(&message.stderr));
+    assert_eq!(
+        text(&message.stdout),
+        "forget\nforce-release\nterm\nkill\nwarn\n",
+        "{}",
+        text(&message.stderr)
+    );
 }

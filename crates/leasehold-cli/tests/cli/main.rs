@@ -8,6 +8,7 @@ mod doctor;
 mod doctor_trial;
 mod elections;
 mod foreign_path;
+mod history;
 mod limits;
 mod login_burst;
 mod messages;

@@ -151,9 +151,17 @@ impl Kind {
     }
 }
 
-/// Joins two parts into a name. Different pairs give different names.
-pub(crate) fn join_names(first: &str, second: &str) -> String {
+/// Joins two parts into a name, such as a job and its occurrence into the name of their lock and
+/// record. Different pairs give different names.
+pub fn join_names(first: &str, second: &str) -> String {
     format!("{}/{second}", first.replace('%', "%25").replace('/', "%2F"))
+}
+
+/// Reverses [`join_names`]. Returns `None` if no pair gives `name`.
+pub fn split_names(name: &str) -> Option<(String, &str)> {
+    let (first, second) = name.split_once('/')?;
+    let first = first.replace("%2F", "/").replace("%25", "%");
+    (join_names(&first, second) == name).then_some((first, second))
 }
 
 /// The location of a queue or register in the service.
@@ -383,6 +391,7 @@ mod tests {
         for first in parts {
             for second in parts {
                 assert!(seen.insert(join_names(first, second)), "{first:?} {second:?}");
+                assert_eq!(split_names(&join_names(first, second)), Some((first.to_owned(), second)));
             }
         }
     }

@@ -1,0 +1,81 @@
+//! `leasehold history`.
+
+use std::time::{Duration, SystemTime};
+
+use clap::Args;
+use leasehold::{Occurrence, OccurrenceState, parse_duration};
+
+use crate::connection::{ConnectionArgs, close_session};
+use crate::exit::{CliResult, Exit, NO_RECORD, NOT_OBTAINED, SOFTWARE};
+use crate::occurrence::{self, completed_at, subject};
+use crate::output::{self, Format, format_duration};
+
+/// List the completed and running occurrences of a job
+///
+/// Prints the completed occurrences of leasehold once, oldest first, with the time of completion,
+/// the host, the duration and the record's expiry. Damaged records and running occurrences follow.
+/// For a running occurrence, the time and the duration count from the runner's request for the
+/// lock. A failed or interrupted run leaves no record, and is not listed.
+///
+/// With --occurrence or --within, the exit status shows whether the job has finished: 0 if a
+/// completion is listed, otherwise 75 if an occurrence is running, otherwise 1. With --occurrence,
+/// a damaged record gives 70.
+#[derive(Debug, Args)]
+pub(crate) struct Arguments {
+    /// The name of the job
+    name: String,
+    /// Only this occurrence
+    #[arg(long, value_name = "TEXT")]
+    occurrence: Option<String>,
+    /// Only the completions within this time before now, such as 26h
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    within: Option<Duration>,
+    /// Only the latest N completions
+    #[arg(long, value_name = "N")]
+    last: Option<usize>,
+    #[command(flatten)]
+    format: Format,
+}
+
+pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> CliResult {
+    let Arguments { name, occurrence, within, last, format } = arguments;
+    let coordinator = connection.connect().await?;
+    let history = occurrence::select(&coordinator, name, occurrence.as_deref()).history().await;
+    close_session(&coordinator).await;
+    let mut history = history?;
+    if let Some(start) = within.and_then(|within| SystemTime::now().checked_sub(within)) {
+        history.retain(|occurrence| completed_at(occurrence).is_none_or(|time| time >= start));
+    }
+    let status = arguments.status(&history);
+    let is_empty = history.is_empty();
+    occurrence::keep_latest(&mut history, last.unwrap_or(usize::MAX));
+    if format.json {
+        output::write(&occurrence::json_lines(name, &history))?;
+    } else if is_empty {
+        let period = within.map(|within| format!(" within {}", format_duration(within))).unwrap_or_default();
+        output::line(&format!(
+            "{} has no record{period}, and is not running",
+            subject(name, occurrence.as_deref())
+        ))?;
+    } else {
+        output::write(&occurrence::table(&history))?;
+    }
+    Ok(Exit::Status(status))
+}
+
+impl Arguments {
+    fn status(&self, history: &[Occurrence]) -> u8 {
+        let has =
+            |is_wanted: fn(&OccurrenceState) -> bool| history.iter().any(|found| is_wanted(&found.state));
+        let is_question = self.occurrence.is_some() || self.within.is_some();
+        if !is_question || has(|state| matches!(state, OccurrenceState::Completed(_))) {
+            0
+        } else if has(|state| matches!(state, OccurrenceState::Running(_))) {
+            NOT_OBTAINED
+        } else if self.occurrence.is_some() && has(|state| matches!(state, OccurrenceState::Damaged)) {
+            SOFTWARE
+        } else {
+            NO_RECORD
+        }
+    }
+}
