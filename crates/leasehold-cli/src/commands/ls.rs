@@ -23,7 +23,8 @@ use crate::stored_names::StoredNames;
 /// running job of leasehold once is named NAME/OCCURRENCE.
 ///
 /// A second table shows the stored data: registers (also of counters), barriers, latches and the
-/// records of completed jobs. A job with more than 5 records gets a single line, except with --json.
+/// records of completed jobs. A job with more than 5 records gets a single line, except with
+/// --json.
 ///
 /// Lists only the URL's namespace. Other programs' locks (--path and --layout) cannot be listed,
 /// because nothing marks them as locks.

@@ -1,6 +1,6 @@
--- Deletes a register. KEYS: the session's, the register, the index of registers. ARGV: id, register,
--- expected version, '1' if Redis replicas must confirm. Returns the outcome, and the number of the
--- tombstone if the register has a tombstone. After touch.lua, a full server allows the writes.
+-- Deletes a register. KEYS: the session's, the register, the index of registers. ARGV: id,
+-- register, expected version, '1' if Redis replicas must confirm. Returns the outcome, and the
+-- number of the register's tombstone, if any. After touch.lua, a full server allows the writes.
 local register, registers = KEYS[6], KEYS[7]
 local name, if_version, unconfirmed = ARGV[2], ARGV[3], ARGV[4] == '1'
 local ended = over()
