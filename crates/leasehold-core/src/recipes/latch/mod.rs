@@ -58,8 +58,8 @@ use crate::util::acquire_timeout::AcquireTimeout;
 ///
 /// If a participant crashes before counting down, the waiters keep waiting. Use a lock or a group
 /// if participants may crash. Like a [`Register`](crate::Register), the latch is durable unless the
-/// service loses confirmed writes. If the service returns to an earlier count above zero, the waiters
-/// keep waiting.
+/// service loses confirmed writes. If the service returns to an earlier count above zero, the
+/// waiters keep waiting.
 ///
 /// A lost latch looks like a deleted latch. So a waiter fails with [`ErrorKind::Indeterminate`] if
 /// both its session and its latch are gone, as after a restart without data. **If the service loses
