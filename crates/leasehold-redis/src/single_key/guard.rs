@@ -3,6 +3,7 @@
 use std::fmt;
 use std::future::Future;
 use std::sync::Arc;
+use std::time::Duration;
 
 use leasehold_core::{Error, ErrorKind, Liveness, LivenessCell, LossReason, ReleaseError};
 use tokio::sync::oneshot;
@@ -59,6 +60,21 @@ impl SingleKeyGuard {
     pub fn lost(&self) -> impl Future<Output = LossReason> + Send + 'static {
         let liveness = self.liveness.clone();
         async move { liveness.lost().await }
+    }
+
+    /// Waits until the local deadline is nearer than `margin`, or the hold has ended.
+    ///
+    /// The margin is limited to a quarter of the TTL. The deadline comes so near only if renewals
+    /// fail. The holder can use the remaining time to stop its work.
+    ///
+    /// # Panics
+    /// If polled outside a tokio runtime with timers.
+    ///
+    /// # Cancel safety
+    /// Dropping the future has no effect.
+    pub fn expiring(&self, margin: Duration) -> impl Future<Output = ()> + Send + 'static {
+        let liveness = self.liveness.clone();
+        async move { liveness.expiring(margin).await }
     }
 
     /// Runs `work` for as long as the hold lasts.
