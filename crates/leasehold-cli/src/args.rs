@@ -9,12 +9,6 @@ use crate::commands::{
 use crate::connection::ConnectionArgs;
 use crate::exit::EXIT_STATUS_HELP;
 
-/// Internal argument that starts this program as the watchdog of a command.
-pub(crate) const WATCHDOG_ARG: &str = "__leash";
-
-/// Internal argument that starts this program as the launcher of a command.
-pub(crate) const LAUNCH_ARG: &str = "__launch";
-
 /// Run commands under distributed locks, and list holders and waiters
 #[derive(Debug, Parser)]
 #[command(

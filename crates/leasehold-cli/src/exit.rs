@@ -42,7 +42,8 @@ Exit status:
   70   the service sent an invalid reply, or lacks a needed feature
          once, history: also if the occurrence has a damaged record
   71   the operating system returned an error
-  74   the lock was lost, or held for --max-hold: the command was ended
+  74   the lock was lost, about to expire, or held for --max-hold:
+         the command was ended
   75   the lock was not obtained in time
          history, forget: the occurrence is running
   76   the server's certificate is not trusted

@@ -1,7 +1,8 @@
 //! A common request and guard type for all kinds of lock.
 
-use std::pin::Pin;
+use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use leasehold::{
     Coordinator, Error, FencingToken, Held, Leadership, LossReason, MutexGuard, Recipe, ReleaseError,
     RwLockReadGuard, RwLockWriteGuard, SemaphorePermit,
@@ -11,6 +12,7 @@ use crate::acquire_timeout::AcquireTimeout;
 use crate::exit::CliError;
 use crate::lock_target::LockTarget;
 use crate::service::Service;
+use crate::supervise::Hold;
 
 /// The kind of lock to acquire.
 #[derive(Debug, Clone)]
@@ -34,8 +36,6 @@ pub(crate) enum AnyGuard {
     #[cfg(feature = "redis")]
     SingleKey(leasehold::redis::SingleKeyGuard),
 }
-
-type BoxedFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 impl LockRequest {
     pub(crate) fn recipe(&self) -> Recipe {
@@ -144,13 +144,14 @@ impl AnyGuard {
             AnyGuard::SingleKey(_) => return None,
         })
     }
+}
 
-    /// Returns `None` for a single-key lock, which has no fencing token.
-    pub(crate) fn fencing_token(&self) -> Option<FencingToken> {
+impl Hold for AnyGuard {
+    fn fencing_token(&self) -> Option<FencingToken> {
         self.held().map(|held| held.fencing_token())
     }
 
-    pub(crate) fn is_held(&self) -> bool {
+    fn is_held(&self) -> bool {
         match self {
             #[cfg(feature = "redis")]
             AnyGuard::SingleKey(guard) => guard.is_held(),
@@ -158,8 +159,7 @@ impl AnyGuard {
         }
     }
 
-    /// Waits until the lock is no longer held.
-    pub(crate) fn lost(&self) -> BoxedFuture<LossReason> {
+    fn lost(&self) -> BoxFuture<'static, LossReason> {
         match self {
             #[cfg(feature = "redis")]
             AnyGuard::SingleKey(guard) => Box::pin(guard.lost()),
@@ -170,15 +170,25 @@ impl AnyGuard {
         }
     }
 
-    /// Waits for a release request, and returns the requester's name.
-    pub(crate) fn asked_to_release(&self) -> BoxedFuture<String> {
+    fn expiring(&self, margin: Duration) -> BoxFuture<'static, ()> {
+        match self {
+            #[cfg(feature = "redis")]
+            AnyGuard::SingleKey(guard) => Box::pin(guard.expiring(margin)),
+            other => match other.held() {
+                Some(held) => Box::pin(held.expiring(margin)),
+                None => Box::pin(std::future::pending()),
+            },
+        }
+    }
+
+    fn asked_to_release(&self) -> BoxFuture<'static, String> {
         match self.held() {
             Some(held) => Box::pin(held.asked_to_release()),
             None => Box::pin(std::future::pending()),
         }
     }
 
-    pub(crate) async fn release(self) -> Result<(), ReleaseError> {
+    async fn release(self) -> Result<(), ReleaseError> {
         match self {
             AnyGuard::Mutex(guard) => guard.release().await,
             AnyGuard::Shared(guard) => guard.release().await,

@@ -2,7 +2,6 @@
 
 mod acquire_timeout;
 mod args;
-mod child;
 mod commands;
 mod connection;
 mod contender;
@@ -14,7 +13,6 @@ mod output;
 mod progress;
 mod service;
 mod shortened_ttl;
-mod signals;
 #[cfg(feature = "redis")]
 mod single_key;
 mod status_line;
@@ -30,24 +28,25 @@ use exit::{CliError, CliResult, Exit};
 fn main() -> ExitCode {
     let mut arguments = std::env::args_os().skip(1);
     let outcome = match arguments.next() {
-        Some(word) if word == args::WATCHDOG_ARG => child::run_watchdog(),
-        Some(word) if word == args::LAUNCH_ARG => child::launch(arguments),
+        Some(word) if word == supervise::WATCHDOG_ARG => supervise::run_watchdog(),
+        Some(word) if word == supervise::LAUNCH_ARG => supervise::launch(arguments),
         _ => match usage::parse_args() {
             Ok(cli) => start(cli),
             Err(ending) => ending,
         },
     };
-    match outcome {
-        Ok(Exit::Status(status)) => status.into(),
-        Ok(Exit::Signal(signal)) => {
-            signals::exit_by_signal(signal);
-            exit::status_of(signal.as_raw()).into()
+    let exit = outcome.unwrap_or_else(|error| {
+        if !error.message.is_empty() {
+            output::note(&error.message);
         }
-        Err(error) => {
-            if !error.message.is_empty() {
-                output::note(&error.message);
-            }
-            error.status.into()
+        Exit::Status(error.status)
+    });
+    output::flush_notes();
+    match exit {
+        Exit::Status(status) => status.into(),
+        Exit::Signal(signal) => {
+            supervise::exit_by_signal(signal);
+            exit::status_of(signal.as_raw()).into()
         }
     }
 }

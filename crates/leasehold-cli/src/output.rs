@@ -1,12 +1,31 @@
 //! Output to stdout and stderr.
+//!
+//! # Implementation
+//!
+//! 1. A write blocks while the reader of a pipe or a terminal does not read. So a process that
+//!    holds a lock leaves its writes to separate threads.
+//! 2. These threads block all signals. So SIGTTOU and SIGXFSZ cannot stop or end the process.
+//! 3. At its exit, the process waits at most [`FLUSH_TIMEOUT`] for the threads.
 
 use std::io::{self, Write};
+use std::sync::{OnceLock, mpsc};
+use std::thread;
 use std::time::{Duration, SystemTime};
 
 use clap::Args;
+use nix::sys::signal::SigSet;
 use serde_json::Value;
+use tokio::sync::oneshot;
 
 use crate::exit::{CliError, OS};
+
+/// The longest wait for blocked output before the process exits.
+pub(crate) const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The queue of the thread that prints notes, once the thread runs.
+static NOTES: OnceLock<mpsc::Sender<Print>> = OnceLock::new();
+
+type Print = Box<dyn FnOnce() + Send>;
 
 /// The output format.
 #[derive(Debug, Clone, Copy, Args)]
@@ -36,10 +55,48 @@ pub(crate) fn write(text: &str) -> Result<(), CliError> {
     }
 }
 
-/// Prints a message for the user to stderr.
+/// Prints a line of data on a separate thread. Dropping the future does not stop the thread.
+pub(crate) async fn line_aside(text: String) -> Result<(), CliError> {
+    let (done, printed) = oneshot::channel();
+    spawn_printer(move || drop(done.send(line(&text))))
+        .map_err(|error| CliError::os("cannot print", error))?;
+    printed.await.unwrap_or(Ok(()))
+}
+
+/// Prints a message for the user to stderr. Does not block after [`print_notes_aside`].
 pub(crate) fn note(text: &str) {
+    // A single write keeps the line apart from the output of a command.
+    let line = format!("leasehold: {text}\n");
     // There is no place to report a failure of stderr.
-    let _ = writeln!(io::stderr().lock(), "leasehold: {text}");
+    let print = move || drop(io::stderr().write_all(line.as_bytes()));
+    match NOTES.get() {
+        Some(notes) => drop(notes.send(Box::new(print))),
+        None => print(),
+    }
+}
+
+/// Starts a thread that prints all later notes, in order.
+pub(crate) fn print_notes_aside() -> io::Result<()> {
+    let (notes, queue) = mpsc::channel();
+    spawn_printer(move || queue.into_iter().for_each(|print: Print| print()))?;
+    NOTES.get_or_init(|| notes);
+    Ok(())
+}
+
+/// Waits until all notes are printed, but at most for [`FLUSH_TIMEOUT`].
+pub(crate) fn flush_notes() {
+    let (done, flushed) = mpsc::channel::<()>();
+    if NOTES.get().is_some_and(|notes| notes.send(Box::new(move || drop(done))).is_ok()) {
+        let _ = flushed.recv_timeout(FLUSH_TIMEOUT);
+    }
+}
+
+fn spawn_printer(print: impl FnOnce() + Send + 'static) -> io::Result<()> {
+    let printer = move || {
+        let _ = SigSet::all().thread_block();
+        print();
+    };
+    thread::Builder::new().spawn(printer).map(drop)
 }
 
 /// Formats a duration in whole seconds.

@@ -12,8 +12,8 @@ use crate::lock_request::{AnyGuard, LockRequest};
 use crate::lock_target::LockTarget;
 use crate::output::format_duration;
 use crate::service::Service;
-use crate::signals::Signals;
 use crate::status_line::StatusLine;
+use crate::supervise::Signals;
 
 /// Delay before progress is first shown.
 const PROGRESS_DELAY: Duration = Duration::from_millis(300);

@@ -3,8 +3,9 @@
 use std::cell::Cell;
 use std::io::{self, IsTerminal, Write, stderr};
 
-use rustix::process::getpgrp;
 use rustix::termios::{tcgetpgrp, tcgetwinsize};
+
+use crate::supervise::own_group;
 
 /// A status line on stderr, shown only on a terminal. Cleared on drop.
 pub(crate) struct StatusLine {
@@ -22,7 +23,7 @@ impl StatusLine {
 
     /// Replaces the line. Does nothing in the background, where output would mix with typed input.
     pub(crate) fn show(&self, text: &str) {
-        if !self.is_visible() || tcgetpgrp(stderr()).is_ok_and(|foreground| foreground != getpgrp()) {
+        if !self.is_visible() || tcgetpgrp(stderr()).is_ok_and(|foreground| Some(foreground) != own_group()) {
             return;
         }
         let text = truncate_to_width(text, tcgetwinsize(stderr()).map_or(0, |size| size.ws_col));

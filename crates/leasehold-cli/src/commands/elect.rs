@@ -1,11 +1,15 @@
 //! `leasehold elect`.
 
 use std::ffi::OsString;
+use std::pin::pin;
 use std::time::Duration;
 
 use clap::Args;
+use futures_util::FutureExt;
+use futures_util::future::FusedFuture;
 use leasehold::parse_duration;
-use serde_json::json;
+use serde_json::{Value, json};
+use tokio::time::timeout;
 
 use super::run::purpose_of;
 use crate::acquire_timeout::AcquireTimeout;
@@ -13,11 +17,10 @@ use crate::connection::ConnectionArgs;
 use crate::exit::{CliError, CliResult, Exit, LOST};
 use crate::lock_request::{AnyGuard, LockRequest};
 use crate::lock_target::LockTarget;
-use crate::output::{self, Format};
+use crate::output::{FLUSH_TIMEOUT, Format, line_aside};
 use crate::progress::{WaitOutcome, acquire_with_progress};
 use crate::service::Service;
-use crate::signals::Signals;
-use crate::supervise::{self, Limits};
+use crate::supervise::{self, Hold, Limits, Signals};
 
 /// Campaign in an election, and lead
 ///
@@ -26,8 +29,8 @@ use crate::supervise::{self, Limits};
 /// command: leads until a signal arrives, and prints a line on winning, losing and resigning the
 /// leadership.
 ///
-/// If the leadership is lost, the command is terminated and the exit status is 74. Run leasehold
-/// elect again to campaign again.
+/// The command is supervised as in leasehold run. If the leadership is lost, the command is
+/// terminated and the exit status is 74. Run leasehold elect again to campaign again.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
@@ -93,33 +96,39 @@ async fn wait_for_signal_or_release_request(leadership: &AnyGuard, signals: &mut
 /// Leads until a signal or a release request arrives, or the leadership is lost.
 async fn lead(name: &str, leadership: AnyGuard, format: Format, signals: &mut Signals) -> CliResult {
     let token = leadership.fencing_token().map(|token| token.to_string()).unwrap_or_default();
-    let leading = if format.json {
-        output::json(&json!({ "event": "leading", "name": name, "token": token }))
-    } else {
-        output::line(&format!("leading {name:?} with token {token}"))
+    let print = |json: Value, text: String| line_aside(if format.json { json.to_string() } else { text });
+    let event = |event: &str| json!({ "event": event, "name": name, "token": token });
+    let mut leading = pin!(print(event("leading"), format!("leading {name:?} with token {token}")).fuse());
+    let loss = loop {
+        tokio::select! {
+            biased;
+            printed = &mut leading => if let Err(error) = printed {
+                // The caller cannot learn of the leadership, so resign.
+                leadership.release().await?;
+                return Err(error);
+            },
+            reason = leadership.lost() => break Some(reason),
+            () = wait_for_signal_or_release_request(&leadership, signals) => break None,
+        }
     };
-    if let Err(error) = leading {
-        // The caller cannot learn of the leadership, so resign.
-        leadership.release().await?;
-        return Err(error);
-    }
-    tokio::select! {
-        reason = leadership.lost() => {
-            if format.json {
-                output::json(&json!({ "event": "lost", "name": name, "token": token, "reason": reason.to_string() }))?;
-            } else {
-                output::line(&format!("lost {name:?}: {reason}"))?;
-            }
-            Err(CliError::new(LOST, format!("the leadership of {name:?} was lost: {reason}")))
+    let (last, outcome) = match loss {
+        Some(reason) => {
+            let mut lost = event("lost");
+            lost["reason"] = reason.to_string().into();
+            let error = CliError::new(LOST, format!("the leadership of {name:?} was lost: {reason}"));
+            (print(lost, format!("lost {name:?}: {reason}")), Err(error))
         }
-        () = wait_for_signal_or_release_request(&leadership, signals) => {
+        None => {
             leadership.release().await?;
-            if format.json {
-                output::json(&json!({ "event": "resigned", "name": name, "token": token }))?;
-            } else {
-                output::line(&format!("resigned {name:?}"))?;
-            }
-            Ok(Exit::SUCCESS)
+            (print(event("resigned"), format!("resigned {name:?}")), Ok(Exit::SUCCESS))
         }
-    }
+    };
+    let printed = async {
+        if !leading.is_terminated() {
+            leading.await?;
+        }
+        last.await
+    };
+    timeout(FLUSH_TIMEOUT, printed).await.unwrap_or(Ok(()))?;
+    outcome
 }

@@ -14,7 +14,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use clap::Args;
-use leasehold::{Once, parse_duration};
+use leasehold::{Held, Once, parse_duration};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
@@ -24,8 +24,7 @@ use crate::connection::{ConnectionArgs, close_session};
 use crate::exit::{CliError, CliResult, Exit, LOST};
 use crate::lock_request::AnyGuard;
 use crate::output::{format_timestamp, note};
-use crate::signals::Signals;
-use crate::supervise::{Limits, supervise};
+use crate::supervise::{Limits, Outcome, Signals, supervise};
 
 /// Run a job unless a machine has completed it
 ///
@@ -128,7 +127,7 @@ async fn attempt(
             _ => std::future::pending().await,
         }
     };
-    let guard = tokio::select! {
+    let held: Held = tokio::select! {
         biased;
         signal = signals.next_terminating(|| ()) => return Ok(Some(Exit::Signal(signal))),
         completion = &mut completion => {
@@ -136,19 +135,22 @@ async fn attempt(
             arguments.report(&format!("was completed at {}", format_timestamp(done.completed_at())));
             return Ok(Some(Exit::SUCCESS));
         }
-        Ok(held) = granted => AnyGuard::Once(held),
+        Ok(held) = granted => held,
         () = elapsed => return Ok(None),
     };
     let Arguments { name, command, occurrence, limits, .. } = arguments;
-    let exit = supervise(name, &guard, command, occurrence.as_deref(), limits, signals).await?;
+    let guard = AnyGuard::Once(held.clone());
+    let Outcome { exit, is_interrupted } =
+        supervise(name, &guard, command, occurrence.as_deref(), limits, signals).await?;
     if exit == Exit::SUCCESS {
         // Many programs exit with 0 after a graceful stop, although their work is unfinished.
-        if signals.is_exit_requested() || limits.is_asked_to_stop(&guard) {
+        if is_interrupted {
             return Err(CliError::new(
                 LOST,
                 "the command was interrupted, so the job is not recorded as complete",
             ));
         }
+        held.mark_finished();
         let _ = succeed.send(());
         if let Err(CliError { status, message }) = completion.await.map_err(CliError::from) {
             let problem = "the command succeeded, but may run again: its completion is not confirmed";

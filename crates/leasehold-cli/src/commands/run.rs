@@ -14,20 +14,22 @@ use crate::lock_request::LockRequest;
 use crate::lock_target::LockTarget;
 use crate::progress::{WaitOutcome, acquire_with_progress};
 use crate::service::Service;
-use crate::signals::Signals;
-use crate::supervise::{self, Limits};
+use crate::supervise::{self, Limits, Signals};
 
 /// Run a command under a lock
 ///
 /// Waits for the lock NAME, runs the command, releases the lock, and exits with the command's
-/// status. Signals are forwarded to the command's process group.
+/// status. SIGTERM and SIGINT are forwarded to all processes of the command, also in
+/// different groups and sessions, and the lock is kept until the last process has exited. Further
+/// signals go to the command's process group. After a normal exit, daemons keep running.
 ///
 /// The command gets the fencing token in LEASEHOLD_TOKEN and the name in LEASEHOLD_NAME. Pass the
 /// token to the protected resource, and make the resource reject lower tokens: on a suspended
 /// machine, a command cannot notice the loss of its lock.
 ///
-/// If the lock is lost, the command is terminated and the exit status is 74. If this process is
-/// killed, the command is killed too.
+/// If the lock is lost, or is about to expire in an outage, all processes of the command are
+/// terminated and the exit status is 74. If this process is killed, they are killed too. Processes
+/// of another user cannot be killed. Except on Linux, only the command's process group is reached.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use leasehold_testkit::process::Worker;
 use leasehold_testkit::servers::{EtcdServer, RedisServer, ServerOptions};
-use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tokio::time::Instant;
 
@@ -166,33 +165,6 @@ async fn permits_are_shared_under_the_smallest_limit() {
     assert_eq!(now("3/3").await.status.code(), Some(0));
 }
 
-/// The kernel kills the command if the watchdog is dead or does not know the command yet.
-#[cfg(target_os = "linux")]
-#[tokio::test(flavor = "multi_thread")]
-async fn command_dies_with_leasehold_even_without_the_watchdog() {
-    let server = RedisServer::start(ServerOptions::default()).await;
-    let url = &format!("redis://{}/limits", server.endpoint());
-    let (mut run, child) = spawn_holder(url, "a", &[]).await;
-    let words = |pid: u32| fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-    assert!(words(child).starts_with("sh\0"), "the launcher has become the command: {:?}", words(child));
-    let us = run.pid().expect("the process runs");
-    let children = fs::read_to_string(format!("/proc/{us}/task/{us}/children")).expect("Linux has it");
-    let children = children.split_whitespace().map(|pid| pid.parse().expect("a number"));
-    let leash = children.into_iter().find(|pid| words(*pid).contains("__leash")).expect("a watchdog");
-    let killed = Pid::from_raw(i32::try_from(leash).expect("small")).expect("not zero");
-    kill_process(killed, Signal::KILL).expect("the process runs");
-    wait_until_exited(leash).await;
-    assert!(is_running(child));
-    run.kill().await;
-    wait_until_exited(child).await;
-    // Kill leasehold right after the command's first output.
-    for round in 0..10 {
-        let (mut run, child) = spawn_holder(url, &format!("round {round}"), &[]).await;
-        run.kill().await;
-        wait_until_exited(child).await;
-    }
-}
-
 /// As with sudo, the command runs as root and leasehold does not.
 #[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread")]
@@ -212,12 +184,12 @@ async fn a_command_of_another_user_is_waited_for() {
     let (leasehold, as_root) = (copy(BINARY, 0o755), copy("/usr/bin/setpriv", 0o4755));
     let mut run = tokio::process::Command::new(leasehold);
     run.args(["run", "a", "--max-hold", "1s", "--grace", "100ms", "--"]).arg(as_root);
-    run.args(["--reuid=0", "--clear-groups", "sh", "-c", "sleep 4; echo done"]);
+    run.args(["--reuid=0", "--clear-groups", "sh", "-c", "setsid sh -c 'sleep 4; echo done' & sleep 2"]);
     run.uid(NOBODY).gid(NOBODY).env("LEASEHOLD_URL", url).current_dir("/");
     let ended = run.output().await.unwrap();
     let message = text(&ended.stderr);
     assert_eq!((ended.status.code(), text(&ended.stdout).trim()), (Some(74), "done"), "{message}");
-    assert!(message.contains("another user"), "{message}");
+    assert!(message.contains("another user") && !message.contains("was ended"), "{message}");
     assert_eq!(status(url, &["run", "a", "--no-wait", "--", "true"]).await, Some(0));
 }
 

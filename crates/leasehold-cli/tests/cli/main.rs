@@ -3,15 +3,19 @@
 #![cfg(target_os = "linux")]
 
 mod bad_input;
+mod descendants;
 mod docs;
 mod doctor;
 mod doctor_trial;
 mod elections;
 mod foreign_path;
 mod history;
+mod inherited;
+mod job;
 mod limits;
 mod login_burst;
 mod messages;
+mod outage;
 mod redis_py;
 mod scheduling;
 mod security;

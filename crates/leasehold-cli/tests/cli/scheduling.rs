@@ -2,15 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use leasehold_testkit::servers::{RedisServer, ServerOptions};
-
+use crate::job::start_redis;
 use crate::support::{output, spawn_cli, status, text, wait_for_exit_code};
-
-async fn start_redis() -> (RedisServer, String) {
-    let server = RedisServer::start(ServerOptions::default()).await;
-    let url = format!("redis://{}/cron", server.endpoint());
-    (server, url)
-}
 
 fn job<'a>(options: &'a str, script: &'a str) -> Vec<&'a str> {
     options.split(' ').chain(["--", "sh", "-c", script]).collect()

@@ -3,18 +3,14 @@
 
 use std::os::unix::process::ExitStatusExt;
 
-use leasehold_testkit::servers::{RedisServer, ServerOptions};
+use rustix::process::Signal;
 
+use crate::job::{send, start_redis};
 use crate::support::{
-    json_output, output, spawn_holder, text, wait_for_exit_code, wait_until_exited, wait_until_queued,
+    is_running, json_output, output, spawn_holder, text, wait_for_exit_code, wait_until_exited,
+    wait_until_queued,
 };
 use crate::tty::{CTRL_C, CTRL_Z, Shell};
-
-async fn server() -> (RedisServer, String) {
-    let server = RedisServer::start(ServerOptions::default()).await;
-    let url = format!("redis://{}/terminal", server.endpoint());
-    (server, url)
-}
 
 /// Returns a command that prints `word` and sleeps in a single process. A shell about to start a
 /// child may lose a signal (dash 0.5.12 does).
@@ -34,7 +30,7 @@ fn wait_for_reader(shell: &mut Shell) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ctrl_c_reaches_the_command_once_and_its_status_is_ours() {
-    let (_server, url) = server().await;
+    let (_server, url) = start_redis().await;
     let mut shell = Shell::start(&url);
     let trapping = r#"sh -c 'trap "echo int-$((1+1))" INT; echo has-$((1+1)); sleep 1; sleep 1; exit 5'"#;
     shell.type_line(&format!("leasehold run a -- {trapping}"));
@@ -51,9 +47,70 @@ async fn ctrl_c_reaches_the_command_once_and_its_status_is_ours() {
     assert!(text(&output(&url, &["who", "a"]).await.stdout).contains("no holder or waiter"));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn ctrl_c_also_ends_a_worker_in_another_session() {
+    let (_server, url) = start_redis().await;
+    let mut shell = Shell::start(&url);
+    let worker = r#"perl -e "\$SIG{INT} = sub { die qq(tidy-2\n) }; print STDERR qq(has-2\n); sleep 60""#;
+    shell.type_line(&format!("leasehold run a --grace 1h -- sh -c 'setsid {worker}; true'"));
+    shell.expect("has-2");
+    assert!(shell.interrupt().contains("tidy-2"));
+    assert_eq!(shell.status().0, 130);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn once_records_nothing_after_a_handled_ctrl_c() {
+    let (_server, url) = start_redis().await;
+    let mut shell = Shell::start(&url);
+    let reader = READER.replace("echo has", r#"trap "exit 0" INT; echo has"#);
+    shell.type_line(&format!("leasehold once a -- {reader}"));
+    wait_for_reader(&mut shell);
+    shell.interrupt();
+    assert_eq!(shell.status().0, 74);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ctrl_c_at_the_prompt_of_a_shell_below_the_lock_spares_its_jobs() {
+    let (_server, url) = start_redis().await;
+    let mut shell = Shell::start(&url);
+    shell.type_line("PS1='inner$ ' leasehold run a --grace 0s -- bash --norc --noediting -i");
+    shell.type_line("sleep 100 & echo job-$!-");
+    shell.expect("job-");
+    let job = shell.expect("-").parse().unwrap();
+    shell.expect("inner$ ");
+    shell.interrupt();
+    shell.type_line("sleep 0.5; disown; exit 6");
+    assert_eq!((shell.status().0, is_running(job)), (6, true));
+    send(job, Signal::KILL);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stopped_command_is_ended_by_the_shells_kill() {
+    let (_server, url) = start_redis().await;
+    let mut shell = Shell::start(&url);
+    shell.type_line(&format!("leasehold run a --ttl 1h -- {READER}"));
+    wait_for_reader(&mut shell);
+    shell.type_text(CTRL_Z);
+    shell.expect("Stopped");
+    shell.type_line("kill %1");
+    wait_until_queued(&url, "a", 0).await;
+}
+
+/// The process group of leasehold then has no id in its PID namespace.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_command_in_a_new_pid_namespace_reads_the_terminal() {
+    let (_server, url) = start_redis().await;
+    let mut shell = Shell::start(&url);
+    shell.type_line(&format!("unshare --pid --fork leasehold run a -- {READER}"));
+    shell.expect("has-");
+    shell.type_line("word");
+    shell.expect("got-word");
+    assert_eq!(shell.status().0, 0);
+}
+
 /// Checks that Ctrl-C ends a shell loop, as without leasehold.
 async fn check_ctrl_c_ends_loop(start: &str, end: &str) {
-    let (_server, url) = server().await;
+    let (_server, url) = start_redis().await;
     let mut shell = Shell::start(&url);
     let rounds =
         format!("for i in 1 2 3; do leasehold run a -- {}; done", print_and_sleep_command("round-$i"));
@@ -94,7 +151,7 @@ fn check_stop_and_resume(shell: &mut Shell, line: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ctrl_z_stops_a_job_and_fg_resumes_it() {
-    let (_server, url) = server().await;
+    let (_server, url) = start_redis().await;
     let mut shell = Shell::start(&url);
     check_stop_and_resume(&mut shell, &format!("leasehold run a -- {READER}"));
     assert_eq!(shell.status().0, 0);
@@ -102,7 +159,7 @@ async fn ctrl_z_stops_a_job_and_fg_resumes_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ctrl_z_stops_a_script_and_fg_resumes_it() {
-    let (_server, url) = server().await;
+    let (_server, url) = start_redis().await;
     let mut shell = Shell::start(&url);
     let directory = tempfile::tempdir().unwrap();
     let script = directory.path().join("script");
@@ -113,7 +170,7 @@ async fn ctrl_z_stops_a_script_and_fg_resumes_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_command_stopped_beyond_the_ttl_is_terminated_on_fg() {
-    let (_server, url) = server().await;
+    let (_server, url) = start_redis().await;
     let mut shell = Shell::start(&url);
     shell.type_line(&format!("leasehold run a --ttl 2s -- {READER}"));
     wait_for_reader(&mut shell);
@@ -129,7 +186,7 @@ async fn a_command_stopped_beyond_the_ttl_is_terminated_on_fg() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pipeline_shares_the_terminal() {
-    let (_server, url) = server().await;
+    let (_server, url) = start_redis().await;
     let mut shell = Shell::start(&url);
     // The command reads the terminal from within a pipeline.
     shell.type_line(&format!("leasehold run a -- {READER} | sed s/got/heard/"));
@@ -155,7 +212,7 @@ async fn a_pipeline_shares_the_terminal() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_shell_below_the_lock_has_jobs_of_its_own() {
-    let (_server, url) = server().await;
+    let (_server, url) = start_redis().await;
     let mut shell = Shell::start(&url);
     shell.type_line("leasehold run a -- bash --norc --noediting -i");
     // Once the inner job prints, it has the terminal.
@@ -172,7 +229,7 @@ async fn a_shell_below_the_lock_has_jobs_of_its_own() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_background_command_stops_on_terminal_read_until_fg() {
-    let (_server, url) = server().await;
+    let (_server, url) = start_redis().await;
     let mut shell = Shell::start(&url);
     let (mut first, _) = spawn_holder(&url, "a", &[]).await;
     shell.type_line(&format!("leasehold run a -- {READER} & wait %%; echo waited-$((1+1))"));
@@ -191,7 +248,7 @@ async fn a_background_command_stops_on_terminal_read_until_fg() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn waiting_is_shown_and_can_be_stopped_and_ended() {
-    let (_server, url) = server().await;
+    let (_server, url) = start_redis().await;
     let mut shell = Shell::start(&url);
     let (mut first, child) = spawn_holder(&url, "a", &[]).await;
     let line = format!(
@@ -239,7 +296,7 @@ async fn host(url: &str, name: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn force_release_prompts_for_confirmation() {
-    let (_server, url) = server().await;
+    let (_server, url) = start_redis().await;
     let mut shell = Shell::start(&url);
     let (mut first, child) = spawn_holder(&url, "a", &["--purpose", "backup"]).await;
     for (answer, message) in
@@ -264,7 +321,7 @@ async fn force_release_prompts_for_confirmation() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_queue_is_watched_live() {
-    let (_server, url) = server().await;
+    let (_server, url) = start_redis().await;
     let mut shell = Shell::start(&url);
     shell.type_line("leasehold watch a");
     shell.expect("no holder or waiter");
@@ -281,7 +338,7 @@ async fn a_queue_is_watched_live() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn terminal_modes_are_restored_after_a_killed_command() {
-    let (_server, url) = server().await;
+    let (_server, url) = start_redis().await;
     let mut shell = Shell::start(&url);
     let directory = tempfile::tempdir().unwrap();
     let script = directory.path().join("script");

@@ -98,15 +98,16 @@ impl Shell {
         }
     }
 
-    /// Waits until `process` reads from the terminal and its parent sleeps. An earlier Ctrl-Z could
+    /// Waits until `process` reads from the terminal and leasehold sleeps. An earlier Ctrl-Z could
     /// arrive while the process is stopped for lack of the terminal. SIGCONT would then cancel the
     /// Ctrl-Z, as in every shell.
     pub(crate) fn wait_until_reading(&self, process: i32) {
         let deadline = Instant::now() + TEST_TIMEOUT;
         let reads = || {
             let foreground = tcgetpgrp(&self.terminal).is_ok_and(|group| group.as_raw_pid() == process);
-            let (sleeps, parent) = state(process)?;
-            Some(foreground && sleeps && state(parent)?.0)
+            let (sleeps, watchdog) = state(process)?;
+            let (watchdog_sleeps, leasehold) = state(watchdog)?;
+            Some(foreground && sleeps && watchdog_sleeps && state(leasehold)?.0)
         };
         while reads() != Some(true) {
             assert!(Instant::now() < deadline, "process {process} does not read");

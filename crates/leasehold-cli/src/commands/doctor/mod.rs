@@ -19,7 +19,7 @@ use crate::connection::ConnectionArgs;
 use crate::exit::{CliError, CliResult, Exit, SOFTWARE};
 use crate::output::Format;
 use crate::shortened_ttl;
-use crate::signals::Signals;
+use crate::supervise::Signals;
 
 /// A smaller clock skew does not matter for displayed times.
 const CLOCK_SKEW_THRESHOLD: Duration = Duration::from_secs(1);

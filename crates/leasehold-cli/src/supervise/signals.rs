@@ -3,7 +3,8 @@
 //! # Implementation
 //!
 //! 1. A signal that is ignored at startup (`nohup`, a shell's `&`) stays ignored, also in the
-//!    child.
+//!    command. The exception is SIGTERM, which the command must be able to receive from this
+//!    process. A signal that is blocked at startup is unblocked.
 //! 2. SIGCONT cancels an earlier stop request, as the kernel does for undelivered signals (POSIX,
 //!    *Signal Generation and Delivery*). The listener may be slower than the shell, which may
 //!    already have seen another process of our group stop, and run `fg`. So the handlers record
@@ -11,20 +12,25 @@
 //! 3. Ctrl-Z does not stop an orphaned process group, because no shell would continue it. This
 //!    process stops itself with SIGSTOP, which would stop even an orphaned group. So it sends the
 //!    signal only if its group is not orphaned.
+//! 4. Waiting for a signal also reaps all children. As the first process of a container or as a
+//!    subreaper, this process gets children that it has not started.
 
-use std::fs;
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::Poll;
 
+use nix::sys::signal::SigSet;
+use nix::unistd::{self, getpgid, getpgrp, getppid, getsid};
 use rustix::process::{
-    Pid, Resource, Rlimit, Signal, getpgid, getpgrp, getpid, getppid, getsid, kill_process,
-    kill_process_group, setrlimit,
+    Resource, Rlimit, Signal, WaitOptions, getpid, kill_current_process_group, kill_process, setrlimit, wait,
 };
+use signal_hook::flag;
 use tokio::signal::unix::{self, SignalKind, signal};
 
+use super::procfs::{is_ignored_by, status_field};
 use crate::exit::CliError;
+use crate::output::print_notes_aside;
 
 /// Signals forwarded to the command. SIGTSTP is Ctrl-Z; SIGWINCH reports a new terminal size.
 const FORWARDED_SIGNALS: [Signal; 8] = [
@@ -46,28 +52,40 @@ pub(crate) struct Signals {
     streams: Vec<(Signal, unix::Signal)>,
     /// The latest stop or continue signal: [`STOP`], [`CONTINUE`], or 0 for none.
     last: Arc<AtomicUsize>,
-    exit_requested: bool,
+    /// Set by the handlers, because the streams may report a signal after its effect on the job.
+    exit_requested: Arc<AtomicBool>,
+    child_changes: unix::Signal,
 }
 
 impl Signals {
-    /// Installs handlers, which replace the default actions of the signals.
+    /// Installs handlers, which replace the default actions of the signals. A full stderr must not
+    /// delay the reaction to a signal, so later notes are printed by a separate thread.
     pub(crate) fn listen() -> Result<Self, CliError> {
-        let ignored = ignored();
-        let heard = FORWARDED_SIGNALS.into_iter().filter(|signal| ignored & bit(*signal) == 0);
-        let stream = |kind: Signal| {
-            let stream = signal(SignalKind::from_raw(kind.as_raw()));
-            stream
-                .map(|stream| (kind, stream))
-                .map_err(|error| CliError::os(&format!("cannot listen to {kind:?}"), error))
-        };
-        let last = Arc::<AtomicUsize>::default();
+        Self::install().map_err(|error| CliError::os("cannot listen to signals", error))
+    }
+
+    fn install() -> std::io::Result<Self> {
+        print_notes_aside()?;
+        let is_heard = |kind: &Signal| !is_ignored_by("self", *kind);
+        let (last, exit_requested) = (Arc::<AtomicUsize>::default(), Arc::<AtomicBool>::default());
         for (kind, value) in [(Signal::TSTP, STOP), (Signal::CONT, CONTINUE)] {
-            if ignored & bit(kind) == 0 {
-                signal_hook::flag::register_usize(kind.as_raw(), last.clone(), value)
-                    .map_err(|error| CliError::os(&format!("cannot listen to {kind:?}"), error))?;
+            if is_heard(&kind) {
+                flag::register_usize(kind.as_raw(), last.clone(), value)?;
             }
         }
-        Ok(Self { streams: heard.map(stream).collect::<Result<_, _>>()?, last, exit_requested: false })
+        let mut streams = Vec::new();
+        for kind in FORWARDED_SIGNALS.into_iter().filter(is_heard) {
+            streams.push((kind, signal(SignalKind::from_raw(kind.as_raw()))?));
+            if matches!(kind, Signal::HUP | Signal::INT | Signal::QUIT | Signal::TERM) {
+                flag::register(kind.as_raw(), exit_requested.clone())?;
+            }
+        }
+        // A child does not inherit a handler, so its SIGTERM and SIGCHLD have the default action.
+        flag::register(Signal::TERM.as_raw(), Arc::default())?;
+        let child_changes = signal(SignalKind::child())?;
+        SigSet::empty().thread_set_mask()?;
+        reap_children();
+        Ok(Self { streams, last, exit_requested, child_changes })
     }
 
     /// Returns `true` if SIGTSTP arrived and no SIGCONT followed.
@@ -75,9 +93,9 @@ impl Signals {
         self.last.load(Ordering::SeqCst) == STOP
     }
 
-    /// Returns `true` if [`Signals::next`] has returned SIGHUP, SIGINT, SIGQUIT or SIGTERM.
+    /// Returns `true` if SIGHUP, SIGINT, SIGQUIT or SIGTERM has arrived.
     pub(crate) fn is_exit_requested(&self) -> bool {
-        self.exit_requested
+        self.exit_requested.load(Ordering::SeqCst)
     }
 
     /// Records that this process was continued. The handler does so too, but maybe later on another
@@ -92,11 +110,12 @@ impl Signals {
     /// Dropping the future loses no signal.
     pub(crate) async fn next(&mut self) -> Signal {
         poll_fn(|context| {
+            while self.child_changes.poll_recv(context).is_ready() {
+                reap_children();
+            }
             for (kind, stream) in &mut self.streams {
                 while stream.poll_recv(context).is_ready() {
                     if *kind != Signal::TSTP || self.last.load(Ordering::SeqCst) == STOP {
-                        self.exit_requested |=
-                            matches!(*kind, Signal::HUP | Signal::INT | Signal::QUIT | Signal::TERM);
                         return Poll::Ready(*kind);
                     }
                 }
@@ -122,8 +141,12 @@ impl Signals {
     }
 }
 
+fn reap_children() {
+    while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {}
+}
+
 /// Stops this process until SIGCONT arrives. Does nothing in an orphaned process group.
-pub(crate) fn stop_ourselves() {
+pub(super) fn stop_ourselves() {
     if !is_orphaned() {
         // A process may always signal itself.
         let _ = kill_process(getpid(), Signal::STOP);
@@ -131,23 +154,23 @@ pub(crate) fn stop_ourselves() {
 }
 
 /// Stops our whole process group unless it is orphaned, like Ctrl-Z.
-pub(crate) fn stop_our_group() {
+pub(super) fn stop_our_group() {
     if !is_orphaned() {
         // Fails only if no member may be signalled, and this process is a member.
-        let _ = kill_process_group(getpgrp(), Signal::STOP);
+        let _ = kill_current_process_group(Signal::STOP);
     }
 }
 
 /// Repeats a terminal signal for our process group, which would normally own the terminal.
-pub(crate) fn signal_our_group(signal: Signal) {
-    let _ = kill_process_group(getpgrp(), signal);
+pub(super) fn signal_our_group(signal: Signal) {
+    let _ = kill_current_process_group(signal);
 }
 
 /// Returns `true` if no shell controls our process group: the group's parent has exited or is in
 /// another session.
-pub(crate) fn is_orphaned() -> bool {
+pub(super) fn is_orphaned() -> bool {
     let (Ok(session), group) = (getsid(None), getpgrp()) else { return false };
-    let mut above = getppid();
+    let mut above = Some(getppid()).filter(|parent| parent.as_raw() != 0);
     // Skip ancestors in the same group, such as a calling script.
     while let Some(process) = above.filter(|process| getpgid(Some(*process)) == Ok(group)) {
         above = parent_of(process);
@@ -156,10 +179,8 @@ pub(crate) fn is_orphaned() -> bool {
 }
 
 /// Returns `None` if the system does not report the parent.
-fn parent_of(process: Pid) -> Option<Pid> {
-    let status = fs::read_to_string(format!("/proc/{}/status", process.as_raw_nonzero())).ok()?;
-    let parent = status.lines().find_map(|line| line.strip_prefix("PPid:"))?;
-    parent.trim().parse().ok().and_then(Pid::from_raw)
+fn parent_of(process: unistd::Pid) -> Option<unistd::Pid> {
+    status_field(process, "PPid")?.parse().ok().filter(|parent| *parent != 0).map(unistd::Pid::from_raw)
 }
 
 /// Ends this process by `signal`. Returns on failure, and in the first process of a container.
@@ -171,15 +192,4 @@ pub(crate) fn exit_by_signal(signal: Signal) {
     // Only the command's core dump is useful, so disable ours.
     let _ = setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) });
     let _ = signal_hook::low_level::emulate_default_handler(signal.as_raw());
-}
-
-fn bit(signal: Signal) -> u64 {
-    1 << (signal.as_raw() - 1)
-}
-
-/// Returns the bit mask of ignored signals, or 0 if the system does not report it.
-fn ignored() -> u64 {
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0)
 }

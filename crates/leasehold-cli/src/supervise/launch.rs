@@ -2,14 +2,13 @@
 //!
 //! # Implementation
 //!
-//! 1. The [watchdog](super::watchdog) learns the command's process group only after the group
-//!    exists. The parent may be killed before then.
-//! 2. So the launcher asks the kernel for SIGKILL when the parent exits. The setting survives
-//!    `exec`. The kernel tracks the spawning thread, which is the parent's main thread.
-//! 3. The parent may have exited before step 2, so the launcher then checks its parent's id.
-//! 4. The command's own children are left to the watchdog.
+//! 1. The launcher asks the kernel for SIGKILL when its parent, the [watchdog](super::watchdog),
+//!    exits. So the first process dies even if leasehold and the watchdog are killed at once. The
+//!    setting survives `exec`. The kernel tracks the spawning thread, which is the main thread.
+//! 2. The parent may have exited before step 1, so the launcher then checks its parent's id.
+//! 3. The launcher unblocks all signals, which it has inherited as blocked from the watchdog.
 //!
-//! Step 2 needs Linux. Elsewhere the command may survive if the parent is killed in step 1.
+//! Steps 1 and 2 need Linux.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::process::CommandExt;
@@ -17,8 +16,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{fs, io};
 
-use crate::args::LAUNCH_ARG;
+use nix::sys::signal::SigSet;
+
 use crate::exit::{CliError, CliResult, Exit, NOT_EXECUTABLE, NOT_FOUND};
+
+/// Internal argument that starts this program as the launcher of a command.
+pub(crate) const LAUNCH_ARG: &str = "__launch";
 
 /// Returns the path of this program, or `/proc/self/exe` if an upgrade has replaced the file.
 pub(super) fn own_program() -> io::Result<PathBuf> {
@@ -40,6 +43,7 @@ pub(crate) fn launch(mut arguments: impl Iterator<Item = OsString>) -> CliResult
     if !exit_with_parent(parent.as_deref().and_then(|id| id.to_str()?.parse().ok()))? {
         return Ok(Exit::SUCCESS);
     }
+    SigSet::empty().thread_set_mask().map_err(|error| CliError::os("cannot unblock signals", error))?;
     let error = Command::new(&program).args(arguments).exec();
     let status = if error.kind() == io::ErrorKind::NotFound { NOT_FOUND } else { NOT_EXECUTABLE };
     Err(CliError::new(

@@ -13,13 +13,19 @@ use std::fs::{File, OpenOptions};
 use std::io::{IsTerminal, stdin, stdout};
 
 use nix::sys::signal::{SigSet, Signal};
-use rustix::process::{Pid, getpgrp, getpid};
+use rustix::process::{Pid, getpid};
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetpgrp, tcsetattr, tcsetpgrp};
+
+/// Returns our process group, or `None` if the group belongs to an outer PID namespace.
+pub(crate) fn own_group() -> Option<Pid> {
+    // rustix assumes an id above 0.
+    Pid::from_raw(nix::unistd::getpgrp().as_raw())
+}
 
 /// The controlling terminal.
 pub(super) struct Terminal {
     terminal: File,
-    own_group: Pid,
+    own_group: Option<Pid>,
     /// The terminal modes before the command started.
     modes: Option<Termios>,
     /// `true` if the command should have the terminal whenever this job is in the foreground.
@@ -31,8 +37,8 @@ impl Terminal {
     pub(super) fn open_controlling() -> Option<Self> {
         let terminal = OpenOptions::new().read(true).write(true).open("/dev/tty").ok()?;
         let modes = tcgetattr(&terminal).ok();
-        let alone = getpgrp() == getpid() && stdin().is_terminal() && stdout().is_terminal();
-        Some(Self { terminal, own_group: getpgrp(), modes, wanted_by_child: alone })
+        let alone = own_group() == Some(getpid()) && stdin().is_terminal() && stdout().is_terminal();
+        Some(Self { terminal, own_group: own_group(), modes, wanted_by_child: alone })
     }
 
     pub(super) fn is_wanted_by_child(&self) -> bool {
@@ -43,8 +49,8 @@ impl Terminal {
         self.wanted_by_child = true;
     }
 
-    fn is_foreground(&self, group: Pid) -> bool {
-        tcgetpgrp(&self.terminal).is_ok_and(|foreground| foreground == group)
+    fn is_foreground(&self, group: Option<Pid>) -> bool {
+        tcgetpgrp(&self.terminal).ok() == group
     }
 
     /// Hands the terminal to `group` if our group owns it. Returns `true` if `group` is now in the
@@ -54,15 +60,15 @@ impl Terminal {
             // On failure, the group and this process stop when the group reads.
             let _ = tcsetpgrp(&self.terminal, group);
         }
-        self.is_foreground(group)
+        self.is_foreground(Some(group))
     }
 
     /// Takes the terminal back from `group`. Returns `false` if another group, such as the shell's,
     /// owns the terminal.
     pub(super) fn take_back_from(&self, group: Pid) -> bool {
-        let had = self.is_foreground(group);
-        if had {
-            with_sigttou_blocked(|| tcsetpgrp(&self.terminal, self.own_group));
+        let had = self.is_foreground(Some(group));
+        if had && let Some(own_group) = self.own_group {
+            with_sigttou_blocked(|| tcsetpgrp(&self.terminal, own_group));
         }
         had
     }

@@ -1,0 +1,151 @@
+//! The processes of a job, and signals to all of them.
+//!
+//! # Implementation
+//!
+//! 1. The root is a subreaper: an orphan of the job becomes a child of the root. So the job is the
+//!    tree below the root, whatever its processes do with groups, sessions and environments.
+//! 2. A walk lists the tree before the first signal is sent. So a process that a signal handler
+//!    starts for its cleanup gets no signal.
+//! 3. A group that the job has created gets a single signal as a whole. The kernel then includes a
+//!    child that is being forked. A process that has joined a foreign group is signalled alone.
+//! 4. A walk can miss a process that forks or moves, and `hidepid` can hide its parent. But after
+//!    the parent is killed, the process is a child of the root, which is never hidden. So
+//!    repeated rounds of SIGKILL reach every process. Only the root's `wait` proves the end.
+//! 5. Ids are signalled directly after the walk that found them. Linux assigns ids in a cycle, so
+//!    a reuse within this time would need a whole cycle of new processes.
+//! 6. Without Linux's `/proc`, the job is the process group of the first process.
+
+use std::collections::HashSet;
+use std::io;
+use std::time::Duration;
+
+use nix::unistd;
+use rustix::io::Errno;
+use rustix::process::{
+    Pid, Signal, kill_process, kill_process_group, test_kill_process, test_kill_process_group,
+};
+
+use super::procfs::{ProcId, ProcessTree, is_ignored_by, own_id};
+
+/// The pause between rounds of SIGKILL, and between checks for processes without an exit report.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Makes this process the parent of its orphaned descendants. Does nothing except on Linux.
+pub(super) fn become_subreaper() -> io::Result<()> {
+    #[cfg(target_os = "linux")]
+    rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;
+    Ok(())
+}
+
+/// Returns the present descendants of this process.
+pub(super) fn own_descendants() -> Vec<ProcId> {
+    own_id().and_then(|root| walk(&ProcessTree::open(), root, &[])).unwrap_or_default()
+}
+
+/// The processes of a job.
+pub(super) struct Descendants {
+    /// The subreaper above the job.
+    pub(super) root: Option<ProcId>,
+    /// Descendants of the root that are no part of the job. Their descendants are spared too.
+    pub(super) strangers: Vec<ProcId>,
+    /// The process group of the first process.
+    pub(super) first_group: Pid,
+}
+
+/// The receiver of a signal.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+enum Target {
+    Group(Pid),
+    Process(Pid),
+}
+
+struct Member {
+    pid: Pid,
+    /// `None` for a group outside of our PID namespace.
+    group: Option<Pid>,
+    is_in_our_session: bool,
+}
+
+impl Descendants {
+    /// Sends the signals once to each process outside of the `spared` groups.
+    pub(super) fn signal(&self, signals: &[Signal], spared: &[Pid]) {
+        for target in self.targets(spared) {
+            for signal in signals {
+                // The target may have exited, or may belong to another user.
+                let _ = match target {
+                    Target::Group(group) => kill_process_group(group, *signal),
+                    Target::Process(pid) => kill_process(pid, *signal),
+                };
+            }
+        }
+    }
+
+    /// Returns `true` if no process is found outside of the `spared` groups.
+    pub(super) fn is_empty(&self, spared: &[Pid]) -> bool {
+        match self.members(spared) {
+            Some(members) => members.is_empty(),
+            None => test_kill_process_group(self.first_group) == Err(Errno::SRCH),
+        }
+    }
+
+    /// Returns `true` if the system refuses signals to a process, for example after sudo.
+    pub(super) fn is_out_of_reach(&self) -> bool {
+        match self.members(&[]) {
+            Some(members) => members.iter().any(|member| test_kill_process(member.pid) == Err(Errno::PERM)),
+            None => test_kill_process_group(self.first_group) == Err(Errno::PERM),
+        }
+    }
+
+    /// Returns `true` if the first process is an interactive shell. A shell ignores SIGTTOU to move
+    /// the terminal between its jobs.
+    pub(super) fn is_led_by_shell(&self) -> bool {
+        let tree = ProcessTree::open();
+        let mut children = self.root.and_then(|root| tree.children(root)).into_iter().flatten();
+        children.any(|child| tree.pid(child) == Some(self.first_group) && is_ignored_by(child, Signal::TTOU))
+    }
+
+    /// Returns the targets that cover each process once, parents first.
+    fn targets(&self, spared: &[Pid]) -> Vec<Target> {
+        let Some(members) = self.members(spared) else {
+            return Vec::from_iter(
+                (!spared.contains(&self.first_group)).then_some(Target::Group(self.first_group)),
+            );
+        };
+        let leaders: HashSet<_> = members.iter().map(|member| member.pid).chain([self.first_group]).collect();
+        let target = |member: &Member| match member.group {
+            Some(group) if !member.is_in_our_session || leaders.contains(&group) => Target::Group(group),
+            _ => Target::Process(member.pid),
+        };
+        let mut seen = HashSet::new();
+        members.iter().map(target).filter(|target| seen.insert(*target)).collect()
+    }
+
+    /// Returns `None` if the system does not list descendants.
+    fn members(&self, spared: &[Pid]) -> Option<Vec<Member>> {
+        let (root, tree, our_session) = (self.root?, ProcessTree::open(), unistd::getsid(None));
+        // Unlike rustix, nix allows the id 0 of a group or session in an outer PID namespace.
+        let member = |id| {
+            let pid = tree.pid(id)?;
+            let process = Some(unistd::Pid::from_raw(pid.as_raw_pid()));
+            let group = Pid::from_raw(unistd::getpgid(process).ok()?.as_raw());
+            Some(Member { pid, group, is_in_our_session: Ok(unistd::getsid(process).ok()?) == our_session })
+        };
+        let members = walk(&tree, root, &self.strangers)?.into_iter().filter_map(member);
+        Some(members.filter(|member| member.group.is_none_or(|group| !spared.contains(&group))).collect())
+    }
+}
+
+/// Lists the descendants of `root`, parents first, without the trees of `strangers`.
+fn walk(tree: &ProcessTree, root: ProcId, strangers: &[ProcId]) -> Option<Vec<ProcId>> {
+    let mut seen: HashSet<_> = strangers.iter().copied().collect();
+    let (mut found, mut visited) = (Vec::new(), 0);
+    // The second pass finds the processes that became orphans during the first pass.
+    for _ in 0..2 {
+        found.extend(tree.children(root)?.into_iter().filter(|child| seen.insert(*child)));
+        while let Some(&parent) = found.get(visited) {
+            found.extend(tree.children(parent).into_iter().flatten().filter(|child| seen.insert(*child)));
+            visited += 1;
+        }
+    }
+    Some(found)
+}

@@ -1,0 +1,25 @@
+//! A held lock, as the supervisor sees it.
+
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use leasehold::{FencingToken, LossReason, ReleaseError};
+
+/// The lock under which a job runs.
+pub(crate) trait Hold {
+    /// Returns `None` if the lock has no fencing token.
+    fn fencing_token(&self) -> Option<FencingToken>;
+
+    fn is_held(&self) -> bool;
+
+    /// Waits until the lock is no longer held.
+    fn lost(&self) -> BoxFuture<'static, LossReason>;
+
+    /// Waits like [`leasehold::Held::expiring`].
+    fn expiring(&self, margin: Duration) -> BoxFuture<'static, ()>;
+
+    /// Waits for a release request, and returns the requester's name.
+    fn asked_to_release(&self) -> BoxFuture<'static, String>;
+
+    async fn release(self) -> Result<(), ReleaseError>;
+}

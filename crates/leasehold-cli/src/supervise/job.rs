@@ -1,0 +1,301 @@
+//! A running job, and its end.
+//!
+//! # Implementation
+//!
+//! 1. A job is *interrupted* once SIGTERM or SIGINT is on its way to all its [`Descendants`].
+//!    A first process that exits normally before then ends the supervision, and daemons survive. A
+//!    first process that dies by a signal interrupts the rest.
+//! 2. An interrupted job ends only when the [watchdog](super::watchdog) has no children.
+//! 3. `kill_at` is the time of the next SIGKILL. [`Job::terminate`] and the exit of an interrupted
+//!    first process set the time, and can only make it earlier. SIGKILL repeats until the end.
+//! 4. systemd signals this process and then all processes of the unit. So an incoming signal waits
+//!    for [`WITNESS_DELAY`], and is not forwarded if the same signal ends the witness.
+//! 5. If the watchdog dies, its children become children of this process, which is a subreaper too.
+//!    The job is then killed, because nothing would kill the job after this process. The
+//!    descendants from before the job's start are spared.
+//! 6. No method blocks on output, and all state is in the [`Job`]. Dropping the job closes the
+//!    link, so the watchdog kills the job.
+
+use std::ffi::OsString;
+use std::io;
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use super::descendants::{Descendants, POLL_INTERVAL, become_subreaper, own_descendants};
+use super::job_control::JobControl;
+use super::link::{Link, Report};
+use super::procfs::{ProcId, own_id};
+use super::terminal::Terminal;
+use crate::exit::{CliError, Exit};
+
+/// The time that a sender has to signal the witness after this process.
+const WITNESS_DELAY: Duration = Duration::from_millis(200);
+
+/// The longest time between the end of the witness and the same signal for this process. Also the
+/// longest wait for the exit of a dismissed witness.
+const WITNESS_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A year. A much longer grace period would overflow the clock.
+const MAX_GRACE: Duration = Duration::from_secs(366 * 24 * 3600);
+
+/// A change that the supervisor must handle.
+pub(super) enum JobEvent {
+    /// The first process has stopped, and this process must stop too.
+    Stopped {
+        /// `true` if this process forwarded the stop signal.
+        requested: bool,
+    },
+    /// The first process has exited. Call [`Job::handle_exit`].
+    Exited { exit: Exit, by_signal: bool },
+    /// The system has refused SIGKILL for a process. Reported once.
+    OutOfReach,
+    /// The watchdog has died, and the job is being killed.
+    WatchdogDied,
+    /// The last process has exited.
+    Gone,
+}
+
+/// A running job.
+pub(super) struct Job {
+    pub(super) control: JobControl,
+    link: Link,
+    descendants: Descendants,
+    /// The descendants of this process from before the job's start.
+    inherited: Vec<ProcId>,
+    grace: Duration,
+    witness: Option<Pid>,
+    /// The signal that ended the witness, and its time.
+    witnessed: Option<(i32, Instant)>,
+    /// An incoming signal, and the time to forward it.
+    delayed: Option<(Signal, Instant)>,
+    kill_at: Option<Instant>,
+    is_interrupted: bool,
+    is_first_running: bool,
+    /// `true` while reports can arrive. Afterwards the remaining processes are polled.
+    is_watched: bool,
+    is_out_of_reach: bool,
+}
+
+impl Job {
+    /// Starts a command. Sets the variables in `environment`, or removes them if they are `None`.
+    pub(super) async fn start(
+        command: &[OsString],
+        environment: &[(&str, Option<String>)],
+        grace: Duration,
+    ) -> Result<Self, CliError> {
+        let cannot_start = |error| CliError::os("cannot start the command", error);
+        become_subreaper().map_err(cannot_start)?;
+        let (inherited, terminal) = (own_descendants(), Terminal::open_controlling());
+        let mut link = Link::spawn(command, environment).map_err(cannot_start)?;
+        let (first, witness, root) = match link.next_report().await {
+            Some(Report::Started { first, witness, watchdog }) => (first, witness, watchdog),
+            Some(Report::Failed { errno }) => return Err(cannot_start(io::Error::from_raw_os_error(errno))),
+            _ => return Err(cannot_start(io::Error::other("the watchdog process has died"))),
+        };
+        Ok(Self {
+            control: JobControl::new(first, terminal),
+            link,
+            descendants: Descendants { root, strangers: Vec::new(), first_group: first },
+            inherited,
+            grace,
+            witness,
+            witnessed: None,
+            delayed: None,
+            kill_at: None,
+            is_interrupted: false,
+            is_first_running: true,
+            is_watched: true,
+            is_out_of_reach: false,
+        })
+    }
+
+    pub(super) fn is_interrupted(&self) -> bool {
+        self.is_interrupted
+    }
+
+    /// Forwards a signal: SIGTERM and SIGINT to all processes, the rest to the first group.
+    pub(super) fn forward(&mut self, signal: Signal) {
+        match signal {
+            // A service has no terminal, and the rest of a pipeline gets Ctrl-C without a delay.
+            Signal::INT if self.control.has_terminal() => self.interrupt(signal),
+            Signal::INT | Signal::TERM => {
+                self.is_interrupted = true;
+                if self.delayed.is_some_and(|(earlier, _)| earlier != signal) {
+                    self.forward_delayed();
+                }
+                self.delayed.get_or_insert((signal, Instant::now() + WITNESS_DELAY));
+            }
+            // The id of an empty group can be reused, and a stop would waste the grace period.
+            _ if !self.is_first_running || (signal == Signal::TSTP && self.kill_at.is_some()) => {}
+            _ => self.control.signal_group(signal),
+        }
+    }
+
+    /// Sends `signal` to all processes now.
+    pub(super) fn interrupt(&mut self, signal: Signal) {
+        self.delayed.take_if(|(delayed, _)| *delayed == signal);
+        self.interrupt_except(signal, None);
+    }
+
+    /// Ends the job: SIGTERM, unless a grace period has begun, and SIGKILL after `grace`.
+    pub(super) fn terminate(&mut self, grace: Duration) {
+        if self.kill_at.is_none() {
+            self.interrupt(Signal::TERM);
+        }
+        self.kill_within(grace);
+    }
+
+    /// Kills all processes now.
+    pub(super) fn kill(&mut self) {
+        self.is_interrupted = true;
+        self.descendants.signal(&[Signal::KILL], &[]);
+        self.kill_at = Some(Instant::now() + POLL_INTERVAL);
+        self.wake_watchdog();
+    }
+
+    /// Starts the grace period of the remaining processes, unless the exit is normal.
+    pub(super) fn handle_exit(&mut self, exit: Exit, is_abnormal: bool) {
+        match self.control.handle_exit(exit) {
+            _ if self.is_interrupted => {}
+            // The terminal has signalled the first group.
+            Some(key) => self.interrupt_except(key, Some(self.descendants.first_group)),
+            None if is_abnormal => self.forward(Signal::TERM),
+            None => return,
+        }
+        if self.descendants.is_empty(self.witness.as_slice()) {
+            self.delayed = None;
+        }
+        let delay = if self.delayed.is_some() { WITNESS_DELAY } else { Duration::ZERO };
+        self.kill_within(self.grace.saturating_add(delay));
+    }
+
+    /// Waits for the next change, and sends the signals that become due.
+    ///
+    /// # Cancel safety
+    /// Dropping the future loses no event.
+    pub(super) async fn next_event(&mut self) -> JobEvent {
+        loop {
+            if let (Some((signal, _)), Some((witnessed, at))) = (self.delayed, self.witnessed)
+                && signal.as_raw() == witnessed
+                && at.elapsed() < WITNESS_TIMEOUT
+            {
+                self.delayed = None;
+            }
+            if !self.is_first_running && self.delayed.is_none() {
+                self.link.dismiss_witness();
+            }
+            if !self.is_watched && self.descendants.is_empty(&[]) {
+                return JobEvent::Gone;
+            }
+            tokio::select! {
+                biased;
+                () = sleep_until_some(self.kill_at) => {
+                    self.kill();
+                    if !self.is_out_of_reach && self.descendants.is_out_of_reach() {
+                        self.is_out_of_reach = true;
+                        return JobEvent::OutOfReach;
+                    }
+                }
+                report = self.link.next_report(), if self.is_watched => {
+                    if let Some(event) = self.handle_report(report) {
+                        return event;
+                    }
+                }
+                () = sleep_until_some(self.delayed.map(|(_, at)| at)) => self.forward_delayed(),
+                () = sleep(POLL_INTERVAL), if !self.is_watched => {}
+            }
+        }
+    }
+
+    /// Ends the supervision, and leaves the remaining processes running. `exit` is `None` if this
+    /// process has terminated the job.
+    pub(super) async fn finish(mut self, exit: Option<Exit>) {
+        self.link.dismiss_witness();
+        // An orphaned witness would stay a zombie in a container without an init process.
+        let reaped = async {
+            while self.witness.is_some() && self.is_watched {
+                if let None | Some(Report::WitnessEnded { .. }) = self.link.next_report().await {
+                    break;
+                }
+            }
+        };
+        let _ = timeout(WITNESS_TIMEOUT, reaped).await;
+        self.link.kill_watchdog();
+        self.control.finish(exit);
+    }
+
+    fn handle_report(&mut self, report: Option<Report>) -> Option<JobEvent> {
+        match report {
+            Some(Report::Stopped { .. }) if self.kill_at.is_some() => self.control.signal_group(Signal::CONT),
+            // A stop of this process would hold the signal back, as after `kill %1`.
+            Some(Report::Stopped { .. }) if self.delayed.is_some() => self.forward_delayed(),
+            Some(Report::Stopped { signal }) => {
+                let requested = self.control.take_stop_request();
+                let must_stop = self.control.handle_stop(Signal::from_named_raw(signal), requested);
+                return must_stop.then_some(JobEvent::Stopped { requested });
+            }
+            Some(Report::Exited { status }) => {
+                self.is_first_running = false;
+                let exit = Exit::Status(u8::try_from(status).unwrap_or(u8::MAX));
+                return Some(JobEvent::Exited { exit, by_signal: false });
+            }
+            Some(Report::Killed { signal }) => {
+                self.is_first_running = false;
+                return Some(JobEvent::Exited { exit: Exit::from_signal(signal), by_signal: true });
+            }
+            Some(Report::WitnessEnded { signal }) => {
+                (self.witness, self.witnessed) = (None, Some((signal, Instant::now())));
+            }
+            Some(Report::CtrlC | Report::Terminate) if self.is_interrupted => {}
+            // At a prompt, Ctrl-C only discards the line.
+            Some(Report::CtrlC) if self.descendants.is_led_by_shell() => {}
+            Some(Report::CtrlC) => self.interrupt_except(Signal::INT, Some(self.descendants.first_group)),
+            Some(Report::Terminate) => self.forward(Signal::TERM),
+            Some(Report::Childless) => self.is_watched = false,
+            Some(Report::Started { .. } | Report::Failed { .. }) | None => {
+                self.link.kill_watchdog();
+                self.is_watched = false;
+                self.descendants.root = own_id();
+                self.descendants.strangers = std::mem::take(&mut self.inherited);
+                self.kill();
+                return Some(JobEvent::WatchdogDied);
+            }
+        }
+        None
+    }
+
+    fn forward_delayed(&mut self) {
+        if let Some((signal, _)) = self.delayed {
+            self.interrupt(signal);
+        }
+    }
+
+    fn interrupt_except(&mut self, signal: Signal, group: Option<Pid>) {
+        self.is_interrupted = true;
+        let spared: Vec<_> = self.witness.into_iter().chain(group).collect();
+        // A stopped process cannot handle the signal.
+        self.descendants.signal(&[signal, Signal::CONT], &spared);
+        self.wake_watchdog();
+    }
+
+    fn kill_within(&mut self, grace: Duration) {
+        let at = Instant::now() + grace.min(MAX_GRACE);
+        self.kill_at = Some(self.kill_at.map_or(at, |earlier| earlier.min(at)));
+    }
+
+    fn wake_watchdog(&self) {
+        if self.is_watched {
+            self.link.wake_watchdog();
+        }
+    }
+}
+
+/// Waits until `time`, or for ever.
+pub(super) async fn sleep_until_some(time: Option<Instant>) {
+    match time {
+        Some(time) => sleep_until(time).await,
+        None => std::future::pending().await,
+    }
+}

@@ -1,0 +1,198 @@
+//! The socket between this process and its [watchdog](super::watchdog).
+//!
+//! # Implementation
+//!
+//! 1. The socket is the watchdog's stdin. Only this process has the opposite end, so each side
+//!    sees the exit of the peer as the end of the stream.
+//! 2. This process sends a single [`Order`]. The command is no argument of the watchdog, so
+//!    `pkill -f COMMAND` does not kill the watchdog.
+//! 3. The watchdog sends a line per [`Report`].
+
+use std::ffi::OsString;
+use std::io::{self, IoSlice, IoSliceMut, PipeWriter, Read, Write};
+use std::mem::MaybeUninit;
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt;
+use std::process::{Child, Command};
+
+use rustix::cmsg_space;
+use rustix::io::{FdFlags, fcntl_setfd};
+use rustix::net::{
+    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage,
+    SendFlags, recvmsg, sendmsg,
+};
+use rustix::process::Pid;
+use tokio::io::{AsyncBufReadExt, BufReader, Lines};
+
+use super::launch::own_program;
+use super::procfs::ProcId;
+
+/// Internal argument that starts this program as the watchdog of a command.
+pub(crate) const WATCHDOG_ARG: &str = "__leash";
+
+/// The job that the watchdog must start.
+pub(super) struct Order {
+    pub(super) command: Vec<OsString>,
+    pub(super) stdin: OwnedFd,
+    pub(super) witness_stdin: OwnedFd,
+}
+
+impl Order {
+    /// Sends the descriptors with a single byte, the length of the command, and its words.
+    fn send(&self, mut socket: &UnixStream) -> io::Result<()> {
+        let descriptors = [self.stdin.as_fd(), self.witness_stdin.as_fd()];
+        let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(2))];
+        let mut control = SendAncillaryBuffer::new(&mut space);
+        control.push(SendAncillaryMessage::ScmRights(&descriptors));
+        sendmsg(socket, &[IoSlice::new(&[0])], &mut control, SendFlags::empty())?;
+        let words = self.command.iter().map(|word| word.as_bytes()).collect::<Vec<_>>().join(&0);
+        socket.write_all(&words.len().to_ne_bytes())?;
+        socket.write_all(&words)
+    }
+
+    pub(super) fn receive(mut socket: &UnixStream) -> io::Result<Self> {
+        let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(2))];
+        let mut control = RecvAncillaryBuffer::new(&mut space);
+        recvmsg(socket, &mut [IoSliceMut::new(&mut [0])], &mut control, RecvFlags::empty())?;
+        let descriptors = match control.drain().next() {
+            Some(RecvAncillaryMessage::ScmRights(descriptors)) => descriptors.collect(),
+            _ => Vec::new(),
+        };
+        let [stdin, witness_stdin]: [OwnedFd; 2] =
+            descriptors.try_into().map_err(|_| io::ErrorKind::InvalidData)?;
+        fcntl_setfd(&stdin, FdFlags::CLOEXEC)?;
+        fcntl_setfd(&witness_stdin, FdFlags::CLOEXEC)?;
+        let mut length = [0; size_of::<usize>()];
+        socket.read_exact(&mut length)?;
+        let mut words = vec![0; usize::from_ne_bytes(length)];
+        socket.read_exact(&mut words)?;
+        let command = words.split(|byte| *byte == 0).map(|word| OsString::from_vec(word.to_vec())).collect();
+        Ok(Self { command, stdin, witness_stdin })
+    }
+}
+
+/// A message from the watchdog.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Report {
+    /// The job runs. The first process and the witness lead their own process groups.
+    Started { first: Pid, witness: Option<Pid>, watchdog: Option<ProcId> },
+    /// The job cannot be started.
+    Failed { errno: i32 },
+    /// The first process has stopped.
+    Stopped { signal: i32 },
+    /// The first process has exited.
+    Exited { status: i32 },
+    /// A signal has ended the first process.
+    Killed { signal: i32 },
+    /// The witness has ended. The signal is 0 for an exit.
+    WitnessEnded { signal: i32 },
+    /// The group of the first process has received SIGINT, and there is a terminal.
+    CtrlC,
+    /// The watchdog has received SIGTERM.
+    Terminate,
+    /// The watchdog has no children any more.
+    Childless,
+}
+
+impl Report {
+    pub(super) fn send(self, mut socket: &UnixStream) {
+        let line = match self {
+            Report::Started { first, witness, watchdog } => {
+                format!("started {} {} {}\n", first.as_raw_pid(), Pid::as_raw(witness), watchdog.unwrap_or(0))
+            }
+            Report::Failed { errno } => format!("failed {errno}\n"),
+            Report::Stopped { signal } => format!("stopped {signal}\n"),
+            Report::Exited { status } => format!("exited {status}\n"),
+            Report::Killed { signal } => format!("killed {signal}\n"),
+            Report::WitnessEnded { signal } => format!("witness {signal}\n"),
+            Report::CtrlC => "ctrl-c\n".to_owned(),
+            Report::Terminate => "terminate\n".to_owned(),
+            Report::Childless => "childless\n".to_owned(),
+        };
+        // After an error, the watchdog's main thread reads the end of the stream.
+        let _ = socket.write_all(line.as_bytes());
+    }
+
+    fn parse(line: &str) -> Option<Self> {
+        let mut words = line.split(' ');
+        let kind = words.next()?;
+        let mut number = || words.next()?.parse::<i32>().ok();
+        Some(match kind {
+            "started" => Report::Started {
+                first: Pid::from_raw(number()?)?,
+                witness: Pid::from_raw(number()?),
+                watchdog: number().filter(|id| *id != 0),
+            },
+            "failed" => Report::Failed { errno: number()? },
+            "stopped" => Report::Stopped { signal: number()? },
+            "exited" => Report::Exited { status: number()? },
+            "killed" => Report::Killed { signal: number()? },
+            "witness" => Report::WitnessEnded { signal: number()? },
+            "ctrl-c" => Report::CtrlC,
+            "terminate" => Report::Terminate,
+            "childless" => Report::Childless,
+            _ => return None,
+        })
+    }
+}
+
+/// This process's handle to the watchdog. A drop makes the watchdog kill the job.
+pub(super) struct Link {
+    process: Child,
+    reports: Lines<BufReader<tokio::net::UnixStream>>,
+    /// The witness exits when this pipe closes.
+    witness_input: Option<PipeWriter>,
+}
+
+impl Link {
+    /// Starts a watchdog for `command`. Sets the variables in `environment`, or removes them if
+    /// they are `None`.
+    pub(super) fn spawn(command: &[OsString], environment: &[(&str, Option<String>)]) -> io::Result<Self> {
+        let ((socket, peer), (witness_stdin, witness_input)) = (UnixStream::pair()?, io::pipe()?);
+        let mut watchdog = Command::new(own_program()?);
+        watchdog.arg(WATCHDOG_ARG).process_group(0).stdin(OwnedFd::from(peer));
+        for (name, value) in environment {
+            match value {
+                Some(value) => watchdog.env(name, value),
+                None => watchdog.env_remove(name),
+            };
+        }
+        let process = watchdog.spawn()?;
+        // Closes our copy of the watchdog's end.
+        drop(watchdog);
+        let stdin = io::stdin().as_fd().try_clone_to_owned()?;
+        Order { command: command.to_vec(), stdin, witness_stdin: witness_stdin.into() }.send(&socket)?;
+        socket.set_nonblocking(true)?;
+        let reports = BufReader::new(tokio::net::UnixStream::from_std(socket)?).lines();
+        Ok(Self { process, reports, witness_input: Some(witness_input) })
+    }
+
+    /// Waits for the next report. Returns `None` if the watchdog has died.
+    ///
+    /// # Cancel safety
+    /// Dropping the future loses no report.
+    pub(super) async fn next_report(&mut self) -> Option<Report> {
+        Report::parse(&self.reports.next_line().await.ok()??)
+    }
+
+    /// Makes the witness exit.
+    pub(super) fn dismiss_witness(&mut self) {
+        self.witness_input = None;
+    }
+
+    /// Continues the watchdog, in case a signal has stopped the watchdog.
+    pub(super) fn wake_watchdog(&self) {
+        let _ = rustix::process::kill_process(Pid::from_child(&self.process), rustix::process::Signal::CONT);
+    }
+
+    /// Kills the watchdog, and waits until its children have become children of this process.
+    pub(super) fn kill_watchdog(&mut self) {
+        // An error means that the watchdog has been reaped.
+        if let Ok(None) = self.process.try_wait() {
+            let _ = self.process.kill();
+            let _ = self.process.wait();
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! Supervision of a command while a lock is held.
+//!
+//! The *job* is the command's *first process* with all its descendants. When this process ends a
+//! job, the whole job has ended before the lock is released.
+//!
+//! ```text
+//! leasehold ── watchdog ─┬─ first process ── its descendants
+//!                        ├─ orphans of the job
+//!                        └─ witnesses
+//! ```
+//!
+//! | Module | Task |
+//! |---|---|
+//! | [`supervisor`] | decides when a job must end |
+//! | [`job`] | ends a job |
+//! | [`descendants`] | finds and signals the processes of a job |
+//! | [`watchdog`], [`link`], [`launch`] | start a job, reap it, and kill it after this process |
+//! | [`job_control`], [`terminal`], [`signals`] | Ctrl-C, Ctrl-Z and incoming signals |
+//!
+//! The folder imports only `exit` and `output`, which `ci/layers.py` checks.
+
+mod descendants;
+mod hold;
+mod job;
+mod job_control;
+mod launch;
+mod limits;
+mod link;
+mod procfs;
+mod signals;
+mod supervisor;
+mod terminal;
+mod watchdog;
+
+pub(crate) use hold::Hold;
+pub(crate) use launch::{LAUNCH_ARG, launch};
+pub(crate) use limits::Limits;
+pub(crate) use link::WATCHDOG_ARG;
+pub(crate) use signals::{Signals, exit_by_signal};
+pub(crate) use supervisor::{Outcome, run, supervise};
+pub(crate) use terminal::own_group;
+pub(crate) use watchdog::run_watchdog;

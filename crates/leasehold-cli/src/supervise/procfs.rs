@@ -1,0 +1,98 @@
+//! Reading of Linux's `/proc`. A system without these files yields no information.
+//!
+//! `/proc` may belong to an outer PID namespace, as after `unshare --pid --fork`. Its ids then
+//! differ from the ids of system calls. So its ids have their own type.
+
+use std::collections::HashMap;
+use std::fmt::Display;
+use std::fs;
+use std::path::Path;
+
+use rustix::process::{Pid, Signal};
+
+/// The name of a process in `/proc`.
+pub(super) type ProcId = i32;
+
+/// Returns the name of this process.
+pub(super) fn own_id() -> Option<ProcId> {
+    fs::read_link("/proc/self").ok()?.to_str()?.parse().ok()
+}
+
+/// Returns a field of the file `status`. The kernel escapes line breaks in the process name.
+pub(super) fn status_field(process: impl Display, name: &str) -> Option<String> {
+    let status = fs::read(format!("/proc/{process}/status")).ok()?;
+    let status = String::from_utf8_lossy(&status);
+    status.lines().find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(':')?.trim().to_owned()))
+}
+
+/// Returns `true` if `process` is known to ignore `signal`.
+pub(super) fn is_ignored_by(process: impl Display, signal: Signal) -> bool {
+    let mask = status_field(process, "SigIgn").and_then(|mask| u128::from_str_radix(&mask, 16).ok());
+    mask.is_some_and(|mask| mask & (1 << (signal.as_raw() - 1)) != 0)
+}
+
+/// A reader of the process tree, for a single walk.
+pub(super) struct ProcessTree {
+    /// The number of PID namespaces between `/proc` and this process.
+    depth: usize,
+    /// The children of all processes, if the kernel has no files named `children`.
+    scanned: Option<HashMap<ProcId, Vec<ProcId>>>,
+}
+
+impl ProcessTree {
+    pub(super) fn open() -> Self {
+        let depth = status_field("self", "NSpid").map_or(0, |ids| ids.split_whitespace().skip(1).count());
+        Self { depth, scanned: (!Path::new("/proc/thread-self/children").exists()).then(scan) }
+    }
+
+    /// Returns the children of all threads of `parent`. Includes the children that `hidepid` hides.
+    pub(super) fn children(&self, parent: ProcId) -> Option<Vec<ProcId>> {
+        let threads = numbered_entries(&format!("/proc/{parent}/task"))?;
+        if let Some(scanned) = &self.scanned {
+            return Some(scanned.get(&parent).cloned().unwrap_or_default());
+        }
+        let lists =
+            threads.map(|thread| fs::read_to_string(format!("/proc/{parent}/task/{thread}/children")));
+        let lists: String = lists.flatten().collect();
+        Some(lists.split_whitespace().filter_map(|child| child.parse().ok()).collect())
+    }
+
+    /// Returns the id of `process` for system calls.
+    pub(super) fn pid(&self, process: ProcId) -> Option<Pid> {
+        Pid::from_raw(match self.depth {
+            0 => process,
+            depth => status_field(process, "NSpid")?.split_whitespace().nth(depth)?.parse().ok()?,
+        })
+    }
+}
+
+/// Returns the children of all processes, by parent.
+fn scan() -> HashMap<ProcId, Vec<ProcId>> {
+    let mut children = HashMap::<_, Vec<_>>::new();
+    for process in numbered_entries("/proc").into_iter().flatten() {
+        if let Some(parent) = status_field(process, "PPid").and_then(|parent| parent.parse().ok()) {
+            children.entry(parent).or_default().push(process);
+        }
+    }
+    children
+}
+
+fn numbered_entries(folder: &str) -> Option<impl Iterator<Item = ProcId> + use<>> {
+    Some(fs::read_dir(folder).ok()?.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok()))
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_child_is_found_with_and_without_the_children_files() {
+        let mut child = std::process::Command::new("sleep").arg("60").spawn().unwrap();
+        for tree in [ProcessTree::open(), ProcessTree { scanned: Some(scan()), ..ProcessTree::open() }] {
+            let children = tree.children(own_id().unwrap()).unwrap();
+            assert!(children.into_iter().any(|id| tree.pid(id) == Some(Pid::from_child(&child))));
+        }
+        child.kill().unwrap();
+        child.wait().unwrap();
+    }
+}

@@ -1,0 +1,210 @@
+//! The decision when a job must end.
+//!
+//! # Implementation
+//!
+//! 1. A single loop runs until the job has ended. So a loss or the deadline still takes effect
+//!    during a grace period.
+//! 2. Each branch signals the job first. Its message is printed by a separate thread
+//!    ([`print_notes_aside`](crate::output::print_notes_aside)), so a full stderr delays nothing.
+//! 3. After the local deadline, the next holder may run. So the grace period of an outage lies
+//!    before the deadline, and the deadline brings SIGKILL. The early SIGTERM is final, because the
+//!    job cannot be told to continue.
+//! 4. The job's events come first: if the command exited while this process was stopped, the loss
+//!    did not end the command. [`run`] checks for a loss afterwards.
+
+use std::ffi::OsString;
+use std::time::Duration;
+
+use leasehold::LossReason;
+use rustix::process::Signal;
+use tokio::time::{Instant, sleep};
+
+use super::hold::Hold;
+use super::job::{Job, JobEvent, sleep_until_some};
+use super::limits::{Limits, OnAsked, OnLost};
+use super::signals::Signals;
+use crate::exit::{CliError, CliResult, Exit, LOST, OS};
+use crate::output::note;
+
+/// The end of a command that this process has not terminated.
+pub(crate) struct Outcome {
+    /// The exit of the first process.
+    pub(crate) exit: Exit,
+    /// `true` if a signal or a request for the lock has told the command to stop.
+    pub(crate) is_interrupted: bool,
+}
+
+/// Runs the command while the lock is held, then releases the lock, but not before `min_hold`.
+pub(crate) async fn run(
+    name: &str,
+    guard: impl Hold,
+    command: &[OsString],
+    limits: &Limits,
+    min_hold: Duration,
+    signals: &mut Signals,
+) -> CliResult {
+    let acquired = Instant::now();
+    let mut outcome = supervise(name, &guard, command, None, limits, signals).await.map(|ended| ended.exit);
+    let lost = limits.on_lost != OnLost::Warn && !guard.is_held();
+    // `Mutex::min_hold` would cover only mutexes, and a signal could not end its wait.
+    if let (Ok(Exit::Status(_)), Some(rest)) = (&outcome, min_hold.checked_sub(acquired.elapsed()))
+        && !signals.is_exit_requested()
+    {
+        tokio::select! {
+            () = sleep(rest) => {}
+            reason = guard.lost() => note(&format!("{name:?} was lost before the end of --min-hold: {reason}")),
+            _ = guard.asked_to_release(), if limits.on_asked == OnAsked::Term => {}
+            signal = signals.next_terminating(|| ()) => {
+                // The job has ended, so a scheduler that sends SIGTERM still gets its status.
+                if signal != Signal::TERM {
+                    outcome = Ok(Exit::Signal(signal));
+                }
+            }
+        }
+    }
+    match guard.release().await {
+        Ok(()) => outcome,
+        Err(error) if error.is_lost() && lost => outcome.and_then(|_| {
+            Err(CliError::new(LOST, format!("{name:?} was lost before the command had ended")))
+        }),
+        // The outcome already reports the loss, or the loss does not matter.
+        Err(error) if error.is_lost() => outcome,
+        Err(error) => {
+            note(&CliError::from(error).message);
+            outcome
+        }
+    }
+}
+
+/// Runs the command while the lock is held. Dropping the future kills the job.
+pub(crate) async fn supervise(
+    name: &str,
+    guard: &impl Hold,
+    command: &[OsString],
+    occurrence: Option<&str>,
+    limits: &Limits,
+    signals: &mut Signals,
+) -> Result<Outcome, CliError> {
+    if limits.on_lost != OnLost::Warn && !guard.is_held() {
+        return Err(CliError::new(LOST, format!("{name:?} was lost before the command had started")));
+    }
+    let mut environment = vec![
+        ("LEASEHOLD_TOKEN", guard.fencing_token().map(|token| token.to_string())),
+        ("LEASEHOLD_NAME", Some(name.to_owned())),
+    ];
+    environment.extend(occurrence.map(|text| ("LEASEHOLD_OCCURRENCE", Some(text.to_owned()))));
+    let job = Job::start(command, &environment, limits.grace).await?;
+    let mut supervisor = Supervisor { name, limits, job, cause: None, is_expiring: false, is_lost: false };
+    let mut max_hold_at = limits.max_hold.and_then(|time| Instant::now().checked_add(time));
+    let (mut lost, mut expiring) = (guard.lost(), guard.expiring(limits.grace));
+    let (mut asked, mut is_asked) = (guard.asked_to_release(), false);
+    let (mut exit, mut ending) = (Exit::Status(OS), "the command was ended");
+    loop {
+        let Supervisor { job, is_expiring, is_lost, .. } = &mut supervisor;
+        tokio::select! {
+            biased;
+            event = job.next_event() => match event {
+                JobEvent::Exited { exit: first, by_signal } => {
+                    exit = first;
+                    job.handle_exit(exit, by_signal || signals.is_exit_requested());
+                    if !job.is_interrupted() {
+                        break;
+                    }
+                }
+                JobEvent::Gone => break,
+                // A SIGCONT has cancelled the stop request for both processes.
+                JobEvent::Stopped { requested: true } if !signals.is_stop_requested() => job.control.resume(),
+                JobEvent::Stopped { .. } => {
+                    job.control.suspend_parent();
+                    signals.mark_continued();
+                    // If the lock has expired during the stop, the next round handles the loss.
+                    if limits.on_lost == OnLost::Warn || guard.is_held() {
+                        job.control.resume();
+                    }
+                }
+                JobEvent::OutOfReach => {
+                    note("a process of the command runs as another user and cannot be killed; waiting for its exit");
+                    ending = "a process of the command could not be killed, and ran to its end";
+                }
+                JobEvent::WatchdogDied => supervisor.record(OS, "the watchdog process has died".to_owned()),
+            },
+            reason = &mut lost, if !*is_lost => supervisor.handle_loss(reason),
+            () = &mut expiring, if limits.on_lost == OnLost::Term && !*is_expiring && !*is_lost => {
+                if guard.is_held() {
+                    *is_expiring = true;
+                    job.terminate(limits.grace);
+                    supervisor.record(LOST, format!("{name:?} is about to be lost: its renewals fail"));
+                } else {
+                    supervisor.handle_loss(guard.lost().await);
+                }
+            }
+            () = sleep_until_some(max_hold_at) => {
+                max_hold_at = None;
+                let most = humantime::format_duration(limits.max_hold.unwrap_or_default());
+                supervisor.end_job(false, format!("{name:?} was held for {most}, the limit of --max-hold"));
+            }
+            asker = &mut asked, if !is_asked => {
+                is_asked = true;
+                supervisor.handle_request(&asker);
+            }
+            signal = signals.next() => job.forward(signal),
+        }
+    }
+    let Supervisor { job, cause, .. } = supervisor;
+    let is_interrupted = job.is_interrupted();
+    job.finish(cause.is_none().then_some(exit)).await;
+    match cause {
+        None => Ok(Outcome { exit, is_interrupted }),
+        // Repeat the reason: a full-screen command may have erased the first message.
+        Some(CliError { status, message }) => Err(CliError::new(status, format!("{message}; {ending}"))),
+    }
+}
+
+/// The state of a supervision.
+struct Supervisor<'a> {
+    name: &'a str,
+    limits: &'a Limits,
+    job: Job,
+    /// The first reason to terminate the job.
+    cause: Option<CliError>,
+    /// `true` after the early warning of the deadline.
+    is_expiring: bool,
+    is_lost: bool,
+}
+
+impl Supervisor<'_> {
+    fn handle_loss(&mut self, reason: LossReason) {
+        self.is_lost = true;
+        let why = format!("{:?} was lost: {reason}", self.name);
+        match self.limits.on_lost {
+            OnLost::Warn => note(&format!("{why}; the command continues without the lock")),
+            _ => self.end_job(self.is_expiring || reason == LossReason::DeadlinePassed, why),
+        }
+    }
+
+    fn handle_request(&mut self, asker: &str) {
+        let action = match self.limits.on_asked {
+            OnAsked::Term => {
+                self.job.interrupt(Signal::TERM);
+                "the command is sent SIGTERM"
+            }
+            OnAsked::Ignore => "the command continues",
+        };
+        note(&format!("{:?} is asked for by {}; {action}", self.name, asker.escape_debug()));
+    }
+
+    fn end_job(&mut self, at_once: bool, why: String) {
+        if at_once || self.limits.on_lost == OnLost::Kill {
+            self.job.kill();
+        } else {
+            self.job.terminate(self.limits.grace);
+        }
+        self.record(LOST, why);
+    }
+
+    /// Reports the reason why the job is being terminated. The first reason decides the exit.
+    fn record(&mut self, status: u8, why: String) {
+        note(&format!("{why}; ending the command"));
+        self.cause.get_or_insert(CliError::new(status, why));
+    }
+}
