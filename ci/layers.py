@@ -4,6 +4,8 @@
 The table in the crate's lib.rs defines the layers and their order. A path counts as an import of
 the file that defines the item, also behind a re-export. Comments and tests do not count.
 The check does not see method calls: `coordinator.mutex(..)` needs no import of `recipes`.
+
+Also checks that the command's folder `supervise` imports no subcommand.
 """
 
 import re
@@ -11,6 +13,8 @@ import sys
 from pathlib import Path
 
 SOURCES = Path(__file__).resolve().parent.parent / "crates/leasehold-core/src"
+SUPERVISE = SOURCES.parent.parent / "leasehold-cli/src/supervise"
+BELOW_SUPERVISE = {"exit", "output"}
 MAX_CYCLE = 5
 USE = re.compile(r"^ *(?:pub(?:\(.*?\))? )?use ([^;]+);", re.M)
 TEST_MODULE = re.compile(r"^#\[cfg\((?:any\()?test\b.*\n(?:#.*\n)*(?:pub\S* )?mod \w+(?:;| \{(?s:.*?)^\})", re.M)
@@ -88,6 +92,11 @@ def main():
         f"{len(cycle)} files import each other: {', '.join(sorted(map(name, cycle)))}"
         for cycle in cycles
         if len(cycle) > MAX_CYCLE
+    ]
+    problems += [
+        f"supervise/{file.name} imports {target}, but may import only {' and '.join(sorted(BELOW_SUPERVISE))}"
+        for file in SUPERVISE.glob("*.rs")
+        for target in set(re.findall(r"\b(?:crate|super::super)::(\w+|\{)", file.read_text())) - BELOW_SUPERVISE
     ]
     if problems:
         sys.exit("\n".join(sorted(problems)))

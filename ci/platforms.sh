@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Type-checks the published libraries for macOS and Windows. Nothing is linked or run. Needs rustup.
+# Type-checks the published libraries for macOS and Windows, and the command for macOS. Nothing is
+# linked or run. Needs rustup.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -19,3 +20,4 @@ for target in aarch64-apple-darwin x86_64-pc-windows-gnu; do
     cargo check --locked --lib --features "$features" --target "$target" "${arguments[@]}" \
         --config "target.$target.ring_core_${ring}_.rustc-cfg=[]"
 done
+cargo check --locked --package leasehold-cli --no-default-features --target aarch64-apple-darwin
