@@ -17,9 +17,9 @@ use crate::output::{self, Format, format_duration};
 /// For a running occurrence, the time and the duration count from the runner's request for the
 /// lock. A failed or interrupted run leaves no record, and is not listed.
 ///
-/// With --occurrence or --within, the exit status shows whether the job has finished: 0 if a
-/// completion is listed, otherwise 75 if an occurrence is running, otherwise 1. With --occurrence,
-/// a damaged record gives 70.
+/// An empty list gives the exit status 1. With --occurrence or --within, the status shows whether
+/// the job has finished: 0 if a completion is listed, otherwise 75 if an occurrence is running,
+/// otherwise 1. With --occurrence, a damaged record gives 70.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     /// The name of the job
@@ -68,7 +68,9 @@ impl Arguments {
         let has =
             |is_wanted: fn(&OccurrenceState) -> bool| history.iter().any(|found| is_wanted(&found.state));
         let is_question = self.occurrence.is_some() || self.within.is_some();
-        if !is_question || has(|state| matches!(state, OccurrenceState::Completed(_))) {
+        if (!is_question && !history.is_empty())
+            || has(|state| matches!(state, OccurrenceState::Completed(_)))
+        {
             0
         } else if has(|state| matches!(state, OccurrenceState::Running(_))) {
             NOT_OBTAINED

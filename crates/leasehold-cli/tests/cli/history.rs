@@ -41,7 +41,7 @@ async fn start_redis() -> (RedisServer, String) {
 }
 
 async fn check_the_life_of_a_record(url: &str) {
-    assert!(check(url, "history a/b", 0).await.contains("has no record"));
+    assert!(check(url, "history a/b", 1).await.contains("has no record"));
     check(url, "once a/b --occurrence z -- sleep 0.1", 0).await;
     check(url, "once a/b --occurrence failed -- false", 1).await;
     check(url, "once a --occurrence b/z -- true", 0).await;

@@ -120,6 +120,10 @@ impl HoldState {
         let _ = self.release_requested_by.set(requester.into());
     }
 
+    pub(crate) fn is_release_requested(&self) -> bool {
+        self.entry_hold().release_requested_by.initialized()
+    }
+
     pub(crate) fn reporter(&self) -> &Reporter {
         &self.reporter
     }
@@ -377,13 +381,15 @@ impl Held {
                     _ = timer => {}
                 }
             }
-            state.interruption.note_told_to_stop();
+            if state.end_reason() != Some(LossReason::Released) {
+                state.interruption.note_told_to_stop();
+            }
         }
     }
 
     /// Returns `true` if a release request has arrived. See [`Held::asked_to_release`].
     pub fn is_asked_to_release(&self) -> bool {
-        let is_asked = self.state.entry_hold().release_requested_by.initialized();
+        let is_asked = self.state.is_release_requested();
         if is_asked {
             self.state.interruption.note_told_to_stop();
         }

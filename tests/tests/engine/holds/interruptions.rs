@@ -96,6 +96,15 @@ async fn locks_without_a_token_and_tokens_without_a_shutdown_do_not_count() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_inner_lock_can_mark_the_run_as_finished() {
+    let finishing = async |held: Held| {
+        held.cancellation_token().cancelled().await;
+        held.mark_finished();
+    };
+    assert!(is_recorded_in_shutdown(async |node, _| node.mutex("a").with(finishing).await.unwrap()).await);
+}
+
+#[tokio::test(start_paused = true)]
 async fn work_that_has_seen_a_release_request_is_not_recorded() {
     let (_service, [node, other]) = service_with_nodes().await;
     let ask = async || {
@@ -124,4 +133,5 @@ async fn work_that_was_warned_is_not_recorded_even_if_renewals_recover() {
         sleep(TTL).await;
     };
     assert!(!is_recorded(&node, &other, warned).await);
+    assert!(!is_recorded(&node, &other, async |_| node.mutex("a").with(warned).await.unwrap()).await);
 }

@@ -7,8 +7,8 @@
 //!
 //! 1. A hold records that its cancellation token was taken, and that a release request or an early
 //!    warning was returned to the application.
-//! 2. Work can also take the token of an inner lock. So a task-local names the
-//!    observed hold while the work is polled, and any token taken then counts for this hold.
+//! 2. Work can also acquire inner locks. So a task-local names the observed hold while the work is
+//!    polled, and a flag that is set for any hold is set for the observed hold too.
 //! 3. The flags are only ever set. They are read after the work has returned, so work that has
 //!    acted on a request has also set its flag.
 
@@ -28,19 +28,23 @@ pub(super) struct Interruption {
     finished: AtomicBool,
 }
 
-/// Records that the application has taken a cancellation token of any hold.
+/// Records that the application has taken the token of a hold with several members.
 pub(crate) fn note_token_taken() {
-    let _ = OBSERVED.try_with(|held| held.state.interruption.token_taken.store(true, Ordering::Release));
+    Interruption::default().note_token_taken();
 }
 
 impl Interruption {
     pub(super) fn note_token_taken(&self) {
-        self.token_taken.store(true, Ordering::Release);
-        note_token_taken();
+        self.set(|flags| &flags.token_taken);
     }
 
     pub(super) fn note_told_to_stop(&self) {
-        self.told_to_stop.store(true, Ordering::Release);
+        self.set(|flags| &flags.told_to_stop);
+    }
+
+    fn set(&self, flag: fn(&Self) -> &AtomicBool) {
+        flag(self).store(true, Ordering::Release);
+        let _ = OBSERVED.try_with(|held| flag(&held.state.interruption).store(true, Ordering::Release));
     }
 }
 
@@ -48,12 +52,13 @@ impl Held {
     /// Declares that the work is complete, even after a request to stop. Call this method after the
     /// last step of the work.
     ///
-    /// Only [`Once`](crate::Once#interrupted-work) reads the mark.
+    /// Only [`Once`](crate::Once#interrupted-work) reads the mark. In the task of its work, the
+    /// `Held` of an inner lock marks the whole run too.
     pub fn mark_finished(&self) {
-        self.state.interruption.finished.store(true, Ordering::Release);
+        self.state.interruption.set(|flags| &flags.finished);
     }
 
-    /// Runs `work`, and attributes each cancellation token taken by the work to this hold.
+    /// Runs `work`, and attributes the flags of its inner locks to this hold.
     pub(crate) async fn observe_work<F: Future>(&self, work: F) -> F::Output {
         OBSERVED.scope(self.clone(), work).await
     }

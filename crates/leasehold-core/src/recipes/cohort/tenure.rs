@@ -65,7 +65,7 @@ impl Tenure {
         (self.uncontended || in_time && self.turns - self.uncounted < cohort.max_turns)
             // The number of a turn is a part of its token.
             && self.turns < u32::MAX
-            && !entry.is_asked_to_release()
+            && !entry.state().is_release_requested()
             && !self.is_shut_down()
             && self.is_held()
     }

@@ -116,7 +116,8 @@ impl Once {
         // Beside a record, further holders are about to find the record, and do not run.
         let runner = self.runner(OPERATION).await?;
         if runner.is_some_and(|runner| record.is_none_or(|record| record.attempt == runner.entry.attempt())) {
-            let detail = format!("{} is running; wait for its end, or request a release", self.subject());
+            let detail =
+                format!("{} is running; wait for its end, or ask the runner to release", self.subject());
             return Err(self.resource.error(ErrorKind::InUse, OPERATION, &detail));
         }
         let Some(stored) = stored else { return Ok(false) };

@@ -105,9 +105,11 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// in two cases:
 ///
 /// - A [shutdown](Coordinator::shutdown) has begun, and the work has taken a
-///   [cancellation token](Held::cancellation_token): of its hold, or of any lock in its own task.
+///   [cancellation token](Held::cancellation_token).
 /// - The work has seen a [release request](Held::asked_to_release) or an
-///   [early warning](Held::expiring) of its own hold.
+///   [early warning](Held::expiring).
+///
+/// Both count for the job's own `Held` in any task, and for any further lock in the work's task.
 ///
 /// Work that has finished nevertheless calls [`Held::mark_finished`]. Work that stops for any
 /// further reason, such as a token of the application, must return an error.
