@@ -22,6 +22,7 @@ use crate::queue::layout;
 use crate::session::ZooKeeperSession;
 use crate::session::extra_client::Dialer;
 use crate::session::renewal;
+use crate::session::renewal_window::RenewalWindow;
 
 /// The default request limit (`jute.maxbuffer`, 1 MiB minus a byte), minus room for paths and ACLs.
 /// A server silently closes the connection on a larger request.
@@ -104,7 +105,7 @@ impl ZooKeeperBackend {
                 connection::wait_connected(client).await.map_err(open_error)?;
                 self.check_tick(client.session_timeout())?;
                 let tick = config::effective_tick(self.tick, client.session_timeout());
-                let renewed_at =
+                let (renewed_at, window) =
                     renewal::prove_alive(client, &options.clock, tick).await.map_err(open_error)?;
                 let acl = acl_for_client(client, &Sharing::With(Vec::new())).await.map_err(open_error)?;
                 create_namespace(client, &options.namespace, &acl).await?;
@@ -113,6 +114,7 @@ impl ZooKeeperBackend {
                     ownership: ClientOwnership::Provided,
                     acl,
                     renewed_at,
+                    window,
                 })
             }
         }
@@ -140,7 +142,8 @@ impl ZooKeeperBackend {
             open_error(error).with_remedy(BackendErrorKind::PermissionDenied, &remedy)
         })?;
         let ownership = ClientOwnership::Owned(Box::new(Dialer { settings, ttl: client.session_timeout() }));
-        Ok(ConnectedClient { client, ownership, acl, renewed_at })
+        let window = RenewalWindow::new(config::effective_tick(self.tick, client.session_timeout()));
+        Ok(ConnectedClient { client, ownership, acl, renewed_at, window })
     }
 
     fn not_connected_error(&self, error: Error) -> BackendError {
@@ -164,6 +167,7 @@ struct ConnectedClient {
     ownership: ClientOwnership,
     acl: AclPolicy,
     renewed_at: Timestamp,
+    window: RenewalWindow,
 }
 
 fn open_error(error: Error) -> BackendError {
@@ -354,14 +358,13 @@ impl ZooKeeperBackend {
     }
 
     fn start(&self, connected: ConnectedClient, options: SessionOptions) -> ZooKeeperSession {
-        let ConnectedClient { client, ownership, acl, renewed_at } = connected;
+        let ConnectedClient { client, ownership, acl, renewed_at, window } = connected;
         let ttl = client.session_timeout();
-        let tick = config::effective_tick(self.tick, ttl);
         let clock: Clock = options.clock;
         let liveness = LivenessCell::new(clock, renewed_at, ttl);
-        let liveness = Arc::new(liveness.with_min_remaining(renewal::min_remaining(ttl, tick)));
+        let liveness = Arc::new(liveness.with_min_remaining(renewal::min_remaining(ttl, window.tick())));
         let connection = Arc::new(Connection::new(client, ownership, acl, liveness, options.request_timeout));
-        tokio::spawn(renewal::keep_renewed(connection.clone(), ttl, tick, renewed_at));
+        tokio::spawn(renewal::keep_renewed(connection.clone(), ttl, window, renewed_at));
         ZooKeeperSession::new(connection, options.namespace, ttl)
     }
 }

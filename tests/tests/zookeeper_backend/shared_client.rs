@@ -118,3 +118,17 @@ async fn access_is_that_of_the_clients_user() {
         assert_eq!(kind(entered), BackendErrorKind::PermissionDenied);
     }
 }
+
+/// With the default tick of 2 s, the deadline must not lag by two ticks at the start.
+#[tokio::test]
+async fn a_healthy_session_over_a_client_gets_no_early_warning() {
+    let endpoint = server().await.endpoint();
+    let holds = [6, 8].map(Duration::from_secs).map(async |ttl| {
+        let client = Client::connector().with_session_timeout(ttl).connect(&endpoint).await.unwrap();
+        let backend = ZooKeeperBackend::from_client(client);
+        let node = Coordinator::builder(backend).namespace(namespace()).connect().await.unwrap();
+        let guard = node.mutex("a").lock().await.unwrap();
+        assert!(tokio::time::timeout(ttl, guard.expiring(ttl)).await.is_err(), "warned with TTL {ttl:?}");
+    });
+    futures::future::join_all(holds).await;
+}

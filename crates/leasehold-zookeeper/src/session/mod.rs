@@ -3,7 +3,7 @@
 pub(crate) mod cleanup;
 pub(crate) mod extra_client;
 pub(crate) mod renewal;
-mod renewal_window;
+pub(crate) mod renewal_window;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

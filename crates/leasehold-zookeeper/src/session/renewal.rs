@@ -56,14 +56,15 @@ fn interval(ttl: Duration, tick: Duration) -> Duration {
     tick / u32::try_from(tick.as_nanos().div_ceil(longest)).unwrap_or(u32::MAX).max(1)
 }
 
-/// Renews the session until it ends. The first deadline counts from `opened_at`.
+/// Renews the session until it ends. `window` has the renewals so far, and the first deadline
+/// counts from `opened_at`.
 pub(crate) async fn keep_renewed(
     connection: Arc<Connection>,
     ttl: Duration,
-    tick: Duration,
+    window: RenewalWindow,
     opened_at: Timestamp,
 ) {
-    let interval = interval(ttl, tick);
+    let interval = interval(ttl, window.tick());
     // Let a connected client detect a silent server first. It checks eight times per silence
     // timeout.
     let longest_quiet = |state| match (state, connection.dialer()) {
@@ -72,7 +73,7 @@ pub(crate) async fn keep_renewed(
         }
         _ => interval,
     };
-    let mut renewals = RenewalTracker { window: RenewalWindow::new(tick), renewed_at: opened_at, ttl };
+    let mut renewals = RenewalTracker { window, renewed_at: opened_at, ttl };
     let mut states = connection.states();
     let mut state = states.state();
     let (mut sync, mut sync_at) = (None, Instant::now());
@@ -172,21 +173,22 @@ impl RenewalTracker {
     }
 }
 
-/// Proves that an existing client's session is alive. Returns the time the TTL counts from.
+/// Proves that an existing client's session is alive. Returns the time the TTL counts from, and the
+/// renewals that will prove the next deadlines.
 ///
-/// Takes a tick and two round trips.
+/// Takes a tick and a few round trips.
 pub(crate) async fn prove_alive(
     client: &Client,
     clock: &leasehold_core::Clock,
     tick: Duration,
-) -> Result<Timestamp, Error> {
+) -> Result<(Timestamp, RenewalWindow), Error> {
     let mut window = RenewalWindow::new(tick);
     loop {
         let sent_at = clock.now();
         client.sync("/").await?;
         match window.on_synced(sent_at, clock.now()) {
-            Some(proven) => return Ok(proven),
-            None => tokio::time::sleep(tick).await,
+            Some(proven) => return Ok((proven, window)),
+            None => tokio::time::sleep(interval(client.session_timeout(), tick)).await,
         }
     }
 }

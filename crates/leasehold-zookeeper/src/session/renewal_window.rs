@@ -38,6 +38,10 @@ impl RenewalWindow {
         Self { tick, proven: None, candidates: VecDeque::new() }
     }
 
+    pub(crate) fn tick(&self) -> Duration {
+        self.tick
+    }
+
     /// Records an acknowledged `sync`. Returns the time the TTL counts from, once proven. This time
     /// never decreases.
     pub(crate) fn on_synced(&mut self, sent_at: Timestamp, answered_at: Timestamp) -> Option<Timestamp> {
