@@ -56,14 +56,12 @@ async fn deleting_an_unused_latch_lets_no_waiter_pass() {
         let (passed, deleted) = race.run(&service, &mine, waiter.wait_for(secs(20)), latch.delete()).await;
         let context = format!("{race:?}: {passed:?}, {deleted:?}");
         assert!(
-            matches!(deleted.map_err(|error| error.kind()), Ok(false) | Err(ErrorKind::InUse)),
+            matches!(deleted.as_ref().map_err(|error| error.kind()), Ok(false) | Err(ErrorKind::InUse)),
             "{context}"
         );
         match passed {
             Ok(passed) => assert!(!passed, "{context}"),
-            Err(error) => {
-                assert!(error.kind() == ErrorKind::Indeterminate && race.fault != Fault::None, "{context}")
-            }
+            Err(error) => assert!(error.kind() == ErrorKind::Indeterminate && deleted.is_ok(), "{context}"),
         }
     }
 }
@@ -193,4 +191,22 @@ async fn a_repeated_round_number_breaks_no_round() {
     };
     let all = async { tokio::try_join!(barrier.delete(), party(10), party(20), third, party(5000)) };
     assert!(timeout(TTL, all).await.unwrap().unwrap().0);
+}
+
+/// The rival replaces the waiter's placeholder, and ends the round before the waiter's next read.
+#[tokio::test(start_paused = true)]
+async fn a_waiter_that_has_begun_to_create_its_latch_does_not_create_the_latch_again() {
+    for (deletes, expected) in [(false, Ok(())), (true, Err(ErrorKind::Indeterminate))] {
+        let (service, [mine, theirs]) = service_with_ttl(TTL).await;
+        // The third call writes the count.
+        disturb(&service, &mine, |call| if call == 3 { Fault::Delay(millis(100)) } else { Fault::None });
+        let (waiter, latch) = (mine.latch("one", 1), theirs.latch("one", 1));
+        let rival = async {
+            sleep(millis(50)).await;
+            latch.count_down().await.unwrap();
+            assert!(if deletes { latch.delete().await } else { latch.reset().await }.unwrap());
+        };
+        let (passed, ()) = tokio::join!(timeout(TTL, waiter.wait()), rival);
+        assert_eq!(passed.unwrap().map_err(|error| error.kind()), expected);
+    }
 }

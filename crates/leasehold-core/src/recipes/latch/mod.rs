@@ -134,8 +134,8 @@ impl CountDownLatch {
     /// # Errors
     /// Same as [`Register::changed`](crate::Register::changed), and the errors of
     /// [`CountDownLatch::count`] for a wrong count. [`ErrorKind::Indeterminate`] if the latch is
-    /// gone after a lost session, or after a lost reply to the latch's creation. The count may then
-    /// have reached zero, or not.
+    /// gone after a lost session, or is deleted while this call creates the latch. The count may
+    /// then have reached zero, or not.
     ///
     /// # Cancel safety
     /// Dropping the future has no effect, but the latch may have been created.
@@ -218,7 +218,7 @@ impl CountDownLatch {
             Some(LatchWaitOutcome::Opened) => Ok(true),
             Some(LatchWaitOutcome::Conflict(conflict)) => Err(self.error(operation, conflict)),
             Some(LatchWaitOutcome::Unknown) => {
-                let detail = "the latch vanished during an outage: deleted at zero, or lost by the service";
+                let detail = "the latch has vanished, so it is unknown whether the count reached zero";
                 Err(self.resource.error(ErrorKind::Indeterminate, operation, detail))
             }
             None => Ok(false),

@@ -13,9 +13,9 @@
 //! 4. A waiter creates a missing latch, which protects the count and refuses deletions. The waiter
 //!    uses the two steps of [`crate::client::register_create`], so a late request creates no latch
 //!    after a deletion.
-//! 5. If the second step gets no reply, the next read normally shows the placeholder or the round.
-//!    Otherwise either the round is over, or only the placeholder was deleted. To continue could be
-//!    too early, and to wait could last for ever. So the wait fails.
+//! 5. If the second step is refused or gets no reply, the next read normally shows the placeholder
+//!    or a round of this latch. Otherwise either the round is over, or only the placeholder was
+//!    deleted. To continue could be too early, and to wait could last for ever. So the wait fails.
 
 use std::sync::Arc;
 
@@ -44,13 +44,13 @@ pub(super) struct LatchWaiter {
     nonce: u64,
     /// The joined round, and the session that has last seen this round.
     joined: Option<(LatchRound, Arc<LivenessCell>)>,
-    /// The number of a round that this waiter has tried to create, without a reply.
-    unanswered: Option<u64>,
+    /// The number of a round that this waiter has tried to create, until a round is joined.
+    reserved: Option<u64>,
 }
 
 impl LatchWaiter {
     pub(super) fn new(count: u32, nonce: u64) -> Self {
-        Self { count, nonce, joined: None, unanswered: None }
+        Self { count, nonce, joined: None, reserved: None }
     }
 }
 
@@ -69,10 +69,13 @@ impl RegisterCheck for LatchWaiter {
         }
         match round.check_count(self.count) {
             Ok(round) if round.remaining == 0 => Some(LatchWaitOutcome::Opened),
-            _ if self.unanswered.is_some_and(is_over) => Some(LatchWaitOutcome::Unknown),
+            Ok(round) if self.reserved == Some(round.first) && round.number > round.first => {
+                Some(LatchWaitOutcome::Opened)
+            }
+            _ if self.reserved.is_some_and(is_over) => Some(LatchWaitOutcome::Unknown),
             Ok(round) => {
                 self.joined = without_placeholder(stored).map(|_| (round, session.liveness().clone()));
-                self.unanswered = self.unanswered.filter(|_| self.joined.is_none());
+                self.reserved = self.reserved.filter(|_| self.joined.is_none());
                 None
             }
             Err(conflict) => Some(LatchWaitOutcome::Conflict(conflict)),
@@ -96,10 +99,10 @@ impl RegisterCheck for LatchWaiter {
         let write_id = WriteId { base_version: Some(base), nonce: self.nonce };
         let round = LatchRound::first(base, self.count);
         let value = encode_first(write_id, round.encode().as_bytes());
-        let earlier = self.unanswered.replace(base);
-        match session.write(register, RegisterWrite { value, if_version: Some(base), if_held: None }).await? {
-            RegisterWriteOutcome::Written { .. } => self.joined = Some((round, session.liveness().clone())),
-            RegisterWriteOutcome::VersionDiffers | RegisterWriteOutcome::NotHeld => self.unanswered = earlier,
+        self.reserved = Some(base);
+        let write = RegisterWrite { value, if_version: Some(base), if_held: None };
+        if let RegisterWriteOutcome::Written { .. } = session.write(register, write).await? {
+            self.joined = Some((round, session.liveness().clone()));
         }
         Ok(true)
     }
