@@ -124,7 +124,8 @@ async fn mark_confirmed(
 
 fn foreign_key_error(what: &str, key: &str) -> BackendError {
     let message = format!("{what}: {key} is not a register created by leasehold");
-    BackendError::new(BackendErrorKind::Corrupt, message)
+    let kind = BackendErrorKind::Corrupt;
+    BackendError::new(kind, message).with_remedy(kind, "delete this key with redis-cli")
 }
 
 pub(crate) async fn write(
