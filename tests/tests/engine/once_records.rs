@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use leasehold::memory::{Fault, MemoryService, Operation};
-use leasehold::{Completion, Coordinator, ErrorKind, Once, Stored};
-use leasehold_core::Clock;
+use leasehold::{Completion, Coordinator, ErrorKind, HolderInfo, Once, Stored};
+use leasehold_core::{Clock, LockBackend};
 use leasehold_testkit::hooks::HookedBackend;
 use tokio::time::sleep;
 
@@ -40,7 +40,7 @@ async fn an_hourly_job_with_a_large_result_runs_for_weeks() {
         sleep(HOUR).await;
     }
     let node = node(&service).await;
-    for hour in 3 * 168..4 * 168 {
+    for hour in 3 * 168 + 1..4 * 168 {
         assert!(node.once("report").occurrence(hour.to_string()).completion().await.unwrap().is_some());
     }
     assert!(records(&node).await < 168 * 3 / 2, "{} records", records(&node).await);
@@ -119,6 +119,65 @@ async fn a_clock_far_ahead_removes_no_record_until_ten_completions_confirm_it() 
     }
     assert!(run_ahead(10).await);
     assert!(!run_ahead(1).await, "the time is confirmed");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_record_of_another_host_is_removed_only_if_two_hosts_agree() {
+    let ahead = Clock::tokio();
+    sleep(DAY * 365).await;
+    let service = MemoryService::with_tokio_time();
+    let run_minutes = async |host: &str, clock: Clock| {
+        let holder = HolderInfo { host: host.into(), ..HolderInfo::this_process() };
+        let node =
+            builder_for(HookedBackend::new(service.backend(), clock)).holder(holder).connect().await.unwrap();
+        for minute in 0..30 {
+            complete(&node.once(host).occurrence(minute.to_string()).retention(secs(90)), "").await;
+            sleep(secs(60)).await;
+        }
+        assert!(node.admin().stored(Stored::Record, host).await.unwrap().len() < 4, "own records expire");
+        node.admin().stored(Stored::Record, "billing").await.unwrap().len()
+    };
+    assert!(ran_in_new_process(&service, |node| node.once("billing").occurrence("today")).await);
+    assert_eq!(run_minutes("wrong", ahead).await, 1);
+    assert_eq!(run_minutes("first", service.backend().clock()).await, 1);
+    sleep(DAY * 8).await;
+    assert_eq!(run_minutes("second", service.backend().clock()).await, 1, "no second host has confirmed");
+    assert_eq!(run_minutes("first", service.backend().clock()).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_per_weekday_runs_again_after_its_retention() {
+    let service = MemoryService::with_tokio_time();
+    for day in 0..30 {
+        let job = |node: &Coordinator| node.once("backup").retention(DAY).occurrence((day % 7).to_string());
+        assert!(ran_in_new_process(&service, job).await, "day {day}");
+        assert!(!ran_in_new_process(&service, job).await, "day {day}");
+        sleep(DAY).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_expired_record_counts_as_absent_until_it_is_replaced_or_removed() {
+    for is_removed_meanwhile in [false, true] {
+        let (_service, [node, other]) = service_with_nodes().await;
+        let [job, theirs] = [&node, &other].map(|node| node.once("a").occurrence("x").retention(secs(1)));
+        complete(&job, "first").await;
+        sleep(secs(1)).await;
+        assert_eq!((job.completion().await.unwrap(), job.history().await.unwrap()), (None, Vec::new()));
+        let work = async |_| {
+            sleep(secs(1)).await;
+            assert_eq!(theirs.forget().await.unwrap_err().kind(), ErrorKind::InUse);
+            if is_removed_meanwhile {
+                complete(&other.once("b"), "").await;
+                assert_eq!(records(&other).await, 1);
+            }
+            Ok::<_, Infallible>("second")
+        };
+        let job = job.retention(Duration::ZERO);
+        let (ran, waited) = tokio::join!(job.run(work), theirs.wait());
+        assert!(ran.unwrap().unwrap().ran_here());
+        assert_eq!(waited.unwrap().result(), "second");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -36,8 +36,8 @@ async fn once_takes_over_after_a_failure_and_skips_after_a_success() {
 #[tokio::test(flavor = "multi_thread")]
 async fn once_forgets_an_occurrence_after_the_retention() {
     let (_server, url) = &start_redis().await;
-    for number in (0..12).chain([0]) {
-        check(url, &format!("once a --retention 0s --occurrence {number}"), 0, "ran").await;
+    for _ in 0..2 {
+        check(url, "once a --retention 0s --occurrence 1", 0, "ran").await;
     }
 }
 

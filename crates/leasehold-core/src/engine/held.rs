@@ -168,6 +168,7 @@ impl HoldState {
         let mut held = None;
         let reason = *self.reason.get_or_init(|| {
             held = Some(self.since.elapsed());
+            self.interruption.note_end(self.stop.get());
             reason
         });
         // Report outside `get_or_init`, because a report in place may call back into this hold.
@@ -418,7 +419,7 @@ impl Held {
     /// [`Election::lead`](crate::Election::lead) shuts down and waits for the work. Then
     /// [`Held::is_held`] stays `true`, so the work can finish cleanly.
     pub fn cancellation_token(&self) -> CancellationToken {
-        self.state.interruption.note_token_taken();
+        self.note_token_taken();
         self.state.stop_token().clone()
     }
 

@@ -96,6 +96,33 @@ async fn locks_without_a_token_and_tokens_without_a_shutdown_do_not_count() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_token_counts_whatever_has_cancelled_it() {
+    let (_service, [node, second, reader]) = service_with_nodes().await;
+    let (node, reader) = (&node, &reader);
+    let stops = async |held: Held| held.cancellation_token().cancelled().await;
+    let of_a_leader = |leader| is_recorded(node, reader, async move |_| stops(leader).await);
+    assert_eq!(node.election("boss").lead(sleep(secs(1)), of_a_leader).await.unwrap(), Some(false));
+    let of_a_lost_mutex = async |_| {
+        let guard = node.mutex("a").max_hold(secs(5)).lock().await.unwrap();
+        guard.cancellation_token().cancelled().await;
+    };
+    assert!(!is_recorded(node, reader, of_a_lost_mutex).await);
+    let of_a_second_coordinator = async |_| {
+        let (mutex, shutdown) = (second.mutex("a"), async {
+            sleep(secs(1)).await;
+            second.shutdown(secs(20)).await.unwrap();
+        });
+        tokio::join!(mutex.with(stops), shutdown).0.unwrap();
+    };
+    assert!(!is_recorded(node, reader, of_a_second_coordinator).await);
+    let of_a_released_mutex = async |_| {
+        let stop = node.mutex("a").with(async |held| held.cancellation_token()).await.unwrap();
+        assert!(stop.is_cancelled());
+    };
+    assert!(is_recorded(node, reader, of_a_released_mutex).await);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_inner_lock_can_mark_the_run_as_finished() {
     let finishing = async |held: Held| {
         held.cancellation_token().cancelled().await;

@@ -21,7 +21,6 @@ use crate::client::coordinator::Coordinator;
 use crate::contract::fencing_token::FencingToken;
 use crate::contract::key_path::Namespace;
 use crate::contract::session_deadline::LossReason;
-use crate::engine::held::interruption::note_token_taken;
 use crate::engine::held::{Held, work_while_held};
 use crate::error::Error;
 
@@ -182,7 +181,7 @@ impl MultiHeld {
     /// Returns a token that is cancelled when any member's hold ends or its coordinator starts to
     /// shut down. See [`Held::cancellation_token`].
     pub fn cancellation_token(&self) -> CancellationToken {
-        note_token_taken();
+        self.members().iter().for_each(|member| member.note_token_taken());
         self.state.stop.clone()
     }
 

@@ -65,6 +65,7 @@ impl Once {
     /// A handle with an [occurrence](Once::occurrence) lists only this occurrence.
     ///
     /// A failed or interrupted run leaves no record, so the occurrence is missing from the list.
+    /// So is an occurrence with an expired record.
     ///
     /// The call costs a request per occurrence, and a request per 1,000 records of all jobs in the
     /// namespace. The list is no snapshot.
@@ -97,7 +98,7 @@ impl Once {
     }
 
     /// Deletes the record, so the next caller runs the work again. Returns `false` if there was no
-    /// record. A damaged record is deleted too.
+    /// record. A damaged or expired record is deleted too.
     ///
     /// A handle without an occurrence deletes only the record of the job without occurrences.
     ///
@@ -113,7 +114,8 @@ impl Once {
         let path = self.record_path(OPERATION)?;
         let stored = self.resource.read_register(OPERATION, &path).await?;
         let record = stored.as_ref().and_then(|stored| Record::decode(&stored.value));
-        // Beside a record, further holders are about to find the record, and do not run.
+        let record = record.filter(|record| !self.is_expired(record));
+        // Beside a valid record, further holders are about to find the record, and do not run.
         let runner = self.runner(OPERATION).await?;
         if runner.is_some_and(|runner| record.is_none_or(|record| record.attempt == runner.entry.attempt())) {
             let detail =

@@ -11,7 +11,8 @@
 //!                  └─ no → wait for the grant, or for the record ───────────────────→ result
 //! ```
 //!
-//! 1. **Recorded at most once.** See [`runner`]. Only [`expiry`] and [`history`] delete records.
+//! 1. **Recorded at most once.** See [`runner`]. An expired record counts as absent. Only
+//!    [`expiry`] and [`history`] delete records.
 //! 2. **Run at least once.** A crashed runner's entry expires with its session. The next waiter
 //!    finds no record and runs. The crashed runner's effects remain.
 //! 3. **Never run after being recorded.** A runner records before releasing. The next holder's
@@ -26,6 +27,7 @@
 
 mod expiry;
 mod history;
+mod recent_times;
 pub(crate) mod record;
 mod runner;
 
@@ -88,15 +90,18 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// the same however many records exist. [`Once::history`] lists the records, and [`Once::forget`]
 /// deletes a record.
 ///
-/// A record expires after the [retention](Once::retention) set by its runner, and is removed
-/// some time later. The occurrence then runs again if requested. So the retention must be **longer
+/// A record expires after the [retention](Once::retention) set by its runner. A caller with a later
+/// wall clock ignores the record, and runs the occurrence again. So the retention must be **longer
 /// than the largest clock difference between nodes plus the largest scheduling delay**.
 ///
 /// There is no background task. Each completion examines 8 records of any job in the namespace, and
 /// removes the expired records among them. So about an eighth of the records is expired, and the
-/// records stay while no job completes. If the runner's clock is more than an hour ahead of the
-/// previous completion, the later time is used only after 10 further completions agree.
-/// So a single node with a wrong clock does not remove the records of the rest.
+/// records stay while no job completes.
+///
+/// A single node with a wrong clock does not remove the records of the rest. The record of another
+/// [host](crate::HolderInfo::host) is removed only if a second host has completed a job around or
+/// after the expiry. A clock that is more than an hour ahead of the previous completion counts only
+/// after 10 completions.
 ///
 /// # Interrupted work
 ///
@@ -104,8 +109,8 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// recorded, and fails with [`ErrorKind::Interrupted`]. The next caller runs the work. This applies
 /// in two cases:
 ///
-/// - A [shutdown](Coordinator::shutdown) has begun, and the work has taken a
-///   [cancellation token](Held::cancellation_token).
+/// - The work has taken a [cancellation token](Held::cancellation_token), and a
+///   [shutdown](Coordinator::shutdown) or a loss has cancelled the token.
 /// - The work has seen a [release request](Held::asked_to_release) or an
 ///   [early warning](Held::expiring).
 ///
@@ -177,7 +182,7 @@ impl Once {
         }
     }
 
-    /// Sets how long the records of this handle's runs are kept at least, from their completion.
+    /// Sets how long the records of this handle's runs count, from their completion.
     /// Existing records keep their own expiry.
     ///
     /// See the [minimum safe retention](Once#records). The record of a non-recurring job is kept
@@ -290,7 +295,7 @@ impl Once {
         }
     }
 
-    /// Reads the completion. Returns `None` if the job is not completed.
+    /// Reads the completion. Returns `None` if the job is not completed, or the record has expired.
     ///
     /// # Errors
     /// Same as [`Register::read`](crate::Register::read).
@@ -341,12 +346,20 @@ impl Once {
     }
 
     async fn read_completion(&self, operation: &'static str) -> Result<Option<Completion>, Error> {
-        Ok(self.read_record(operation).await?.map(Completion::from))
+        let (_version, record) = self.read_record(operation).await?;
+        Ok(record.filter(|record| !self.is_expired(record)).map(Completion::from))
     }
 
-    async fn read_record(&self, operation: &'static str) -> Result<Option<Record>, Error> {
-        let stored = self.resource.read_register(operation, &self.record_path(operation)?).await?;
-        stored.map(|stored| self.decode(operation, &stored.value)).transpose()
+    /// Returns the register's version, and the record even if expired.
+    async fn read_record(&self, operation: &'static str) -> Result<(u64, Option<Record>), Error> {
+        match self.resource.read_register(operation, &self.record_path(operation)?).await? {
+            Some(stored) => Ok((stored.version, Some(self.decode(operation, &stored.value)?))),
+            None => Ok((0, None)),
+        }
+    }
+
+    fn is_expired(&self, record: &Record) -> bool {
+        record.is_expired(self.resource.coordinator().engine().options.clock.wall_time())
     }
 
     async fn wait_until_done(
@@ -355,7 +368,14 @@ impl Once {
         timeout: AcquireTimeout,
     ) -> Result<Option<Completion>, Error> {
         let path = self.record_path(operation)?;
-        let check = |stored: Option<&VersionedValue>| stored.map(|stored| stored.value.clone());
+        let (clock, mut first_read) = (self.resource.coordinator().engine().options.clock.clone(), None);
+        let check = move |stored: Option<&VersionedValue>| {
+            // A record written during the wait counts, however short its retention.
+            let is_old = first_read.get_or_insert_with(|| stored.cloned()).as_ref() == stored;
+            let value = &stored?.value;
+            let is_expired = Record::decode(value).is_some_and(|record| record.is_expired(clock.wall_time()));
+            (!(is_old && is_expired)).then(|| value.clone())
+        };
         let value = self.resource.wait_for_register_within(operation, &path, timeout, check).await?;
         value.map(|value| self.decode(operation, &value).map(Completion::from)).transpose()
     }

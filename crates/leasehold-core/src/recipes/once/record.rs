@@ -46,7 +46,7 @@ impl Completion {
     }
 
     /// Returns the end of the [retention](crate::Once::retention), or `None` if the record never
-    /// expires. An expired record counts until its removal.
+    /// expires.
     pub fn expires_at(&self) -> Option<SystemTime> {
         self.record.expires_at
     }
@@ -75,10 +75,14 @@ pub(super) struct Record {
 }
 
 impl Record {
+    pub(super) fn is_expired(&self, now: SystemTime) -> bool {
+        self.expires_at.is_some_and(|expires_at| expires_at <= now)
+    }
+
     pub(super) fn encode(&self) -> Bytes {
         let (at, took, by) = (encode_time(self.completed_at), self.duration.as_millis(), self.attempt);
         let expires = self.expires_at.map_or(NEVER.to_owned(), encode_time);
-        let host = utf8_percent_encode(&self.host, NON_ALPHANUMERIC);
+        let host = encode_host(&self.host);
         let line = format!("at={at}&took={took}&expires={expires}&by={by}&host={host}\n");
         [line.as_bytes(), &self.result].concat().into()
     }
@@ -96,7 +100,7 @@ impl Record {
                 time => Some(decode_time(time)?),
             },
             attempt: field("by")?.parse().ok()?,
-            host: percent_decode_str(field("host")?).decode_utf8().ok()?.into_owned(),
+            host: decode_host(field("host")?)?,
             result: value.slice(end + 1..),
         })
     }
@@ -119,6 +123,14 @@ pub(super) fn encode_time(time: SystemTime) -> String {
 
 pub(super) fn decode_time(text: &str) -> Option<SystemTime> {
     UNIX_EPOCH.checked_add(Duration::from_millis(text.parse().ok()?))
+}
+
+pub(super) fn encode_host(host: &str) -> String {
+    utf8_percent_encode(host, NON_ALPHANUMERIC).to_string()
+}
+
+pub(super) fn decode_host(text: &str) -> Option<String> {
+    percent_decode_str(text).decode_utf8().ok().map(String::from)
 }
 
 /// Checks that a decoded record survives an encoding round trip.

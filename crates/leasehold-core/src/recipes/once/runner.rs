@@ -2,11 +2,11 @@
 //!
 //! # Implementation
 //!
-//! 1. **Recorded at most once.** The write requires both the run lock (`if_held`) and an absent
-//!    record, checked in a single transaction. So a paused runner that has lost the lock cannot
-//!    record.
+//! 1. **Recorded at most once.** The write requires both the run lock (`if_held`) and the version
+//!    of an absent or expired record, checked in a single transaction. So a paused runner that has
+//!    lost the lock cannot record.
 //! 2. **Retries.** The runner repeats the write during its hold, so an outage does not
-//!    discard finished work. A repetition keeps any existing record, and the attempt in the record
+//!    discard finished work. A repetition keeps any valid record, and the attempt in the record
 //!    shows whether an earlier try was applied.
 //! 3. **Late writes.** The service refuses every try once the runner's entry is gone. So a record
 //!    that is deleted afterwards never returns.
@@ -60,17 +60,18 @@ impl Once {
         W: Future<Output = Result<R, E>>,
         R: Into<Bytes>,
     {
-        if let Some(done) = self.read_completion(operation).await? {
-            return Ok(Ok(done));
+        let (version, found) = self.read_record(operation).await?;
+        if let Some(done) = found.filter(|found| !self.is_expired(found)) {
+            return Ok(Ok(done.into()));
         }
         let engine = self.resource.coordinator().engine();
         let begun = engine.options.clock.now();
-        let output = held.observe_work(held.run_work(work)).await;
+        let (output, is_interrupted) = held.observe_work(held.run_work(work)).await;
         let result: Bytes = match output.map_err(|error| self.resource.add_context(error))? {
             Ok(result) => result.into(),
             Err(error) => return Ok(Err(error)),
         };
-        if held.is_interrupted() {
+        if is_interrupted {
             let detail = "the work was asked to stop, so the job is not recorded as complete; \
                           work that has finished nevertheless must call `Held::mark_finished`";
             return Err(self.resource.error(ErrorKind::Interrupted, operation, detail));
@@ -94,23 +95,26 @@ impl Once {
             host: engine.holder.host.clone(),
             result,
         };
-        let recorded = self.write_record(operation, held, record).await?;
+        let recorded = self.write_record(operation, held, record, version).await?;
         Ok(Ok(Completion { ran_here: recorded.attempt == held.attempt(), record: recorded }))
     }
 
-    /// Writes `record`, retrying while the run lock is held. Returns the stored record.
+    /// Writes `record` over `version`, retrying while the run lock is held. Returns the stored
+    /// record.
     async fn write_record(
         &self,
         operation: &'static str,
         held: &Held,
         record: Record,
+        mut version: u64,
     ) -> Result<Record, Error> {
         let mut backoff = transient_backoff(&self.resource.coordinator().engine().random_source);
+        let counts = |found: &Record| found.attempt == record.attempt || !self.is_expired(found);
         let mut in_doubt = None;
         let error = loop {
-            match self.try_write_record(operation, held, &record).await {
-                Ok(Some(recorded)) => return Ok(recorded),
-                Ok(None) => {}
+            match self.try_write_record(operation, held, &record, version).await {
+                Ok((_, Some(recorded))) if counts(&recorded) => return Ok(recorded),
+                Ok((current, _)) => version = current,
                 Err(error) => match error.kind() {
                     ErrorKind::Unavailable => {}
                     ErrorKind::Indeterminate => in_doubt = Some(error),
@@ -129,20 +133,22 @@ impl Once {
         if in_doubt.is_none() && error.kind() != ErrorKind::Lost {
             return Err(error);
         }
-        self.read_record(operation).await.ok().flatten().ok_or(in_doubt.unwrap_or(error))
+        let found = self.read_record(operation).await.ok().and_then(|(_version, found)| found);
+        found.filter(counts).ok_or(in_doubt.unwrap_or(error))
     }
 
-    /// Returns the stored record, or `None` if a conflicting record has been deleted meanwhile.
+    /// Returns the register's version and record after the try.
     async fn try_write_record(
         &self,
         operation: &'static str,
         held: &Held,
         record: &Record,
-    ) -> Result<Option<Record>, Error> {
+        version: u64,
+    ) -> Result<(u64, Option<Record>), Error> {
         let if_held = Some(self.resource.held_condition(operation, held)?);
-        let write = RegisterWrite { value: record.encode(), if_version: Some(0), if_held };
+        let write = RegisterWrite { value: record.encode(), if_version: Some(version), if_held };
         match self.resource.write_register(operation, &self.record_path(operation)?, write).await? {
-            RegisterWriteOutcome::Written { .. } => Ok(Some(record.clone())),
+            RegisterWriteOutcome::Written { version } => Ok((version, Some(record.clone()))),
             RegisterWriteOutcome::VersionDiffers => self.read_record(operation).await,
             RegisterWriteOutcome::NotHeld => Err(self.resource.lost_error(operation, held)),
         }
