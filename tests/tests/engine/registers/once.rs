@@ -9,7 +9,7 @@ use leasehold::{Coordinator, ErrorKind};
 use tokio::time::sleep;
 
 use super::{FAULTS, TTL, is_too_slow};
-use crate::fixture::{disturb, inject, only_at, service_with_ttl, session_of};
+use crate::fixture::{disturb, inject, inject_once, only_at, service_with_ttl, session_of, wait_until_idle};
 
 /// Injects each fault into each call of a run. The work runs once, and is recorded once.
 #[tokio::test(start_paused = true)]
@@ -134,5 +134,20 @@ async fn run_does_not_start_on_a_stale_read() {
         let (first, second) = (first.unwrap().unwrap(), second.unwrap().unwrap());
         assert!(first.ran_here() && !second.ran_here(), "{late:?}");
         assert_eq!(second.result(), "first", "{late:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_without_a_reply_is_settled_after_the_loss_of_the_session() {
+    for (fault, expected) in [(Fault::LoseRequest, Err(ErrorKind::Lost)), (Fault::LoseReply, Ok(true))] {
+        let (service, [node]) = service_with_ttl(TTL).await;
+        inject_once(&service, Operation::Write, fault);
+        let (once, session) = (node.once("billing"), session_of(&node).unwrap());
+        let expire = async {
+            wait_until_idle().await;
+            assert!(service.expire_session(&session));
+        };
+        let (ran, ()) = tokio::join!(once.run(async |_| Ok::<_, Infallible>("")), expire);
+        assert_eq!(ran.map(|Ok(done)| done.ran_here()).map_err(|error| error.kind()), expected);
     }
 }

@@ -9,7 +9,8 @@
 //!    discard finished work. A repetition keeps any valid record, and the attempt in the record
 //!    shows whether an earlier try was applied.
 //! 3. **Late writes.** The service refuses every try once the runner's entry is gone. So a record
-//!    that is deleted afterwards never returns.
+//!    that is deleted afterwards never returns. After a lost reply, only such a refusal and a
+//!    following read prove that nothing was recorded.
 //! 4. Dropping the future drops the work. The service may still apply a write already sent.
 
 use std::future::Future;
@@ -109,11 +110,29 @@ impl Once {
         mut version: u64,
     ) -> Result<Record, Error> {
         let mut backoff = transient_backoff(&self.resource.coordinator().engine().random_source);
+        let (path, entry) = (self.record_path(operation)?, held.state().held_entry());
+        let write = |version| {
+            let write = RegisterWrite {
+                value: record.encode(),
+                if_version: Some(version),
+                if_held: Some(entry.clone()),
+            };
+            self.resource.write_register(operation, &path, write)
+        };
         let counts = |found: &Record| found.attempt == record.attempt || !self.is_expired(found);
         let mut in_doubt = None;
         let error = loop {
-            match self.try_write_record(operation, held, &record, version).await {
-                Ok((_, Some(recorded))) if counts(&recorded) => return Ok(recorded),
+            if !held.is_held() {
+                break self.resource.lost_error(operation, held);
+            }
+            let found = match write(version).await {
+                Ok(RegisterWriteOutcome::Written { .. }) => return Ok(record.clone()),
+                Ok(RegisterWriteOutcome::VersionDiffers) => self.read_record(operation).await,
+                Ok(RegisterWriteOutcome::NotHeld) => break self.resource.lost_error(operation, held),
+                Err(error) => Err(error),
+            };
+            match found {
+                Ok((_, Some(found))) if counts(&found) => return Ok(found),
                 Ok((current, _)) => version = current,
                 Err(error) => match error.kind() {
                     ErrorKind::Unavailable => {}
@@ -123,34 +142,18 @@ impl Once {
                     _ => break error,
                 },
             }
-            if !held.is_held() {
-                break self.resource.lost_error(operation, held);
-            }
             self.resource.sleep(backoff.next_delay()).await;
         };
-        // The error belongs to the last try. An earlier try may have been applied or may still be
-        // applied, and after a loss the next runner may have completed.
+        // After a loss, the next runner may have completed.
         if in_doubt.is_none() && error.kind() != ErrorKind::Lost {
             return Err(error);
         }
-        let found = self.read_record(operation).await.ok().and_then(|(_version, found)| found);
-        found.filter(counts).ok_or(in_doubt.unwrap_or(error))
-    }
-
-    /// Returns the register's version and record after the try.
-    async fn try_write_record(
-        &self,
-        operation: &'static str,
-        held: &Held,
-        record: &Record,
-        version: u64,
-    ) -> Result<(u64, Option<Record>), Error> {
-        let if_held = Some(self.resource.held_condition(operation, held)?);
-        let write = RegisterWrite { value: record.encode(), if_version: Some(version), if_held };
-        match self.resource.write_register(operation, &self.record_path(operation)?, write).await? {
-            RegisterWriteOutcome::Written { version } => Ok((version, Some(record.clone()))),
-            RegisterWriteOutcome::VersionDiffers => self.read_record(operation).await,
-            RegisterWriteOutcome::NotHeld => Err(self.resource.lost_error(operation, held)),
+        let is_final =
+            in_doubt.is_some() && matches!(write(version).await, Ok(RegisterWriteOutcome::NotHeld));
+        match self.read_record(operation).await {
+            Ok((_, Some(found))) if counts(&found) => Ok(found),
+            Ok(_) if is_final => Err(error),
+            _ => Err(in_doubt.unwrap_or(error)),
         }
     }
 }
