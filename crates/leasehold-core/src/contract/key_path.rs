@@ -378,7 +378,7 @@ mod tests {
     fn a_record_has_a_stable_hash_and_reads_back() {
         let namespace = Namespace::default();
         let path = KeyPath::new(&namespace, Kind::Once, "job/1!").unwrap();
-        assert_eq!((path.as_str(), path.name().as_str()), ("leasehold/once/HASH!job%2F1%21", "job/1!"));
+        assert_eq!((path.as_str(), path.name().as_str()), ("leasehold/once/da5da2b3!job%2F1%21", "job/1!"));
         assert_eq!(KeyPath::from_listing(&namespace, Kind::Once, path.last_segment()), Some(path.clone()));
         assert_eq!(KeyPath::from_listing(&namespace, Kind::Lock, path.last_segment()), None);
         assert_eq!(KeyPath::from_listing(&namespace, Kind::Once, "00000000!job%2F1%21"), None);

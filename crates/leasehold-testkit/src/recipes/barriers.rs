@@ -216,6 +216,7 @@ async fn many_count_a_latch_down(fixture: Fixture) {
 async fn spurious_wake_ups_at_a_latch(fixture: Fixture) {
     let (node, foreign_client) = (fixture.node().await, fixture.direct_session().await);
     let latch = node.latch("one", 1);
+    assert!(!latch.wait_for(Duration::ZERO).await.expect("the latch is created"));
     let mut waiting = spawn_latch_wait(&node, 1);
     assert_pending("the count is 1", latch.wait()).await;
     touch_repeatedly(&foreign_client, &fixture.path_of(Kind::Latch, "one")).await;
