@@ -228,12 +228,17 @@ fn thread_start_error(error: io::Error) -> Error {
 }
 
 fn start_thread() -> io::Result<Handle> {
-    let runtime = Builder::new_current_thread().enable_all().build()?;
-    let handle = runtime.handle().clone();
+    // A failed spawn drops the closure, and dropping a runtime in an async context would panic.
+    let (start, started) = std::sync::mpsc::channel::<tokio::runtime::Runtime>();
     std::thread::Builder::new().name("leasehold-driver".into()).spawn(move || {
         mark_driver_thread();
-        runtime.block_on(std::future::pending::<()>());
+        if let Ok(runtime) = started.recv() {
+            runtime.block_on(std::future::pending::<()>());
+        }
     })?;
+    let runtime = Builder::new_current_thread().enable_all().build()?;
+    let handle = runtime.handle().clone();
+    let _ = start.send(runtime);
     Ok(handle)
 }
 
