@@ -29,6 +29,7 @@ fn main() -> ExitCode {
     let mut arguments = std::env::args_os().skip(1);
     let outcome = match arguments.next() {
         Some(word) if word == supervise::WATCHDOG_ARG => supervise::run_watchdog(),
+        Some(word) if word == supervise::WITNESS_ARG => Ok(supervise::run_witness()),
         Some(word) if word == supervise::LAUNCH_ARG => supervise::launch(arguments),
         _ => match usage::parse_args() {
             Ok(cli) => start(cli),
@@ -57,9 +58,12 @@ fn start(cli: Cli) -> CliResult {
         Command::Man => return commands::man::run(),
         _ => {}
     }
+    let cannot_start = |error| CliError::os("cannot start", error);
+    // Tokio panics if its setup runs out of descriptors.
+    drop((0..4).map(|_| std::io::pipe()).collect::<Result<Vec<_>, _>>().map_err(cannot_start)?);
     // The library renews sessions on its own thread. This runtime only waits.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.map_err(|error| CliError::os("cannot start", error))?.block_on(dispatch(cli))
+    runtime.map_err(cannot_start)?.block_on(dispatch(cli))
 }
 
 async fn dispatch(Cli { connection, command }: Cli) -> CliResult {

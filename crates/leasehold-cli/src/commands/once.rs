@@ -140,8 +140,9 @@ async fn attempt(
     };
     let Arguments { name, command, occurrence, limits, .. } = arguments;
     let guard = AnyGuard::Once(held.clone());
+    let variables = [("LEASEHOLD_OCCURRENCE", occurrence.clone())];
     let Outcome { exit, is_interrupted } =
-        supervise(name, &guard, command, occurrence.as_deref(), limits, signals).await?;
+        supervise(name, &guard, command, &variables, limits, signals).await?;
     if exit == Exit::SUCCESS {
         // Many programs exit with 0 after a graceful stop, although their work is unfinished.
         if is_interrupted {

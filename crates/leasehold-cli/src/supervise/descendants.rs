@@ -13,7 +13,7 @@
 //!    repeated rounds of SIGKILL reach every process. Only the root's `wait` proves the end.
 //! 5. Ids are signalled directly after the walk that found them. Linux assigns ids in a cycle, so
 //!    a reuse within this time would need a whole cycle of new processes.
-//! 6. Without Linux's `/proc`, the job is the process group of the first process.
+//! 6. Without Linux's `/proc`, the job is the first group and the own group of the first process.
 
 use std::collections::HashSet;
 use std::io;
@@ -25,7 +25,7 @@ use rustix::process::{
     Pid, Signal, kill_process, kill_process_group, test_kill_process, test_kill_process_group,
 };
 
-use super::procfs::{ProcId, ProcessTree, is_ignored_by, own_id};
+use super::procfs::{ProcId, ProcessTree, own_id};
 
 /// The pause between rounds of SIGKILL, and between checks for processes without an exit report.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -48,8 +48,10 @@ pub(super) struct Descendants {
     pub(super) root: Option<ProcId>,
     /// Descendants of the root that are no part of the job. Their descendants are spared too.
     pub(super) strangers: Vec<ProcId>,
-    /// The process group of the first process.
-    pub(super) first_group: Pid,
+    /// The first process.
+    pub(super) first: Pid,
+    /// The group in which the first process has started. The group witness is its leader.
+    pub(super) group: Pid,
 }
 
 /// The receiver of a signal.
@@ -69,7 +71,7 @@ struct Member {
 impl Descendants {
     /// Sends the signals once to each process outside of the `spared` groups.
     pub(super) fn signal(&self, signals: &[Signal], spared: &[Pid]) {
-        for target in self.targets(spared) {
+        for target in self.targets(spared, signals == [Signal::KILL]) {
             for signal in signals {
                 // The target may have exited, or may belong to another user.
                 let _ = match target {
@@ -84,7 +86,7 @@ impl Descendants {
     pub(super) fn is_empty(&self, spared: &[Pid]) -> bool {
         match self.members(spared) {
             Some(members) => members.is_empty(),
-            None => test_kill_process_group(self.first_group) == Err(Errno::SRCH),
+            None => self.groups().all(|group| test_kill_process_group(group) == Err(Errno::SRCH)),
         }
     }
 
@@ -92,26 +94,22 @@ impl Descendants {
     pub(super) fn is_out_of_reach(&self) -> bool {
         match self.members(&[]) {
             Some(members) => members.iter().any(|member| test_kill_process(member.pid) == Err(Errno::PERM)),
-            None => test_kill_process_group(self.first_group) == Err(Errno::PERM),
+            None => self.groups().any(|group| test_kill_process_group(group) == Err(Errno::PERM)),
         }
     }
 
-    /// Returns `true` if the first process is an interactive shell. A shell ignores SIGTTOU to move
-    /// the terminal between its jobs.
-    pub(super) fn is_led_by_shell(&self) -> bool {
-        let tree = ProcessTree::open();
-        let mut children = self.root.and_then(|root| tree.children(root)).into_iter().flatten();
-        children.any(|child| tree.pid(child) == Some(self.first_group) && is_ignored_by(child, Signal::TTOU))
+    fn groups(&self) -> impl Iterator<Item = Pid> {
+        [self.group, self.first].into_iter()
     }
 
     /// Returns the targets that cover each process once, parents first.
-    fn targets(&self, spared: &[Pid]) -> Vec<Target> {
-        let Some(members) = self.members(spared) else {
-            return Vec::from_iter(
-                (!spared.contains(&self.first_group)).then_some(Target::Group(self.first_group)),
-            );
+    fn targets(&self, spared: &[Pid], is_kill: bool) -> Vec<Target> {
+        let Some(mut members) = self.members(spared) else {
+            return self.groups().filter(|group| !spared.contains(group)).map(Target::Group).collect();
         };
-        let leaders: HashSet<_> = members.iter().map(|member| member.pid).chain([self.first_group]).collect();
+        // The group witness would report the signal as the terminal's.
+        members.retain(|member| is_kill || member.pid != self.group);
+        let leaders: HashSet<_> = members.iter().map(|member| member.pid).chain(self.groups()).collect();
         let target = |member: &Member| match member.group {
             Some(group) if !member.is_in_our_session || leaders.contains(&group) => Target::Group(group),
             _ => Target::Process(member.pid),

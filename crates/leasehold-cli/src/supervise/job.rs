@@ -3,21 +3,24 @@
 //! # Implementation
 //!
 //! 1. A job is *interrupted* once SIGTERM or SIGINT is on its way to all its [`Descendants`].
-//!    A first process that exits normally before then ends the supervision, and daemons survive. A
-//!    first process that dies by a signal interrupts the rest.
+//!    A first process that exits normally before then ends the supervision, and daemons survive.
+//!    An exit by a signal, or after a signal to a [witness](super::witness), interrupts the rest.
 //! 2. An interrupted job ends only when the [watchdog](super::watchdog) has no children.
 //! 3. `kill_at` is the time of the next SIGKILL. [`Job::terminate`] and the exit of an interrupted
 //!    first process set the time, and can only make it earlier. SIGKILL repeats until the end.
-//! 4. systemd signals this process and then all processes of the unit. So an incoming signal waits
-//!    for [`WITNESS_DELAY`], and is not forwarded if the same signal ends the witness.
+//! 4. systemd signals this process and then all processes of the unit. An outer leasehold does the
+//!    same. So an incoming signal waits for [`WITNESS_DELAY`], and is not forwarded if the same
+//!    signal ends the signal witness. The job counts as interrupted during the wait, because the
+//!    job may already have the signal.
 //! 5. If the watchdog dies, its children become children of this process, which is a subreaper too.
 //!    The job is then killed, because nothing would kill the job after this process. The
 //!    descendants from before the job's start are spared.
 //! 6. No method blocks on output, and all state is in the [`Job`]. Dropping the job closes the
 //!    link, so the watchdog kills the job.
+//! 7. A stopped process renews no lock. So this process stops the whole job before stopping itself.
 
 use std::ffi::OsString;
-use std::io;
+use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal};
@@ -59,7 +62,7 @@ pub(super) enum JobEvent {
 
 /// A running job.
 pub(super) struct Job {
-    pub(super) control: JobControl,
+    control: JobControl,
     link: Link,
     descendants: Descendants,
     /// The descendants of this process from before the job's start.
@@ -72,6 +75,8 @@ pub(super) struct Job {
     delayed: Option<(Signal, Instant)>,
     kill_at: Option<Instant>,
     is_interrupted: bool,
+    /// `true` if a witness has received a signal that asks for an exit.
+    is_signalled: bool,
     is_first_running: bool,
     /// `true` while reports can arrive. Afterwards the remaining processes are polled.
     is_watched: bool,
@@ -89,15 +94,23 @@ impl Job {
         become_subreaper().map_err(cannot_start)?;
         let (inherited, terminal) = (own_descendants(), Terminal::open_controlling());
         let mut link = Link::spawn(command, environment).map_err(cannot_start)?;
-        let (first, witness, root) = match link.next_report().await {
-            Some(Report::Started { first, witness, watchdog }) => (first, witness, watchdog),
-            Some(Report::Failed { errno }) => return Err(cannot_start(io::Error::from_raw_os_error(errno))),
-            _ => return Err(cannot_start(io::Error::other("the watchdog process has died"))),
+        let mut early = Vec::new();
+        let (first, group, witness, root) = loop {
+            match link.next_report().await {
+                Some(Report::Started { first, group, witness, watchdog }) => {
+                    break (first, group, witness, watchdog);
+                }
+                Some(Report::Failed { errno }) => {
+                    return Err(cannot_start(io::Error::from_raw_os_error(errno)));
+                }
+                None => return Err(cannot_start(io::Error::other("the watchdog process has died"))),
+                signalled => early.push(signalled),
+            }
         };
-        Ok(Self {
-            control: JobControl::new(first, terminal),
+        let mut job = Self {
+            control: JobControl::new(first, group, terminal),
             link,
-            descendants: Descendants { root, strangers: Vec::new(), first_group: first },
+            descendants: Descendants { root, strangers: Vec::new(), first, group },
             inherited,
             grace,
             witness,
@@ -105,10 +118,15 @@ impl Job {
             delayed: None,
             kill_at: None,
             is_interrupted: false,
+            is_signalled: false,
             is_first_running: true,
             is_watched: true,
             is_out_of_reach: false,
-        })
+        };
+        for report in early {
+            job.handle_report(report);
+        }
+        Ok(job)
     }
 
     pub(super) fn is_interrupted(&self) -> bool {
@@ -118,8 +136,10 @@ impl Job {
     /// Forwards a signal: SIGTERM and SIGINT to all processes, the rest to the first group.
     pub(super) fn forward(&mut self, signal: Signal) {
         match signal {
-            // A service has no terminal, and the rest of a pipeline gets Ctrl-C without a delay.
-            Signal::INT if self.control.has_terminal() => self.interrupt(signal),
+            // The rest of a pipeline gets Ctrl-C without a delay.
+            Signal::INT if self.control.has_terminal() && !io::stdout().is_terminal() => {
+                self.interrupt(signal)
+            }
             Signal::INT | Signal::TERM => {
                 self.is_interrupted = true;
                 if self.delayed.is_some_and(|(earlier, _)| earlier != signal) {
@@ -152,7 +172,18 @@ impl Job {
         self.is_interrupted = true;
         self.descendants.signal(&[Signal::KILL], &[]);
         self.kill_at = Some(Instant::now() + POLL_INTERVAL);
-        self.wake_watchdog();
+    }
+
+    /// Stops all processes, and then this process until SIGCONT arrives.
+    pub(super) fn suspend(&mut self) {
+        self.descendants.signal(&[Signal::STOP], self.witness.as_slice());
+        self.control.suspend_parent();
+    }
+
+    /// Continues all processes.
+    pub(super) fn resume(&mut self) {
+        self.control.resume();
+        self.descendants.signal(&[Signal::CONT], self.witness.as_slice());
     }
 
     /// Starts the grace period of the remaining processes, unless the exit is normal.
@@ -160,8 +191,8 @@ impl Job {
         match self.control.handle_exit(exit) {
             _ if self.is_interrupted => {}
             // The terminal has signalled the first group.
-            Some(key) => self.interrupt_except(key, Some(self.descendants.first_group)),
-            None if is_abnormal => self.forward(Signal::TERM),
+            Some(key) => self.interrupt_except(key, Some(self.descendants.group)),
+            None if is_abnormal || self.is_signalled => self.forward(Signal::TERM),
             None => return,
         }
         if self.descendants.is_empty(self.witness.as_slice()) {
@@ -210,20 +241,24 @@ impl Job {
     }
 
     /// Ends the supervision, and leaves the remaining processes running. `exit` is `None` if this
-    /// process has terminated the job.
-    pub(super) async fn finish(mut self, exit: Option<Exit>) {
+    /// process has terminated the job. Returns `true` if the job was told to stop.
+    pub(super) async fn finish(mut self, exit: Option<Exit>) -> bool {
         self.link.dismiss_witness();
         // An orphaned witness would stay a zombie in a container without an init process.
         let reaped = async {
             while self.witness.is_some() && self.is_watched {
-                if let None | Some(Report::WitnessEnded { .. }) = self.link.next_report().await {
-                    break;
+                match self.link.next_report().await {
+                    Some(Report::WitnessEnded { signal }) => self.handle_witness_end(signal),
+                    Some(Report::Terminate) => self.is_signalled = true,
+                    Some(_) => {}
+                    None => break,
                 }
             }
         };
         let _ = timeout(WITNESS_TIMEOUT, reaped).await;
         self.link.kill_watchdog();
         self.control.finish(exit);
+        self.is_interrupted || self.is_signalled
     }
 
     fn handle_report(&mut self, report: Option<Report>) -> Option<JobEvent> {
@@ -236,6 +271,7 @@ impl Job {
                 let must_stop = self.control.handle_stop(Signal::from_named_raw(signal), requested);
                 return must_stop.then_some(JobEvent::Stopped { requested });
             }
+            Some(Report::Continued) => self.control.handle_continue(),
             Some(Report::Exited { status }) => {
                 self.is_first_running = false;
                 let exit = Exit::Status(u8::try_from(status).unwrap_or(u8::MAX));
@@ -245,13 +281,9 @@ impl Job {
                 self.is_first_running = false;
                 return Some(JobEvent::Exited { exit: Exit::from_signal(signal), by_signal: true });
             }
-            Some(Report::WitnessEnded { signal }) => {
-                (self.witness, self.witnessed) = (None, Some((signal, Instant::now())));
-            }
-            Some(Report::CtrlC | Report::Terminate) if self.is_interrupted => {}
-            // At a prompt, Ctrl-C only discards the line.
-            Some(Report::CtrlC) if self.descendants.is_led_by_shell() => {}
-            Some(Report::CtrlC) => self.interrupt_except(Signal::INT, Some(self.descendants.first_group)),
+            Some(Report::WitnessEnded { signal }) => self.handle_witness_end(signal),
+            Some(Report::GroupSignalled { signal }) => return self.handle_group_signal(signal),
+            Some(Report::Terminate) if self.is_interrupted => {}
             Some(Report::Terminate) => self.forward(Signal::TERM),
             Some(Report::Childless) => self.is_watched = false,
             Some(Report::Started { .. } | Report::Failed { .. }) | None => {
@@ -261,6 +293,35 @@ impl Job {
                 self.descendants.strangers = std::mem::take(&mut self.inherited);
                 self.kill();
                 return Some(JobEvent::WatchdogDied);
+            }
+        }
+        None
+    }
+
+    fn handle_witness_end(&mut self, signal: i32) {
+        self.is_signalled |= matches!(Signal::from_named_raw(signal), Some(Signal::INT | Signal::TERM));
+        (self.witness, self.witnessed) = (None, Some((signal, Instant::now())));
+    }
+
+    fn handle_group_signal(&mut self, signal: i32) -> Option<JobEvent> {
+        // Without a terminal, the sender is this process or the job.
+        match Signal::from_named_raw(signal).filter(|_| self.control.has_terminal())? {
+            Signal::INT if !self.is_interrupted => {
+                self.interrupt_except(Signal::INT, Some(self.descendants.group))
+            }
+            Signal::TSTP | Signal::STOP if self.kill_at.is_some() || self.delayed.is_some() => {}
+            signal @ (Signal::TSTP | Signal::STOP) => {
+                // SIGSTOP may be the echo of `suspend`.
+                if signal == Signal::TSTP {
+                    self.control.pass_on(signal);
+                }
+                return self.control.handle_group_stop().then_some(JobEvent::Stopped { requested: false });
+            }
+            // The witness is dead, and would miss a Ctrl-C.
+            Signal::KILL => self.is_signalled = true,
+            signal => {
+                self.is_signalled |= signal != Signal::WINCH;
+                self.control.pass_on(signal);
             }
         }
         None
@@ -277,18 +338,11 @@ impl Job {
         let spared: Vec<_> = self.witness.into_iter().chain(group).collect();
         // A stopped process cannot handle the signal.
         self.descendants.signal(&[signal, Signal::CONT], &spared);
-        self.wake_watchdog();
     }
 
     fn kill_within(&mut self, grace: Duration) {
         let at = Instant::now() + grace.min(MAX_GRACE);
         self.kill_at = Some(self.kill_at.map_or(at, |earlier| earlier.min(at)));
-    }
-
-    fn wake_watchdog(&self) {
-        if self.is_watched {
-            self.link.wake_watchdog();
-        }
     }
 }
 

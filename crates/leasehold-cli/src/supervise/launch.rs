@@ -11,6 +11,7 @@
 //! Steps 1 and 2 need Linux.
 
 use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -23,15 +24,27 @@ use crate::exit::{CliError, CliResult, Exit, NOT_EXECUTABLE, NOT_FOUND};
 /// Internal argument that starts this program as the launcher of a command.
 pub(crate) const LAUNCH_ARG: &str = "__launch";
 
-/// Returns the path of this program, or `/proc/self/exe` if an upgrade has replaced the file.
-pub(super) fn own_program() -> io::Result<PathBuf> {
-    let program = std::env::current_exe()?;
-    Ok(if program.exists() { program } else { "/proc/self/exe".into() })
+/// Returns a `Command` that starts this program again.
+pub(super) fn own_command() -> io::Result<Command> {
+    let program = match std::env::current_exe() {
+        Ok(program) => program,
+        // Linux needs `/proc` for the answer.
+        Err(error) => return std::env::args_os().next().map(Command::new).ok_or(error),
+    };
+    // An upgrade may have replaced the file.
+    let mut command = Command::new(if program.exists() { &program } else { Path::new("/proc/self/exe") });
+    if program.file_name().is_some_and(|name| name.as_bytes().starts_with(b"ld")) {
+        // After `ld.so OPTIONS leasehold`, the file is the loader, which has hidden its arguments.
+        let line = fs::read("/proc/self/cmdline").unwrap_or_default();
+        let words: Vec<_> = line.split(|byte| *byte == 0).map(OsStr::from_bytes).collect();
+        command.args(words.iter().take(words.len().saturating_sub(std::env::args_os().len())).skip(1));
+    }
+    Ok(command)
 }
 
 /// Returns a `Command` that runs `command` through the launcher.
 pub(super) fn command(command: &[OsString]) -> io::Result<Command> {
-    let mut launch = Command::new(own_program()?);
+    let mut launch = own_command()?;
     launch.arg(LAUNCH_ARG).arg(std::process::id().to_string()).args(command);
     Ok(launch)
 }

@@ -6,7 +6,9 @@
 //!    sees the exit of the peer as the end of the stream.
 //! 2. This process sends a single [`Order`]. The command is no argument of the watchdog, so
 //!    `pkill -f COMMAND` does not kill the watchdog.
-//! 3. The watchdog sends a line per [`Report`].
+//! 3. The watchdog and the [group witness](super::witness) send a line per [`Report`]. The witness
+//!    exits with the watchdog.
+//! 4. A stopped watchdog would report nothing, so this process continues the watchdog at SIGCHLD.
 
 use std::ffi::OsString;
 use std::io::{self, IoSlice, IoSliceMut, PipeWriter, Read, Write};
@@ -15,7 +17,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
-use std::process::{Child, Command};
+use std::process::Child;
 
 use rustix::cmsg_space;
 use rustix::io::{FdFlags, fcntl_setfd};
@@ -23,10 +25,11 @@ use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage,
     SendFlags, recvmsg, sendmsg,
 };
-use rustix::process::Pid;
+use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
+use tokio::signal::unix::{self, SignalKind};
 
-use super::launch::own_program;
+use super::launch::own_command;
 use super::procfs::ProcId;
 
 /// Internal argument that starts this program as the watchdog of a command.
@@ -76,20 +79,22 @@ impl Order {
 /// A message from the watchdog.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Report {
-    /// The job runs. The first process and the witness lead their own process groups.
-    Started { first: Pid, witness: Option<Pid>, watchdog: Option<ProcId> },
+    /// The job runs. The first process starts in `group`. `witness` is the signal witness.
+    Started { first: Pid, group: Pid, witness: Option<Pid>, watchdog: Option<ProcId> },
     /// The job cannot be started.
     Failed { errno: i32 },
     /// The first process has stopped.
     Stopped { signal: i32 },
+    /// The first process has been continued.
+    Continued,
     /// The first process has exited.
     Exited { status: i32 },
     /// A signal has ended the first process.
     Killed { signal: i32 },
-    /// The witness has ended. The signal is 0 for an exit.
+    /// The signal witness has ended. The signal is 0 for an exit.
     WitnessEnded { signal: i32 },
-    /// The group of the first process has received SIGINT, and there is a terminal.
-    CtrlC,
+    /// The group witness has received a signal.
+    GroupSignalled { signal: i32 },
     /// The watchdog has received SIGTERM.
     Terminate,
     /// The watchdog has no children any more.
@@ -99,15 +104,17 @@ pub(super) enum Report {
 impl Report {
     pub(super) fn send(self, mut socket: &UnixStream) {
         let line = match self {
-            Report::Started { first, witness, watchdog } => {
-                format!("started {} {} {}\n", first.as_raw_pid(), Pid::as_raw(witness), watchdog.unwrap_or(0))
+            Report::Started { first, group, witness, watchdog } => {
+                let [first, group, witness] = [Some(first), Some(group), witness].map(Pid::as_raw);
+                format!("started {first} {group} {witness} {}\n", watchdog.unwrap_or(0))
             }
             Report::Failed { errno } => format!("failed {errno}\n"),
             Report::Stopped { signal } => format!("stopped {signal}\n"),
+            Report::Continued => "continued\n".to_owned(),
             Report::Exited { status } => format!("exited {status}\n"),
             Report::Killed { signal } => format!("killed {signal}\n"),
             Report::WitnessEnded { signal } => format!("witness {signal}\n"),
-            Report::CtrlC => "ctrl-c\n".to_owned(),
+            Report::GroupSignalled { signal } => format!("group {signal}\n"),
             Report::Terminate => "terminate\n".to_owned(),
             Report::Childless => "childless\n".to_owned(),
         };
@@ -122,15 +129,17 @@ impl Report {
         Some(match kind {
             "started" => Report::Started {
                 first: Pid::from_raw(number()?)?,
+                group: Pid::from_raw(number()?)?,
                 witness: Pid::from_raw(number()?),
                 watchdog: number().filter(|id| *id != 0),
             },
             "failed" => Report::Failed { errno: number()? },
             "stopped" => Report::Stopped { signal: number()? },
+            "continued" => Report::Continued,
             "exited" => Report::Exited { status: number()? },
             "killed" => Report::Killed { signal: number()? },
             "witness" => Report::WitnessEnded { signal: number()? },
-            "ctrl-c" => Report::CtrlC,
+            "group" => Report::GroupSignalled { signal: number()? },
             "terminate" => Report::Terminate,
             "childless" => Report::Childless,
             _ => return None,
@@ -142,7 +151,8 @@ impl Report {
 pub(super) struct Link {
     process: Child,
     reports: Lines<BufReader<tokio::net::UnixStream>>,
-    /// The witness exits when this pipe closes.
+    child_changes: unix::Signal,
+    /// The signal witness exits when this pipe closes.
     witness_input: Option<PipeWriter>,
 }
 
@@ -151,7 +161,7 @@ impl Link {
     /// they are `None`.
     pub(super) fn spawn(command: &[OsString], environment: &[(&str, Option<String>)]) -> io::Result<Self> {
         let ((socket, peer), (witness_stdin, witness_input)) = (UnixStream::pair()?, io::pipe()?);
-        let mut watchdog = Command::new(own_program()?);
+        let mut watchdog = own_command()?;
         watchdog.arg(WATCHDOG_ARG).process_group(0).stdin(OwnedFd::from(peer));
         for (name, value) in environment {
             match value {
@@ -159,6 +169,7 @@ impl Link {
                 None => watchdog.env_remove(name),
             };
         }
+        let child_changes = unix::signal(SignalKind::child())?;
         let process = watchdog.spawn()?;
         // Closes our copy of the watchdog's end.
         drop(watchdog);
@@ -166,7 +177,7 @@ impl Link {
         Order { command: command.to_vec(), stdin, witness_stdin: witness_stdin.into() }.send(&socket)?;
         socket.set_nonblocking(true)?;
         let reports = BufReader::new(tokio::net::UnixStream::from_std(socket)?).lines();
-        Ok(Self { process, reports, witness_input: Some(witness_input) })
+        Ok(Self { process, reports, child_changes, witness_input: Some(witness_input) })
     }
 
     /// Waits for the next report. Returns `None` if the watchdog has died.
@@ -174,17 +185,20 @@ impl Link {
     /// # Cancel safety
     /// Dropping the future loses no report.
     pub(super) async fn next_report(&mut self) -> Option<Report> {
-        Report::parse(&self.reports.next_line().await.ok()??)
+        loop {
+            tokio::select! {
+                biased;
+                line = self.reports.next_line() => return Report::parse(&line.ok()??),
+                _ = self.child_changes.recv() => {
+                    let _ = kill_process(Pid::from_child(&self.process), Signal::CONT);
+                }
+            }
+        }
     }
 
-    /// Makes the witness exit.
+    /// Makes the signal witness exit.
     pub(super) fn dismiss_witness(&mut self) {
         self.witness_input = None;
-    }
-
-    /// Continues the watchdog, in case a signal has stopped the watchdog.
-    pub(super) fn wake_watchdog(&self) {
-        let _ = rustix::process::kill_process(Pid::from_child(&self.process), rustix::process::Signal::CONT);
     }
 
     /// Kills the watchdog, and waits until its children have become children of this process.

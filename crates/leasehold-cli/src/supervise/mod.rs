@@ -15,6 +15,7 @@
 //! | [`job`] | ends a job |
 //! | [`descendants`] | finds and signals the processes of a job |
 //! | [`watchdog`], [`link`], [`launch`] | start a job, reap it, and kill it after this process |
+//! | [`witness`] | shows the signals that a job receives |
 //! | [`job_control`], [`terminal`], [`signals`] | Ctrl-C, Ctrl-Z and incoming signals |
 //!
 //! The folder imports only `exit` and `output`, which `ci/layers.py` checks.
@@ -31,6 +32,7 @@ mod signals;
 mod supervisor;
 mod terminal;
 mod watchdog;
+mod witness;
 
 pub(crate) use hold::Hold;
 pub(crate) use launch::{LAUNCH_ARG, launch};
@@ -40,3 +42,4 @@ pub(crate) use signals::{Signals, exit_by_signal};
 pub(crate) use supervisor::{Outcome, run, supervise};
 pub(crate) use terminal::own_group;
 pub(crate) use watchdog::run_watchdog;
+pub(crate) use witness::{WITNESS_ARG, run_witness};

@@ -18,6 +18,11 @@ pub(super) fn own_id() -> Option<ProcId> {
     fs::read_link("/proc/self").ok()?.to_str()?.parse().ok()
 }
 
+/// Sets the name that `ps` shows and `killall` matches.
+pub(super) fn set_own_name(name: &str) {
+    let _ = fs::write("/proc/self/comm", name);
+}
+
 /// Returns a field of the file `status`. The kernel escapes line breaks in the process name.
 pub(super) fn status_field(process: impl Display, name: &str) -> Option<String> {
     let status = fs::read(format!("/proc/{process}/status")).ok()?;

@@ -44,7 +44,7 @@ pub(crate) async fn run(
     signals: &mut Signals,
 ) -> CliResult {
     let acquired = Instant::now();
-    let mut outcome = supervise(name, &guard, command, None, limits, signals).await.map(|ended| ended.exit);
+    let mut outcome = supervise(name, &guard, command, &[], limits, signals).await.map(|ended| ended.exit);
     let lost = limits.on_lost != OnLost::Warn && !guard.is_held();
     // `Mutex::min_hold` would cover only mutexes, and a signal could not end its wait.
     if let (Ok(Exit::Status(_)), Some(rest)) = (&outcome, min_hold.checked_sub(acquired.elapsed()))
@@ -76,12 +76,13 @@ pub(crate) async fn run(
     }
 }
 
-/// Runs the command while the lock is held. Dropping the future kills the job.
+/// Runs the command while the lock is held. Sets the `variables`, or removes them if they are
+/// `None`. Dropping the future kills the job.
 pub(crate) async fn supervise(
     name: &str,
     guard: &impl Hold,
     command: &[OsString],
-    occurrence: Option<&str>,
+    variables: &[(&str, Option<String>)],
     limits: &Limits,
     signals: &mut Signals,
 ) -> Result<Outcome, CliError> {
@@ -92,7 +93,7 @@ pub(crate) async fn supervise(
         ("LEASEHOLD_TOKEN", guard.fencing_token().map(|token| token.to_string())),
         ("LEASEHOLD_NAME", Some(name.to_owned())),
     ];
-    environment.extend(occurrence.map(|text| ("LEASEHOLD_OCCURRENCE", Some(text.to_owned()))));
+    environment.extend_from_slice(variables);
     let job = Job::start(command, &environment, limits.grace).await?;
     let mut supervisor = Supervisor { name, limits, job, cause: None, is_expiring: false, is_lost: false };
     let mut max_hold_at = limits.max_hold.and_then(|time| Instant::now().checked_add(time));
@@ -113,13 +114,13 @@ pub(crate) async fn supervise(
                 }
                 JobEvent::Gone => break,
                 // A SIGCONT has cancelled the stop request for both processes.
-                JobEvent::Stopped { requested: true } if !signals.is_stop_requested() => job.control.resume(),
+                JobEvent::Stopped { requested: true } if !signals.is_stop_requested() => job.resume(),
                 JobEvent::Stopped { .. } => {
-                    job.control.suspend_parent();
+                    job.suspend();
                     signals.mark_continued();
                     // If the lock has expired during the stop, the next round handles the loss.
                     if limits.on_lost == OnLost::Warn || guard.is_held() {
-                        job.control.resume();
+                        job.resume();
                     }
                 }
                 JobEvent::OutOfReach => {
@@ -151,8 +152,7 @@ pub(crate) async fn supervise(
         }
     }
     let Supervisor { job, cause, .. } = supervisor;
-    let is_interrupted = job.is_interrupted();
-    job.finish(cause.is_none().then_some(exit)).await;
+    let is_interrupted = job.finish(cause.is_none().then_some(exit)).await;
     match cause {
         None => Ok(Outcome { exit, is_interrupted }),
         // Repeat the reason: a full-screen command may have erased the first message.

@@ -49,7 +49,7 @@ impl Terminal {
         self.wanted_by_child = true;
     }
 
-    fn is_foreground(&self, group: Option<Pid>) -> bool {
+    pub(super) fn is_foreground(&self, group: Option<Pid>) -> bool {
         tcgetpgrp(&self.terminal).ok() == group
     }
 

@@ -10,7 +10,9 @@ use std::time::{Duration, Instant};
 use rustix::fs::{Mode, OFlags};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{Winsize, tcgetpgrp, tcsetwinsize};
+use tokio::runtime::Handle;
 
+use crate::job::wait_until;
 use crate::support::{BINARY, TEST_TIMEOUT};
 
 pub(crate) const CTRL_C: &str = "\x03";
@@ -101,18 +103,18 @@ impl Shell {
     /// Waits until `process` reads from the terminal and leasehold sleeps. An earlier Ctrl-Z could
     /// arrive while the process is stopped for lack of the terminal. SIGCONT would then cancel the
     /// Ctrl-Z, as in every shell.
-    pub(crate) fn wait_until_reading(&self, process: i32) {
-        let deadline = Instant::now() + TEST_TIMEOUT;
-        let reads = || {
-            let foreground = tcgetpgrp(&self.terminal).is_ok_and(|group| group.as_raw_pid() == process);
-            let (sleeps, watchdog) = state(process)?;
-            let (watchdog_sleeps, leasehold) = state(watchdog)?;
-            Some(foreground && sleeps && watchdog_sleeps && state(leasehold)?.0)
-        };
-        while reads() != Some(true) {
-            assert!(Instant::now() < deadline, "process {process} does not read");
-            std::thread::sleep(Duration::from_millis(5));
-        }
+    pub(crate) fn wait_until_reading(&self, process: u32) {
+        let watchdog = state(process).unwrap().1;
+        let leasehold = state(watchdog).unwrap().1;
+        self.wait_until_handed_over(leasehold);
+        wait_for("the process reads", || [process, watchdog, leasehold].into_iter().all(is_sleeping));
+    }
+
+    /// Waits until `leasehold` has given the terminal to its job, and sleeps.
+    pub(crate) fn wait_until_handed_over(&self, leasehold: u32) {
+        let owner = || tcgetpgrp(&self.terminal).ok()?.as_raw_pid().try_into().ok();
+        let grandparent = || Some(state(state(owner()?)?.1)?.1);
+        wait_for("the job has the terminal", || grandparent() == Some(leasehold) && is_sleeping(leasehold));
     }
 
     /// Returns the last command's status and the output so far.
@@ -123,12 +125,20 @@ impl Shell {
     }
 }
 
-/// Returns whether the process sleeps, and its parent's id.
-fn state(process: i32) -> Option<(bool, i32)> {
+fn wait_for(what: &str, condition: impl Fn() -> bool) {
+    tokio::task::block_in_place(|| Handle::current().block_on(wait_until(what, condition)));
+}
+
+pub(crate) fn is_sleeping(process: u32) -> bool {
+    matches!(state(process), Some(('S', _)))
+}
+
+/// Returns the letter for the state of the process, and its parent's id.
+pub(crate) fn state(process: u32) -> Option<(char, u32)> {
     let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
     let (_, fields) = stat.rsplit_once(") ")?;
     let mut fields = fields.split(' ');
-    Some((fields.next()? == "S", fields.next()?.parse().ok()?))
+    Some((fields.next()?.parse().ok()?, fields.next()?.parse().ok()?))
 }
 
 impl Drop for Shell {

@@ -1,0 +1,93 @@
+//! The witnesses: idle processes beside the job, which show the signals that the job receives.
+//!
+//! # Implementation
+//!
+//! 1. The *signal witness* is a shell in its own group. A signal to all processes, as from systemd,
+//!    ends the shell too. leasehold then knows that the job already has the signal. The shell is a
+//!    different program, so `kill $(pidof leasehold)` misses the shell like the job. Without a
+//!    shell, leasehold forwards every signal.
+//! 2. The *group witness* is a process of this program, and leads the group in which the first
+//!    process starts. A leader could not call `setsid`, and the tool `setsid` would fork and exit.
+//! 3. A terminal signals only its foreground group. The group witness reports these signals, also
+//!    if the first process has left the group, as `timeout` does. An interactive shell takes the
+//!    terminal to a new group, so Ctrl-C at its prompt is not reported.
+//! 4. The group witness inherits all signals as blocked, so no signal is lost during its start.
+//! 5. At the end of its input, the group witness sends itself [`LAST_SIGNAL`]. The kernel delivers
+//!    lower numbers first, so all earlier signals are reported before the exit.
+
+use std::io::{self, Read, Write};
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt;
+use std::process::{Child, Stdio};
+use std::thread;
+
+use nix::sys::signal::{self, SigSet};
+use rustix::process::{Pid, Signal, getpid, kill_process};
+
+use super::launch::{self, own_command};
+use super::link::Report;
+use super::procfs::{is_ignored_by, set_own_name};
+use crate::exit::{Exit, OS};
+
+/// Internal argument that starts this program as the group witness of a command.
+pub(crate) const WITNESS_ARG: &str = "__witness";
+
+/// The command of the signal witness, which ends at SIGINT, SIGTERM or the end of its input.
+const SIGNAL_WITNESS: [&str; 4] =
+    ["/bin/sh", "-c", "trap '' HUP QUIT USR1 USR2 TSTP TTIN TTOU; read -r line", "signal-witness"];
+
+/// The signals that a terminal sends to its foreground group.
+const TERMINAL_SIGNALS: [Signal; 5] = [Signal::HUP, Signal::INT, Signal::QUIT, Signal::TSTP, Signal::WINCH];
+
+/// The signal that ends the group witness.
+const LAST_SIGNAL: Signal = Signal::PROF;
+
+/// Starts the signal witness, which exits when `input` ends.
+pub(super) fn spawn_signal_witness(input: OwnedFd) -> io::Result<Pid> {
+    let mut witness = launch::command(&SIGNAL_WITNESS.map(Into::into))?;
+    // A variable such as `TMOUT` could end the shell.
+    witness.env_clear().process_group(0).stdin(input).stdout(Stdio::null()).stderr(Stdio::null());
+    Ok(Pid::from_child(&witness.spawn()?))
+}
+
+/// Starts the group witness, which reports to `socket`, and waits until the witness is ready.
+pub(super) fn spawn_group_witness(socket: &UnixStream) -> io::Result<Child> {
+    let mut witness = own_command()?
+        .arg(WITNESS_ARG)
+        .process_group(0)
+        .stdin(Stdio::piped())
+        .stdout(OwnedFd::from(socket.try_clone()?))
+        .stderr(Stdio::piped())
+        .spawn()?;
+    match witness.stderr.take().map(|mut ready| ready.read_exact(&mut [0])) {
+        Some(Ok(())) => Ok(witness),
+        // The witness has found no room for its thread.
+        _ => Err(rustix::io::Errno::AGAIN.into()),
+    }
+}
+
+/// Runs the group witness until its input ends.
+pub(crate) fn run_witness() -> Exit {
+    report_signals().map_or(Exit::Status(OS), |()| Exit::SUCCESS)
+}
+
+fn report_signals() -> io::Result<()> {
+    set_own_name("lh-witness");
+    let socket = UnixStream::from(io::stdout().as_fd().try_clone_to_owned()?);
+    // The job ignores the same signals, as under `nohup`.
+    let heard = TERMINAL_SIGNALS.into_iter().filter(|kind| !is_ignored_by("self", *kind));
+    let awaited = heard.chain([LAST_SIGNAL]).map(|kind| signal::Signal::try_from(kind.as_raw()));
+    let awaited = awaited.collect::<Result<SigSet, _>>()?;
+    thread::Builder::new().spawn(|| {
+        let _ = io::stdin().read(&mut [0]);
+        let _ = kill_process(getpid(), LAST_SIGNAL);
+    })?;
+    io::stderr().write_all(&[0])?;
+    loop {
+        match awaited.wait()? as i32 {
+            signal if signal == LAST_SIGNAL.as_raw() => return Ok(()),
+            signal => Report::GroupSignalled { signal }.send(&socket),
+        }
+    }
+}
