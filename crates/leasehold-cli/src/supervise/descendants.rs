@@ -25,7 +25,7 @@ use rustix::process::{
     Pid, Signal, kill_process, kill_process_group, test_kill_process, test_kill_process_group,
 };
 
-use super::procfs::{ProcId, ProcessTree, own_id};
+use super::procfs::{ProcId, ProcessTree, own_id, status_field};
 
 /// The pause between rounds of SIGKILL, and between checks for processes without an exit report.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -96,6 +96,16 @@ impl Descendants {
             Some(members) => members.iter().any(|member| test_kill_process(member.pid) == Err(Errno::PERM)),
             None => self.groups().any(|group| test_kill_process_group(group) == Err(Errno::PERM)),
         }
+    }
+
+    /// Returns `false` if the first process is known to run, or to have exited.
+    pub(super) fn is_first_stopped(&self) -> bool {
+        let tree = ProcessTree::open();
+        let Some(children) = self.root.and_then(|root| tree.children(root)) else { return true };
+        let first = children.into_iter().find(|child| tree.pid(*child) == Some(self.first));
+        first.is_some_and(|first| {
+            status_field(first, "State").is_none_or(|state| state.starts_with(['T', 't']))
+        })
     }
 
     fn groups(&self) -> impl Iterator<Item = Pid> {

@@ -18,6 +18,7 @@
 //! 6. No method blocks on output, and all state is in the [`Job`]. Dropping the job closes the
 //!    link, so the watchdog kills the job.
 //! 7. A stopped process renews no lock. So this process stops the whole job before stopping itself.
+//!    The reports of this stop arrive after the job has continued, so the state is checked first.
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal};
@@ -174,10 +175,13 @@ impl Job {
         self.kill_at = Some(Instant::now() + POLL_INTERVAL);
     }
 
-    /// Stops all processes, and then this process until SIGCONT arrives.
+    /// Stops all processes, and then this process until SIGCONT arrives. Does nothing if the first
+    /// process is no longer stopped.
     pub(super) fn suspend(&mut self) {
-        self.descendants.signal(&[Signal::STOP], self.witness.as_slice());
-        self.control.suspend_parent();
+        if self.descendants.is_first_stopped() {
+            self.descendants.signal(&[Signal::STOP], self.witness.as_slice());
+            self.control.suspend_parent();
+        }
     }
 
     /// Continues all processes.
