@@ -54,6 +54,8 @@ pub(crate) struct Signals {
     last: Arc<AtomicUsize>,
     /// Set by the handlers, because the streams may report a signal after its effect on the job.
     exit_requested: Arc<AtomicBool>,
+    /// The latest of these signals, until its stream reports the signal. Otherwise 0.
+    unreported: Arc<AtomicUsize>,
     child_changes: unix::Signal,
 }
 
@@ -73,19 +75,21 @@ impl Signals {
                 flag::register_usize(kind.as_raw(), last.clone(), value)?;
             }
         }
-        let mut streams = Vec::new();
+        let (mut streams, unreported) = (Vec::new(), Arc::<AtomicUsize>::default());
         for kind in FORWARDED_SIGNALS.into_iter().filter(is_heard) {
-            streams.push((kind, signal(SignalKind::from_raw(kind.as_raw()))?));
             if matches!(kind, Signal::HUP | Signal::INT | Signal::QUIT | Signal::TERM) {
                 flag::register(kind.as_raw(), exit_requested.clone())?;
+                flag::register_usize(kind.as_raw(), unreported.clone(), number(kind))?;
             }
+            // Handlers run in the order of their registration.
+            streams.push((kind, signal(SignalKind::from_raw(kind.as_raw()))?));
         }
         // A child does not inherit a handler, so its SIGTERM and SIGCHLD have the default action.
         flag::register(Signal::TERM.as_raw(), Arc::default())?;
         let child_changes = signal(SignalKind::child())?;
         SigSet::empty().thread_set_mask()?;
         reap_children();
-        Ok(Self { streams, last, exit_requested, child_changes })
+        Ok(Self { streams, last, exit_requested, unreported, child_changes })
     }
 
     /// Returns `true` if SIGTSTP arrived and no SIGCONT followed.
@@ -96,6 +100,11 @@ impl Signals {
     /// Returns `true` if SIGHUP, SIGINT, SIGQUIT or SIGTERM has arrived.
     pub(crate) fn is_exit_requested(&self) -> bool {
         self.exit_requested.load(Ordering::SeqCst)
+    }
+
+    /// Returns `true` if a request to exit has arrived, but not yet in [`Signals::next`].
+    pub(super) fn is_exit_unreported(&self) -> bool {
+        self.unreported.load(Ordering::SeqCst) != 0
     }
 
     /// Records that this process was continued. The handler does so too, but maybe later on another
@@ -115,6 +124,12 @@ impl Signals {
             }
             for (kind, stream) in &mut self.streams {
                 while stream.poll_recv(context).is_ready() {
+                    let _ = self.unreported.compare_exchange(
+                        number(*kind),
+                        0,
+                        Ordering::SeqCst,
+                        Ordering::SeqCst,
+                    );
                     if *kind != Signal::TSTP || self.last.load(Ordering::SeqCst) == STOP {
                         return Poll::Ready(*kind);
                     }
@@ -139,6 +154,10 @@ impl Signals {
             }
         }
     }
+}
+
+fn number(signal: Signal) -> usize {
+    signal.as_raw().unsigned_abs() as usize
 }
 
 fn reap_children() {

@@ -115,6 +115,8 @@ pub(crate) async fn supervise(
                 JobEvent::Gone => break,
                 // A SIGCONT has cancelled the stop request for both processes.
                 JobEvent::Stopped { requested: true } if !signals.is_stop_requested() => job.resume(),
+                // A stop of this process would hold the signal back, as after `kill %1`.
+                JobEvent::Stopped { .. } if signals.is_exit_unreported() => job.resume(),
                 JobEvent::Stopped { .. } => {
                     job.suspend();
                     signals.mark_continued();
