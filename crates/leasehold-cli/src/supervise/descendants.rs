@@ -103,9 +103,11 @@ impl Descendants {
         let tree = ProcessTree::open();
         let Some(children) = self.root.and_then(|root| tree.children(root)) else { return true };
         let first = children.into_iter().find(|child| tree.pid(*child) == Some(self.first));
-        first.is_some_and(|first| {
-            status_field(first, "State").is_none_or(|state| state.starts_with(['T', 't']))
-        })
+        match first.and_then(|first| status_field(first, "State")) {
+            Some(state) => state.starts_with(['T', 't']),
+            // The process is hidden, or has just been reaped.
+            None => test_kill_process(self.first) != Err(Errno::SRCH),
+        }
     }
 
     fn groups(&self) -> impl Iterator<Item = Pid> {
