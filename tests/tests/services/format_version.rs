@@ -71,7 +71,7 @@ async fn etcd_accepts_only_one_format() {
 async fn zookeeper_accepts_only_one_format() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     let url = format!("zookeeper://{}", server.endpoint());
-    only_one_format_is_accepted(leasehold_zookeeper::ZooKeeperScheme, url, 1).await;
+    only_one_format_is_accepted(leasehold_zookeeper::ZooKeeperScheme, url, 2).await;
 }
 
 #[tokio::test]
