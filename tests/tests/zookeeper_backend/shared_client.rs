@@ -132,3 +132,22 @@ async fn a_healthy_session_over_a_client_gets_no_early_warning() {
     });
     futures::future::join_all(holds).await;
 }
+
+/// The client's task ends with its runtime, so every request fails at once.
+#[tokio::test]
+async fn a_client_without_its_runtime_does_not_block_the_driver() {
+    let endpoint = server().await.endpoint();
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+    let client = runtime.spawn(async move { Client::connector().connect(&endpoint).await });
+    let backend = ZooKeeperBackend::from_client(client.await.unwrap().unwrap()).with_tick(TICK);
+    let node = Coordinator::builder(backend).namespace(namespace()).connect().await.unwrap();
+    let guard = node.mutex("a").lock().await.unwrap();
+    let waiting = spawn_lock(node.mutex("a"));
+    until_queued(&node.mutex("a"), 2).await;
+    tokio::task::spawn_blocking(move || drop(runtime)).await.unwrap();
+    soon(guard.lost()).await;
+    let _ = soon(node.shutdown(Duration::ZERO)).await;
+    assert!(soon(waiting).await.unwrap().is_err());
+    let memory = soon(leasehold::connect("memory://")).await.unwrap();
+    soon(memory.mutex("a").with(async |_| ())).await.unwrap();
+}

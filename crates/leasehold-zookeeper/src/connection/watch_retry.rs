@@ -77,8 +77,8 @@ pub(crate) async fn wait_before_retry(
     let client = connection.client()?;
     let ready = async {
         // After a disconnection, the client's state changes before the request fails, so
-        // `wait_connected` waits. After a rejection, the client is still connected.
-        if error::is_definite(&error) {
+        // `wait_connected` waits. After any different error, the client may seem connected.
+        if error != Error::ConnectionLoss {
             tokio::time::sleep(backoff.next_delay()).await;
         }
         wait_connected(&client).await

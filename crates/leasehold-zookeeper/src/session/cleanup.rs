@@ -1,6 +1,7 @@
 //! Deletion of entries while the ZooKeeper session stays open.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use leasehold_core::AttemptId;
 use zookeeper_client::{Client, Error};
@@ -10,19 +11,29 @@ use crate::error;
 use crate::queue::attempts::CreateStatus;
 use crate::queue::layout::{Directory, NodeName};
 
+/// The pause after a failed deletion.
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// The number of unexpected errors in a row that show a client without its task. Such a client has
+/// ended with the application's runtime: it seems connected, and fails each request at once.
+const MAX_UNEXPECTED_ERRORS: u32 = 5;
+
 /// Deletes the attempts' entries. Retries each deletion until the outcome is definite or the
 /// client's session ends.
 pub(crate) async fn remove_entries(client: Arc<Client>, left: Vec<(Directory, AttemptId, CreateStatus)>) {
     for (directory, attempt, status) in left {
+        let mut unexpected = 0;
         loop {
-            if wait_connected(&client).await.is_err() {
+            if unexpected == MAX_UNEXPECTED_ERRORS || wait_connected(&client).await.is_err() {
                 return;
             }
             match remove_entry(&client, &directory, attempt, status).await {
+                Err(Error::UnexpectedError(_)) => unexpected += 1,
                 // Deletion is idempotent, so retry on the next connection.
-                Err(error) if !error::is_definite(&error) => continue,
+                Err(error) if !error::is_definite(&error) => unexpected = 0,
                 _ => break,
             }
+            tokio::time::sleep(RETRY_PAUSE).await;
         }
     }
 }
