@@ -349,7 +349,7 @@ impl Held {
     /// overlaps the next holder for this time. The hold continues if a renewal still succeeds.
     ///
     /// The margin is limited to a quarter of the TTL, so a healthy session never comes that near.
-    /// On ZooKeeper the limit is lower if the TTL is below three ticks. A hold that ends for
+    /// On ZooKeeper the limit can be lower if the TTL is below three ticks. A hold that ends for
     /// another reason, such as a revoked session or a paused process, gets no warning in advance.
     ///
     /// ```
