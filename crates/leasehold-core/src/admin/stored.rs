@@ -22,7 +22,8 @@ pub enum Stored {
     /// The rounds of double barriers.
     DoubleBarrier,
     /// The records of [`Once`](crate::Once), named `<job>/<occurrence>` like their locks. In the
-    /// job's name, `%` is written as `%25` and `/` as `%2F`.
+    /// job's name, `%` is written as `%25` and `/` as `%2F`. An expired record is listed until
+    /// its removal.
     Record,
 }
 

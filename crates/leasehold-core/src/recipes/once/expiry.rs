@@ -4,8 +4,8 @@
 //!
 //! 1. **Sampling.** After its release, a runner reads the [`SAMPLE_SIZE`] records that follow its
 //!    own record in the namespace, and deletes the expired records. The paths start with a hash, so
-//!    this is a random sample of all jobs. Concurrent runners share no state and take different
-//!    samples.
+//!    this is a random sample of all jobs. Concurrent runners take different samples without
+//!    any coordination.
 //! 2. **Bound.** A completion adds a record. If a share `s` of the records has expired, the
 //!    completion removes `s` × [`SAMPLE_SIZE`] records on average. So `s` settles at an eighth.
 //! 3. **Deletion** requires the version that was read. So a new record of the same occurrence is
@@ -13,8 +13,8 @@
 //! 4. **Clocks.** A runner with a clock far ahead would take every record for expired. So the
 //!    [`RecentTimes`] in a register limit the runner's time. The register is written at most once
 //!    per completion, and a conflict is ignored.
-//! 5. Everything runs in the caller's future, for at most a request timeout. After a drop or an
-//!    error, the expired records stay for a later sample.
+//! 5. The caller waits for at most a request timeout. After a drop or an error, requests already
+//!    sent may still be applied, and the remaining expired records stay for a later sample.
 
 use std::time::SystemTime;
 

@@ -86,8 +86,9 @@ use crate::util::acquire_timeout::AcquireTimeout;
 ///
 /// # Records
 ///
-/// Each completed occurrence has a record of its own: about 100 bytes and the result. A run costs
-/// the same however many records exist. [`Once::history`] lists the records, and [`Once::forget`]
+/// Each completed occurrence has a record of its own: about 100 bytes and the result. The number of
+/// requests per run does not grow with the records. On ZooKeeper, each completion also reads the
+/// names of about 1/256 of the records. [`Once::history`] lists the records, and [`Once::forget`]
 /// deletes a record.
 ///
 /// A record expires after the [retention](Once::retention) set by its runner. A caller with a later
@@ -102,6 +103,7 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// [host](crate::HolderInfo::host) is removed only if a second host has completed a job around or
 /// after the expiry. A clock that is more than an hour ahead of the previous completion counts only
 /// after 10 completions. The register `<namespace>/!times` keeps the times for both checks.
+/// Containers with different host names count as different hosts, even with the same clock.
 ///
 /// # Interrupted work
 ///
