@@ -26,7 +26,7 @@ use crate::session::{EtcdSession, Lease, SessionContext};
 const MIN_TTL: Duration = Duration::from_secs(2);
 
 /// The version of the stored data. See [`check_format`].
-const FORMAT: u32 = 3;
+const FORMAT: u32 = 4;
 
 /// The etcd backend. Cheap to clone.
 ///

@@ -15,10 +15,10 @@
 //!   for a shared entry, and `p<limit>w<n>-` for at most 2ⁿ permits.
 //! - `<path>!<attempt>`: a tombstone. The attempt was withdrawn while its enqueue request was still
 //!   pending.
-//! - `<path>!near`: the flag of a long queue, in which a waiter expects a notification.
-//! - `<path>!turn-<nonce>`: the notification key of the session with this nonce at the start of its
-//!   attempt IDs. The value lists the new head of the queue, then its successors. Each line has an
-//!   attempt, the key suffix and the create revision.
+//! - `<path>!notify`: the flag of a long queue, in which a waiter expects a notification.
+//! - `<path>!notify-<nonce>`: the notification key of the session with this nonce at the start of
+//!   its attempt IDs. The value lists the new head of the queue, then its successors. Each line has
+//!   an attempt, the key suffix and the create revision.
 //! - `<path>`: a register, with its value.
 //! - `<namespace>/once/<hash>!<job>%2F<occurrence>`: the register for a completed occurrence.
 //! - `<namespace>/!format`: the register for the [format version](leasehold_core::check_format).

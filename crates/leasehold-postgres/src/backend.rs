@@ -72,7 +72,7 @@ impl PostgresBackend {
 async fn open(connection: &Connection, options: &SessionOptions) -> Result<(String, Duration), BackendError> {
     // The SQL functions use whole milliseconds, so round down for the local deadline too.
     let (id, millis) = (random_id()?, options.ttl.as_millis() as i64);
-    let (what, statement) = ("opening of a session", "SELECT leasehold.open($1, $2)");
+    let (what, statement) = ("opening of a session", "SELECT leasehold.open_session($1, $2)");
     let args = &[text(&id), connection::int(&millis)];
     connection
         .run_within(options.connect_timeout, &Call { what, effect: Idempotency::ReadOnly, statement, args })

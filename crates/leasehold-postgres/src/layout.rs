@@ -7,7 +7,7 @@ use crate::error::{Idempotency, corrupt};
 use crate::queue::codec::column;
 
 /// The supported layout version.
-const VERSION: i32 = 3;
+const VERSION: i32 = 4;
 
 const LAYOUT: &str = include_str!("layout.sql");
 

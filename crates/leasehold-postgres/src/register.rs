@@ -34,8 +34,9 @@ pub(crate) async fn write(
     const WHAT: &str = "write of a register";
     context.liveness.check_alive(WHAT)?;
     BackendError::check_size(WHAT, &write.value, MAX_VALUE_BYTES)?;
-    let statement = "SELECT outcome, written FROM leasehold.write($1, $2, $3, $4, $5, $6, $7, $8, $9)";
-    let (path, value, op) = (register.as_str(), write.value.as_ref(), random_id()?);
+    let statement =
+        "SELECT outcome, written FROM leasehold.write_register($1, $2, $3, $4, $5, $6, $7, $8, $9)";
+    let (path, value, write_id) = (register.as_str(), write.value.as_ref(), random_id()?);
     let if_version = write.if_version.map(codec::encode_version);
     let held = write.if_held.as_ref();
     let (queue, attempt) = held.map(|held| (held.queue.to_string(), held.attempt.to_string())).unzip();
@@ -45,7 +46,7 @@ pub(crate) async fn write(
         text(&context.id),
         text(&path),
         bytes(&value),
-        text(&op),
+        text(&write_id),
         connection::int(&if_version),
         text(&queue),
         text(&attempt),
@@ -57,7 +58,7 @@ pub(crate) async fn write(
     {
         Err(error) if error.kind() == BackendErrorKind::Indeterminate => {
             // Never repeat the write, but check whether it was applied.
-            return match find_written_version(context, path, &op, until).await {
+            return match find_written_version(context, path, &write_id, until).await {
                 Some(version) => Ok(RegisterWriteOutcome::Written { version }),
                 None => Err(error),
             };
@@ -72,11 +73,18 @@ pub(crate) async fn write(
     }
 }
 
-/// Returns the version created by `op`, if `op` is still the latest write. `None` proves nothing.
-async fn find_written_version(context: &SessionContext, path: &str, op: &str, until: Instant) -> Option<u64> {
+/// Returns the version created by `write_id`, if `write_id` is still the latest write. `None`
+/// proves nothing.
+async fn find_written_version(
+    context: &SessionContext,
+    path: &str,
+    write_id: &str,
+    until: Instant,
+) -> Option<u64> {
     const WHAT: &str = "check for a write of a register";
     let statement = "SELECT leasehold.written_by($1, $2)";
-    let call = Call { what: WHAT, effect: Idempotency::ReadOnly, statement, args: &[text(&op), text(&path)] };
+    let call =
+        Call { what: WHAT, effect: Idempotency::ReadOnly, statement, args: &[text(&write_id), text(&path)] };
     let left = until.saturating_duration_since(Instant::now());
     let rows = context.connection.run_within(left, &call).await.ok()?;
     column::<Option<i64>>(rows.first()?, 0, WHAT).ok()?.and_then(|version| u64::try_from(version).ok())
@@ -90,7 +98,7 @@ pub(crate) async fn delete(
     const WHAT: &str = "deletion of a register";
     check_deletable(register)?;
     context.liveness.check_alive(WHAT)?;
-    let statement = "SELECT outcome FROM leasehold.remove($1, $2, $3)";
+    let statement = "SELECT outcome FROM leasehold.delete_register($1, $2, $3)";
     let (path, version) = (register.as_str(), codec::encode_version(version));
     let args = &[text(&context.id), text(&path), connection::int(&version)];
     let row = context.run(&Call { what: WHAT, effect: Idempotency::AtMostOnce, statement, args }).await?;

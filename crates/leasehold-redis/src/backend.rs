@@ -25,7 +25,7 @@ use crate::{diagnostics, scripts};
 pub(crate) const MIN_TTL: Duration = Duration::from_millis(100);
 
 /// The version of the stored data. See [`check_format`].
-const FORMAT: u32 = 2;
+const FORMAT: u32 = 3;
 
 /// The Redis backend, for a single server, Sentinel or Cluster. Cheap to clone.
 ///

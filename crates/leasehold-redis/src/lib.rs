@@ -176,7 +176,8 @@
 //!
 //! `sessions`, `entries` and `index` expire soon after the last session, so an unused lock leaves
 //! nothing behind. Changes of a queue are published on `…:queue:<kind>/<name>`. Changes of a
-//! session's entries and their predecessors are published on `…:near:<session>:<kind>/<name>`.
+//! session's entries and their predecessors are published on
+//! `…:predecessor:<session>:<kind>/<name>`.
 //!
 //! Foreign data in these keys is ignored, but members with a different score break the order of a
 //! sorted set. Use the library to release a lock by force. Redis does not report a manually deleted

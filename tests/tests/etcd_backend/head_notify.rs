@@ -134,7 +134,7 @@ async fn a_handoff_is_one_event_and_no_request_but_the_removal() {
     assert!(counted("Range") <= renewals(&after) - renewals(&before) + 2 * watches + looks + 1);
     waiters[WAITERS - 1].leave().await;
     // The marker key was deleted with the last waiter. Only per-session keys remain.
-    let left = admin(&server).await.get(format!("{}!near", lock("a")), None).await.unwrap();
+    let left = admin(&server).await.get(format!("{}!notify", lock("a")), None).await.unwrap();
     assert!(left.kvs().is_empty(), "{left:?}");
 }
 
@@ -187,7 +187,7 @@ async fn entry_deleted_by_an_administrator_is_detected() {
 async fn marker_key_is_deleted_after_its_waiters_leave() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let marked = async || {
-        let mark = admin(&server).await.get(format!("{}!near", lock("a")), None).await.unwrap();
+        let mark = admin(&server).await.get(format!("{}!notify", lock("a")), None).await.unwrap();
         !mark.kvs().is_empty()
     };
     let holder = open(&server.endpoint(), TTL).await;
@@ -299,7 +299,7 @@ async fn notification_of_a_replicating_session_has_no_effect() {
     let (first, second) = (enqueue(&*queue, &ids).await, enqueue(&*queue, &ids).await);
     withdraw(&*queue, first).await;
     assert_eq!(holder.predecessor().await, None);
-    let key = format!("{}!turn-{:016x}", lock("a"), second.session_nonce());
+    let key = format!("{}!notify-{:016x}", lock("a"), second.session_nonce());
     let told = async || {
         let key = admin(&server).await.get(key.as_str(), None).await.unwrap();
         key.kvs().first().unwrap().version()
@@ -321,7 +321,7 @@ async fn notification_of_a_withdrawn_waiter_is_passed_on() {
     let next = Waiter::enter(&server.endpoint()).await;
     // This entry keeps the session's watch on its notification key open.
     let _last = Waiter::of(session, &ids).await;
-    let turn = |waiter: &Waiter| format!("{}!turn-{:016x}", lock("a"), waiter.attempt.session_nonce());
+    let turn = |waiter: &Waiter| format!("{}!notify-{:016x}", lock("a"), waiter.attempt.session_nonce());
     let key = key_of(&server, withdrawn.attempt).await;
     let stray = format!("{} {} 1\n", withdrawn.attempt, key.rsplit_once('/').unwrap().1);
     // Neither a waiter's withdrawal nor an administrator's deletion sends a notification.

@@ -158,7 +158,7 @@ async fn mutex_waiter_receives_only_its_own_notifications() {
     // Wait until the holder and all waiters watch their entries.
     until(async || channels().await.len() > WAITERS).await;
     for channel in channels().await {
-        assert!(channel.contains(":near:") && channel.ends_with(":locks/a"), "{channel}");
+        assert!(channel.contains(":predecessor:") && channel.ends_with(":locks/a"), "{channel}");
         assert_eq!(server.command(&["PUBSUB", "NUMSUB", &channel]).await.texts()[1], "1");
     }
     guard.release().await.unwrap();

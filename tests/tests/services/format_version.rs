@@ -64,7 +64,7 @@ async fn a_lost_reply_to_the_first_write_is_resolved_by_a_read() {
 #[tokio::test]
 async fn etcd_accepts_only_one_format() {
     let server = EtcdServer::start(ServerOptions::default()).await;
-    only_one_format_is_accepted(leasehold_etcd::EtcdScheme, format!("etcd://{}", server.endpoint()), 3).await;
+    only_one_format_is_accepted(leasehold_etcd::EtcdScheme, format!("etcd://{}", server.endpoint()), 4).await;
 }
 
 #[tokio::test]
@@ -77,7 +77,7 @@ async fn zookeeper_accepts_only_one_format() {
 #[tokio::test]
 async fn redis_accepts_only_one_format() {
     let server = RedisServer::start(ServerOptions::default()).await;
-    only_one_format_is_accepted(leasehold_redis::RedisScheme, format!("redis://{}", server.endpoint()), 2)
+    only_one_format_is_accepted(leasehold_redis::RedisScheme, format!("redis://{}", server.endpoint()), 3)
         .await;
 }
 

@@ -50,12 +50,12 @@ pub(crate) fn foreign_tombstone_prefix(namespace: &Namespace) -> String {
 
 /// Returns the key of a queue's flag, given the tombstone prefix.
 pub(crate) fn notify_flag_key(tombstones: &str) -> String {
-    format!("{tombstones}near")
+    format!("{tombstones}notify")
 }
 
 /// Returns a session's notification key, given the tombstone prefix.
 pub(crate) fn notification_key(tombstones: &str, nonce: u64) -> String {
-    format!("{tombstones}turn-{nonce:016x}")
+    format!("{tombstones}notify-{nonce:016x}")
 }
 
 /// Returns the key of a session. `!` keeps it apart from every [`KeyPath`].

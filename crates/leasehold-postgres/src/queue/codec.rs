@@ -34,12 +34,12 @@ fn parse_number(text: &str) -> Option<u64> {
     text.parse().ok().filter(|_| text.bytes().all(|byte| byte.is_ascii_digit()))
 }
 
-/// Parses `<attempt> <place> <version> <mode>`. Returns `None` for foreign data.
+/// Parses `<attempt> <order> <version> <mode>`. Returns `None` for foreign data.
 fn parse_entry_line(line: &str) -> Option<ListedEntry> {
-    let [attempt, place, version, mode] = words(line)?;
+    let [attempt, order, version, mode] = words(line)?;
     let contender = Contender {
         attempt: attempt.parse().ok()?,
-        position: parse_number(place)?,
+        position: parse_number(order)?,
         mode: mode.parse().ok()?,
     };
     Some(ListedEntry { contender, version: parse_number(version)? })
@@ -79,7 +79,7 @@ pub(crate) fn parse_register_state(payload: &str) -> Option<RegisterState> {
     Some(RegisterState { version: parse_number(version)?, revision: parse_number(revision)? })
 }
 
-/// Parses a row of attempt, place, version, mode and value. Returns `None` for foreign data.
+/// Parses a row of attempt, order, version, mode and value. Returns `None` for foreign data.
 pub(crate) fn parse_entry(row: &Row, what: &str) -> Result<Option<Entry>, BackendError> {
     let (attempt, mode) = (column::<&str>(row, 0, what)?, column::<&str>(row, 3, what)?);
     let (Ok(attempt), Ok(mode)) = (attempt.parse(), mode.parse()) else { return Ok(None) };

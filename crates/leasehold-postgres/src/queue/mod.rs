@@ -40,7 +40,7 @@ impl PostgresQueue {
 
     /// Enqueues an entry. If expired sessions block the entry, removes them and retries.
     async fn create_entry(&self, what: &'static str, entry: &NewEntry) -> Result<Row, BackendError> {
-        let statement = "SELECT outcome, place, revision, contenders, len \
+        let statement = "SELECT outcome, entry_order, revision, contenders, len \
              FROM leasehold.enqueue($1, $2, $3, $4, $5, $6)";
         let (attempt, mode) = (entry.attempt.to_string(), entry.mode.to_string());
         let (path, value) = (self.path(), entry.value.as_ref());
@@ -148,7 +148,7 @@ impl Queue for PostgresQueue {
         const WHAT: &str = "change of an entry";
         self.context.liveness.check_alive(WHAT)?;
         BackendError::check_size(WHAT, &change.value, MAX_VALUE_BYTES)?;
-        let statement = "SELECT outcome, revision FROM leasehold.publish($1, $2, $3, $4, $5, $6)";
+        let statement = "SELECT outcome, revision FROM leasehold.update_entry($1, $2, $3, $4, $5, $6)";
         let (attempt, mode) = (change.attempt.to_string(), change.mode.to_string());
         let (path, value) = (self.path(), change.value.as_ref());
         let if_version = change.if_version.map(codec::encode_version);
@@ -179,7 +179,7 @@ impl Queue for PostgresQueue {
 
     async fn entry(&self, attempt: AttemptId) -> Result<Option<Entry>, BackendError> {
         const WHAT: &str = "read of an entry";
-        let statement = "SELECT attempt, place, version, mode, value FROM leasehold.entries \
+        let statement = "SELECT attempt, entry_order, version, mode, value FROM leasehold.entries \
              WHERE queue = $1 AND attempt = $2";
         let (path, attempt_text) = (self.path(), attempt.to_string());
         let call = Call {
@@ -199,8 +199,8 @@ impl Queue for PostgresQueue {
 
     async fn entries(&self) -> Result<Vec<Entry>, BackendError> {
         const WHAT: &str = "listing of entries";
-        let statement = "SELECT attempt, place, version, mode, value FROM leasehold.entries \
-             WHERE queue = $1 ORDER BY place";
+        let statement = "SELECT attempt, entry_order, version, mode, value FROM leasehold.entries \
+             WHERE queue = $1 ORDER BY entry_order";
         let path = self.path();
         let call = Call { what: WHAT, effect: Idempotency::ReadOnly, statement, args: &[text(&path)] };
         let rows = self.context.connection.run(&call).await?;

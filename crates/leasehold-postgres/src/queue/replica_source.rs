@@ -83,7 +83,7 @@ impl ReplicaSource for QueueSource {
     async fn load(&self) -> Result<QueueSnapshot, BackendError> {
         const WHAT: &str = "listing of a queue";
         let context = &self.replica_context.context;
-        let statement = "SELECT revision, contenders, expires_in_ms FROM leasehold.load($1, $2)";
+        let statement = "SELECT revision, contenders, expires_in_ms FROM leasehold.load_queue($1, $2)";
         let path = self.path();
         let args = &[text(&path), text(&context.id)];
         let rows = context

@@ -80,7 +80,7 @@ impl SessionContext {
     /// Returns the reason if the service reports the session as ended.
     async fn renew(&self, connection: &Connection) -> Result<Option<LossReason>, BackendError> {
         const WHAT: &str = "renewal of the session";
-        let statement = "SELECT leasehold.renew($1)";
+        let statement = "SELECT leasehold.renew_session($1)";
         let call = Call { what: WHAT, effect: Idempotency::ReadOnly, statement, args: &[text(&self.id)] };
         let row = connection.renew(self.ttl, &call).await?.pop().ok_or_else(|| corrupt(WHAT))?;
         let is_renewed = column::<&str>(&row, 0, WHAT)? == "ok";
@@ -89,7 +89,7 @@ impl SessionContext {
 
     /// Ends the session. Retries transient errors until the future is dropped.
     async fn close(&self) {
-        let (what, statement) = ("end of the session", "SELECT leasehold.close($1)");
+        let (what, statement) = ("end of the session", "SELECT leasehold.close_session($1)");
         let call = Call { what, effect: Idempotency::AtMostOnce, statement, args: &[text(&self.id)] };
         let mut backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
         loop {

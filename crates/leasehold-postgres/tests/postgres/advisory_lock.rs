@@ -37,7 +37,7 @@ async fn the_advisory_lock_of_a_queue_does_not_block_renewals() {
     // The removal of the dead session waits for this transaction.
     let mut admin = client(&server.endpoint()).await.unwrap();
     let open = admin.transaction().await.unwrap();
-    open.execute("SELECT leasehold.alone($1)", &[&path.as_str()]).await.unwrap();
+    open.execute("SELECT leasehold.lock_exclusive($1)", &[&path.as_str()]).await.unwrap();
     let (other, id) = (client(&server.endpoint()).await.unwrap(), dead.id());
     drop(dead);
     other

@@ -77,15 +77,15 @@ async fn sessions_continue_after_edits_of_numbers() {
     let (holder, node, admin) = (start().await, start().await, client(&server.endpoint()).await.unwrap());
     let witness = node.mutex("witness").lock().await.unwrap();
     for number in [i64::MAX, i64::MIN, -1, 0] {
-        for column in ["place", "version"] {
+        for column in ["entry_order", "version"] {
             let name = format!("{column}{number}");
             let guard = holder.mutex(&name).lock().await.unwrap();
             let mutex = node.mutex(&name);
             let waiting = tokio::spawn(async move { mutex.lock().await });
             soon(async { while node.mutex(&name).contenders().await.unwrap().len() < 2 {} }).await;
             let edit = format!(
-                "UPDATE leasehold.entries SET {column} = $1 WHERE place =
-                    (SELECT min(place) FROM leasehold.entries WHERE queue LIKE '%/{name}')"
+                "UPDATE leasehold.entries SET {column} = $1 WHERE entry_order =
+                    (SELECT min(entry_order) FROM leasehold.entries WHERE queue LIKE '%/{name}')"
             );
             assert_eq!(admin.execute(&edit, &[&number]).await.unwrap(), 1);
             if let Err(error) = node.mutex(&name).contenders().await {

@@ -71,7 +71,7 @@ impl Keyspace {
 
     /// Returns the channel for this session's entries in a queue and their predecessors.
     pub(crate) fn predecessor_channel(&self, name: &str) -> String {
-        format!("{}:near:{}:{name}", self.key_prefix, self.session)
+        format!("{}:predecessor:{}:{name}", self.key_prefix, self.session)
     }
 
     /// Returns the channel for a register's changes, named like its key.

@@ -16,7 +16,7 @@ if redis.call('ZLEXCOUNT', KEYS[2], '[' .. ARGV[2] .. '/', '(' .. ARGV[2] .. '0'
         local header = order .. ' ' .. order .. ' ' .. sid .. ' ' .. mode .. ' ' .. queue
         call('SET', seq, order)
         call('PUBLISH', start .. ':queue:' .. queue, put)
-        call('PUBLISH', start .. ':near:' .. sid .. ':' .. queue, put .. '\n^ ' .. order .. ' ' .. attempt)
+        call('PUBLISH', start .. ':predecessor:' .. sid .. ':' .. queue, put .. '\n^ ' .. order .. ' ' .. attempt)
         call('HSET', entries, attempt, header, '=' .. attempt, value)
         call('ZADD', index, '0', queue .. '/' .. order .. '/' .. attempt, '0', '!' .. sid .. '/e/' .. queue .. '/' .. attempt)
         return { 'alone', order }

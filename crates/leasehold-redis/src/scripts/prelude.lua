@@ -104,7 +104,7 @@ end
 
 -- Notifies only the entry's session. `call` is redis.call, or redis.pcall to ignore errors.
 local function tell_owner(entry, message, call)
-    call('PUBLISH', start .. ':near:' .. entry.owner .. ':' .. entry.queue, message)
+    call('PUBLISH', start .. ':predecessor:' .. entry.owner .. ':' .. entry.queue, message)
 end
 
 -- Returns the message line naming the predecessor of `attempt` as of `revision`.

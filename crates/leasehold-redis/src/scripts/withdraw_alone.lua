@@ -20,7 +20,7 @@ if ARGV[4] == '0' and redis.call('ZLEXCOUNT', KEYS[2], '[' .. ARGV[2] .. '/', '(
         call('SET', seq, revision)
         call('HDEL', entries, attempt, '=' .. attempt)
         redis.pcall('PUBLISH', start .. ':queue:' .. queue, gone)
-        redis.pcall('PUBLISH', start .. ':near:' .. sid .. ':' .. queue, gone)
+        redis.pcall('PUBLISH', start .. ':predecessor:' .. sid .. ':' .. queue, gone)
         return { 'removed', revision, '1' }
     end
 end

@@ -70,7 +70,7 @@ impl EtcdFloor {
                 return Err("a key of the floor already exists".into());
             }
             if like_leasehold {
-                let unflagged = Txn::new().when([absent("leasehold/floor/alone!near")]);
+                let unflagged = Txn::new().when([absent("leasehold/floor/alone!notify")]);
                 client.txn(unflagged.and_then([TxnOp::delete(key, None)])).await?;
             } else {
                 client.delete(key, None).await?;

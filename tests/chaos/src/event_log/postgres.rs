@@ -12,14 +12,15 @@ use tokio_postgres::{Error, Row};
 use super::{EventLog, ObservedEntry};
 use crate::service::postgres_connect;
 
-/// Triggers run in the order of their names. `tell`, which locks the queue, precedes `write_log`.
+/// Triggers run in the order of their names. `notify_change`, which locks the queue, precedes
+/// `write_log`.
 pub(crate) const TRIGGERS: &str = "
-CREATE TABLE public.changes (id bigserial, action text, session text, queue text, attempt text, place bigint, mode text);
+CREATE TABLE public.changes (id bigserial, action text, session text, queue text, attempt text, entry_order bigint, mode text);
 CREATE FUNCTION public.log_entry() RETURNS trigger LANGUAGE plpgsql AS $$
 DECLARE
     e leasehold.entries := coalesce(NEW, OLD);
 BEGIN
-    INSERT INTO public.changes VALUES (DEFAULT, TG_OP, e.session, e.queue, e.attempt, e.place, e.mode);
+    INSERT INTO public.changes VALUES (DEFAULT, TG_OP, e.session, e.queue, e.attempt, e.entry_order, e.mode);
     RETURN NULL;
 END $$;
 CREATE TRIGGER write_log AFTER INSERT OR UPDATE OR DELETE ON leasehold.entries
@@ -59,7 +60,7 @@ async fn follow(endpoint: &str, log: &EventLog, recorded: &mut Vec<i64>) -> Resu
 fn record(row: &Row, log: &EventLog) {
     let text = |column: &str| row.get::<_, &str>(column);
     let mode = || text("mode").parse().expect("the table checks the mode");
-    let order = || row.get::<_, i64>("place").unsigned_abs();
+    let order = || row.get::<_, i64>("entry_order").unsigned_abs();
     match text("action") {
         "INSERT" => log.created(ObservedEntry {
             lock: text("queue").into(),

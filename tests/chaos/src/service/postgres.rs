@@ -55,7 +55,7 @@ impl Service for PostgresService {
     }
 
     async fn end_session(&self, session: &str) -> Result<(), String> {
-        self.query(&format!("SELECT leasehold.close('{session}')::text")).await.map(drop)
+        self.query(&format!("SELECT leasehold.close_session('{session}')::text")).await.map(drop)
     }
 
     async fn delete_entry(&self, entry: &ObservedEntry) -> Result<(), String> {

@@ -13,12 +13,12 @@
 //!
 //! **Keys.** Both keys are attached to leases.
 //!
-//! - `<path>!turn-<nonce>` is the *notification key* of the session with this nonce. The
+//! - `<path>!notify-<nonce>` is the *notification key* of the session with this nonce. The
 //!   transaction that deletes the head writes a
 //!   [`HeadNotification`](crate::queue::head_notify::notification::HeadNotification) to the key of
 //!   the successor's session.
-//! - `<path>!near` is the *flag*, which exists while any waiter may expect a notification. Without
-//!   the flag, a deletion sends no notification ([`crate::queue::delete_entry`]).
+//! - `<path>!notify` is the *flag*, which exists while any waiter may expect a notification.
+//!   Without the flag, a deletion sends no notification ([`crate::queue::delete_entry`]).
 //!
 //! **Safety.** A notification proves that the entry is the head, just as a full listing would:
 //!
