@@ -28,8 +28,8 @@ allocations() {
         sed -n 's/^.* total heap usage: \([0-9,]*\) allocs, .* frees, \([0-9,]*\) bytes allocated$/\1 \2/p' | tr -d ,
 }
 
-# a_round FEW MANY: prints the cost per round.
-a_round() {
+# per_round FEW MANY: prints the cost per round.
+per_round() {
     echo $((($2 - $1 + (many - few) / 2) / (many - few)))
 }
 
@@ -41,8 +41,8 @@ row() {
     read -r allocations_few bytes_few < <(allocations "$1" "$few")
     read -r allocations_many bytes_many < <(allocations "$1" "$many")
     # shellcheck disable=SC2016 # not an expression
-    printf '| `%s` | %d | %d | %d |\n' "$1" "$(a_round "$first" "$last")" \
-        "$(a_round "$allocations_few" "$allocations_many")" "$(a_round "$bytes_few" "$bytes_many")"
+    printf '| `%s` | %d | %d | %d |\n' "$1" "$(per_round "$first" "$last")" \
+        "$(per_round "$allocations_few" "$allocations_many")" "$(per_round "$bytes_few" "$bytes_many")"
 }
 
 # agree ROW ROW: succeeds if the rows match within the tolerance.

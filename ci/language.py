@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Checks the writing rules of CONTRIBUTING.md that a program can count.
 
-Reads Markdown, and in Rust files the comments, messages and function names.
+Reads Markdown, and in Rust files and shell scripts the comments, messages and function names.
 Ignores text in backticks.
 """
 import re
@@ -23,10 +23,11 @@ ROOT = Path(__file__).resolve().parent.parent
 
 
 def files():
-    """Returns the Rust and Markdown files, without the recorded benchmark results."""
+    """Returns the Rust, shell and Markdown files, without the recorded benchmark results."""
     command = ["git", "ls-files", "--cached", "--others", "--exclude-standard"]
     names = subprocess.check_output([*command, ":!tests/bench/results"], cwd=ROOT, text=True)
-    return [n for n in names.splitlines() if n.endswith((".rs", ".md")) and (ROOT / n).exists()]
+    suffixes = (".rs", ".sh", ".md")
+    return [n for n in names.splitlines() if n.endswith(suffixes) and (ROOT / n).exists()]
 
 
 def prose_in_code(line):
@@ -39,8 +40,9 @@ def main():
     words, vague, problems = 0, 0, []
     for name in files():
         is_markdown, in_doc_comment = name.endswith(".md"), False
+        comment = "# " if name.endswith(".sh") else "//"
         for number, line in enumerate((ROOT / name).read_text("utf-8").splitlines(), 1):
-            is_comment = not is_markdown and line.lstrip().startswith("//")
+            is_comment = not is_markdown and line.lstrip().startswith(comment)
             prose = NOT_PROSE.sub("", line if is_markdown or is_comment else prose_in_code(line))
             words += len(re.findall(r"[A-Za-z']+", prose))
             vague += len(VAGUE.findall(prose))

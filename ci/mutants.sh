@@ -145,7 +145,7 @@ printf 'built in %d s\n' $((SECONDS - started))
 # The baseline: every case must pass without a mutant.
 run none "${chosen[@]}" >"$work/log/baseline"
 if grep -v ' passes$' "$work/log/baseline" >&2; then
-    fail "these fail without a mutant; see $work/log"
+    fail "these cases fail without a mutant; see $work/log"
 fi
 printf '%d cases pass without a mutant\n' "$(wc -l <"$work/log/baseline")"
 

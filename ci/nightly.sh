@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # The tests that are too long for the gate. They do not run automatically.
 #
-#     ci/nightly.sh --list           the steps, with the crates that concern them
+#     ci/nightly.sh --list           the steps, with the crates that they test
 #     ci/nightly.sh --for CRATE...   the steps for a change in these crates: core, etcd, cli, ...
 #     ci/nightly.sh STEP...          these steps
 #     ci/nightly.sh                  all steps, which takes hours
@@ -24,7 +24,7 @@ case ${1:-} in
         crates=("${@#leasehold-}")
         known=$(ci/nightly.sh --list | cut -c 21- | tr ' ' '\n')
         for crate in "${crates[@]}"; do
-            grep -qxF -- "$crate" <<<"$known" || { echo "no step concerns $crate; see ci/nightly.sh --list" >&2; exit 2; }
+            grep -qxF -- "$crate" <<<"$known" || { echo "no step tests $crate; see ci/nightly.sh --list" >&2; exit 2; }
         done
         ;;
     -*)
@@ -94,14 +94,14 @@ byte_sweep() {
     cargo test "${workspace[@]}" --test byte_sweep -- --test-threads=1 --nocapture
 }
 
-# member SERVICE [VERSION]: no lock is lost when something happens to one member of a cluster.
+# member SERVICE [VERSION]: checks that a fault of a single cluster member loses no lock.
 member() {
     local selected=
     [ $# -eq 1 ] || selected=$(ci/servers.sh "$@")
     env ${selected:+"$selected"} ci/chaos.sh --service "$1" --scenario member --minutes 5
 }
 
-# member_etcd VERSION: a chaos run seldom keeps a leader with a slow disk, so a test does that first.
+# member_etcd VERSION: first tests a leader with a slow disk, which a chaos run seldom keeps.
 member_etcd() {
     local selected
     selected=$(ci/servers.sh etcd "$1")
@@ -115,7 +115,7 @@ endurance() {
     ci/chaos.sh --service "$1" --scenario endurance --minutes 20
 }
 
-# The conformance suites then run every case over every recipe, and other tests take more turns.
+# The conformance suites then run every case over every recipe, and some tests run more rounds.
 export LEASEHOLD_NIGHTLY=1
 export LEASEHOLD_RECORD=$PWD/target/conformance
 

@@ -15,7 +15,7 @@ no_unsafe_code() {
     grep -qx 'unsafe_code = "forbid"' Cargo.toml || { echo 'the workspace does not forbid unsafe code' >&2; return 1; }
     for manifest in crates/*/Cargo.toml examples/Cargo.toml tests/Cargo.toml tests/*/Cargo.toml; do
         if ! grep -A 1 -x '\[lints\]' "$manifest" | grep -qx 'workspace = true'; then
-            echo "$manifest does not take the workspace's lints" >&2
+            echo "$manifest does not inherit the workspace's lints" >&2
             return 1
         fi
     done
@@ -50,7 +50,7 @@ for place, name in enumerate(order):
             if other not in order[:place]:
                 wrong.append(f"{name} comes before {other}, on which it depends")
             if dependency["req"] == "*":
-                wrong.append(f"{name} asks for no version of {other}")
+                wrong.append(f"{name} requires no version of {other}")
 print("\n".join(wrong) or f"{len(order)} crates to publish: " + ", ".join(order))
 sys.exit(bool(wrong))
 ' "$published"

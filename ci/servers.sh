@@ -63,7 +63,7 @@ case $1 in
 esac
 
 mkdir -p "$dir"
-# Several callers at once share one installation.
+# Concurrent callers share a single installation.
 exec 9>"$dir.lock"
 flock 9
 cd "$dir"

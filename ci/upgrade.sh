@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the previous build beside the present one on the same locks, with random faults:
+# Runs the previous build beside the current build on the same locks, with random faults:
 #
 #     ci/upgrade.sh --service etcd --minutes 10     takes the options of ci/chaos.sh
 #
@@ -16,7 +16,7 @@ git log -1 --format='previous build: %h %s' "$previous"
 
 mkdir -p "$dir"
 (
-    # Several callers at once share one build.
+    # Concurrent callers share a single build.
     flock 9
     if ! [ -x "$worker" ]; then
         rm -rf "$dir/source"

@@ -1,15 +1,16 @@
 #!/usr/bin/env bash
-# The gate: every commit passes it. It installs the packages that it needs and edits nothing but the target directory.
+# The gate, which every commit must pass. Installs missing packages, and edits only the target
+# directory.
 #
 #     ci/verify.sh            all steps
-#     ci/verify.sh STEP...    these steps alone
+#     ci/verify.sh STEP...    only these steps
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 . ci/steps.sh
 chosen=("$@")
 
-# The crates that bring a service's client. An application gets them only with the feature of that service.
+# The crates of the services' clients. Only the feature of a service may add them to an application.
 readonly client_crates='^(etcd-client|zookeeper-client|redis|tonic|prost|rustls|ring|aws-lc|rsasl)([ -]|$)'
 readonly most_quickstart_crates=35
 
@@ -22,42 +23,42 @@ scripts() {
     shellcheck "${scripts[@]}"
 }
 
-# crates CARGO-TREE-ARGUMENT...: the crates that a build of the package takes, one per line.
+# crates CARGO-TREE-ARGUMENT...: lists the crates in a build of the package.
 crates() {
     cargo tree --locked --edges normal,build --prefix none --format '{p}' "$@" |
         sed -e 's/ (\*)$//' -e 's/ (.*)$//' | sort -u
 }
 
-one_msrv() {
+single_msrv() {
     local declared manifest
     declared=$(grep -rEn --include=Cargo.toml '^\s*rust-version\s*=' Cargo.toml crates examples tests || true)
     if [ "$(wc -l <<<"$declared")" -ne 1 ] || [[ $declared != Cargo.toml:* ]]; then
-        printf 'rust-version stands once, in the workspace; found:\n%s\n' "$declared" >&2
+        printf 'only the workspace may set rust-version; found:\n%s\n' "$declared" >&2
         return 1
     fi
     for manifest in crates/*/Cargo.toml examples/Cargo.toml tests/Cargo.toml tests/*/Cargo.toml; do
         if ! grep -q '^rust-version\.workspace = true$' "$manifest"; then
-            echo "$manifest does not take its rust-version from the workspace" >&2
+            echo "$manifest does not inherit rust-version from the workspace" >&2
             return 1
         fi
     done
     echo "$declared"
 }
 
-no_client_uninvited() {
+no_client_by_default() {
     local choice list found
     for choice in '' --no-default-features; do
-        # shellcheck disable=SC2086 # no choice, no argument
+        # shellcheck disable=SC2086 # an empty choice must add no argument
         list=$(crates --package leasehold $choice)
         if found=$(grep -E "$client_crates" <<<"$list"); then
             printf 'leasehold %s pulls in:\n%s\n' "${choice:-with default features}" "$found" >&2
             return 1
         fi
     done
-    # The check checked: who asks for a service gets its client.
+    # Tests the check itself: the features of the services must add their clients.
     list=$(crates --package leasehold --features etcd,zookeeper,redis)
     if [ "$(grep -cE '^(etcd-client|zookeeper-client|redis) ' <<<"$list")" -ne 3 ]; then
-        printf 'the clients are not where this looks for them:\n%s\n' "$list" >&2
+        printf 'the features of the services do not add the expected clients:\n%s\n' "$list" >&2
         return 1
     fi
 }
@@ -68,7 +69,7 @@ small_quickstart() {
     count=$(wc -l <<<"$list")
     echo "$count crates"
     if [ "$count" -gt "$most_quickstart_crates" ]; then
-        printf 'the quickstart takes more than %d crates:\n%s\n' "$most_quickstart_crates" "$list" >&2
+        printf 'the quickstart builds more than %d crates:\n%s\n' "$most_quickstart_crates" "$list" >&2
         return 1
     fi
 }
@@ -76,8 +77,8 @@ small_quickstart() {
 manifests() {
     # The checks of licences and packages read the dependencies' own manifests, and are offline.
     cargo fetch --locked
-    one_msrv
-    no_client_uninvited
+    single_msrv
+    no_client_by_default
     small_quickstart
     ci/licences.sh
     ci/release.sh
@@ -90,7 +91,7 @@ linted() {
 
 lint() {
     linted cargo check "${workspace[@]}" --all-targets
-    # The test programs that plain `cargo test` leaves out.
+    # The test programs that plain `cargo test` skips.
     linted cargo check "${workspace[@]}" --test '*'
 }
 
@@ -142,7 +143,8 @@ step language ci/language.py
 step lint lint
 step documentation linted documentation
 step build build
-# Two test programs at a time keep two cores busy. The first ones have a process group of their own, which an interrupt of this script ends too.
+# Two test programs at a time keep two cores busy. The background steps have a separate process
+# group, which the trap ends after an interrupt.
 set -m
 {
     step zookeeper with_server conformance_zookeeper

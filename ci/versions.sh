@@ -20,7 +20,7 @@ valkey 9.1.0'
 readonly document=crates/leasehold/src/guide/servers.md
 readonly marker='<!-- ci/versions.sh writes this table. -->'
 
-# try SERVICE VERSION: the tests over this server.
+# try SERVICE VERSION: runs the tests against this server.
 try() {
     local service=$1 selected
     [ "$service" != valkey ] || service=redis
