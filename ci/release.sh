@@ -40,6 +40,8 @@ for place, name in enumerate(order):
             wrong.append(f"{name} has no {field}")
     if len(p["keywords"]) > 5 or len(p["categories"]) > 5:
         wrong.append(f"{name} has more than five keywords or categories")
+    if not (p["metadata"] or {}).get("docs", {}).get("rs", {}).get("all-features"):
+        wrong.append(f"the hosted documentation of {name} would lack features")
     folder = os.path.dirname(p["manifest_path"])
     for file in ("LICENSE-MIT", "LICENSE-APACHE"):
         if not os.path.exists(os.path.join(folder, file)):

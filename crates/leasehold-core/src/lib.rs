@@ -24,6 +24,8 @@
 //! | `recipes` | [`Mutex`], [`RwLock`], [`Semaphore`], [`Election`] and the others |
 //! | `fencing` | token checks for the protected resource |
 
+#![cfg_attr(docsrs, feature(doc_cfg))]
+
 mod admin;
 mod client;
 mod contract;

@@ -106,6 +106,8 @@
 //!
 //! The client crate needs `protoc` (Debian: `protobuf-compiler`) to compile etcd's protocol files.
 
+#![cfg_attr(docsrs, feature(doc_cfg))]
+
 mod backend;
 mod config;
 mod connection;

@@ -208,6 +208,8 @@
 //! `Lock`. Use it to share locks with Python programs. These locks have no session, queue or
 //! fencing token.
 
+#![cfg_attr(docsrs, feature(doc_cfg))]
+
 mod backend;
 mod config;
 mod connection;

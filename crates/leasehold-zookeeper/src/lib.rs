@@ -161,6 +161,8 @@
 //! +     .and_then(|s| s.set_nodelay(true).map(|()| Connection::new_raw(s)))
 //! ```
 
+#![cfg_attr(docsrs, feature(doc_cfg))]
+
 mod backend;
 mod config;
 mod connection;

@@ -54,6 +54,8 @@
 //! | `tracing` (default), `metrics` | spans, events and metrics; see [`observability`] | none |
 //! | `serde` | a serializable [`FencingToken`], a typed [`Register`] | none |
 
+#![cfg_attr(docsrs, feature(doc_cfg))]
+
 pub mod blocking;
 mod connect;
 mod connector;
