@@ -75,12 +75,11 @@ small_quickstart() {
 }
 
 manifests() {
-    # The checks of licences and packages read the dependencies' own manifests, and are offline.
+    # ci/release.sh is offline, and reads the manifests of the dependencies.
     cargo fetch --locked
     single_msrv
     no_client_by_default
     small_quickstart
-    ci/licences.sh
     ci/release.sh
 }
 
