@@ -31,6 +31,8 @@ if [ "${1:-}" != gate ]; then
     need curl command -v curl
     need g++ command -v c++
     need openssl command -v openssl
+    need libssl-dev test -e /usr/include/openssl/ssl.h
+    need pkg-config command -v pkg-config
     need ca-certificates test -e /etc/ssl/certs/ca-certificates.crt
     need iproute2 command -v ip
     need nftables command -v nft

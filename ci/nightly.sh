@@ -161,6 +161,7 @@ nightly features 'leasehold core etcd zookeeper redis' \
 nightly packages 'leasehold core memory tls etcd zookeeper redis testkit postgres cli' ci/release.sh --build
 nightly platforms 'leasehold core memory tls etcd zookeeper redis testkit postgres' ci/platforms.sh
 nightly lower-bounds 'leasehold core memory tls etcd zookeeper redis testkit postgres cli' ci/lower-bounds.sh
+nightly public-api 'leasehold core memory tls etcd zookeeper redis testkit postgres' ci/public-api.sh
 nightly dependencies 'dependencies' ci/tool.sh cargo-deny --locked check licenses bans sources
 # Fails if the advisory database cannot be fetched.
 nightly advisories 'dependencies' ci/tool.sh cargo-deny --locked check advisories
