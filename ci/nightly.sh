@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The tests that are too long for the gate. They do not run automatically.
+# The tests that are too long for the gate. A workflow runs them every night.
 #
 #     ci/nightly.sh --list           the steps, with the crates that they test
 #     ci/nightly.sh --for CRATE...   the steps for a change in these crates: core, etcd, cli, ...
@@ -165,5 +165,6 @@ nightly public-api 'leasehold core memory tls etcd zookeeper redis testkit postg
 nightly dependencies 'dependencies' ci/tool.sh cargo-deny --locked check licenses bans sources
 # Fails if the advisory database cannot be fetched.
 nightly advisories 'dependencies' ci/tool.sh cargo-deny --locked check advisories
+nightly workflows 'ci' ci/tool.sh actionlint
 
 [ -n "$list" ] || finish

@@ -1,0 +1,37 @@
+name: Verify
+
+on: [push, pull_request]
+
+permissions:
+  contents: read
+
+concurrency:
+  group: verify-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+jobs:
+  verify:
+    name: ${{ matrix.name }}
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - { name: gate, command: ci/verify.sh }
+          - { name: public-api, command: ci/nightly.sh public-api }
+    runs-on: ubuntu-latest
+    timeout-minutes: 40
+    # The tests use Debian's servers. The Rust version is fixed, because each release adds lints.
+    container:
+      image: rust:1.95-bookworm
+      options: --init --shm-size 2g
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/setup
+      - run: ${{ matrix.command }}
+      - if: failure() || cancelled()
+        uses: actions/upload-artifact@v5
+        with:
+          name: logs-${{ matrix.name }}
+          path: target/logs
