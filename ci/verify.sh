@@ -95,21 +95,13 @@ lint() {
 }
 
 documentation() {
-    local name dead=0 doc=${CARGO_TARGET_DIR:-target}/doc
+    local doc=${CARGO_TARGET_DIR:-target}/doc
     local document=(cargo doc "${workspace[@]}" --no-deps)
     RUSTDOCFLAGS='--deny warnings' "${document[@]}"
-    # What leasehold links to has to be there when its pages are made, so these are made again.
+    # rustdoc links only to crates with existing pages, so build the pages of leasehold again.
     rm "$doc/leasehold/index.html"
     RUSTDOCFLAGS='--deny warnings' "${document[@]}"
-    # rustdoc does not warn about a broken link in text from another crate. It leaves the brackets in the page.
-    while read -r name; do
-        if compgen -G "$doc/leasehold*/*.$name.html" >/dev/null; then
-            echo "a link to $name leads nowhere:" >&2
-            grep -rlE --include='*.html' "\[<code>$name(::[^<]*)?</code>\]" "$doc/leasehold" >&2
-            dead=1
-        fi
-    done < <(grep -rhoE --include='*.html' '\[<code>\w+(::[^<]*)?</code>\]' "$doc/leasehold" | grep -oP '(?<=<code>)\w+' | sort -u)
-    return "$dead"
+    ci/links.py "$doc"
 }
 
 # The gate's test programs that need servers. Plain `cargo test` leaves them out.
@@ -139,6 +131,7 @@ step format cargo fmt --all --check
 step manifests manifests
 step layers ci/layers.py
 step language ci/language.py
+step links ci/links.py
 step lint lint
 step documentation linted documentation
 step build build

@@ -1,0 +1,114 @@
+#!/usr/bin/env python3
+"""Checks the relative links and their anchors, offline.
+
+    ci/links.py              in the Markdown files, as GitHub shows them
+    ci/links.py DIRECTORY    in the pages that rustdoc has written to this directory
+"""
+import html
+import os
+import re
+import subprocess
+import sys
+from functools import cache
+from pathlib import Path
+from urllib.parse import unquote
+
+ROOT = Path(__file__).resolve().parent.parent
+
+EXTERNAL = re.compile(r"https?://|mailto:")
+CODE_BLOCK = re.compile(r"^ *(```+).*?^ *\1$", re.M | re.S)
+CODE_SPAN = re.compile(r"(`+)(?:(?!\n\n).)+?\1", re.S)
+DEFINITION = re.compile(r"^\[([^]]+)\]: +(\S+).*$", re.M)
+# `[text](target)`, `[text][label]` or `[label]`, but no escaped bracket, checkbox or footnote.
+LINK = re.compile(r"(?<!\\)\[(?![ x]\]|\^)([^][]+)\](?:\(([^)\s]*)[^)]*\)|\[([^]]*)\])?")
+
+
+def blank(match):
+    """Returns a filler with the length and the lines of the match."""
+    return re.sub(r".", "_", match[0])
+
+
+@cache
+def anchors(page):
+    """Returns the anchors of a page. GitHub derives them from the headings."""
+    text = page.read_text("utf-8")
+    if page.suffix == ".html":
+        if redirect := re.search(r'http-equiv="refresh" content="0;URL=([^"]+)"', text):
+            return anchors(page.parent / redirect[1])
+        return set(re.findall(r' id="([^"]+)"', text))
+    found = set()
+    if page.suffix == ".md":
+        for heading in re.findall(r"^#+ +(.+)", CODE_BLOCK.sub("", text), re.M):
+            anchor = re.sub(r"[^\w -]", "", LINK.sub(r"\1", heading).lower()).replace(" ", "-")
+            numbered = (f"{anchor}-{n}" if n else anchor for n in range(len(found) + 1))
+            found.add(next(candidate for candidate in numbered if candidate not in found))
+    return found
+
+
+def is_dead(page, target):
+    if EXTERNAL.match(target):
+        return False
+    name, _, anchor = target.partition("#")
+    file = Path(os.path.normpath(page.parent / unquote(name))) if name else page
+    if not file.exists():
+        return True
+    return bool(anchor) and not (file.is_file() and {anchor, unquote(anchor)} & anchors(file))
+
+
+def markdown_problems(page):
+    text = CODE_BLOCK.sub(blank, page.read_text("utf-8"))
+    definitions = {label.lower(): target for label, target in DEFINITION.findall(text)}
+    unused = set(definitions)
+    # The filler keeps all positions, so a label with backticks can be read from the text.
+    for link in LINK.finditer(CODE_SPAN.sub(blank, DEFINITION.sub(blank, text))):
+        label = " ".join(text[slice(*link.span(3 if link[3] else 1))].split())
+        target = link[2]
+        if target is None:
+            target = definitions.get(label.lower())
+            unused.discard(label.lower())
+        if target is None:
+            yield f"[{label}] has no definition"
+        elif is_dead(page, target):
+            yield f"dead link to {target}"
+    yield from (f"the definition of [{label}] is unused" for label in sorted(unused))
+
+
+def rustdoc_problems(page, items):
+    """rustdoc checks no anchor, no link to a file, and no link in text from a second crate."""
+    # The rest of a page is generated, or comes from the traits of dependencies.
+    text = re.split(r'<h2 id="(?:synthetic|blanket)-implementations"', page.read_text("utf-8"))[0]
+    for block in re.findall(r'<div class="docblock">.*?</div></(?:details|section)>|<dd>.*?</dd>', text, re.S):
+        # An unresolved link keeps its brackets, or has a Rust path as its target.
+        unresolved = re.findall(r"\[<code>(\w+)[^<]*</code>\]", block)
+        for target in map(html.unescape, re.findall(r'<a href="([^"]*)"', block)):
+            if rust_path := re.match(r"(\w+)(::|#|$)", target):
+                unresolved.append(rust_path[1])
+            elif is_dead(page, target):
+                yield f"dead link to {target}"
+        yield from (f"unresolved link to {name}" for name in unresolved if name in items)
+
+
+def main():
+    if len(sys.argv) > 1:
+        doc = Path(sys.argv[1])
+        crates = [crate.name.replace("-", "_") for crate in (ROOT / "crates").iterdir()]
+        pages = [page for crate in crates for page in (doc / crate).rglob("*.html")]
+        items = {"crate", *crates, *(page.stem.split(".")[-1] for page in pages)} - {"index", "all"}
+        problems = set()
+        for page in pages:
+            # A link to a crate resolves only if its pages exist already. Dependencies have no
+            # pages, and only `leasehold` is certain to be built after the rest.
+            expected = items if page.is_relative_to(doc / "leasehold") else set()
+            problems |= {(page, problem) for problem in rustdoc_problems(page, expected)}
+    else:
+        command = ["git", "ls-files", "--cached", "--others", "--exclude-standard", "*.md"]
+        names = subprocess.check_output(command, cwd=ROOT, text=True).splitlines()
+        pages = [ROOT / name for name in names if (ROOT / name).exists()]
+        problems = {(page, problem) for page in pages for problem in markdown_problems(page)}
+    for page, problem in sorted(problems):
+        print(f"{os.path.relpath(page)}: {problem}")
+    print(f"{len(pages)} pages, {len(problems)} problems")
+    return 1 if problems or not pages else 0
+
+
+sys.exit(main())
