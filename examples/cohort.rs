@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold::Cohort;
+use leasehold::CohortConfig;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -10,7 +10,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let coordinator = leasehold::connect(&url).await?;
 
     // After ten turns, the process joins the end of the queue again.
-    let stock = coordinator.mutex("stock").cohort(Cohort::new().max_turns(10));
+    let stock = coordinator.mutex("stock").cohort(CohortConfig::new().max_turns(10));
     let sell = |order| {
         stock.with(async move |held| {
             println!("order {order} has token {}", held.fencing_token());

@@ -1,4 +1,4 @@
-//! A leader works until the shutdown, finishes its step, and resigns.
+//! A leader works until the shutdown, finishes its step, and releases the leadership.
 //!
 //! In a rolling restart, the next candidate then leads without waiting for a TTL.
 
@@ -10,7 +10,7 @@ use tokio::time::sleep;
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let url = std::env::args().nth(1).unwrap_or("memory://".into());
     let coordinator = leasehold::connect(&url).await?;
-    let election = coordinator.election("scheduler").proclaiming("10.0.0.1:4000");
+    let election = coordinator.election("scheduler").value("10.0.0.1:4000");
 
     // A server would wait for SIGTERM.
     let shutdown = sleep(Duration::from_secs(1));

@@ -14,6 +14,6 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     for member in servers.members().await? {
         println!("process {} serves at {:?}", member.holder.pid, member.value);
     }
-    membership.leave().await?;
+    membership.release().await?;
     Ok(coordinator.shutdown(Duration::from_secs(5)).await?)
 }

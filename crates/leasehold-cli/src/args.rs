@@ -3,8 +3,7 @@
 use clap::{Parser, Subcommand};
 
 use crate::commands::{
-    ask, bench, completions, doctor, elect, force_release, forget, history, ls, observe, once, run, watch,
-    who,
+    ask, bench, completions, doctor, elect, force_release, forget, history, leader, ls, once, run, watch, who,
 };
 use crate::connection::ConnectionArgs;
 use crate::exit::EXIT_STATUS_HELP;
@@ -34,7 +33,7 @@ pub(crate) enum Command {
     History(history::Arguments),
     Forget(forget::Arguments),
     Elect(elect::Arguments),
-    Observe(observe::Arguments),
+    Leader(leader::Arguments),
     Ls(ls::Arguments),
     Who(who::Arguments),
     Ask(ask::Arguments),

@@ -64,7 +64,7 @@ impl ConnectionArgs {
     ) -> Result<CoordinatorBuilder, CliError> {
         let connector = leasehold::Connector::new();
         #[cfg(feature = "postgres")]
-        let connector = connector.with_scheme(leasehold_postgres::PostgresScheme)?;
+        let connector = connector.scheme(leasehold_postgres::PostgresScheme)?;
         let mut builder = connector.builder(self.url()?)?;
         if let Some(ttl) = ttl {
             builder = builder.ttl(ttl);

@@ -194,7 +194,7 @@ impl Hold for AnyGuard {
             AnyGuard::Shared(guard) => guard.release().await,
             AnyGuard::Exclusive(guard) => guard.release().await,
             AnyGuard::Permits(permit) => permit.release().await,
-            AnyGuard::Leadership(leadership) => leadership.resign().await,
+            AnyGuard::Leadership(leadership) => leadership.release().await,
             AnyGuard::Once(_) => Ok(()),
             #[cfg(feature = "redis")]
             AnyGuard::SingleKey(guard) => guard.release().await,

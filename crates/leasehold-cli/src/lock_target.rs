@@ -127,7 +127,7 @@ impl LockTarget {
     /// Returns an `Admin` for the target's layout.
     pub(crate) fn admin(&self, coordinator: &Coordinator) -> Admin {
         match self.queue_layout() {
-            Some(layout) => coordinator.admin().with_layout(layout),
+            Some(layout) => coordinator.admin().layout(layout),
             None => coordinator.admin(),
         }
     }

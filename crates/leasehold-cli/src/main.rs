@@ -73,7 +73,7 @@ async fn dispatch(Cli { connection, command }: Cli) -> CliResult {
         Command::History(arguments) => commands::history::run(&connection, &arguments).await,
         Command::Forget(arguments) => commands::forget::run(&connection, &arguments).await,
         Command::Elect(arguments) => commands::elect::run(&connection, arguments).await,
-        Command::Observe(arguments) => commands::observe::run(&connection, &arguments).await,
+        Command::Leader(arguments) => commands::leader::run(&connection, &arguments).await,
         Command::Ls(arguments) => commands::ls::run(&connection, &arguments).await,
         Command::Who(arguments) => commands::who::run(&connection, &arguments).await,
         Command::Ask(arguments) => commands::ask::run(&connection, &arguments).await,

@@ -60,7 +60,7 @@ async fn show_progress<T>(
         #[cfg(feature = "redis")]
         Service::SingleKey(lock) => return crate::single_key::show_waiting(lock, line).await,
     };
-    let mut queue = place.admin(coordinator).observe(request.recipe(), place.name_or_path())?;
+    let mut queue = place.admin(coordinator).watch(request.recipe(), place.name_or_path())?;
     let us = HolderInfo::this_process();
     let mut seen: Option<(Vec<ContenderInfo>, Instant)> = None;
     loop {

@@ -77,10 +77,10 @@ pub use error::{Error, ErrorKind, ReleaseError};
 pub use observability::stats::{Bucket, Histogram, Stats};
 pub use observability::status::{SessionState, Status, StatusReceiver};
 pub use recipes::barrier::Barrier;
-pub use recipes::cohort::{Cohort, CohortMutex, CohortMutexGuard};
+pub use recipes::cohort::{CohortConfig, CohortMutex, CohortMutexGuard};
 pub use recipes::counter::Counter;
 pub use recipes::double_barrier::{DoubleBarrier, DoubleBarrierGuard};
-pub use recipes::election::{Candidate, Election, Leader, LeaderStream, Leadership};
+pub use recipes::election::{Candidate, Election, LeaderStream, Leadership};
 pub use recipes::group::{
     Group, GroupEvent, Member, MemberEvents, MemberId, MemberStream, Membership, PersistentMembership,
 };

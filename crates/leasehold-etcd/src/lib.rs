@@ -38,7 +38,7 @@
 //! [`ClientLayout::EtcdV3`](leasehold_core::ClientLayout::EtcdV3). The keys are:
 //!
 //! - `<path>/<lease>-<attempt>`: a leasehold entry, attached to the session's lease. The value is
-//!   empty for a mutex, and the proclaimed value for an election.
+//!   empty for a mutex, and the candidate's value for an election.
 //! - `<path>/…`: an entry of another client, with any value and lease. These clients create
 //!   `<path>/<lease>`.
 //! - `<namespace>/!withdrawn/<attempt>`: an empty tombstone, attached to the session's lease.

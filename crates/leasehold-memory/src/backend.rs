@@ -59,7 +59,7 @@ impl MemoryBackend {
     /// To simulate a paused process, block this hook together with [the
     /// coordinator's](leasehold_core::CoordinatorBuilder::poll_hook). Requests already sent still
     /// reach the service.
-    pub fn with_poll_hook(self, poll_hook: PollHook) -> Self {
+    pub fn poll_hook(self, poll_hook: PollHook) -> Self {
         Self { poll_hook: Some(poll_hook), ..self }
     }
 

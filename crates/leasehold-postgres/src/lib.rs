@@ -6,7 +6,7 @@
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), leasehold::Error> {
-//! let connector = leasehold::Connector::new().with_scheme(leasehold_postgres::PostgresScheme)?;
+//! let connector = leasehold::Connector::new().scheme(leasehold_postgres::PostgresScheme)?;
 //! let coordinator = connector.connect("postgres://app:secret@db/prod?database=app").await?;
 //! # Ok(()) }
 //! ```

@@ -111,7 +111,7 @@
 //!   while the primary still renews it. A failover then gives the lock a second holder, with a
 //!   greater token. `min-replicas-to-write` with a small `min-replicas-max-lag` shortens this
 //!   overlap to about the lag, but ends all holds when the replicas are down.
-//! * Releases, downgrades and new values of entries, such as a proclamation, do not wait. A lost
+//! * Releases, downgrades and new values of entries, such as a leader's value, do not wait. A lost
 //!   release or downgrade admits no second holder. A lost downgrade ends the hold.
 //! * A restart without data, clock jumps, and eviction.
 //!

@@ -89,7 +89,7 @@ impl ZooKeeperBackend {
 
     /// Sets the assumed `tickTime` of the servers. See [`ZooKeeperConfig::tick`].
     #[must_use]
-    pub fn with_tick(self, tick: Duration) -> Self {
+    pub fn tick(self, tick: Duration) -> Self {
         Self { tick: Some(tick), ..self }
     }
 

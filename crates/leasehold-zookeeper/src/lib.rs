@@ -93,7 +93,7 @@
 //!   leasehold entry exists. leasehold still waits for foreign nodes with such numbers. A new
 //!   directory starts at zero.
 //! * A downgrade, which needs a node name that the other client never creates.
-//! * Proclaiming a new value in Curator's election. `LeaderLatch` stops watching its predecessor
+//! * Setting a new value in Curator's election. `LeaderLatch` stops watching its predecessor
 //!   when the predecessor's data changes.
 //! * Acquiring several permits of Curator's semaphore at once. This recipe acquires permits
 //!   individually, and can get stuck with only some of them.

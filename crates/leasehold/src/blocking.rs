@@ -76,8 +76,8 @@
 //! * [`Register::watch`](crate::Register::watch): call [`Register::changed`] in a loop.
 //! * [`Coordinator::at`](crate::Coordinator::at): convert its handles, as in `Mutex::from(mutex)`.
 //! * [`Coordinator::server_reports`](crate::Coordinator::server_reports),
-//!   [`Admin::observe`](crate::Admin::observe) and
-//!   [`Admin::with_layout`](crate::Admin::with_layout).
+//!   [`Admin::watch`](crate::Admin::watch) and
+//!   [`Admin::layout`](crate::Admin::layout).
 //! * `release` of a [shared guard](crate::SharedGuard), and the futures of [`Held`](crate::Held):
 //!   `wait(held.lost())`.
 

@@ -48,7 +48,7 @@ const DISABLED_SCHEMES: &[(&str, &str)] = &[
 /// #     }
 /// # }
 /// # async fn example() -> Result<(), leasehold::Error> {
-/// let connector = leasehold::Connector::new().with_scheme(PostgresScheme)?;
+/// let connector = leasehold::Connector::new().scheme(PostgresScheme)?;
 /// let coordinator = connector.connect("postgres://me:secret@db/prod?ttl=15s").await?;
 /// let other = connector.connect("memory://").await?; // built-in schemes still work
 /// # Ok(()) }
@@ -84,22 +84,22 @@ impl Connector {
     /// [`ErrorKind::SchemeTaken`] if a name is already registered. The names of disabled built-in
     /// backends are free. [`ErrorKind::InvalidArgument`] if a name is not a valid URL scheme, or if
     /// the scheme has no name.
-    pub fn with_scheme(mut self, scheme: impl Scheme) -> Result<Self, Error> {
+    pub fn scheme(mut self, scheme: impl Scheme) -> Result<Self, Error> {
         let scheme: Arc<dyn Scheme> = Arc::new(scheme);
         if scheme.names().is_empty() {
             let detail = format!("{scheme:?} has no scheme name");
-            return Err(Error::new(ErrorKind::InvalidArgument, "with_scheme", detail));
+            return Err(Error::new(ErrorKind::InvalidArgument, "scheme", detail));
         }
         for name in scheme.names() {
             if !is_valid_scheme(name) {
                 let detail = format!(
                     "{name:?} is not a valid URL scheme: use lower-case letters, digits, '+', '-' and '.'"
                 );
-                return Err(Error::new(ErrorKind::InvalidArgument, "with_scheme", detail));
+                return Err(Error::new(ErrorKind::InvalidArgument, "scheme", detail));
             }
             if let Some(other) = self.schemes.insert(name, scheme.clone()) {
                 let detail = format!("{name}:// is taken by {other:?}, so {scheme:?} cannot have it");
-                return Err(Error::new(ErrorKind::SchemeTaken, "with_scheme", detail));
+                return Err(Error::new(ErrorKind::SchemeTaken, "scheme", detail));
             }
         }
         Ok(self)

@@ -69,18 +69,18 @@ pub use leasehold_core::fencing;
 #[doc(inline)]
 pub use leasehold_core::observability;
 pub use leasehold_core::{
-    Admin, BackendError, BackendErrorKind, Bucket, Candidate, Capabilities, ClientLayout, ClockSkew, Cohort,
-    CohortMutex, CohortMutexGuard, ContenderInfo, ContenderState, Coordinator, CoordinatorBuilder,
-    DEFAULT_TTL, DoubleBarrier, DoubleBarrierGuard, Election, EntryDetails, EntryId, Error, ErrorKind,
-    FencingToken, Finding, ForeignPath, Group, GroupEvent, Guard, Held, Histogram, HolderInfo, Kind, Leader,
-    LeaderStream, Leadership, LockBackend, LossReason, MAX_NAME_BYTES, Member, MemberEvents, MemberHeld,
-    MemberId, MemberLost, MemberStream, Membership, Mode, MultiHeld, MultiLock, MultiLockGuard,
-    MultiReleaseError, Mutex, MutexGuard, NameError, Namespace, OwnedItem, ParseClientLayoutError,
-    ParseEntryIdError, ParseModeError, ParseTokenError, Partition, PersistentMembership, PollHook,
-    QueueStream, QuorumGuard, QuorumHeld, QuorumLock, QuorumLost, QuorumMember, QuorumReleaseError,
-    RandomSource, Recipe, ReleaseError, Released, RwLock, RwLockReadGuard, RwLockWriteGuard, Scheme, Secret,
-    Semaphore, SemaphorePermit, ServerReport, ServiceUrl, SessionState, Severity, SharedGuard, ShutdownError,
-    Stats, Status, StatusReceiver, Stored,
+    Admin, BackendError, BackendErrorKind, Bucket, Candidate, Capabilities, ClientLayout, ClockSkew,
+    CohortConfig, CohortMutex, CohortMutexGuard, ContenderInfo, ContenderState, Coordinator,
+    CoordinatorBuilder, DEFAULT_TTL, DoubleBarrier, DoubleBarrierGuard, Election, EntryDetails, EntryId,
+    Error, ErrorKind, FencingToken, Finding, ForeignPath, Group, GroupEvent, Guard, Held, Histogram,
+    HolderInfo, Kind, LeaderStream, Leadership, LockBackend, LossReason, MAX_NAME_BYTES, Member,
+    MemberEvents, MemberHeld, MemberId, MemberLost, MemberStream, Membership, Mode, MultiHeld, MultiLock,
+    MultiLockGuard, MultiReleaseError, Mutex, MutexGuard, NameError, Namespace, OwnedItem,
+    ParseClientLayoutError, ParseEntryIdError, ParseModeError, ParseTokenError, Partition,
+    PersistentMembership, PollHook, QueueStream, QuorumGuard, QuorumHeld, QuorumLock, QuorumLost,
+    QuorumMember, QuorumReleaseError, RandomSource, Recipe, ReleaseError, Released, RwLock, RwLockReadGuard,
+    RwLockWriteGuard, Scheme, Secret, Semaphore, SemaphorePermit, ServerReport, ServiceUrl, SessionState,
+    Severity, SharedGuard, ShutdownError, Stats, Status, StatusReceiver, Stored,
 };
 pub use leasehold_core::{
     Barrier, Completion, CountDownLatch, Counter, Occurrence, OccurrenceState, Once, ParseDurationError,

@@ -228,7 +228,7 @@ mod tests {
         for part in [
             "worker&lt;1&gt;</text>",
             "partition</text>",
-            "locks/a with FencingToken(0.7.0)",
+            "locks/a with 00000000000000000000000700000000",
             "paused",
             "partition: server",
             "stale read rejected",

@@ -5,7 +5,7 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::{Cohort, Coordinator};
+use leasehold_core::{CohortConfig, Coordinator};
 use leasehold_memory::MemoryService;
 use tokio::runtime::{Builder, Handle};
 use tokio::task::yield_now;
@@ -24,8 +24,10 @@ leasehold-micro SCENARIO ROUNDS
   tokio-handoff    like handoff, with tokio's mutex";
 
 /// Cohort limits that no run reaches.
-const ENDLESS: Cohort =
-    Cohort::new().max_turns(u32::MAX).max_time(Duration::from_secs(3600)).linger(Duration::from_secs(3600));
+const ENDLESS: CohortConfig = CohortConfig::new()
+    .max_turns(u32::MAX)
+    .max_time(Duration::from_secs(3600))
+    .linger(Duration::from_secs(3600));
 
 type Failure = Box<dyn Error + Send + Sync>;
 

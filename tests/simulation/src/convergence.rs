@@ -59,7 +59,7 @@ pub(crate) enum Wait {
     Lock(String),
     /// A wait until the value of a register ends with `open`.
     Register { path: KeyPath, open: &'static str, is_open_if_absent: bool },
-    /// An observer of an election, with the order of the last shown leader.
+    /// A watcher of an election, with the order of the last shown leader.
     Leader { path: KeyPath, shown: Option<u64> },
 }
 
@@ -268,7 +268,7 @@ impl fmt::Display for Wait {
             Self::Lock(path) => write!(f, "a waiter slept on the empty queue {path}"),
             Self::Register { path, .. } => write!(f, "a waiter slept on the open register {path}"),
             Self::Leader { path, shown } => {
-                write!(f, "an observer of {path} showed the wrong leader {shown:?}")
+                write!(f, "a watcher of {path} showed the wrong leader {shown:?}")
             }
         }
     }

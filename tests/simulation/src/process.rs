@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use leasehold_core::sync::Mutex;
-use leasehold_core::{BackendError, Cohort, CohortMutex, Coordinator, HolderInfo, Session, Timestamp};
+use leasehold_core::{BackendError, CohortConfig, CohortMutex, Coordinator, HolderInfo, Session, Timestamp};
 use leasehold_history::Recorder;
 use leasehold_memory::MemoryBackend;
 use leasehold_testkit::SeededRng;
@@ -110,7 +110,7 @@ impl Incarnation {
         let pause_control = PauseControl::new(rng.clone(), simulation.plan.settings.shuffle);
         let name: Arc<str> =
             if incarnation == 0 { format!("p{process}") } else { format!("p{process}.{incarnation}") }.into();
-        let backend = simulation.service.backend().with_poll_hook(pause_control.poll_hook());
+        let backend = simulation.service.backend().poll_hook(pause_control.poll_hook());
         let recorder = simulation.recorder.process(&name);
         let incarnation = Arc::new(Self {
             name,
@@ -149,7 +149,7 @@ impl Incarnation {
             .connect_lazy()
             .expect("the options are valid");
         let (turns, time, linger) = settings.cohort;
-        let cohort = Cohort::new()
+        let cohort = CohortConfig::new()
             .max_turns(turns)
             .max_time(Duration::from_millis(time))
             .linger(Duration::from_millis(linger));

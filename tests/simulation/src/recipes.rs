@@ -67,7 +67,7 @@ impl Actor {
     pub(crate) async fn count_step(&self, coordinator: &Coordinator, amount: i64, polls: Option<usize>) {
         let counter = coordinator.counter("c");
         if amount == 0 {
-            if let Err(error) = counter.get().await {
+            if let Err(error) = counter.read().await {
                 self.check_error(&error, &[ErrorKind::Unavailable]);
             }
             return;
@@ -253,7 +253,7 @@ impl Actor {
             Some(Err(error)) => self.check_error(&error, &[ErrorKind::Unavailable]),
             Some(Ok(staying)) => {
                 sleep(Duration::from_millis(time)).await;
-                if staying.leave().await.is_ok() {
+                if staying.release().await.is_ok() {
                     self.simulation.log.count("left_group");
                 }
             }
@@ -262,7 +262,7 @@ impl Actor {
 
     /// Checks the counter's value against the additions and deletions.
     pub(crate) async fn check_counter(simulation: &Simulation, coordinator: &Coordinator) {
-        let value = match coordinator.counter("c").get().await {
+        let value = match coordinator.counter("c").read().await {
             Ok(value) => value,
             Err(error) => {
                 return simulation

@@ -18,7 +18,7 @@ pub(crate) enum Step {
     /// Holds permits of the semaphore.
     Permits { count: u32, ask: AcquireStyle, hold: HoldPlan },
     /// Campaigns in the election.
-    Campaign { ask: AcquireStyle, hold: HoldPlan, proclaim: bool },
+    Campaign { ask: AcquireStyle, hold: HoldPlan, set_value: bool },
     /// Holds both mutexes.
     Multi { ask: AcquireStyle, hold: HoldPlan },
     /// Uses the register.
@@ -42,7 +42,7 @@ pub(crate) enum Step {
     /// Releases a mutex by force, or asks its holder to release.
     Admin { name: usize, force: bool },
     /// Observes the election.
-    Observe { time: Millis },
+    WatchLeader { time: Millis },
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -125,7 +125,7 @@ impl Step {
                 let count = u32::try_from(rng.between(1, 3)).expect("small");
                 Self::Permits { count, ask: ask(), hold: hold() }
             }
-            6 | 7 => Self::Campaign { ask: ask(), hold: hold(), proclaim: rng.chance(500) },
+            6 | 7 => Self::Campaign { ask: ask(), hold: hold(), set_value: rng.chance(500) },
             8 => Self::Multi { ask: ask(), hold: hold() },
             9 => Self::Register(rng.pick(&[
                 RegisterStep::Read,
@@ -146,7 +146,7 @@ impl Step {
             17 => Self::Stay { time: wait(), polls: polls() },
             16 => Self::Admin { name: rng.pick(&[0, 1]), force: rng.chance(500) },
             18 => Self::Cohort { name: rng.pick(&[0, 1]), ask: ask(), hold: hold() },
-            _ => Self::Observe { time: wait() },
+            _ => Self::WatchLeader { time: wait() },
         }
     }
 
@@ -162,7 +162,7 @@ impl Step {
             | Self::Campaign { ask, hold, .. } => ask.longest() + hold.longest(),
             // The work is done twice.
             Self::Write { ask, hold, .. } | Self::Multi { ask, hold } => ask.longest() + hold.longest() * 2,
-            Self::Barrier(BarrierStep::Wait(time)) | Self::Observe { time } | Self::Stay { time, .. } => {
+            Self::Barrier(BarrierStep::Wait(time)) | Self::WatchLeader { time } | Self::Stay { time, .. } => {
                 *time
             }
             Self::Latch { wait, .. } => wait.unwrap_or(0),
@@ -196,7 +196,7 @@ impl Step {
             Self::Stay { .. } => "stay",
             Self::Pass { .. } => "double_barrier",
             Self::Admin { .. } => "admin",
-            Self::Observe { .. } => "observe",
+            Self::WatchLeader { .. } => "watch leader",
         }
     }
 }

@@ -94,12 +94,12 @@ impl Actor {
                     acquiring!(semaphore.acquire_many(count), try_acquire_many, try_acquire_many_for);
                 self.use_lock(lock_target(Kind::Semaphore, "s", mode), *ask, hold, acquire).await;
             }
-            Step::Campaign { ask, hold, proclaim } => {
+            Step::Campaign { ask, hold, set_value } => {
                 let (election, target) =
                     (coordinator.election("e"), lock_target(Kind::Election, "e", Mode::Exclusive));
                 let acquire = acquiring!(election.campaign("candidate"), try_campaign, try_campaign_for);
                 if let Some((op, leadership)) = self.acquire(&target, *ask, acquire).await {
-                    if *proclaim && let Err(error) = leadership.proclaim("leader").await {
+                    if *set_value && let Err(error) = leadership.set_value("leader").await {
                         self.check_error(&error, &[ErrorKind::Lost]);
                     }
                     self.hold((op, leadership), &target, hold).await;
@@ -118,7 +118,7 @@ impl Actor {
             Step::Stay { time, polls } => self.persistent_membership_step(coordinator, *time, *polls).await,
             Step::Pass { max_wait, polls } => self.double_barrier_step(coordinator, *max_wait, *polls).await,
             Step::Admin { name, force } => self.admin_step(coordinator, *name, *force).await,
-            Step::Observe { time } => self.observe_step(coordinator, *time).await,
+            Step::WatchLeader { time } => self.watch_leader_step(coordinator, *time).await,
         }
     }
 
@@ -201,9 +201,9 @@ impl Actor {
         }
     }
 
-    async fn observe_step(&self, coordinator: &Coordinator, time: u64) {
+    async fn watch_leader_step(&self, coordinator: &Coordinator, time: u64) {
         let election = coordinator.election("e");
-        let mut states = match election.observe() {
+        let mut states = match election.watch() {
             Ok(states) => states,
             Err(error) => return self.check_error(&error, &[]),
         };

@@ -80,7 +80,7 @@ const REACHED: &[&str] = &[
     "group",
     "double_barrier",
     "admin",
-    "observe",
+    "watch leader",
     "grants",
     "busy",
     "dropped",

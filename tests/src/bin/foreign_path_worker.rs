@@ -30,7 +30,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         "election" => {
             let leadership = at.election()?.campaign("ours").await?;
             hold();
-            leadership.resign().await?;
+            leadership.release().await?;
         }
         other => return Err(format!("unknown recipe {other}").into()),
     }

@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::fixture::*;
 
-/// `leader` needs two reads. If the leader resigns in between, the result is its successor or
+/// `leader` needs two reads. If the leader releases in between, the result is its successor or
 /// `None`.
 #[tokio::test(start_paused = true)]
 async fn leader_leaving_between_two_reads_is_no_error() {
@@ -27,25 +27,25 @@ async fn leader_leaving_between_two_reads_is_no_error() {
         let election = reader.election("one");
         let reading = tokio::spawn(async move { election.leader().await });
         sleep(millis(500)).await;
-        leads.resign().await.unwrap();
+        leads.release().await.unwrap();
         let seen = reading.await.unwrap().unwrap();
         assert_eq!(seen.map(|leader| leader.value().to_vec()), followed.then(|| b"second".to_vec()));
         if let Some(standing) = standing {
-            standing.await.unwrap().resign().await.unwrap();
+            standing.await.unwrap().release().await.unwrap();
         }
     }
 }
 
-/// A proclamation in flight neither delays the resignation nor takes effect afterwards.
+/// A new value in flight neither delays the release nor takes effect afterwards.
 #[tokio::test(start_paused = true)]
-async fn a_resignation_does_not_wait_for_a_proclamation() {
+async fn a_release_does_not_wait_for_set_value() {
     let (service, [node, other]) = service_with_nodes().await;
     let leads = node.election("one").campaign("first").await.unwrap();
     inject(&service, Operation::UpdateEntry, Fault::DeliverLate(secs(1)));
-    let hung = timeout(millis(100), leads.proclaim("late")).await;
+    let hung = timeout(millis(100), leads.set_value("late")).await;
     assert!(hung.is_err(), "{hung:?}");
     let start = Instant::now();
-    leads.resign().await.unwrap();
+    leads.release().await.unwrap();
     assert!(start.elapsed() <= millis(1), "{:?}", start.elapsed());
     let next = other.election("one").campaign("next").await.unwrap();
     sleep(secs(2)).await;

@@ -109,7 +109,7 @@ async fn a_clock_far_ahead_removes_no_record_until_ten_completions_confirm_it() 
         for _ in 0..times {
             // Keep the namespace small, so that each sample has every record.
             assert!(complete(&wrong.once("sync"), "").await.ran_here());
-            wrong.once("sync").forget().await.unwrap();
+            wrong.once("sync").delete().await.unwrap();
         }
         today.completion().await.unwrap().is_some()
     };
@@ -166,7 +166,7 @@ async fn an_expired_record_counts_as_absent_until_it_is_replaced_or_removed() {
         assert_eq!((job.completion().await.unwrap(), job.history().await.unwrap()), (None, Vec::new()));
         let work = async |_| {
             sleep(secs(1)).await;
-            assert_eq!(theirs.forget().await.unwrap_err().kind(), ErrorKind::InUse);
+            assert_eq!(theirs.delete().await.unwrap_err().kind(), ErrorKind::InUse);
             if is_removed_meanwhile {
                 complete(&other.once("b"), "").await;
                 assert_eq!(records(&other).await, 1);
@@ -206,7 +206,7 @@ async fn late_requests_neither_delete_a_new_record_nor_restore_a_forgotten_recor
         let job = node.once("billing");
         inject_once(&service, late, Fault::DeliverLate(secs(5)));
         complete(&job, "first").await;
-        assert!(job.forget().await.unwrap());
+        assert!(job.delete().await.unwrap());
         let second = match late {
             Operation::Delete => Some(complete(&job, "second").await.result().clone()),
             _ => None,
@@ -224,10 +224,10 @@ async fn a_record_is_not_forgotten_before_its_runner_has_released() {
     let (job, theirs) = (node.once("billing"), other.once("billing"));
     let forget = async {
         theirs.wait().await.unwrap();
-        theirs.forget().await.unwrap_err().kind()
+        theirs.delete().await.unwrap_err().kind()
     };
     assert_eq!(tokio::join!(complete(&job, ""), forget).1, ErrorKind::InUse);
-    assert!(theirs.forget().await.unwrap());
+    assert!(theirs.delete().await.unwrap());
 }
 
 #[tokio::test(start_paused = true)]

@@ -133,13 +133,13 @@ async fn a_barrier_that_is_lifted_under_a_repeated_version_ends_the_wait() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_observer_sees_another_value_under_a_repeated_version() {
+async fn a_watcher_sees_another_value_under_a_repeated_version() {
     let (service, [candidate]) = service_with_nodes().await;
     let observer = deaf_node(&service).await;
     let leadership = candidate.election("one").campaign("first").await.unwrap();
     let backup = service.backup();
-    leadership.proclaim("forgotten").await.unwrap();
-    let mut leaders = observer.election("one").observe().unwrap();
+    leadership.set_value("forgotten").await.unwrap();
+    let mut leaders = observer.election("one").watch().unwrap();
     assert_eq!(leaders.next().await.unwrap().unwrap().value(), b"forgotten");
     // Hide the state between the restore and the next write.
     service.on_call({
@@ -156,7 +156,7 @@ async fn an_observer_sees_another_value_under_a_repeated_version() {
     let seen = service.entries(&path)[0].version;
     service.restore(&backup);
     sleep(millis(100)).await;
-    leadership.proclaim("second").await.unwrap();
+    leadership.set_value("second").await.unwrap();
     assert_eq!(service.entries(&path)[0].version, seen);
     assert_eq!(within(TTL, "the new value", leaders.next()).await.unwrap().unwrap().value(), b"second");
 }

@@ -56,7 +56,7 @@ async fn an_election_counts_candidacies() {
     assert!(rival.try_campaign("b").await.unwrap().is_none());
     assert!(rival.try_campaign_for("b", secs(3)).await.unwrap().is_none());
     sleep(secs(4)).await;
-    leadership.resign().await.unwrap();
+    leadership.release().await.unwrap();
     let lost = rival.campaign("b").await.unwrap();
     expire(&service, &other);
     lost.lost().await;
@@ -88,7 +88,7 @@ async fn a_group_counts_memberships() {
         sleep(TICK).await;
     }
     assert_eq!(holds(&group.stats()), (3, 2, 1), "the member rejoined");
-    staying.leave().await.unwrap();
+    staying.release().await.unwrap();
     let stats = group.stats();
     assert_eq!((holds(&stats), refusals(&stats)), ((3, 3, 1), (0, 0, 0, 0)));
     assert_about(stats.waits.max(), Duration::ZERO);

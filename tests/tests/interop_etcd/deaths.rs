@@ -88,7 +88,7 @@ async fn leadership_passes_from_killed_go_client_to_leasehold() {
     let leadership = timeout(SOON, standing).await.unwrap().unwrap();
     assert!(leadership.fencing_token().order() > revision);
     assert_eq!(election.leader().await.unwrap().expect("it leads").value(), b"ours");
-    leadership.resign().await.unwrap();
+    leadership.release().await.unwrap();
     met.add_acquisitions(2);
 }
 
@@ -149,6 +149,6 @@ async fn leadership_passes_from_killed_etcdctl_to_leasehold() {
     leads.kill().await;
     let leadership = timeout(TTL_OF_ETCDCTL * 2, election.campaign("ours")).await.unwrap().unwrap();
     assert!(leadership.fencing_token() > theirs);
-    leadership.resign().await.unwrap();
+    leadership.release().await.unwrap();
     met.add_acquisitions(2);
 }

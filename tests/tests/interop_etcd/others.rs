@@ -20,17 +20,17 @@ async fn leaders_are_seen_by_both_sides() {
     let leadership = election.campaign("ours").await.unwrap();
     let order = leadership.fencing_token().order();
     assert_eq!(request(&mut go, &format!("leader {PATH}")).await, format!("leader ours {order}"));
-    leadership.proclaim("ours-2").await.unwrap();
+    leadership.set_value("ours-2").await.unwrap();
     go.request(&format!("observe {PATH} ours-2"), "observed ").await;
     // Go waits behind leasehold.
     go.send(&format!("campaign {PATH} theirs")).await;
-    leadership.resign().await.unwrap();
+    leadership.release().await.unwrap();
     let revision: u64 = go.expect("leading ").await.parse().unwrap();
     let leader = election.leader().await.unwrap().expect("Go leads");
     assert_eq!(leader.value(), b"theirs");
     assert_eq!(leader.fencing_token().order(), revision);
     assert_eq!(request(&mut go, &format!("proclaim {PATH} theirs-2")).await, "proclaimed");
-    let mut leaders = election.observe().unwrap();
+    let mut leaders = election.watch().unwrap();
     let seen =
         async { while leaders.next().await.unwrap().is_none_or(|leader| leader.value() != b"theirs-2") {} };
     timeout(SOON, seen).await.unwrap();
@@ -50,7 +50,7 @@ async fn leadership_alternates_with_go() {
         let last = leadership.fencing_token().order();
         go.send(&format!("campaign {PATH} theirs")).await;
         until_there_are_two(async || election.candidates().await.unwrap().len()).await;
-        leadership.resign().await.unwrap();
+        leadership.release().await.unwrap();
         let revision: u64 = go.expect("leading ").await.parse().unwrap();
         assert!(last < revision);
         let standing = tokio::spawn({
@@ -115,7 +115,7 @@ async fn leadership_alternates_with_etcdctl() {
         let leadership = election.try_campaign("ours").await.unwrap().expect("etcdctl has resigned");
         let mut theirs = Worker::spawn(etcdctl(&server, &["elect", PATH, "theirs"]));
         until_there_are_two(async || election.candidates().await.unwrap().len()).await;
-        leadership.resign().await.unwrap();
+        leadership.release().await.unwrap();
         theirs.expect("theirs").await;
         assert!(election.try_campaign("ours").await.unwrap().is_none());
         // `etcdctl` resigns on SIGTERM.
@@ -135,7 +135,7 @@ async fn etcdctl_observes_and_succeeds_a_leasehold_leader() {
     listener.expect("ours").await;
     let mut candidate = Worker::spawn(etcdctl(&server, &["elect", PATH, "theirs"]));
     assert!(timeout(Duration::from_millis(300), candidate.line()).await.is_err(), "etcdctl must wait");
-    leadership.resign().await.unwrap();
+    leadership.release().await.unwrap();
     candidate.expect("theirs").await;
     assert_eq!(election.leader().await.unwrap().expect("it leads").value(), b"theirs");
     met.add_acquisitions(2);
@@ -185,7 +185,7 @@ async fn leadership_alternates_with_the_etcd_election_api() {
         let theirs = tokio::spawn(async move { standing.campaign(PATH, "theirs", lease).await.unwrap() });
         until_there_are_two(async || election.candidates().await.unwrap().len()).await;
         assert!(!theirs.is_finished());
-        leadership.resign().await.unwrap();
+        leadership.release().await.unwrap();
         let theirs = timeout(SOON, theirs).await.unwrap().unwrap();
         let key = theirs.leader().expect("it leads");
         let leader = election.leader().await.unwrap().expect("it leads");

@@ -68,7 +68,7 @@ async fn leadership_passes_from_killed_peer_to_leasehold(layout: ClientLayout) {
     peer.worker.kill().await;
     let leadership = soon(standing).await.unwrap();
     assert!(leadership.fencing_token() > theirs);
-    leadership.resign().await.unwrap();
+    leadership.release().await.unwrap();
     interop.add_acquisitions(2);
 }
 

@@ -12,7 +12,7 @@ async fn both_clients_see_the_same_leader(layout: ClientLayout) {
     let (endpoint, path, mut peer, mut interop) = start_sharing(layout, "election").await;
     let (ours, outside) = (coordinator(&endpoint).await, raw_client(&endpoint).await);
     let election = ours.at(layout, &path).election().unwrap();
-    let mut leaders = election.observe().unwrap();
+    let mut leaders = election.watch().unwrap();
     assert!(soon(leaders.next()).await.unwrap().is_none());
 
     assert_eq!(peer.request(&format!("stand {path} theirs")).await, "standing");
@@ -43,7 +43,7 @@ async fn both_clients_see_the_same_leader(layout: ClientLayout) {
     assert_eq!(soon(leaders.next()).await.unwrap().unwrap().value(), b"ours");
     assert_eq!(peer.request(&format!("stand {path} again")).await, "standing");
     assert_eq!(peer.request("lead 300").await, "waiting");
-    let proclaimed = leadership.proclaim("ours-too").await;
+    let proclaimed = leadership.set_value("ours-too").await;
     if layout == ClientLayout::Curator {
         // After a proclamation, Curator's `LeaderLatch` would wait forever.
         assert_eq!(proclaimed.unwrap_err().kind(), ErrorKind::Unsupported);
@@ -55,7 +55,7 @@ async fn both_clients_see_the_same_leader(layout: ClientLayout) {
         assert_eq!(peer.request("participants").await, "ours-too again");
     }
     assert!(leadership.is_held());
-    leadership.resign().await.unwrap();
+    leadership.release().await.unwrap();
     assert_eq!(peer.request("lead 10000").await, "leading");
     soon(async { while leaders.next().await.unwrap().is_none_or(|leader| leader.value() != b"again") {} })
         .await;
@@ -72,7 +72,7 @@ async fn leadership_alternates_between_clients(layout: ClientLayout) {
         assert_eq!(peer.request(&stand).await, "standing");
         assert_eq!(peer.request("lead 0").await, "waiting");
         assert!(leadership.is_held());
-        leadership.resign().await.unwrap();
+        leadership.release().await.unwrap();
         assert_eq!(peer.request("lead 10000").await, "leading");
         assert!(election.try_campaign("ours").await.unwrap().is_none());
         let standing = tokio::spawn({

@@ -52,7 +52,7 @@ async fn a_lock_is_taken_from_another_process(service: Service) {
     a.acquire("l election campaign one alice").await;
     c.request_expecting("x admin force_release election one ops", "released ByForce").await;
     assert!(is_forced_loss(&a.receive("l").await));
-    a.request_expecting_error("l proclaim late", "Lost").await;
+    a.request_expecting_error("l set-value late", "Lost").await;
     c.request_expecting("now election leader one", "nobody").await;
 }
 

@@ -2,17 +2,14 @@
 
 use crate::process::{SHORT_TTL, Service, on_every_service};
 
-on_every_service!(
-    a_leader_is_observed_and_followed_when_it_is_killed,
-    leader_paused_past_its_ttl_is_notified,
-);
+on_every_service!(a_leader_is_watched_and_followed_when_it_is_killed, leader_paused_past_its_ttl_is_notified,);
 
-async fn a_leader_is_observed_and_followed_when_it_is_killed(service: Service) {
+async fn a_leader_is_watched_and_followed_when_it_is_killed(service: Service) {
     let [mut a, mut b, mut c] = service.processes(SHORT_TTL).await;
-    c.request_expecting("seen election observe one", "nobody").await;
+    c.request_expecting("seen election watch one", "nobody").await;
     let first = a.acquire("l election campaign one alice").await;
     assert_eq!(c.receive("seen").await, format!("leader alice {first}"));
-    a.request_expecting("l proclaim alicia", "proclaimed").await;
+    a.request_expecting("l set-value alicia", "set").await;
     assert_eq!(c.receive("seen").await, format!("leader alicia {first}"));
     b.request_expecting("l election try one bob", "busy").await;
     b.send("l election campaign one bob").await;
@@ -34,7 +31,7 @@ async fn leader_paused_past_its_ttl_is_notified(service: Service) {
     a.worker.pause();
     let second = b.expect_grant("l").await;
     assert!(second > first);
-    a.send("l proclaim late").await;
+    a.send("l set-value late").await;
     a.worker.resume();
     a.expect_expiry_and_refusal("l").await;
     b.request_expecting("now election leader one", &format!("leader bob {second}")).await;

@@ -165,7 +165,7 @@ async fn an_unconfirmed_write_is_never_reported_as_done() {
     assert_fails(other.read(&crate::fixture::register("r")).await, BackendErrorKind::Unavailable, "replicas");
     assert_eq!(node.register("old").read().await.unwrap().unwrap().value, "v");
     pair.heal().await;
-    assert_eq!(soon(patient.counter("c").get()).await.unwrap(), 2, "the write was applied once");
+    assert_eq!(soon(patient.counter("c").read()).await.unwrap(), 2, "the write was applied once");
 }
 
 #[tokio::test]

@@ -27,7 +27,7 @@ async fn assert_lock_survives(
     let (certificate, key) = (path_of("tls_cert="), path_of("tls_key="));
     let renewed = files.other_authority.sign_client("app");
     let new_session_works = async || {
-        let session = soon(coordinator.session().connect()).await.unwrap();
+        let session = soon(coordinator.to_builder().connect()).await.unwrap();
         session.mutex("new").lock().await.unwrap().release().await.unwrap();
     };
 

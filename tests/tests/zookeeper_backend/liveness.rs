@@ -70,7 +70,7 @@ async fn closing_a_session_deletes_its_entries() {
 async fn session_ended_by_the_service_is_lost() {
     let (endpoint, ns, ids) = (server().await.endpoint(), namespace(), AttemptIds::new().unwrap());
     let client = Client::connector().with_session_timeout(TTL).connect(&endpoint).await.unwrap();
-    let backend = ZooKeeperBackend::from_client(client.clone()).with_tick(TICK);
+    let backend = ZooKeeperBackend::from_client(client.clone()).tick(TICK);
     let session = backend.open_session(options(&ns)).await.unwrap();
     let (queue, x) = (session.queue(&lock(&ns, "a")), ids.next());
     enqueue_exclusive(&*queue, x).await;

@@ -49,6 +49,6 @@ async fn a_new_session_gets_the_current_addresses() {
     let coordinator = connect(&records).await;
     records.set(&[server.endpoint()]);
     old.cut();
-    let next = soon(coordinator.session().connect()).await.unwrap();
+    let next = soon(coordinator.to_builder().connect()).await.unwrap();
     next.mutex("a").lock().await.unwrap().release().await.unwrap();
 }

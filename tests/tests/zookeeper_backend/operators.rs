@@ -53,8 +53,8 @@ async fn a_session_with_too_many_locks_is_refused_more_and_does_the_server_no_ha
     assert!((100..400).contains(&refused.len()), "{} refused", refused.len());
     let error = refused[0];
     assert!(refused.iter().all(|error| error.kind() == ErrorKind::TooLarge), "{error}");
-    assert!(error.to_string().contains("coordinator.session().connect()"), "{error}");
-    let more = coordinator.session().connect().await.unwrap();
+    assert!(error.to_string().contains("coordinator.to_builder().connect()"), "{error}");
+    let more = coordinator.to_builder().connect().await.unwrap();
     more.mutex("more").lock().await.unwrap().release().await.unwrap();
     // The locks are still held, so the session ends a TTL later, in a single log record with all
     // its entries.

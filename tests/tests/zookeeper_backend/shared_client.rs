@@ -20,7 +20,7 @@ async fn closing_removes_only_nodes_created_by_leasehold() {
     let ephemeral = CreateMode::Ephemeral.with_acls(Acls::anyone_all());
     let own_node = format!("/own-{}", ids.next());
     client.create(&own_node, b"", &ephemeral).await.unwrap();
-    let backend = ZooKeeperBackend::from_client(client.clone()).with_tick(TICK);
+    let backend = ZooKeeperBackend::from_client(client.clone()).tick(TICK);
     let session = backend.open_session(options(&ns)).await.unwrap();
     assert_eq!(session.ttl(), TTL);
     assert_eq!(session.id(), client.session_id().to_string());
@@ -51,7 +51,7 @@ async fn coordinators_over_one_client_do_not_remove_each_others_entries() {
     let client = Client::connector().with_session_timeout(TTL).connect(&endpoint).await.unwrap();
     let directory = |layout| format!("/app-{}/{layout}", ns.as_str());
     let mutexes_of_a_new_coordinator = async || {
-        let backend = ZooKeeperBackend::from_client(client.clone()).with_tick(TICK);
+        let backend = ZooKeeperBackend::from_client(client.clone()).tick(TICK);
         let node = Coordinator::builder(backend).namespace(ns.clone()).connect().await.unwrap();
         let foreign = |layout| node.at(layout, directory(layout)).mutex().unwrap();
         [node.mutex("a"), foreign(ClientLayout::Curator), foreign(ClientLayout::Kazoo)]
@@ -90,7 +90,7 @@ async fn coordinators_over_one_client_do_not_remove_each_others_entries() {
 #[tokio::test]
 async fn a_tick_of_zero_is_refused() {
     let client = Client::connector().connect(&server().await.endpoint()).await.unwrap();
-    let backend = ZooKeeperBackend::from_client(client).with_tick(Duration::ZERO);
+    let backend = ZooKeeperBackend::from_client(client).tick(Duration::ZERO);
     let opened = backend.open_session(options(&namespace())).await;
     assert_eq!(kind(opened.map(drop)), BackendErrorKind::InvalidConfig);
 }
@@ -99,13 +99,13 @@ async fn a_tick_of_zero_is_refused() {
 async fn access_is_that_of_the_clients_user() {
     let (endpoint, ns, ids) = (server().await.endpoint(), namespace(), AttemptIds::new().unwrap());
     let client = Client::connector().with_auth("digest", b"app:secret").connect(&endpoint).await.unwrap();
-    let backend = ZooKeeperBackend::from_client(client.clone()).with_tick(TICK);
+    let backend = ZooKeeperBackend::from_client(client.clone()).tick(TICK);
     let session = backend.open_session(options(&ns)).await.unwrap();
     let path = lock(&ns, "a");
     enqueue_exclusive(&*session.queue(&path), ids.next()).await;
     // A session over a supplied client creates only queue nodes, so opening may succeed.
     let stranger = Client::connector().connect(&endpoint).await.unwrap();
-    let stranger = ZooKeeperBackend::from_client(stranger).with_tick(TICK);
+    let stranger = ZooKeeperBackend::from_client(stranger).tick(TICK);
     let stranger = match stranger.open_session(options(&ns)).await {
         Ok(stranger) => stranger,
         // Since 3.8.4, `exists` requires read permission on the node.
@@ -139,7 +139,7 @@ async fn a_client_without_its_runtime_does_not_block_the_driver() {
     let endpoint = server().await.endpoint();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let client = runtime.spawn(async move { Client::connector().connect(&endpoint).await });
-    let backend = ZooKeeperBackend::from_client(client.await.unwrap().unwrap()).with_tick(TICK);
+    let backend = ZooKeeperBackend::from_client(client.await.unwrap().unwrap()).tick(TICK);
     let node = Coordinator::builder(backend).namespace(namespace()).connect().await.unwrap();
     let guard = node.mutex("a").lock().await.unwrap();
     let waiting = spawn_lock(node.mutex("a"));

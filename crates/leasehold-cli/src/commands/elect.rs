@@ -24,10 +24,10 @@ use crate::supervise::{self, Hold, Limits, Signals};
 
 /// Campaign in an election, and lead
 ///
-/// Waits to become the leader of the election NAME, and publishes a value for observers. With a
-/// command: runs the command while leading, resigns, and exits with the command's status. Without a
-/// command: leads until a signal arrives, and prints a line on winning, losing and resigning the
-/// leadership.
+/// Waits to become the leader of the election NAME, and publishes a value for leasehold leader.
+/// With a command: runs the command while leading, releases the leadership, and exits with the
+/// command's status. Without a command: leads until a signal arrives, and prints a line on winning,
+/// losing and releasing the leadership.
 ///
 /// The command is supervised as in leasehold run. If the leadership is lost, the command is
 /// terminated and the exit status is 74. Run leasehold elect again to campaign again.
@@ -35,7 +35,7 @@ use crate::supervise::{self, Hold, Limits, Signals};
 pub(crate) struct Arguments {
     #[command(flatten)]
     lock_target: LockTarget,
-    /// The leader's value for observers, such as an address
+    /// The leader's public value, such as an address
     #[arg(long, value_name = "TEXT")]
     value: String,
     /// Time until an unresponsive process loses the leadership; defaults to the URL's TTL, or 15s
@@ -103,7 +103,7 @@ async fn lead(name: &str, leadership: AnyGuard, format: Format, signals: &mut Si
         tokio::select! {
             biased;
             printed = &mut leading => if let Err(error) = printed {
-                // The caller cannot learn of the leadership, so resign.
+                // The caller cannot learn of the leadership, so release.
                 leadership.release().await?;
                 return Err(error);
             },
@@ -120,7 +120,7 @@ async fn lead(name: &str, leadership: AnyGuard, format: Format, signals: &mut Si
         }
         None => {
             leadership.release().await?;
-            (print(event("resigned"), format!("resigned {name:?}")), Ok(Exit::SUCCESS))
+            (print(event("released"), format!("released {name:?}")), Ok(Exit::SUCCESS))
         }
     };
     let printed = async {

@@ -39,7 +39,7 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
     }
     let coordinator = connection.connect().await?;
     let admin = arguments.lock_target.admin(&coordinator);
-    let mut queue = admin.observe(arguments.recipe.recipe(), arguments.lock_target.name_or_path())?;
+    let mut queue = admin.watch(arguments.recipe.recipe(), arguments.lock_target.name_or_path())?;
     let live = io::stdout().is_terminal() && !arguments.format.json;
     let mut seen: Option<Vec<ContenderInfo>> = None;
     loop {

@@ -14,7 +14,7 @@ const SUBCOMMANDS: [&str; 15] = [
     "history",
     "forget",
     "elect",
-    "observe",
+    "leader",
     "ls",
     "who",
     "ask",

@@ -1,4 +1,4 @@
-//! `leasehold elect` and `leasehold observe`, over etcd and ZooKeeper.
+//! `leasehold elect` and `leasehold leader`, over etcd and ZooKeeper.
 
 use leasehold_testkit::servers::{EtcdServer, ServerOptions, ZooKeeperServer};
 use serde_json::Value;
@@ -7,22 +7,22 @@ use crate::support::{json_output, spawn_cli, status, wait_for_exit_code};
 
 /// Leaders without a command print their events: the first as text, the second as JSON.
 async fn check_elections(url: &str) {
-    let mut observer = spawn_cli(url, &["observe", "boss"]);
-    observer.expect("-").await;
+    let mut watcher = spawn_cli(url, &["leader", "boss", "--watch"]);
+    watcher.expect("-").await;
     let mut first = spawn_cli(url, &["elect", "boss", "--value", "a:1"]);
     let token = first.expect("leading \"boss\" with token ").await;
-    observer.expect("a:1").await;
+    watcher.expect("a:1").await;
     let mut second = spawn_cli(url, &["elect", "boss", "--value", "b:2", "--json"]);
-    let leader = json_output(url, &["observe", "boss", "--once", "--json"]).await;
+    let leader = json_output(url, &["leader", "boss", "--json"]).await;
     assert_eq!((&leader["leader"]["value"], &leader["leader"]["token"]), (&"a:1".into(), &token.into()));
 
-    // A signal makes the leader resign.
+    // A signal makes the leader release.
     first.terminate();
-    first.expect("resigned \"boss\"").await;
+    first.expect("released \"boss\"").await;
     assert_eq!(wait_for_exit_code(&mut first).await, Some(0));
     let leading: Value = serde_json::from_str(&second.line().await.unwrap()).unwrap();
     assert_eq!((&leading["event"], &leading["name"]), (&"leading".into(), &"boss".into()));
-    observer.expect("b:2").await;
+    watcher.expect("b:2").await;
 
     // A forced release is reported as a loss.
     let taken = ["force-release", "boss", "--recipe", "election", "--yes", "--grace", "0s"];
@@ -32,25 +32,25 @@ async fn check_elections(url: &str) {
     assert!(lost["reason"].as_str().is_some_and(|reason| !reason.is_empty()), "{lost}");
     second.expect("leasehold: the leadership of \"boss\" was lost").await;
     assert_eq!(wait_for_exit_code(&mut second).await, Some(74));
-    observer.expect("-").await;
+    watcher.expect("-").await;
 
-    // A release request makes the leader resign.
+    // A release request makes the leader release.
     let mut third = spawn_cli(url, &["elect", "boss", "--value", "d"]);
-    observer.expect("d").await;
+    watcher.expect("d").await;
     assert_eq!(status(url, &["ask", "boss"]).await, Some(0));
-    third.expect("resigned \"boss\"").await;
+    third.expect("released \"boss\"").await;
     assert_eq!(wait_for_exit_code(&mut third).await, Some(0));
-    observer.expect("-").await;
+    watcher.expect("-").await;
 
     // The leadership ends with the command, and the command's status is passed on.
     let command = ["--", "sh", "-c", "echo in $LEASEHOLD_NAME; read line; exit 4"];
     let mut led = spawn_cli(url, &[&["elect", "boss", "--value", "c"][..], &command].concat());
     assert_eq!(led.expect("in ").await, "boss");
-    observer.expect("c").await;
+    watcher.expect("c").await;
     led.send("end").await;
     assert_eq!(wait_for_exit_code(&mut led).await, Some(4));
-    observer.expect("-").await;
-    observer.kill().await;
+    watcher.expect("-").await;
+    watcher.kill().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -148,7 +148,7 @@ async fn unsupported_operations_on_a_single_key_are_refused() {
         (redis, args_with_target("run", &[&["--permits", "1/3"], &run[..]].concat()), 64, "semaphore"),
         (redis, args_with_target("run", &[&["--purpose", "x"], &run[..]].concat()), 64, "--layout"),
         (redis, args_with_target("elect", &["--value", "x"]), 64, "election"),
-        (redis, args_with_target("observe", &[]), 64, "leader"),
+        (redis, args_with_target("leader", &[]), 64, "leader"),
         (redis, args_with_target("watch", &[]), 64, "who"),
         (redis, args_with_target("who", &["--recipe", "semaphore"]), 64, "semaphore"),
         (redis, args_with_target("force-release", &["--yes", "--recipe", "rw-lock"]), 64, "read/write lock"),

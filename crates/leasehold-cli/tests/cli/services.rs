@@ -103,10 +103,9 @@ async fn check_common_behaviour(url: &str) {
     let held = output(url, &["run", "long", "--max-hold", "300ms", "--", "sleep", "60"]).await;
     assert_eq!(held.status.code(), Some(74), "{}", text(&held.stderr));
 
-    let led =
-        output(url, &["elect", "boss", "--value", "a:1", "--", BINARY, "observe", "boss", "--once"]).await;
+    let led = output(url, &["elect", "boss", "--value", "a:1", "--", BINARY, "leader", "boss"]).await;
     assert_eq!(text(&led.stdout).trim(), "a:1", "{}", text(&led.stderr));
-    let vacant = json_output(url, &["observe", "boss", "--once", "--json"]).await;
+    let vacant = json_output(url, &["leader", "boss", "--json"]).await;
     assert_eq!(vacant["leader"], serde_json::Value::Null);
 }
 

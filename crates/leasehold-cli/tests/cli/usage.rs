@@ -158,7 +158,7 @@ async fn broken_pipe_exits_silently_and_write_error_exits_71() {
         let status = if arguments[0] == "ls" { 0 } else { 141 };
         assert_eq!((ended.status.code(), &*message), (Some(status), ""), "{arguments:?}");
     }
-    // `elect` resigned because it could not print.
+    // `elect` released the leadership because it could not print.
     let free = output(url, &["who", "a"]).await;
     assert!(text(&free.stdout).contains("no holder or waiter"), "{}", text(&free.stdout));
     assert_eq!(free.status.code(), Some(1));

@@ -78,7 +78,7 @@ impl Admin {
     /// - Operations on semaphores: the limit determines the holders, and is not stored.
     /// - Asking for a release: the entries have no field for the request.
     #[must_use]
-    pub fn with_layout(mut self, layout: ClientLayout) -> Self {
+    pub fn layout(mut self, layout: ClientLayout) -> Self {
         self.layout = Some(layout);
         self
     }
@@ -113,8 +113,8 @@ impl Admin {
     /// down. It may cost a watch per entry, so use it for inspection, not in locking code.
     ///
     /// # Errors
-    /// [`ErrorKind::InvalidName`], or [`ErrorKind::Unsupported`] (see [`Admin::with_layout`]).
-    pub fn observe(&self, recipe: Recipe, name: impl AsRef<str>) -> Result<QueueStream, Error> {
+    /// [`ErrorKind::InvalidName`], or [`ErrorKind::Unsupported`] (see [`Admin::layout`]).
+    pub fn watch(&self, recipe: Recipe, name: impl AsRef<str>) -> Result<QueueStream, Error> {
         QueueStream::open(&self.resource(recipe, name)?, recipe)
     }
 

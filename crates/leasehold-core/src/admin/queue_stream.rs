@@ -23,7 +23,7 @@ use crate::contract::recipe::Recipe;
 use crate::engine::queue_entry::ValueFormat;
 use crate::error::Error;
 
-/// A stream of a queue's contenders. See [`Admin::observe`](crate::Admin::observe).
+/// A stream of a queue's contenders. See [`Admin::watch`](crate::Admin::watch).
 #[must_use = "a stream does nothing unless it is polled"]
 pub struct QueueStream {
     name: Arc<str>,
@@ -35,7 +35,7 @@ pub struct QueueStream {
 
 impl QueueStream {
     pub(super) fn open(resource: &Resource, recipe: Recipe) -> Result<Self, Error> {
-        let path = resource.path("observe")?;
+        let path = resource.path("watch")?;
         let value_format = ValueFormat::of(&path);
         let coordinator = resource.coordinator().clone();
         let states = watch_queue(coordinator.engine(), path, WatchScope::All);
@@ -47,7 +47,7 @@ impl QueueStream {
         &self.name
     }
 
-    /// Waits for the next state (see [`Admin::observe`](crate::Admin::observe)). Returns `None`
+    /// Waits for the next state (see [`Admin::watch`](crate::Admin::watch)). Returns `None`
     /// after the coordinator is shut down.
     ///
     /// # Cancel safety

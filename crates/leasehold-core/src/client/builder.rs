@@ -74,7 +74,7 @@ impl Coordinator {
 
     /// Returns a builder with this coordinator's backend and options. The new coordinator has its
     /// own session, so it can have a different TTL.
-    pub fn session(&self) -> CoordinatorBuilder {
+    pub fn to_builder(&self) -> CoordinatorBuilder {
         CoordinatorBuilder::from_engine(self.engine())
     }
 }

@@ -118,19 +118,19 @@ mod tests {
 
         let election = at.election().unwrap();
         // This payload looks like a native value marked for a forced release.
-        let proclaimed = "host=a&pid=1&since=1&purpose=&broken=b";
-        let leadership = election.campaign(proclaimed).await.unwrap();
-        assert_eq!(fake.first_entry().unwrap().value, proclaimed);
+        let payload = "host=a&pid=1&since=1&purpose=&broken=b";
+        let leadership = election.campaign(payload).await.unwrap();
+        assert_eq!(fake.first_entry().unwrap().value, payload);
         let leader = election.leader().await.unwrap().unwrap();
-        assert_eq!(leader.value(), proclaimed.as_bytes());
+        assert_eq!(leader.value(), payload.as_bytes());
         assert_eq!(leader.fencing_token(), leadership.fencing_token());
-        leadership.proclaim("b").await.unwrap();
+        leadership.set_value("b").await.unwrap();
         assert_eq!(fake.first_entry().unwrap().value, "b");
         // Another client writes to the entry. Then wait until the holder's watch has started.
         fake.write(set_raw_value(b"host=a&pid=1&since=1&purpose=&broken=b"));
         tokio::time::sleep(std::time::Duration::from_secs(1)).await;
         assert!(leadership.is_held());
-        leadership.proclaim("c").await.unwrap();
+        leadership.set_value("c").await.unwrap();
         assert_eq!(fake.first_entry().unwrap().value, "c");
     }
 
@@ -141,7 +141,7 @@ mod tests {
         let at = coordinator.at(ClientLayout::EtcdV3, "/app/lock");
         let mutex = at.mutex().unwrap();
         let guard = mutex.lock().await.unwrap();
-        let admin = coordinator.admin().with_layout(ClientLayout::EtcdV3);
+        let admin = coordinator.admin().layout(ClientLayout::EtcdV3);
         let [contender] = &admin.contenders(Recipe::Mutex, "/app/lock").await.unwrap()[..] else { panic!() };
         assert!(contender.holds() && contender.details.is_none());
         let unsupported = |error: Error| assert_eq!(error.kind(), ErrorKind::Unsupported, "{error}");

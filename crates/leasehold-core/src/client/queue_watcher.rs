@@ -1,4 +1,4 @@
-//! A watcher that observes a queue's entries and values without joining the queue.
+//! A watcher of a queue's entries and values without joining the queue.
 //!
 //! # Implementation
 //!

@@ -484,7 +484,7 @@ pub struct NewEntry {
     pub attempt: AttemptId,
     /// The requested access.
     pub mode: Mode,
-    /// A small value visible to all clients, such as holder information or a proclamation.
+    /// A small value visible to all clients, such as holder information or a leader's value.
     pub value: Bytes,
     /// `true` to enqueue only if the entry would be granted immediately.
     pub only_if_free: bool,

@@ -31,6 +31,7 @@ use std::str::FromStr;
 /// use leasehold::FencingToken;
 /// let token = FencingToken::new(0, 4711, 0);
 /// assert_eq!(token.to_string(), "00000000000000000000126700000000");
+/// assert_eq!(format!("{token:?}"), token.to_string());
 /// assert_eq!(token.to_string().parse(), Ok(token));
 /// assert!(token < FencingToken::new(1, 1, 0), "a raised epoch beats every older order");
 /// ```
@@ -85,7 +86,7 @@ impl fmt::Display for FencingToken {
 
 impl fmt::Debug for FencingToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "FencingToken({}.{}.{})", self.epoch(), self.order(), self.sub_order())
+        fmt::Display::fmt(self, f)
     }
 }
 

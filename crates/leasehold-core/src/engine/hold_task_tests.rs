@@ -30,7 +30,7 @@ async fn held(fake: &FakeBackend) -> HeldGuard {
 }
 
 async fn set_payload(guard: &HeldGuard, payload: impl Into<Bytes>) -> Result<(), Error> {
-    guard.change("proclaim", EntryPatch { payload: Some(payload.into()), ..EntryPatch::default() }).await
+    guard.change("set_value", EntryPatch { payload: Some(payload.into()), ..EntryPatch::default() }).await
 }
 
 fn edit_value(change: impl FnOnce(&mut EntryValue) + Send + 'static) -> Box<dyn FnOnce(&mut Entry) + Send> {
@@ -120,7 +120,7 @@ async fn a_change_is_tried_until_it_is_made_or_refused() {
         fake.script([UpdateFault::Fail(kind)]);
         let error = set_payload(&guard, "b").await.unwrap_err();
         assert!(matches!(error.kind(), ErrorKind::TooLarge | ErrorKind::PermissionDenied), "{error}");
-        assert_eq!(error.to_string(), "proclaim \"one\" on fake: as the script says");
+        assert_eq!(error.to_string(), "set_value \"one\" on fake: as the script says");
         assert!(guard.held().is_held() && stored_value(&fake).payload == "a");
     }
     set_payload(&guard, "c").await.unwrap();

@@ -308,7 +308,7 @@ pub(crate) struct EntryValue {
     pub(crate) holder: Arc<HolderInfo>,
     /// The creation time on the creator's wall clock. For display, never for deadlines.
     pub(crate) since: SystemTime,
-    /// The application's data, such as a proclamation or a member's value.
+    /// The application's data, such as a leader's or a member's value.
     pub(crate) payload: Bytes,
     /// The requester of a release, stored as `asked`.
     pub(crate) release_requested_by: Option<String>,

@@ -75,7 +75,7 @@ fn release_returns_when_the_driver_is_dropped() {
 #[test]
 fn entry_change_returns_when_the_driver_is_dropped() {
     assert_all_calls_return(held, |guard| async move {
-        guard.change("proclaim", EntryPatch { payload: Some("a".into()), ..EntryPatch::default() }).await
+        guard.change("set_value", EntryPatch { payload: Some("a".into()), ..EntryPatch::default() }).await
     });
 }
 

@@ -65,15 +65,15 @@ impl Counter {
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
-    pub async fn get(&self) -> Result<i64, Error> {
-        let record = self.resource.read_record("get").await?;
-        self.number("get", &record)
+    pub async fn read(&self) -> Result<i64, Error> {
+        let record = self.resource.read_record("read").await?;
+        self.number("read", &record)
     }
 
     /// Adds `amount`, which may be negative, and returns the sum.
     ///
     /// # Errors
-    /// Same as [`Counter::get`] and [`Register::update`](crate::Register::update), and
+    /// Same as [`Counter::read`] and [`Register::update`](crate::Register::update), and
     /// [`ErrorKind::InvalidArgument`] if the sum overflows `i64`. After
     /// [`ErrorKind::Indeterminate`] or [`ErrorKind::DriverGone`], the amount may have been added.
     /// After any other error, nothing was added.

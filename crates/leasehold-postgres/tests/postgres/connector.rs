@@ -11,7 +11,7 @@ use tokio::time::timeout;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lock_is_taken_by_url_on_a_server_without_a_layout() {
     let server = PostgresServer::start(ServerOptions::default()).await;
-    let connector = Connector::new().with_scheme(PostgresScheme).unwrap();
+    let connector = Connector::new().scheme(PostgresScheme).unwrap();
     let url =
         |rest: &str| format!("postgres://leasehold@{}/team/prod?ttl=5s&database={rest}", server.endpoint());
     // Concurrent clients create the layout only once.
@@ -37,7 +37,7 @@ async fn a_lock_is_taken_by_url_on_a_server_without_a_layout() {
 async fn a_slow_server_ends_no_session() {
     let server = PostgresServer::start(ServerOptions::default()).await;
     let proxy = Proxy::start(&server.endpoint()).await;
-    let connector = Connector::new().with_scheme(PostgresScheme).unwrap();
+    let connector = Connector::new().scheme(PostgresScheme).unwrap();
     let url =
         format!("postgres://leasehold@{}/team?ttl=9s&request_timeout=1s&database=postgres", proxy.endpoint());
     let coordinator = connector.connect(&url).await.unwrap();

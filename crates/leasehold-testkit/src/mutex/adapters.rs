@@ -4,7 +4,7 @@ use std::ops::Deref;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use leasehold_core::{Cohort, Coordinator, Error, Guard, Held, Kind, ReleaseError};
+use leasehold_core::{CohortConfig, Coordinator, Error, Guard, Held, Kind, ReleaseError};
 
 use self::MutexAdapter::{AsCohort, AsElection, AsMutex, AsSemaphore, AsWriteLock};
 use crate::fixture::Release;
@@ -19,7 +19,7 @@ pub enum MutexAdapter {
     AsSemaphore,
     /// The write lock of a read/write lock without readers.
     AsWriteLock,
-    /// An election, in which campaigning locks and resigning releases. Elections have no `with`, so
+    /// An election, in which campaigning acquires the lock. Elections have no `with`, so
     /// the adapter uses `while_held`.
     AsElection,
     /// A new cohort for each call. There are no handovers, so this tests only how the cohort
@@ -94,7 +94,7 @@ impl Lock {
                 AsSemaphore => node.semaphore(&name, 1).acquire().await.map(erase),
                 AsWriteLock => node.rw_lock(&name).write().await.map(erase),
                 AsElection => node.election(&name).campaign("candidate").await.map(erase),
-                AsCohort => node.mutex(&name).cohort(Cohort::new()).lock().await.map(erase),
+                AsCohort => node.mutex(&name).cohort(CohortConfig::new()).lock().await.map(erase),
             }
         })
     }
@@ -107,7 +107,7 @@ impl Lock {
                 AsSemaphore => node.semaphore(&name, 1).try_acquire().await?.map(erase),
                 AsWriteLock => node.rw_lock(&name).try_write().await?.map(erase),
                 AsElection => node.election(&name).try_campaign("candidate").await?.map(erase),
-                AsCohort => node.mutex(&name).cohort(Cohort::new()).try_lock().await?.map(erase),
+                AsCohort => node.mutex(&name).cohort(CohortConfig::new()).try_lock().await?.map(erase),
             })
         })
     }
@@ -120,7 +120,9 @@ impl Lock {
                 AsSemaphore => node.semaphore(&name, 1).try_acquire_for(timeout).await?.map(erase),
                 AsWriteLock => node.rw_lock(&name).try_write_for(timeout).await?.map(erase),
                 AsElection => node.election(&name).try_campaign_for("candidate", timeout).await?.map(erase),
-                AsCohort => node.mutex(&name).cohort(Cohort::new()).try_lock_for(timeout).await?.map(erase),
+                AsCohort => {
+                    node.mutex(&name).cohort(CohortConfig::new()).try_lock_for(timeout).await?.map(erase)
+                }
             })
         })
     }
@@ -141,10 +143,10 @@ impl Lock {
                     let output = leadership.while_held(work(leadership.held())).await?;
                     // Ignore errors like `Mutex::with`: the work is done, and the entry is
                     // withdrawn in the background.
-                    let _ = leadership.resign().await;
+                    let _ = leadership.release().await;
                     Ok(output)
                 }
-                AsCohort => node.mutex(&name).cohort(Cohort::new()).with(work).await,
+                AsCohort => node.mutex(&name).cohort(CohortConfig::new()).with(work).await,
             }
         })
     }

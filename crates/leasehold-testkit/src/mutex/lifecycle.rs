@@ -139,7 +139,7 @@ pub(super) async fn a_lazy_coordinator_waits_for_its_service(fixture: MutexFixtu
 pub(super) async fn another_ttl_is_another_session(fixture: MutexFixture) {
     let fixture = fixture.with_session_kills();
     let node = fixture.node().await;
-    let longer = fixture.connect(node.session().ttl(fixture.service.ttl() * 4)).await;
+    let longer = fixture.connect(node.to_builder().ttl(fixture.service.ttl() * 4)).await;
     let (first, second) = (node.status().borrow().clone(), longer.status().borrow().clone());
     assert_ne!(first.session, second.session);
     assert!(second.ttl > first.ttl, "{:?} > {:?}", second.ttl, first.ttl);

@@ -10,7 +10,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use leasehold_core::{
-    Cohort, Coordinator, CoordinatorBuilder, EnqueueStatus, Error, ErrorKind, Kind, Mode, MultiLock,
+    CohortConfig, Coordinator, CoordinatorBuilder, EnqueueStatus, Error, ErrorKind, Kind, Mode, MultiLock,
     NewEntry, Recipe, RegisterWrite,
 };
 
@@ -114,7 +114,7 @@ async fn recipes_accept_the_longest_durations(fixture: Fixture) {
     for (round, time) in LONGEST.into_iter().enumerate() {
         let name = format!("round{round}");
         let guard = soon("free", node.mutex(&name).max_hold(time).lock()).await.expect("locked");
-        let cohort = other.mutex(&name).cohort(Cohort::new().max_time(time).linger(time));
+        let cohort = other.mutex(&name).cohort(CohortConfig::new().max_time(time).linger(time));
         let waiting = spawn(async move { cohort.try_lock_for(time).await });
         observer.wait_for_len(&name, 2).await;
         soon("the release", guard.release()).await.expect("released");
@@ -152,7 +152,7 @@ async fn recipes_accept_the_longest_durations(fixture: Fixture) {
 async fn recipes_accept_the_shortest_durations(fixture: Fixture) {
     let (node, other) = (fixture.node().await, fixture.node().await);
     for time in [Duration::ZERO, NANOSECOND] {
-        let cohort = node.mutex("one").cohort(Cohort::new().max_time(time).linger(time));
+        let cohort = node.mutex("one").cohort(CohortConfig::new().max_time(time).linger(time));
         assert_no_task_failed(&soon("an answer", cohort.try_lock_for(time)).await);
         assert_no_task_failed(
             &soon("an answer", node.mutex("one").min_hold(time).max_hold(time).lock()).await,

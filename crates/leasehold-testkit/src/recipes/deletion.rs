@@ -132,10 +132,10 @@ async fn deletions_under_contention_lose_no_increment(fixture: Fixture) {
     });
     let taken: i64 = soon("all have counted", join_all(tasks)).await.into_iter().sum();
     let counter = nodes[0].counter("one");
-    assert_eq!((taken, counter.get().await.expect("read")), (3 * INCREMENTS, 0));
+    assert_eq!((taken, counter.read().await.expect("read")), (3 * INCREMENTS, 0));
     assert_eq!(counter.add(5).await.expect("added"), 5);
     assert!(counter.delete().await.expect("deleted"));
-    assert_eq!(counter.get().await.expect("read"), 0);
+    assert_eq!(counter.read().await.expect("read"), 0);
     assert_nothing_stored(&fixture, &nodes[0]).await;
 }
 

@@ -288,7 +288,7 @@ async fn a_persistent_member_rejoins_after_session_loss(fixture: Fixture) {
     persistent.set_value("c");
     wait_for_members(&mut watch, &["c"]).await;
     assert_eq!(persistent.id(), Some(second.id));
-    persistent.leave().await.expect("released");
+    persistent.release().await.expect("released");
     let told = soon("the end is reported", left).await;
     assert_eq!((told.kind(), told.loss_reason()), (ErrorKind::Lost, Some(LossReason::Released)), "{told}");
     wait_for_members(&mut watch, &[]).await;
@@ -299,7 +299,7 @@ async fn a_persistent_member_rejoins_after_session_loss(fixture: Fixture) {
     node.shutdown(TEST_TIMEOUT).await.expect("the member does not block the shutdown");
     assert_eq!(soon("the end is reported", ended).await.kind(), ErrorKind::Closed);
     assert_eq!(last.id(), None);
-    last.leave().await.expect("there is nothing to leave");
+    last.release().await.expect("there is nothing to leave");
     wait_for_members(&mut watch, &[]).await;
     fixture.wait_until_empty().await;
 }
@@ -324,7 +324,7 @@ async fn streams_continue_across_cuts_and_restarts(fixture: Fixture) {
     persistent.set_value("b");
     replayed.catch_up(&mut events, &group, |members| members.len() == 1 && members[0].value == "b").await;
     wait_for_members(&mut watch, &["b"]).await;
-    persistent.leave().await.expect("released");
+    persistent.release().await.expect("released");
     replayed.replay_until(&mut events, &[]).await;
     fixture.wait_until_empty().await;
 }
@@ -367,7 +367,7 @@ async fn dropped_at_every_poll(fixture: Fixture) {
     fixture.drop_acquisition_at_every_poll(pace, join, async || ()).await;
     for polls in 1..12 {
         if let Some(persistent) = poll_times(group.join_persistent("a"), polls, pace).await {
-            let leaving = persistent.expect("joined").leave();
+            let leaving = persistent.expect("joined").release();
             if let Some(left) = poll_times(leaving, polls, pace).await {
                 left.expect("left");
             }

@@ -109,7 +109,7 @@ async fn a_ring_of_overlapping_sets_does_not_deadlock(fixture: Fixture) {
 async fn members_are_identified_by_label_namespace_and_name(fixture: Fixture) {
     let node = fixture.node().await;
     let beside = Namespace::parse(&format!("{}-2", node.namespace().as_str())).expect("valid");
-    let beside = fixture.connect(node.session().namespace(beside)).await;
+    let beside = fixture.connect(node.to_builder().namespace(beside)).await;
     let multi = MultiLock::new()
         .member("b", node.mutex("x"))
         .member("a", beside.mutex("y"))
@@ -365,7 +365,7 @@ async fn shutdown_of_one_member_cancels_the_token(fixture: Fixture) {
 
 async fn bad_sets_are_refused(fixture: Fixture) {
     let node = fixture.node().await;
-    let (again, sibling) = (fixture.node().await, fixture.connect(node.session()).await);
+    let (again, sibling) = (fixture.node().await, fixture.connect(node.to_builder()).await);
     let twice = |label, mutex| multi_lock_of(&node, &["a", "one"]).member(label, mutex);
     let bad = [
         (MultiLock::new(), ErrorKind::InvalidArgument, "no members"),

@@ -136,7 +136,7 @@ impl AttemptTable {
         if state.bytes + record.bytes() > MAX_PATH_BYTES {
             let message = format!(
                 "the session has {} entries, and the paths of all entries of a session may have {} KiB; \
-                 take further locks in another session, by coordinator.session().connect()",
+                 take further locks in another session, by coordinator.to_builder().connect()",
                 state.records.len(),
                 MAX_PATH_BYTES / 1024
             );

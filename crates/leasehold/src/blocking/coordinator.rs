@@ -114,9 +114,9 @@ impl Coordinator {
     }
 
     /// Returns a builder for a separate session on the same backend, to pass to
-    /// [`Coordinator::open`]. See [`Coordinator::session`](crate::Coordinator::session).
-    pub fn session(&self) -> CoordinatorBuilder {
-        self.inner.session()
+    /// [`Coordinator::open`]. See [`Coordinator::to_builder`](crate::Coordinator::to_builder).
+    pub fn to_builder(&self) -> CoordinatorBuilder {
+        self.inner.to_builder()
     }
 
     /// Returns the guarantees of the backend.

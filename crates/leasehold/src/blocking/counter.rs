@@ -15,7 +15,7 @@ impl Counter {
 
     twin::waits! {
         /// Returns the current value.
-        get() => i64
+        read() => i64
     }
 
     twin::waits! {

@@ -4,7 +4,7 @@ use std::future::{Future, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use leasehold_core::{Candidate, Error, Held, Leader, ReleaseError, Stats};
+use leasehold_core::{Candidate, Error, Held, ReleaseError, Stats};
 
 use super::twin;
 use super::wait::wait;
@@ -20,7 +20,7 @@ twin::handle! {
     /// let leadership = election.campaign("10.0.0.7:4000")?;
     /// let leader = election.leader()?.expect("there is a leader");
     /// assert_eq!(leader.value(), b"10.0.0.7:4000");
-    /// leadership.resign()?;
+    /// leadership.release()?;
     /// # Ok(()) }
     /// ```
     Election
@@ -32,8 +32,8 @@ twin::guard! {
 }
 
 twin::stream! {
-    /// An iterator over leader changes; see [`Election::observe`].
-    LeaderStream of Option<Leader>
+    /// An iterator over leader changes; see [`Election::watch`].
+    LeaderStream of Option<Candidate>
 }
 
 impl Election {
@@ -42,10 +42,10 @@ impl Election {
         self.inner.name()
     }
 
-    /// Sets the value that [`Election::lead`] proclaims. The default is empty.
+    /// Sets the value that [`Election::lead`] publishes. The default is empty.
     #[must_use]
-    pub fn proclaiming(self, value: impl Into<Bytes>) -> Self {
-        self.inner.proclaiming(value).into()
+    pub fn value(self, value: impl Into<Bytes>) -> Self {
+        self.inner.value(value).into()
     }
 
     /// Returns this handle's statistics; see [`Election::stats`](crate::Election::stats).
@@ -71,7 +71,7 @@ impl Election {
 
     twin::waits! {
         /// Reads the current leader. Returns `None` if there is no candidate.
-        leader() => Option<Leader>
+        leader() => Option<Candidate>
     }
 
     twin::waits! {
@@ -80,12 +80,12 @@ impl Election {
     }
 
     /// Returns an iterator over the current leader and all later changes; see
-    /// [`Election::observe`](crate::Election::observe). Only the iterator blocks.
+    /// [`Election::watch`](crate::Election::watch). Only the iterator blocks.
     ///
     /// # Errors
     /// Same as the async method.
-    pub fn observe(&self) -> Result<LeaderStream, Error> {
-        self.inner.observe().map(From::from)
+    pub fn watch(&self) -> Result<LeaderStream, Error> {
+        self.inner.watch().map(From::from)
     }
 
     /// Campaigns, runs `work` as the leader, and campaigns again after each loss.
@@ -98,7 +98,7 @@ impl Election {
     /// * After a loss, the output is dropped, and `work` runs again in the next leadership.
     /// * `shutdown` is not polled while `work` runs, so `work` must check the stop condition
     ///   itself.
-    /// * If `work` panics, the leader resigns.
+    /// * If `work` panics, the leadership is released.
     ///
     /// ```
     /// use leasehold::blocking;
@@ -107,7 +107,7 @@ impl Election {
     /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// # static STOP: AtomicBool = AtomicBool::new(true);
     /// let coordinator = blocking::connect("memory://")?;
-    /// let election = coordinator.election("scheduler").proclaiming("10.0.0.7:4000");
+    /// let election = coordinator.election("scheduler").value("10.0.0.7:4000");
     /// // With `pending`, only the coordinator's shutdown cancels the campaign.
     /// election.lead(std::future::pending::<()>(), |held| {
     ///     let stop = held.cancellation_token();
@@ -136,18 +136,6 @@ impl Election {
 impl Leadership {
     twin::waits! {
         /// Publishes a new value. The leadership and its token do not change.
-        proclaim(value: impl Into<Bytes>) => ()
-    }
-
-    /// Resigns and waits for the service to confirm. Equivalent to [`Leadership::release`].
-    ///
-    /// # Errors
-    /// Same as the async method.
-    ///
-    /// # Panics
-    /// Panics in async code; see [the module](crate::blocking#panics). The leader still resigns.
-    #[track_caller]
-    pub fn resign(self) -> Result<(), ReleaseError> {
-        wait(self.inner.resign())
+        set_value(value: impl Into<Bytes>) => ()
     }
 }

@@ -139,8 +139,8 @@ impl PersistentMembership {
     /// # Panics
     /// Panics in async code; see [the module](crate::blocking#panics). The member still leaves.
     #[track_caller]
-    pub fn leave(self) -> Result<(), ReleaseError> {
-        wait(self.inner.leave())
+    pub fn release(self) -> Result<(), ReleaseError> {
+        wait(self.inner.release())
     }
 
     /// Converts to the async type.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_core::{Cohort, ContenderInfo, Held, ReleaseError, Released, Stats};
+use leasehold_core::{CohortConfig, ContenderInfo, Held, ReleaseError, Released, Stats};
 
 use super::{CohortMutex, twin};
 
@@ -40,7 +40,7 @@ impl Mutex {
     }
 
     /// Creates a cohort for this process's threads; see [`Mutex::cohort`](crate::Mutex::cohort).
-    pub fn cohort(&self, cohort: Cohort) -> CohortMutex {
+    pub fn cohort(&self, cohort: CohortConfig) -> CohortMutex {
         self.inner.cohort(cohort).into()
     }
 

@@ -82,7 +82,7 @@ impl Once {
 
     twin::waits! {
         /// Deletes the record, so the work runs again. Returns `false` if there was no record.
-        forget() => bool
+        delete() => bool
     }
 
     twin::waits! {

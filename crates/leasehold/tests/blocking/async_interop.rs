@@ -53,7 +53,7 @@ fn waiting_in_asynchronous_code_panics() {
             refused(&|| drop(coordinator.semaphore("one", 1).acquire()));
             refused(&|| drop(coordinator.election("one").campaign("")));
             refused(&|| drop(coordinator.election("one").lead(pending::<()>(), |_| unreachable!())));
-            refused(&|| drop(coordinator.election("one").observe().unwrap().next()));
+            refused(&|| drop(coordinator.election("one").watch().unwrap().next()));
             refused(&|| drop(coordinator.group("one").join_persistent("")));
             refused(&|| drop(coordinator.group("one").watch().unwrap().next_for(Duration::ZERO)));
             refused(&|| drop(coordinator.group("one").events().unwrap().next()));
@@ -84,14 +84,14 @@ fn guard_is_released_in_async_code_too() {
         group.join("").unwrap(),
         group.join_persistent("").unwrap(),
     );
-    let streams = (election.observe().unwrap(), group.watch().unwrap(), group.events().unwrap());
+    let streams = (election.watch().unwrap(), group.watch().unwrap(), group.events().unwrap());
     let persistent = group.join_persistent("").unwrap();
-    let resigned = other.election("two").campaign("").unwrap();
+    let leadership = other.election("two").campaign("").unwrap();
     runtime.block_on(async {
         drop((dropped, streams));
         catch_unwind(AssertUnwindSafe(|| released.release())).unwrap_err();
-        catch_unwind(AssertUnwindSafe(|| persistent.leave())).unwrap_err();
-        catch_unwind(AssertUnwindSafe(|| resigned.resign())).unwrap_err();
+        catch_unwind(AssertUnwindSafe(|| persistent.release())).unwrap_err();
+        catch_unwind(AssertUnwindSafe(|| leadership.release())).unwrap_err();
     });
     wait_until_empty(&service);
 }

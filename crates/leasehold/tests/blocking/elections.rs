@@ -18,7 +18,7 @@ fn values(candidates: &[Candidate]) -> Vec<&[u8]> {
 }
 
 #[test]
-fn next_candidate_leads_after_the_leader_resigns() {
+fn next_candidate_leads_after_the_leader_releases() {
     let service = MemoryService::new();
     let (one, two) = (open(&service).election("one"), open(&service).election("one"));
     assert_eq!(one.leader().unwrap(), None);
@@ -32,11 +32,11 @@ fn next_candidate_leads_after_the_leader_resigns() {
     while values(&one.candidates().unwrap()) != [&b"first"[..], b"second"] {
         thread::yield_now();
     }
-    first.proclaim("still the first").unwrap();
+    first.set_value("still the first").unwrap();
     let leader = two.leader().unwrap().unwrap();
     assert_eq!((leader.value(), leader.fencing_token()), (&b"still the first"[..], first.fencing_token()));
     let token = first.fencing_token();
-    first.resign().unwrap();
+    first.release().unwrap();
     let second = standing.join().unwrap();
     assert!(second.is_held() && second.fencing_token() > token);
     second.release().unwrap();
@@ -53,7 +53,7 @@ fn next_candidate_leads_after_the_leader_resigns() {
 fn leader_stream_reports_changes_until_shutdown() {
     let service = MemoryService::new();
     let (watching, candidate) = (open(&service), open(&service).election("one"));
-    let mut leaders = watching.election("one").observe().unwrap();
+    let mut leaders = watching.election("one").watch().unwrap();
     assert_eq!(leaders.name(), "one");
     assert_eq!(leaders.next(), Some(None), "no leader yet");
     assert_eq!(leaders.next_for(SHORT_TIMEOUT).unwrap(), None, "nothing has changed");
@@ -61,19 +61,19 @@ fn leader_stream_reports_changes_until_shutdown() {
     let leadership = candidate.campaign("a").unwrap();
     let leader = leaders.next_for(TIMEOUT).unwrap().expect("in time").expect("a leader");
     assert_eq!((leader.value(), leader.fencing_token()), (&b"a"[..], leadership.fencing_token()));
-    leadership.proclaim("b").unwrap();
+    leadership.set_value("b").unwrap();
     assert_eq!(leaders.next().unwrap().unwrap().value(), b"b");
 
     let rest = thread::spawn(move || (leaders.by_ref().collect::<Vec<_>>(), leaders));
-    leadership.resign().unwrap();
-    // The observer thread may see the shutdown before the resignation.
+    leadership.release().unwrap();
+    // The watching thread may see the shutdown before the release.
     watching.shutdown(TIMEOUT).unwrap();
     let (seen, mut leaders) = rest.join().unwrap();
     assert!(seen.is_empty() || seen == [None], "{seen:?}");
     assert_eq!(leaders.next(), None, "the iterator is fused");
     let error = leaders.next_for(TIMEOUT).unwrap_err();
     assert_eq!((error.kind(), error.name()), (ErrorKind::Closed, Some("one")));
-    assert_eq!(watching.election("\0").observe().unwrap_err().kind(), ErrorKind::InvalidName);
+    assert_eq!(watching.election("\0").watch().unwrap_err().kind(), ErrorKind::InvalidName);
 }
 
 /// The closure runs again after a loss, but not after a normal return.
@@ -81,7 +81,7 @@ fn leader_stream_reports_changes_until_shutdown() {
 fn lead_campaigns_again_after_a_loss() {
     let service = MemoryService::new();
     let coordinator = open(&service);
-    let election = coordinator.election("one").proclaiming("me");
+    let election = coordinator.election("one").value("me");
     let mut tokens = Vec::new();
     let led = election.lead(pending::<()>(), |held| {
         assert_eq!(election.leader().unwrap().unwrap().value(), b"me");
@@ -95,7 +95,7 @@ fn lead_campaigns_again_after_a_loss() {
     });
     assert_eq!(led.unwrap(), Some(3), "the output after a loss is dropped");
     assert!(tokens.windows(2).all(|pair| pair[0] < pair[1]), "{tokens:?}");
-    assert!(service.keys("").is_empty(), "resigned");
+    assert!(service.keys("").is_empty(), "released");
     assert_eq!(election.stats().losses, 2);
 
     let panicked =
@@ -133,7 +133,7 @@ fn lead_ends_on_its_signal_or_on_coordinator_shutdown() {
             })
         }
     });
-    leadership.resign().unwrap();
+    leadership.release().unwrap();
     works.recv_timeout(TIMEOUT).unwrap();
     standing.shutdown(TIMEOUT).unwrap();
     assert_eq!(standing_too.join().unwrap().unwrap(), Some(true), "kept until the work had ended");

@@ -90,7 +90,7 @@ fn persistent_membership_rejoins_after_a_loss() {
         assert!(Instant::now() < deadline, "{:?}", persistent.id());
         thread::yield_now();
     }
-    persistent.leave().unwrap();
+    persistent.release().unwrap();
     assert_eq!(watching.group("one").members().unwrap(), []);
     assert_eq!((group.stats().acquisitions(), group.stats().losses), (2, 1));
 
@@ -99,7 +99,7 @@ fn persistent_membership_rejoins_after_a_loss() {
     let told = thread::spawn(move || wait(ended));
     coordinator.shutdown(TIMEOUT).unwrap();
     assert_eq!(told.join().unwrap().kind(), ErrorKind::Closed);
-    persistent.leave().unwrap();
+    persistent.release().unwrap();
     wait_until_empty(&service);
 }
 

@@ -26,7 +26,7 @@ fn registers_and_counters_of_several_threads() {
             scope.spawn(|| (0..10).for_each(|_| assert!(counter.add(1).unwrap() > 0)));
         }
     });
-    assert_eq!(counter.get().unwrap(), 40);
+    assert_eq!(counter.read().unwrap(), 40);
     assert!(counter.compare_and_set(40, 7).unwrap() && !counter.compare_and_set(40, 8).unwrap());
     let coordinator = open(&service);
     let held = coordinator.mutex("one").lock().unwrap();
@@ -106,5 +106,5 @@ fn once_runs_the_work_on_only_one_thread() {
     assert!(once.completion().unwrap().is_none());
     assert!(once.occurrence("today").wait().is_ok());
     assert_eq!(once.history().unwrap().len(), 1);
-    assert!(once.occurrence("today").forget().unwrap());
+    assert!(once.occurrence("today").delete().unwrap());
 }

@@ -2,7 +2,7 @@
 
 use std::future::pending;
 
-use leasehold::{Cohort, Error};
+use leasehold::{CohortConfig, Error};
 use tokio::sync::{Mutex, Notify};
 
 async fn append(log: &mut String, text: &str) {
@@ -16,7 +16,7 @@ async fn closures_that_run_once_borrow_mutably() -> Result<(), Error> {
     let task = tokio::spawn(async move {
         let (mut log, text) = (String::new(), String::from("x"));
         node.mutex("a").with(async |held| append(&mut log, held.name()).await).await?;
-        node.mutex("a").cohort(Cohort::default()).with(async |_| append(&mut log, &text).await).await?;
+        node.mutex("a").cohort(CohortConfig::default()).with(async |_| append(&mut log, &text).await).await?;
         node.rw_lock("a").with_read(async |_| append(&mut log, &text).await).await?;
         node.rw_lock("a").with_write(async |_| append(&mut log, &text).await).await?;
         node.semaphore("a", 1).with(async |_| append(&mut log, &text).await).await?;

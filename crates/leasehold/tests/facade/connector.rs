@@ -39,7 +39,7 @@ impl Scheme for CustomScheme {
 }
 
 fn connector_with(scheme: &CustomScheme) -> Connector {
-    Connector::new().with_scheme(scheme.clone()).expect("the names are free")
+    Connector::new().scheme(scheme.clone()).expect("the names are free")
 }
 
 fn fails(connector: &Connector, url: &str) -> Error {
@@ -77,22 +77,21 @@ fn unknown_scheme_error_lists_custom_schemes() {
 #[test]
 fn a_scheme_is_taken_once() {
     let twice = connector_with(&CustomScheme::named(&["mine", "my+own"]))
-        .with_scheme(CustomScheme::named(&["other", "my+own"]));
+        .scheme(CustomScheme::named(&["other", "my+own"]));
     let error = twice.map(drop).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::SchemeTaken);
     assert!(error.to_string().contains("my+own://"), "{error}");
-    let built_in = Connector::new().with_scheme(CustomScheme::named(&["memory"])).map(drop).unwrap_err();
+    let built_in = Connector::new().scheme(CustomScheme::named(&["memory"])).map(drop).unwrap_err();
     assert_eq!(built_in.kind(), ErrorKind::SchemeTaken);
     assert!(built_in.to_string().contains("MemoryScheme"), "{built_in}");
-    let within_one =
-        Connector::new().with_scheme(CustomScheme::named(&["mine", "mine"])).map(drop).unwrap_err();
+    let within_one = Connector::new().scheme(CustomScheme::named(&["mine", "mine"])).map(drop).unwrap_err();
     assert_eq!(within_one.kind(), ErrorKind::SchemeTaken);
 }
 
 #[test]
 fn invalid_scheme_name_is_refused() {
     for names in [&[][..], &[""], &["Mine"], &["my own"], &["1mine"], &["mine://"], &["mïne"]] {
-        let error = Connector::new().with_scheme(CustomScheme::named(names)).map(drop).unwrap_err();
+        let error = Connector::new().scheme(CustomScheme::named(names)).map(drop).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::InvalidArgument, "{names:?}");
     }
 }

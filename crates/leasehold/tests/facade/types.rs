@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use leasehold::fencing::{Fence, FencedRegister, ParseFenceError, StaleToken};
 use leasehold::{
-    Admin, Barrier, Bucket, Candidate, Capabilities, ClientLayout, Cohort, CohortMutex, CohortMutexGuard,
-    Completion, ContenderInfo, ContenderState, Coordinator, CoordinatorBuilder, CountDownLatch, Counter,
-    DoubleBarrier, DoubleBarrierGuard, Election, EntryDetails, EntryId, Error, ErrorKind, FencingToken,
-    ForeignPath, Group, GroupEvent, Held, Histogram, HolderInfo, Leader, LeaderStream, Leadership,
-    LossReason, Member, MemberEvents, MemberHeld, MemberId, MemberLost, MemberStream, Membership, Mode,
-    MultiHeld, MultiLock, MultiLockGuard, MultiReleaseError, Mutex, MutexGuard, NameError, Namespace, Once,
-    OwnedItem, ParseEntryIdError, ParseModeError, ParseTokenError, Partition, PersistentMembership,
+    Admin, Barrier, Bucket, Candidate, Capabilities, ClientLayout, CohortConfig, CohortMutex,
+    CohortMutexGuard, Completion, ContenderInfo, ContenderState, Coordinator, CoordinatorBuilder,
+    CountDownLatch, Counter, DoubleBarrier, DoubleBarrierGuard, Election, EntryDetails, EntryId, Error,
+    ErrorKind, FencingToken, ForeignPath, Group, GroupEvent, Held, Histogram, HolderInfo, LeaderStream,
+    Leadership, LossReason, Member, MemberEvents, MemberHeld, MemberId, MemberLost, MemberStream, Membership,
+    Mode, MultiHeld, MultiLock, MultiLockGuard, MultiReleaseError, Mutex, MutexGuard, NameError, Namespace,
+    Once, OwnedItem, ParseEntryIdError, ParseModeError, ParseTokenError, Partition, PersistentMembership,
     QueueStream, QuorumGuard, QuorumHeld, QuorumLock, QuorumLost, QuorumMember, QuorumReleaseError, Recipe,
     Register, ReleaseError, Released, RwLock, RwLockReadGuard, RwLockWriteGuard, Semaphore, SemaphorePermit,
     SessionState, SharedGuard, ShutdownError, Stats, Status, Updated, VersionedValue, blocking,
@@ -83,7 +83,6 @@ fn values_are_plain_types() {
     plain::<OwnedItem>();
     plain::<FencingToken>();
     plain::<Candidate>();
-    plain::<Leader>();
     plain::<Member>();
     plain::<MemberId>();
     plain::<GroupEvent>();
@@ -108,7 +107,7 @@ fn values_are_plain_types() {
     plain::<LossReason>();
     plain::<ErrorKind>();
     plain::<Fence>();
-    plain::<Cohort>();
+    plain::<CohortConfig>();
 }
 
 /// Guards and streams can be stored anywhere and moved between tasks.
@@ -232,7 +231,7 @@ fn futures_on_registers_are_send(held: &Held, register: &Register, counter: &Cou
     send(&register.compare_and_delete(1));
     send(&register.changed(0));
     independent(register.watch());
-    send(&counter.get());
+    send(&counter.read());
     send(&counter.add(1));
     send(&counter.delete());
     send(&counter.compare_and_set(0, 1));
@@ -256,7 +255,7 @@ fn futures_of_barriers_are_send(barrier: &Barrier, latch: &CountDownLatch, once:
     send(&once.try_run(|_held| async { Ok::<_, Error>("x") }));
     send(&once.completion());
     send(&once.history());
-    send(&once.forget());
+    send(&once.delete());
     send(&once.wait());
     send(&once.wait_for(Duration::ZERO));
 }
@@ -289,8 +288,8 @@ fn futures_of_elections_are_send(election: &Election, leadership: Leadership, mu
     send(&election.leader());
     send(&election.candidates());
     send(&election.lead(async {}, |held| async move { held.fencing_token() }));
-    send(&leadership.proclaim("x"));
-    independent(leadership.resign());
+    send(&leadership.set_value("x"));
+    independent(leadership.release());
     send(&stream.next());
 }
 
@@ -308,7 +307,7 @@ fn futures_of_groups_are_send(
     send(&membership.set_value("x"));
     independent(membership.release());
     independent(persistent.ended());
-    independent(persistent.leave());
+    independent(persistent.release());
     send(
         &partition.run(async {}, |item| async move { item.held().while_held(async {}).await.unwrap_or(()) }),
     );

@@ -66,9 +66,9 @@ async fn no_field_and_no_label_has_the_value_of_an_entry() {
     let node = test_service.node().await;
     let election = node.election("boss");
     let leadership = election.campaign("the value of an entry").await.unwrap();
-    leadership.proclaim("another value").await.unwrap();
+    leadership.set_value("another value").await.unwrap();
     run_until_idle().await;
-    leadership.resign().await.unwrap();
+    leadership.release().await.unwrap();
     node.shutdown(Duration::from_secs(1)).await.unwrap();
     let seen = format!("{} {:?}", test_service.trace.everything(), test_service.metrics.series());
     assert!(seen.contains("boss") && seen.contains("elections"), "{seen}");

@@ -17,7 +17,9 @@ use std::time::Duration;
 use application::{ALERTS, Behaviour, CURRENT, LOG, METRICS, TRACE, alerts, set_all};
 use leasehold::memory::{Fault, MemoryService, Operation};
 use leasehold::observability::{Alert, dropped_reports};
-use leasehold::{Cohort, Coordinator, CoordinatorBuilder, LossReason, QuorumLock, Recipe, SessionState};
+use leasehold::{
+    CohortConfig, Coordinator, CoordinatorBuilder, LossReason, QuorumLock, Recipe, SessionState,
+};
 use tokio::runtime::Builder;
 use tokio::time::sleep;
 
@@ -83,7 +85,7 @@ async fn locks_stay_safe(behaviour: Behaviour) {
     until(|| !TRACE.spans("hold").iter().all(|span| span.closed)).await;
     set_all(behaviour);
 
-    let rival = node.session().connect().await.unwrap();
+    let rival = node.to_builder().connect().await.unwrap();
     let (broken, kept) = (node.mutex("a").lock().await.unwrap(), node.mutex("b").lock().await.unwrap());
     let token = broken.cancellation_token();
     rival.admin().grace(Duration::ZERO).force_release(Recipe::Mutex, "a", "an administrator").await.unwrap();
@@ -93,10 +95,10 @@ async fn locks_stay_safe(behaviour: Behaviour) {
 
     drop(early);
     rival.mutex("early").lock().await.unwrap().release().await.unwrap();
-    drop(node.mutex("c").cohort(Cohort::default()).lock().await.unwrap());
+    drop(node.mutex("c").cohort(CohortConfig::default()).lock().await.unwrap());
 
     // This coordinator can lose its session on a busy machine, but then renews the next session.
-    let hasty = node.session().ttl(Duration::from_secs(1)).connect_lazy().unwrap();
+    let hasty = node.to_builder().ttl(Duration::from_secs(1)).connect_lazy().unwrap();
     until(|| renewals.load(Ordering::Relaxed) >= 3).await;
     drop(hasty);
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use leasehold::{Cohort, CohortMutex, Coordinator};
+use leasehold::{CohortConfig, CohortMutex, Coordinator};
 
 use super::Peer;
 use super::leasehold::builder;
@@ -21,7 +21,7 @@ impl OneCohort {
 
     /// Returns a cohort with unlimited turns and the default time limit.
     fn lock(&self, name: &str) -> CohortMutex {
-        let cohort = Cohort::new().max_turns(u32::MAX).linger(Duration::from_millis(100));
+        let cohort = CohortConfig::new().max_turns(u32::MAX).linger(Duration::from_millis(100));
         self.coordinator.mutex(name).cohort(cohort)
     }
 }

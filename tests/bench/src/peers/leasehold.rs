@@ -23,7 +23,7 @@ const MAX_POSTGRES_BURST: usize = 1_000;
 
 /// Returns the builder for a URL of any measured service.
 pub(super) fn builder(url: &str) -> Result<CoordinatorBuilder, Failure> {
-    Ok(Connector::new().with_scheme(PostgresScheme)?.builder(url)?)
+    Ok(Connector::new().scheme(PostgresScheme)?.builder(url)?)
 }
 
 pub(crate) struct Leasehold {

@@ -3,7 +3,7 @@
 use std::future::pending;
 use std::time::Duration;
 
-use leasehold_core::{Cohort, CohortMutex, Coordinator, Error, Held, MultiLock, Recipe, Semaphore};
+use leasehold_core::{CohortConfig, CohortMutex, Coordinator, Error, Held, MultiLock, Recipe, Semaphore};
 use tokio::time::{sleep, timeout};
 
 use super::{Action, Case, Obstacle};
@@ -45,7 +45,7 @@ fn multi(node: &Coordinator) -> MultiLock {
 }
 
 fn cohort(node: &Coordinator) -> CohortMutex {
-    node.mutex("m0").cohort(Cohort::new().linger(WAIT))
+    node.mutex("m0").cohort(CohortConfig::new().linger(WAIT))
 }
 
 fn semaphore(node: &Coordinator) -> Semaphore {
@@ -134,8 +134,8 @@ fn elections() -> Vec<Case> {
             node.election("e").campaign("node"),
             node.election("e").try_campaign("node"),
             node.election("e").try_campaign_for("node", WAIT),
-            node.election("e").campaign("node").await?.proclaim("leader"),
-            node.election("e").campaign("node").await?.resign(),
+            node.election("e").campaign("node").await?.set_value("leader"),
+            node.election("e").campaign("node").await?.release(),
             node.election("e").lead(pending::<()>(), work),
         ],
         Some(action!(|other| obstacle(other.election("e").campaign("other").await?))),
@@ -169,7 +169,7 @@ fn groups() -> Vec<Case> {
             node.group("g").join("node"),
             set_value_and_leave(node),
             node.group("g").join_persistent("node"),
-            node.group("g").join_persistent("node").await?.leave(),
+            node.group("g").join_persistent("node").await?.release(),
         ],
         None,
         action!(|other| other.group("g").members().await?.is_empty()),
@@ -227,7 +227,7 @@ fn registers() -> Vec<Case> {
         action!(|other| {
             // Added once, or not at all.
             let counter = other.counter("c");
-            matches!(counter.get().await?, 0 | 5) && counter.add(1).await.is_ok()
+            matches!(counter.read().await?, 0 | 5) && counter.add(1).await.is_ok()
         }),
     );
     let latches = cases!(

@@ -1,6 +1,6 @@
 //! Elections.
 
-use leasehold::{Error, Leader};
+use leasehold::{Candidate, Error};
 
 use crate::actor::Actor;
 use crate::holds::AnyGuard;
@@ -21,8 +21,8 @@ impl Actor {
                 self.report_leader(leader.as_ref());
                 Ok(())
             }
-            ["observe", name] => {
-                let mut leaders = self.coordinator.election(name).observe()?;
+            ["watch", name] => {
+                let mut leaders = self.coordinator.election(name).watch()?;
                 while let Some(leader) = leaders.next().await {
                     self.report_leader(leader.as_ref());
                 }
@@ -32,7 +32,7 @@ impl Actor {
         }
     }
 
-    fn report_leader(&self, leader: Option<&Leader>) {
+    fn report_leader(&self, leader: Option<&Candidate>) {
         match leader {
             Some(leader) => {
                 let value = String::from_utf8_lossy(leader.value());

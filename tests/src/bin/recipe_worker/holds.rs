@@ -37,7 +37,7 @@ impl AnyGuard {
             AnyGuard::Reader(guard) => guard.release().await,
             AnyGuard::Writer(guard) => guard.release().await,
             AnyGuard::Permit(permit) => permit.release().await,
-            AnyGuard::Leader(leadership) => leadership.resign().await,
+            AnyGuard::Leader(leadership) => leadership.release().await,
             AnyGuard::Member(membership) => membership.release().await,
         }
     }
@@ -108,9 +108,9 @@ impl Actor {
                     self.coordinator.register(register).write_held(held, (*value).to_owned()).await?;
                 Ok(format!("version {version}"))
             }
-            (["proclaim", value], AnyGuard::Leader(leadership)) => {
-                leadership.proclaim((*value).to_owned()).await?;
-                Ok("proclaimed".into())
+            (["set-value", value], AnyGuard::Leader(leadership)) => {
+                leadership.set_value((*value).to_owned()).await?;
+                Ok("set".into())
             }
             (["set_value", value], AnyGuard::Member(membership)) => {
                 membership.set_value((*value).to_owned()).await?;

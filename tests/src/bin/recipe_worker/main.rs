@@ -17,7 +17,7 @@
 //! - `multi lock NAME…`: `granted TOKEN…`, then `lost NAME REASON`; `release` → `released`
 //! - `multi stress DIR TIMES NAME…`: `done`
 //! - `election campaign|try NAME VALUE`: a hold
-//! - `election leader|observe NAME`: `leader VALUE TOKEN` or `nobody`; `observe` never ends
+//! - `election leader|watch NAME`: `leader VALUE TOKEN` or `nobody`; `watch` never ends
 //! - `barrier set|lift|is_set|wait NAME`: `set`, `lifted`, `true` or `false`, `passed`
 //! - `latch count_down|wait NAME COUNT`: `left N`, `open`
 //! - `once run NAME OCCURRENCE RESULT`: `done RESULT elsewhere` or `running TOKEN`; then `finish` →
@@ -43,7 +43,7 @@
 //! - `is_held` → `true` or `false`
 //! - `write REGISTER VALUE` → `version N` (writes only if the lock is held)
 //! - writer only: `downgrade` → `downgraded`
-//! - leader only: `proclaim VALUE` → `proclaimed`
+//! - leader only: `set-value VALUE` → `set`
 //! - group member only: `set_value VALUE` → `value set`
 //!
 //! # Failures
@@ -73,7 +73,7 @@ use crate::actor::Actor;
 async fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let [url] = arguments.as_slice() else { exit_with_error("usage: leasehold-test-recipe-worker URL") };
-    let connector = leasehold::Connector::new().with_scheme(leasehold_postgres::PostgresScheme);
+    let connector = leasehold::Connector::new().scheme(leasehold_postgres::PostgresScheme);
     let coordinator = match connector.expect("the scheme is new").connect(url).await {
         Ok(coordinator) => coordinator,
         Err(error) => exit_with_error(&format!("{error:?}")),

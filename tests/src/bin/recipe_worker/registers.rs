@@ -51,7 +51,7 @@ impl Actor {
     pub(crate) async fn counter(&mut self, words: &[&str]) -> Result<(), Error> {
         let mut answers = Vec::new();
         match words {
-            ["get", name] => answers.push(self.coordinator.counter(name).get().await?),
+            ["get", name] => answers.push(self.coordinator.counter(name).read().await?),
             ["add", name, amount, times] => {
                 let (counter, amount) = (self.coordinator.counter(name), self.parse(amount));
                 for _ in 0..self.parse::<u32>(times) {

@@ -50,7 +50,7 @@ async fn is_recorded(node: &Coordinator, reader: &Coordinator, work: impl AsyncF
         Ok::<_, Infallible>("")
     };
     let ran = node.once("nightly").run(work).await.map(drop).map_err(|error| error.kind());
-    let is_recorded = reader.once("nightly").forget().await.unwrap();
+    let is_recorded = reader.once("nightly").delete().await.unwrap();
     assert_eq!(ran, if is_recorded { Ok(()) } else { Err(ErrorKind::Interrupted) });
     is_recorded
 }

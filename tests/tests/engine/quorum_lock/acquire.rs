@@ -18,7 +18,7 @@ async fn bad_sets_are_refused() {
         QuorumLock::new(labels.into_iter().zip(nodes.map(Clone::clone)), "x")
     };
     let [a, b, c] = [&nodes[0], &nodes[1], &nodes[2]];
-    let sibling = a.session().connect().await.unwrap();
+    let sibling = a.to_builder().connect().await.unwrap();
     let bad = [
         (QuorumLock::new([("a", a.clone()), ("b", b.clone())], "x"), "at least 3"),
         (QuorumLock::new(Vec::<(&str, Coordinator)>::new(), "x"), "0 members"),

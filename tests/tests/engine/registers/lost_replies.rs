@@ -40,9 +40,9 @@ async fn an_increment_is_applied_once_whatever_is_lost() {
                 service.clear_on_call();
                 rival.await.unwrap();
                 let context = format!("{fault:?} of call {nth}, {others} others: {outcome:?}");
-                let at_once = theirs.counter("one").get().await.unwrap();
+                let at_once = theirs.counter("one").read().await.unwrap();
                 sleep(Duration::from_secs(10)).await;
-                let sum = theirs.counter("one").get().await.unwrap();
+                let sum = theirs.counter("one").read().await.unwrap();
                 let rivals = if disturbed { others * 1000 } else { 0 };
                 let added = sum - 100 - rivals;
                 match &outcome {

@@ -7,16 +7,16 @@ use crate::engine::hold_task::HoldLimits;
 /// Settings for sharing a lock among the tasks of a process. See
 /// [`Mutex::cohort`](crate::Mutex::cohort).
 ///
-/// The defaults of [`Cohort::new`] are 100 turns within 100 ms, and no lingering.
+/// The defaults of [`CohortConfig::new`] are 100 turns within 100 ms, and no lingering.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[must_use = "pass the settings to `Mutex::cohort`"]
-pub struct Cohort {
+pub struct CohortConfig {
     pub(super) max_turns: u32,
     pub(super) max_time: Duration,
     pub(super) linger: Duration,
 }
 
-impl Cohort {
+impl CohortConfig {
     /// Returns the default settings.
     pub const fn new() -> Self {
         Self { max_turns: 100, max_time: Duration::from_millis(100), linger: Duration::ZERO }
@@ -47,9 +47,9 @@ impl Cohort {
     /// The process watches the queue meanwhile. It releases the lock as soon as an outside
     /// contender enqueues or [asks for a release](crate::Mutex::ask_to_release).
     ///
-    /// After lingering for half of the remaining [`max_time`](Cohort::max_time), the process checks
-    /// the service for contenders once, which costs a write. Without a reply before `max_time`
-    /// ends, the lock is released.
+    /// After lingering for half of the remaining [`max_time`](CohortConfig::max_time), the process
+    /// checks the service for contenders once, which costs a write. Without a reply before
+    /// `max_time` ends, the lock is released.
     pub const fn linger(mut self, time: Duration) -> Self {
         self.linger = time;
         self
@@ -75,7 +75,7 @@ impl Cohort {
     }
 }
 
-impl Default for Cohort {
+impl Default for CohortConfig {
     fn default() -> Self {
         Self::new()
     }

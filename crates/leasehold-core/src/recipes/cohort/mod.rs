@@ -66,23 +66,23 @@ use crate::observability::stats::Stats;
 use crate::recipes::mutex::Mutex;
 use crate::util::acquire_timeout::AcquireTimeout;
 
-pub use self::config::Cohort;
+pub use self::config::CohortConfig;
 pub use self::guard::CohortMutexGuard;
 
 /// A [`Mutex`] that the tasks of a process pass among themselves without requests to the service.
 ///
 /// All tasks locking through clones of the same handle form a *cohort*. They take turns, in FIFO
-/// order, on a single entry at the service. At the turn or time limit ([`Cohort`]), the process
+/// order, on a single entry at the service. At a [turn or time limit](CohortConfig), the process
 /// releases the entry and rejoins the end of the queue. An unlocked entry can
-/// [linger](Cohort::linger), so the cohort's next task needs no request.
+/// [linger](CohortConfig::linger), so the cohort's next task needs no request.
 ///
 /// ```
 /// # extern crate leasehold_core as leasehold;
 /// use std::time::Duration;
-/// use leasehold::{Cohort, Coordinator, Error};
+/// use leasehold::{CohortConfig, Coordinator, Error};
 ///
 /// async fn example(coordinator: Coordinator) -> Result<(), Error> {
-///     let cohort = Cohort::new()
+///     let cohort = CohortConfig::new()
 ///         .max_time(Duration::from_secs(1))
 ///         .linger(Duration::from_millis(200));
 ///     // Create the handle once per process, and give each task a clone.
@@ -109,7 +109,8 @@ pub use self::guard::CohortMutexGuard;
 ///
 /// The order is FIFO within the cohort and among the service's entries, but not among the tasks of
 /// all processes. Outside contenders wait longer than behind a [`Mutex`], up to the limits in
-/// [`Cohort`]. An outside [`try_lock`](Mutex::try_lock) finds a lingering lock busy. It does not
+/// [`CohortConfig`]. An outside [`try_lock`](Mutex::try_lock) finds a lingering lock busy.
+/// It does not
 /// wait, and so does not end the lingering.
 ///
 /// Use a cohort if many tasks of a process each hold the lock for less than a round trip. A turn
@@ -132,20 +133,21 @@ impl Mutex {
     ///
     /// ```
     /// # use std::time::Duration;
-    /// # use leasehold_core::{Cohort, Coordinator, Error};
+    /// # use leasehold_core::{CohortConfig, Coordinator, Error};
     /// # async fn example(coordinator: Coordinator) -> Result<(), Error> {
-    /// let hot = coordinator.mutex("hot").cohort(Cohort::new().linger(Duration::from_secs(1)));
+    /// let config = CohortConfig::new().linger(Duration::from_secs(1));
+    /// let hot = coordinator.mutex("hot").cohort(config);
     /// hot.lock().await?.release().await?;
     /// hot.lock().await?; // no request, unless another contender has enqueued
     /// # Ok(()) }
     /// ```
-    pub fn cohort(&self, cohort: Cohort) -> CohortMutex {
+    pub fn cohort(&self, cohort: CohortConfig) -> CohortMutex {
         CohortMutex::new(self.clone(), cohort)
     }
 }
 
 impl CohortMutex {
-    pub(crate) fn new(mutex: Mutex, cohort: Cohort) -> Self {
+    pub(crate) fn new(mutex: Mutex, cohort: CohortConfig) -> Self {
         Self { shared: Arc::new(CohortShared::new(mutex, cohort)) }
     }
 
@@ -160,7 +162,7 @@ impl CohortMutex {
     /// [`stats`](Mutex::stats). A task that locks this mutex directly is outside the cohort.
     ///
     /// Its [maximum hold](Mutex::max_hold) covers all turns of an entry together, and must exceed
-    /// [`max_time`](Cohort::max_time). A minimum hold is rejected.
+    /// [`max_time`](CohortConfig::max_time). A minimum hold is rejected.
     pub fn mutex(&self) -> &Mutex {
         &self.shared.mutex
     }
@@ -192,7 +194,7 @@ impl CohortMutex {
     ///
     /// # Errors
     /// Same as [`Mutex::lock`], and [`InvalidArgument`](ErrorKind::InvalidArgument) if the
-    /// [`Cohort`] is invalid or conflicts with the mutex's hold limits.
+    /// [`CohortConfig`] is invalid or conflicts with the mutex's hold limits.
     ///
     /// # Cancel safety
     /// Dropping the future gives up only the caller's position. Dropping the last waiter also

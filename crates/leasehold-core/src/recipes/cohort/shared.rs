@@ -10,7 +10,7 @@ use std::sync::{Arc, Weak};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep_until};
 
-use super::config::Cohort;
+use super::config::CohortConfig;
 use super::guard::Turn;
 use super::maintenance;
 use super::state::{Arrival, CohortState, HandoffAction, TurnResult, Waiter};
@@ -39,7 +39,7 @@ pub(super) struct CohortShared {
 }
 
 impl CohortShared {
-    pub(super) fn new(mutex: Mutex, cohort: Cohort) -> Self {
+    pub(super) fn new(mutex: Mutex, cohort: CohortConfig) -> Self {
         let stats = Arc::<StatsRecorder>::default();
         Self {
             invalid_reason: cohort.invalid_reason(mutex.limits()),

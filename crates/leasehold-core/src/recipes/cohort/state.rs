@@ -24,7 +24,7 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::config::Cohort;
+use super::config::CohortConfig;
 use super::guard::Turn;
 use super::tenure::Tenure;
 use crate::client::coordinator::HeldGuard;
@@ -42,7 +42,7 @@ pub(super) struct Waiter {
 }
 
 pub(super) struct CohortState {
-    cohort: Cohort,
+    cohort: CohortConfig,
     stats: Arc<StatsRecorder>,
     tenure: Option<Tenure>,
     /// The waiters in arrival order.
@@ -107,7 +107,7 @@ pub(super) enum MaintenanceAction {
 }
 
 impl CohortState {
-    pub(super) fn new(cohort: Cohort, stats: Arc<StatsRecorder>) -> Self {
+    pub(super) fn new(cohort: CohortConfig, stats: Arc<StatsRecorder>) -> Self {
         Self {
             cohort,
             stats,

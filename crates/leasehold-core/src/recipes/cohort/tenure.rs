@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
-use super::config::Cohort;
+use super::config::CohortConfig;
 use crate::client::coordinator::HeldGuard;
 use crate::engine::held::Held;
 use crate::observability::stats::StatsRecorder;
@@ -44,7 +44,7 @@ pub(super) struct Tenure {
 }
 
 impl Tenure {
-    pub(super) fn new(entry: HeldGuard, cohort: &Cohort) -> Self {
+    pub(super) fn new(entry: HeldGuard, cohort: &CohortConfig) -> Self {
         let now = Instant::now();
         Self {
             entry,
@@ -59,7 +59,7 @@ impl Tenure {
         }
     }
 
-    pub(super) fn allows_next_turn(&self, cohort: &Cohort, now: Instant) -> bool {
+    pub(super) fn allows_next_turn(&self, cohort: &CohortConfig, now: Instant) -> bool {
         let entry = self.entry.held();
         let in_time = self.deadline.is_none_or(|until| now < until);
         (self.uncontended || in_time && self.turns - self.uncounted < cohort.max_turns)
@@ -78,7 +78,7 @@ impl Tenure {
         self.entry.coordinator().engine().draining.is_cancelled()
     }
 
-    pub(super) fn begin_turn(&mut self, cohort: &Cohort, stats: &Arc<StatsRecorder>) -> Held {
+    pub(super) fn begin_turn(&mut self, cohort: &CohortConfig, stats: &Arc<StatsRecorder>) -> Held {
         if std::mem::take(&mut self.uncontended) {
             self.uncounted = self.turns;
             self.deadline = deadline_after(Instant::now(), cohort.max_time);
@@ -107,7 +107,7 @@ impl Tenure {
 
     /// Returns when to release the idle entry, and when to query the service so the entry can
     /// linger longer.
-    pub(super) fn linger_deadlines(&self, cohort: &Cohort) -> (Option<Instant>, Option<Instant>) {
+    pub(super) fn linger_deadlines(&self, cohort: &CohortConfig) -> (Option<Instant>, Option<Instant>) {
         let end = deadline_after(self.idle_since, cohort.linger);
         let Some(until) = self.deadline.filter(|_| !self.uncontended) else { return (end, None) };
         if end.is_some_and(|end| end <= until) {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Cohort, CohortMutex};
+use super::{CohortConfig, CohortMutex};
 use crate::client::coordinator::Coordinator;
 use crate::contract::session_deadline::LossReason;
 use crate::engine::fake_backend::FakeBackend;
@@ -12,15 +12,15 @@ use crate::error::ErrorKind;
 
 const MAX_TIME: Duration = Duration::from_millis(100);
 
-async fn setup(cohort: Cohort) -> (FakeBackend, Coordinator, CohortMutex) {
+async fn setup(cohort: CohortConfig) -> (FakeBackend, Coordinator, CohortMutex) {
     let fake = FakeBackend::new();
     let coordinator = fake.coordinator().await;
     let mutex = coordinator.mutex("one").cohort(cohort);
     (fake, coordinator, mutex)
 }
 
-fn lingering() -> Cohort {
-    Cohort::new().max_time(MAX_TIME).linger(Duration::from_secs(10))
+fn lingering() -> CohortConfig {
+    CohortConfig::new().max_time(MAX_TIME).linger(Duration::from_secs(10))
 }
 
 /// On paused time a sleep ends when everything else is idle.
@@ -47,7 +47,7 @@ async fn turns_share_an_entry_until_there_are_too_many() {
 
 #[tokio::test(start_paused = true)]
 async fn waiting_tasks_have_their_turns_in_order() {
-    let (_fake, _, mutex) = setup(Cohort::new()).await;
+    let (_fake, _, mutex) = setup(CohortConfig::new()).await;
     let first = mutex.lock().await.unwrap();
     let (sender, mut order) = tokio::sync::mpsc::unbounded_channel();
     for number in 0..10 {
@@ -68,17 +68,17 @@ async fn waiting_tasks_have_their_turns_in_order() {
 
 #[tokio::test(start_paused = true)]
 async fn invalid_cohort_config_or_name_is_refused() {
-    let (fake, coordinator, _) = setup(Cohort::new()).await;
+    let (fake, coordinator, _) = setup(CohortConfig::new()).await;
     let mutex = coordinator.mutex("one");
     for refused in [
-        mutex.cohort(Cohort::new().max_turns(0)),
-        mutex.cohort(Cohort::new().max_time(Duration::ZERO)),
-        mutex.clone().min_hold(Duration::from_secs(1)).cohort(Cohort::new()),
+        mutex.cohort(CohortConfig::new().max_turns(0)),
+        mutex.cohort(CohortConfig::new().max_time(Duration::ZERO)),
+        mutex.clone().min_hold(Duration::from_secs(1)).cohort(CohortConfig::new()),
         mutex.clone().max_hold(MAX_TIME).cohort(lingering()),
     ] {
         assert_eq!(refused.lock().await.unwrap_err().kind(), ErrorKind::InvalidArgument);
     }
-    let error = coordinator.mutex("").cohort(Cohort::new()).try_lock().await.unwrap_err();
+    let error = coordinator.mutex("").cohort(CohortConfig::new()).try_lock().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::InvalidName);
     assert!(fake.first_entry().is_none());
 }
@@ -189,7 +189,7 @@ async fn dropping_a_lost_guard_does_not_end_the_next_turn() {
 #[tokio::test(start_paused = true)]
 async fn dropping_a_lost_guard_does_not_end_a_later_turn_with_the_same_token() {
     let fake = FakeBackend::new();
-    let mutex = fake.coordinator().await.mutex("one").max_hold(MAX_TIME * 2).cohort(Cohort::new());
+    let mutex = fake.coordinator().await.mutex("one").max_hold(MAX_TIME * 2).cohort(CohortConfig::new());
     let first = mutex.lock().await.unwrap();
     assert_eq!(first.lost().await, LossReason::MaxHoldPassed);
     run_until_idle().await;
@@ -204,7 +204,7 @@ async fn dropping_a_lost_guard_does_not_end_a_later_turn_with_the_same_token() {
 
 #[tokio::test(start_paused = true)]
 async fn timeout_of_one_waiter_does_not_affect_other_waiters() {
-    let (_fake, _, mutex) = setup(Cohort::new().max_time(Duration::from_secs(100))).await;
+    let (_fake, _, mutex) = setup(CohortConfig::new().max_time(Duration::from_secs(100))).await;
     let first = mutex.lock().await.unwrap();
     assert!(mutex.try_lock().await.unwrap().is_none());
     let waiting = tokio::spawn({
@@ -224,7 +224,7 @@ async fn timeout_of_one_waiter_does_not_affect_other_waiters() {
 
 #[tokio::test(start_paused = true)]
 async fn try_lock_does_not_inherit_a_cancelled_wait() {
-    let (_fake, coordinator, mutex) = setup(Cohort::new()).await;
+    let (_fake, coordinator, mutex) = setup(CohortConfig::new()).await;
     let held = coordinator.mutex("one").lock().await.unwrap();
     assert!(timeout(Duration::from_secs(1), mutex.lock()).await.is_err());
     // The maintenance task has not yet noticed the dropped waiter.

@@ -5,15 +5,15 @@ use bytes::Bytes;
 use crate::client::coordinator::HeldGuard;
 use crate::client::guard::guard_methods;
 use crate::engine::hold_task::EntryPatch;
-use crate::error::{Error, ReleaseError};
+use crate::error::Error;
 
 /// The leadership of an [`Election`](crate::Election). The guard is owned and can move between
 /// tasks.
 ///
-/// Dropping the guard resigns in the background and ignores errors. [`Leadership::resign`] waits
-/// and reports errors. The TTL is the fallback for both. The guard dereferences to
-/// [`Held`](crate::Held).
-#[must_use = "dropping the leadership resigns immediately"]
+/// Dropping the guard releases the leadership in the background and ignores errors.
+/// [`Leadership::release`] waits and reports errors. The TTL is the fallback for both. The guard
+/// dereferences to [`Held`](crate::Held).
+#[must_use = "dropping the guard releases the leadership immediately"]
 pub struct Leadership {
     inner: HeldGuard,
 }
@@ -43,22 +43,8 @@ impl Leadership {
     /// # Cancel safety
     /// Once polled, the value is published even if the future is dropped, unless the leadership
     /// ends first.
-    pub async fn proclaim(&self, value: impl Into<Bytes>) -> Result<(), Error> {
+    pub async fn set_value(&self, value: impl Into<Bytes>) -> Result<(), Error> {
         let change = EntryPatch { payload: Some(value.into()), ..EntryPatch::default() };
-        self.inner.change("proclaim", change).await
-    }
-
-    /// Resigns and waits for the service to confirm. The next candidate then leads. Same as
-    /// [`Leadership::release`].
-    ///
-    /// # Errors
-    /// - [`ReleaseError::Lost`] if the leadership was already lost.
-    /// - [`ReleaseError::Unknown`] if the service did not reply within the request timeout. The
-    ///   resignation continues in the background.
-    ///
-    /// # Cancel safety
-    /// Once polled, the operation continues even if the future is dropped.
-    pub async fn resign(self) -> Result<(), ReleaseError> {
-        self.release().await
+        self.inner.change("set_value", change).await
     }
 }

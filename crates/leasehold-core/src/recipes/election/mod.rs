@@ -4,7 +4,7 @@
 //!
 //! 1. The election uses the mutex's rule: the first entry leads, and each candidate waits for its
 //!    predecessor.
-//! 2. In addition, entries have public values. [`observe`] reads and watches them, and
+//! 2. In addition, entries have public values. [`watch`] reads and watches them, and
 //!    [`leadership`] changes the leader's value. [`lead`] is the loop of campaigning and working.
 //! 3. Handles own nothing at the service. All writes run in driver tasks: acquisitions
 //!    ([`crate::engine::acquisition`], which also handles dropped campaigns) and holds
@@ -12,7 +12,7 @@
 
 mod lead;
 mod leadership;
-mod observe;
+mod watch;
 
 use std::fmt;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 pub use leadership::Leadership;
-pub use observe::{Candidate, Leader, LeaderStream};
+pub use watch::{Candidate, LeaderStream};
 
 use crate::client::coordinator::{AcquireOptions, Coordinator, Resource};
 use crate::client::foreign_path::ForeignPath;
@@ -35,9 +35,9 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// A leader election.
 ///
 /// Candidates queue in the order in which the service received their requests. The first candidate
-/// leads until it resigns or its session ends. Each candidate proclaims a value, such as its
-/// address. Any client can read the leader's value with [`Election::leader`] or watch it with
-/// [`Election::observe`].
+/// leads until it releases the leadership or its session ends. Each candidate publishes a value,
+/// such as its address. Any client can read the leader's value with [`Election::leader`] or watch
+/// the value with [`Election::watch`].
 ///
 /// An `Election` is a name and a [`Coordinator`]. Creating it performs no I/O. Each campaign is a
 /// separate candidacy, so two tasks exclude each other like two machines.
@@ -48,10 +48,10 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// let election = coordinator.election("scheduler");
 /// let leadership = election.campaign("10.0.0.7:4000").await?;
 /// println!("leading under token {}", leadership.fencing_token());
-/// leadership.proclaim("10.0.0.7:4001").await?;
+/// leadership.set_value("10.0.0.7:4001").await?;
 /// let leader = election.leader().await?.expect("there is a leader");
 /// assert_eq!(leader.value(), b"10.0.0.7:4001");
-/// leadership.resign().await?;
+/// leadership.release().await?;
 /// # Ok(()) }
 /// ```
 ///
@@ -59,7 +59,7 @@ use crate::util::acquire_timeout::AcquireTimeout;
 ///
 /// At any time, at most one candidate considers itself the leader by its local deadline
 /// ([`Held::is_held`](crate::Held::is_held)), subject to the backend's
-/// [capabilities](crate::Capabilities). Observers may lag: they can see a former leader, or not yet
+/// [capabilities](crate::Capabilities). Watchers may lag: they can see a former leader, or not yet
 /// see the new leader.
 ///
 /// *Code* can keep running after its leadership has ended. Send the [fencing
@@ -79,7 +79,7 @@ impl Coordinator {
 }
 
 impl ForeignPath {
-    /// Returns the election at this path. The proclaimed value is the entry's whole value, as the
+    /// Returns the election at this path. A candidate's value is the entry's whole value, as the
     /// other client expects.
     ///
     /// # Errors
@@ -99,9 +99,9 @@ impl Election {
         self.resource.name()
     }
 
-    /// Sets the value proclaimed by [`Election::lead`] on this handle. The default is empty.
+    /// Sets the value published by [`Election::lead`] on this handle. The default is empty.
     #[must_use]
-    pub fn proclaiming(mut self, value: impl Into<Bytes>) -> Self {
+    pub fn value(mut self, value: impl Into<Bytes>) -> Self {
         self.value = value.into();
         self
     }

@@ -7,7 +7,7 @@
 //! 2. The rule grants every entry, so `join` is only an enqueue. The engine treats a member as a
 //!    holder for loss, release, drop and entry changes.
 //! 3. Only the service decides membership: an entry belongs to a session and expires with it.
-//!    Observers may disagree while their watches lag, but agree eventually.
+//!    Watchers may disagree while their watches lag, but agree eventually.
 
 mod member;
 mod persistent;
@@ -43,7 +43,7 @@ pub use streams::{GroupEvent, MemberEvents, MemberStream};
 /// A leaving member is removed immediately. A crashed member is removed when its session expires,
 /// within the backend's bound after a TTL.
 ///
-/// All observers eventually see the same members in the same order. Two processes may disagree for
+/// All watchers eventually see the same members in the same order. Two processes may disagree for
 /// the duration of a message, and a disconnected process sees an old state. Work that must not run
 /// twice needs a lock; see [`Group::partition`] for dividing work.
 ///
@@ -101,14 +101,14 @@ impl Group {
     /// # Cancel safety
     /// Dropping the future cancels the join. The entry is withdrawn in the background within about
     /// a round trip, at the latest when the session ends. This includes an entry created later by a
-    /// request in flight. Observers may see the member until then.
+    /// request in flight. Watchers may see the member until then.
     pub async fn join(&self, value: impl Into<Bytes>) -> Result<Membership, Error> {
         self.join_as("join", member::PLAIN_MEMBER_MODE, value.into()).await
     }
 
     /// Joins the group, and rejoins whenever the membership is lost.
     ///
-    /// The membership ends on drop, on [`leave`](PersistentMembership::leave) or on coordinator
+    /// The membership ends on drop, on [`release`](PersistentMembership::release) or on coordinator
     /// shutdown. A shutdown need not wait for the handle.
     ///
     /// # Errors

@@ -93,7 +93,7 @@ impl PersistentMembership {
 
     /// Waits until the membership ends permanently, and returns the cause.
     ///
-    /// - [`ErrorKind::Lost`] with [`Released`](LossReason::Released) after `leave` or a drop.
+    /// - [`ErrorKind::Lost`] with [`Released`](LossReason::Released) after `release` or a drop.
     /// - [`ErrorKind::Closed`] after a coordinator shutdown.
     /// - The service's error if it refuses the value or the join.
     ///
@@ -116,7 +116,7 @@ impl PersistentMembership {
     ///
     /// # Cancel safety
     /// Once polled, the operation continues even if the future is dropped.
-    pub async fn leave(self) -> Result<(), ReleaseError> {
+    pub async fn release(self) -> Result<(), ReleaseError> {
         let (reply, outcome) = oneshot::channel();
         let left = if self.leave.send(reply).is_ok() { outcome.await.ok() } else { None };
         match left {
@@ -154,7 +154,7 @@ struct RejoinTask {
 /// How a membership ended.
 enum MembershipEnd {
     Lost,
-    /// `leave` was called, or the handle was dropped (`None`).
+    /// `release` was called, or the handle was dropped (`None`).
     Leave(Option<LeaveReply>),
     Error(Error),
 }
@@ -219,7 +219,7 @@ impl RejoinTask {
         }
     }
 
-    /// Publishes the end, then replies to the caller of `leave`, if any.
+    /// Publishes the end, then replies to the caller of `release`, if any.
     fn report_left(&self, reply: Option<LeaveReply>, outcome: Result<(), ReleaseError>) {
         self.end(self.group.resource.add_context(Error::lost("join_persistent", LossReason::Released)));
         if let Some(reply) = reply {

@@ -66,7 +66,7 @@ pub use self::held::{MemberHeld, MemberLost, MultiHeld};
 /// Coordinators with the same label count as the same service. Two members with equal label,
 /// namespace and name are duplicates. A service may have two labels, but a lock listed under both
 /// would wait for itself. This mistake is rejected only if both members use the same coordinator or
-/// its [sessions](crate::Coordinator::session).
+/// its [sessions](crate::Coordinator::to_builder).
 ///
 /// # Guarantees and limits
 ///

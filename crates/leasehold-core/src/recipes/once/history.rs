@@ -4,10 +4,10 @@
 //!
 //! 1. The history reads the run locks before the records. So an occurrence that completes meanwhile
 //!    appears in either listing, and its record takes precedence.
-//! 2. `forget` reads the record, checks the run lock, and deletes by version. The record's runner
+//! 2. `delete` reads the record, checks the run lock, and deletes by version. The record's runner
 //!    has then no entry any more, and cannot write the record again. A new record has another
 //!    version, so the deletion is safe to repeat.
-//! 3. `forget` does not take the run lock, because callers would then see a runner.
+//! 3. `delete` does not take the run lock, because callers would then see a runner.
 //! 4. Dropping a future leaves at most a deletion in flight.
 
 use std::collections::BTreeMap;
@@ -46,7 +46,7 @@ pub enum OccurrenceState {
     /// This contender holds the run lock. A dead runner is listed until its session expires.
     Running(ContenderInfo),
     /// The record cannot be decoded. The occurrence neither runs nor expires until
-    /// [`Once::forget`] deletes the record.
+    /// [`Once::delete`] deletes the record.
     Damaged,
 }
 
@@ -109,8 +109,8 @@ impl Once {
     ///
     /// # Cancel safety
     /// Once polled, the record may be deleted even if the future is dropped.
-    pub async fn forget(&self) -> Result<bool, Error> {
-        const OPERATION: &str = "forget";
+    pub async fn delete(&self) -> Result<bool, Error> {
+        const OPERATION: &str = "delete";
         let path = self.record_path(OPERATION)?;
         let stored = self.resource.read_register(OPERATION, &path).await?;
         let record = stored.as_ref().and_then(|stored| Record::decode(&stored.value));

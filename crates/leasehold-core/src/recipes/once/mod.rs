@@ -88,7 +88,7 @@ use crate::util::acquire_timeout::AcquireTimeout;
 ///
 /// Each completed occurrence has a record of its own: about 100 bytes and the result. The number of
 /// requests per run does not grow with the records. On ZooKeeper, each completion also reads the
-/// names of about 1/256 of the records. [`Once::history`] lists the records, and [`Once::forget`]
+/// names of about 1/256 of the records. [`Once::history`] lists the records, and [`Once::delete`]
 /// deletes a record.
 ///
 /// A record expires after the [retention](Once::retention) set by its runner. A caller with a later
@@ -385,7 +385,7 @@ impl Once {
     fn decode(&self, operation: &'static str, value: &Bytes) -> Result<Record, Error> {
         Record::decode(value).ok_or_else(|| {
             let detail = format!(
-                "the record of {} is damaged; forget the record to run the work again",
+                "the record of {} is damaged; delete the record to run the work again",
                 self.subject()
             );
             self.resource.error(ErrorKind::Corrupt, operation, &detail)

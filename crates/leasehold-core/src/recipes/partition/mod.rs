@@ -259,7 +259,7 @@ impl Partition {
             }
         };
         // Ignore errors from leaving the group: only releasing the items matters.
-        let (_left, ()) = tokio::join!(membership.leave(), works);
+        let (_left, ()) = tokio::join!(membership.release(), works);
         outcome
     }
 

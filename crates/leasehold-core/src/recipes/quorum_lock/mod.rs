@@ -89,7 +89,7 @@ const MIN_MEMBERS: usize = 3;
 /// order, so they must also be the same everywhere.
 ///
 /// Two members must not use the same service. This mistake is rejected only if both use the same
-/// coordinator or its [sessions](Coordinator::session).
+/// coordinator or its [sessions](Coordinator::to_builder).
 ///
 /// Use an odd number: a fourth member adds a request but tolerates no additional failure. On each
 /// member, the lock is the [mutex](Coordinator::mutex) of the same name, visible to an

@@ -1,4 +1,4 @@
-//! Cases for listing and observing locks.
+//! Cases for listing and watching locks.
 
 use std::time::{Duration, SystemTime};
 
@@ -91,11 +91,11 @@ pub(super) async fn admin_treats_all_granted_readers_as_holders(fixture: Fixture
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn observe_streams_queue_changes(fixture: Fixture) {
+pub(super) async fn watch_streams_queue_changes(fixture: Fixture) {
     let (node, other, looking) = (fixture.node().await, fixture.node().await, fixture.node().await);
     let admin = looking.admin();
-    assert_fails(admin.observe(Recipe::Mutex, ""), ErrorKind::InvalidName);
-    let mut stream = admin.observe(Recipe::Mutex, "one").expect("a good name");
+    assert_fails(admin.watch(Recipe::Mutex, ""), ErrorKind::InvalidName);
+    let mut stream = admin.watch(Recipe::Mutex, "one").expect("a good name");
     assert_eq!(stream.name(), "one");
     next_matching(&mut stream, "the queue is empty", Vec::is_empty).await;
 

@@ -30,7 +30,7 @@ use super::table;
 table! {
     listing::contenders_are_listed_with_their_details
     listing::admin_treats_all_granted_readers_as_holders
-    listing::observe_streams_queue_changes
+    listing::watch_streams_queue_changes
     listing::names_are_listed_by_recipe_and_prefix
     listing::foreign_entries_are_listed_as_foreign [13]
     ask_to_release::an_asked_holder_is_notified_once_and_keeps_the_lock

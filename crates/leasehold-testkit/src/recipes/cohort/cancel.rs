@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_core::Cohort;
+use leasehold_core::CohortConfig;
 use tokio::task::JoinSet;
 
 use super::unlimited_cohort;
@@ -12,7 +12,7 @@ use crate::recipes::common;
 
 pub(super) async fn dropped_at_every_poll(fixture: Fixture) {
     let (node, other) = (fixture.node().await, fixture.node().await);
-    let (mutex, plain) = (node.mutex("one").cohort(Cohort::new()), other.mutex("one"));
+    let (mutex, plain) = (node.mutex("one").cohort(CohortConfig::new()), other.mutex("one"));
     let acquire = async || mutex.lock().await.expect("locked");
     let probe = || acquire_and_release("the lock is available", plain.lock());
     let block = async || plain.lock().await.expect("locked");
@@ -53,7 +53,7 @@ pub(super) async fn handovers_dropped_at_every_poll(fixture: Fixture) {
 pub(super) async fn nothing_is_left_behind(fixture: Fixture) {
     let mut workers = JoinSet::new();
     for node in 0..3_u64 {
-        let cohort = Cohort::new().max_turns(3).linger(Duration::from_millis(node));
+        let cohort = CohortConfig::new().max_turns(3).linger(Duration::from_millis(node));
         let mutex = fixture.node().await.mutex("one").cohort(cohort);
         for task in 0..4 {
             let mutex = mutex.clone();

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use leasehold_core::{Cohort, Kind, Mode};
+use leasehold_core::{CohortConfig, Kind, Mode};
 use tokio::sync::watch;
 use tokio::task::{JoinSet, yield_now};
 use tokio::time::sleep;
@@ -20,7 +20,7 @@ pub(super) async fn other_contenders_wait_at_most_max_turns(fixture: Fixture) {
     let (node, observer) = (fixture.node().await, fixture.observer().await);
     for linger in [Duration::ZERO, LONG] {
         let mutex =
-            node.mutex("one").cohort(Cohort::new().max_turns(MAX_TURNS).max_time(LONG).linger(linger));
+            node.mutex("one").cohort(CohortConfig::new().max_turns(MAX_TURNS).max_time(LONG).linger(linger));
         // With a single task, the lock sometimes lingers. With four, a task is always waiting.
         for tasks in [1, 4] {
             let ((turns, mut told), enough) = (watch::channel(0_u32), Arc::new(AtomicBool::new(false)));
@@ -101,7 +101,7 @@ pub(super) async fn lingering_ends_on_a_release_request(fixture: Fixture) {
 pub(super) async fn an_uncontended_cohort_lingers_beyond_max_time(fixture: Fixture) {
     const MAX_TIME: Duration = Duration::from_millis(600);
     let node = fixture.node().await;
-    let mutex = node.mutex("one").cohort(Cohort::new().max_time(MAX_TIME).linger(LONG));
+    let mutex = node.mutex("one").cohort(CohortConfig::new().max_time(MAX_TIME).linger(LONG));
     let lingers = async {
         loop {
             let before = mutex.lock().await.expect("locked").fencing_token();

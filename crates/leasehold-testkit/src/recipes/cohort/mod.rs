@@ -19,7 +19,7 @@ mod turns;
 
 use std::time::Duration;
 
-use leasehold_core::{Cohort, CohortMutex, CohortMutexGuard, Error};
+use leasehold_core::{CohortConfig, CohortMutex, CohortMutexGuard, Error};
 use tokio::task::JoinHandle;
 
 use super::table;
@@ -49,6 +49,6 @@ fn spawn_turn(mutex: &CohortMutex) -> JoinHandle<Result<CohortMutexGuard, Error>
     spawn(async move { mutex.lock().await })
 }
 
-fn unlimited_cohort() -> Cohort {
-    Cohort::new().max_turns(u32::MAX).max_time(LONG).linger(LONG)
+fn unlimited_cohort() -> CohortConfig {
+    CohortConfig::new().max_turns(u32::MAX).max_time(LONG).linger(LONG)
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_core::Cohort;
+use leasehold_core::CohortConfig;
 use tokio::task::JoinSet;
 
 use super::unlimited_cohort;
@@ -12,7 +12,8 @@ pub(super) async fn many_tasks_of_two_nodes_one_holder(fixture: Fixture) {
     const TASKS: usize = 6;
     const ROUNDS: usize = 8;
     let (checker, mut workers) = (ExclusionChecker::default(), JoinSet::new());
-    let cohorts = [Cohort::new().max_turns(4), Cohort::new().max_turns(7).linger(Duration::from_millis(5))];
+    let cohorts =
+        [CohortConfig::new().max_turns(4), CohortConfig::new().max_turns(7).linger(Duration::from_millis(5))];
     let mut mutexes = Vec::new();
     for cohort in cohorts {
         let mutex = fixture.node().await.mutex("one").cohort(cohort);

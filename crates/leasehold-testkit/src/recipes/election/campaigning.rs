@@ -13,7 +13,7 @@ use crate::fixture::{
 };
 use crate::polls::poll_times;
 
-pub(super) async fn next_candidate_leads_after_crash_expiry_or_resignation(fixture: Fixture) {
+pub(super) async fn next_candidate_leads_after_crash_expiry_or_release(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
     let observer = fixture.observer().await;
     let mut killable = fixture.killable_node().await;
@@ -37,13 +37,13 @@ pub(super) async fn next_candidate_leads_after_crash_expiry_or_resignation(fixtu
     let expires = wait_until_elected(second_stands).await;
     leaders.record(&expires);
     fixture.expire(&second).await;
-    let resigns = wait_until_elected(third_stands).await;
+    let releases = wait_until_elected(third_stands).await;
     // The session was ended externally, not by its deadline, so the notification takes some time.
     let reason = soon("the loss is reported", expires.lost()).await;
-    leaders.record(&resigns);
+    leaders.record(&releases);
     assert_lost_with_session(reason);
-    assert!(expires.resign().await.expect_err("lost").is_lost());
-    resigns.resign().await.expect("resigned");
+    assert!(expires.release().await.expect_err("lost").is_lost());
+    releases.release().await.expect("released");
     let last = wait_until_elected(fourth_stands).await;
     leaders.record(&last);
     drop(last);
@@ -60,10 +60,10 @@ pub(super) async fn a_candidates_lost_session_grants_no_leadership(fixture: Fixt
     fixture.expire_and_wait_for_new_session(&loser).await;
     wait_for_candidates(&observer, 2).await;
     assert!(leads.is_held() && !losing.is_finished());
-    leads.resign().await.expect("resigned");
+    leads.release().await.expect("released");
     let next = wait_until_elected(losing).await;
     assert!(next.is_held());
-    next.resign().await.expect("resigned");
+    next.release().await.expect("released");
     fixture.wait_until_empty().await;
 }
 
@@ -75,7 +75,7 @@ pub(super) async fn a_campaign_that_fails_leaves_nothing(fixture: Fixture) {
     let unnamed = node.election("");
     assert_fails(unnamed.campaign("x").await, ErrorKind::InvalidName);
     assert_fails(unnamed.leader().await, ErrorKind::InvalidName);
-    assert_fails(unnamed.observe(), ErrorKind::InvalidName);
+    assert_fails(unnamed.watch(), ErrorKind::InvalidName);
     fixture.wait_until_empty().await;
 
     let leads = become_leader(&other, "leader").await;
@@ -92,7 +92,7 @@ pub(super) async fn a_campaign_that_fails_leaves_nothing(fixture: Fixture) {
     assert_fails(shut_down.await.expect("no panic"), ErrorKind::Closed);
     wait_for_candidates(&observer, 1).await;
     assert!(leads.is_held());
-    leads.resign().await.expect("resigned");
+    leads.release().await.expect("released");
     fixture.wait_until_empty().await;
 }
 
@@ -101,39 +101,39 @@ pub(super) async fn campaigns_dropped_at_every_poll(fixture: Fixture) {
     let (node, other) = (fixture.node().await, fixture.node().await);
     let pace = Duration::from_micros(150);
     let campaign = async || election(&node).campaign("dropped").await.expect("elected");
-    let probe = async || become_leader(&other, "next").await.resign().await.expect("resigned");
+    let probe = async || become_leader(&other, "next").await.release().await.expect("released");
     fixture.drop_acquisition_at_every_poll(pace, campaign, probe).await;
     for polls in (1..30).chain([60, 120, 240, 480]) {
         let leads = become_leader(&other, "leader").await;
         let dropped = poll_times(election(&node).campaign("dropped"), polls, pace).await;
         assert!(dropped.is_none(), "elected while another leads");
         let next = spawn_campaign(&node, "next");
-        leads.resign().await.expect("resigned");
-        wait_until_elected(next).await.resign().await.expect("resigned");
+        leads.release().await.expect("released");
+        wait_until_elected(next).await.release().await.expect("released");
     }
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn resign_succeeds_after_a_failed_proclamation(fixture: Fixture) {
+pub(super) async fn release_succeeds_after_a_failed_set_value(fixture: Fixture) {
     let fixture = fixture.with_cuts();
     let (node, other) = (fixture.node().await, fixture.direct_node().await);
     let leads = become_leader(&node, "leader").await;
     let next = spawn_campaign(&other, "next");
     wait_for_candidates(&fixture.observer().await, 2).await;
     let too_large = vec![b'x'; node.capabilities().max_value_bytes + 1];
-    let error = leads.proclaim(too_large).await.expect_err("too large");
+    let error = leads.set_value(too_large).await.expect_err("too large");
     assert_eq!(error.kind(), ErrorKind::TooLarge, "{error}");
-    assert!(error.to_string().starts_with("proclaim \"one\" on "), "{error}");
+    assert!(error.to_string().starts_with("set_value \"one\" on "), "{error}");
     assert!(leads.is_held());
     fixture.service.cut().await;
-    let hung = tokio::time::timeout(fixture.service.ttl() / 8, leads.proclaim("unheard")).await;
-    assert!(hung.is_err(), "the proclamation stays pending during the cut: {hung:?}");
+    let hung = tokio::time::timeout(fixture.service.ttl() / 8, leads.set_value("unheard")).await;
+    assert!(hung.is_err(), "the new value stays pending during the cut: {hung:?}");
     fixture.service.heal().await;
     assert!(leads.is_held(), "the cut is shorter than the TTL");
     let leader = election(&other).leader().await.expect("answered").expect("a leader exists");
     assert_eq!(leader.fencing_token(), leads.fencing_token());
-    leads.resign().await.expect("resigning succeeds after the errors");
-    wait_until_elected(next).await.resign().await.expect("resigned");
+    leads.release().await.expect("releasing succeeds after the errors");
+    wait_until_elected(next).await.release().await.expect("released");
     fixture.wait_until_empty().await;
 }
 
@@ -147,20 +147,20 @@ pub(super) async fn a_leader_removed_by_hand_can_campaign_again(fixture: Fixture
         fixture.service.remove_queue(&fixture.path_of(Kind::Election, NAME)).await;
         assert_eq!(soon("the loss is reported", before.lost()).await, LossReason::EntryRemoved);
         assert!(!before.is_held());
-        let error = before.proclaim("x").await.expect_err("lost");
+        let error = before.set_value("x").await.expect_err("lost");
         assert_eq!(error.loss_reason(), Some(LossReason::EntryRemoved));
         let again = become_leader(&node, "again").await;
         assert!(again.fencing_token() > before.fencing_token());
-        assert!(before.resign().await.expect_err("lost").is_lost());
-        assert!(again.is_held(), "the stale resignation does not affect the new leader");
+        assert!(before.release().await.expect_err("lost").is_lost());
+        assert!(again.is_held(), "the stale release does not affect the new leader");
         before = again;
     }
     assert_eq!(node.status().borrow().session, session, "all on one session");
-    before.resign().await.expect("resigned");
+    before.release().await.expect("released");
     fixture.wait_until_empty().await;
 }
 
-/// Runs candidates on both sides of cuts that are shorter and longer than the TTL. Leaders resign
+/// Runs candidates on both sides of cuts that are shorter and longer than the TTL. Leaders release
 /// at different intervals.
 ///
 /// No session is ended by an administrator, because such a leader learns of the loss only later.
@@ -179,7 +179,7 @@ pub(super) async fn never_two_leaders_at_once_across_cuts(fixture: Fixture) {
                     () = stop.cancelled() => break,
                 };
                 leaders.record(&leadership);
-                // Leaderships end by loss, resignation or drop.
+                // Leaderships end by loss, release or drop.
                 let tenure = Duration::from_millis(40 + 90 * u64::from(nth));
                 tokio::select! {
                     _ = leadership.lost() => {}
@@ -188,7 +188,7 @@ pub(super) async fn never_two_leaders_at_once_across_cuts(fixture: Fixture) {
                 }
                 match nth % 2 {
                     0 => drop(leadership),
-                    _ => drop(leadership.resign().await),
+                    _ => drop(leadership.release().await),
                 }
             }
             drop(election);

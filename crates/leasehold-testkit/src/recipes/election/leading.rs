@@ -22,7 +22,7 @@ pub(super) async fn lead_campaigns_again_after_a_loss(fixture: Fixture) {
     let node = fixture.node().await;
     let (begun, mut terms) = mpsc::unbounded_channel();
     let stop = CancellationToken::new();
-    let leading = spawn_lead(election(&node).proclaiming("leader"), &stop, move |held| {
+    let leading = spawn_lead(election(&node).value("leader"), &stop, move |held| {
         let begun = begun.clone();
         async move {
             begun.send(held.clone()).expect("the case listens");
@@ -96,7 +96,7 @@ pub(super) async fn lead_waits_for_the_work_at_its_shutdown(fixture: Fixture) {
         finish.send(()).expect("the work goes on");
         let output = joined("`lead` ends", leading).await.expect("led");
         assert_eq!(output, Some(true), "held to the end of the work");
-        wait_until_elected(next).await.resign().await.expect("resigned");
+        wait_until_elected(next).await.release().await.expect("released");
         if let Some(shutdown) = shutdown {
             shutdown.await.expect("no panic").expect("nothing is held");
         }
@@ -121,10 +121,10 @@ pub(super) async fn lead_ends_with_the_work_or_an_error(fixture: Fixture) {
     stop.cancel();
     assert!(joined("`lead` ends", standing).await.expect("no error").is_none());
     wait_for_candidates(&observer, 1).await;
-    leads.resign().await.expect("resigned");
+    leads.release().await.expect("released");
     // The value is refused.
     let too_large = vec![b'x'; node.capabilities().max_value_bytes + 1];
-    let refused = election(&node).proclaiming(too_large).lead(never(), async |_held| ()).await;
+    let refused = election(&node).value(too_large).lead(never(), async |_held| ()).await;
     assert_fails(refused, ErrorKind::TooLarge);
     // The leadership is lost while the work is stopping.
     let begin_endless_work = async |stop: &CancellationToken| {
@@ -146,7 +146,7 @@ pub(super) async fn lead_ends_with_the_work_or_an_error(fixture: Fixture) {
     // The future is dropped.
     let (dropped, held) = begin_endless_work(&CancellationToken::new()).await;
     dropped.abort();
-    assert_eq!(soon("resigned", held.lost()).await, LossReason::Released);
+    assert_eq!(soon("released", held.lost()).await, LossReason::Released);
     fixture.wait_until_empty().await;
     node.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
     let closed = election(&node).lead(never(), async |_held| ()).await;

@@ -2,55 +2,55 @@
 //!
 //! The cases prove:
 //!
-//! * The next candidate leads after a crash, an expiry or a resignation.
+//! * The next candidate leads after a crash, an expiry or a release.
 //! * There are never two leaders at once, even across cuts.
 //! * A failed or cancelled campaign leaves no entry.
-//! * A leader can resign after an error, and can campaign again in the same session after its entry
+//! * A leader can release after an error, and can campaign again in the same session after its entry
 //!   is deleted.
-//! * Candidates and observers continue after a lost session, and miss no resignation during a cut.
-//! * Observers receive the newest state after bursts, compactions and restarts. Their streams end
+//! * Candidates and watchers continue after a lost session, and miss no release during a cut.
+//! * Watchers receive the newest state after bursts, compactions and restarts. Their streams end
 //!   with the coordinator.
 //! * Reads succeed without candidates, and if candidates disappear between listing and reading.
-//! * Proclamations are ordered and keep the leadership and its fencing token. They tolerate cuts,
-//!   lost replies and cancellation, and do not delay a resignation.
+//! * New values are ordered and keep the leadership and its fencing token. They tolerate cuts,
+//!   lost replies and cancellation, and do not delay a release.
 //! * `lead` campaigns again after a loss, waits for the work at shutdown, and ends with the work or
 //!   an error.
 
 mod campaigning;
 mod leading;
-mod observing;
-mod proclaiming;
+mod values;
+mod watching;
 
 use std::sync::Arc;
 
 use leasehold_core::sync::Mutex as SyncMutex;
-use leasehold_core::{Coordinator, Election, Error, Held, Kind, Leader, LeaderStream, Leadership};
+use leasehold_core::{Candidate, Coordinator, Election, Error, Held, Kind, LeaderStream, Leadership};
 use tokio::task::JoinHandle;
 
 use super::table;
 use crate::fixture::{Observer, granted, next_matching, soon, spawn};
 
 table! {
-    campaigning::next_candidate_leads_after_crash_expiry_or_resignation [50]
+    campaigning::next_candidate_leads_after_crash_expiry_or_release [50]
     campaigning::a_candidates_lost_session_grants_no_leadership [52]
     campaigning::a_campaign_that_fails_leaves_nothing [53]
     campaigning::campaigns_dropped_at_every_poll [53]
-    campaigning::resign_succeeds_after_a_failed_proclamation [54]
+    campaigning::release_succeeds_after_a_failed_set_value [54]
     campaigning::a_leader_removed_by_hand_can_campaign_again [55]
     campaigning::never_two_leaders_at_once_across_cuts [56]
-    proclaiming::a_proclamation_keeps_leadership_and_token
-    proclaiming::proclamations_are_ordered
-    proclaiming::proclamations_tolerate_cuts_and_lost_replies
-    proclaiming::a_proclamation_does_not_keep_a_resignation_waiting
-    proclaiming::proclamations_and_resignations_dropped_at_every_poll
-    observing::an_election_without_candidates_has_no_leader [59]
-    observing::the_newest_of_a_burst_is_delivered
-    observing::observers_tolerate_a_compaction [51]
-    observing::observers_tolerate_the_loss_of_their_session [52]
-    observing::observers_tolerate_a_restart_of_the_service
-    observing::a_resignation_during_a_cut_is_not_missed [58]
-    observing::candidates_that_vanish_while_they_are_read [57]
-    observing::a_stream_ends_with_its_coordinator
+    values::set_value_keeps_leadership_and_token
+    values::values_are_published_in_order
+    values::set_value_tolerates_cuts_and_lost_replies
+    values::set_value_does_not_keep_a_release_waiting
+    values::set_value_and_release_dropped_at_every_poll
+    watching::an_election_without_candidates_has_no_leader [59]
+    watching::the_newest_of_a_burst_is_delivered
+    watching::watchers_tolerate_a_compaction [51]
+    watching::watchers_tolerate_the_loss_of_their_session [52]
+    watching::watchers_tolerate_a_restart_of_the_service
+    watching::a_release_during_a_cut_is_not_missed [58]
+    watching::candidates_that_vanish_while_they_are_read [57]
+    watching::a_stream_ends_with_its_coordinator
     leading::lead_campaigns_again_after_a_loss
     leading::lead_waits_for_the_work_at_its_shutdown
     leading::lead_ends_with_the_work_or_an_error
@@ -81,13 +81,14 @@ async fn wait_for_candidates(observer: &Observer, count: usize) {
 }
 
 /// Returns the next state. Panics if the stream has ended.
-async fn next(stream: &mut LeaderStream) -> Option<Leader> {
+async fn next(stream: &mut LeaderStream) -> Option<Candidate> {
     soon("a state is delivered", stream.next()).await.expect("the stream goes on")
 }
 
 /// Waits until the stream yields a leader with `value`, or no leader if `value` is `None`.
-async fn wait_for_leader(stream: &mut LeaderStream, value: Option<&str>) -> Option<Leader> {
-    let has_value = |state: &Option<Leader>| state.as_ref().map(Leader::value) == value.map(str::as_bytes);
+async fn wait_for_leader(stream: &mut LeaderStream, value: Option<&str>) -> Option<Candidate> {
+    let has_value =
+        |state: &Option<Candidate>| state.as_ref().map(Candidate::value) == value.map(str::as_bytes);
     next_matching(stream, &format!("{value:?} is shown"), has_value).await
 }
 

@@ -39,7 +39,7 @@ table! {
     occurrences::occurrences_completed_together_are_all_recorded {if conditional_writes}
     records::a_completion_removes_the_expired_records_of_any_job {if conditional_writes}
     records::the_history_shows_completed_and_running_occurrences {if conditional_writes}
-    records::a_forgotten_occurrence_runs_again {if conditional_writes}
+    records::a_deleted_occurrence_runs_again {if conditional_writes}
     records::a_damaged_record_affects_only_its_occurrence {if conditional_writes}
     running::a_try_does_not_wait {if conditional_writes}
     failing::the_next_waiter_runs_after_a_failure {if conditional_writes}

@@ -78,20 +78,20 @@ pub(super) async fn the_history_shows_completed_and_running_occurrences(fixture:
     assert!(history_of(&job).await.contains(&"- completed".to_owned()));
 }
 
-pub(super) async fn a_forgotten_occurrence_runs_again(fixture: Fixture) {
+pub(super) async fn a_deleted_occurrence_runs_again(fixture: Fixture) {
     let node = fixture.node().await;
     let (job, today) = (node.once("billing"), node.once("billing").occurrence("today"));
-    assert!(!job.forget().await.expect("answered"));
+    assert!(!job.delete().await.expect("answered"));
     run(&today, async { "today" }).await.expect("done");
     let mut runner = Runner::start(&node);
     runner.wait_until_started().await;
-    assert_fails_for(job.forget().await, ErrorKind::InUse, "billing");
+    assert_fails_for(job.delete().await, ErrorKind::InUse, "billing");
     runner.finish_with("first").await.expect("the refusal has not disturbed the runner");
-    assert!(job.forget().await.expect("forgotten"));
+    assert!(job.delete().await.expect("deleted"));
     assert_eq!(history_of(&job).await, ["today completed"]);
     assert!(run(&job, async { "second" }).await.expect("done").ran_here());
     assert_eq!(expect_completed(&job).await.result(), "second");
-    assert!(job.forget().await.expect("forgotten") && today.forget().await.expect("forgotten"));
+    assert!(job.delete().await.expect("deleted") && today.delete().await.expect("deleted"));
     assert_eq!(node.admin().stored(Stored::Record, "").await.expect("listed"), [""; 0]);
     fixture.wait_until_empty().await;
 }
@@ -108,7 +108,7 @@ pub(super) async fn a_damaged_record_affects_only_its_occurrence(fixture: Fixtur
         assert_fails_for(damaged.wait().await, ErrorKind::Corrupt, "billing");
         assert!(run(&sound, async { "" }).await.expect("done").ran_here());
         assert_eq!(history_of(&job).await, ["2 completed", "1 damaged"]);
-        assert!(damaged.forget().await.expect("forgotten") && sound.forget().await.expect("forgotten"));
+        assert!(damaged.delete().await.expect("deleted") && sound.delete().await.expect("deleted"));
     }
     assert!(run(&damaged, async { "" }).await.expect("done").ran_here());
     fixture.wait_until_empty().await;

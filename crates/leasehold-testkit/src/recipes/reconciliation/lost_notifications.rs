@@ -147,7 +147,7 @@ async fn the_next_candidate_leads(scenario: &Scenario) {
     let waiting = spawn(async move { election.campaign("next").await });
     scenario.wait_for_entries(2).await;
     scenario.drop_notifications().await;
-    leadership.resign().await.expect("resigned");
+    leadership.release().await.expect("released");
     release_when_granted("the next candidate leads", waiting).await;
 }
 
@@ -201,15 +201,15 @@ async fn parties_enter_and_leave_a_double_barrier(scenario: &Scenario) {
 }
 
 async fn an_observer_follows_the_leader(scenario: &Scenario) {
-    let mut stream = scenario.node().await.election(NAME).observe().expect("a valid name");
+    let mut stream = scenario.node().await.election(NAME).watch().expect("a valid name");
     let election = scenario.direct_node().await.election(NAME);
     wait_for_leader(&mut stream, None).await;
     scenario.drop_notifications().await;
     let leadership = election.campaign("old").await.expect("elected");
     wait_for_leader(&mut stream, Some("old")).await;
-    leadership.proclaim("new").await.expect("proclaimed");
+    leadership.set_value("new").await.expect("published");
     wait_for_leader(&mut stream, Some("new")).await;
-    leadership.resign().await.expect("resigned");
+    leadership.release().await.expect("released");
     wait_for_leader(&mut stream, None).await;
 }
 

@@ -29,7 +29,7 @@ mod slow_enqueue;
 
 use std::time::Duration;
 
-use leasehold_core::{Cohort, Held, LeaderStream, LossReason, MemberStream};
+use leasehold_core::{CohortConfig, Held, LeaderStream, LossReason, MemberStream};
 
 use super::table;
 use crate::fixture::{next_matching, soon};
@@ -50,8 +50,8 @@ const NAME: &str = "one";
 /// Longer than any case.
 const LONG: Duration = Duration::from_secs(3600);
 
-fn lingering_cohort() -> Cohort {
-    Cohort::new().max_time(LONG).linger(LONG)
+fn lingering_cohort() -> CohortConfig {
+    CohortConfig::new().max_time(LONG).linger(LONG)
 }
 
 async fn expect_entry_removed(held: &Held) {

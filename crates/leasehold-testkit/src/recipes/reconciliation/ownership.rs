@@ -43,7 +43,7 @@ async fn entries_of_all_recipes_stay(scenario: &Scenario) {
     let reader = node.rw_lock(NAME).write().await.expect("locked").downgrade().await.expect("downgraded");
     let permit = node.semaphore(NAME, 3).acquire_many(2).await.expect("acquired");
     let leadership = node.election(NAME).campaign("old").await.expect("elected");
-    leadership.proclaim("new").await.expect("proclaimed");
+    leadership.set_value("new").await.expect("published");
     let member = node.group(NAME).join("member").await.expect("joined");
     let barrier = node.double_barrier(NAME, 2);
     let entering = spawn(async move { barrier.enter().await });
@@ -66,7 +66,7 @@ async fn entries_in_each_layout_stay(scenario: &Scenario) {
 /// The coordinators share a backend and a queue.
 async fn entries_of_a_second_coordinator_stay(scenario: &Scenario) {
     let node = scenario.node().await;
-    let second = scenario.node_from(node.session()).await;
+    let second = scenario.node_from(node.to_builder()).await;
     let guard = node.mutex(NAME).lock().await.expect("locked");
     let waiting = spawn_lock(second.mutex(NAME));
     assert_entries_stay(scenario, 2).await;

@@ -20,7 +20,7 @@ pub(super) async fn waits_after_a_restore(service: Arc<dyn TestService>) {
             a_register_watch_shows_a_new_value_with_a_repeated_version,
             a_forgotten_barrier_is_open,
             a_latch_is_open_after_a_forgotten_reset,
-            an_observer_sees_the_older_proclamation,
+            a_watcher_sees_the_older_value,
             an_observer_sees_the_older_members,
         ]
     );
@@ -109,12 +109,12 @@ async fn a_latch_is_open_after_a_forgotten_reset(scenario: &Scenario) {
     granted("the latch is open", waiting).await;
 }
 
-async fn an_observer_sees_the_older_proclamation(scenario: &Scenario) {
+async fn a_watcher_sees_the_older_value(scenario: &Scenario) {
     let (node, leader) = (scenario.node().await, scenario.direct_node().await);
-    let mut stream = node.election(NAME).observe().expect("a valid name");
+    let mut stream = node.election(NAME).watch().expect("a valid name");
     let leadership = leader.election(NAME).campaign("old").await.expect("elected");
     scenario.back_up().await;
-    leadership.proclaim("new").await.expect("proclaimed");
+    leadership.set_value("new").await.expect("published");
     wait_for_leader(&mut stream, Some("new")).await;
     tokio::join!(scenario.restore(), wait_for_leader(&mut stream, Some("old")));
     assert!(leadership.is_held(), "an entry in the backup stays held");

@@ -49,7 +49,7 @@ pub(super) async fn a_counter_is_exact_over_lost_replies(fixture: Fixture) {
         tokio::join!(adding, soon("the direct additions are answered", others));
         updates.applied += 5;
     }
-    updates.assert_explains(sound.counter("one").get().await.expect("read"));
+    updates.assert_explains(sound.counter("one").read().await.expect("read"));
     // No request in flight can be applied after this addition.
     updates.assert_explains(sound.counter("one").add(1).await.expect("added") - 1);
 }
@@ -57,21 +57,21 @@ pub(super) async fn a_counter_is_exact_over_lost_replies(fixture: Fixture) {
 pub(super) async fn a_counter_rejects_overflow_and_non_numeric_values(fixture: Fixture) {
     let node = fixture.node().await;
     let counter = node.counter("one");
-    assert_eq!(counter.get().await.expect("read"), 0);
+    assert_eq!(counter.read().await.expect("read"), 0);
     assert_eq!(counter.add(0).await.expect("added"), 0);
     assert_eq!(node.register("one").read().await.expect("read"), None, "nothing was to be written");
     assert!(counter.compare_and_set(0, i64::MAX).await.expect("answered"));
     assert!(!counter.compare_and_set(0, 5).await.expect("answered"));
     assert!(counter.compare_and_set(i64::MAX, i64::MAX).await.expect("answered"));
     assert_fails_for(counter.add(1).await, ErrorKind::InvalidArgument, "one");
-    assert_eq!(counter.get().await.expect("read"), i64::MAX);
+    assert_eq!(counter.read().await.expect("read"), i64::MAX);
     assert!(counter.compare_and_set(i64::MAX, i64::MIN).await.expect("answered"));
     assert_fails(counter.add(-1).await, ErrorKind::InvalidArgument);
     assert_eq!(counter.add(i64::MAX).await.expect("added"), -1);
     assert_eq!(node.register("one").read().await.expect("read").expect("written").value, "-1");
     for foreign in ["", "1.5", "x", "9223372036854775808"] {
         node.register("one").write(foreign).await.expect("written");
-        assert_fails(counter.get().await, ErrorKind::Corrupt);
+        assert_fails(counter.read().await, ErrorKind::Corrupt);
         assert_fails(counter.add(1).await, ErrorKind::Corrupt);
         assert_fails(counter.compare_and_set(0, 1).await, ErrorKind::Corrupt);
         assert_eq!(node.register("one").read().await.expect("read").expect("written").value, foreign);

@@ -196,7 +196,7 @@ pub(super) async fn foreign_data_is_reported_as_corrupt(fixture: Fixture) {
         assert_fails_for(register.read().await, ErrorKind::Corrupt, "one");
         assert_fails_for(register.update(plus_one).await, ErrorKind::Corrupt, "one");
         assert_fails_for(register.changed(0).await, ErrorKind::Corrupt, "one");
-        assert_fails_for(node.counter("one").get().await, ErrorKind::Corrupt, "one");
+        assert_fails_for(node.counter("one").read().await, ErrorKind::Corrupt, "one");
         let mut watch = std::pin::pin!(register.watch());
         assert!(soon("the error is reported", watch.next()).await.expect("an item").is_err());
         assert!(soon("the end", watch.next()).await.is_none());
@@ -223,7 +223,7 @@ pub(super) async fn a_dropped_update_is_applied_at_most_once(fixture: Fixture) {
             break;
         }
         sleep(pace * 10).await;
-        assert_eq!(counter.get().await.expect("read"), after, "no late update is applied");
+        assert_eq!(counter.read().await.expect("read"), after, "no late update is applied");
         before = after;
     }
 }

@@ -1,7 +1,7 @@
-//! `leasehold observe`.
+//! `leasehold leader`.
 
 use clap::Args;
-use leasehold::Leader;
+use leasehold::Candidate;
 use serde_json::{Value, json};
 
 use crate::connection::ConnectionArgs;
@@ -9,40 +9,39 @@ use crate::exit::{CliResult, Exit};
 use crate::lock_target::LockTarget;
 use crate::output::{self, Format, format_timestamp};
 
-/// Show the leader of an election, and every change
+/// Show the leader of an election
 ///
-/// Prints the leader's value now and whenever the leader or the value changes. Prints a dash if
-/// there is no leader.
+/// Prints the leader's value, or a dash if there is no leader.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
     lock_target: LockTarget,
-    /// Print the current leader, and exit
+    /// Also print each change of the leader or the value, until interrupted
     #[arg(long)]
-    once: bool,
+    watch: bool,
     #[command(flatten)]
     format: Format,
 }
 
 pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> CliResult {
     if arguments.lock_target.is_single_key() {
-        return Err(arguments.lock_target.unsupported("leader election", "observe an election by its name"));
+        return Err(arguments.lock_target.unsupported("leader election", "select an election by its name"));
     }
     let coordinator = connection.connect().await?;
     let election = arguments.lock_target.election(&coordinator)?;
-    if arguments.once {
+    if !arguments.watch {
         print(arguments.lock_target.name_or_path(), election.leader().await?.as_ref(), arguments.format)?;
         crate::connection::close_session(&coordinator).await;
         return Ok(Exit::SUCCESS);
     }
-    let mut leaders = election.observe()?;
+    let mut leaders = election.watch()?;
     while let Some(leader) = leaders.next().await {
         print(arguments.lock_target.name_or_path(), leader.as_ref(), arguments.format)?;
     }
     Ok(Exit::SUCCESS)
 }
 
-fn print(name: &str, leader: Option<&Leader>, format: Format) -> Result<(), crate::exit::CliError> {
+fn print(name: &str, leader: Option<&Candidate>, format: Format) -> Result<(), crate::exit::CliError> {
     if format.json {
         return output::json(&json!({ "name": name, "leader": leader.map(leader_json) }));
     }
@@ -53,7 +52,7 @@ fn print(name: &str, leader: Option<&Leader>, format: Format) -> Result<(), crat
     }
 }
 
-fn leader_json(leader: &Leader) -> Value {
+fn leader_json(leader: &Candidate) -> Value {
     json!({
         "value": String::from_utf8_lossy(leader.value()),
         "token": leader.fencing_token().to_string(),

@@ -1,4 +1,4 @@
-//! Cases for the values that leaders proclaim.
+//! Cases for the values that leaders publish.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,17 +16,17 @@ async fn value(node: &Coordinator) -> Vec<u8> {
     leader.expect("a leader exists").value().to_vec()
 }
 
-pub(super) async fn a_proclamation_keeps_leadership_and_token(fixture: Fixture) {
+pub(super) async fn set_value_keeps_leadership_and_token(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
     let (node, other) = (fixture.node().await, fixture.node().await);
     let leads = become_leader(&node, "").await;
     let next = spawn_campaign(&other, "next");
     wait_for_candidates(&fixture.observer().await, 2).await;
     let token = leads.fencing_token();
-    let mut stream = election(&other).observe().expect("a valid name");
+    let mut stream = election(&other).watch().expect("a valid name");
     assert_eq!(next_value(&mut stream).await, b"");
     for value in [&b"plain"[..], b"", b"\0\xff&value=x=\n%", &[b'x'; 10_000]] {
-        leads.proclaim(value.to_vec()).await.expect("proclaimed");
+        leads.set_value(value.to_vec()).await.expect("published");
         let leader = election(&node).leader().await.expect("answered").expect("a leader exists");
         assert_eq!((leader.value(), leader.fencing_token()), (value, token));
         assert_eq!(next_value(&mut stream).await, value);
@@ -34,12 +34,12 @@ pub(super) async fn a_proclamation_keeps_leadership_and_token(fixture: Fixture) 
     assert!(leads.is_held() && !next.is_finished());
     assert_eq!(leads.fencing_token(), token);
     let held = leads.held();
-    leads.resign().await.expect("resigned");
+    leads.release().await.expect("released");
     assert_eq!(held.lost().await, LossReason::Released);
     let next = wait_until_elected(next).await;
     fixture.expire(&other).await;
     soon("the loss is reported", next.lost()).await;
-    assert_fails(next.proclaim("x").await, ErrorKind::Lost);
+    assert_fails(next.set_value("x").await, ErrorKind::Lost);
     drop(next);
     fixture.wait_until_empty().await;
 }
@@ -48,12 +48,12 @@ async fn next_value(stream: &mut LeaderStream) -> Vec<u8> {
     next(stream).await.expect("a leader exists").value().to_vec()
 }
 
-pub(super) async fn proclamations_are_ordered(fixture: Fixture) {
+pub(super) async fn values_are_published_in_order(fixture: Fixture) {
     const MANY: usize = 40;
     let (node, other) = (fixture.node().await, fixture.node().await);
     let leads = become_leader(&node, "0").await;
-    let mut stream = election(&other).observe().expect("a valid name");
-    let observing = spawn(async move {
+    let mut stream = election(&other).watch().expect("a valid name");
+    let watching = spawn(async move {
         let mut seen = Vec::new();
         while seen.last() != Some(&MANY) {
             let leader = stream.next().await.expect("the stream goes on").expect("a leader exists");
@@ -62,100 +62,100 @@ pub(super) async fn proclamations_are_ordered(fixture: Fixture) {
         seen
     });
     // `join_all` first polls the futures in this order.
-    let all = join_all((1..=MANY).map(|nth| leads.proclaim(nth.to_string())));
+    let all = join_all((1..=MANY).map(|nth| leads.set_value(nth.to_string())));
     for outcome in soon("all are published", all).await {
-        outcome.expect("proclaimed");
+        outcome.expect("published");
     }
     assert_eq!(value(&node).await, MANY.to_string().as_bytes());
-    let seen = joined("the last is seen", observing).await;
+    let seen = joined("the last is seen", watching).await;
     assert!(seen.is_sorted_by(|a, b| a < b), "the values arrive in order: {seen:?}");
-    leads.resign().await.expect("resigned");
+    leads.release().await.expect("released");
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn proclamations_tolerate_cuts_and_lost_replies(fixture: Fixture) {
+pub(super) async fn set_value_tolerates_cuts_and_lost_replies(fixture: Fixture) {
     let fixture = fixture.with_cuts();
     let (node, other) = (fixture.node().await, fixture.direct_node().await);
     let leads = Arc::new(become_leader(&node, "first").await);
-    let proclaim = |value: &'static str| {
+    let set_value = |value: &'static str| {
         let leads = leads.clone();
-        spawn(async move { leads.proclaim(value).await })
+        spawn(async move { leads.set_value(value).await })
     };
     fixture.service.cut().await;
-    let second = proclaim("second");
+    let second = set_value("second");
     sleep(fixture.service.ttl() / 8).await;
     assert!(!second.is_finished());
     fixture.service.heal().await;
-    joined("the value is published", second).await.expect("proclaimed");
+    joined("the value is published", second).await.expect("published");
     assert_eq!(value(&other).await, b"second");
     fixture.service.cut_replies().await;
-    let third = proclaim("third");
+    let third = set_value("third");
     sleep(fixture.service.ttl() / 8).await;
     assert!(!third.is_finished());
     fixture.service.heal().await;
-    joined("the proclamation is confirmed", third).await.expect("proclaimed");
+    joined("the value is confirmed", third).await.expect("published");
     assert_eq!(value(&other).await, b"third");
     assert!(leads.is_held());
     drop(leads);
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_proclamation_does_not_keep_a_resignation_waiting(fixture: Fixture) {
+pub(super) async fn set_value_does_not_keep_a_release_waiting(fixture: Fixture) {
     let fixture = fixture.with_cuts();
     let (node, other) = (fixture.node().await, fixture.direct_node().await);
     let leads = become_leader(&node, "first").await;
     fixture.service.cut().await;
     let pace = Duration::from_millis(20);
-    assert!(poll_times(leads.proclaim("unheard"), 3, pace).await.is_none(), "no reply");
+    assert!(poll_times(leads.set_value("unheard"), 3, pace).await.is_none(), "no reply");
     let held = leads.held();
     let begun = std::time::Instant::now();
-    let error = soon("an answer", leads.resign()).await.expect_err("no reply");
-    assert!(!error.is_lost(), "the leadership was held at the resignation: {error}");
+    let error = soon("an answer", leads.release()).await.expect_err("no reply");
+    assert!(!error.is_lost(), "the leadership was held at the release: {error}");
     let took = begun.elapsed();
-    assert!(took < fixture.service.ttl() * 4, "resigning ends by the request timeout, not the TTL: {took:?}");
+    assert!(took < fixture.service.ttl() * 4, "releasing ends by the request timeout, not the TTL: {took:?}");
     assert_eq!(held.lost().await, LossReason::Released);
     fixture.service.heal().await;
-    become_leader(&other, "next").await.resign().await.expect("resigned");
+    become_leader(&other, "next").await.release().await.expect("released");
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn proclamations_and_resignations_dropped_at_every_poll(fixture: Fixture) {
+pub(super) async fn set_value_and_release_dropped_at_every_poll(fixture: Fixture) {
     let (node, other) = (fixture.node().await, fixture.node().await);
     let pace = Duration::from_micros(150);
     let leads = become_leader(&node, "start").await;
     for polls in poll_counts() {
         let before = value(&node).await;
         let dropped = format!("dropped at {polls}");
-        let done = poll_times(leads.proclaim(dropped.clone()), polls, pace).await;
+        let done = poll_times(leads.set_value(dropped.clone()), polls, pace).await;
         let now = value(&node).await;
         assert!(now == before || now == dropped.as_bytes(), "{:?}", String::from_utf8_lossy(&now));
-        // A polled proclamation continues, but never overwrites a later proclamation.
+        // A polled call continues, but never overwrites a later value.
         let later = format!("after {polls}");
-        leads.proclaim(later.clone()).await.expect("proclaimed");
+        leads.set_value(later.clone()).await.expect("published");
         assert_eq!(value(&node).await, later.as_bytes());
         if let Some(done) = done {
-            done.expect("proclaimed");
+            done.expect("published");
             break;
         }
     }
-    // After a single poll, the value is published in the background. A proclamation that completes
+    // After a single poll, the value is published in the background. A call that completes
     // in its first poll does not show this, so retry then.
-    let mut stream = election(&other).observe().expect("a valid name");
+    let mut stream = election(&other).watch().expect("a valid name");
     let mut unwatched = String::from("unwatched");
-    while let Some(done) = poll_times(leads.proclaim(unwatched.clone()), 1, pace).await {
-        done.expect("proclaimed");
+    while let Some(done) = poll_times(leads.set_value(unwatched.clone()), 1, pace).await {
+        done.expect("published");
         unwatched.push('!');
     }
     wait_for_leader(&mut stream, Some(&unwatched)).await;
     drop(stream);
-    leads.resign().await.expect("resigned");
+    leads.release().await.expect("released");
     for polls in poll_counts() {
-        let leads = become_leader(&node, "resigns").await;
+        let leads = become_leader(&node, "releases").await;
         // Dropping the unpolled future drops the guard.
-        let resigned = poll_times(leads.resign(), polls, pace).await;
-        become_leader(&other, "next").await.resign().await.expect("resigned");
-        if let Some(resigned) = resigned {
-            resigned.expect("resigned");
+        let released = poll_times(leads.release(), polls, pace).await;
+        become_leader(&other, "next").await.release().await.expect("released");
+        if let Some(released) = released {
+            released.expect("released");
             break;
         }
     }

@@ -1,4 +1,4 @@
-//! Cases for observing the leader.
+//! Cases for watching the leader.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,7 +14,7 @@ pub(super) async fn an_election_without_candidates_has_no_leader(fixture: Fixtur
     let (node, other) = (fixture.node().await, fixture.node().await);
     assert!(election(&node).leader().await.expect("answered").is_none());
     assert!(election(&node).candidates().await.expect("answered").is_empty());
-    let mut stream = election(&node).observe().expect("a valid name");
+    let mut stream = election(&node).watch().expect("a valid name");
     assert!(next(&mut stream).await.is_none(), "the first state has no leader");
     let quiet = tokio::time::timeout(fixture.service.ttl() / 8, stream.next()).await;
     assert!(quiet.is_err(), "nothing has changed: {quiet:?}");
@@ -23,7 +23,7 @@ pub(super) async fn an_election_without_candidates_has_no_leader(fixture: Fixtur
     let seen = next(&mut stream).await.expect("a leader exists");
     assert_eq!((seen.value(), seen.fencing_token()), (&b"somebody"[..], leads.fencing_token()));
     assert_eq!(election(&other).leader().await.expect("answered"), Some(seen));
-    leads.resign().await.expect("resigned");
+    leads.release().await.expect("released");
     assert!(next(&mut stream).await.is_none());
     assert!(election(&other).leader().await.expect("answered").is_none());
     drop(stream);
@@ -33,14 +33,14 @@ pub(super) async fn an_election_without_candidates_has_no_leader(fixture: Fixtur
 pub(super) async fn the_newest_of_a_burst_is_delivered(fixture: Fixture) {
     const BURST: usize = 30;
     let (node, watcher) = (fixture.node().await, fixture.node().await);
-    let mut lazy = election(&watcher).observe().expect("a valid name");
-    let mut eager = election(&watcher).observe().expect("a valid name");
+    let mut lazy = election(&watcher).watch().expect("a valid name");
+    let mut eager = election(&watcher).watch().expect("a valid name");
     let following = spawn(async move {
         let mut tokens: Vec<FencingToken> = Vec::new();
         let mut last = None;
         while last.as_deref() != Some(&b"newest"[..]) {
             let leader = eager.next().await.expect("the stream goes on");
-            tokens.extend(leader.as_ref().map(Leader::fencing_token));
+            tokens.extend(leader.as_ref().map(Candidate::fencing_token));
             last = leader.map(|leader| leader.value().to_vec());
         }
         tokens
@@ -48,12 +48,12 @@ pub(super) async fn the_newest_of_a_burst_is_delivered(fixture: Fixture) {
     let mut last = None;
     for nth in 0..BURST {
         let leads = become_leader(&node, "one of many").await;
-        leads.proclaim(format!("value {nth}")).await.expect("proclaimed");
+        leads.set_value(format!("value {nth}")).await.expect("published");
         if nth + 1 == BURST {
-            leads.proclaim("newest").await.expect("proclaimed");
+            leads.set_value("newest").await.expect("published");
             last = Some(leads);
         } else if nth % 2 == 0 {
-            leads.resign().await.expect("resigned");
+            leads.release().await.expect("released");
         }
     }
     let tokens = joined("the newest is seen", following).await;
@@ -62,7 +62,7 @@ pub(super) async fn the_newest_of_a_burst_is_delivered(fixture: Fixture) {
     let leads = last.expect("the last candidate leads");
     assert_eq!(seen.map(|leader| leader.fencing_token()), Some(leads.fencing_token()));
     // A dropped future loses no state: the next call returns the state.
-    leads.proclaim("one more").await.expect("proclaimed");
+    leads.set_value("one more").await.expect("published");
     let mut polls = 0;
     let seen = loop {
         polls += 1;
@@ -71,18 +71,18 @@ pub(super) async fn the_newest_of_a_burst_is_delivered(fixture: Fixture) {
         }
     };
     assert_eq!(seen.expect("a leader exists").value(), b"one more");
-    leads.resign().await.expect("resigned");
+    leads.release().await.expect("released");
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn observers_tolerate_a_compaction(fixture: Fixture) {
+pub(super) async fn watchers_tolerate_a_compaction(fixture: Fixture) {
     let fixture = fixture.with_cuts();
     let (watcher, leader) = (fixture.node().await, fixture.direct_node().await);
     let session = watcher.status().borrow().session.clone();
-    let mut stream = election(&watcher).observe().expect("a valid name");
+    let mut stream = election(&watcher).watch().expect("a valid name");
     assert!(next(&mut stream).await.is_none());
     // Compact first with a connected watch, then with a watch that is cut off and lags behind.
-    become_leader(&leader, "gone").await.resign().await.expect("resigned");
+    become_leader(&leader, "gone").await.release().await.expect("released");
     fixture.service.compact().await;
     let mut leads = become_leader(&leader, "first").await;
     wait_for_leader(&mut stream, Some("first")).await;
@@ -90,7 +90,7 @@ pub(super) async fn observers_tolerate_a_compaction(fixture: Fixture) {
     wait_for_candidates(&fixture.observer().await, 2).await;
     fixture.service.cut().await;
     for value in ["a", "b", "newest"] {
-        leads.proclaim(value).await.expect("proclaimed");
+        leads.set_value(value).await.expect("published");
         fixture.service.compact().await;
     }
     fixture.service.heal().await;
@@ -100,23 +100,23 @@ pub(super) async fn observers_tolerate_a_compaction(fixture: Fixture) {
     waits.abort();
     wait_for_candidates(&fixture.observer().await, 1).await;
     fixture.service.cut().await;
-    leads.resign().await.expect("resigned");
+    leads.release().await.expect("released");
     leads = become_leader(&leader, "another").await;
     fixture.service.compact().await;
     fixture.service.heal().await;
     let seen = wait_for_leader(&mut stream, Some("another")).await.expect("a leader exists");
     assert_eq!(seen.fencing_token(), leads.fencing_token());
     assert_eq!(watcher.status().borrow().session, session, "on one session");
-    leads.resign().await.expect("resigned");
+    leads.release().await.expect("released");
     wait_for_leader(&mut stream, None).await;
     drop(stream);
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn observers_tolerate_the_loss_of_their_session(fixture: Fixture) {
+pub(super) async fn watchers_tolerate_the_loss_of_their_session(fixture: Fixture) {
     let fixture = fixture.with_expiry();
     let (watcher, leader) = (fixture.node().await, fixture.direct_node().await);
-    let mut stream = election(&watcher).observe().expect("a valid name");
+    let mut stream = election(&watcher).watch().expect("a valid name");
     assert!(next(&mut stream).await.is_none());
     fixture.expire(&watcher).await;
     let leads = become_leader(&leader, "first").await;
@@ -125,7 +125,7 @@ pub(super) async fn observers_tolerate_the_loss_of_their_session(fixture: Fixtur
     let mut status = watcher.status();
     fixture.service.cut().await;
     soon("lost", status.wait_for(|s| s.session.is_none())).await.expect("reported");
-    leads.proclaim("second").await.expect("proclaimed");
+    leads.set_value("second").await.expect("published");
     fixture.service.heal().await;
     wait_for_leader(&mut stream, Some("second")).await;
     // End the leader's session. There is no leader until the node campaigns again.
@@ -134,15 +134,15 @@ pub(super) async fn observers_tolerate_the_loss_of_their_session(fixture: Fixtur
     drop(leads);
     let leads = become_leader(&leader, "third").await;
     wait_for_leader(&mut stream, Some("third")).await;
-    leads.resign().await.expect("resigned");
+    leads.release().await.expect("released");
     drop(stream);
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn observers_tolerate_a_restart_of_the_service(fixture: Fixture) {
+pub(super) async fn watchers_tolerate_a_restart_of_the_service(fixture: Fixture) {
     let fixture = fixture.with_cuts();
     let (watcher, leader) = (fixture.node().await, fixture.node().await);
-    let mut stream = election(&watcher).observe().expect("a valid name");
+    let mut stream = election(&watcher).watch().expect("a valid name");
     let leads = become_leader(&leader, "before").await;
     wait_for_leader(&mut stream, Some("before")).await;
     fixture.service.restart().await;
@@ -159,11 +159,11 @@ pub(super) async fn observers_tolerate_a_restart_of_the_service(fixture: Fixture
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_resignation_during_a_cut_is_not_missed(fixture: Fixture) {
+pub(super) async fn a_release_during_a_cut_is_not_missed(fixture: Fixture) {
     let fixture = fixture.with_cuts();
     let (cut_off, leader) = (fixture.node().await, fixture.direct_node().await);
     let session = cut_off.status().borrow().session.clone();
-    let mut stream = election(&cut_off).observe().expect("a valid name");
+    let mut stream = election(&cut_off).watch().expect("a valid name");
     let leaders = LeaderHistory::default();
     for _ in 0..3 {
         let leads = become_leader(&leader, "goes").await;
@@ -172,12 +172,12 @@ pub(super) async fn a_resignation_during_a_cut_is_not_missed(fixture: Fixture) {
         let next = spawn_campaign(&cut_off, "next");
         wait_for_candidates(&fixture.observer().await, 2).await;
         fixture.service.cut().await;
-        leads.resign().await.expect("resigned");
+        leads.release().await.expect("released");
         fixture.service.heal().await;
         let next = wait_until_elected(next).await;
         leaders.record(&next);
         wait_for_leader(&mut stream, Some("next")).await;
-        next.resign().await.expect("resigned");
+        next.release().await.expect("released");
         wait_for_leader(&mut stream, None).await;
     }
     assert_eq!(cut_off.status().borrow().session, session, "the cut is shorter than the TTL");
@@ -211,7 +211,7 @@ pub(super) async fn candidates_that_vanish_while_they_are_read(fixture: Fixture)
             let leading = become_leader(node, "comes and goes").await;
             // Let the reader run, even if the backend never yields.
             tokio::task::yield_now().await;
-            leading.resign().await.expect("resigned");
+            leading.release().await.expect("released");
         }
     };
     tokio::join!(come_and_go(&node), come_and_go(&other));
@@ -225,9 +225,9 @@ pub(super) async fn candidates_that_vanish_while_they_are_read(fixture: Fixture)
 
 pub(super) async fn a_stream_ends_with_its_coordinator(fixture: Fixture) {
     let node = fixture.node().await;
-    let mut stream = election(&node).observe().expect("a valid name");
+    let mut stream = election(&node).watch().expect("a valid name");
     assert!(next(&mut stream).await.is_none());
-    let mut unread = election(&node).observe().expect("a valid name");
+    let mut unread = election(&node).watch().expect("a valid name");
     // The stream keeps the session alive.
     let mut status = node.status();
     let handle = node.clone();
@@ -239,7 +239,7 @@ pub(super) async fn a_stream_ends_with_its_coordinator(fixture: Fixture) {
     let (end, mut stream) = joined("the stream ends", waiting).await;
     assert!(end.is_none() && stream.next().await.is_none(), "the stream stays ended");
     soon("an unread stream ends", async { while unread.next().await.is_some() {} }).await;
-    let mut late = handle.election(NAME).observe().expect("a valid name");
+    let mut late = handle.election(NAME).watch().expect("a valid name");
     assert!(soon("a stream created after the shutdown ends", late.next()).await.is_none());
     assert_fails(handle.election(NAME).leader().await, ErrorKind::Closed);
     fixture.wait_until_empty().await;

@@ -37,9 +37,6 @@ pub struct Candidate {
     since: SystemTime,
 }
 
-/// The first candidate in the queue.
-pub type Leader = Candidate;
-
 impl Candidate {
     fn new(value_format: ValueFormat, epoch: u32, entry: &Entry) -> Self {
         let value = value_format.decode(&entry.value).unwrap_or_else(|| {
@@ -51,12 +48,12 @@ impl Candidate {
         Self { value: value.payload, token, holder: value.holder, since: value.since }
     }
 
-    /// Returns the proclaimed value.
+    /// Returns the published value.
     pub fn value(&self) -> &[u8] {
         &self.value
     }
 
-    /// Returns the candidate's fencing token as leader, with the observing coordinator's epoch.
+    /// Returns the candidate's fencing token as leader, with the reading coordinator's epoch.
     pub fn fencing_token(&self) -> FencingToken {
         self.token
     }
@@ -87,7 +84,7 @@ impl Election {
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
-    pub async fn leader(&self) -> Result<Option<Leader>, Error> {
+    pub async fn leader(&self) -> Result<Option<Candidate>, Error> {
         const OPERATION: &str = "leader";
         let path = self.resource.path(OPERATION)?;
         let value_format = ValueFormat::of(&path);
@@ -105,7 +102,7 @@ impl Election {
             }
         });
         let epoch = self.resource.coordinator().engine().epoch;
-        Ok(first.await?.map(|entry| Leader::new(value_format, epoch, &entry)))
+        Ok(first.await?.map(|entry| Candidate::new(value_format, epoch, &entry)))
     }
 
     /// Lists all candidates in queue order. The first is the leader.
@@ -140,8 +137,8 @@ impl Election {
     ///
     /// # Errors
     /// [`InvalidName`](crate::ErrorKind::InvalidName).
-    pub fn observe(&self) -> Result<LeaderStream, Error> {
-        let path = self.resource.path("observe")?;
+    pub fn watch(&self) -> Result<LeaderStream, Error> {
+        let path = self.resource.path("watch")?;
         let value_format = ValueFormat::of(&path);
         let coordinator = self.resource.coordinator().clone();
         let states = watch_queue(coordinator.engine(), path, WatchScope::First);
@@ -150,7 +147,7 @@ impl Election {
     }
 }
 
-/// A stream of an election's leaders. See [`Election::observe`].
+/// A stream of an election's leaders. See [`Election::watch`].
 #[must_use = "a stream does nothing unless it is polled"]
 pub struct LeaderStream {
     name: Arc<str>,
@@ -158,7 +155,7 @@ pub struct LeaderStream {
     coordinator: Coordinator,
     states: QueueStates,
     /// The last delivered item.
-    last: Option<Option<Leader>>,
+    last: Option<Option<Candidate>>,
 }
 
 impl LeaderStream {
@@ -167,25 +164,25 @@ impl LeaderStream {
         &self.name
     }
 
-    /// Waits for the next state (see [`Election::observe`]). Returns `None` after the coordinator
+    /// Waits for the next state (see [`Election::watch`]). Returns `None` after the coordinator
     /// is shut down.
     ///
     /// # Cancel safety
     /// No item is lost if the future is dropped.
-    pub async fn next(&mut self) -> Option<Option<Leader>> {
+    pub async fn next(&mut self) -> Option<Option<Candidate>> {
         poll_fn(|context| Pin::new(&mut *self).poll_next(context)).await
     }
 }
 
 impl Stream for LeaderStream {
-    type Item = Option<Leader>;
+    type Item = Option<Candidate>;
 
-    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Option<Leader>>> {
+    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Option<Candidate>>> {
         let this = self.get_mut();
         loop {
             let Some(entries) = ready!(this.states.poll_next(context)) else { return Poll::Ready(None) };
             let epoch = this.coordinator.engine().epoch;
-            let leader = entries.first().map(|entry| Leader::new(this.value_format, epoch, entry));
+            let leader = entries.first().map(|entry| Candidate::new(this.value_format, epoch, entry));
             if this.last.as_ref() != Some(&leader) {
                 this.last = Some(leader.clone());
                 return Poll::Ready(Some(leader));
