@@ -47,8 +47,8 @@ fn one_line(error: &clap::Error, arguments: impl Iterator<Item = OsString>) -> S
         );
     }
     let end = usage.or_else(|| message.find("\n\nFor more information"));
-    let told = &message[..end.unwrap_or(message.len())];
-    let told = told.strip_prefix("error: ").unwrap_or(told);
+    let summary = &message[..end.unwrap_or(message.len())];
+    let summary = summary.strip_prefix("error: ").unwrap_or(summary);
     // After a misspelt option, clap also explains how to run a command of that name.
     let is_close = match (error.get(ContextKind::InvalidArg), error.get(ContextKind::SuggestedArg)) {
         (Some(ContextValue::String(wrong)), Some(ContextValue::String(right))) => {
@@ -56,12 +56,12 @@ fn one_line(error: &clap::Error, arguments: impl Iterator<Item = OsString>) -> S
         }
         _ => true,
     };
-    let is_told = |line: &&str| {
+    let is_shown = |line: &&str| {
         !line.is_empty()
             && !line.contains("as a value, use")
             && (is_close || !line.contains("a similar argument"))
     };
-    let lines = told.lines().map(str::trim).filter(is_told);
+    let lines = summary.lines().map(str::trim).filter(is_shown);
     let mut text = String::new();
     for line in lines {
         if !text.is_empty() {

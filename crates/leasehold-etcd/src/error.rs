@@ -153,7 +153,7 @@ impl ErrorClass {
         matches!(self, ErrorClass::BadToken | ErrorClass::NoToken)
     }
 
-    pub(crate) fn kind(self, effect: Idempotency) -> BackendErrorKind {
+    pub(crate) fn kind(self, idempotency: Idempotency) -> BackendErrorKind {
         match self {
             ErrorClass::NotSent
             | ErrorClass::WrongServer
@@ -162,7 +162,7 @@ impl ErrorClass {
             | ErrorClass::AuthDisabled => BackendErrorKind::Unavailable,
             ErrorClass::NoToken => BackendErrorKind::Unauthenticated,
             ErrorClass::Refused(kind) => kind,
-            ErrorClass::NoSpace | ErrorClass::Unanswered => effect.no_response_kind(),
+            ErrorClass::NoSpace | ErrorClass::Unanswered => idempotency.no_response_kind(),
         }
     }
 }
@@ -178,10 +178,10 @@ pub(crate) fn backend_error(
     what: &str,
     endpoint: &str,
     failed: RequestFailure,
-    effect: Idempotency,
+    idempotency: Idempotency,
 ) -> BackendError {
     let RequestFailure { class, error } = failed;
-    let kind = class.kind(effect);
+    let kind = class.kind(idempotency);
     let explained = BackendError::new(kind, format!("{what}: etcd at {endpoint}: {}", detail(&error)));
     let explained = match class {
         ErrorClass::NoToken => explained.with_remedy(kind, "name a user: etcd://USER:PASSWORD@HOST"),

@@ -64,14 +64,14 @@ impl Queue for MemoryQueue {
             .await
     }
 
-    async fn changed(&self, interest: WatchTarget) -> Result<(), BackendError> {
+    async fn changed(&self, target: WatchTarget) -> Result<(), BackendError> {
         let path = Arc::clone(&self.path);
-        let (attempt, topic) = match interest {
+        let (attempt, topic) = match target {
             WatchTarget::Entry { attempt, .. } => (Some(attempt), Topic::Entry(path, attempt)),
             WatchTarget::Queue { .. } => (None, Topic::Queue(path)),
         };
         let call_context = self.call_context(Operation::Changed, attempt);
-        let differs = |state: &ServiceState| differs(state, &self.path, interest);
+        let differs = |state: &ServiceState| differs(state, &self.path, target);
         self.connection.wait_until_changed(call_context, topic, &self.closing, differs).await?;
         self.connection.service.transact(|state, _| state.mark_seen(self.session, &self.path));
         Ok(())
@@ -80,12 +80,12 @@ impl Queue for MemoryQueue {
     async fn withdraw(
         &self,
         attempt: AttemptId,
-        certainty: EnqueueStatus,
+        enqueue_status: EnqueueStatus,
     ) -> Result<WithdrawOutcome, BackendError> {
         let (session, path) = (self.session, Arc::clone(&self.path));
         self.connection
             .call(self.call_context(Operation::Withdraw, Some(attempt)), move |state, _| {
-                state.withdraw(session, &path, attempt, certainty)
+                state.withdraw(session, &path, attempt, enqueue_status)
             })
             .await
     }
@@ -126,8 +126,8 @@ impl Queue for MemoryQueue {
 }
 
 /// Returns `true` if the state differs from the waiter's last view.
-fn differs(state: &ServiceState, path: &KeyPath, interest: WatchTarget) -> bool {
-    match interest {
+fn differs(state: &ServiceState, path: &KeyPath, target: WatchTarget) -> bool {
+    match target {
         WatchTarget::Entry { attempt, mode, version } => match state.queues.get(path) {
             Some(queue) => match queue.contenders.get(attempt) {
                 Some(entry) => {

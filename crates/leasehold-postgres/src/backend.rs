@@ -75,7 +75,10 @@ async fn open(connection: &Connection, options: &SessionOptions) -> Result<(Stri
     let (what, statement) = ("opening of a session", "SELECT leasehold.open_session($1, $2)");
     let args = &[text(&id), connection::int(&millis)];
     connection
-        .run_within(options.connect_timeout, &Call { what, effect: Idempotency::ReadOnly, statement, args })
+        .run_within(
+            options.connect_timeout,
+            &Call { what, idempotency: Idempotency::ReadOnly, statement, args },
+        )
         .await?;
     Ok((id, Duration::from_millis(millis.unsigned_abs())))
 }

@@ -59,17 +59,22 @@ impl ErrorClass {
         matches!(self, ErrorClass::Unanswered | ErrorClass::RefusedNeedsReconnect(_))
     }
 
-    fn kind(self, effect: Idempotency) -> BackendErrorKind {
+    fn kind(self, idempotency: Idempotency) -> BackendErrorKind {
         match self {
             ErrorClass::Refused(kind) | ErrorClass::RefusedNeedsReconnect(kind) => kind,
-            ErrorClass::Unanswered => effect.no_response_kind(),
+            ErrorClass::Unanswered => idempotency.no_response_kind(),
         }
     }
 }
 
 /// Converts the client error of the operation `what`.
-pub(crate) fn backend_error(what: &str, endpoint: &str, error: Error, effect: Idempotency) -> BackendError {
-    let kind = ErrorClass::of(&error).kind(effect);
+pub(crate) fn backend_error(
+    what: &str,
+    endpoint: &str,
+    error: Error,
+    idempotency: Idempotency,
+) -> BackendError {
+    let kind = ErrorClass::of(&error).kind(idempotency);
     let hint = match kind {
         BackendErrorKind::InvalidConfig => "; create the database, and the layout in it (layout.sql)",
         BackendErrorKind::Unsupported => "; check for a connection pooler in transaction mode",

@@ -25,7 +25,7 @@ pub(crate) async fn ensure_layout(
     check_durability(connection, synchronous_replicas).await?;
     let exists_query = Call {
         what: "check for the layout",
-        effect: Idempotency::ReadOnly,
+        idempotency: Idempotency::ReadOnly,
         statement: LAYOUT_EXISTS_QUERY,
         args: &[],
     };
@@ -37,8 +37,9 @@ pub(crate) async fn ensure_layout(
     }
     const WHAT: &str = "check of the layout's version";
     let statement = "SELECT version FROM leasehold.layout";
-    let rows =
-        connection.run(&Call { what: WHAT, effect: Idempotency::ReadOnly, statement, args: &[] }).await?;
+    let rows = connection
+        .run(&Call { what: WHAT, idempotency: Idempotency::ReadOnly, statement, args: &[] })
+        .await?;
     let version: i32 = column(rows.first().ok_or_else(|| corrupt(WHAT))?, 0, WHAT)?;
     if version == VERSION {
         return Ok(());
@@ -50,7 +51,7 @@ pub(crate) async fn ensure_layout(
 async fn check_durability(connection: &Connection, synchronous_replicas: bool) -> Result<(), BackendError> {
     const WHAT: &str = "check of the server's settings";
     let rows = connection
-        .run(&Call { what: WHAT, effect: Idempotency::ReadOnly, statement: SETTINGS_QUERY, args: &[] })
+        .run(&Call { what: WHAT, idempotency: Idempotency::ReadOnly, statement: SETTINGS_QUERY, args: &[] })
         .await?;
     let row = rows.first().ok_or_else(|| corrupt(WHAT))?;
     let refused = |message: String| Err(BackendError::new(BackendErrorKind::InvalidConfig, message));

@@ -19,7 +19,7 @@ pub(crate) async fn read(
     const WHAT: &str = "read of a register";
     let statement = "SELECT version, value FROM leasehold.registers WHERE path = $1";
     let path = register.as_str();
-    let call = Call { what: WHAT, effect: Idempotency::ReadOnly, statement, args: &[text(&path)] };
+    let call = Call { what: WHAT, idempotency: Idempotency::ReadOnly, statement, args: &[text(&path)] };
     let rows = context.connection.run(&call).await?;
     let Some(row) = rows.first() else { return Ok(None) };
     let value = Bytes::copy_from_slice(column::<&[u8]>(row, 1, WHAT)?);
@@ -54,7 +54,9 @@ pub(crate) async fn write(
         text(&mode),
     ];
     let until = Instant::now() + context.connection.request_timeout();
-    let row = match context.run(&Call { what: WHAT, effect: Idempotency::AtMostOnce, statement, args }).await
+    let row = match context
+        .run(&Call { what: WHAT, idempotency: Idempotency::AtMostOnce, statement, args })
+        .await
     {
         Err(error) if error.kind() == BackendErrorKind::Indeterminate => {
             // Never repeat the write, but check whether it was applied.
@@ -83,8 +85,12 @@ async fn find_written_version(
 ) -> Option<u64> {
     const WHAT: &str = "check for a write of a register";
     let statement = "SELECT leasehold.written_by($1, $2)";
-    let call =
-        Call { what: WHAT, effect: Idempotency::ReadOnly, statement, args: &[text(&write_id), text(&path)] };
+    let call = Call {
+        what: WHAT,
+        idempotency: Idempotency::ReadOnly,
+        statement,
+        args: &[text(&write_id), text(&path)],
+    };
     let left = until.saturating_duration_since(Instant::now());
     let rows = context.connection.run_within(left, &call).await.ok()?;
     column::<Option<i64>>(rows.first()?, 0, WHAT).ok()?.and_then(|version| u64::try_from(version).ok())
@@ -101,7 +107,8 @@ pub(crate) async fn delete(
     let statement = "SELECT outcome FROM leasehold.delete_register($1, $2, $3)";
     let (path, version) = (register.as_str(), codec::encode_version(version));
     let args = &[text(&context.id), text(&path), connection::int(&version)];
-    let row = context.run(&Call { what: WHAT, effect: Idempotency::AtMostOnce, statement, args }).await?;
+    let row =
+        context.run(&Call { what: WHAT, idempotency: Idempotency::AtMostOnce, statement, args }).await?;
     match column(&row, 0, WHAT)? {
         "deleted" => Ok(DeleteOutcome::Deleted),
         "differs" => Ok(DeleteOutcome::VersionDiffers),
@@ -124,7 +131,7 @@ pub(crate) async fn read_keys(
     let (start, end) = (format!("{prefix}{}", String::from_utf8_lossy(&after)), codec::prefix_end(&prefix));
     let limit = i64::try_from(limit).unwrap_or(i64::MAX);
     let args = &[text(&start), text(&end), connection::int(&limit)];
-    let call = Call { what: WHAT, effect: Idempotency::ReadOnly, statement, args };
+    let call = Call { what: WHAT, idempotency: Idempotency::ReadOnly, statement, args };
     let rows = context.connection.run(&call).await?;
     let key = |row| column::<&str>(row, 0, WHAT)?.strip_prefix(&prefix).ok_or_else(|| corrupt(WHAT));
     rows.iter().map(|row| key(row).map(Vec::from)).collect()

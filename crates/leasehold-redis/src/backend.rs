@@ -157,9 +157,9 @@ impl RedisBackend {
         let (what, script) = ("opening of a session", &scripts::OPEN);
         let args = [id.as_bytes(), millis.as_bytes()];
         // If the reply is lost, the session is empty and expires.
-        let (keys, effect) = (keyspace.script_keys(), Idempotency::ReadOnly);
+        let (keys, idempotency) = (keyspace.script_keys(), Idempotency::ReadOnly);
         let sent_at = options.clock.now();
-        let call = Call { what, effect, script, keys: &keys, args: &args };
+        let call = Call { what, idempotency, script, keys: &keys, args: &args };
         let answer = connection.run_within(options.connect_timeout, &call).await.map_err(|error| {
             let remedy = format!(
                 "the user needs +@read +@write +@scripting +@pubsub +@connection -@dangerous +time +info ~{0}:* &{0}:*",

@@ -134,14 +134,14 @@ impl ErrorClass {
         )
     }
 
-    pub(crate) fn kind(self, effect: Idempotency) -> BackendErrorKind {
+    pub(crate) fn kind(self, idempotency: Idempotency) -> BackendErrorKind {
         match self {
             ErrorClass::NotSent
             | ErrorClass::UnknownScript
             | ErrorClass::WrongServer
             | ErrorClass::SlotMigrating => BackendErrorKind::Unavailable,
             ErrorClass::Refused(kind) | ErrorClass::RefusedNeedsReconnect(kind) => kind,
-            ErrorClass::Unanswered => effect.no_response_kind(),
+            ErrorClass::Unanswered => idempotency.no_response_kind(),
         }
     }
 }
@@ -151,9 +151,9 @@ pub(crate) fn backend_error(
     what: &str,
     endpoint: impl Display,
     error: RedisError,
-    effect: Idempotency,
+    idempotency: Idempotency,
 ) -> BackendError {
-    described(what, endpoint, ErrorClass::of(&error).kind(effect), &detail(&error)).with_source(error)
+    described(what, endpoint, ErrorClass::of(&error).kind(idempotency), &detail(&error)).with_source(error)
 }
 
 /// Converts the server's refusal of `AUTH`.

@@ -49,7 +49,7 @@ pub(crate) async fn read(
         keys.push(&key);
         let call = Call {
             what: WHAT,
-            effect: Idempotency::ReadOnly,
+            idempotency: Idempotency::ReadOnly,
             script: &scripts::READ,
             keys: &keys,
             args: &args,
@@ -118,7 +118,7 @@ async fn mark_confirmed(
 ) -> bool {
     let (key, index) = (context.keyspace.register_key(name), context.keyspace.register_index());
     let (script, args) = (&scripts::MARK_CONFIRMED, &[name.as_bytes(), number]);
-    let call = Call { what, effect: Idempotency::Idempotent, script, keys: &[&key, &index], args };
+    let call = Call { what, idempotency: Idempotency::Idempotent, script, keys: &[&key, &index], args };
     matches!(timeout_at(receipt.deadline, context.connection.run(&call)).await, Ok(Ok(_)))
 }
 
@@ -153,7 +153,7 @@ pub(crate) async fn write(
     args.extend(held.iter().flatten().map(String::as_bytes));
     let call = Call {
         what: WHAT,
-        effect: Idempotency::AtMostOnce,
+        idempotency: Idempotency::AtMostOnce,
         script: &scripts::WRITE,
         keys: &keys,
         args: &args,
@@ -189,7 +189,7 @@ pub(crate) async fn delete(
     let is_confirmed = context.connection.needs_replicas();
     let (script, args) =
         (&scripts::DELETE, context.args(&[name.as_bytes(), version.as_bytes(), flag(is_confirmed)]));
-    let call = Call { what: WHAT, effect: Idempotency::AtMostOnce, script, keys: &keys, args: &args };
+    let call = Call { what: WHAT, idempotency: Idempotency::AtMostOnce, script, keys: &keys, args: &args };
     let (reply, receipt) = context.run_with_receipt(&call).await?;
     if let Some(number) = reply.get(1) {
         confirm_deletion(context, WHAT, BackendErrorKind::Indeterminate, &receipt, &name, number).await?;
@@ -212,7 +212,7 @@ pub(crate) async fn read_keys(
     let (index, prefix) = (context.keyspace.register_index(), context.keyspace.register_key(""));
     let (script, limit) = (&scripts::REGISTERS, limit.to_string());
     let args = &[prefix.as_bytes(), kind.segment().as_bytes(), &after, limit.as_bytes()];
-    let call = Call { what: WHAT, effect: Idempotency::ReadOnly, script, keys: &[&index], args };
+    let call = Call { what: WHAT, idempotency: Idempotency::ReadOnly, script, keys: &[&index], args };
     loop {
         match context.connection.run(&call).await?.as_slice() {
             [word, keys @ ..] if word == b"ok" => return Ok(keys.to_vec()),

@@ -117,30 +117,30 @@ impl Queue for CountingQueue {
         self.inner.contenders(&mut self.counts.count_read(look)).await
     }
 
-    async fn changed(&self, interest: WatchTarget) -> Result<(), BackendError> {
-        if matches!(interest, WatchTarget::Queue { .. }) {
+    async fn changed(&self, target: WatchTarget) -> Result<(), BackendError> {
+        if matches!(target, WatchTarget::Queue { .. }) {
             self.counts
                 .watched_queue_len
                 .store(self.counts.last_read_len.load(Ordering::SeqCst), Ordering::SeqCst);
         }
-        self.counts.count_wait(self.inner.changed(interest)).await
+        self.counts.count_wait(self.inner.changed(target)).await
     }
 
     async fn predecessor(&self, look: VisitContenders<'_>) -> Result<(), BackendError> {
         self.inner.predecessor(&mut self.counts.count_read(look)).await
     }
 
-    async fn predecessor_changed(&self, interest: WatchTarget) -> Result<(), BackendError> {
-        self.counts.count_wait(self.inner.predecessor_changed(interest)).await
+    async fn predecessor_changed(&self, target: WatchTarget) -> Result<(), BackendError> {
+        self.counts.count_wait(self.inner.predecessor_changed(target)).await
     }
 
     async fn withdraw(
         &self,
         attempt: AttemptId,
-        certainty: EnqueueStatus,
+        enqueue_status: EnqueueStatus,
     ) -> Result<WithdrawOutcome, BackendError> {
         self.counts.withdrawals.fetch_add(1, Ordering::SeqCst);
-        self.inner.withdraw(attempt, certainty).await
+        self.inner.withdraw(attempt, enqueue_status).await
     }
 
     async fn update_entry(&self, change: UpdateEntry) -> Result<UpdateEntryOutcome, BackendError> {

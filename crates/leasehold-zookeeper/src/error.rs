@@ -12,8 +12,8 @@ const LOCAL_SESSION: i32 = -120;
 /// The client reports an orderly disconnection as `ConnectionLoss`. A reset, a failed socket write
 /// and an idle timeout are `Custom`. All of these make a write indeterminate, even if it was never
 /// sent.
-pub(crate) fn kind_of(error: &Error, effect: Idempotency) -> BackendErrorKind {
-    let unanswered = |otherwise| match effect {
+pub(crate) fn kind_of(error: &Error, idempotency: Idempotency) -> BackendErrorKind {
+    let unanswered = |otherwise| match idempotency {
         Idempotency::ReadOnly => otherwise,
         Idempotency::Idempotent | Idempotency::AtMostOnce => BackendErrorKind::Indeterminate,
     };
@@ -60,8 +60,8 @@ pub(crate) fn is_definite(error: &Error) -> bool {
 }
 
 /// Converts a client error of the operation `what`.
-pub(crate) fn backend_error(what: &str, effect: Idempotency, error: Error) -> BackendError {
-    let kind = kind_of(&error, effect);
+pub(crate) fn backend_error(what: &str, idempotency: Idempotency, error: Error) -> BackendError {
+    let kind = kind_of(&error, idempotency);
     let message = match kind {
         BackendErrorKind::InvalidConfig if error == Error::InvalidAcl => {
             format!(

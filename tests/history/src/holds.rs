@@ -31,9 +31,9 @@ pub(super) struct Hold {
 impl Hold {
     /// Returns when the holder stopped considering the lock held, if ever.
     pub(super) fn end(&self, history: &History) -> Option<Moment> {
-        let told = self.ended.map(|index| history.moment(index));
+        let notified = self.ended.map(|index| history.moment(index));
         let deadline = self.deadline.map(Moment::at);
-        [told, deadline].into_iter().flatten().min()
+        [notified, deadline].into_iter().flatten().min()
     }
 
     pub(super) fn mode_at(&self, moment: Moment) -> Mode {
@@ -114,16 +114,16 @@ pub(super) fn collect(history: &History, grace: u64) -> Vec<Hold> {
             deadline: observed.and_then(|observed| final_deadline(history, observed, grace)),
         });
     }
-    let mut told = |process, hold, index: usize| {
+    let mut notified = |process, hold, index: usize| {
         if let Some(place) = places.get(&(process, hold)) {
-            let told = &mut holds[*place].ended;
-            *told = Some(told.map_or(index, |earlier: usize| earlier.min(index)));
+            let notified = &mut holds[*place].ended;
+            *notified = Some(notified.map_or(index, |earlier: usize| earlier.min(index)));
         }
     };
     for (index, event) in history.events().iter().enumerate() {
         match &event.kind {
             EventKind::Invoke { call: Call::Release { hold }, .. } | EventKind::Lost { hold, .. } => {
-                told(event.process.as_str(), *hold, index);
+                notified(event.process.as_str(), *hold, index);
             }
             _ => {}
         }

@@ -108,9 +108,9 @@ pub(crate) fn has_scheduled_fault(plan: &Plan, is: impl Fn(&Disturbance) -> bool
 struct Holds<'a> {
     /// The queue and order of each hold, by process and operation.
     of: BTreeMap<(&'a str, OpId), (&'a str, u64)>,
-    /// The event index of each grant, by queue and order. `told` has the index of its end.
+    /// The event index of each grant, by queue and order. `notified` has the index of its end.
     granted: BTreeMap<(&'a str, u64), usize>,
-    told: BTreeMap<(&'a str, u64), usize>,
+    notified: BTreeMap<(&'a str, u64), usize>,
     /// The event index, process, queue and order of every grant.
     grants: Vec<(usize, &'a str, (&'a str, u64))>,
     /// The removals of entries.
@@ -132,11 +132,11 @@ impl<'a> Holds<'a> {
                     holds.granted.entry((lock, token.order())).or_insert(index);
                     holds.grants.push((index, process, (lock, token.order())));
                     // The next turn of a cohort: the entry has a holder again.
-                    holds.told.remove(&(*lock, token.order()));
+                    holds.notified.remove(&(*lock, token.order()));
                 }
                 EventKind::Invoke { call: Call::Release { hold }, .. } | EventKind::Lost { hold, .. } => {
                     let Some(hold) = holds.of.get(&(process, *hold)) else { continue };
-                    holds.told.entry(*hold).or_insert(index);
+                    holds.notified.entry(*hold).or_insert(index);
                 }
                 EventKind::EntryCreated { lock, entry, order, .. } => {
                     orders.insert((lock.as_str(), entry.as_str()), *order);
@@ -169,8 +169,8 @@ impl<'a> Holds<'a> {
     /// Unlike real withdrawals, they precede the holder's notification.
     fn broken_by_own_process(&self) -> Vec<usize> {
         let is_broken = |(entry, (index, why)): &(&(&str, u64), &(usize, RemovalCause))| {
-            let told = self.told.get(*entry).is_some_and(|told| told < index);
-            *why == RemovalCause::Withdrawn && self.granted.contains_key(*entry) && !told
+            let notified = self.notified.get(*entry).is_some_and(|notified| notified < index);
+            *why == RemovalCause::Withdrawn && self.granted.contains_key(*entry) && !notified
         };
         self.removed.iter().filter(is_broken).map(|(_, (index, _))| *index).collect()
     }

@@ -383,7 +383,7 @@ impl Held {
                 }
             }
             if state.end_reason() != Some(LossReason::Released) {
-                state.interruption.note_told_to_stop();
+                state.interruption.note_asked_to_stop();
             }
         }
     }
@@ -392,7 +392,7 @@ impl Held {
     pub fn is_asked_to_release(&self) -> bool {
         let is_asked = self.state.is_release_requested();
         if is_asked {
-            self.state.interruption.note_told_to_stop();
+            self.state.interruption.note_asked_to_stop();
         }
         is_asked
     }
@@ -408,7 +408,7 @@ impl Held {
         let state = self.state.clone();
         async move {
             let requester = state.entry_hold().release_requested_by.wait().await.to_string();
-            state.interruption.note_told_to_stop();
+            state.interruption.note_asked_to_stop();
             requester
         }
     }

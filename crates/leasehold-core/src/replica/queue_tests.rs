@@ -273,8 +273,8 @@ fn an_entry_that_is_ahead_keeps_the_newest_version_that_was_seen() {
     let [first, own] = attempts();
     let replica = loaded(20, &[listed(first, 10, X), listed(own, 20, X)]);
     replica.apply(put(25, listed(first, 10, X)));
-    let told = Some(listed(first, 10, X));
-    replica.apply(vec![EntryChange::Predecessor { of: own, ahead: told, revision: 26 }]);
+    let predecessor = Some(listed(first, 10, X));
+    replica.apply(vec![EntryChange::Predecessor { of: own, ahead: predecessor, revision: 26 }]);
     assert!(poll(pin!(replica.changed(entry(first, Some(25))))).is_pending());
 }
 

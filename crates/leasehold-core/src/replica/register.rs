@@ -183,7 +183,7 @@ mod tests {
         for waiting in [poll(one), poll(other)] {
             match waiting {
                 Poll::Ready(Err(error)) => assert_eq!(error.kind(), BackendErrorKind::PermissionDenied),
-                told => panic!("{told:?}"),
+                unexpected => panic!("{unexpected:?}"),
             }
         }
         register.reset();

@@ -157,14 +157,14 @@ impl Connection {
     pub(crate) async fn call<T, F>(
         &self,
         what: &str,
-        effect: Idempotency,
+        idempotency: Idempotency,
         request: impl Fn(&ServerConnection) -> F,
     ) -> Result<T, BackendError>
     where
         T: HasHeader,
         F: Future<Output = Result<T, Error>>,
     {
-        self.exchange(self.settings.request_timeout, None, what, effect, request).await
+        self.exchange(self.settings.request_timeout, None, what, idempotency, request).await
     }
 
     /// Sends a read with the timeout `limit`.
@@ -231,7 +231,7 @@ impl Connection {
         limit: Duration,
         resend_after: Option<Duration>,
         what: &str,
-        effect: Idempotency,
+        idempotency: Idempotency,
         request: impl Fn(&ServerConnection) -> F,
     ) -> Result<T, BackendError>
     where
@@ -240,11 +240,11 @@ impl Connection {
     {
         let unanswered = |why: String| {
             let message = format!("{what}: etcd at {} {why}", self.endpoint);
-            Err(BackendError::new(effect.no_response_kind(), message))
+            Err(BackendError::new(idempotency.no_response_kind(), message))
         };
-        match timeout(limit, self.request_with_failover(effect, resend_after, &request)).await {
+        match timeout(limit, self.request_with_failover(idempotency, resend_after, &request)).await {
             Ok(Ok(response)) => Ok(response),
-            Ok(Err(Some(failed))) => Err(backend_error(what, &self.endpoint, failed, effect)),
+            Ok(Err(Some(failed))) => Err(backend_error(what, &self.endpoint, failed, idempotency)),
             Ok(Err(None)) => unanswered("did not answer before a failover".to_owned()),
             Err(_) => unanswered(format!("did not answer within {limit:?}")),
         }
@@ -253,7 +253,7 @@ impl Connection {
     /// Returns `Err(None)` if a failover abandoned the pending request.
     async fn request_with_failover<T, F>(
         &self,
-        effect: Idempotency,
+        idempotency: Idempotency,
         resend_after: Option<Duration>,
         request: &impl Fn(&ServerConnection) -> F,
     ) -> Result<T, Option<RequestFailure>>
@@ -286,7 +286,7 @@ impl Connection {
                                 }
                             }
                         },
-                        Ok(()) = choices.changed(), if effect != Idempotency::AtMostOnce => match effect {
+                        Ok(()) = choices.changed(), if idempotency != Idempotency::AtMostOnce => match idempotency {
                             Idempotency::ReadOnly => break None,
                             _ => return Err(None),
                         },
@@ -312,7 +312,7 @@ impl Connection {
                     // The caller needs the error even if the check takes long.
                     let check = Box::pin(self.fail_over_after(&active, failed.class));
                     let _ = timeout(self.request_timeout() / 4, check).await;
-                    tries < endpoints && effect == Idempotency::ReadOnly
+                    tries < endpoints && idempotency == Idempotency::ReadOnly
                 }
                 _ => false,
             };

@@ -88,10 +88,10 @@ impl TxnBatcher {
         txn: Txn,
     ) -> Result<TxnOutcome, BackendError> {
         // Queue writes carry an attempt ID, and callers retry them until a reply arrives.
-        let effect = if queue.is_some() { Idempotency::Idempotent } else { Idempotency::AtMostOnce };
+        let idempotency = if queue.is_some() { Idempotency::Idempotent } else { Idempotency::AtMostOnce };
         let response = match self.submit(what, queue, txn) {
             Dispatch::Immediate(txn, _in_flight) => {
-                return transact(&self.connection, what, effect, &txn).await;
+                return transact(&self.connection, what, idempotency, &txn).await;
             }
             Dispatch::Queued(response) => response,
         };
@@ -101,7 +101,7 @@ impl TxnBatcher {
             _ => {
                 let endpoint = self.connection.endpoint();
                 let message = format!("{what}: etcd at {endpoint} did not answer within {limit:?}");
-                Err(BackendError::new(effect.no_response_kind(), message))
+                Err(BackendError::new(idempotency.no_response_kind(), message))
             }
         }
     }
@@ -215,11 +215,11 @@ impl TxnOutcome {
 pub(crate) async fn transact(
     connection: &Connection,
     what: &str,
-    effect: Idempotency,
+    idempotency: Idempotency,
     txn: &Txn,
 ) -> Result<TxnOutcome, BackendError> {
     let response = connection
-        .call(what, effect, |server| {
+        .call(what, idempotency, |server| {
             let (mut kv, txn) = (server.kv.clone(), txn.clone());
             async move { kv.txn(txn).await }
         })

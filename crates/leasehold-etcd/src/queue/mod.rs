@@ -241,11 +241,11 @@ impl Queue for EtcdQueue {
         self.read_with_timeout(self.replica_task.handle().visit_contenders(look)).await
     }
 
-    async fn changed(&self, interest: WatchTarget) -> Result<(), BackendError> {
+    async fn changed(&self, target: WatchTarget) -> Result<(), BackendError> {
         // A holder that watches its own entry tolerates a late event, and needs no health checks.
-        let is_own = matches!(interest, WatchTarget::Entry { attempt, .. } if self.context.key_pool.get(attempt).is_some());
+        let is_own = matches!(target, WatchTarget::Entry { attempt, .. } if self.context.key_pool.get(attempt).is_some());
         let _listening = (!is_own).then(|| self.context.connection.register_listener());
-        self.replica_task.changed(interest).await
+        self.replica_task.changed(target).await
     }
 
     async fn predecessor(&self, look: VisitContenders<'_>) -> Result<(), BackendError> {
@@ -255,29 +255,29 @@ impl Queue for EtcdQueue {
         }
     }
 
-    async fn predecessor_changed(&self, interest: WatchTarget) -> Result<(), BackendError> {
-        match (self.notified_attempt(), interest) {
+    async fn predecessor_changed(&self, target: WatchTarget) -> Result<(), BackendError> {
+        match (self.notified_attempt(), target) {
             (Some(own), WatchTarget::Entry { attempt, mode, version }) => {
                 let _listening = (attempt != own).then(|| self.context.connection.register_listener());
                 self.head_waiters.changed(own, ObservedEntry { attempt, mode, version }).await
             }
-            _ => self.changed(interest).await,
+            _ => self.changed(target).await,
         }
     }
 
     async fn withdraw(
         &self,
         attempt: AttemptId,
-        certainty: EnqueueStatus,
+        enqueue_status: EnqueueStatus,
     ) -> Result<WithdrawOutcome, BackendError> {
         let limit = self.context.connection.request_timeout();
         let is_own = own_entry_key(&self.context, self.layout(), attempt).is_some();
-        if certainty == EnqueueStatus::Unknown {
+        if enqueue_status == EnqueueStatus::Unknown {
             // The enqueue may still arrive, so make sure that the attempt has a key.
             self.new_key(attempt, Mode::Exclusive);
         }
         let removed = timeout(limit, async {
-            match certainty {
+            match enqueue_status {
                 EnqueueStatus::Confirmed => self.delete(attempt).await,
                 EnqueueStatus::Unknown => self.delete_with_tombstone(attempt, is_own).await,
             }

@@ -109,14 +109,14 @@ impl ServiceState {
         session: u64,
         path: &Arc<KeyPath>,
         attempt: AttemptId,
-        certainty: EnqueueStatus,
+        enqueue_status: EnqueueStatus,
     ) -> Result<WithdrawOutcome, BackendError> {
         self.session(session)?;
         let is_own = self.session(session)?.entries.contains(&(Arc::clone(path), attempt));
         let why = if is_own { RemovalReason::Withdrawn } else { RemovalReason::Forced };
         let owner = self.remove_entry(path, attempt, why);
         self.mark_seen(session, path);
-        if certainty == EnqueueStatus::Unknown {
+        if enqueue_status == EnqueueStatus::Unknown {
             // Only the owning session can have a pending enqueue, so the tombstone ends with this
             // session.
             let keeper = owner.unwrap_or(session);

@@ -63,7 +63,7 @@ pub(crate) fn texts<T: ToSql + Sync>(value: &T) -> Arg<'_> {
 pub(crate) struct Call<'a> {
     /// The operation's name for error messages.
     pub(crate) what: &'static str,
-    pub(crate) effect: Idempotency,
+    pub(crate) idempotency: Idempotency,
     pub(crate) statement: &'static str,
     pub(crate) args: &'a [Arg<'a>],
 }
@@ -268,28 +268,28 @@ impl Connection {
         progress.generation.store(server.generation, Ordering::Relaxed);
         progress.sent.store(true, Ordering::Relaxed);
         let rows = server.client.query_typed(call.statement, call.args).await;
-        rows.map_err(|error| self.on_error(server, call.what, call.effect, error))
+        rows.map_err(|error| self.on_error(server, call.what, call.idempotency, error))
     }
 
     fn on_error(
         &self,
         server: &ServerConnection,
         what: &str,
-        effect: Idempotency,
+        idempotency: Idempotency,
         error: Error,
     ) -> BackendError {
         if ErrorClass::of(&error).breaks_connection() {
             self.discard(server.generation);
         }
-        backend_error(what, &self.destination.name, error, effect)
+        backend_error(what, &self.destination.name, error, idempotency)
     }
 
     /// Discards the request's connection and returns the timeout error.
     fn on_timeout(&self, call: &Call<'_>, limit: Duration, progress: &RequestProgress) -> BackendError {
-        let Call { what, effect, .. } = call;
+        let Call { what, idempotency, .. } = call;
         self.discard(progress.generation.load(Ordering::Relaxed));
         let sent = progress.sent.load(Ordering::Relaxed);
-        let kind = if sent { effect.no_response_kind() } else { BackendErrorKind::Unavailable };
+        let kind = if sent { idempotency.no_response_kind() } else { BackendErrorKind::Unavailable };
         let message =
             format!("{what}: PostgreSQL at {} did not answer within {limit:?}", self.destination.name);
         BackendError::new(kind, message)

@@ -39,7 +39,7 @@ impl PostgresSubscriber {
     /// Runs a statement with the array `paths` as its argument.
     async fn run(&self, statement: &'static str, paths: &[String]) -> Result<Vec<Row>, BackendError> {
         let Some(server) = &self.server else { return Ok(Vec::new()) };
-        let call = Call { what: WHAT, effect: Idempotency::ReadOnly, statement, args: &[texts(&paths)] };
+        let call = Call { what: WHAT, idempotency: Idempotency::ReadOnly, statement, args: &[texts(&paths)] };
         self.connection.run_on(server, &call).await
     }
 }

@@ -52,7 +52,7 @@ impl PostgresQueue {
             bytes(&value),
             flag(&entry.only_if_free),
         ];
-        let call = Call { what, effect: Idempotency::AtMostOnce, statement, args };
+        let call = Call { what, idempotency: Idempotency::AtMostOnce, statement, args };
         let until = Instant::now() + self.context.connection.request_timeout();
         loop {
             // Nothing is sent when no time is left.
@@ -114,23 +114,25 @@ impl Queue for PostgresQueue {
         })
     }
 
-    async fn changed(&self, interest: WatchTarget) -> Result<(), BackendError> {
-        self.replica_task.changed(interest).await
+    async fn changed(&self, target: WatchTarget) -> Result<(), BackendError> {
+        self.replica_task.changed(target).await
     }
 
     async fn withdraw(
         &self,
         attempt: AttemptId,
-        certainty: EnqueueStatus,
+        enqueue_status: EnqueueStatus,
     ) -> Result<WithdrawOutcome, BackendError> {
         const WHAT: &str = "withdrawal of an entry";
         self.context.liveness.check_alive(WHAT)?;
         let statement = "SELECT outcome, revision FROM leasehold.withdraw($1, $2, $3, $4)";
         let (attempt_text, path) = (attempt.to_string(), self.path());
-        let ambiguous = certainty == EnqueueStatus::Unknown;
+        let ambiguous = enqueue_status == EnqueueStatus::Unknown;
         let args = &[text(&self.context.id), text(&path), text(&attempt_text), flag(&ambiguous)];
-        let row =
-            self.context.run(&Call { what: WHAT, effect: Idempotency::AtMostOnce, statement, args }).await?;
+        let row = self
+            .context
+            .run(&Call { what: WHAT, idempotency: Idempotency::AtMostOnce, statement, args })
+            .await?;
         match column(&row, 0, WHAT)? {
             "removed" => {
                 self.replica_task.replica().require_revision(number(&row, 1, WHAT)?);
@@ -160,8 +162,10 @@ impl Queue for PostgresQueue {
             bytes(&value),
             connection::int(&if_version),
         ];
-        let row =
-            self.context.run(&Call { what: WHAT, effect: Idempotency::AtMostOnce, statement, args }).await?;
+        let row = self
+            .context
+            .run(&Call { what: WHAT, idempotency: Idempotency::AtMostOnce, statement, args })
+            .await?;
         match column(&row, 0, WHAT)? {
             "done" => {
                 let version = number(&row, 1, WHAT)?;
@@ -184,7 +188,7 @@ impl Queue for PostgresQueue {
         let (path, attempt_text) = (self.path(), attempt.to_string());
         let call = Call {
             what: WHAT,
-            effect: Idempotency::ReadOnly,
+            idempotency: Idempotency::ReadOnly,
             statement,
             args: &[text(&path), text(&attempt_text)],
         };
@@ -202,7 +206,7 @@ impl Queue for PostgresQueue {
         let statement = "SELECT attempt, entry_order, version, mode, value FROM leasehold.entries \
              WHERE queue = $1 ORDER BY entry_order";
         let path = self.path();
-        let call = Call { what: WHAT, effect: Idempotency::ReadOnly, statement, args: &[text(&path)] };
+        let call = Call { what: WHAT, idempotency: Idempotency::ReadOnly, statement, args: &[text(&path)] };
         let rows = self.context.connection.run(&call).await?;
         let read = rows.iter().filter_map(|row| codec::parse_entry(row, WHAT).transpose());
         let entries = read.collect::<Result<Vec<_>, _>>()?;

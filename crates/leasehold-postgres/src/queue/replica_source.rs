@@ -88,7 +88,7 @@ impl ReplicaSource for QueueSource {
         let args = &[text(&path), text(&context.id)];
         let rows = context
             .connection
-            .run(&Call { what: WHAT, effect: Idempotency::ReadOnly, statement, args })
+            .run(&Call { what: WHAT, idempotency: Idempotency::ReadOnly, statement, args })
             .await?;
         let row = rows.first().ok_or_else(|| corrupt(WHAT))?;
         let entries = codec::parse_listing(&column::<Vec<String>>(row, 1, WHAT)?);
@@ -123,7 +123,7 @@ impl ReplicaSource for RegisterSource {
         const WHAT: &str = "wait for a register";
         let statement = "SELECT version, revision FROM leasehold.load_register($1)";
         let path = self.path.as_str();
-        let call = Call { what: WHAT, effect: Idempotency::ReadOnly, statement, args: &[text(&path)] };
+        let call = Call { what: WHAT, idempotency: Idempotency::ReadOnly, statement, args: &[text(&path)] };
         let rows = self.replica_context.context.connection.run(&call).await?;
         let row = rows.first().ok_or_else(|| corrupt(WHAT))?;
         Ok(RegisterState { version: number(row, 0, WHAT)?, revision: number(row, 1, WHAT)? })

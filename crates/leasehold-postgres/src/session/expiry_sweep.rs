@@ -23,8 +23,12 @@ pub(crate) async fn delete_expired_sessions(
     connection: &Connection,
     limit: Duration,
 ) -> Result<(), BackendError> {
-    let call =
-        Call { what: WHAT, effect: Idempotency::ReadOnly, statement: "SELECT leasehold.sweep()", args: &[] };
+    let call = Call {
+        what: WHAT,
+        idempotency: Idempotency::ReadOnly,
+        statement: "SELECT leasehold.sweep()",
+        args: &[],
+    };
     loop {
         let rows = connection.run_within(limit, &call).await?;
         if !column::<bool>(rows.first().ok_or_else(|| corrupt(WHAT))?, 0, WHAT)? {
@@ -44,7 +48,7 @@ pub(crate) async fn sweep(
     }
     let statement = "SELECT ceil(extract(epoch FROM min(expires_at) - clock_timestamp()) * 1000)::bigint \
          FROM leasehold.sessions WHERE id <> $1";
-    let call = Call { what: WHAT, effect: Idempotency::ReadOnly, statement, args: &[text(&context.id)] };
+    let call = Call { what: WHAT, idempotency: Idempotency::ReadOnly, statement, args: &[text(&context.id)] };
     let rows = context.connection.run(&call).await?;
     Ok(delay_from_millis(column(rows.first().ok_or_else(|| corrupt(WHAT))?, 0, WHAT)?))
 }

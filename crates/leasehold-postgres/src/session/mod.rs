@@ -81,7 +81,8 @@ impl SessionContext {
     async fn renew(&self, connection: &Connection) -> Result<Option<LossReason>, BackendError> {
         const WHAT: &str = "renewal of the session";
         let statement = "SELECT leasehold.renew_session($1)";
-        let call = Call { what: WHAT, effect: Idempotency::ReadOnly, statement, args: &[text(&self.id)] };
+        let call =
+            Call { what: WHAT, idempotency: Idempotency::ReadOnly, statement, args: &[text(&self.id)] };
         let row = connection.renew(self.ttl, &call).await?.pop().ok_or_else(|| corrupt(WHAT))?;
         let is_renewed = column::<&str>(&row, 0, WHAT)? == "ok";
         Ok((!is_renewed).then_some(LossReason::SessionEnded))
@@ -90,7 +91,7 @@ impl SessionContext {
     /// Ends the session. Retries transient errors until the future is dropped.
     async fn close(&self) {
         let (what, statement) = ("end of the session", "SELECT leasehold.close_session($1)");
-        let call = Call { what, effect: Idempotency::AtMostOnce, statement, args: &[text(&self.id)] };
+        let call = Call { what, idempotency: Idempotency::AtMostOnce, statement, args: &[text(&self.id)] };
         let mut backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
         loop {
             match self.connection.run(&call).await {
@@ -183,8 +184,12 @@ impl Session for PostgresSession {
             "SELECT DISTINCT queue FROM leasehold.entries WHERE queue >= $1 AND queue < $2 ORDER BY queue";
         let prefix = KeyPath::prefix(&self.namespace, kind);
         let end = prefix_end(&prefix);
-        let call =
-            Call { what: WHAT, effect: Idempotency::ReadOnly, statement, args: &[text(&prefix), text(&end)] };
+        let call = Call {
+            what: WHAT,
+            idempotency: Idempotency::ReadOnly,
+            statement,
+            args: &[text(&prefix), text(&end)],
+        };
         let rows = self.context.connection.run(&call).await?;
         let mut paths = Vec::with_capacity(rows.len());
         for row in &rows {
@@ -197,8 +202,12 @@ impl Session for PostgresSession {
     async fn own_entries(&self) -> Result<Vec<OwnEntry>, BackendError> {
         const WHAT: &str = "listing of the session's entries";
         let statement = "SELECT queue, attempt FROM leasehold.entries WHERE session = $1";
-        let call =
-            Call { what: WHAT, effect: Idempotency::ReadOnly, statement, args: &[text(&self.context.id)] };
+        let call = Call {
+            what: WHAT,
+            idempotency: Idempotency::ReadOnly,
+            statement,
+            args: &[text(&self.context.id)],
+        };
         let rows = self.context.connection.run(&call).await?;
         let mut entries = Vec::with_capacity(rows.len());
         for row in &rows {

@@ -64,7 +64,7 @@ pub(crate) type Reply = Vec<Vec<u8>>;
 pub(crate) struct Call<'a> {
     /// The operation's name for error messages.
     pub(crate) what: &'static str,
-    pub(crate) effect: Idempotency,
+    pub(crate) idempotency: Idempotency,
     pub(crate) script: &'a Script,
     pub(crate) keys: &'a [&'a str],
     pub(crate) args: &'a [&'a [u8]],
@@ -73,7 +73,7 @@ pub(crate) struct Call<'a> {
 /// A command, and the way to send it.
 struct Request<'a> {
     what: &'a str,
-    effect: Idempotency,
+    idempotency: Idempotency,
     command: &'a Cmd,
     /// The script to load if the server does not know it.
     script: Option<&'a Script>,
@@ -191,11 +191,11 @@ impl Connection {
         call: &Call<'_>,
         is_confirmed: bool,
     ) -> Result<(Reply, Option<Arc<WaitConnection>>), BackendError> {
-        let &Call { what, effect, script, keys, args } = call;
+        let &Call { what, idempotency, script, keys, args } = call;
         let words = keys.iter().map(|key| key.len()).chain(args.iter().map(|arg| arg.len()));
         let mut command = Cmd::with_capacity(keys.len() + args.len() + 3, words.sum::<usize>() + 64);
         command.arg("EVALSHA").arg(script.get_hash()).arg(keys.len()).arg(keys).arg(args);
-        let request = Request { what, effect, command: &command, script: Some(script), is_confirmed };
+        let request = Request { what, idempotency, command: &command, script: Some(script), is_confirmed };
         match self.exchange(limit, &request).await {
             Err(error) => Err(self.diagnose(error, keys).await),
             replied => replied,
@@ -262,7 +262,7 @@ impl Connection {
     /// Sends a command that changes nothing.
     async fn read<T: FromRedisValue>(&self, what: &str, command: &Cmd) -> Result<T, BackendError> {
         let request =
-            Request { what, effect: Idempotency::ReadOnly, command, script: None, is_confirmed: false };
+            Request { what, idempotency: Idempotency::ReadOnly, command, script: None, is_confirmed: false };
         self.exchange(self.request_timeout, &request).await.map(|(reply, _)| reply)
     }
 
@@ -272,7 +272,7 @@ impl Connection {
         limit: Duration,
         request: &Request<'_>,
     ) -> Result<(T, Option<Arc<WaitConnection>>), BackendError> {
-        let &Request { what, effect, command, script, is_confirmed } = request;
+        let &Request { what, idempotency, command, script, is_confirmed } = request;
         let progress = SyncMutex::new(RequestProgress::default());
         let (at, begun) = (|| progress.lock(), Instant::now());
         let exchange = async {
@@ -302,7 +302,7 @@ impl Connection {
                         error.detail().unwrap_or_default(),
                     );
                 }
-                let error = backend_error(what, &server.endpoint, error, effect);
+                let error = backend_error(what, &server.endpoint, error, idempotency);
                 if !matches!(class, ErrorClass::WrongServer | ErrorClass::SlotMigrating) {
                     return Err(error);
                 }
@@ -321,7 +321,8 @@ impl Connection {
                     self.discard(generation);
                 }
                 let message = format!("{what}: Redis at {} did not answer within {limit:?}", self.name);
-                let kind = if is_sent { effect.no_response_kind() } else { BackendErrorKind::Unavailable };
+                let kind =
+                    if is_sent { idempotency.no_response_kind() } else { BackendErrorKind::Unavailable };
                 BackendError::new(kind, message)
             }
             RequestProgress { refusal: Some(refusal), .. } => refusal,

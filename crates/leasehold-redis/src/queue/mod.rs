@@ -85,14 +85,14 @@ impl RedisQueue {
     async fn run(
         &self,
         what: &'static str,
-        effect: Idempotency,
+        idempotency: Idempotency,
         script: &Script,
         more: &[&[u8]],
     ) -> Result<Reply, BackendError> {
         let keys = self.context.keyspace.script_keys();
         let mut args = self.context.args(&[self.name.as_bytes()]);
         args.extend(more);
-        self.context.run(&Call { what, effect, script, keys: &keys, args: &args }).await
+        self.context.run(&Call { what, idempotency, script, keys: &keys, args: &args }).await
     }
 }
 
@@ -161,26 +161,26 @@ impl Queue for RedisQueue {
         self.visit_contenders(ReplicaScope::Queue, visit).await
     }
 
-    async fn changed(&self, interest: WatchTarget) -> Result<(), BackendError> {
-        self.replica_task(ReplicaScope::Queue).changed(interest).await
+    async fn changed(&self, target: WatchTarget) -> Result<(), BackendError> {
+        self.replica_task(ReplicaScope::Queue).changed(target).await
     }
 
     async fn predecessor(&self, visit: VisitContenders<'_>) -> Result<(), BackendError> {
         self.visit_contenders(ReplicaScope::Predecessors, visit).await
     }
 
-    async fn predecessor_changed(&self, interest: WatchTarget) -> Result<(), BackendError> {
-        self.replica_task(ReplicaScope::Predecessors).changed(interest).await
+    async fn predecessor_changed(&self, target: WatchTarget) -> Result<(), BackendError> {
+        self.replica_task(ReplicaScope::Predecessors).changed(target).await
     }
 
     async fn withdraw(
         &self,
         attempt: AttemptId,
-        certainty: EnqueueStatus,
+        enqueue_status: EnqueueStatus,
     ) -> Result<WithdrawOutcome, BackendError> {
         const WHAT: &str = "withdrawal of an entry";
         let text = attempt.to_string();
-        let more = [text.as_bytes(), flag(certainty == EnqueueStatus::Unknown)];
+        let more = [text.as_bytes(), flag(enqueue_status == EnqueueStatus::Unknown)];
         let reply = self.run(WHAT, Idempotency::AtMostOnce, &scripts::WITHDRAW, &more).await?;
         match reply.first().map(Vec::as_slice) {
             Some(b"removed") => {
@@ -267,7 +267,8 @@ impl Queue for RedisQueue {
             let (keys, text) = (self.context.keyspace.script_keys(), attempt.to_string());
             let (script, args) =
                 (&scripts::CONFIRM_GRANT, self.context.args(&[self.name.as_bytes(), text.as_bytes()]));
-            let call = Call { what: WHAT, effect: Idempotency::ReadOnly, script, keys: &keys, args: &args };
+            let call =
+                Call { what: WHAT, idempotency: Idempotency::ReadOnly, script, keys: &keys, args: &args };
             let (reply, receipt) = self.context.run_with_receipt(&call).await?;
             let rows = codec::parse_listing(&reply).ok_or_else(|| corrupt(WHAT))?;
             receipt.wait(WHAT, BackendErrorKind::Unavailable).await?;

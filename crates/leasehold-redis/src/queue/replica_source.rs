@@ -129,7 +129,7 @@ impl ReplicaSource for QueueSource {
             ReplicaScope::Predecessors => &scripts::PREDECESSOR,
         };
         let args = context.args(&[self.name.as_bytes()]);
-        let call = Call { what: WHAT, effect: Idempotency::ReadOnly, script, keys: &keys, args: &args };
+        let call = Call { what: WHAT, idempotency: Idempotency::ReadOnly, script, keys: &keys, args: &args };
         let reply = context.connection.run(&call).await?;
         let [revision, next, rows @ ..] = reply.as_slice() else { return Err(corrupt(WHAT)) };
         let revision = codec::parse_number(revision).ok_or_else(|| corrupt(WHAT))?;
@@ -162,7 +162,7 @@ impl ReplicaSource for RegisterSource {
         let (script, args) = (&scripts::VERSION, context.args(&[]));
         let reply = context
             .connection
-            .run(&Call { what: WHAT, effect: Idempotency::ReadOnly, script, keys: &keys, args: &args })
+            .run(&Call { what: WHAT, idempotency: Idempotency::ReadOnly, script, keys: &keys, args: &args })
             .await?;
         let state = match reply.as_slice() {
             [revision, version] => codec::parse_number(revision).zip(codec::parse_number(version)),

@@ -28,8 +28,13 @@ pub(crate) async fn sweep(
         return Ok(None);
     }
     let (keys, args) = (context.keyspace.script_keys(), context.args(&[]));
-    let call =
-        Call { what: WHAT, effect: Idempotency::ReadOnly, script: &scripts::SWEEP, keys: &keys, args: &args };
+    let call = Call {
+        what: WHAT,
+        idempotency: Idempotency::ReadOnly,
+        script: &scripts::SWEEP,
+        keys: &keys,
+        args: &args,
+    };
     let reply = context.connection.run(&call).await?;
     Ok(codec::parse_delay(reply.first().ok_or_else(|| corrupt(WHAT))?))
 }

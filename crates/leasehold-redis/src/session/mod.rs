@@ -90,7 +90,7 @@ impl SessionContext {
         let ttl = self.ttl.as_millis().to_string();
         let (keys, args) = (self.keyspace.script_keys(), self.args(&[ttl.as_bytes()]));
         let (what, script) = ("renewal of the session", &scripts::RENEW);
-        let call = Call { what, effect: Idempotency::ReadOnly, script, keys: &keys, args: &args };
+        let call = Call { what, idempotency: Idempotency::ReadOnly, script, keys: &keys, args: &args };
         let reply = self.connection.renew(self.ttl, &call).await?;
         let renewed = reply.first().is_some_and(|word| word == b"ok");
         Ok((!renewed).then_some(LossReason::SessionEnded))
@@ -100,7 +100,7 @@ impl SessionContext {
     async fn close(&self) {
         let (keys, args) = (self.keyspace.script_keys(), self.args(&[]));
         let (what, script) = ("end of the session", &scripts::CLOSE);
-        let call = Call { what, effect: Idempotency::AtMostOnce, script, keys: &keys, args: &args };
+        let call = Call { what, idempotency: Idempotency::AtMostOnce, script, keys: &keys, args: &args };
         let mut backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
         loop {
             match self.connection.run(&call).await {
@@ -186,7 +186,7 @@ impl Session for RedisSession {
         let (keys, args) =
             (self.context.keyspace.script_keys(), self.context.args(&[kind.segment().as_bytes()]));
         let (what, script) = ("listing of queues", &scripts::QUEUES);
-        let call = Call { what, effect: Idempotency::ReadOnly, script, keys: &keys, args: &args };
+        let call = Call { what, idempotency: Idempotency::ReadOnly, script, keys: &keys, args: &args };
         let names = self.context.connection.run(&call).await?;
         let mut paths: Vec<KeyPath> = names
             .iter()
@@ -208,7 +208,8 @@ impl Session for RedisSession {
         let (mut entries, mut cursor) = (Vec::new(), Vec::new());
         loop {
             let args = self.context.args(&[&cursor, PAGE_SIZE.as_bytes()]);
-            let call = Call { what: WHAT, effect: Idempotency::ReadOnly, script, keys: &keys, args: &args };
+            let call =
+                Call { what: WHAT, idempotency: Idempotency::ReadOnly, script, keys: &keys, args: &args };
             let reply = self.context.run(&call).await?;
             let [next, members @ ..] = reply.as_slice() else { return Err(corrupt(WHAT)) };
             entries.extend(members.iter().filter_map(parse));

@@ -211,13 +211,13 @@ mod tests {
         ] {
             let error = SingleKeyClient::from_url(url).unwrap_err();
             assert_eq!(error.kind(), kind, "{url}");
-            let mut told = error.to_string();
+            let mut message = error.to_string();
             let mut source = std::error::Error::source(&error);
             while let Some(cause) = source {
-                told += &cause.to_string();
+                message += &cause.to_string();
                 source = cause.source();
             }
-            assert!(told.contains(hint), "{url}: {told}");
+            assert!(message.contains(hint), "{url}: {message}");
         }
     }
 }

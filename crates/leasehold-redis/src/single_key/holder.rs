@@ -98,7 +98,7 @@ impl SingleKeyLock {
 async fn read_holder(lock: &SingleKeyLock) -> Result<Option<SingleKeyHolder>, BackendError> {
     const WHAT: &str = "read of the key";
     let keys = [&*lock.key];
-    let call = Call { what: WHAT, effect: Idempotency::ReadOnly, script: &GET, keys: &keys, args: &[] };
+    let call = Call { what: WHAT, idempotency: Idempotency::ReadOnly, script: &GET, keys: &keys, args: &[] };
     let reply = lock.client.connection.run(&call).await?;
     match reply.as_slice() {
         [word] if word == b"free" => Ok(None),
@@ -115,6 +115,6 @@ async fn remove(lock: &SingleKeyLock, token: &[u8]) -> Result<bool, BackendError
     const WHAT: &str = "removal of the key";
     let (keys, args) = ([&*lock.key], [token]);
     let call =
-        Call { what: WHAT, effect: Idempotency::AtMostOnce, script: &REMOVE, keys: &keys, args: &args };
+        Call { what: WHAT, idempotency: Idempotency::AtMostOnce, script: &REMOVE, keys: &keys, args: &args };
     parse_done(WHAT, &lock.client.connection.run(&call).await?)
 }

@@ -64,8 +64,13 @@ impl KeyOwner {
         const WHAT: &str = "creation of the key";
         let ttl = self.ttl.as_millis().to_string();
         let args = &[self.token.as_bytes(), ttl.as_bytes(), self.previous_token.as_bytes()];
-        let call =
-            Call { what: WHAT, effect: Idempotency::AtMostOnce, script: &ACQUIRE, keys: &[&self.key], args };
+        let call = Call {
+            what: WHAT,
+            idempotency: Idempotency::AtMostOnce,
+            script: &ACQUIRE,
+            keys: &[&self.key],
+            args,
+        };
         let (reply, receipt) = self.connection.run_with_receipt(limit, &call).await?;
         match reply.as_slice() {
             [word] if word == b"taken" => match receipt.wait(WHAT, BackendErrorKind::Unavailable).await {
@@ -131,8 +136,13 @@ impl KeyOwner {
     async fn remove_once(&self) -> Result<bool, BackendError> {
         const WHAT: &str = "removal of the key";
         let args = &[self.token.as_bytes()];
-        let call =
-            Call { what: WHAT, effect: Idempotency::AtMostOnce, script: &REMOVE, keys: &[&self.key], args };
+        let call = Call {
+            what: WHAT,
+            idempotency: Idempotency::AtMostOnce,
+            script: &REMOVE,
+            keys: &[&self.key],
+            args,
+        };
         parse_done(WHAT, &self.connection.run(&call).await?)
     }
 }
@@ -169,8 +179,13 @@ impl KeyOwner {
         let ttl = self.ttl.as_millis().to_string();
         let args = &[self.token.as_bytes(), ttl.as_bytes()];
         // An unanswered renewal is repeated. If none succeeds in time, the key is removed.
-        let call =
-            Call { what: WHAT, effect: Idempotency::ReadOnly, script: &EXTEND, keys: &[&self.key], args };
+        let call = Call {
+            what: WHAT,
+            idempotency: Idempotency::ReadOnly,
+            script: &EXTEND,
+            keys: &[&self.key],
+            args,
+        };
         let reply = self.connection.renew(self.ttl, &call).await?;
         Ok((!parse_done(WHAT, &reply)?).then_some(LossReason::EntryRemoved))
     }

@@ -12,7 +12,7 @@ pub(super) async fn a_change_during_a_cut_is_not_missed(fixture: Fixture) {
     let second = other.enqueue_new().await;
     client.wait_for_attempts("both entries are visible", &[first, second]).await;
     let revision = client.contenders().await.revision();
-    let wait = async |interest| soon("the wait survives the cut", client.queue.changed(interest)).await;
+    let wait = async |target| soon("the wait survives the cut", client.queue.changed(target)).await;
     let second_s = WatchTarget::Entry { attempt: second, mode: Mode::Exclusive, version: None };
     let (by_entry, by_mode, by_queue, ()) = futures::join!(
         wait(deletion_of(first)),

@@ -104,8 +104,8 @@ pub(super) async fn random_operations_match_the_queue_model(fixture: Fixture) {
                 assert_eq!(again, entry.order, "the same place: {history:?}");
             }
             (5 | 6, Some(at)) => {
-                let certainty = rng.pick(&[EnqueueStatus::Confirmed, EnqueueStatus::Unknown]);
-                let withdrawn = client.withdraw_as(model.entries[at].attempt, certainty).await;
+                let enqueue_status = rng.pick(&[EnqueueStatus::Confirmed, EnqueueStatus::Unknown]);
+                let withdrawn = client.withdraw_as(model.entries[at].attempt, enqueue_status).await;
                 assert_eq!(withdrawn, WithdrawOutcome::Removed, "{history:?}");
                 model.remove_entry(at);
             }

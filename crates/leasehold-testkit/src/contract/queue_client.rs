@@ -183,9 +183,9 @@ impl QueueClient {
         .await;
     }
 
-    pub(super) async fn changed(&self, interest: WatchTarget) {
-        let waited = soon(&format!("{interest:?} resolves"), self.queue.changed(interest)).await;
-        waited.unwrap_or_else(|error| panic!("{interest:?}: {error:?}"));
+    pub(super) async fn changed(&self, target: WatchTarget) {
+        let waited = soon(&format!("{target:?} resolves"), self.queue.changed(target)).await;
+        waited.unwrap_or_else(|error| panic!("{target:?}: {error:?}"));
     }
 
     /// Waits until the entry's mode satisfies `predicate`. Loops, because `changed` may end early.
@@ -204,11 +204,11 @@ impl QueueClient {
                 }
                 // Watch the whole queue for a missing entry, because the entry may appear between
                 // the read and the wait.
-                let interest = match mode {
+                let target = match mode {
                     Some(mode) => WatchTarget::Entry { attempt, mode, version: None },
                     None => WatchTarget::Queue { revision: seen.revision() },
                 };
-                self.changed(interest).await;
+                self.changed(target).await;
             }
         })
         .await;
@@ -222,8 +222,12 @@ impl QueueClient {
         self.withdraw_as(attempt, EnqueueStatus::Confirmed).await
     }
 
-    pub(super) async fn withdraw_as(&self, attempt: AttemptId, certainty: EnqueueStatus) -> WithdrawOutcome {
-        soon("a withdrawal ends", self.queue.withdraw(attempt, certainty))
+    pub(super) async fn withdraw_as(
+        &self,
+        attempt: AttemptId,
+        enqueue_status: EnqueueStatus,
+    ) -> WithdrawOutcome {
+        soon("a withdrawal ends", self.queue.withdraw(attempt, enqueue_status))
             .await
             .expect("a withdrawal succeeds")
     }

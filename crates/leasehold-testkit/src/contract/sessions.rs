@@ -40,11 +40,11 @@ pub(super) async fn waits_fail_when_the_session_ends(fixture: Fixture) {
     let theirs = other.enqueue_new().await;
     client.enqueue_new().await;
     let revision = client.contenders().await.revision();
-    let ends_with_the_session = async |interest| {
+    let ends_with_the_session = async |target| {
         // A wait may end early, but must eventually fail.
         soon("the wait ends with its session", async {
             loop {
-                if let Err(error) = client.queue.changed(interest).await {
+                if let Err(error) = client.queue.changed(target).await {
                     return error.kind();
                 }
                 sleep(QUIET_PERIOD / 50).await;

@@ -125,8 +125,8 @@ pub(super) async fn a_cut_holder_is_notified_before_its_entry_expires(fixture: M
         }
     };
     // Measure separately, because the listings take time.
-    let told = async { (held.lost().await, cut.elapsed()) };
-    let ((reason, after), ()) = soon("the local deadline", async { tokio::join!(told, looks) }).await;
+    let notified = async { (held.lost().await, cut.elapsed()) };
+    let ((reason, after), ()) = soon("the local deadline", async { tokio::join!(notified, looks) }).await;
     assert_eq!(reason, LossReason::DeadlinePassed);
     assert!(after < fixture.service.ttl() * 3, "the loss is reported within the TTL plus slack: {after:?}");
     assert!(guard.release().await.expect_err("lost").is_lost());

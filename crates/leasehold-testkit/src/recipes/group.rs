@@ -277,8 +277,12 @@ async fn a_persistent_member_rejoins_after_session_loss(fixture: Fixture) {
     assert_eq!(persistent.id(), Some(first));
     let (left, given_up) = (persistent.ended(), dropped.ended());
     drop(dropped);
-    let told = soon("the end is reported", given_up).await;
-    assert_eq!((told.kind(), told.loss_reason()), (ErrorKind::Lost, Some(LossReason::Released)), "{told}");
+    let reported = soon("the end is reported", given_up).await;
+    assert_eq!(
+        (reported.kind(), reported.loss_reason()),
+        (ErrorKind::Lost, Some(LossReason::Released)),
+        "{reported}"
+    );
     persistent.set_value("b");
     wait_for_members(&mut watch, &["b"]).await;
     fixture.expire(&node).await;
@@ -289,8 +293,12 @@ async fn a_persistent_member_rejoins_after_session_loss(fixture: Fixture) {
     wait_for_members(&mut watch, &["c"]).await;
     assert_eq!(persistent.id(), Some(second.id));
     persistent.release().await.expect("released");
-    let told = soon("the end is reported", left).await;
-    assert_eq!((told.kind(), told.loss_reason()), (ErrorKind::Lost, Some(LossReason::Released)), "{told}");
+    let reported = soon("the end is reported", left).await;
+    assert_eq!(
+        (reported.kind(), reported.loss_reason()),
+        (ErrorKind::Lost, Some(LossReason::Released)),
+        "{reported}"
+    );
     wait_for_members(&mut watch, &[]).await;
     // A shutdown notifies a persistent member and does not wait for it.
     let last = node.group("one").join_persistent("last").await.expect("joined");

@@ -278,8 +278,9 @@ impl Request<'_> {
     /// Converts the error of a read. If an earlier write is still indeterminate, treats the error
     /// as a write error.
     pub(crate) fn read_error(&self, error: Error) -> BackendError {
-        let effect = if self.is_indeterminate() { Idempotency::AtMostOnce } else { Idempotency::ReadOnly };
-        error::backend_error(self.what, effect, error)
+        let idempotency =
+            if self.is_indeterminate() { Idempotency::AtMostOnce } else { Idempotency::ReadOnly };
+        error::backend_error(self.what, idempotency, error)
     }
 
     pub(crate) fn write_error(&self, error: Error) -> BackendError {

@@ -263,11 +263,11 @@ impl ZooKeeperQueue {
         &self,
         request: &Request<'_>,
         attempt: AttemptId,
-        certainty: EnqueueStatus,
+        enqueue_status: EnqueueStatus,
     ) -> Result<bool, BackendError> {
         let (client, status) = (request.client(), self.connection.attempts.status(attempt));
         let removal = async {
-            match (certainty, status) {
+            match (enqueue_status, status) {
                 // If a mode change has replaced the node, the next arm finds the replacement.
                 (EnqueueStatus::Confirmed, Some(CreateStatus::Created { name, .. }))
                     if cleanup::delete(client, &self.directory, &name).await? =>
@@ -377,8 +377,8 @@ impl Queue for ZooKeeperQueue {
         Ok(())
     }
 
-    async fn changed(&self, interest: WatchTarget) -> Result<(), BackendError> {
-        match interest {
+    async fn changed(&self, target: WatchTarget) -> Result<(), BackendError> {
+        match target {
             WatchTarget::Entry { attempt, mode, version } => {
                 wait::entry_changed(&self.connection, &self.reader, attempt, mode, version).await
             }
@@ -391,12 +391,12 @@ impl Queue for ZooKeeperQueue {
     async fn withdraw(
         &self,
         attempt: AttemptId,
-        certainty: EnqueueStatus,
+        enqueue_status: EnqueueStatus,
     ) -> Result<WithdrawOutcome, BackendError> {
         let request = self.connection.request("leaving the queue")?;
         // Do this first, so no concurrent enqueue can create the entry afterwards.
         self.connection.attempts.mark_withdrawn(attempt);
-        let removed = request.run(self.withdraw_within(&request, attempt, certainty)).await?;
+        let removed = request.run(self.withdraw_within(&request, attempt, enqueue_status)).await?;
         Ok(if removed { WithdrawOutcome::Removed } else { WithdrawOutcome::NotFound })
     }
 

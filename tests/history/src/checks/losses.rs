@@ -51,13 +51,13 @@ fn not_signalled(input: &CheckInput<'_>, hold: &Hold, disturbances: &[Span]) -> 
     let deadline = hold.deadline.map(|deadline| (deadline, None, "its deadline had passed"));
     for (since, event, why) in [deadline, removed].into_iter().flatten() {
         let due = signal_deadline(input, hold, since);
-        let told = hold.ended.map_or(history.last_at(), |told| history.moment(told).at);
-        if told > due && since >= history.moment(hold.granted).at {
+        let notified = hold.ended.map_or(history.last_at(), |notified| history.moment(notified).at);
+        if notified > due && since >= history.moment(hold.granted).at {
             let why = format!(
                 "{} was not notified in time that it lost {:?}: {why} {} ns before",
                 hold.process,
                 hold.lock,
-                told - since
+                notified - since
             );
             let events = [Some(hold.granted), event, hold.ended].into_iter().flatten();
             return Some(input.violation(ViolationKind::LossNotSignalled, why, events));

@@ -38,7 +38,7 @@ struct Observer {
 #[derive(Default)]
 pub(super) struct Interruption {
     token_taken: AtomicBool,
-    told_to_stop: AtomicBool,
+    asked_to_stop: AtomicBool,
     finished: AtomicBool,
     cancelled_before_end: AtomicBool,
 }
@@ -49,8 +49,8 @@ pub(crate) fn note_token_taken() {
 }
 
 impl Interruption {
-    pub(super) fn note_told_to_stop(&self) {
-        self.set(|flags| &flags.told_to_stop);
+    pub(super) fn note_asked_to_stop(&self) {
+        self.set(|flags| &flags.asked_to_stop);
     }
 
     /// Called once, before the end of the hold cancels `stop`.
@@ -105,10 +105,10 @@ impl Held {
     pub(crate) async fn observe_work<F: Future>(&self, work: F) -> (F::Output, bool) {
         let observer = Arc::new(Observer { observed: self.clone(), with_token: Mutex::default() });
         let output = OBSERVER.scope(observer.clone(), work).await;
-        let Interruption { token_taken, told_to_stop, finished, .. } = &self.state.interruption;
+        let Interruption { token_taken, asked_to_stop, finished, .. } = &self.state.interruption;
         let is_set = |flag: &AtomicBool| flag.load(Ordering::Acquire);
         let is_cancelled = (is_set(token_taken) && self.state.is_stop_requested())
             || observer.with_token.lock().iter().any(|held| held.state.is_stop_requested());
-        (output, (is_cancelled || is_set(told_to_stop)) && !is_set(finished))
+        (output, (is_cancelled || is_set(asked_to_stop)) && !is_set(finished))
     }
 }

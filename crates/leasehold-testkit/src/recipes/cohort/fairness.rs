@@ -23,7 +23,7 @@ pub(super) async fn other_contenders_wait_at_most_max_turns(fixture: Fixture) {
             node.mutex("one").cohort(CohortConfig::new().max_turns(MAX_TURNS).max_time(LONG).linger(linger));
         // With a single task, the lock sometimes lingers. With four, a task is always waiting.
         for tasks in [1, 4] {
-            let ((turns, mut told), enough) = (watch::channel(0_u32), Arc::new(AtomicBool::new(false)));
+            let ((turns, mut turn_count), enough) = (watch::channel(0_u32), Arc::new(AtomicBool::new(false)));
             let mut workers = JoinSet::new();
             for _ in 0..tasks {
                 let (mutex, turns, enough) = (mutex.clone(), turns.clone(), enough.clone());
@@ -38,13 +38,13 @@ pub(super) async fn other_contenders_wait_at_most_max_turns(fixture: Fixture) {
             }
             for _ in 0..10 {
                 // Enqueue the outside contender only once the cohort is taking turns.
-                told.mark_unchanged();
-                soon("a turn begins", told.changed()).await.expect("the sender is alive");
+                turn_count.mark_unchanged();
+                soon("a turn begins", turn_count.changed()).await.expect("the sender is alive");
                 let other =
                     ForeignEntry::enqueue(observer.queue_of(Kind::Lock, "one"), Mode::Exclusive).await;
-                let before = *told.borrow();
+                let before = *turn_count.borrow();
                 soon("the outside contender reaches the head", other.wait_until_first()).await;
-                let waited = *told.borrow() - before;
+                let waited = *turn_count.borrow() - before;
                 assert!(waited <= MAX_TURNS, "waited for {waited} turns");
                 other.remove().await;
             }

@@ -59,7 +59,7 @@ pub(super) async fn a_restart_while_waiting(fixture: Fixture) {
         }
         let mut second = spawn_enter(&other, 2);
         // The restart may end the sessions. The round then fails, but no party may hang.
-        let told_of_loss = |error: Error| {
+        let assert_peer_lost = |error: Error| {
             let lost = [ErrorKind::Lost, ErrorKind::PeerLost].contains(&error.kind());
             assert!(round == 0 && lost, "{error}");
         };
@@ -75,13 +75,13 @@ pub(super) async fn a_restart_while_waiting(fixture: Fixture) {
                 // 2. Before learning that it has passed. Both parties are notified.
                 let second_in = async {
                     let assert_left_alone = |left: Result<Result<(), Error>, _>| {
-                        told_of_loss(left.expect("no panic").expect_err("the peer is lost"));
+                        assert_peer_lost(left.expect("no panic").expect_err("the peer is lost"));
                     };
                     tokio::select! {
                         second = &mut second => match second.expect("no panic") {
                             Ok(second) => return Some(second),
                             Err(error) => {
-                                told_of_loss(error);
+                                assert_peer_lost(error);
                                 assert_left_alone((&mut leaving_first).await);
                             }
                         },
@@ -93,14 +93,14 @@ pub(super) async fn a_restart_while_waiting(fixture: Fixture) {
                     Some(second) => {
                         let outcomes =
                             [joined("out", spawn_leave(second)).await, joined("out", leaving_first).await];
-                        outcomes.into_iter().filter_map(Result::err).for_each(told_of_loss);
+                        outcomes.into_iter().filter_map(Result::err).for_each(assert_peer_lost);
                         passed += 1;
                     }
                     None => abort_party(second),
                 }
             }
             Err(error) => {
-                told_of_loss(error);
+                assert_peer_lost(error);
                 // The second party now waits alone, or has failed too.
                 abort_party(second);
             }
