@@ -1,8 +1,11 @@
 //! The election on paused time, over the memory service with injected faults.
 
+use std::future::pending;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use leasehold::memory::{Fault, Operation};
+use leasehold::ErrorKind;
+use leasehold::memory::{Fault, MemoryService, Operation};
+use tokio::runtime::Builder;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::fixture::*;
@@ -51,4 +54,25 @@ async fn a_release_does_not_wait_for_set_value() {
     sleep(secs(2)).await;
     let leader = other.election("one").leader().await.unwrap().unwrap();
     assert_eq!((leader.value(), leader.fencing_token()), (&b"next"[..], next.fencing_token()));
+}
+
+/// The first replica has a runtime of its own, which stops running as in a paused process.
+#[test]
+fn a_paused_leader_and_its_successor_never_both_lead() {
+    let runtime = || Builder::new_current_thread().enable_time().build().unwrap();
+    let (paused, running, service) = (runtime(), runtime(), MemoryService::new());
+    let connect = async |ttl| builder_for(service.backend()).ttl(ttl).connect().await.unwrap();
+    let first = paused.block_on(connect(secs(1))).election("one");
+    let leader = first.clone();
+    paused.spawn(async move { leader.lead(pending::<()>(), |_| pending::<()>()).await });
+    paused.block_on(first.wait_until_leader()).unwrap();
+    running.block_on(async {
+        let second = connect(secs(60)).await.election("one");
+        let _leadership = second.campaign("").await.unwrap();
+        assert!(second.is_leader() && !first.is_leader());
+        let mut waiting = Box::pin(first.wait_until_leader());
+        assert!(futures::poll!(&mut waiting).is_pending());
+        paused.shutdown_background();
+        assert_eq!(waiting.await.unwrap_err().kind(), ErrorKind::DriverGone);
+    });
 }

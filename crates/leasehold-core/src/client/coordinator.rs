@@ -9,9 +9,11 @@ use bytes::Bytes;
 use futures_channel::mpsc;
 use tokio::sync::oneshot;
 
+use crate::client::local_leaders::LocalLeaders;
 use crate::contract::backend::Capabilities;
 use crate::contract::contenders::Mode;
 use crate::contract::key_path::{KeyPath, Kind, NameError, Namespace};
+use crate::contract::session_deadline::LossReason;
 use crate::engine::Engine;
 use crate::engine::acquisition::{self, AcquireRequest};
 use crate::engine::held::Held;
@@ -41,11 +43,14 @@ struct CoordinatorShared {
     engine: Arc<Engine>,
     /// Closing this channel stops the session manager.
     commands: mpsc::UnboundedSender<Shutdown>,
+    local_leaders: LocalLeaders,
 }
 
 impl Coordinator {
     pub(crate) fn new(engine: Arc<Engine>, commands: mpsc::UnboundedSender<Shutdown>) -> Self {
-        Self { shared: Arc::new(CoordinatorShared { engine, commands }) }
+        Self {
+            shared: Arc::new(CoordinatorShared { engine, commands, local_leaders: LocalLeaders::default() }),
+        }
     }
 
     /// Returns the backend's guarantees and limits.
@@ -103,6 +108,10 @@ impl Coordinator {
 
     pub(crate) fn engine(&self) -> &Arc<Engine> {
         &self.shared.engine
+    }
+
+    pub(crate) fn local_leaders(&self) -> &LocalLeaders {
+        &self.shared.local_leaders
     }
 
     pub(crate) async fn acquire(&self, request: AcquireRequest) -> Result<Option<Grant>, Error> {
@@ -284,6 +293,15 @@ impl Resource {
 
     pub(crate) fn error(&self, kind: ErrorKind, operation: &'static str, detail: &str) -> Error {
         self.add_context(Error::new(kind, operation, detail))
+    }
+
+    /// Returns the error for a coordinator shutdown or a stopped driver.
+    pub(crate) fn closed_error(&self, operation: &'static str) -> Error {
+        if self.coordinator.engine().draining.is_cancelled() {
+            self.error(ErrorKind::Closed, operation, "the coordinator is shut down")
+        } else {
+            self.error(ErrorKind::DriverGone, operation, &LossReason::DriverGone.to_string())
+        }
     }
 
     /// Adds the name and the backend to an error.

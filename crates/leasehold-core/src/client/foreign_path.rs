@@ -124,6 +124,7 @@ mod tests {
         let leader = election.leader().await.unwrap().unwrap();
         assert_eq!(leader.value(), payload.as_bytes());
         assert_eq!(leader.fencing_token(), leadership.fencing_token());
+        assert!(at.election().unwrap().is_leader() && !coordinator.election("/app/lock").is_leader());
         leadership.set_value("b").await.unwrap();
         assert_eq!(fake.first_entry().unwrap().value, "b");
         // Another client writes to the entry. Then wait until the holder's watch has started.

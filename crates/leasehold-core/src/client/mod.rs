@@ -5,6 +5,7 @@ pub(crate) mod coordinator;
 mod diagnostics;
 pub(crate) mod foreign_path;
 pub(crate) mod guard;
+pub(crate) mod local_leaders;
 pub(crate) mod queue_watcher;
 pub(crate) mod register_create;
 mod register_delete;

@@ -132,6 +132,12 @@ impl Engine {
         }
     }
 
+    /// Waits until a shutdown has begun, or the driver's runtime has dropped the session manager.
+    pub(crate) async fn stopped(&self) {
+        let mut sessions = self.current_session.clone();
+        self.draining.run_until_cancelled(async { while sessions.changed().await.is_ok() {} }).await;
+    }
+
     /// Returns the error if the last attempt to open a session failed.
     pub(crate) fn connection_error(&self) -> Option<Arc<BackendError>> {
         self.current_session.borrow().error.clone()

@@ -53,6 +53,22 @@ impl Election {
         self.inner.stats()
     }
 
+    /// Returns `true` if this coordinator leads; see
+    /// [`Election::is_leader`](crate::Election::is_leader). Never blocks.
+    pub fn is_leader(&self) -> bool {
+        self.inner.is_leader()
+    }
+
+    /// Returns the hold of this coordinator's leadership, if any. Never blocks.
+    pub fn held(&self) -> Option<Held> {
+        self.inner.held()
+    }
+
+    twin::waits! {
+        /// Waits until this coordinator leads, and returns the hold. Another thread must campaign.
+        wait_until_leader() => Held
+    }
+
     twin::waits! {
         /// Campaigns with `value` and waits until elected.
         campaign(value: impl Into<Bytes>) -> Leadership

@@ -32,12 +32,15 @@ fn next_candidate_leads_after_the_leader_releases() {
     while values(&one.candidates().unwrap()) != [&b"first"[..], b"second"] {
         thread::yield_now();
     }
+    assert!(one.is_leader() && !two.is_leader() && two.held().is_none());
     first.set_value("still the first").unwrap();
     let leader = two.leader().unwrap().unwrap();
     assert_eq!((leader.value(), leader.fencing_token()), (&b"still the first"[..], first.fencing_token()));
     let token = first.fencing_token();
     first.release().unwrap();
+    let held = two.wait_until_leader().unwrap();
     let second = standing.join().unwrap();
+    assert_eq!(held.fencing_token(), second.fencing_token());
     assert!(second.is_held() && second.fencing_token() > token);
     second.release().unwrap();
     wait_until_empty(&service);

@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use crate::client::coordinator::HeldGuard;
 use crate::client::guard::guard_methods;
+use crate::client::local_leaders::Registration;
 use crate::engine::hold_task::EntryPatch;
 use crate::error::Error;
 
@@ -16,13 +17,15 @@ use crate::error::Error;
 #[must_use = "dropping the guard releases the leadership immediately"]
 pub struct Leadership {
     inner: HeldGuard,
+    _registration: Registration,
 }
 
 guard_methods!(Leadership);
 
 impl Leadership {
     pub(super) fn new(inner: HeldGuard) -> Self {
-        Self { inner }
+        let _registration = inner.coordinator().local_leaders().register(inner.held());
+        Self { inner, _registration }
     }
 
     /// Publishes a new value, keeping the leadership and its token.

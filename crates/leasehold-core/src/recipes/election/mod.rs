@@ -9,12 +9,15 @@
 //! 3. Handles own nothing at the service. All writes run in driver tasks: acquisitions
 //!    ([`crate::engine::acquisition`], which also handles dropped campaigns) and holds
 //!    ([`crate::engine::hold_task`]).
+//! 4. The coordinator knows its own leaderships by path, so [`local`] answers for every handle.
 
 mod lead;
 mod leadership;
+mod local;
 mod watch;
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -39,8 +42,11 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// such as its address. Any client can read the leader's value with [`Election::leader`] or watch
 /// the value with [`Election::watch`].
 ///
-/// An `Election` is a name and a [`Coordinator`]. Creating it performs no I/O. Each campaign is a
-/// separate candidacy, so two tasks exclude each other like two machines.
+/// [`Election::lead`] runs work while this process leads. [`Election::is_leader`] tells any task
+/// whether this process leads.
+///
+/// An `Election` is a name and a [`Coordinator`]. Creating it performs no I/O, and clones are
+/// cheap. Each campaign is a separate candidacy, so two tasks exclude each other like two machines.
 ///
 /// ```
 /// # use leasehold_core::{Coordinator, Error};
@@ -66,7 +72,7 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// token](crate::FencingToken) with each write, and make the resource reject lower tokens.
 #[derive(Clone)]
 pub struct Election {
-    resource: Resource,
+    resource: Arc<Resource>,
     value: Bytes,
 }
 
@@ -91,7 +97,7 @@ impl ForeignPath {
 
 impl Election {
     fn from_resource(resource: Resource) -> Self {
-        Self { resource, value: Bytes::new() }
+        Self { resource: Arc::new(resource), value: Bytes::new() }
     }
 
     /// Returns the name as given.

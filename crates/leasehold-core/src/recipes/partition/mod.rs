@@ -46,9 +46,8 @@ use self::assignment::assigned;
 use crate::client::coordinator::{AcquireOptions, Resource};
 use crate::contract::contenders::Mode;
 use crate::contract::key_path::{Kind, join_names};
-use crate::contract::session_deadline::LossReason;
 use crate::engine::held::Held;
-use crate::error::{Error, ErrorKind};
+use crate::error::Error;
 use crate::recipes::group::{Group, Member, MembershipState};
 use crate::rules::FifoRule;
 use crate::util::acquire_timeout::AcquireTimeout;
@@ -153,8 +152,8 @@ impl Partition {
     /// Replaces the items of this handle, its clones and their runs. Removed items are released.
     ///
     /// # Errors
-    /// [`InvalidName`](ErrorKind::InvalidName) if an item combined with the group's name is not a
-    /// valid name. The items are then unchanged.
+    /// [`InvalidName`](crate::ErrorKind::InvalidName) if an item combined with the group's name is
+    /// not a valid name. The items are then unchanged.
     pub fn set_items<I>(&self, items: I) -> Result<(), Error>
     where
         I: IntoIterator,
@@ -193,8 +192,8 @@ impl Partition {
     ///
     /// # Errors
     /// Same as [`Group::join`], and any permanent refusal of an item's lock.
-    /// [`Closed`](ErrorKind::Closed) if the coordinator is shut down before `shutdown` resolves.
-    /// All work has ended when an error is returned.
+    /// [`Closed`](crate::ErrorKind::Closed) if the coordinator is shut down before `shutdown`
+    /// resolves. All work has ended when an error is returned.
     ///
     /// # Cancel safety
     /// Dropping the future drops all work, and withdraws the entries of the items and the
@@ -227,7 +226,7 @@ impl Partition {
             tokio::select! {
                 biased;
                 () = &mut shutdown => break Ok(()),
-                () = draining.cancelled() => break Err(self.closed_error()),
+                () = draining.cancelled() => break Err(resource.closed_error("run")),
                 Some((item, ended)) = item_tasks.next() => {
                     active.0.remove(&item);
                     if let Err(error) = ended {
@@ -236,12 +235,12 @@ impl Partition {
                 }
                 seen = members.next() => match seen {
                     Some(seen) => known = seen,
-                    None => break Err(self.closed_error()),
+                    None => break Err(resource.closed_error("run")),
                 },
                 changed = membership_state.changed() => {
                     let ended = match &*membership_state.borrow() {
                         MembershipState::Ended(error) => Some(error.clone()),
-                        _ if changed.is_err() => Some(self.closed_error()),
+                        _ if changed.is_err() => Some(resource.closed_error("run")),
                         _ => None,
                     };
                     if let Some(error) = ended {
@@ -304,16 +303,6 @@ impl Partition {
 
     fn lock_of(&self, item: &str) -> Resource {
         lock_of(&self.group, item)
-    }
-
-    /// Returns the error for a coordinator shutdown or a stopped driver.
-    fn closed_error(&self) -> Error {
-        let resource = self.group.resource();
-        if resource.coordinator().engine().draining.is_cancelled() {
-            resource.error(ErrorKind::Closed, "run", "the coordinator is shut down")
-        } else {
-            resource.error(ErrorKind::DriverGone, "run", &LossReason::DriverGone.to_string())
-        }
     }
 }
 

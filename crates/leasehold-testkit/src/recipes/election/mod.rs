@@ -5,8 +5,8 @@
 //! * The next candidate leads after a crash, an expiry or a release.
 //! * There are never two leaders at once, even across cuts.
 //! * A failed or cancelled campaign leaves no entry.
-//! * A leader can release after an error, and can campaign again in the same session after its entry
-//!   is deleted.
+//! * A leader can release after an error, and can campaign again in the same session after its
+//!   entry is deleted.
 //! * Candidates and watchers continue after a lost session, and miss no release during a cut.
 //! * Watchers receive the newest state after bursts, compactions and restarts. Their streams end
 //!   with the coordinator.
@@ -15,9 +15,11 @@
 //!   lost replies and cancellation, and do not delay a release.
 //! * `lead` campaigns again after a loss, waits for the work at shutdown, and ends with the work or
 //!   an error.
+//! * Every handle of a coordinator knows whether the coordinator leads, and can wait until then.
 
 mod campaigning;
 mod leading;
+mod local;
 mod values;
 mod watching;
 
@@ -54,6 +56,10 @@ table! {
     leading::lead_campaigns_again_after_a_loss
     leading::lead_waits_for_the_work_at_its_shutdown
     leading::lead_ends_with_the_work_or_an_error
+    local::every_handle_knows_the_leadership_of_its_coordinator
+    local::a_lost_guard_does_not_hide_the_next_leadership
+    local::an_unfinished_campaign_does_not_lead
+    local::the_wait_for_the_leadership_ends_at_a_shutdown
 }
 
 /// The name of the election in all cases.
