@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::time::{interval, sleep};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -14,11 +14,12 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 
     // A server would wait for SIGTERM.
     let shutdown = sleep(Duration::from_secs(1));
+    let mut steps = interval(Duration::from_millis(300));
     // After a loss, `lead` drops the work and campaigns again.
-    let leading = election.lead(shutdown, async |held| {
-        while !held.cancellation_token().is_cancelled() {
+    let leading = election.lead(shutdown, async move |held| {
+        let stop = held.cancellation_token();
+        while stop.run_until_cancelled(steps.tick()).await.is_some() {
             println!("leading with token {}", held.fencing_token());
-            sleep(Duration::from_millis(300)).await;
         }
     });
     leading.await?;

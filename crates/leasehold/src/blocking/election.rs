@@ -1,6 +1,6 @@
 //! The blocking election.
 
-use std::future::{Future, ready};
+use std::future::Future;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -145,7 +145,7 @@ impl Election {
         shutdown: impl Future,
         mut work: impl FnMut(Held) -> T,
     ) -> Result<Option<T>, Error> {
-        wait(self.inner.lead(shutdown, |held| ready(work(held))))
+        wait(self.inner.lead(shutdown, async |held| work(held)))
     }
 }
 

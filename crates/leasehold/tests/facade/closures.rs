@@ -1,9 +1,14 @@
-//! Async closures that borrow inside `tokio::spawn`, where the future must be `Send`.
+//! The forms of closures, mostly inside `tokio::spawn`, where the future must be `Send`.
 
 use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
 
-use leasehold::{CohortConfig, Error};
-use tokio::sync::{Mutex, Notify};
+use leasehold::memory::MemoryService;
+use leasehold::{CohortConfig, Coordinator, Election, Error, Held};
+use tokio::runtime::Handle;
+use tokio::sync::Notify;
+use tokio::time::interval;
 
 async fn append(log: &mut String, text: &str) {
     tokio::task::yield_now().await;
@@ -33,17 +38,110 @@ async fn closures_that_run_once_borrow_mutably() -> Result<(), Error> {
 }
 
 #[tokio::test]
-async fn closures_that_run_repeatedly_borrow_immutably() -> Result<(), Error> {
+async fn closures_of_once_and_update_move_or_change_their_state() -> Result<(), Error> {
     let node = leasehold::connect("memory://closures").await?;
     let task = tokio::spawn(async move {
-        let (log, done) = (Mutex::new(String::new()), Notify::new());
-        let (election, partition) = (node.election("b"), node.group("b").partition(["item"])?);
-        election
-            .lead(pending::<()>(), async |held| append(&mut *log.lock().await, held.name()).await)
-            .await?;
-        partition.run(done.notified(), async |_| done.notify_one()).await?;
-        assert_eq!(log.into_inner(), "b");
+        let (mut log, mut calls) = (String::new(), 0);
+        let moved = async move |_| {
+            append(&mut log, "moved").await;
+            Ok::<_, Error>(log)
+        };
+        assert_eq!(node.once("moved").run(moved).await??.result(), "moved");
+        let counted = |_| {
+            calls += 1;
+            Some("value".into())
+        };
+        let _updated = node.register("a").update(counted).await?;
+        assert_eq!(calls, 1);
         Ok(())
+    });
+    task.await.unwrap()
+}
+
+#[tokio::test]
+async fn the_work_of_a_partition_borrows_or_moves() -> Result<(), Error> {
+    let node = leasehold::connect("memory://closures").await?;
+    let task = tokio::spawn(async move {
+        let (partition, done) = (node.group("b").partition(["item"])?, Arc::new(Notify::new()));
+        partition.run(done.notified(), async |_| done.notify_one()).await?;
+        let moved = done.clone();
+        partition.run(done.notified(), async move |_| moved.notify_one()).await?;
+        let moved = done.clone();
+        partition.run(done.notified(), |_| async move { moved.notify_one() }).await
+    });
+    task.await.unwrap()
+}
+
+/// Loses the leadership in the first term, and returns in the second term.
+async fn term(service: &MemoryService, number: u32) -> u32 {
+    if number == 1 {
+        service.expire_sessions();
+        pending::<()>().await;
+    }
+    number
+}
+
+async fn election() -> Result<(MemoryService, Election), Error> {
+    let service = MemoryService::with_tokio_time();
+    let builder = Coordinator::builder(service.backend()).runtime(Handle::current());
+    Ok((service, builder.connect().await?.election("one")))
+}
+
+#[tokio::test(start_paused = true)]
+async fn borrowed_state_of_lead_survives_a_loss() -> Result<(), Error> {
+    let (service, election) = election().await?;
+    let (mut ticks, mut terms) = (interval(Duration::from_secs(1)), 0);
+    let leading = election.lead(pending::<()>(), async |_| {
+        ticks.tick().await;
+        terms += 1;
+        term(&service, terms).await
+    });
+    assert_eq!((leading.await?, terms), (Some(2), 2));
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn moved_state_of_lead_survives_a_loss_in_a_task() -> Result<(), Error> {
+    let (service, election) = election().await?;
+    let (service, mut ticks, mut terms) = (Arc::new(service), interval(Duration::from_secs(1)), 0);
+    let task = tokio::spawn(async move {
+        let leading = election.lead(pending::<()>(), async move |_| {
+            ticks.tick().await;
+            terms += 1;
+            term(&service, terms).await
+        });
+        leading.await
+    });
+    assert_eq!(task.await.unwrap()?, Some(2));
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_work_of_lead_in_a_task_has_several_forms() -> Result<(), Error> {
+    struct State {
+        name: &'static str,
+        log: Arc<dyn Fn(&str) + Send + Sync>,
+    }
+    impl State {
+        async fn work(&self) {
+            (self.log)(self.name);
+        }
+    }
+    async fn work(_: Held) {}
+
+    let (_service, election) = election().await?;
+    let task = tokio::spawn(async move {
+        election.lead(pending::<()>(), work).await?;
+        election.lead(pending::<()>(), async |held| held.fencing_token()).await?;
+        election.lead(pending::<()>(), |held: Held| async move { held.fencing_token() }).await?;
+        let state = State { name: "one", log: Arc::new(|_| {}) };
+        election.lead(pending::<()>(), async move |_| state.work().await).await?;
+        let shared = Arc::new(String::new());
+        let cloning = move |_| {
+            let shared = shared.clone();
+            async move { shared.len() }
+        };
+        election.lead(pending::<()>(), cloning).await.map(drop)
     });
     task.await.unwrap()
 }

@@ -287,7 +287,7 @@ fn futures_of_elections_are_send(election: &Election, leadership: Leadership, mu
     send(&election.try_campaign_for("x", Duration::ZERO));
     send(&election.leader());
     send(&election.candidates());
-    send(&election.lead(async {}, |held| async move { held.fencing_token() }));
+    send(&election.lead(async {}, async |held| held.fencing_token()));
     send(&election.wait_until_leader());
     send(&leadership.set_value("x"));
     independent(leadership.release());

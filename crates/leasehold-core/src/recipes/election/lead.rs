@@ -24,23 +24,55 @@ impl Election {
     /// The call survives session loss, an unreachable service and manual removal of the entry. A
     /// [coordinator shutdown](crate::Coordinator::shutdown) also cancels the token.
     ///
-    /// An `async |held| { … }` closure can borrow local variables, but only immutably and without
-    /// `move`, because `work` is called repeatedly. Keep changing state in an atomic or a mutex.
+    /// Write `work` as `async move |held| { … }`. The closure can change the variables that it
+    /// captures, and their values survive a loss. Variables declared inside the closure do not.
+    /// The form `|held: Held| async move { … }` needs the type of its argument.
     ///
     /// ```
+    /// # use std::time::Duration;
     /// # async fn example(
     /// #     coordinator: leasehold_core::Coordinator,
     /// #     shutdown: tokio_util::sync::CancellationToken,
     /// # ) -> Result<(), leasehold_core::Error> {
     /// let election = coordinator.election("scheduler").value("10.0.0.7:4000");
-    /// election.lead(shutdown.cancelled(), async |held| {
+    /// let mut interval = tokio::time::interval(Duration::from_secs(1));
+    /// election.lead(shutdown.cancelled(), async move |held| {
     ///     let stop = held.cancellation_token();
-    ///     while !stop.is_cancelled() {
+    ///     while stop.run_until_cancelled(interval.tick()).await.is_some() {
     ///         // Schedule, under held.fencing_token().
-    ///         # break
     ///     }
     /// }).await?;
     /// # Ok(()) }
+    /// ```
+    ///
+    /// Code after an await in `work` does not run after a loss. So do not track the leadership in a
+    /// flag; call [`Election::is_leader`].
+    ///
+    /// # In a spawned task
+    ///
+    /// In a future that must be `Send`, as in `tokio::spawn`, the closure must own its state.
+    /// Otherwise the compiler reports "implementation of `Send` is not general enough". Add `move`,
+    /// and capture an `Arc` instead of a reference. Put an `Arc<dyn Trait>` or a `&'static str`
+    /// into a struct, and move the whole struct.
+    ///
+    /// Work that must borrow in a spawned task can use a plain loop:
+    ///
+    /// ```
+    /// # use leasehold_core::{Election, Error, Held};
+    /// # use tokio_util::sync::CancellationToken;
+    /// # async fn schedule(_: &mut Vec<u32>, _: &Held) {}
+    /// # fn example(election: Election, shutdown: CancellationToken, mut jobs: Vec<u32>) {
+    /// tokio::spawn(async move {
+    ///     while let Some(leadership) = shutdown.run_until_cancelled(election.campaign("")).await {
+    ///         let leadership = leadership?;
+    ///         // Unlike in `lead`, the work must check `shutdown` itself.
+    ///         if leadership.while_held(schedule(&mut jobs, &leadership)).await.is_ok() {
+    ///             break;
+    ///         }
+    ///     }
+    ///     Ok::<_, Error>(())
+    /// });
+    /// # }
     /// ```
     ///
     /// # Errors
@@ -50,12 +82,13 @@ impl Election {
     ///
     /// # Cancel safety
     /// Dropping the future drops `work`, and withdraws the candidacy or releases in the background.
-    pub async fn lead<F, W>(&self, shutdown: impl Future, mut work: F) -> Result<Option<W::Output>, Error>
-    where
-        // With `AsyncFnMut`, rustc 1.95 rejects every borrowing closure inside `tokio::spawn`.
-        F: FnMut(Held) -> W,
-        W: Future,
-    {
+    pub async fn lead<T>(
+        &self,
+        shutdown: impl Future,
+        // `FnMut(Held) -> impl Future` would allow borrows in a spawned task, but no `async move`
+        // closure and no mutable state.
+        mut work: impl AsyncFnMut(Held) -> T,
+    ) -> Result<Option<T>, Error> {
         let mut shutdown = pin!(shutdown);
         loop {
             let leadership = tokio::select! {
@@ -65,7 +98,7 @@ impl Election {
             };
             let held = leadership.held();
             let (outcome, is_last) = {
-                let mut working = pin!(held.run_work(&mut work));
+                let mut working = pin!(held.while_held(async { work(held.clone()).await }));
                 tokio::select! {
                     biased;
                     outcome = &mut working => (outcome, false),

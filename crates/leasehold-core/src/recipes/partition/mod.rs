@@ -170,6 +170,9 @@ impl Partition {
     /// while this process keeps the item. If the item is lost (with the session or by force),
     /// `work` is dropped at its current await point, and restarted when the item is owned again.
     ///
+    /// Items run concurrently, so each start calls a clone of `work`. Keep shared, changing state
+    /// in an atomic or a mutex, which the closure borrows or captures in an `Arc`.
+    ///
     /// This future polls the work of all items, so spawn long computations. After `shutdown`
     /// resolves, the call leaves the group and returns when all work has ended.
     ///
@@ -200,7 +203,7 @@ impl Partition {
     /// membership as in [`Mutex::lock`](crate::Mutex::lock).
     pub async fn run<F, W>(&self, shutdown: impl Future<Output = ()>, work: F) -> Result<(), Error>
     where
-        F: Fn(OwnedItem) -> W,
+        F: FnOnce(OwnedItem) -> W + Clone,
         W: Future<Output = ()>,
     {
         let mut shutdown = pin!(shutdown);
@@ -221,7 +224,7 @@ impl Partition {
             let items_now = items.borrow_and_update().clone();
             let wanted = own.map(|own| assigned(&items_now, &known, own)).unwrap_or_default();
             for (item, revoked) in active.reconcile(wanted) {
-                item_tasks.push(self.run_item(item, revoked, &work));
+                item_tasks.push(self.run_item(item, revoked, work.clone()));
             }
             tokio::select! {
                 biased;
@@ -267,10 +270,10 @@ impl Partition {
         &self,
         item: Arc<str>,
         revoked: CancellationToken,
-        work: &F,
+        work: F,
     ) -> (Arc<str>, Result<(), Error>)
     where
-        F: Fn(OwnedItem) -> W,
+        F: FnOnce(OwnedItem) -> W + Clone,
         W: Future<Output = ()>,
     {
         let resource = self.lock_of(&item);
@@ -289,6 +292,7 @@ impl Partition {
                 OwnedItem { item: item.clone(), held: guard.held().clone(), stop: revoked.child_token() };
             // Notify tasks spawned by the work, on every exit path.
             let _stop = owned.stop.clone().drop_guard();
+            let work = work.clone();
             let worked = async {
                 work(owned).await;
                 revoked.cancelled().await;

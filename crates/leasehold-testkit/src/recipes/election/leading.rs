@@ -8,13 +8,15 @@ use super::*;
 use crate::fixture::{Fixture, QUIET_PERIOD, TEST_TIMEOUT, assert_fails, joined, soon, spawn};
 
 /// Spawns a `lead` that shuts down when `stop` is cancelled.
-fn spawn_lead<W: Future<Output: Send + 'static> + Send>(
+fn spawn_lead<W: Future<Output: Send + 'static> + Send + 'static>(
     election: Election,
     stop: &CancellationToken,
-    work: impl FnMut(Held) -> W + Send + 'static,
+    mut work: impl FnMut(Held) -> W + Send + 'static,
 ) -> JoinHandle<Result<Option<W::Output>, Error>> {
     let stop = stop.clone();
-    spawn(async move { election.lead(stop.cancelled(), work).await })
+    // Only a closure, and no generic `FnMut`, implements `AsyncFnMut`.
+    #[allow(clippy::redundant_closure)]
+    spawn(async move { election.lead(stop.cancelled(), move |held| work(held)).await })
 }
 
 pub(super) async fn lead_campaigns_again_after_a_loss(fixture: Fixture) {
