@@ -89,7 +89,7 @@ pub use recipes::multi_lock::{
     MemberHeld, MemberLost, MultiHeld, MultiLock, MultiLockGuard, MultiReleaseError,
 };
 pub use recipes::mutex::{Mutex, MutexGuard};
-pub use recipes::once::{Completion, Occurrence, OccurrenceState, Once};
+pub use recipes::once::{Completion, JobResult, Occurrence, OccurrenceState, Once};
 pub use recipes::partition::{OwnedItem, Partition};
 pub use recipes::quorum_lock::{
     QuorumGuard, QuorumHeld, QuorumLock, QuorumLost, QuorumMember, QuorumReleaseError,

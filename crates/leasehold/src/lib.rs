@@ -73,7 +73,7 @@ pub use leasehold_core::{
     CohortConfig, CohortMutex, CohortMutexGuard, ContenderInfo, ContenderState, Coordinator,
     CoordinatorBuilder, DEFAULT_TTL, DoubleBarrier, DoubleBarrierGuard, Election, EntryDetails, EntryId,
     Error, ErrorKind, FencingToken, Finding, ForeignPath, Group, GroupEvent, Guard, Held, Histogram,
-    HolderInfo, Kind, LeaderStream, Leadership, LockBackend, LossReason, MAX_NAME_BYTES, Member,
+    HolderInfo, JobResult, Kind, LeaderStream, Leadership, LockBackend, LossReason, MAX_NAME_BYTES, Member,
     MemberEvents, MemberHeld, MemberId, MemberLost, MemberStream, Membership, Mode, MultiHeld, MultiLock,
     MultiLockGuard, MultiReleaseError, Mutex, MutexGuard, NameError, Namespace, OwnedItem,
     ParseClientLayoutError, ParseEntryIdError, ParseModeError, ParseTokenError, Partition,

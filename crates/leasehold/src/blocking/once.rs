@@ -3,8 +3,7 @@
 use std::future::ready;
 use std::time::Duration;
 
-use bytes::Bytes;
-use leasehold_core::{Completion, Error, Held, Occurrence, Stats};
+use leasehold_core::{Completion, Error, Held, JobResult, Occurrence, Stats};
 
 use super::twin;
 use super::wait::wait;
@@ -48,7 +47,7 @@ impl Once {
     /// # Panics
     /// Panics in async code; see [the module](crate::blocking#panics).
     #[track_caller]
-    pub fn run<R: Into<Bytes>, E>(
+    pub fn run<R: JobResult, E>(
         &self,
         work: impl FnOnce(Held) -> Result<R, E>,
     ) -> Result<Result<Completion, E>, Error> {
@@ -63,7 +62,7 @@ impl Once {
     /// # Panics
     /// Panics in async code; see [the module](crate::blocking#panics).
     #[track_caller]
-    pub fn try_run<R: Into<Bytes>, E>(
+    pub fn try_run<R: JobResult, E>(
         &self,
         work: impl FnOnce(Held) -> Result<R, E>,
     ) -> Result<Option<Result<Completion, E>>, Error> {

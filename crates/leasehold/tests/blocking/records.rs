@@ -107,4 +107,6 @@ fn once_runs_the_work_on_only_one_thread() {
     assert!(once.occurrence("today").wait().is_ok());
     assert_eq!(once.history().unwrap().len(), 1);
     assert!(once.occurrence("today").delete().unwrap());
+    let done = once.occurrence("today").run(|_| std::io::Result::Ok(())).unwrap().unwrap();
+    assert!(done.ran_here() && done.result().is_empty());
 }

@@ -27,6 +27,7 @@
 
 mod expiry;
 mod history;
+mod job_result;
 mod recent_times;
 pub(crate) mod record;
 mod runner;
@@ -39,6 +40,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 pub use history::{Occurrence, OccurrenceState};
+pub use job_result::JobResult;
 pub use record::Completion;
 
 use crate::client::coordinator::{AcquireOptions, Coordinator, HeldGuard, Resource};
@@ -219,6 +221,9 @@ impl Once {
     /// [`Once::MAX_RESULT_BYTES`]. The runner's call then removes [expired records](Once#records),
     /// for at most a request timeout.
     ///
+    /// The [result](JobResult) is `()`, text or bytes. A closure that ends with `Ok(…)` must name
+    /// its error type, like any async block: `Ok::<_, std::io::Error>(())`.
+    ///
     /// # Errors
     /// The inner error comes from `work`. After these outer errors, `work` did not run:
     ///
@@ -246,7 +251,7 @@ impl Once {
     where
         F: FnOnce(Held) -> W,
         W: Future<Output = Result<R, E>>,
-        R: Into<Bytes>,
+        R: JobResult,
     {
         const OPERATION: &str = "run";
         self.check(OPERATION)?;
@@ -283,7 +288,7 @@ impl Once {
     where
         F: FnOnce(Held) -> W,
         W: Future<Output = Result<R, E>>,
-        R: Into<Bytes>,
+        R: JobResult,
     {
         const OPERATION: &str = "try_run";
         self.check(OPERATION)?;

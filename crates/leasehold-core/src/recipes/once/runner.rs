@@ -15,10 +15,8 @@
 
 use std::future::Future;
 
-use bytes::Bytes;
-
-use super::Once;
 use super::record::{Completion, Record, stored_time, whole_millis};
+use super::{JobResult, Once};
 use crate::client::coordinator::HeldGuard;
 use crate::contract::backend::{RegisterWrite, RegisterWriteOutcome};
 use crate::engine::held::Held;
@@ -37,7 +35,7 @@ impl Once {
     where
         F: FnOnce(Held) -> W,
         W: Future<Output = Result<R, E>>,
-        R: Into<Bytes>,
+        R: JobResult,
     {
         let held = guard.held().clone();
         let outcome = self.run_and_record(operation, &held, work).await;
@@ -59,7 +57,7 @@ impl Once {
     where
         F: FnOnce(Held) -> W,
         W: Future<Output = Result<R, E>>,
-        R: Into<Bytes>,
+        R: JobResult,
     {
         let (version, found) = self.read_record(operation).await?;
         if let Some(done) = found.filter(|found| !self.is_expired(found)) {
@@ -68,8 +66,8 @@ impl Once {
         let engine = self.resource.coordinator().engine();
         let begun = engine.options.clock.now();
         let (output, is_interrupted) = held.observe_work(held.run_work(work)).await;
-        let result: Bytes = match output.map_err(|error| self.resource.add_context(error))? {
-            Ok(result) => result.into(),
+        let result = match output.map_err(|error| self.resource.add_context(error))? {
+            Ok(result) => result.into_bytes(),
             Err(error) => return Ok(Err(error)),
         };
         if is_interrupted {

@@ -26,7 +26,7 @@ mod running;
 use std::convert::Infallible;
 
 use bytes::Bytes;
-use leasehold_core::{Completion, Coordinator, Once};
+use leasehold_core::{Completion, Coordinator, JobResult, Once};
 use tokio::sync::oneshot;
 
 use super::table;
@@ -41,6 +41,7 @@ table! {
     records::the_history_shows_completed_and_running_occurrences {if conditional_writes}
     records::a_deleted_occurrence_runs_again {if conditional_writes}
     records::a_damaged_record_affects_only_its_occurrence {if conditional_writes}
+    running::a_result_is_empty_text_or_bytes {if conditional_writes}
     running::a_try_does_not_wait {if conditional_writes}
     failing::the_next_waiter_runs_after_a_failure {if conditional_writes}
     failing::the_next_waiter_runs_after_a_crash {if conditional_writes}
@@ -57,7 +58,7 @@ table! {
 type RunResult = Result<Completion, leasehold_core::Error>;
 
 /// Runs work that cannot fail.
-async fn run<R: Into<Bytes>>(once: &Once, work: impl Future<Output = R>) -> RunResult {
+async fn run<R: JobResult>(once: &Once, work: impl Future<Output = R>) -> RunResult {
     let Ok(completion) = once.run(|_held| async { Ok::<_, Infallible>(work.await) }).await?;
     Ok(completion)
 }

@@ -119,3 +119,20 @@ pub(super) async fn bad_names_and_results_are_refused(fixture: Fixture) {
     assert!(largest.ran_here());
     fixture.wait_until_empty().await;
 }
+
+pub(super) async fn a_result_is_empty_text_or_bytes(fixture: Fixture) {
+    let node = fixture.node().await;
+    let done = run(&node.once("empty"), async {}).await.expect("done");
+    assert!(done.ran_here() && done.result().is_empty());
+    assert!(expect_completed(&node.once("empty")).await.result().is_empty());
+    let text = String::from("ab");
+    let completions = [
+        run(&node.once("str"), async { text.as_str() }).await,
+        run(&node.once("string"), async { text.clone() }).await,
+        run(&node.once("array"), async { b"ab" }).await,
+        run(&node.once("vector"), async { b"ab".to_vec() }).await,
+    ];
+    for done in completions {
+        assert_eq!(done.expect("done").result(), "ab");
+    }
+}
