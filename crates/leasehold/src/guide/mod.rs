@@ -3,6 +3,7 @@
 
 //! [starting]: crate::guide::starting
 //! [choosing]: crate::guide::choosing
+//! [leading]: crate::guide::leading
 //! [scheduling]: crate::guide::scheduling
 //! [fencing]: crate::guide::fencing
 //! [testing]: crate::guide::testing
@@ -30,6 +31,9 @@ pub mod starting {
 }
 pub mod choosing {
     #![doc = include_str!("choosing.md")]
+}
+pub mod leading {
+    #![doc = include_str!("leading.md")]
 }
 pub mod scheduling {
     #![doc = include_str!("scheduling.md")]
