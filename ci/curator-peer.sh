@@ -5,7 +5,7 @@
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
-source=$root/${1:-tests/tests/interop_zookeeper/curator/CuratorPeer.java}
+source=$root/${1:-crates/leasehold-zookeeper/tests/interop_zookeeper/curator/CuratorPeer.java}
 pom=${source%/*}/pom.xml
 classes=$(realpath -m "${CARGO_TARGET_DIR:-$root/target}/peers/$(basename "$source" .java)")
 javac=${LEASEHOLD_JAVAC_BIN:-javac}

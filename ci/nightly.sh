@@ -61,7 +61,7 @@ programs() {
 
 # The tools of the tests: servers, proxy, history checker, chaos harness, benchmark.
 tools() {
-    cargo test "${workspace[@]}" --no-fail-fast --lib --bin leasehold-bench --test fixtures --test history --test run
+    cargo test "${workspace[@]}" --no-fail-fast --lib --bin leasehold-bench --test fixtures --test proxy --test history --test run
     # The ignored tests take minutes.
     cargo test "${workspace[@]}" --test controls -- --include-ignored
 }
@@ -126,15 +126,15 @@ if [ -z "$list" ]; then
 fi
 
 nightly memory 'core memory testkit' programs conformance_memory
-nightly etcd 'core etcd tls testkit' programs conformance_etcd etcd_backend
-nightly zookeeper 'core zookeeper tls testkit' programs conformance_zookeeper zookeeper_backend
-nightly redis 'core redis tls testkit' programs conformance_redis conformance_redis_cluster redis_backend
-nightly postgres 'core postgres testkit' programs conformance postgres
+nightly etcd 'core etcd tls testkit fixtures' programs conformance_etcd etcd_backend
+nightly zookeeper 'core zookeeper tls testkit fixtures' programs conformance_zookeeper zookeeper_backend
+nightly redis 'core redis tls testkit fixtures' programs conformance_redis conformance_redis_cluster redis_backend
+nightly postgres 'core postgres testkit fixtures' programs conformance_postgres postgres_backend
 nightly clients 'core etcd zookeeper redis' programs interop_etcd interop_zookeeper redis_py
 nightly processes 'leasehold core memory etcd zookeeper redis postgres' programs processes services many_waiters recovery cut_from_quorum
 nightly tables '' tables
 nightly cli 'leasehold core postgres cli' programs cli
-nightly tools 'testkit history bench chaos' tools
+nightly tools 'testkit fixtures history bench chaos' tools
 nightly examples 'leasehold core memory examples' ci/examples.sh
 nightly monitoring 'core examples' ci/monitoring.sh
 nightly byte-sweep 'core etcd zookeeper redis' byte_sweep
@@ -143,10 +143,10 @@ nightly fuzzing 'core etcd zookeeper redis fuzz' fuzzing
 nightly mutants 'core memory etcd zookeeper testkit' ci/mutants.sh
 nightly costs 'core memory micro' ci/engine-cost.sh
 for service in etcd zookeeper redis; do
-    nightly "chaos-$service" "core $service testkit history chaos" ci/chaos.sh --service "$service" --each --minutes 0.6
+    nightly "chaos-$service" "core $service testkit fixtures history chaos" ci/chaos.sh --service "$service" --each --minutes 0.6
     nightly "endurance-$service" "core $service chaos" endurance "$service"
 done
-nightly chaos-postgres 'core postgres testkit history chaos' ci/chaos.sh --service postgres --each --minutes 0.6
+nightly chaos-postgres 'core postgres testkit fixtures history chaos' ci/chaos.sh --service postgres --each --minutes 0.6
 for service in etcd zookeeper redis postgres; do
     nightly "upgrade-$service" "core $service" ci/upgrade.sh --service "$service" --minutes 10
 done

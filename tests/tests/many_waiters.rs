@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
+use leasehold_fixtures::servers::{EtcdServer, ServerOptions, ZooKeeperServer};
 use leasehold_testkit::proxy::Proxy;
-use leasehold_testkit::servers::{EtcdServer, ServerOptions, ZooKeeperServer};
 use tokio::task::JoinSet;
 
 /// Spawns 1,000 waiters on the same coordinator, which acquire the lock in turn.

@@ -1,22 +1,15 @@
-//! Tools for testing a leasehold backend with real servers, network faults and crashing processes.
+//! Conformance suites for a leasehold backend, and a proxy that injects network faults.
 //!
 //! * [`guide`] explains how to write a backend that passes the suites.
 //! * [`conformance`] runs all suites from a single test file.
 //! * [`contract`] tests the backend contract. [`mutex`] tests the mutex on any backend, and
 //!   [`recipes`] tests the remaining recipes. [`operators`] tests failover, passwords and limits.
-//! * [`services`] wraps real servers for use by the suites.
-//! * [`servers`] starts etcd, Redis and ZooKeeper on free ports, as single servers or clusters of
-//!   three. Tests can kill, restart and pause the servers.
-//! * [`network`] runs each server in its own network namespace and drops packets between servers.
 //! * [`proxy`] cuts, holds back, drops or delays the traffic between a client and a server.
-//! * [`process`] runs worker processes that a test can kill or pause.
-//! * [`interop`] records the tests that share locks with other client libraries.
 //! * [`hooks`] changes the capabilities or the behaviour of a backend for a test.
 //! * [`soon`] waits for an expected event, with a timeout.
 //! * [`polls`] tests cancel safety by dropping a future after a given number of polls.
 //!
-//! The fixtures need Linux. The servers need the Debian packages `etcd-server`, `redis-server`,
-//! `zookeeper` and `default-jre-headless`.
+//! The backend's tests start the servers. The proxy and the operators' suite need Linux.
 
 mod call_counter;
 pub mod conformance;
@@ -25,26 +18,19 @@ mod fixture;
 #[cfg(target_os = "linux")]
 pub mod guide;
 pub mod hooks;
-pub mod interop;
 pub mod mutex;
-#[cfg(target_os = "linux")]
-pub mod network;
 #[cfg(target_os = "linux")]
 pub mod operators;
 pub mod polls;
 #[cfg(target_os = "linux")]
-pub mod process;
+mod ports;
 #[cfg(target_os = "linux")]
 pub mod proxy;
 pub mod recipes;
 mod seeded_rng;
-#[cfg(target_os = "linux")]
-pub mod servers;
-#[cfg(target_os = "linux")]
-pub mod services;
-#[cfg(target_os = "linux")]
-mod signals;
 mod test_timeout;
 
+#[cfg(target_os = "linux")]
+pub use ports::Port;
 pub use seeded_rng::SeededRng;
-pub use test_timeout::soon;
+pub use test_timeout::{TEST_TIMEOUT, soon};

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 /// The longest wait for an expected event. Generous, so that tests pass on a busy machine.
-pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(120);
+pub const TEST_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Waits for an expected event and returns its output.
 ///

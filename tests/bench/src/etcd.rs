@@ -1,7 +1,7 @@
 //! The peers and server counters of etcd.
 
 use async_trait::async_trait;
-use leasehold_testkit::servers::{EtcdServer, ServerOptions, Storage};
+use leasehold_fixtures::servers::{EtcdServer, ServerOptions, Storage};
 
 use crate::Failure;
 use crate::floors::{Conditions, EtcdFloor};

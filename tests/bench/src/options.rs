@@ -4,7 +4,7 @@ use std::num::{NonZeroUsize, ParseIntError};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use leasehold_testkit::servers::Storage;
+use leasehold_fixtures::servers::Storage;
 
 use crate::Failure;
 

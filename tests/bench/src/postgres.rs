@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use leasehold_testkit::servers::{PostgresServer, ServerOptions, Storage};
+use leasehold_fixtures::servers::{PostgresServer, ServerOptions, Storage};
 use tokio_postgres::{Client, NoTls};
 
 use crate::Failure;
@@ -14,7 +14,7 @@ const SETTINGS: [&str; 5] = [
     "shared_preload_libraries=pg_stat_statements",
     // Two connections for each of 500 sessions, and the other peers.
     "max_connections=1200",
-    // PostgreSQL's defaults. The testkit's server has smaller values.
+    // PostgreSQL's defaults. The fixtures' server has smaller values.
     "shared_buffers=128MB",
     "min_wal_size=80MB",
     "max_wal_size=1GB",

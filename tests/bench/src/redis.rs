@@ -1,7 +1,7 @@
 //! The peers and server counters of Redis.
 
 use async_trait::async_trait;
-use leasehold_testkit::servers::{RedisServer, ServerOptions, Storage};
+use leasehold_fixtures::servers::{RedisServer, ServerOptions, Storage};
 
 use crate::Failure;
 use crate::floors::RedisFloor;

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use async_trait::async_trait;
-use leasehold_testkit::servers::{self, Server, Storage};
+use leasehold_fixtures::servers::{self, Server, Storage};
 use tokio::time::sleep;
 
 use crate::measure::{ContentionResult, Cost};

@@ -1,7 +1,7 @@
 //! The peers and server counters of ZooKeeper.
 
 use async_trait::async_trait;
-use leasehold_testkit::servers::{ServerOptions, Storage, ZooKeeperServer};
+use leasehold_fixtures::servers::{ServerOptions, Storage, ZooKeeperServer};
 
 use crate::Failure;
 use crate::floors::ZooKeeperFloor;

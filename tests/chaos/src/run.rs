@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use leasehold_core::Clock;
+use leasehold_fixtures::process::Worker;
+use leasehold_fixtures::servers::ServerOptions;
 use leasehold_history::{EventKind, Recorder};
-use leasehold_testkit::process::Worker;
-use leasehold_testkit::servers::ServerOptions;
 use tokio::time::{sleep, timeout};
 
 use crate::event_log::EventLog;

@@ -13,8 +13,8 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use leasehold_core::sync::Mutex;
+use leasehold_fixtures::process::Worker;
 use leasehold_history::{EventKind, Recorder};
-use leasehold_testkit::process::Worker;
 use leasehold_testkit::proxy::Proxy;
 use tokio::sync::{OwnedMutexGuard, mpsc, oneshot};
 

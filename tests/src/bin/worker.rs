@@ -12,7 +12,7 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use leasehold_testkit::process::commands;
+use leasehold_fixtures::process::commands;
 use leasehold_tests::FencedFile;
 
 #[tokio::main(flavor = "current_thread")]

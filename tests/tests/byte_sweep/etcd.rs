@@ -1,7 +1,7 @@
 use etcd_client::{Client, GetOptions};
 use leasehold_core::Coordinator;
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
-use leasehold_testkit::servers::{EtcdServer, ServerOptions};
+use leasehold_fixtures::servers::{EtcdServer, ServerOptions};
 
 use crate::sweep::{Sweep, assert_no_leftovers};
 

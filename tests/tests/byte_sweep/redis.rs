@@ -1,6 +1,6 @@
 use leasehold_core::Coordinator;
+use leasehold_fixtures::servers::{RedisServer, ServerOptions};
 use leasehold_redis::{RedisBackend, RedisConfig};
-use leasehold_testkit::servers::{RedisServer, ServerOptions};
 
 use crate::sweep::{Sweep, assert_no_leftovers};
 

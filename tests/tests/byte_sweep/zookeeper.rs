@@ -1,5 +1,5 @@
 use leasehold_core::Coordinator;
-use leasehold_testkit::servers::{ServerOptions, ZooKeeperServer};
+use leasehold_fixtures::servers::{ServerOptions, ZooKeeperServer};
 use leasehold_zookeeper::{ZooKeeperBackend, ZooKeeperConfig};
 
 use crate::sweep::{Sweep, assert_no_leftovers};

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use etcd_client::{Client, GetOptions};
 use leasehold_core::{Coordinator, LossReason};
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
-use leasehold_testkit::network::Network;
-use leasehold_testkit::servers::{EtcdCluster, ServerOptions};
+use leasehold_fixtures::network::Network;
+use leasehold_fixtures::servers::{EtcdCluster, ServerOptions};
 
 use crate::fixture::*;
 

@@ -4,9 +4,9 @@
 use std::time::{Duration, Instant};
 
 use leasehold_core::{ClientLayout, Coordinator, FencingToken, LossReason};
+use leasehold_fixtures::network::Network;
+use leasehold_fixtures::servers::{ServerOptions, ZooKeeperCluster};
 use leasehold_history::{EventKind, Outcome, ViolationKind as Violated};
-use leasehold_testkit::network::Network;
-use leasehold_testkit::servers::{ServerOptions, ZooKeeperCluster};
 use leasehold_zookeeper::{ZooKeeperBackend, ZooKeeperConfig};
 use zookeeper_client::{Acls, Client, CreateMode, SessionState};
 

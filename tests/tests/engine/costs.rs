@@ -8,7 +8,7 @@ use std::task::Poll;
 use leasehold::Coordinator;
 use leasehold::memory::MemoryService;
 use leasehold_core::PollHook;
-use leasehold_tests::spawn_lock;
+use leasehold_fixtures::spawn_lock;
 use tokio::task::{coop, yield_now};
 use tokio::time::{Instant, sleep};
 

@@ -11,7 +11,7 @@ use leasehold::memory::{Call, Fault, MemoryService, Operation};
 use leasehold::{Coordinator, DoubleBarrier, DoubleBarrierGuard, ErrorKind};
 use leasehold_core::sync::Mutex;
 use leasehold_core::{KeyPath, Kind, Namespace};
-use leasehold_tests::until;
+use leasehold_fixtures::until;
 use tokio::time::{sleep, timeout};
 
 use crate::fixture::*;

@@ -40,7 +40,7 @@ pub(crate) async fn service_with_ttl<const N: usize>(ttl: Duration) -> (MemorySe
 
 /// Opens a session without a coordinator.
 pub(crate) async fn raw_session(backend: &MemoryBackend, ttl: Duration) -> Arc<dyn Session> {
-    let options = leasehold_tests::contract::session_options(ttl, REQUEST_TIMEOUT);
+    let options = leasehold_fixtures::contract::session_options(ttl, REQUEST_TIMEOUT);
     backend.open_session(SessionOptions { clock: backend.clock(), ..options }).await.unwrap()
 }
 

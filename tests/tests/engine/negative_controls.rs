@@ -15,10 +15,10 @@ use leasehold::FencingToken;
 use leasehold::fencing::Fence;
 use leasehold::memory::{MemoryBackend, MemoryService};
 use leasehold_core::{AttemptId, AttemptIds, EnqueueStatus, KeyPath, LockBackend, Mode, Session};
+use leasehold_fixtures::contract::{contenders, entry_interest, lock, try_enqueue, withdraw};
 use leasehold_history::{
     Call, Checker, EventKind, History, OpId, Outcome, Recorder, RemovalCause, Report, STALE, ViolationKind,
 };
-use leasehold_tests::contract::{contenders, entry_interest, lock, try_enqueue, withdraw};
 use tokio::time::sleep;
 
 use crate::fixture::{SeededRng, raw_session};

@@ -8,7 +8,7 @@ use std::time::Duration;
 use leasehold::memory::{Fault, MemoryService, Operation};
 use leasehold::{ErrorKind, LossReason, MultiLock};
 use leasehold_core::{Mode, UpdateEntry};
-use leasehold_tests::spawn_lock;
+use leasehold_fixtures::spawn_lock;
 use tokio::time::{Instant, sleep};
 
 use crate::fixture::*;

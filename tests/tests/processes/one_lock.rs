@@ -1,10 +1,13 @@
 //! Worker processes that share one lock and one register, on real servers.
 
 use std::path::Path;
+use std::time::Duration;
 
+use leasehold_fixtures::process::Worker;
+use leasehold_fixtures::servers::{EtcdServer, RedisServer, ServerOptions, ZooKeeperServer};
+use leasehold_fixtures::spawn_lock;
 use leasehold_testkit::conformance::{is_nightly, record_behaviours};
-use leasehold_testkit::process::Worker;
-use leasehold_testkit::servers::{EtcdServer, RedisServer, ServerOptions, ZooKeeperServer};
+use leasehold_testkit::soon;
 use leasehold_tests::FencedFile;
 use tempfile::TempDir;
 use tokio::sync::Semaphore;
@@ -140,4 +143,21 @@ async fn redis_increments_end_exact_with_one_killed_in_mid_hold() {
     let _cited = record_behaviours("redis", &[22]);
     let server = RedisServer::start(ServerOptions::default()).await;
     increments_end_exact_with_one_killed_in_mid_hold(&format!("redis://{}?ttl=3s", server.endpoint())).await;
+}
+
+#[tokio::test]
+async fn redis_holder_keeps_its_lock_until_killed() {
+    const TTL: Duration = Duration::from_secs(5);
+    let server = RedisServer::start(ServerOptions::default()).await;
+    let (url, dir) = (format!("redis://{}", server.endpoint()), dir());
+    let file = &dir.path().join("register");
+    FencedFile::create(file, 1).unwrap();
+    let mut holder = worker(&format!("{url}?ttl={}s", TTL.as_secs()), file, 0, 1, Some(0)).await;
+    holder.request("go", "stalled").await;
+    let node = leasehold::connect(&url).await.unwrap();
+    let waiting = spawn_lock(node.mutex("the register"));
+    tokio::time::sleep(TTL).await;
+    assert!(!waiting.is_finished(), "the holder renews its session");
+    holder.kill().await;
+    soon(waiting).await.unwrap().unwrap().release().await.unwrap();
 }

@@ -5,8 +5,8 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use leasehold::FencingToken;
-use leasehold_testkit::process::Worker;
-use leasehold_testkit::servers::{EtcdServer, PostgresServer, RedisServer, ServerOptions, ZooKeeperServer};
+use leasehold_fixtures::process::Worker;
+use leasehold_fixtures::servers::{EtcdServer, PostgresServer, RedisServer, ServerOptions, ZooKeeperServer};
 use tokio::time::{Instant, timeout};
 
 /// The TTL, in seconds, of processes that are killed or paused.
@@ -206,9 +206,9 @@ pub(crate) fn is_expiry(outcome: &str) -> bool {
 /// Generates each test for every service. Each test has its own server.
 macro_rules! on_every_service {
     ($($case:ident),+ $(,)?) => {
-        leasehold_tests::test_module!(etcd, $crate::process::Service::etcd().await, $($case)+);
-        leasehold_tests::test_module!(zookeeper, $crate::process::Service::zookeeper().await, $($case)+);
-        leasehold_tests::test_module!(redis, $crate::process::Service::redis().await, $($case)+);
+        leasehold_fixtures::test_module!(etcd, $crate::process::Service::etcd().await, $($case)+);
+        leasehold_fixtures::test_module!(zookeeper, $crate::process::Service::zookeeper().await, $($case)+);
+        leasehold_fixtures::test_module!(redis, $crate::process::Service::redis().await, $($case)+);
     };
 }
 

@@ -6,9 +6,9 @@ use etcd_client::{Client, ConnectOptions, GetOptions, Permission, PutOptions};
 use futures::FutureExt;
 use leasehold::ErrorKind;
 use leasehold::tls::TlsErrorKind;
-use leasehold_testkit::servers::{EtcdServer, ServerOptions, ServerTls};
-use leasehold_tests::certificates::Flaw;
-use leasehold_tests::spawn_lock;
+use leasehold_fixtures::certificates::Flaw;
+use leasehold_fixtures::servers::{EtcdServer, ServerOptions, ServerTls};
+use leasehold_fixtures::spawn_lock;
 
 use crate::fixture::*;
 

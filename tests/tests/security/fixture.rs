@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use leasehold::tls::TlsErrorKind;
 use leasehold::{Coordinator, Error, ErrorKind, LossReason, Register};
-use leasehold_testkit::servers::ServerTls;
+use leasehold_fixtures::certificates::{Authority, Flaw, Identity, LOCAL_HOSTS};
+use leasehold_fixtures::servers::ServerTls;
+use leasehold_fixtures::spawn_lock;
 pub(crate) use leasehold_testkit::soon;
-use leasehold_tests::certificates::{Authority, Flaw, Identity, LOCAL_HOSTS};
-use leasehold_tests::spawn_lock;
 use tempfile::TempDir;
 
 use crate::logs;

@@ -4,8 +4,8 @@
 use std::time::{Duration, Instant};
 
 use leasehold::Recipe;
-use leasehold_testkit::servers::{EtcdServer, RedisClient, RedisServer, ServerOptions, ZooKeeperServer};
-use leasehold_tests::{spawn_lock, until_queued};
+use leasehold_fixtures::servers::{EtcdServer, RedisClient, RedisServer, ServerOptions, ZooKeeperServer};
+use leasehold_fixtures::{spawn_lock, until_queued};
 use zookeeper_client::{Acls, CreateMode};
 
 use crate::fixture::*;

@@ -1,7 +1,7 @@
 //! Redis: TLS, and isolation between ACL users.
 
 use leasehold::ErrorKind;
-use leasehold_testkit::servers::{RedisClient, RedisReply, RedisServer, ServerOptions};
+use leasehold_fixtures::servers::{RedisClient, RedisReply, RedisServer, ServerOptions};
 
 use crate::fixture::*;
 

@@ -6,8 +6,8 @@ use std::path::Path;
 use leasehold::etcd::{EtcdBackend, EtcdConfig};
 use leasehold::tls::Tls;
 use leasehold::{Coordinator, ErrorKind};
-use leasehold_testkit::servers::{EtcdServer, Server, ServerOptions, Service, ZooKeeperServer};
-use leasehold_tests::names::{HOST, Records};
+use leasehold_fixtures::names::{HOST, Records};
+use leasehold_fixtures::servers::{EtcdServer, Server, ServerOptions, Service, ZooKeeperServer};
 
 use crate::fixture::*;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use leasehold::{ErrorKind, Secret};
 use leasehold_core::LockBackend;
-use leasehold_testkit::servers::{RedisServer, ServerOptions};
+use leasehold_fixtures::servers::{RedisServer, ServerOptions};
 
 use crate::fixture::*;
 

@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use leasehold::{Error, ErrorKind, LossReason};
+use leasehold_fixtures::servers::{EtcdServer, RedisServer, ServerOptions, ZooKeeperServer};
 use leasehold_testkit::proxy::Proxy;
-use leasehold_testkit::servers::{EtcdServer, RedisServer, ServerOptions, ZooKeeperServer};
 use tokio::time::timeout;
 
 async fn fails(url: &str) -> Error {

@@ -7,14 +7,14 @@ use leasehold_core::{
     AttemptIds, BackendError, BackendErrorKind, Coordinator, EnqueueStatus, HeldEntry, LockBackend, Mode,
     MutexGuard, Queue, RegisterWriteOutcome, Scheme, ServiceUrl, Session, UpdateEntry, WithdrawOutcome,
 };
-use leasehold_memory::MemoryService;
-use leasehold_testkit::proxy::Proxy;
-use leasehold_testkit::servers::{
+use leasehold_fixtures::backup::{back_up, restore};
+use leasehold_fixtures::contract::*;
+use leasehold_fixtures::servers::{
     EtcdServer, PostgresServer, RedisServer, Server, ServerOptions, Service, ZooKeeperServer,
 };
+use leasehold_memory::MemoryService;
+use leasehold_testkit::proxy::Proxy;
 use leasehold_testkit::soon;
-use leasehold_tests::backup::{back_up, restore};
-use leasehold_tests::contract::*;
 
 const LONG: Duration = Duration::from_secs(60);
 

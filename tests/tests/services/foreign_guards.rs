@@ -6,8 +6,8 @@ use leasehold_core::{
     AttemptIds, ForeignQueueLayout, HeldEntry, KeyPath, Kind, Mode, Namespace, NewEntry,
     RegisterWriteOutcome, Scheme, ServiceUrl,
 };
-use leasehold_testkit::servers::{EtcdServer, ServerOptions, ZooKeeperServer};
-use leasehold_tests::contract::*;
+use leasehold_fixtures::contract::*;
+use leasehold_fixtures::servers::{EtcdServer, ServerOptions, ZooKeeperServer};
 
 const LONG: Duration = Duration::from_secs(60);
 

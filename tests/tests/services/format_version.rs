@@ -7,8 +7,8 @@ use leasehold_core::{
     Clock, Coordinator, ErrorKind, KeyPath, LockBackend, Namespace, RegisterWrite, Scheme, ServiceUrl,
     Session, SessionOptions, check_format,
 };
+use leasehold_fixtures::servers::{EtcdServer, PostgresServer, RedisServer, ServerOptions, ZooKeeperServer};
 use leasehold_memory::{Fault, MemoryService, Operation};
-use leasehold_testkit::servers::{EtcdServer, PostgresServer, RedisServer, ServerOptions, ZooKeeperServer};
 
 const LONG: Duration = Duration::from_secs(60);
 

@@ -5,9 +5,9 @@ use std::time::Duration;
 use futures::future::join_all;
 use leasehold::fencing::FencedRegister;
 use leasehold::{LossReason, MultiLock, QuorumLock, Recipe};
-use leasehold_testkit::servers::{EtcdServer, RedisServer, ServerOptions, ZooKeeperServer};
+use leasehold_fixtures::servers::{EtcdServer, RedisServer, ServerOptions, ZooKeeperServer};
+use leasehold_fixtures::until;
 use leasehold_testkit::soon;
-use leasehold_tests::until;
 use tokio::time::sleep;
 
 #[tokio::test]

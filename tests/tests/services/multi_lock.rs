@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use leasehold::fencing::FencedRegister;
 use leasehold::memory::MemoryService;
 use leasehold::{Coordinator, ErrorKind, MultiLock};
-use leasehold_testkit::servers::{EtcdServer, ServerOptions, ZooKeeperServer};
+use leasehold_fixtures::servers::{EtcdServer, ServerOptions, ZooKeeperServer};
+use leasehold_fixtures::until;
 use leasehold_testkit::soon;
-use leasehold_tests::until;
 use tokio::time::timeout;
 
 /// Runs tasks with separate connections that lock both members, listed in either order.

@@ -5,7 +5,7 @@ use std::thread;
 use std::time::Duration;
 
 use leasehold_core::{Coordinator, LossReason, Recipe, Scheme, ServiceUrl};
-use leasehold_testkit::servers::{EtcdServer, PostgresServer, RedisServer, ServerOptions, ZooKeeperServer};
+use leasehold_fixtures::servers::{EtcdServer, PostgresServer, RedisServer, ServerOptions, ZooKeeperServer};
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;

@@ -1,6 +1,6 @@
 //! Extreme or ambiguous durations, and manually edited values.
 
-use leasehold_testkit::servers::{EtcdServer, RedisServer, ServerOptions, ZooKeeperServer};
+use leasehold_fixtures::servers::{EtcdServer, RedisServer, ServerOptions, ZooKeeperServer};
 
 use crate::support::{json_output, output, spawn_holder, status, text};
 

@@ -1,6 +1,6 @@
 //! `leasehold doctor` and `leasehold bench`, over real servers.
 
-use leasehold_testkit::servers::{EtcdCluster, EtcdServer, RedisServer, ServerOptions, ZooKeeperServer};
+use leasehold_fixtures::servers::{EtcdCluster, EtcdServer, RedisServer, ServerOptions, ZooKeeperServer};
 use serde_json::Value;
 use tokio::time::timeout;
 

@@ -3,11 +3,11 @@
 use std::os::unix::process::ExitStatusExt;
 
 use futures_util::future::join_all;
-use leasehold_testkit::proxy::{Framing, Proxy};
-use leasehold_testkit::servers::{
+use leasehold_fixtures::servers::{
     EtcdServer, PostgresServer, RedisServer, ServerOptions, ZooKeeperCluster, ZooKeeperServer,
 };
-use leasehold_testkit::services::{EtcdFraming, PostgresFraming, RedisFraming, ZooKeeperFraming};
+use leasehold_fixtures::services::{EtcdFraming, PostgresFraming, RedisFraming, ZooKeeperFraming};
+use leasehold_testkit::proxy::{Framing, Proxy};
 use leasehold_testkit::soon;
 use tokio::process::Command;
 

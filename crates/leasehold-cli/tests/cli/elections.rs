@@ -1,6 +1,6 @@
 //! `leasehold elect` and `leasehold leader`, over etcd and ZooKeeper.
 
-use leasehold_testkit::servers::{EtcdServer, ServerOptions, ZooKeeperServer};
+use leasehold_fixtures::servers::{EtcdServer, ServerOptions, ZooKeeperServer};
 use serde_json::Value;
 
 use crate::support::{json_output, spawn_cli, status, wait_for_exit_code};

@@ -2,8 +2,8 @@
 
 use std::process::{Output, Stdio};
 
-use leasehold_testkit::process::Worker;
-use leasehold_testkit::servers::{EtcdServer, ServerOptions};
+use leasehold_fixtures::process::Worker;
+use leasehold_fixtures::servers::{EtcdServer, ServerOptions};
 use tokio::process::Command;
 use tokio::time::timeout;
 

@@ -2,7 +2,7 @@
 
 use futures_util::{StreamExt, stream};
 use leasehold::{Coordinator, HolderInfo};
-use leasehold_testkit::servers::{EtcdServer, PostgresServer, RedisServer, ServerOptions, ZooKeeperServer};
+use leasehold_fixtures::servers::{EtcdServer, PostgresServer, RedisServer, ServerOptions, ZooKeeperServer};
 use serde_json::{Value, json};
 
 use crate::support::{output, spawn_cli, text, wait_for_exit_code};

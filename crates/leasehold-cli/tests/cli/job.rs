@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::PathBuf;
 
-use leasehold_testkit::process::Worker;
-use leasehold_testkit::servers::{RedisServer, ServerOptions};
+use leasehold_fixtures::process::Worker;
+use leasehold_fixtures::servers::{RedisServer, ServerOptions};
 use rustix::fs::{FlockOperation, flock};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;

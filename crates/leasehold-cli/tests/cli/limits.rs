@@ -4,8 +4,8 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
-use leasehold_testkit::process::Worker;
-use leasehold_testkit::servers::{EtcdServer, RedisServer, ServerOptions};
+use leasehold_fixtures::process::Worker;
+use leasehold_fixtures::servers::{EtcdServer, RedisServer, ServerOptions};
 use serde_json::Value;
 use tokio::time::Instant;
 

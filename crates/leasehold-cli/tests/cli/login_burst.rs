@@ -3,7 +3,7 @@
 use std::process::Stdio;
 
 use futures_util::future::join_all;
-use leasehold_testkit::servers::{EtcdCluster, ServerOptions};
+use leasehold_fixtures::servers::{EtcdCluster, ServerOptions};
 use tokio::process::Command;
 
 use crate::support::*;

@@ -1,6 +1,6 @@
 //! Error messages: each states the cause once, and a remedy.
 
-use leasehold_testkit::servers::{RedisServer, ServerOptions};
+use leasehold_fixtures::servers::{RedisServer, ServerOptions};
 
 use crate::support::{output, text};
 

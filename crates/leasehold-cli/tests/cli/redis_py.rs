@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::time::Duration;
 
-use leasehold_testkit::interop;
-use leasehold_testkit::process::Worker;
-use leasehold_testkit::servers::{EtcdServer, RedisServer, ServerOptions};
+use leasehold_fixtures::interop;
+use leasehold_fixtures::process::Worker;
+use leasehold_fixtures::servers::{EtcdServer, RedisServer, ServerOptions};
 use tokio::process::Command;
 use tokio::time::Instant;
 
@@ -27,7 +27,7 @@ async fn python(server: &RedisServer) -> Worker {
     assert!(made.status.success(), "ci/python-venv.sh failed: {}", text(&made.stderr));
     let endpoint = server.endpoint();
     let (_, port) = endpoint.rsplit_once(':').unwrap();
-    let program = root.join("tests/tests/redis_py/worker.py");
+    let program = root.join("crates/leasehold-redis/tests/redis_py/worker.py");
     let mut worker = Worker::start(text(&made.stdout).trim(), [program.to_str().unwrap(), port, "0"]);
     worker.expect("ready").await;
     worker

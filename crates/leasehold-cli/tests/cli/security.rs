@@ -3,7 +3,8 @@
 use std::process::{Output, Stdio};
 use std::time::Duration;
 
-use leasehold_testkit::servers::{EtcdServer, RedisServer, ServerOptions, ServerTls};
+use leasehold_fixtures::certificates::{Authority, LOCAL_HOSTS};
+use leasehold_fixtures::servers::{EtcdServer, RedisServer, ServerOptions, ServerTls};
 use tokio::process::Command;
 use tokio::time::timeout;
 
@@ -54,13 +55,13 @@ async fn a_password_is_in_no_process_list() {
 
 #[tokio::test]
 async fn doctor_reports_an_untrusted_certificate() {
-    let own = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
-    let other = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+    let (own, other) = (Authority::new("own"), Authority::new("other"));
+    let identity = own.sign_for(&LOCAL_HOSTS);
     let dir = tempfile::tempdir().unwrap();
     let (trusted, stranger) = (dir.path().join("ca.pem"), dir.path().join("other.pem"));
-    std::fs::write(&trusted, own.cert.pem()).unwrap();
-    std::fs::write(&stranger, other.cert.pem()).unwrap();
-    let tls = ServerTls::new(own.cert.pem(), own.signing_key.serialize_pem(), own.cert.pem());
+    std::fs::write(&trusted, &own.pem).unwrap();
+    std::fs::write(&stranger, other.pem).unwrap();
+    let tls = ServerTls::new(identity.certificate, identity.key, own.pem);
     let server = EtcdServer::start(ServerOptions::default().tls(tls)).await;
     let at = server.tls_endpoint();
     let sound = output(&format!("etcds://{at}?tls_ca={}", trusted.display()), &["doctor"]).await;

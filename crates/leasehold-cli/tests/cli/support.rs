@@ -4,7 +4,7 @@ use std::fs;
 use std::process::{Output, Stdio};
 use std::time::Duration;
 
-use leasehold_testkit::process::Worker;
+use leasehold_fixtures::process::Worker;
 use serde_json::Value;
 use tokio::process::Command;
 use tokio::time::{Instant, sleep, timeout};

@@ -6,8 +6,8 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use leasehold_testkit::process::Worker;
-use leasehold_testkit::servers::{
+use leasehold_fixtures::process::Worker;
+use leasehold_fixtures::servers::{
     ClockOffset, EtcdServer, PostgresServer, RedisServer, ServerOptions, WallClock, ZooKeeperServer,
 };
 use tokio::process::Command;

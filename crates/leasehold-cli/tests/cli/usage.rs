@@ -5,7 +5,7 @@ use std::fs::File;
 use std::os::unix::ffi::OsStrExt;
 use std::process::{Output, Stdio};
 
-use leasehold_testkit::servers::{RedisServer, ServerOptions};
+use leasehold_fixtures::servers::{RedisServer, ServerOptions};
 use tokio::time::timeout;
 
 use crate::support::{TEST_TIMEOUT, command, output, text};

@@ -5,12 +5,11 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use leasehold_core::{KeyPath, LockBackend, Namespace};
+use leasehold_fixtures::servers::{PostgresServer, ServerOptions};
+use leasehold_fixtures::services::{PooledServer, PostgresFraming, ServerPool};
 use leasehold_postgres::{PostgresBackend, PostgresConfig};
 use leasehold_testkit::contract::{Access, TestService};
 use leasehold_testkit::proxy::Proxy;
-use leasehold_testkit::servers::{PostgresServer, ServerOptions};
-use leasehold_testkit::services::PostgresFraming;
-use leasehold_testkit::services::{PooledServer, ServerPool};
 use tokio_postgres::{Client, Error, NoTls, types::ToSql};
 
 pub(crate) async fn client(endpoint: &str) -> Result<Client, Error> {

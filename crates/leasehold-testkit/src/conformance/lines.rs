@@ -12,7 +12,7 @@ use std::sync::OnceLock;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Joins the fields into a line.
-pub(crate) fn join(fields: &[&str]) -> String {
+pub fn join(fields: &[&str]) -> String {
     let whole: Vec<_> = fields.iter().map(|field| field.replace(['\t', '\n'], " ")).collect();
     whole.join("\t")
 }
@@ -21,7 +21,7 @@ pub(crate) fn join(fields: &[&str]) -> String {
 ///
 /// # Panics
 /// Panics if the write fails, because an incomplete record is useless.
-pub(crate) fn append(dir: &Path, line: &str) {
+pub fn append(dir: &Path, line: &str) {
     let file = dir.join(file_name());
     let written = fs::create_dir_all(dir)
         .and_then(|()| OpenOptions::new().append(true).create(true).open(&file))
@@ -44,7 +44,7 @@ fn file_name() -> &'static str {
 ///
 /// # Errors
 /// Fails if a file cannot be read, or if `parse` rejects a line.
-pub(crate) fn read<T>(dir: &Path, parse: impl Fn(&str) -> Option<T>) -> io::Result<Vec<T>> {
+pub fn read<T>(dir: &Path, parse: impl Fn(&str) -> Option<T>) -> io::Result<Vec<T>> {
     let mut files: Vec<PathBuf> =
         fs::read_dir(dir)?.map(|file| Ok(file?.path())).collect::<io::Result<_>>()?;
     files.retain(|file| file.extension().is_some_and(|extension| extension == "tsv"));

@@ -52,8 +52,8 @@
 //! in the directory `LEASEHOLD_RECORD` (default: `target/conformance`). Tests outside the suites
 //! can [add lines](record_behaviours) too.
 //!
-//! `leasehold-conformance-table` turns the record into a table of behaviours and backends. It fails
-//! if a behaviour was not tested on a backend and has no skip reason.
+//! [`BehaviourTable`] turns the record into a table of behaviours and backends. The table reports
+//! each behaviour that was not tested on a backend and has no skip reason.
 //!
 //! # Behaviours
 //!
@@ -65,7 +65,7 @@
 mod case;
 mod document;
 mod foreign_layout;
-pub(crate) mod lines;
+pub mod lines;
 mod plan;
 mod record;
 mod table;

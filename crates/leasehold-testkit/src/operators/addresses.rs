@@ -10,10 +10,10 @@ use leasehold_core::endpoints::Resolver;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 use super::{BusyLock, assert_new_coordinator_locks, assert_short_error, builder};
+use crate::Port;
 use crate::contract::Access;
 use crate::fixture::{Fixture, soon};
 use crate::proxy::Proxy;
-use crate::servers::Port;
 
 /// The number of new coordinators in a case. A backend may start at a random address.
 const NEW_COORDINATORS: usize = 6;

@@ -12,7 +12,7 @@ use super::ProxyCounts;
 use super::framing::{NewFraming, NotificationFilter};
 use super::listener::Listener;
 use super::relay::{self, CloseMode, Flow, RelayPolicy, RelayState};
-use crate::servers::Port;
+use crate::Port;
 
 /// The number of ports to try. Another program may bind a port after its reservation.
 const PORT_ATTEMPTS: usize = 5;
@@ -60,7 +60,7 @@ pub(super) fn run(
 fn open() -> io::Result<(Port, Listener)> {
     let mut attempt = 1;
     loop {
-        let port = Port::reserve().map_err(io::Error::other)?;
+        let port = Port::reserve()?;
         match Listener::bind(&port.endpoint()) {
             Err(error) if error.kind() == io::ErrorKind::AddrInUse && attempt < PORT_ATTEMPTS => attempt += 1,
             result => return result.map(|listener| (port, listener)),

@@ -53,7 +53,7 @@ impl Drop for Listener {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::servers::Port;
+    use crate::Port;
 
     #[tokio::test]
     async fn a_closed_listener_refuses_clients_despite_a_copied_handle() {

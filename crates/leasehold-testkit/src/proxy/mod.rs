@@ -3,10 +3,8 @@
 //! ```no_run
 //! # async fn test() {
 //! use leasehold_testkit::proxy::Proxy;
-//! use leasehold_testkit::servers::{EtcdServer, ServerOptions};
 //!
-//! let etcd = EtcdServer::start(ServerOptions::default()).await;
-//! let proxy = Proxy::start(&etcd.endpoint()).await;
+//! let proxy = Proxy::start("127.0.0.1:2379").await;
 //! let url = format!("etcd://{}", proxy.endpoint());
 //! // … a client connects to the URL, and then:
 //! proxy.drop_replies(); // requests are executed, but the client gets no replies

@@ -12,7 +12,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use leasehold_testkit::process::Worker;
+use leasehold_fixtures::process::Worker;
 use tokio::process::Command;
 
 use super::Peer;

@@ -14,7 +14,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         [socket, log, "--no-fence"] => (socket, log, false),
         _ => return Err("usage: leasehold-chaos-resource SOCKET LOG [--no-fence]".into()),
     };
-    let _commands = leasehold_testkit::process::commands();
+    let _commands = leasehold_fixtures::process::commands();
     serve(Path::new(socket), Path::new(log), fenced).await?;
     Ok(())
 }

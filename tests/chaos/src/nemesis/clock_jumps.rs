@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use leasehold_testkit::servers::{ClockOffset, ServerOptions, WallClock};
+use leasehold_fixtures::servers::{ClockOffset, ServerOptions, WallClock};
 use tokio::sync::OwnedMutexGuard;
 
 use super::fault::{Exemptions, Fault, FaultClass, FaultContext, Injection};

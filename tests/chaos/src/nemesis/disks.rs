@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use leasehold_testkit::servers::{ServerOptions, Storage, SyncFault, fill_disk, free_disk};
+use leasehold_fixtures::servers::{ServerOptions, Storage, SyncFault, fill_disk, free_disk};
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::timeout;
 
@@ -54,7 +54,7 @@ async fn recover_server(context: &FaultContext, server: usize) {
 }
 
 fn is_running(context: &FaultContext, server: usize) -> bool {
-    context.service.servers().pid(server).is_some_and(leasehold_testkit::process::is_running)
+    context.service.servers().pid(server).is_some_and(leasehold_fixtures::process::is_running)
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

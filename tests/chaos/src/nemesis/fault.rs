@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use leasehold_fixtures::servers::ServerOptions;
 use leasehold_history::Recorder;
-use leasehold_testkit::servers::ServerOptions;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use crate::event_log::EventLog;

@@ -1,13 +1,13 @@
 //! Partitions that separate a member from its quorum while its clients stay connected.
 //!
-//! The servers run in network namespaces of their own: see [`leasehold_testkit::network`].
+//! The servers run in network namespaces of their own: see [`leasehold_fixtures::network`].
 
 use std::sync::OnceLock;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use leasehold_testkit::network::Network;
-use leasehold_testkit::servers::ServerOptions;
+use leasehold_fixtures::network::Network;
+use leasehold_fixtures::servers::ServerOptions;
 use tokio::sync::OwnedMutexGuard;
 
 use super::fault::{Exemptions, Fault, FaultClass, FaultContext, Injection};

@@ -6,7 +6,7 @@ use etcd_client::{
 };
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use leasehold_testkit::servers::{EtcdCluster, EtcdServer, ServerOptions};
+use leasehold_fixtures::servers::{EtcdCluster, EtcdServer, ServerOptions};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Servers, Service, ServiceKind, any};

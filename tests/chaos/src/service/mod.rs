@@ -12,7 +12,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use leasehold_testkit::servers::ServerOptions;
+use leasehold_fixtures::servers::ServerOptions;
 use serde::{Deserialize, Serialize};
 
 use crate::event_log::{EventLog, ObservedEntry};

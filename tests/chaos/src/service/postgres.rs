@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use leasehold_testkit::servers::{PostgresServer, ServerOptions};
+use leasehold_fixtures::servers::{PostgresServer, ServerOptions};
 use tokio_postgres::{Client, NoTls};
 
 use super::{Servers, Service, ServiceKind};

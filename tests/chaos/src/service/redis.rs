@@ -1,5 +1,5 @@
 use async_trait::async_trait;
-use leasehold_testkit::servers::{RedisClient, RedisReply, RedisServer, ServerOptions};
+use leasehold_fixtures::servers::{RedisClient, RedisReply, RedisServer, ServerOptions};
 
 use super::{Servers, Service, ServiceKind};
 use crate::event_log::{EventLog, ObservedEntry};

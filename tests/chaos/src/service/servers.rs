@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use leasehold_testkit::servers::{Cluster, Server, Service};
+use leasehold_fixtures::servers::{Cluster, Server, Service};
 use tokio::time::timeout;
 
 /// The servers of a run, by number.

@@ -3,8 +3,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use leasehold_core::sync::Mutex;
-use leasehold_testkit::servers::{ServerOptions, ZooKeeperCluster};
-use leasehold_testkit::services::end_zookeeper_session;
+use leasehold_fixtures::servers::{ServerOptions, ZooKeeperCluster};
+use leasehold_fixtures::services::end_zookeeper_session;
 use tokio::time::timeout;
 use zookeeper_client::Client;
 

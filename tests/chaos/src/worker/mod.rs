@@ -80,7 +80,7 @@ pub async fn run(plan: WorkerPlan) -> Result<(), Box<dyn Error>> {
         coordinators.push(coordinator);
     }
     tokio::spawn(print_heartbeats());
-    let mut commands = leasehold_testkit::process::commands();
+    let mut commands = leasehold_fixtures::process::commands();
     // The process exits when standard input closes.
     let mut expect = async |expected: &str| match commands.recv().await.unwrap_or_default() {
         command if command == expected => Ok(()),

@@ -79,7 +79,7 @@ async fn main() {
         Err(error) => exit_with_error(&format!("{error:?}")),
     };
     println!("ready");
-    let mut lines = leasehold_testkit::process::commands();
+    let mut lines = leasehold_fixtures::process::commands();
     let mut actors: HashMap<String, mpsc::UnboundedSender<String>> = HashMap::new();
     while let Some(line) = lines.recv().await {
         let Some((id, command)) = line.trim().split_once(' ') else {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold::memory::MemoryService;
 use leasehold::{Error, ErrorKind, LossReason, Recipe, ReleaseError, Released};
-use leasehold_tests::spawn_lock;
+use leasehold_fixtures::spawn_lock;
 use tokio::time::{Instant, sleep};
 
 use super::{lost, node_over, timed};

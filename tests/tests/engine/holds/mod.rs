@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use leasehold::memory::MemoryBackend;
 use leasehold::{Coordinator, ErrorKind, LossReason, ReleaseError};
-use leasehold_tests::spawn_lock;
+use leasehold_fixtures::spawn_lock;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
 

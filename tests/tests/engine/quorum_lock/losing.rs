@@ -5,7 +5,7 @@ use std::sync::mpsc;
 use leasehold::memory::{Call, Fault, MemoryService, Operation};
 use leasehold::{ErrorKind, LossReason};
 use leasehold_core::local_deadline;
-use leasehold_tests::until;
+use leasehold_fixtures::until;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::{Instant, sleep};
 

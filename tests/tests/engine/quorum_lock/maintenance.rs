@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold::{LossReason, Recipe, Released};
-use leasehold_tests::until;
+use leasehold_fixtures::until;
 
 use super::fixture::{Members, SLACK, TTL, held, losses, soon, wait_until_idle};
 

@@ -226,7 +226,7 @@ impl<'a> Fields<'a> {
 
 #[cfg(test)]
 mod tests {
-    use leasehold_testkit::servers::{ServerOptions, ZooKeeperServer};
+    use leasehold_fixtures::servers::{ServerOptions, ZooKeeperServer};
     use zookeeper_client::{Acls, Client, CreateMode};
 
     use super::*;

@@ -1,0 +1,109 @@
+//! Concurrent locks of a coordinator. Their transactions share requests but stay independent.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use futures::future::join_all;
+use leasehold_core::{AttemptIds, Coordinator, EnqueueOutcome, NewEntry};
+use leasehold_fixtures::servers::{EtcdServer, ServerOptions};
+use leasehold_testkit::polls::poll_times;
+use tokio::task::{JoinSet, yield_now};
+use tokio::time::timeout;
+
+use crate::fixture::*;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+#[tokio::test]
+async fn many_locks_at_once_share_requests() {
+    const LOCKS: u64 = 1_000;
+    let (server, proxy) = server_behind_proxy().await;
+    let coordinator = coordinator(&proxy.endpoint()).await;
+    // Batches form only if requests arrive faster than the service replies.
+    proxy.delay(Duration::from_millis(50));
+    let before = handled_requests(&server, "Txn").await;
+    let tasks: JoinSet<_> = (0..LOCKS)
+        .map(|name| {
+            let mutex = coordinator.mutex(format!("{name}"));
+            async move { mutex.lock().await.unwrap().release().await.unwrap() }
+        })
+        .collect();
+    timeout(TIMEOUT, tasks.join_all()).await.expect("no waiter hangs");
+    let requests = handled_requests(&server, "Txn").await - before;
+    assert!(requests < LOCKS, "{requests} requests for {} transactions", LOCKS * 2);
+}
+
+/// Tasks of two coordinators contend for many locks at once.
+#[tokio::test]
+async fn each_lock_has_one_holder_and_rising_tokens() {
+    const NAMES: usize = 24;
+    const TASKS: usize = 8;
+    const ROUNDS: usize = 6;
+    let server = EtcdServer::start(ServerOptions::default()).await;
+    let nodes = [coordinator(&server.endpoint()).await, coordinator(&server.endpoint()).await];
+    let inside: Arc<Vec<_>> =
+        Arc::new((0..NAMES).map(|_| (AtomicBool::new(false), AtomicU64::new(0))).collect());
+    let mut tasks = JoinSet::new();
+    for task in 0..NAMES * TASKS {
+        let (name, inside) = (task / TASKS, inside.clone());
+        let mutex = nodes[task % 2].mutex(format!("{name}"));
+        tasks.spawn(async move {
+            for _ in 0..ROUNDS {
+                let guard = mutex.lock().await.unwrap();
+                let (taken, last) = &inside[name];
+                assert!(!taken.swap(true, Ordering::SeqCst), "two holders at once");
+                let token = guard.held().fencing_token().order();
+                let before = last.swap(token, Ordering::SeqCst);
+                assert!(token > before, "{token} after {before}");
+                yield_now().await;
+                taken.store(false, Ordering::SeqCst);
+                guard.release().await.unwrap();
+            }
+        });
+    }
+    timeout(TIMEOUT, tasks.join_all()).await.expect("no waiter hangs");
+}
+
+#[tokio::test]
+async fn rejected_batch_is_retried_one_by_one() {
+    const QUEUES: usize = 64;
+    let server = EtcdServer::start(ServerOptions::default()).await;
+    let session = open(&server.endpoint(), TTL).await;
+    let ids = AttemptIds::new().unwrap();
+    let enqueues = (0..QUEUES).map(|name| {
+        let queue = session.queue(&lock(&format!("{name}")));
+        // Together, the values exceed etcd's request size limit.
+        let entry = NewEntry { value: vec![b'x'; 100_000].into(), ..entry(ids.next()) };
+        async move { queue.enqueue(entry).await }
+    });
+    for placed in join_all(enqueues).await {
+        assert!(matches!(placed.unwrap(), EnqueueOutcome::Placed { .. }));
+    }
+    // The extra key belongs to the session.
+    assert_eq!(keys(&server).await, QUEUES as i64 + 1);
+}
+
+#[tokio::test]
+async fn cancellation_at_any_moment_leaves_nothing() {
+    const LOCKS: usize = 400;
+    let server = EtcdServer::start(ServerOptions::default()).await;
+    // A long TTL, so that session expiry cannot hide a leaked entry.
+    let node = Coordinator::builder(backend(&server.endpoint())).ttl(TIMEOUT * 10).connect().await.unwrap();
+    let other = coordinator(&server.endpoint()).await;
+    let name = |lock: usize| format!("{lock}");
+    let impatient = (0..LOCKS).map(|lock| {
+        let mutex = node.mutex(name(lock));
+        async move {
+            if let Some(guard) = poll_times(mutex.lock(), 1 + lock % 20, Duration::from_millis(1)).await {
+                guard.unwrap().release().await.unwrap();
+            }
+        }
+    });
+    join_all(impatient).await;
+    let next = (0..LOCKS).map(|lock| {
+        let mutex = other.mutex(name(lock));
+        async move { mutex.lock().await.unwrap().release().await.unwrap() }
+    });
+    timeout(TIMEOUT, join_all(next)).await.expect("each lock that was given up is free");
+}

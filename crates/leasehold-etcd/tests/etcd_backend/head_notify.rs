@@ -1,0 +1,446 @@
+//! Head notification: a waiter in a long queue is notified only when it reaches the head.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use etcd_client::GetOptions;
+use leasehold_core::{
+    AttemptId, AttemptIds, Coordinator, ErrorKind, LockBackend, Mode, Queue, Session, UpdateEntry,
+    UpdateEntryOutcome, WatchTarget,
+};
+use leasehold_etcd::{EtcdBackend, EtcdConfig};
+use leasehold_fixtures::servers::{EtcdServer, Metrics, ServerOptions};
+use leasehold_fixtures::{spawn_lock, until};
+use leasehold_testkit::conformance::record_behaviours;
+use leasehold_testkit::soon;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::fixture::*;
+
+/// Returns a backend that uses head notification for queues of any length.
+fn head_notify_backend(endpoint: &str) -> EtcdBackend {
+    EtcdBackend::new(EtcdConfig::new([endpoint]).copies_up_to(0)).unwrap()
+}
+
+async fn head_notify_session(endpoint: &str) -> Arc<dyn Session> {
+    head_notify_backend(endpoint).open_session(options(TTL)).await.unwrap()
+}
+
+async fn head_notify_coordinator(endpoint: &str) -> Coordinator {
+    Coordinator::builder(head_notify_backend(endpoint)).ttl(TTL).connect().await.unwrap()
+}
+
+/// Returns the key of an entry.
+async fn key_of(server: &EtcdServer, attempt: AttemptId) -> String {
+    let entries =
+        admin(server).await.get(format!("{}/", lock("a")), Some(GetOptions::new().with_prefix())).await;
+    let entries = entries.unwrap();
+    let own = entries.kvs().iter().find(|kv| kv.value().starts_with(attempt.to_string().as_bytes()));
+    own.unwrap().key_str().unwrap().to_owned()
+}
+
+/// A contender with its own queue handle, as in the engine.
+struct Waiter {
+    session: Arc<dyn Session>,
+    queue: Arc<dyn Queue>,
+    attempt: AttemptId,
+}
+
+impl Waiter {
+    async fn enter(endpoint: &str) -> Self {
+        Self::of(head_notify_session(endpoint).await, &AttemptIds::new().unwrap()).await
+    }
+
+    async fn of(session: Arc<dyn Session>, ids: &AttemptIds) -> Self {
+        let queue = session.queue(&lock("a"));
+        let attempt = enqueue(&*queue, ids).await;
+        Self { session, queue, attempt }
+    }
+
+    async fn predecessor(&self) -> Option<AttemptId> {
+        let mut seen = Vec::new();
+        let look = &mut |c: &leasehold_core::Contenders| seen = c.iter().map(|c| c.attempt).collect();
+        soon(self.queue.predecessor(look)).await.unwrap();
+        assert_eq!(seen.last(), Some(&self.attempt), "the waiter's view ends with its own entry");
+        seen.len().checked_sub(2).map(|at| seen[at])
+    }
+
+    /// Waits until the entry has no predecessor, and returns the time taken.
+    async fn wait_until_first(&self) -> Duration {
+        let begun = Instant::now();
+        let first = async {
+            while let Some(ahead) = self.predecessor().await {
+                self.queue.predecessor_changed(entry_interest(ahead)).await.unwrap();
+            }
+        };
+        soon(first).await;
+        begun.elapsed()
+    }
+
+    async fn leave(&self) {
+        withdraw(&*self.queue, self.attempt).await;
+    }
+}
+
+/// Enqueues waiters in order, each with its own session.
+async fn waiters<const N: usize>(server: &EtcdServer) -> [Waiter; N] {
+    let mut waiters = Vec::new();
+    for _ in 0..N {
+        waiters.push(Waiter::enter(&server.endpoint()).await);
+    }
+    waiters.try_into().ok().unwrap()
+}
+
+/// The head notifies only the next waiter.
+#[tokio::test]
+async fn a_handoff_is_one_event_and_no_request_but_the_removal() {
+    const WAITERS: usize = 24;
+    let _cited = record_behaviours("etcd", &[71]);
+    let server = EtcdServer::start(ServerOptions::default()).await;
+    let mut waiters = Vec::new();
+    for _ in 0..WAITERS {
+        waiters.push(Waiter::enter(&server.endpoint()).await);
+        waiters.last().unwrap().predecessor().await;
+    }
+    assert_eq!(waiters[0].predecessor().await, None);
+    // Each session watches its own key and its notification key.
+    until(async || watchers(&server).await == 2 * WAITERS).await;
+    let events = |metrics: &Metrics| metrics.sum("etcd_debugging_mvcc_events_total") as usize;
+    // Events from the setup are counted only when sent, so wait until the count settles.
+    let mut before = server.metrics().await;
+    loop {
+        sleep(Duration::from_millis(100)).await;
+        let now = server.metrics().await;
+        if events(&std::mem::replace(&mut before, now)) == events(&before) {
+            break;
+        }
+    }
+    // The first holder must read the queue. Each notification then passes on a limited list of
+    // successors.
+    for pair in waiters.windows(2) {
+        pair[0].leave().await;
+        pair[1].wait_until_first().await;
+    }
+    let after = server.metrics().await;
+    let counted = |method| received(&after, method) - received(&before, method);
+    let looks = 1 + WAITERS / 16;
+    assert!((WAITERS - 1..WAITERS + looks).contains(&counted("Txn")), "{} transactions", counted("Txn"));
+    // On a busy machine, a waiter may wait long enough to also watch its predecessor.
+    let watches = counted("Watch");
+    let told = events(&after) - events(&before);
+    assert!(told <= WAITERS - 1 + watches, "{told} events, {watches} watches");
+    assert!(counted("Range") <= renewals(&after) - renewals(&before) + 2 * watches + looks + 1);
+    waiters[WAITERS - 1].leave().await;
+    // The marker key was deleted with the last waiter. Only per-session keys remain.
+    let left = admin(&server).await.get(format!("{}!notify", lock("a")), None).await.unwrap();
+    assert!(left.kvs().is_empty(), "{left:?}");
+}
+
+#[tokio::test]
+async fn next_waiter_detects_a_dead_head() {
+    let server = EtcdServer::start(ServerOptions::default()).await;
+    let waiters = waiters::<4>(&server).await;
+    assert_eq!(waiters[0].predecessor().await, None);
+    revoke(&server, &*waiters[0].session).await;
+    assert!(waiters[1].wait_until_first().await < Duration::from_secs(2));
+    // A dead waiter in the middle of the queue has no effect yet.
+    revoke(&server, &*waiters[2].session).await;
+    let ahead = waiters[3].predecessor().await.unwrap();
+    let mut waits = Box::pin(waiters[3].queue.predecessor_changed(entry_interest(ahead)));
+    assert!(timeout(Duration::from_millis(300), &mut waits).await.is_err());
+    waiters[1].leave().await;
+    soon(waits).await.unwrap();
+    assert!(waiters[3].wait_until_first().await < Duration::from_secs(2));
+}
+
+#[tokio::test]
+async fn entry_deleted_by_an_administrator_is_detected() {
+    let server = EtcdServer::start(ServerOptions::default()).await;
+    let [a, b, c] = waiters(&server).await;
+    assert_eq!((a.predecessor().await, b.predecessor().await), (None, Some(a.attempt)));
+    let mut admin = admin(&server).await;
+    let a_key = key_of(&server, a.attempt).await;
+    let c_key = key_of(&server, c.attempt).await;
+    // The holder is notified of the deletion, and the next waiter becomes the head.
+    let mut own = Box::pin(a.queue.predecessor_changed(entry_interest(a.attempt)));
+    assert!(timeout(Duration::from_millis(100), &mut own).await.is_err());
+    admin.delete(a_key, None).await.unwrap();
+    soon(own).await.unwrap();
+    let mut seen = 1;
+    a.queue.predecessor(&mut |contenders| seen = contenders.len()).await.unwrap();
+    assert_eq!(seen, 0);
+    b.wait_until_first().await;
+    // A waiter is also notified when its entry is deleted.
+    assert!(c.predecessor().await.is_some());
+    let waits = c.queue.predecessor_changed(entry_interest(c.attempt));
+    admin.delete(c_key, None).await.unwrap();
+    soon(waits).await.unwrap();
+    // `b` has no successor now.
+    b.leave().await;
+    assert_eq!(a.queue.entries().await.unwrap(), []);
+}
+
+/// A formerly long queue costs nothing extra once all waiters without a replica have left.
+#[tokio::test]
+async fn marker_key_is_deleted_after_its_waiters_leave() {
+    let server = EtcdServer::start(ServerOptions::default()).await;
+    let marked = async || {
+        let mark = admin(&server).await.get(format!("{}!notify", lock("a")), None).await.unwrap();
+        !mark.kvs().is_empty()
+    };
+    let holder = open(&server.endpoint(), TTL).await;
+    let (held, ids) = (holder.queue(&lock("a")), AttemptIds::new().unwrap());
+    let mut last = enqueue(&*held, &ids).await;
+    let waiter = Waiter::enter(&server.endpoint()).await;
+    assert!(marked().await && waiter.predecessor().await == Some(last));
+    // Like the holder, this session uses a replica. The queue is never empty.
+    let other = open(&server.endpoint(), TTL).await;
+    let (copied, other_ids) = (other.queue(&lock("a")), AttemptIds::new().unwrap());
+    let mut next = enqueue(&*copied, &other_ids).await;
+    withdraw(&*held, last).await;
+    waiter.wait_until_first().await;
+    waiter.leave().await;
+    waiter.session.close().await;
+    soon(async {
+        while marked().await {
+            last = enqueue(&*held, &ids).await;
+            withdraw(&*copied, next).await;
+            next = enqueue(&*copied, &other_ids).await;
+            withdraw(&*held, last).await;
+        }
+    })
+    .await;
+    // A withdrawal takes a single transaction again.
+    let before = received(&server.metrics().await, "Txn");
+    withdraw(&*copied, next).await;
+    assert_eq!(received(&server.metrics().await, "Txn"), before + 1);
+}
+
+/// Keys not created by leasehold count neither toward the queue's length nor as predecessors.
+#[tokio::test]
+async fn foreign_keys_are_not_contenders() {
+    let server = EtcdServer::start(ServerOptions::default()).await;
+    let mut admin = admin(&server).await;
+    for stranger in 0..6 {
+        admin.put(format!("{}/!{stranger}", lock("a")), "", None).await.unwrap();
+    }
+    let beside = GetOptions::new().with_prefix().with_count_only();
+    let mut helpers =
+        async || admin.get(format!("{}!", lock("a")), Some(beside.clone())).await.unwrap().count();
+    let copies = open(&server.endpoint(), TTL).await;
+    for _ in 0..3 {
+        Waiter::of(copies.clone(), &AttemptIds::new().unwrap()).await.leave().await;
+        assert_eq!(helpers().await, 0, "foreign keys triggered head notification");
+    }
+    let waits = head_notify_session(&server.endpoint()).await;
+    for _ in 0..3 {
+        let waiter = Waiter::of(waits.clone(), &AttemptIds::new().unwrap()).await;
+        assert_eq!(waiter.predecessor().await, None);
+        waiter.leave().await;
+        assert_eq!(helpers().await, 1, "the notification key stays for a while, the marker does not");
+    }
+}
+
+/// A session stops watching the whole queue once the queue is long.
+#[tokio::test]
+async fn waiter_in_a_long_queue_drops_its_replica() {
+    let server = EtcdServer::start(ServerOptions::default()).await;
+    let (session, others) = (open(&server.endpoint(), TTL).await, open(&server.endpoint(), TTL).await);
+    let (ids, queue) = (AttemptIds::new().unwrap(), others.queue(&lock("a")));
+    for _ in 0..5 {
+        enqueue(&*queue, &ids).await;
+    }
+    let ids = AttemptIds::new().unwrap();
+    let first = Waiter::of(session.clone(), &ids).await;
+    assert_eq!(contenders(&*first.queue).await.len(), 6);
+    first.leave().await;
+    drop(first);
+    // Each session watches its key. `session` also watches the queue and its notification key.
+    until(async || watchers(&server).await == 4).await;
+    let begun = Instant::now();
+    let _second = Waiter::of(session, &ids).await;
+    until(async || watchers(&server).await == 3).await;
+    // A replica that was merely idle would have stayed for 5 s.
+    assert!(begun.elapsed() < Duration::from_secs(4), "{:?}", begun.elapsed());
+}
+
+/// The callers neither withdraw nor check the deleted entries, so the coordinators must clean up.
+#[tokio::test]
+async fn forced_removal_leaves_no_helper_keys() {
+    let server = EtcdServer::start(ServerOptions::default()).await;
+    let one = head_notify_coordinator(&server.endpoint()).await;
+    let other = head_notify_coordinator(&server.endpoint()).await;
+    let held = one.mutex("a").lock().await.unwrap();
+    let waits = spawn_lock(other.mutex("a"));
+    let (_observer, queue, _) = open_queue(&server.endpoint(), TTL).await;
+    until(async || queue.entries().await.unwrap().len() == 2).await;
+    // Delete the waiter's entry first, before it can be granted.
+    for entry in queue.entries().await.unwrap().iter().rev() {
+        let key = key_of(&server, entry.attempt).await;
+        admin(&server).await.delete(key, None).await.unwrap();
+    }
+    // The waiter enqueues again.
+    let next = soon(waits).await.unwrap().unwrap();
+    next.release().await.unwrap();
+    until(async || keys(&server).await == 3).await;
+    assert!(held.release().await.unwrap_err().is_lost());
+}
+
+/// A waiter that uses a replica is notified like any waiter, and ignores the notification.
+#[tokio::test]
+async fn notification_of_a_replicating_session_has_no_effect() {
+    let server = EtcdServer::start(ServerOptions::default()).await;
+    let holder = Waiter::enter(&server.endpoint()).await;
+    let (session, ids) = (head_notify_session(&server.endpoint()).await, AttemptIds::new().unwrap());
+    let queue = session.queue(&lock("a"));
+    // Only a handle's first entry uses head notification. The notification key outlives this entry.
+    let (first, second) = (enqueue(&*queue, &ids).await, enqueue(&*queue, &ids).await);
+    withdraw(&*queue, first).await;
+    assert_eq!(holder.predecessor().await, None);
+    let key = format!("{}!notify-{:016x}", lock("a"), second.session_nonce());
+    let told = async || {
+        let key = admin(&server).await.get(key.as_str(), None).await.unwrap();
+        key.kvs().first().unwrap().version()
+    };
+    let before = told().await;
+    holder.leave().await;
+    assert_eq!(contenders(&*queue).await, [second]);
+    sleep(Duration::from_millis(300)).await;
+    assert_eq!(told().await, before + 1);
+}
+
+/// A waiter withdraws just as it is notified of its turn.
+#[tokio::test]
+async fn notification_of_a_withdrawn_waiter_is_passed_on() {
+    let server = EtcdServer::start(ServerOptions::default()).await;
+    let (session, ids) = (head_notify_session(&server.endpoint()).await, AttemptIds::new().unwrap());
+    let head = Waiter::enter(&server.endpoint()).await;
+    let withdrawn = Waiter::of(session.clone(), &ids).await;
+    let next = Waiter::enter(&server.endpoint()).await;
+    // This entry keeps the session's watch on its notification key open.
+    let _last = Waiter::of(session, &ids).await;
+    let turn = |waiter: &Waiter| format!("{}!notify-{:016x}", lock("a"), waiter.attempt.session_nonce());
+    let key = key_of(&server, withdrawn.attempt).await;
+    let stray = format!("{} {} 1\n", withdrawn.attempt, key.rsplit_once('/').unwrap().1);
+    // Neither a waiter's withdrawal nor an administrator's deletion sends a notification.
+    withdrawn.leave().await;
+    let admin = admin(&server).await;
+    admin.clone().delete(key_of(&server, head.attempt).await, None).await.unwrap();
+    let is_notified = async || {
+        let found = admin.clone().get(turn(&next), None).await.unwrap();
+        found.kvs()[0].value().starts_with(next.attempt.to_string().as_bytes())
+    };
+    assert!(!is_notified().await);
+    // Repeat the notification, because the watch may not be open yet.
+    until(async || {
+        let keep_lease = Some(etcd_client::PutOptions::new().with_ignore_lease());
+        admin.clone().put(turn(&withdrawn), stray.as_str(), keep_lease).await.unwrap();
+        is_notified().await
+    })
+    .await;
+    next.wait_until_first().await;
+}
+
+/// The notification is sent while the waiter is disconnected.
+#[tokio::test]
+async fn missed_notification_is_read_after_reconnect() {
+    let (server, proxy) = server_behind_proxy().await;
+    let (a, b) = (Waiter::enter(&server.endpoint()).await, Waiter::enter(&proxy.endpoint()).await);
+    assert_eq!((a.predecessor().await, b.predecessor().await), (None, Some(a.attempt)));
+    let waits = tokio::spawn(async move { (b.wait_until_first().await, b) });
+    sleep(Duration::from_millis(50)).await;
+    proxy.cut();
+    a.leave().await;
+    sleep(Duration::from_millis(100)).await;
+    proxy.heal();
+    let (_, b) = soon(waits).await.unwrap();
+    b.leave().await;
+}
+
+#[tokio::test]
+async fn entry_change_is_reported_to_its_owner() {
+    let server = EtcdServer::start(ServerOptions::default()).await;
+    let [a, b] = waiters(&server).await;
+    assert_eq!(a.predecessor().await, None);
+    let order = a.queue.entry(a.attempt).await.unwrap().unwrap().version;
+    let seen =
+        |version| WatchTarget::Entry { attempt: a.attempt, mode: Mode::Exclusive, version: Some(version) };
+    let waits = a.queue.predecessor_changed(seen(order));
+    let change =
+        UpdateEntry { attempt: a.attempt, mode: Mode::Exclusive, value: "new".into(), if_version: None };
+    // Another session updates the entry.
+    let (told, published) = tokio::join!(soon(waits), b.queue.update_entry(change.clone()));
+    told.unwrap();
+    let Ok(UpdateEntryOutcome::Done { version }) = published else { panic!("{published:?}") };
+    // `a` still holds the lock.
+    assert_eq!(a.predecessor().await, None);
+    soon(a.queue.predecessor_changed(seen(order))).await.unwrap();
+    let mut waits = Box::pin(a.queue.predecessor_changed(seen(version)));
+    assert!(timeout(Duration::from_millis(700), &mut waits).await.is_err());
+    let own = a.queue.update_entry(change).await;
+    assert!(matches!(own, Ok(UpdateEntryOutcome::Done { version: newer }) if newer > version), "{own:?}");
+    soon(waits).await.unwrap();
+}
+
+/// Mixes sessions with and without replicas, tries, timeouts and cancellations.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn mixed_contenders_exclude_each_other_and_none_starves() {
+    const CLIENTS: u64 = 24;
+    const ROUNDS: u64 = 40;
+    let server = EtcdServer::start(ServerOptions::default()).await;
+    let (inside, newest) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
+    let mut clients = JoinSet::new();
+    for client in 0..CLIENTS {
+        let backend = match client % 3 {
+            0 => backend(&server.endpoint()),
+            1 => head_notify_backend(&server.endpoint()),
+            _ => EtcdBackend::new(EtcdConfig::new([server.endpoint()]).copies_up_to(2)).unwrap(),
+        };
+        let coordinator = Coordinator::builder(backend).ttl(TTL).connect().await.unwrap();
+        let (inside, newest) = (inside.clone(), newest.clone());
+        clients.spawn(async move {
+            let mutex = coordinator.mutex("a");
+            let mut held = 0;
+            for round in 0..ROUNDS {
+                let seed = client * 7 + round * 13;
+                let guard = match seed % 6 {
+                    0 => mutex.try_lock().await.unwrap(),
+                    1 => match mutex.try_lock_for(Duration::from_millis(seed % 40)).await {
+                        Ok(guard) => guard,
+                        // The service did not reply in time.
+                        Err(error) if error.kind() == ErrorKind::Unavailable => None,
+                        Err(error) => panic!("{error}"),
+                    },
+                    2 => {
+                        let given_up = timeout(Duration::from_millis(seed % 30), mutex.lock()).await;
+                        given_up.ok().map(Result::unwrap)
+                    }
+                    _ => Some(soon(mutex.lock()).await.unwrap()),
+                };
+                let Some(guard) = guard else { continue };
+                assert_eq!(inside.fetch_add(1, Ordering::SeqCst), 0, "two holders at once");
+                let token = guard.fencing_token().order();
+                assert!(newest.swap(token, Ordering::SeqCst) < token, "tokens rise");
+                if seed % 4 == 0 {
+                    sleep(Duration::from_millis(seed % 5)).await;
+                }
+                inside.fetch_sub(1, Ordering::SeqCst);
+                held += 1;
+                match seed % 3 {
+                    0 => drop(guard),
+                    _ => guard.release().await.unwrap(),
+                }
+            }
+            (coordinator, held)
+        });
+    }
+    let ended = timeout(Duration::from_secs(120), clients.join_all()).await.expect("no waiter starves");
+    assert!(ended.iter().map(|(_, held)| held).sum::<u64>() > CLIENTS * ROUNDS / 2);
+    drop(head_notify_coordinator(&server.endpoint()).await);
+    for (coordinator, _) in ended {
+        coordinator.shutdown(Duration::from_secs(10)).await.unwrap();
+    }
+    assert_eq!(keys(&server).await, 0, "keys leaked");
+}

@@ -1,0 +1,93 @@
+//! One host name for several members, and for a member that moves.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use leasehold_core::{Coordinator, LockBackend, Severity};
+use leasehold_etcd::{EtcdBackend, EtcdConfig};
+use leasehold_fixtures::names::{HOST, Records};
+use leasehold_fixtures::servers::{EtcdCluster, ServerOptions};
+use leasehold_fixtures::{spawn_lock, until_queued};
+use leasehold_testkit::proxy::Proxy;
+use leasehold_testkit::soon;
+use tokio::time::sleep;
+
+use crate::fixture::*;
+
+fn by_name(records: &Records) -> EtcdBackend {
+    EtcdBackend::new(EtcdConfig::new([HOST]).resolver(records.resolver())).unwrap()
+}
+
+async fn connect(records: &Records) -> Coordinator {
+    Coordinator::builder(by_name(records)).ttl(TTL).connect().await.unwrap()
+}
+
+#[tokio::test]
+async fn no_lock_is_lost_when_the_first_member_of_a_name_freezes() {
+    let cluster = EtcdCluster::start(ServerOptions::default()).await;
+    let first = (cluster.leader().await + 1) % 3;
+    let mut endpoints = cluster.endpoints();
+    endpoints.rotate_left(first);
+    // The holders must start on the first member.
+    let records = Records::new(&endpoints[..1]);
+    let lock = async |name| connect(&records).await.mutex(name).lock().await.unwrap();
+    let guards = join_all(["a", "b", "c"].map(lock)).await;
+    records.set(&endpoints);
+
+    cluster.node(first).pause();
+    assert!(lock("new").await.is_held());
+    sleep(TTL * 2).await;
+    assert!(guards.iter().all(|guard| guard.is_held()));
+    let reports = by_name(&records).server_reports(Duration::from_secs(2)).await.unwrap();
+    let answering: Vec<_> = reports.iter().map(|report| report.version.is_some()).collect();
+    assert_eq!(answering, [false, true, true], "{reports:#?}");
+    assert_eq!(reports[0].findings[0].severity, Severity::Problem);
+    cluster.node(first).resume();
+}
+
+/// The old address refuses connections, closes them, or is silent.
+#[tokio::test]
+async fn a_session_follows_a_member_to_a_new_address() {
+    for leave in [Proxy::cut, Proxy::reset, Proxy::black_hole] {
+        let (server, old) = server_behind_proxy().await;
+        let records = Records::new(&[old.endpoint()]);
+        let (ours, theirs) = (connect(&records).await, coordinator(&server.endpoint()).await);
+        let held = ours.mutex("held").lock().await.unwrap();
+        let awaited = theirs.mutex("awaited").lock().await.unwrap();
+        let waiting = spawn_lock(ours.mutex("awaited"));
+        until_queued(&theirs.mutex("awaited"), 2).await;
+
+        records.set(&[server.endpoint()]);
+        leave(&old);
+        awaited.release().await.unwrap();
+        soon(waiting).await.unwrap().unwrap().release().await.unwrap();
+        assert!(held.is_held());
+    }
+}
+
+#[tokio::test]
+async fn a_name_with_mostly_silent_addresses_opens_a_session() {
+    let cluster = EtcdCluster::start(ServerOptions::default()).await;
+    let member = cluster.node(0).endpoint();
+    let (first, second) = (Proxy::start(&member).await, Proxy::start(&member).await);
+    first.black_hole();
+    second.black_hole();
+    let records = Records::new(&[first.endpoint(), second.endpoint(), member]);
+    connect(&records).await.mutex("a").lock().await.unwrap().release().await.unwrap();
+}
+
+/// A member that loses its data and restarts as a new cluster knows no locks.
+#[tokio::test]
+async fn a_member_of_another_cluster_grants_no_lock_while_the_rest_of_its_name_stalls() {
+    let ((server, first), (other, _)) = tokio::join!(server_behind_proxy(), server_behind_proxy());
+    let second = Proxy::start(&server.endpoint()).await;
+    let guard = coordinator(&server.endpoint()).await.mutex("a").lock().await.unwrap();
+    for member in [&first, &second] {
+        member.delay(Duration::from_secs(2));
+    }
+    let records = Records::new(&[first.endpoint(), second.endpoint(), other.endpoint()]);
+    if let Ok(late) = Coordinator::builder(by_name(&records)).ttl(TTL).connect().await {
+        assert!(!matches!(late.mutex("a").try_lock().await, Ok(Some(_))), "two holders");
+    }
+    assert!(guard.is_held());
+}

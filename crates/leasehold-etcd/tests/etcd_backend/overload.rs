@@ -1,0 +1,160 @@
+//! The number of logins, and a member that refuses requests for its own reasons.
+
+use std::time::Duration;
+
+use etcd_client::Client;
+use futures::future::join_all;
+use futures::{StreamExt, stream};
+use leasehold_core::{Coordinator, ErrorKind, LockBackend};
+use leasehold_etcd::{EtcdBackend, EtcdConfig};
+use leasehold_fixtures::names::{HOST, Records};
+use leasehold_fixtures::servers::{EtcdCluster, EtcdServer, ServerOptions, SyncFault};
+use leasehold_fixtures::until;
+use leasehold_testkit::proxy::Proxy;
+use leasehold_testkit::soon;
+use tokio::time::timeout;
+
+use crate::fixture::*;
+
+const LONG: Duration = Duration::from_secs(60);
+
+async fn enable_auth(server: &EtcdServer) -> Client {
+    let mut admin = admin(server).await;
+    admin.user_add("root", "secret", None).await.unwrap();
+    admin.user_grant_role("root", "root").await.unwrap();
+    admin.auth_enable().await.unwrap();
+    admin
+}
+
+fn as_root(config: EtcdConfig) -> EtcdBackend {
+    EtcdBackend::new(config.user("root", "secret")).unwrap()
+}
+
+fn as_root_by_name(records: &Records) -> EtcdBackend {
+    as_root(EtcdConfig::new([HOST]).resolver(records.resolver()))
+}
+
+async fn connect(backend: EtcdBackend) -> Coordinator {
+    Coordinator::builder(backend).ttl(LONG).connect_timeout(LONG).connect().await.unwrap()
+}
+
+async fn logins(server: &EtcdServer) -> usize {
+    received(&server.metrics().await, "Authenticate")
+}
+
+/// The replies take longer than an attempt to open a session.
+#[tokio::test]
+async fn a_slow_login_is_awaited_across_attempts_and_endpoints() {
+    let (server, slow) = server_behind_proxy().await;
+    enable_auth(&server).await;
+    slow.delay(Duration::from_millis(400));
+    let records = Records::new(&[slow.endpoint()]);
+    let backend = as_root_by_name(&records);
+    let mut impatient = options(LONG);
+    impatient.connect_timeout = Duration::from_millis(100);
+    while logins(&server).await == 0 {
+        backend.open_session(impatient.clone()).await.map(drop).unwrap_err();
+        impatient.connect_timeout += Duration::from_millis(300);
+    }
+    records.set(&[server.endpoint()]);
+    join_all([(); 5].map(|()| connect(backend.clone()))).await;
+    assert_eq!(logins(&server).await, 1);
+}
+
+#[tokio::test]
+async fn failovers_need_no_login() {
+    let (server, first) = server_behind_proxy().await;
+    let second = Proxy::start(&server.endpoint()).await;
+    enable_auth(&server).await;
+    let coordinator = connect(as_root(EtcdConfig::new([first.endpoint(), second.endpoint()]))).await;
+    for (silent, serving) in [(&first, &second), (&second, &first), (&first, &second)] {
+        serving.heal();
+        silent.black_hole();
+        soon(coordinator.mutex("a").lock()).await.unwrap().release().await.unwrap();
+    }
+    assert_eq!(logins(&server).await, 1);
+}
+
+#[tokio::test]
+async fn a_login_without_a_reply_is_repeated_at_another_endpoint() {
+    let (server, mute) = server_behind_proxy().await;
+    enable_auth(&server).await;
+    mute.delay(Duration::from_secs(1));
+    let records = Records::new(&[mute.endpoint()]);
+    let add_endpoint = async {
+        until(async || logins(&server).await > 0).await;
+        mute.black_hole();
+        records.set(&[mute.endpoint(), server.endpoint()]);
+    };
+    // A login fails by itself only after a minute.
+    let builder = Coordinator::builder(as_root_by_name(&records)).connect_timeout(LONG / 2);
+    tokio::join!(builder.connect(), add_endpoint).0.unwrap();
+    assert_eq!(logins(&server).await, 2);
+}
+
+#[tokio::test]
+async fn refused_logins_are_paced_and_reported_after_a_ttl() {
+    let server = EtcdServer::start(ServerOptions::default().arg("--bcrypt-cost=4")).await;
+    let mut admin = enable_auth(&server).await;
+    let coordinator =
+        Coordinator::builder(as_root(EtcdConfig::new([server.endpoint()]))).ttl(TTL).connect().await.unwrap();
+    admin.update_user(Some(("root".into(), "secret".into()))).await.unwrap();
+    admin.user_change_password("root", "another").await.unwrap();
+    let begun = tokio::time::Instant::now();
+    let locks = (0..50).map(async |number| coordinator.mutex(format!("{number}")).lock().await);
+    for locked in timeout(LONG, join_all(locks)).await.unwrap() {
+        assert_eq!(locked.unwrap_err().kind(), ErrorKind::Unauthenticated);
+    }
+    assert!(begun.elapsed() > TTL / 2, "the session retries");
+    let logins = logins(&server).await;
+    assert!(logins < 10 + begun.elapsed().as_secs() as usize, "{logins} logins");
+}
+
+/// A simple token names a Raft index, and a member holds a request until it has applied this index.
+/// A restore sets the index back, so the member neither serves nor rejects the token.
+#[tokio::test]
+async fn a_new_session_opens_after_a_restore_to_before_the_login() {
+    let server = EtcdServer::start(ServerOptions::default().arg("--bcrypt-cost=4")).await;
+    let mut admin = enable_auth(&server).await;
+    server.back_up().await;
+    admin.update_user(Some(("root".into(), "secret".into()))).await.unwrap();
+    for _ in 0..200 {
+        admin.put("elsewhere", "", None).await.unwrap();
+    }
+    let backend = as_root(EtcdConfig::new([server.endpoint()]));
+    backend.open_session(options(TTL)).await.unwrap();
+    server.restore().await;
+    server.restart().await;
+    until(async || backend.open_session(options(TTL)).await.is_ok()).await;
+}
+
+/// A member that is 5,000 entries behind answers each write with "too many requests".
+#[tokio::test]
+async fn sessions_leave_a_member_that_defragments() {
+    let cluster = EtcdCluster::start(ServerOptions::default()).await;
+    let leader = cluster.leader().await;
+    let (healthy, stalled) = (cluster.node(leader), cluster.node((leader + 1) % 3));
+    let records = Records::new(&[stalled.endpoint()]);
+    let backend = || EtcdBackend::new(EtcdConfig::new([HOST]).resolver(records.resolver())).unwrap();
+    // With this TTL, no renewal finds the stalled member first.
+    let connect = async |_| Coordinator::builder(backend()).ttl(LONG * 10).connect().await.unwrap();
+    let coordinators = join_all((0..8).map(connect)).await;
+    records.set(&cluster.endpoints());
+
+    let slow = SyncFault::slow_renames(stalled.pid().unwrap(), LONG * 5).await;
+    let (mut at_stalled, at_healthy) = (admin(stalled).await, admin(healthy).await);
+    let mut defragmenter = at_stalled.clone();
+    tokio::spawn(async move { defragmenter.defragment().await });
+    let mut is_overloaded = async || {
+        let put = timeout(Duration::from_millis(200), at_stalled.put("a", "", None)).await;
+        put.is_ok_and(|put| put.is_err_and(|error| error.to_string().contains("too many requests")))
+    };
+    while !is_overloaded().await {
+        let put = async |_| drop(at_healthy.kv_client().put("load", "", None).await);
+        stream::iter(0..2_000).for_each_concurrent(200, put).await;
+    }
+    for (number, coordinator) in coordinators.iter().enumerate() {
+        assert!(coordinator.mutex(format!("{number}")).try_lock().await.unwrap().is_some());
+    }
+    drop(slow);
+}

@@ -1,0 +1,147 @@
+//! Restores that a session cannot see: etcd's gRPC proxy keeps the connection, and skips events.
+
+use std::collections::HashSet;
+use std::time::Duration;
+
+use futures::future::join_all;
+use futures::stream::{self, StreamExt};
+use leasehold_core::{AttemptIds, Coordinator, LossReason};
+use leasehold_fixtures::servers::{EtcdServer, ServerOptions};
+use leasehold_fixtures::{spawn_lock, until, until_queued};
+use leasehold_testkit::proxy::Proxy;
+use leasehold_testkit::soon;
+use tokio::time::{sleep, timeout};
+
+use crate::fixture::*;
+
+/// The time in which holders and waiters set up their watches.
+const WATCH_SETUP_TIME: Duration = Duration::from_millis(1_500);
+
+async fn restore(server: &EtcdServer) {
+    server.restore().await;
+    server.restart().await;
+}
+
+/// Raises the revision, as other applications would.
+async fn write_elsewhere(server: &EtcdServer, writes: usize) {
+    let mut admin = admin(server).await;
+    for _ in 0..writes {
+        admin.put("elsewhere", "", None).await.unwrap();
+    }
+}
+
+/// Starts a server, and connects a coordinator through its gRPC proxy and another directly.
+async fn start() -> (EtcdServer, GrpcProxy, Coordinator, Coordinator) {
+    let server = EtcdServer::start(ServerOptions::default()).await;
+    let proxy = GrpcProxy::start(&server).await;
+    let (behind, direct) = (coordinator(&proxy.endpoint).await, coordinator(&server.endpoint()).await);
+    (server, proxy, behind, direct)
+}
+
+async fn wait_until_served(node: &Coordinator) {
+    until(async || node.register("r").read().await.is_ok()).await;
+}
+
+#[tokio::test]
+async fn a_semaphore_keeps_its_limit_although_the_proxy_skips_an_entry() {
+    let (server, _proxy, behind, direct) = start().await;
+    let first = behind.semaphore("s", 2).acquire().await.unwrap();
+    sleep(WATCH_SETUP_TIME).await;
+    server.back_up().await;
+    write_elsewhere(&server, 30).await;
+    direct.semaphore("s", 2).acquire().await.unwrap().release().await.unwrap();
+    sleep(WATCH_SETUP_TIME).await;
+    restore(&server).await;
+    wait_until_served(&behind).await;
+    let second = direct.semaphore("s", 2).acquire().await.unwrap();
+    write_elsewhere(&server, 60).await;
+    sleep(WATCH_SETUP_TIME).await;
+    assert!(behind.semaphore("s", 2).try_acquire_for(TTL / 3).await.unwrap().is_none());
+    assert!(first.is_held() && second.is_held());
+}
+
+#[tokio::test]
+async fn a_replica_that_is_ahead_of_the_server_costs_no_further_attempts() {
+    let (server, _proxy, behind, direct) = start().await;
+    let _first = behind.rw_lock("l").read().await.unwrap();
+    sleep(WATCH_SETUP_TIME).await;
+    server.back_up().await;
+    write_elsewhere(&server, 300).await;
+    direct.rw_lock("l").read().await.unwrap().release().await.unwrap();
+    sleep(WATCH_SETUP_TIME).await;
+    restore(&server).await;
+    join_all([&behind, &direct].map(wait_until_served)).await;
+    let before = direct.register("r").write("").await.unwrap();
+    let _second = soon(behind.rw_lock("l").read()).await.unwrap();
+    assert_eq!(direct.register("r").write("").await.unwrap() - before, 2, "an enqueue and this write");
+}
+
+#[tokio::test]
+async fn a_restored_entry_under_the_key_of_a_waiter_is_removed() {
+    let (server, _proxy, behind, direct) = start().await;
+    let mutex = direct.mutex("m");
+    let guard = mutex.lock().await.unwrap();
+    let cancelled = spawn_lock(behind.mutex("m"));
+    until_queued(&mutex, 2).await;
+    let next = spawn_lock(direct.mutex("m"));
+    until_queued(&mutex, 3).await;
+    server.back_up().await;
+    cancelled.abort();
+    until_queued(&mutex, 2).await;
+    sleep(WATCH_SETUP_TIME).await;
+    let _with_the_same_key = spawn_lock(behind.mutex("m"));
+    until_queued(&mutex, 3).await;
+    restore(&server).await;
+    drop(guard);
+    drop(soon(next).await.unwrap());
+}
+
+#[tokio::test]
+async fn all_holders_are_told_if_their_keys_have_earlier_entries() {
+    let (server, _proxy, behind, _) = start().await;
+    let locks: Vec<_> = (0..100).map(|number| behind.rw_lock(number.to_string())).collect();
+    let (mut readers, mut writers) = (Vec::new(), Vec::new());
+    for lock in &locks {
+        readers.push(lock.read().await.unwrap());
+    }
+    server.back_up().await;
+    for (reader, lock) in readers.into_iter().zip(&locks) {
+        reader.release().await.unwrap();
+        writers.push(lock.write().await.unwrap());
+    }
+    // Let a listing verify the writers' keys.
+    sleep(TTL / 2).await;
+    restore(&server).await;
+    wait_until_served(&behind).await;
+    let losses = timeout(TTL, join_all(writers.iter().map(|writer| writer.lost()))).await.unwrap();
+    assert_eq!(losses, [LossReason::EntryRemoved; 100]);
+}
+
+/// A read of each entry in turn would take longer than the TTL.
+#[tokio::test]
+async fn a_distant_session_removes_many_restored_entries_within_a_ttl() {
+    let server = EtcdServer::start(ServerOptions::default()).await;
+    let link = Proxy::start(&server.endpoint()).await;
+    let node = coordinator(&link.endpoint()).await;
+    let empty = keys(&server).await;
+    let guards = join_all((0..500).map(async |number| node.mutex(number.to_string()).lock().await)).await;
+    server.back_up().await;
+    join_all(guards.into_iter().map(|guard| guard.unwrap().release())).await;
+    link.delay(Duration::from_millis(20));
+    restore(&server).await;
+    timeout(TTL, until(async || keys(&server).await == empty)).await.unwrap();
+}
+
+/// The keys of the lease exceed the client's limit of 4 MiB for a reply.
+#[tokio::test]
+async fn a_session_with_very_many_keys_lists_them_all() {
+    const ENTRIES: usize = 6_000;
+    let server = EtcdServer::start(ServerOptions::default()).await;
+    let (session, ids) = (open(&server.endpoint(), TTL * 10).await, AttemptIds::new().unwrap());
+    // Each byte of the name takes three in the key.
+    let queues = (0..ENTRIES).map(|number| session.queue(&lock(&format!("{number}{}", "/".repeat(250)))));
+    let enqueues = stream::iter(queues).map(async |queue| enqueue(&*queue, &ids).await);
+    let expected: HashSet<_> = enqueues.buffer_unordered(100).collect().await;
+    let listed = session.own_entries().await.unwrap();
+    assert_eq!(listed.iter().map(|entry| entry.attempt).collect::<HashSet<_>>(), expected);
+}

@@ -1,0 +1,63 @@
+//! A holder with a watch on a silent endpoint, while hedged renewals keep its session alive.
+//!
+//! The second endpoint is so distant that a hedged renewal returns before a failover check ends.
+
+use std::time::Duration;
+
+use leasehold_core::{Coordinator, LossReason, Recipe};
+use leasehold_etcd::{EtcdBackend, EtcdConfig};
+use leasehold_fixtures::servers::{EtcdServer, ServerOptions};
+use leasehold_fixtures::until;
+use leasehold_testkit::proxy::Proxy;
+use leasehold_testkit::soon;
+
+use crate::fixture::*;
+
+#[tokio::test]
+async fn a_holder_is_notified_of_a_forced_release_despite_hedged_renewals() {
+    let server = EtcdServer::start(ServerOptions::default()).await;
+    assert_holder_is_notified(&server, |config| config, Duration::from_millis(250)).await;
+}
+
+/// A login makes the failover check longer, so a smaller distance is enough.
+#[tokio::test]
+async fn a_holder_with_a_password_is_notified_despite_hedged_renewals() {
+    let server = EtcdServer::start(ServerOptions::default()).await;
+    let mut admin = admin(&server).await;
+    admin.user_add("root", "secret", None).await.unwrap();
+    admin.user_grant_role("root", "root").await.unwrap();
+    admin.auth_enable().await.unwrap();
+    assert_holder_is_notified(&server, |config| config.user("root", "secret"), Duration::from_millis(75))
+        .await;
+}
+
+/// `latency` is the delay of the second endpoint in each direction.
+async fn assert_holder_is_notified(
+    server: &EtcdServer,
+    adjust: fn(EtcdConfig) -> EtcdConfig,
+    latency: Duration,
+) {
+    let connect = async |endpoints: Vec<String>| {
+        let backend = EtcdBackend::new(adjust(EtcdConfig::new(endpoints))).unwrap();
+        Coordinator::builder(backend).ttl(TTL).connect_timeout(TTL).connect().await.unwrap()
+    };
+    let (first, second) = (Proxy::start(&server.endpoint()).await, Proxy::start(&server.endpoint()).await);
+    let operator = connect(vec![server.endpoint()]).await;
+    // The session must start on the first endpoint.
+    second.cut();
+    let holder = connect(vec![first.endpoint(), second.endpoint()]).await;
+    let session = holder.status().borrow().session.clone();
+    second.heal();
+    second.delay(latency);
+    let guard = holder.mutex("a").lock().await.unwrap();
+    // Each session watches its key, and the holder also watches its entry.
+    until(async || watchers(server).await >= 3).await;
+
+    first.black_hole();
+    operator.admin().grace(Duration::ZERO).force_release(Recipe::Mutex, "a", "a test").await.unwrap();
+    let next = soon(operator.mutex("a").lock()).await.unwrap();
+    let reason = soon(guard.lost()).await;
+    assert!(matches!(reason, LossReason::EntryRemoved | LossReason::ForceReleased), "{reason}");
+    assert!(next.is_held());
+    assert_eq!(holder.status().borrow().session, session, "the session survives");
+}

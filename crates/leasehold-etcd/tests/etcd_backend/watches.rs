@@ -1,0 +1,27 @@
+//! Watches that are created at the same time.
+
+use futures::future::join_all;
+use leasehold_core::AttemptIds;
+use leasehold_fixtures::servers::{EtcdServer, ServerOptions};
+use leasehold_testkit::soon;
+
+use crate::fixture::*;
+
+/// The gRPC proxy confirms a watch early if another client already watches the same keys.
+#[tokio::test]
+async fn each_watch_gets_its_own_events_although_replies_are_reordered() {
+    let server = EtcdServer::start(ServerOptions::default()).await;
+    let proxy = GrpcProxy::start(&server).await;
+    let (earlier, later) = (open(&proxy.endpoint, TTL).await, open(&proxy.endpoint, TTL).await);
+    let (writer, ids) = (open(&server.endpoint(), TTL).await, AttemptIds::new().unwrap());
+    let paths: Vec<_> = (0..200).map(|number| lock(&number.to_string())).collect();
+    let attempts = join_all(paths.iter().map(async |path| enqueue(&*writer.queue(path), &ids).await)).await;
+    join_all(paths.iter().step_by(2).map(async |path| contenders(&*earlier.queue(path)).await)).await;
+    let handoffs = paths.iter().zip(attempts).map(async |(path, attempt)| {
+        let queue = later.queue(path);
+        assert_eq!(contenders(&*queue).await, [attempt]);
+        withdraw(&*writer.queue(path), attempt).await;
+        queue.changed(entry_interest(attempt)).await.unwrap();
+    });
+    soon(join_all(handoffs)).await;
+}

@@ -1,0 +1,77 @@
+//! Roles with limited privileges.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::service::client;
+use leasehold_core::{
+    AttemptIds, BackendError, BackendErrorKind, DeleteOutcome, EnqueueOutcome, KeyPath, Kind, LockBackend,
+    Mode, Namespace, NewEntry, RegisterWrite, Session, SessionOptions,
+};
+use leasehold_fixtures::servers::{PostgresServer, ServerOptions};
+use leasehold_postgres::{PostgresBackend, PostgresConfig};
+use leasehold_testkit::conformance::record_behaviours;
+
+async fn open(endpoint: &str, role: &str) -> Result<Arc<dyn Session>, BackendError> {
+    let config = PostgresConfig::new([endpoint]).user(role, "").database("postgres");
+    let backend = PostgresBackend::new(config).unwrap();
+    let options = SessionOptions {
+        namespace: Namespace::default(),
+        ttl: Duration::from_secs(5),
+        connect_timeout: Duration::from_secs(30),
+        request_timeout: Duration::from_secs(10),
+        clock: backend.clock(),
+    };
+    backend.open_session(options).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_role_without_privileges_is_denied_and_leaves_no_rows() {
+    let _cited = record_behaviours("postgres", &[29]);
+    let server = PostgresServer::start(ServerOptions::default()).await;
+    let endpoint = server.endpoint();
+    let admin = client(&endpoint).await.unwrap();
+    // The layout does not exist yet, and this role may not create it.
+    admin
+        .batch_execute("CREATE ROLE stranger LOGIN; REVOKE CREATE ON DATABASE postgres FROM PUBLIC")
+        .await
+        .unwrap();
+    let refused = open(&endpoint, "stranger").await.err().unwrap();
+    assert_eq!(refused.kind(), BackendErrorKind::PermissionDenied, "{refused:?}");
+    assert!(refused.to_string().contains("layout.sql"), "the remedy is named: {refused}");
+
+    open(&endpoint, "leasehold").await.unwrap().close().await;
+    let grants = "GRANT USAGE ON SCHEMA leasehold TO locker, visitor; \
+        GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA leasehold TO locker; \
+        GRANT SELECT, USAGE ON ALL SEQUENCES IN SCHEMA leasehold TO locker, visitor; \
+        GRANT SELECT ON leasehold.layout, leasehold.entries, leasehold.registers TO visitor; \
+        GRANT ALL ON leasehold.sessions TO visitor";
+    admin.batch_execute("CREATE ROLE locker LOGIN; CREATE ROLE visitor LOGIN").await.unwrap();
+    admin.batch_execute(grants).await.unwrap();
+    let refused = open(&endpoint, "stranger").await.err().unwrap();
+    assert_eq!(refused.kind(), BackendErrorKind::PermissionDenied, "{refused:?}");
+
+    let (locker, visitor) =
+        (open(&endpoint, "locker").await.unwrap(), open(&endpoint, "visitor").await.unwrap());
+    let path = KeyPath::new(&Namespace::default(), Kind::Lock, "permitted").unwrap();
+    let ids = AttemptIds::new().unwrap();
+    let entry =
+        || NewEntry { attempt: ids.next(), mode: Mode::Exclusive, value: "".into(), only_if_free: false };
+    let refused = visitor.queue(&path).enqueue(entry()).await.unwrap_err();
+    assert_eq!(refused.kind(), BackendErrorKind::PermissionDenied, "{refused:?}");
+    assert!(locker.queue(&path).entries().await.unwrap().is_empty(), "nothing is left");
+    let placed = locker.queue(&path).enqueue(entry()).await.unwrap();
+    assert!(matches!(placed, EnqueueOutcome::Placed { .. }), "{placed:?}");
+    let register = KeyPath::new(&Namespace::default(), Kind::Register, "permitted").unwrap();
+    let write = RegisterWrite { value: "".into(), if_version: None, if_held: None };
+    locker.write(&register, write).await.unwrap();
+    let version = visitor.read(&register).await.unwrap().unwrap().version;
+    let refused = visitor.delete(&register, version).await.unwrap_err();
+    assert_eq!(refused.kind(), BackendErrorKind::PermissionDenied, "{refused:?}");
+    assert_eq!(visitor.registers(Kind::Register, "", 10).await.unwrap().len(), 1);
+    assert_eq!(locker.delete(&register, version).await.unwrap(), DeleteOutcome::Deleted);
+    visitor.close().await;
+    locker.close().await;
+    let left: i64 = admin.query_one("SELECT count(*) FROM leasehold.sessions", &[]).await.unwrap().get(0);
+    assert_eq!(left, 0);
+}

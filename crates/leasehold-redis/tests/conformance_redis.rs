@@ -1,0 +1,34 @@
+//! The conformance suites of the contract, the mutex and the other recipes, on a real Redis.
+
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use leasehold_core::LockBackend;
+use leasehold_fixtures::services::RedisTestService;
+use leasehold_redis::{RedisBackend, RedisConfig};
+use leasehold_testkit::contract::{Access, TestService};
+
+const ONE_HOST: &str = "a single server has one host; the cases of a cluster test lists";
+
+fn connect(access: Access) -> Arc<dyn LockBackend> {
+    let [host] = &access.hosts[..] else { unreachable!("{ONE_HOST}") };
+    let mut config = RedisConfig::new(host).resolver(access.resolver);
+    if let Some((user, password)) = access.login {
+        config = config.user(user, password);
+    }
+    Arc::new(RedisBackend::new(config).expect("an endpoint"))
+}
+
+async fn redis() -> Arc<dyn TestService> {
+    Arc::new(RedisTestService::start(connect).await)
+}
+
+fn main() -> ExitCode {
+    let skipped = [
+        ("operators::a_silent_first_host_is_passed_over", ONE_HOST),
+        ("operators::a_frozen_first_host_is_passed_over", ONE_HOST),
+        ("operators::locks_outlive_a_frozen_host", ONE_HOST),
+        ("operators::many_unreachable_hosts_give_a_short_error", ONE_HOST),
+    ];
+    leasehold_testkit::conformance::main_except(&connect(Access::new(["127.0.0.1:1"])), redis, &skipped)
+}

@@ -1,0 +1,184 @@
+//! The load that the backend puts on Redis, measured by the server's counters.
+
+use std::sync::mpsc;
+use std::time::Duration;
+
+use leasehold_core::Coordinator;
+use leasehold_fixtures::until;
+use leasehold_redis::{RedisBackend, RedisConfig};
+use leasehold_testkit::conformance::record_behaviours;
+use leasehold_testkit::proxy::Proxy;
+use tokio::runtime::Handle;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use crate::fixture::*;
+
+/// Freezes time until the result is dropped. On a busy machine, a hold could otherwise last 50 ms
+/// and start a watch, which costs a script and a connection.
+fn freeze_time() -> mpsc::Sender<()> {
+    let (standing, over) = mpsc::channel();
+    // Tokio does not auto-advance paused time while a blocking task runs.
+    tokio::task::spawn_blocking(move || over.recv());
+    tokio::time::pause();
+    standing
+}
+
+#[tokio::test]
+async fn an_uncontended_lock_is_two_scripts() {
+    const ROUNDS: u64 = 50;
+    let server = server().await;
+    let proxy = Proxy::start(&server.endpoint()).await;
+    let backend = RedisBackend::new(RedisConfig::new(proxy.endpoint())).unwrap();
+    let builder = Coordinator::builder(backend).ttl(LONG_TTL).runtime(Handle::current());
+    let coordinator = builder.connect().await.unwrap();
+    let _still = freeze_time();
+    let cycle = async || coordinator.mutex("a").lock().await.unwrap().release().await.unwrap();
+    // Load the scripts into the server's cache.
+    cycle().await;
+    let before = server.command_calls("evalsha").await;
+    for _ in 0..ROUNDS {
+        cycle().await;
+    }
+    assert_eq!(server.command_calls("evalsha").await - before, 2 * ROUNDS);
+    for none in ["eval", "subscribe", "multi", "watch", "zrangebylex", "zrevrangebylex"] {
+        assert_eq!(server.command_calls(none).await, 0, "{none}");
+    }
+    assert_eq!(proxy.connections(), 1, "no subscription without waiters");
+}
+
+/// A missing counter disables the fast paths, so each pair of paths creates and removes an entry.
+#[tokio::test]
+async fn fast_and_full_scripts_undo_each_other_and_notify_observers() {
+    let server = server().await;
+    let (_session, queue, ids) = open_queue(&server.endpoint(), LONG_TTL).await;
+    let (_observer, observed, _) = open_queue(&server.endpoint(), LONG_TTL).await;
+    let stored = async || {
+        let members = server.command(&["ZRANGE", &key("index"), "0", "-1"]).await.texts();
+        (members, server.command(&["HKEYS", &key("entries")]).await.texts().len())
+    };
+    let select_path = async |fast: bool| {
+        if !fast {
+            server.command(&["DEL", &key("seq")]).await;
+        }
+    };
+    let empty = stored().await;
+    assert_eq!(contenders(&*observed).await, []);
+    for (fast_enqueue, fast_withdrawal) in [(true, true), (true, false), (false, true)] {
+        select_path(fast_enqueue).await;
+        let attempt = enqueue(&*queue, &ids).await;
+        until(async || contenders(&*observed).await == [attempt]).await;
+        queue.predecessor(&mut |own| assert_eq!(own.len(), 1)).await.unwrap();
+        select_path(fast_withdrawal).await;
+        withdraw(&*queue, attempt).await;
+        queue.predecessor(&mut |own| assert!(own.is_empty())).await.unwrap();
+        until(async || contenders(&*observed).await.is_empty()).await;
+        assert_eq!(stored().await, empty);
+    }
+}
+
+#[tokio::test]
+async fn a_thousand_waiters_share_two_connections_and_one_subscription() {
+    let _cited = record_behaviours("redis", &[71]);
+    const WAITERS: usize = 1_000;
+    let server = server().await;
+    let proxy = Proxy::start(&server.endpoint()).await;
+    let (session, queue, ids) = open_queue(&proxy.endpoint(), LONG_TTL).await;
+    let mut attempts = Vec::new();
+    for _ in 0..WAITERS {
+        attempts.push(enqueue(&*queue, &ids).await);
+    }
+    let before = server.command_calls("evalsha").await;
+    let (granted, mut grants) = tokio::sync::mpsc::unbounded_channel();
+    for pair in attempts.windows(2) {
+        let (ahead, own, granted) = (pair[0], pair[1], granted.clone());
+        let queue = session.queue(&lock("a"));
+        tokio::spawn(async move {
+            queue.changed(entry_interest(ahead)).await.unwrap();
+            granted.send(own).unwrap();
+        });
+    }
+    assert_eq!(contenders(&*queue).await, attempts);
+    let channels = server.command(&["PUBSUB", "CHANNELS"]).await.texts();
+    assert!(matches!(channels.as_slice(), [one] if one.ends_with(":queue:locks/a")), "{channels:?}");
+    assert_eq!(server.command_calls("subscribe").await, 1);
+    assert_eq!(proxy.connections(), 2);
+    for pair in attempts.windows(2) {
+        withdraw(&*queue, pair[0]).await;
+        assert_eq!(soon(grants.recv()).await, Some(pair[1]));
+    }
+    assert!(grants.try_recv().is_err(), "a waiter was woken twice");
+    // The listing, the releases, and the sweeps.
+    let scripts = server.command_calls("evalsha").await - before;
+    assert!((1_000..1_010).contains(&scripts), "{scripts} scripts");
+}
+
+#[tokio::test]
+async fn handoffs_between_sessions_list_nothing() {
+    const SESSIONS: usize = 8;
+    const ROUNDS: usize = 25;
+    let server = server().await;
+    let mut tasks = JoinSet::new();
+    let mut coordinators = Vec::new();
+    for _ in 0..SESSIONS {
+        coordinators.push(coordinator(&server.endpoint(), LONG_TTL).await);
+    }
+    let (scripts, messages) = (server.command_calls("evalsha").await, server.command_calls("publish").await);
+    for coordinator in coordinators.clone() {
+        tasks.spawn(async move {
+            for _ in 0..ROUNDS {
+                coordinator.mutex("a").lock().await.unwrap().release().await.unwrap();
+            }
+        });
+    }
+    soon(tasks.join_all()).await;
+    let scripts = server.command_calls("evalsha").await - scripts;
+    let messages = server.command_calls("publish").await - messages;
+    // An entry's creation and removal are published to the queue's channel (no subscribers here),
+    // to the entry's owner, and to the successor's owner.
+    let acquisitions = SESSIONS * ROUNDS;
+    assert!((4 * acquisitions..=5 * acquisitions).contains(&(messages as usize)), "{messages} messages");
+    // Besides two scripts per acquisition, each session lists the queue once and sweeps a few
+    // times.
+    let beside = scripts as usize - 2 * SESSIONS * ROUNDS;
+    assert!(beside <= SESSIONS * 6, "{beside} extra scripts");
+}
+
+#[tokio::test]
+async fn unused_subscription_is_cancelled() {
+    let server = server().await;
+    let (_session, queue, ids) = open_queue(&server.endpoint(), LONG_TTL).await;
+    enqueue(&*queue, &ids).await;
+    contenders(&*queue).await;
+    let channels = async || server.command(&["PUBSUB", "CHANNELS"]).await.texts().len();
+    assert_eq!(channels().await, 1);
+    sleep(Duration::from_secs(3)).await;
+    assert_eq!(channels().await, 1, "an idle subscription stays for a while");
+    sleep(Duration::from_secs(9)).await;
+    assert_eq!(channels().await, 0);
+    // Expect the session's connection and this query's. The previous query's connection may take a
+    // moment to close.
+    until(async || client_count(&server).await == 2).await;
+    // The next read subscribes again and misses nothing.
+    enqueue(&*queue, &ids).await;
+    assert_eq!(contenders(&*queue).await.len(), 2);
+    assert_eq!(channels().await, 1);
+}
+
+/// The queue exceeds both a listing page and the number of entries scanned in one step.
+#[tokio::test]
+async fn a_long_queue_is_listed_whole() {
+    const ENTRIES: usize = 3_000;
+    let server = server().await;
+    let (_session, queue, ids) = open_queue(&server.endpoint(), LONG_TTL).await;
+    let observer = open(&server.endpoint(), LONG_TTL).await;
+    let mut attempts = Vec::new();
+    for _ in 0..ENTRIES {
+        attempts.push(enqueue(&*queue, &ids).await);
+    }
+    assert_eq!(contenders(&*observer.queue(&lock("a"))).await, attempts);
+    let entries = observer.queue(&lock("a")).entries().await.unwrap();
+    assert!(entries.iter().map(|entry| entry.attempt).eq(attempts));
+    assert!(entries.iter().all(|entry| entry.value == "value" && entry.version == entry.order));
+    assert!(entries.is_sorted_by(|a, b| a.order < b.order));
+}

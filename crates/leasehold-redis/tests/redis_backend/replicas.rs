@@ -1,0 +1,321 @@
+//! The option `replicas`: grants and writes wait for Redis replicas.
+
+use std::time::Duration;
+
+use leasehold::redis::SingleKeyClient;
+use leasehold::{Coordinator, Error, ErrorKind};
+use leasehold_core::{BackendErrorKind, Kind, Severity};
+use leasehold_fixtures::servers::{RedisCluster, RedisSentinels, RedisServer, ServerOptions};
+use leasehold_fixtures::{spawn_lock, until, until_queued};
+use leasehold_redis::RedisConfig;
+use leasehold_testkit::proxy::Proxy;
+
+use crate::access::RIGHTS;
+use crate::fixture::*;
+
+/// Options for operations that must fail. The timeout is long enough for a busy machine.
+const IMPATIENT: &str = "replicas=1&ttl=60s&request_timeout=2s";
+
+/// Options with which a `WAIT` outlasts the test.
+const PATIENT: &str = "replicas=1&ttl=60s&request_timeout=10m";
+
+/// A primary with a Redis replica.
+struct Pair {
+    primary: RedisServer,
+    replica: RedisServer,
+}
+
+impl Pair {
+    async fn start() -> Self {
+        let primary = server_with(&["--repl-diskless-sync-delay", "0"]).await;
+        let replica = replica_of(&primary).await;
+        primary.command(&["SET", "replicated", "?"]).await;
+        until(async || !replica.keys("replicated").await.is_empty()).await;
+        Self { primary, replica }
+    }
+
+    async fn connect(&self, options: &str) -> Coordinator {
+        connect(&self.primary.endpoint(), options).await
+    }
+
+    /// Stops the replication. The Redis replica keeps its data, and can be promoted.
+    async fn cut(&self) {
+        self.replica.command(&["CONFIG", "SET", "masterauth", "wrong"]).await;
+        self.primary.command(&["CLIENT", "KILL", "TYPE", "replica"]).await;
+    }
+
+    async fn heal(&self) {
+        self.replica.command(&["CONFIG", "SET", "masterauth", ""]).await;
+    }
+
+    /// Waits until a `WAIT` blocks at the primary.
+    async fn until_blocked(&self) {
+        until(async || {
+            !self.primary.command(&["INFO", "clients"]).await.text().contains("blocked_clients:0")
+        })
+        .await;
+    }
+}
+
+async fn connect(endpoint: &str, options: &str) -> Coordinator {
+    leasehold::connect(&format!("redis://{endpoint}?{options}")).await.unwrap()
+}
+
+#[track_caller]
+fn assert_unconfirmed<T>(outcome: Result<T, Error>, kind: ErrorKind) {
+    let error = outcome.map(drop).unwrap_err();
+    assert_eq!(error.kind(), kind, "{error}");
+    assert!(error.to_string().contains("replicas"), "{error}");
+}
+
+#[tokio::test]
+async fn a_failover_keeps_a_reported_grant_and_a_reported_write() {
+    let pair = Pair::start().await;
+    let node = pair.connect(PATIENT).await;
+    pair.cut().await;
+    let (locking, register) = (spawn_lock(node.mutex("a")), node.register("r"));
+    let writing = tokio::spawn(async move { register.write("v").await });
+    pair.until_blocked().await;
+    assert!(!locking.is_finished() && !writing.is_finished());
+    pair.heal().await;
+    let _guard = soon(locking).await.unwrap().unwrap();
+    soon(writing).await.unwrap().unwrap();
+    pair.primary.kill().await;
+    pair.replica.command(&["REPLICAOF", "NO", "ONE"]).await;
+    let next = connect(&pair.replica.endpoint(), "ttl=60s").await;
+    assert!(next.mutex("a").try_lock().await.unwrap().is_none(), "the lock has two holders");
+    assert_eq!(next.register("r").read().await.unwrap().unwrap().value, "v");
+}
+
+#[tokio::test]
+async fn tries_fail_without_replicas_and_leave_nothing() {
+    let server = server().await;
+    let node = connect(&server.endpoint(), IMPATIENT).await;
+    let keys = SingleKeyClient::from_url(&format!("redis://{}?{IMPATIENT}", server.endpoint())).unwrap();
+    let (mutex, other, key) = (node.mutex("a"), node.mutex("b"), keys.connect().await.unwrap().lock("key"));
+    let (semaphore, shared) = (node.semaphore("s", 2), node.rw_lock("rw"));
+    tokio::join!(
+        async { assert_unconfirmed(mutex.try_lock().await, ErrorKind::Unavailable) },
+        async {
+            assert_unconfirmed(other.try_lock_for(Duration::from_secs(3)).await, ErrorKind::Unavailable)
+        },
+        async { assert_unconfirmed(semaphore.try_acquire().await, ErrorKind::Unavailable) },
+        async { assert_unconfirmed(shared.try_read().await, ErrorKind::Unavailable) },
+        async { assert_unconfirmed(key.ttl(LONG_TTL).try_lock().await, ErrorKind::Unavailable) },
+    );
+    // Only the session's own member stays.
+    until(async || server.command(&["ZCARD", &crate::fixture::key("index")]).await.text() == "1").await;
+    until(async || server.keys("key").await.is_empty()).await;
+}
+
+#[tokio::test]
+async fn a_waiter_outlasts_missing_replicas_and_keeps_its_place() {
+    let pair = Pair::start().await;
+    let (holder, waiter) = (pair.connect(PATIENT).await, pair.connect(IMPATIENT).await);
+    let guard = holder.mutex("a").lock().await.unwrap();
+    let first = spawn_lock(waiter.mutex("a"));
+    until_queued(&holder.mutex("a"), 2).await;
+    let second = spawn_lock(holder.mutex("a"));
+    until_queued(&holder.mutex("a"), 3).await;
+    pair.cut().await;
+    let waits = pair.primary.command_calls("wait").await;
+    guard.release().await.unwrap();
+    until(async || first.is_finished() || pair.primary.command_calls("wait").await >= waits + 2).await;
+    assert!(!first.is_finished(), "no replica has the handoff");
+    pair.heal().await;
+    soon(first).await.unwrap().unwrap().release().await.unwrap();
+    soon(second).await.unwrap().unwrap().release().await.unwrap();
+}
+
+/// The holder's session expires at a primary that is cut off, but lives on at the successor.
+#[tokio::test]
+async fn a_handoff_at_a_replaced_primary_is_no_grant() {
+    let pair = Pair::start().await;
+    let (route, holder) = (Proxy::start(&pair.primary.endpoint()).await, pair.connect(PATIENT).await);
+    let resolver = resolving_to([route.endpoint(), pair.replica.endpoint()]);
+    let config = RedisConfig::new("redis.test:6379").resolver(resolver).replicas(1);
+    let waiter = coordinator_over(config, LONG_TTL).await;
+    let _guard = holder.mutex("a").lock().await.unwrap();
+    let waiting = spawn_lock(waiter.mutex("a"));
+    until_queued(&holder.mutex("a"), 2).await;
+    holder.register("replicated").write("?").await.unwrap();
+    pair.replica.command(&["REPLICAOF", "NO", "ONE"]).await;
+    let _spare = replica_of(&pair.replica).await;
+    pair.primary.command(&["DEL", &key(&format!("session:{}", session_of(&holder).unwrap()))]).await;
+    until_queued(&waiter.mutex("a"), 1).await;
+    pair.until_blocked().await;
+    route.cut();
+    soon(waiter.mutex("b").lock()).await.unwrap().release().await.unwrap();
+    until_queued(&waiter.mutex("a"), 2).await;
+    assert!(!waiting.is_finished(), "the lock has two holders");
+}
+
+#[tokio::test]
+async fn an_unconfirmed_write_is_never_reported_as_done() {
+    let pair = Pair::start().await;
+    let (patient, node) = (pair.connect(PATIENT).await, pair.connect(IMPATIENT).await);
+    patient.register("old").write("v").await.unwrap();
+    patient.counter("c").add(1).await.unwrap();
+    pair.cut().await;
+    let (register, counter) = (node.register("r"), node.counter("c"));
+    tokio::join!(async { assert_unconfirmed(register.write("v").await, ErrorKind::Indeterminate) }, async {
+        assert_unconfirmed(counter.add(1).await, ErrorKind::Indeterminate)
+    },);
+    let other = open_over(RedisConfig::new(pair.primary.endpoint()).replicas(1), LONG_TTL).await;
+    assert_fails(other.read(&crate::fixture::register("r")).await, BackendErrorKind::Unavailable, "replicas");
+    assert_eq!(node.register("old").read().await.unwrap().unwrap().value, "v");
+    pair.heal().await;
+    assert_eq!(soon(patient.counter("c").read()).await.unwrap(), 2, "the write was applied once");
+}
+
+#[tokio::test]
+async fn an_unconfirmed_deletion_is_never_reported_as_done() {
+    let pair = Pair::start().await;
+    let session = open_over(RedisConfig::new(pair.primary.endpoint()).replicas(1), LONG_TTL).await;
+    let plain = open(&pair.primary.endpoint(), LONG_TTL).await;
+    let confirmed = written(plain.write(&register("a"), write("v")).await);
+    let unconfirmed = written(plain.write(&register("r"), write("v")).await);
+    soon(retry_transient(async || session.delete(&register("a"), confirmed).await)).await;
+    let replicated = pair.replica.command(&["HEXISTS", &key("register:registers/a"), "value"]).await;
+    assert_eq!(replicated.text(), "0");
+    pair.cut().await;
+    let path = register("r");
+    for _ in ["first", "repeated"] {
+        assert_fails(session.delete(&path, unconfirmed).await, BackendErrorKind::Indeterminate, "replicas");
+    }
+    assert_fails(session.read(&path).await, BackendErrorKind::Unavailable, "replicas");
+    assert_eq!(session.registers(Kind::Register, "", 10).await.unwrap(), [register("r")]);
+    pair.heal().await;
+    assert_eq!(soon(retry_transient(async || session.read(&path).await)).await, None);
+    assert_eq!(pair.primary.keys("*:register*").await, [key("register:!format")], "no tombstone is left");
+}
+
+#[tokio::test]
+async fn a_blocked_wait_delays_no_renewal_and_no_release() {
+    let pair = Pair::start().await;
+    let node = pair.connect("replicas=1&ttl=9s&request_timeout=10m").await;
+    let guard = node.mutex("a").lock().await.unwrap();
+    pair.cut().await;
+    let waiting = spawn_lock(node.mutex("b"));
+    pair.until_blocked().await;
+    let (session, waits) = (session_of(&node).unwrap(), pair.primary.command_calls("wait").await);
+    let expiry = async || pair.primary.command(&["ZSCORE", &key("sessions"), &session]).await.text();
+    let before = expiry().await;
+    until(async || expiry().await != before).await;
+    soon(guard.release()).await.unwrap();
+    assert!(!waiting.is_finished());
+    assert_eq!(pair.primary.command_calls("wait").await, waits, "the first WAIT still blocks");
+}
+
+#[tokio::test]
+async fn concurrent_grants_share_their_waits() {
+    const LOCKS: usize = 200;
+    let pair = Pair::start().await;
+    let node = pair.connect(PATIENT).await;
+    node.mutex("loads the scripts").lock().await.unwrap().release().await.unwrap();
+    pair.replica.pause();
+    let waits = pair.primary.command_calls("wait").await;
+    let locking: Vec<_> = (0..LOCKS).map(|number| spawn_lock(node.mutex(number.to_string()))).collect();
+    until(async || {
+        pair.primary.command(&["HLEN", &key("entries")]).await.text() == (2 * LOCKS + 1).to_string()
+    })
+    .await;
+    pair.replica.resume();
+    for lock in locking {
+        drop(soon(lock).await.unwrap().unwrap());
+    }
+    let waits = pair.primary.command_calls("wait").await - waits;
+    assert!(waits <= 20, "{waits} waits for {LOCKS} grants");
+}
+
+#[tokio::test]
+async fn a_full_server_still_confirms_a_handoff() {
+    let pair = Pair::start().await;
+    let node = pair.connect(PATIENT).await;
+    let guard = node.mutex("a").lock().await.unwrap();
+    let waiting = spawn_lock(node.mutex("a"));
+    until_queued(&node.mutex("a"), 2).await;
+    pair.primary.command(&["CONFIG", "SET", "maxmemory", "1"]).await;
+    guard.release().await.unwrap();
+    drop(soon(waiting).await.unwrap().unwrap());
+}
+
+#[tokio::test]
+async fn a_single_key_is_reported_when_the_replica_has_it() {
+    let pair = Pair::start().await;
+    let keys = SingleKeyClient::from_url(&format!("redis://{}?{PATIENT}", pair.primary.endpoint())).unwrap();
+    let lock = keys.connect().await.unwrap().lock("key");
+    pair.cut().await;
+    let locking = tokio::spawn(async move { lock.lock().await });
+    pair.until_blocked().await;
+    assert!(!locking.is_finished());
+    pair.heal().await;
+    let _guard = soon(locking).await.unwrap().unwrap();
+    assert_eq!(pair.replica.keys("key").await, ["key"]);
+}
+
+#[tokio::test]
+async fn grants_wait_for_the_replicas_of_the_primary_that_sentinels_name() {
+    let sentinels = RedisSentinels::start(ServerOptions::default()).await;
+    let config = RedisConfig::sentinel(RedisSentinels::NAME, sentinels.endpoints()).replicas(1);
+    let node = coordinator_over(config, Duration::from_secs(60)).await;
+    let guard = soon(node.mutex("a").lock()).await.unwrap();
+    sentinels.primary().await.kill().await;
+    let primary = sentinels.primary().await;
+    drop(soon(node.mutex("b").lock()).await.unwrap());
+    assert!(primary.command_calls("wait").await >= 2, "the check of the command, and the grant");
+    assert!(guard.held().is_held());
+}
+
+#[tokio::test]
+async fn grants_wait_for_the_replicas_of_the_slot_owner() {
+    let cluster = RedisCluster::start(ServerOptions::default(), 3).await;
+    let url = |options| format!("redis+cluster://{}?{options}", cluster.endpoints().join(","));
+    let node = leasehold::connect(&url(PATIENT)).await.unwrap();
+    drop(soon(node.mutex("a").lock()).await.unwrap());
+    soon(node.register("r").write("v")).await.unwrap();
+    let node = leasehold::connect(&url("replicas=2&request_timeout=2s")).await.unwrap();
+    assert_unconfirmed(node.mutex("b").try_lock().await, ErrorKind::Unavailable);
+}
+
+#[tokio::test]
+async fn a_server_without_wait_is_refused_when_connecting() {
+    let renamed = server_with(&["--rename-command", "WAIT", ""]).await;
+    let config = RedisConfig::new(renamed.endpoint());
+    assert_fails(
+        try_open(config.clone().replicas(1)).await,
+        BackendErrorKind::Unsupported,
+        "option replicas",
+    );
+    try_open(config).await.unwrap().close().await;
+
+    let server = server().await;
+    server.command(&[&["ACL", "SETUSER", "app", "on", ">secret"], &RIGHTS[..], &["-wait"]].concat()).await;
+    let config = RedisConfig::new(server.endpoint()).user("app", "secret").replicas(1);
+    assert_fails(try_open(config.clone()).await, BackendErrorKind::PermissionDenied, "+wait");
+    assert_eq!(server.keys("*").await, [""; 0]);
+    server.command(&["ACL", "SETUSER", "app", "+wait"]).await;
+    try_open(config).await.unwrap().close().await;
+}
+
+#[tokio::test]
+async fn a_bad_number_of_replicas_is_refused() {
+    for value in ["", "-1", "1.5", "all", "true", "4294967296"] {
+        let error = leasehold::builder(&format!("redis://a?replicas={value}")).map(drop).unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::InvalidConfig, "{value}");
+        assert!(error.to_string().contains("replicas"), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn the_server_report_compares_the_option_with_the_replicas() {
+    let pair = Pair::start().await;
+    for (options, expected) in [
+        ("replicas=0", Some(Severity::Warning)),
+        ("replicas=1", None),
+        ("replicas=2", Some(Severity::Problem)),
+    ] {
+        let reports = pair.connect(options).await.server_reports().await.unwrap();
+        assert_eq!(reports[0].findings.first().map(|finding| finding.severity), expected, "{reports:?}");
+    }
+}

@@ -1,0 +1,11 @@
+//! Single-key Redis locks: sharing with redis-py and Redlock clients, and behaviour under faults.
+
+#![cfg(target_os = "linux")]
+
+mod blocking;
+mod deaths;
+mod faults;
+mod fixture;
+mod redlock;
+mod sharing;
+mod single_key_worker;

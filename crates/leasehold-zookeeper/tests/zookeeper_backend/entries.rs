@@ -1,0 +1,282 @@
+//! Entries: positions, orders, changes and cleanup.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use leasehold_core::{
+    AttemptIds, BackendErrorKind, EnqueueOutcome, KeyPath, Kind, Mode, UpdateEntry, UpdateEntryOutcome,
+    WatchTarget, WithdrawOutcome,
+};
+use leasehold_fixtures::servers::{ServerOptions, ZooKeeperServer};
+use leasehold_fixtures::until;
+use zookeeper_client::{Acls, CreateMode};
+
+use crate::fixture::*;
+
+/// Returns the version of an update that must have succeeded.
+#[track_caller]
+fn updated(outcome: UpdateEntryOutcome) -> u64 {
+    let UpdateEntryOutcome::Done { version } = outcome else { panic!("{outcome:?}") };
+    version
+}
+
+#[tokio::test]
+async fn places_orders_and_withdrawals() {
+    let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
+    let (a, b) = (open(&server.endpoint(), &ns).await, open(&server.endpoint(), &ns).await);
+    let path = lock(&ns, "a/b c");
+    let (qa, qb) = (a.queue(&path), b.queue(&path));
+    let [x, y, z] = [ids.next(), ids.next(), ids.next()];
+    let first = enqueue_exclusive(&*qa, x).await;
+    let (second, seen) = enqueue_and_list(&*qb, y).await;
+    assert_eq!(seen, [x, y]);
+    let third = enqueue_exclusive(&*qa, z).await;
+    assert!(first < second && second < third);
+    assert_eq!(enqueue_exclusive(&*qa, x).await, first, "idempotent");
+    assert_eq!(attempts(&*qb).await, [x, y, z]);
+    let entries = qb.entries().await.unwrap();
+    assert_eq!(
+        entries.iter().map(|e| (e.attempt, e.order)).collect::<Vec<_>>(),
+        [(x, first), (y, second), (z, third)]
+    );
+    assert!(entries.iter().all(|e| e.value == "value" && e.version == e.order));
+    assert_eq!(a.queues(Kind::Lock).await.unwrap(), std::slice::from_ref(&path));
+    assert_eq!(withdraw(&*qb, y).await, WithdrawOutcome::Removed);
+    assert_eq!(withdraw(&*qb, x).await, WithdrawOutcome::Removed, "another session's entry");
+    assert_eq!(withdraw(&*qa, x).await, WithdrawOutcome::NotFound);
+    assert_eq!(kind(qa.enqueue(entry(x)).await), BackendErrorKind::Withdrawn);
+    assert_eq!(attempts(&*qa).await, [z]);
+    withdraw(&*qa, z).await;
+    assert_eq!(a.queues(Kind::Lock).await.unwrap(), Vec::<KeyPath>::new());
+}
+
+#[tokio::test]
+async fn enqueues_of_one_attempt_at_once_make_one_entry() {
+    let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
+    let session = open(&server.endpoint(), &ns).await;
+    let queue = session.queue(&lock(&ns, "a"));
+    for _ in 0..20 {
+        let x = ids.next();
+        let orders = join_all((0..4).map(|_| enqueue_exclusive(&*queue, x))).await;
+        assert!(orders.iter().all(|order| *order == orders[0]), "{orders:?}");
+        assert_eq!(attempts(&*queue).await, [x]);
+        withdraw(&*queue, x).await;
+    }
+}
+
+#[tokio::test]
+async fn only_if_free() {
+    let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
+    let session = open(&server.endpoint(), &ns).await;
+    let queue = session.queue(&lock(&ns, "a"));
+    let busy = async |mode| match queue.enqueue(try_entry(ids.next(), mode)).await.unwrap() {
+        EnqueueOutcome::Busy => true,
+        EnqueueOutcome::Placed { .. } => false,
+    };
+    let x = ids.next();
+    let order = placed(queue.enqueue(try_entry(x, Mode::Shared)).await.unwrap());
+    assert_eq!(placed(queue.enqueue(try_entry(x, Mode::Shared)).await.unwrap()), order);
+    assert!(!busy(Mode::Shared).await, "beside another reader");
+    let before = read_queue(&*queue).await.1;
+    assert!(busy(Mode::Exclusive).await);
+    let (entries, revision) = read_queue(&*queue).await;
+    assert_eq!((entries.len(), revision), (2, before), "a busy queue was not written to");
+}
+
+/// Concurrent tries on a free queue. The listing after the creation decides, not the listing
+/// before.
+#[tokio::test]
+async fn only_one_of_many_tries_is_placed() {
+    let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
+    let endpoint = server.endpoint();
+    let sessions = join_all((0..4).map(|_| open(&endpoint, &ns))).await;
+    for round in 0..10 {
+        let path = lock(&ns, &format!("round {round}"));
+        let queues: Vec<_> = sessions.iter().map(|session| session.queue(&path)).collect();
+        let tries = queues.iter().map(|queue| {
+            let x = ids.next();
+            async move { (queue, x, queue.enqueue(try_entry(x, Mode::Exclusive)).await.unwrap()) }
+        });
+        let outcomes = join_all(tries).await;
+        let placed: Vec<_> = outcomes
+            .iter()
+            .filter(|(_, _, outcome)| matches!(outcome, EnqueueOutcome::Placed { .. }))
+            .map(|(_, attempt, _)| *attempt)
+            .collect();
+        assert!(placed.len() <= 1, "{placed:?}");
+        assert_eq!(attempts(&**outcomes[0].0).await, placed, "the others left nothing");
+    }
+}
+
+#[tokio::test]
+async fn entry_changes_are_reported_and_leave_no_watch() {
+    let server = ZooKeeperServer::start(ServerOptions::default()).await;
+    let (ns, ids) = (namespace(), AttemptIds::new().unwrap());
+    let (a, b) = (open(&server.endpoint(), &ns).await, open(&server.endpoint(), &ns).await);
+    let (qa, qb) = (a.queue(&lock(&ns, "a")), b.queue(&lock(&ns, "a")));
+    let x = ids.next();
+    let version = enqueue_exclusive(&*qa, x).await;
+    attempts(&*qb).await;
+    let interest = |version| WatchTarget::Entry { attempt: x, mode: Mode::Exclusive, version };
+    let mut gone = Box::pin(qb.changed(interest(None)));
+    let mut again = Box::pin(qb.changed(interest(None)));
+    let mut value = Box::pin(qb.changed(interest(Some(version))));
+    assert!(
+        stays_pending(&mut gone).await && stays_pending(&mut again).await && stays_pending(&mut value).await
+    );
+    assert_eq!(watches(&server).await, 1, "waiters share a watch");
+    let change = UpdateEntry { attempt: x, mode: Mode::Exclusive, value: "new".into(), if_version: None };
+    let newer = updated(qa.update_entry(change).await.unwrap());
+    soon(value).await.unwrap();
+    soon(qb.changed(interest(Some(version)))).await.unwrap();
+    assert!(newer > version);
+    let mut value = Box::pin(qb.changed(interest(Some(newer))));
+    assert!(
+        stays_pending(&mut value).await && stays_pending(&mut gone).await,
+        "a value change does not wake a watch without a version"
+    );
+    drop((value, again));
+    withdraw(&*qa, x).await;
+    soon(gone).await.unwrap();
+    soon(qb.changed(interest(None))).await.unwrap();
+    // Dropping a wait removes its watch.
+    let y = enqueue(&*qa, &ids).await;
+    attempts(&*qb).await;
+    let mut dropped = Box::pin(qb.changed(entry_interest(y)));
+    assert!(stays_pending(&mut dropped).await);
+    assert_eq!(watches(&server).await, 1);
+    drop(dropped);
+    until(async || watches(&server).await == 0).await;
+}
+
+#[tokio::test]
+async fn queue_changes_are_reported() {
+    let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
+    let (a, b) = (open(&server.endpoint(), &ns).await, open(&server.endpoint(), &ns).await);
+    let (qa, qb) = (a.queue(&lock(&ns, "a")), b.queue(&lock(&ns, "a")));
+    let (none, absent) = read_queue(&*qb).await;
+    assert!(none.is_empty());
+    let mut changed = Box::pin(qb.changed(WatchTarget::Queue { revision: absent }));
+    assert!(stays_pending(&mut changed).await);
+    let x = enqueue(&*qa, &ids).await;
+    soon(changed).await.unwrap();
+    let (_, one) = read_queue(&*qb).await;
+    let mut changed = Box::pin(qb.changed(WatchTarget::Queue { revision: one }));
+    assert!(stays_pending(&mut changed).await);
+    let change = |mode| UpdateEntry { attempt: x, mode, value: Bytes::new(), if_version: None };
+    qa.update_entry(change(Mode::Exclusive)).await.unwrap();
+    assert!(stays_pending(&mut changed).await, "a value changes no membership");
+    qa.update_entry(change(Mode::Shared)).await.unwrap();
+    soon(changed).await.unwrap();
+    soon(qb.changed(WatchTarget::Queue { revision: one })).await.unwrap();
+    let (_, two) = read_queue(&*qb).await;
+    let changed = qb.changed(WatchTarget::Queue { revision: two });
+    withdraw(&*qa, x).await;
+    soon(changed).await.unwrap();
+    assert!(absent < one && one < two && two < read_queue(&*qb).await.1);
+}
+
+#[tokio::test]
+async fn a_change_of_mode_keeps_place_and_order() {
+    let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
+    let (a, b) = (open(&server.endpoint(), &ns).await, open(&server.endpoint(), &ns).await);
+    let (qa, qb) = (a.queue(&lock(&ns, "a")), b.queue(&lock(&ns, "a")));
+    let [x, y] = [ids.next(), ids.next()];
+    let (first, second) = (enqueue_exclusive(&*qa, x).await, enqueue_exclusive(&*qa, y).await);
+    attempts(&*qb).await;
+    let change =
+        |mode, value, if_version| UpdateEntry { attempt: x, mode, value: Bytes::from(value), if_version };
+    let mut waiting = Box::pin(qb.changed(entry_interest(x)));
+    assert!(stays_pending(&mut waiting).await);
+    let version = updated(qa.update_entry(change(Mode::Shared, "s", Some(first))).await.unwrap());
+    soon(waiting).await.unwrap();
+    let mut seen = None;
+    qb.contenders(&mut |contenders| seen = contenders.get(x)).await.unwrap();
+    assert_eq!(seen.map(|contender| contender.mode), Some(Mode::Shared), "replaced, not departed");
+    for (queue, mode) in [(&qb, Mode::Shared), (&qa, Mode::Exclusive)] {
+        let stale = queue.update_entry(change(mode, "t", Some(first))).await;
+        assert_eq!(stale.unwrap(), UpdateEntryOutcome::VersionDiffers);
+    }
+    // Another session may change the value, but not the mode.
+    let refused = qb.update_entry(change(Mode::Exclusive, "t", None)).await;
+    assert_eq!(kind(refused), BackendErrorKind::Unsupported);
+    let newer = updated(qb.update_entry(change(Mode::Shared, "u", Some(version))).await.unwrap());
+    let permits = Mode::Permits { count: 2, limit: 3, granted: false };
+    qa.update_entry(change(permits, "v", Some(newer))).await.unwrap();
+    let entries = qb.entries().await.unwrap();
+    assert_eq!(
+        entries.iter().map(|e| (e.attempt, e.order, e.mode, e.value.clone())).collect::<Vec<_>>(),
+        [(x, first, permits, "v".into()), (y, second, Mode::Exclusive, "value".into())]
+    );
+    assert!(first < version && version < newer && newer < entries[0].version);
+    assert_eq!(enqueue_exclusive(&*qa, x).await, first, "an enqueue finds the renamed entry");
+    assert_eq!(withdraw(&*qb, x).await, WithdrawOutcome::Removed);
+    assert_eq!(kind(qa.update_entry(change(Mode::Shared, "w", None)).await), BackendErrorKind::NoEntry);
+    assert_eq!(kind(qa.update_entry(change(permits, "w", Some(newer))).await), BackendErrorKind::NoEntry);
+}
+
+#[tokio::test]
+async fn foreign_nodes_are_left_alone() {
+    let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
+    let session = open(&server.endpoint(), &ns).await;
+    let path = lock(&ns, "a");
+    let queue = session.queue(&path);
+    let outside = observer(&server.endpoint()).await;
+    let directory = format!("/{path}");
+    let persistent = CreateMode::Persistent.with_acls(Acls::anyone_all());
+    outside.mkdir(&directory, &persistent).await.unwrap();
+    for foreign in ["lock-0000000000", "_c_0f8fad5b-d9cb-469f-a165-70867728950e-lock-0000000000", "x"] {
+        outside.create(&format!("{directory}/{foreign}"), b"", &persistent).await.unwrap();
+    }
+    assert_eq!(session.queues(Kind::Lock).await.unwrap(), Vec::<KeyPath>::new());
+    let x = ids.next();
+    placed(queue.enqueue(try_entry(x, Mode::Exclusive)).await.unwrap());
+    assert_eq!(attempts(&*queue).await, [x]);
+    withdraw(&*queue, x).await;
+    assert_eq!(outside.list_children(&directory).await.unwrap().len(), 3);
+}
+
+#[tokio::test]
+async fn a_reaped_directory_is_made_again_and_orders_rise() {
+    let reaping = ServerOptions::default().container_check_interval(Duration::from_millis(100));
+    let server = ZooKeeperServer::start(reaping).await;
+    let (ns, ids) = (namespace(), AttemptIds::new().unwrap());
+    let session = open(&server.endpoint(), &ns).await;
+    let path = lock(&ns, "a");
+    let queue = session.queue(&path);
+    let outside = observer(&server.endpoint()).await;
+    let mut last = 0;
+    for _ in 0..3 {
+        let x = ids.next();
+        let order = enqueue_exclusive(&*queue, x).await;
+        assert!(order > last);
+        last = order;
+        let revision = read_queue(&*queue).await.1;
+        withdraw(&*queue, x).await;
+        let (stat, watcher) = outside.check_and_watch_stat(&format!("/{path}")).await.unwrap();
+        if stat.is_some() {
+            soon(watcher.changed()).await;
+        }
+        soon(queue.changed(WatchTarget::Queue { revision })).await.unwrap();
+        assert_eq!(read_queue(&*queue).await.0, []);
+    }
+}
+
+#[tokio::test]
+async fn a_value_that_is_too_large_is_refused_and_the_largest_is_not() {
+    let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
+    let backend = backend(&server.endpoint());
+    let session = leasehold_core::LockBackend::open_session(&backend, options(&ns)).await.unwrap();
+    let most = leasehold_core::LockBackend::capabilities(&backend).max_value_bytes;
+    let path = KeyPath::new(&ns, Kind::Lock, &"/".repeat(255)).unwrap();
+    let queue = session.queue(&path);
+    let x = ids.next();
+    let large = |bytes| leasehold_core::NewEntry { value: vec![7; bytes].into(), ..entry(x) };
+    assert_eq!(kind(queue.enqueue(large(most + 1)).await), BackendErrorKind::TooLarge);
+    assert!(matches!(queue.enqueue(large(most)).await.unwrap(), EnqueueOutcome::Placed { .. }));
+    let change =
+        UpdateEntry { attempt: x, mode: Mode::Shared, value: vec![8; most].into(), if_version: None };
+    assert!(matches!(queue.update_entry(change).await.unwrap(), UpdateEntryOutcome::Done { .. }));
+    assert_eq!(queue.entries().await.unwrap()[0].value.len(), most);
+}

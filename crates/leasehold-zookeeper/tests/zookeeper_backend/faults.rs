@@ -1,0 +1,233 @@
+//! Lost replies, late requests, and many waiters.
+
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use leasehold_core::{
+    AttemptIds, BackendErrorKind, EnqueueOutcome, EnqueueStatus, LockBackend, Mode, SessionOptions,
+    WatchTarget, WithdrawOutcome,
+};
+use leasehold_fixtures::servers::{ServerOptions, ZooKeeperServer};
+use leasehold_testkit::conformance::record_behaviours;
+use leasehold_testkit::polls::{poll_counts, poll_times};
+use leasehold_testkit::proxy::Proxy;
+use tokio::time::timeout;
+
+use crate::fixture::*;
+
+/// Waits until a write's reply is dropped. It contains a stat, so it is far longer than a renewal's
+/// reply. `before` is the number of bytes that were dropped earlier.
+async fn wait_for_lost_reply(proxy: &Proxy, before: usize) {
+    soon(proxy.wait_until(|counts| counts.swallowed_bytes > before + 80)).await;
+}
+
+/// The retry finds the existing node and creates no duplicate.
+#[tokio::test]
+async fn node_is_adopted_after_a_lost_creation_reply() {
+    let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
+    let b = open(&server.endpoint(), &ns).await;
+    for path in lock_in_each_layout(&ns, "a") {
+        let proxy = Proxy::start(&server.endpoint()).await;
+        let a = open(&proxy.endpoint(), &ns).await;
+        let (qa, qb) = (a.queue(&path), b.queue(&path));
+        create_directory(&*qa, &ids).await;
+        let mut tries = 0;
+        let x = loop {
+            let x = ids.next();
+            // Cache a listing, so that the enqueue is a single request. The cache lasts 50 ms. A
+            // slower machine lists again and loses the listing's reply instead, hence the loop.
+            read_queue(&*qa).await;
+            let before = proxy.counts().swallowed_bytes;
+            proxy.drop_replies();
+            let (outcome, ()) = futures::join!(qa.enqueue(entry(x)), async {
+                wait_for_lost_reply(&proxy, before).await;
+                proxy.heal();
+            });
+            match outcome {
+                Err(error) if error.kind() == BackendErrorKind::Indeterminate => break x,
+                Err(error) => assert_eq!(error.kind(), BackendErrorKind::Unavailable, "{error}"),
+                Ok(_) => drop(withdraw(&*qa, x).await),
+            }
+            tries += 1;
+            assert!(tries < 20, "the test never dropped the creation's reply");
+        };
+        let y = ids.next();
+        let behind = enqueue_exclusive(&*qb, y).await;
+        let order = enqueue_exclusive(&*qa, x).await;
+        assert!(order < behind, "the place was kept");
+        assert_eq!(attempts(&*qb).await, [x, y]);
+        assert_eq!(qb.entries().await.unwrap()[0].order, order);
+        assert_eq!(withdraw(&*qa, x).await, WithdrawOutcome::Removed);
+        withdraw(&*qb, y).await;
+    }
+}
+
+/// A creation still in flight when its attempt is withdrawn must not leave a node.
+#[tokio::test]
+async fn a_withdrawn_creation_cannot_land_late() {
+    let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
+    let proxy = Proxy::start(&server.endpoint()).await;
+    let a = open(&proxy.endpoint(), &ns).await;
+    let b = open(&server.endpoint(), &ns).await;
+    let (qa, qb) = (a.queue(&lock(&ns, "a")), b.queue(&lock(&ns, "a")));
+    create_directory(&*qa, &ids).await;
+    for give_up in [false, true] {
+        let x = ids.next();
+        proxy.hold_requests();
+        let mut enqueue = Box::pin(qa.enqueue(entry(x)));
+        assert!(stays_pending(&mut enqueue).await);
+        proxy.wait_until(|counts| counts.held_bytes > 0).await;
+        if give_up {
+            drop(enqueue);
+        } else {
+            // Close only the client's side. The server may receive the creation after the client
+            // reconnects.
+            proxy.close_clients();
+            assert_eq!(kind(soon(enqueue).await), BackendErrorKind::Indeterminate);
+        }
+        let withdrawal = qa.withdraw(x, EnqueueStatus::Unknown);
+        let late = async {
+            if give_up {
+                proxy.release();
+            }
+        };
+        let (withdrawn, ()) = futures::join!(soon(withdrawal), late);
+        let expected = if give_up { WithdrawOutcome::Removed } else { WithdrawOutcome::NotFound };
+        assert_eq!(withdrawn.unwrap(), expected);
+        proxy.release();
+        tokio::time::sleep(Duration::from_millis(300)).await;
+        assert_eq!(attempts(&*qb).await, []);
+        assert_eq!(kind(qa.enqueue(entry(x)).await), BackendErrorKind::Withdrawn);
+        proxy.heal();
+    }
+}
+
+/// While disconnected, no request reaches the client library, so a failed request was not applied.
+#[tokio::test]
+async fn without_a_connection_nothing_is_in_doubt() {
+    let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
+    let proxy = Proxy::start(&server.endpoint()).await;
+    let options = SessionOptions { request_timeout: Duration::from_secs(2), ..options(&ns) };
+    let a = backend(&proxy.endpoint()).open_session(options).await.unwrap();
+    let queue = a.queue(&lock(&ns, "a"));
+    let warm = enqueue(&*queue, &ids).await;
+    proxy.cut();
+    until_suspect(&*a).await;
+    let x = ids.next();
+    assert_eq!(kind(soon(queue.enqueue(entry(x))).await), BackendErrorKind::Unavailable);
+    assert_eq!(kind(a.write(&lock(&ns, "r"), write("x")).await), BackendErrorKind::Unavailable);
+    proxy.heal();
+    until_live(&*a).await;
+    assert_eq!(attempts(&*queue).await, [warm]);
+    assert_eq!(a.read(&lock(&ns, "r")).await.unwrap(), None);
+}
+
+/// The write's outcome is reported as indeterminate.
+#[tokio::test]
+async fn register_write_with_lost_reply_is_not_repeated() {
+    let (server, ns) = (server().await, namespace());
+    let proxy = Proxy::start(&server.endpoint()).await;
+    let a = open(&proxy.endpoint(), &ns).await;
+    let register = lock(&ns, "r");
+    let first = written(a.write(&register, write("1")).await);
+    let b = open(&server.endpoint(), &ns).await;
+    proxy.drop_replies();
+    let (outcome, _) = futures::join!(a.write(&register, write("2")), async {
+        soon(b.register_changed(&register, first)).await.unwrap();
+        wait_for_lost_reply(&proxy, 0).await;
+        proxy.heal();
+    });
+    assert_eq!(kind(outcome), BackendErrorKind::Indeterminate);
+    assert_eq!(a.read(&register).await.unwrap().unwrap().value, "2");
+    let stat = observer(&server.endpoint()).await.check_stat(&node_of(&register)).await.unwrap();
+    assert_eq!(stat.unwrap().version, 1, "a single write followed the creation");
+}
+
+/// A withdrawal cleans up after an enqueue that was dropped at any point.
+#[tokio::test]
+async fn dropped_at_every_poll() {
+    let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
+    let session = open(&server.endpoint(), &ns).await;
+    for (only_if_free, layout) in [false, true].into_iter().flat_map(|free| [(free, 0), (free, 1), (free, 2)])
+    {
+        for polls in poll_counts() {
+            let path = &lock_in_each_layout(&ns, &format!("{only_if_free} {polls}"))[layout];
+            let (queue, x) = (session.queue(path), ids.next());
+            let new = leasehold_core::NewEntry { only_if_free, ..entry(x) };
+            let outcome = poll_times(queue.enqueue(new), polls, Duration::from_millis(20)).await;
+            queue.withdraw(x, EnqueueStatus::Unknown).await.unwrap();
+            assert_eq!(attempts(&*queue).await, []);
+            if outcome.is_some() {
+                break;
+            }
+        }
+    }
+}
+
+/// A thousand waiters on one connection are handed the lock in turn.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_thousand_waiters() {
+    let _cited = record_behaviours("zookeeper", &[71]);
+    const WAITERS: usize = 1_000;
+    let server = ZooKeeperServer::start(ServerOptions::default()).await;
+    let (ns, ids) = (namespace(), AttemptIds::new().unwrap());
+    // All waiters enqueue at once, so each request's timeout includes the backlog.
+    let max_wait = Duration::from_secs(300);
+    let options = SessionOptions { request_timeout: max_wait, ..options(&ns) };
+    let session = backend(&server.endpoint()).open_session(options).await.unwrap();
+    let path = lock(&ns, "a");
+    let (granted, mut grants) = tokio::sync::mpsc::unbounded_channel();
+    let contenders = (0..WAITERS).map(|_| {
+        let (queue, x, granted) = (session.queue(&path), ids.next(), granted.clone());
+        tokio::spawn(async move {
+            let order = enqueue_exclusive(&*queue, x).await;
+            loop {
+                let mut ahead = None;
+                queue.contenders(&mut |all| ahead = all.ahead_of(x).next()).await.unwrap();
+                let Some(ahead) = ahead else { break };
+                let gone = WatchTarget::Entry { attempt: ahead.attempt, mode: ahead.mode, version: None };
+                queue.changed(gone).await.unwrap();
+            }
+            granted.send(order).unwrap();
+            withdraw(&*queue, x).await;
+        })
+    });
+    let contenders: Vec<_> = contenders.collect();
+    drop(granted);
+    // Stop at the first failure, since later waiters would hang.
+    timeout(max_wait, try_join_all(contenders)).await.expect("no waiter hangs").unwrap();
+    let mut orders = Vec::new();
+    while let Some(order) = grants.recv().await {
+        orders.push(order);
+    }
+    assert!(orders.is_sorted() && orders.len() == WAITERS);
+    assert!(session.liveness().is_alive());
+    assert_eq!(watches(&server).await, 0);
+    let connections =
+        server.four_letter("cons").await.lines().filter(|line| line.contains("sid=0x1")).count();
+    assert_eq!(connections, 1);
+}
+
+/// A try behind a holder returns `Busy` and leaves no entry, even after a lost reply.
+#[tokio::test]
+async fn try_with_lost_reply_is_decided_by_the_retry() {
+    let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
+    let proxy = Proxy::start(&server.endpoint()).await;
+    let a = open(&proxy.endpoint(), &ns).await;
+    let b = open(&server.endpoint(), &ns).await;
+    let (qa, qb) = (a.queue(&lock(&ns, "a")), b.queue(&lock(&ns, "a")));
+    create_directory(&*qa, &ids).await;
+    let x = ids.next();
+    // Lose the reply to an ordinary enqueue, so that the try finds its node behind a holder.
+    enqueue_exclusive(&*qb, ids.next()).await;
+    let revision = read_queue(&*qb).await.1;
+    proxy.drop_replies();
+    let (outcome, _) = futures::join!(qa.enqueue(entry(x)), async {
+        soon(qb.changed(WatchTarget::Queue { revision })).await.unwrap();
+        wait_for_lost_reply(&proxy, 0).await;
+        proxy.heal();
+    });
+    assert_eq!(kind(outcome), BackendErrorKind::Indeterminate);
+    assert!(matches!(qa.enqueue(try_entry(x, Mode::Exclusive)).await.unwrap(), EnqueueOutcome::Busy));
+    assert_eq!(attempts(&*qb).await.len(), 1);
+}

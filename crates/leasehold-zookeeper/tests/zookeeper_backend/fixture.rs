@@ -1,0 +1,133 @@
+//! Helpers for the ZooKeeper backend tests.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasehold_core::{
+    AttemptId, AttemptIds, BackendErrorKind, ClientLayout, Contender, EnqueueOutcome, ForeignQueueLayout,
+    KeyPath, Kind, LockBackend, Mode, Namespace, NewEntry, Queue, Session, SessionOptions,
+};
+pub(crate) use leasehold_fixtures::contract::{
+    assert_fails, assert_lost_before, enqueue, entry, entry_interest, kind, placed, retry_transient,
+    session_options, try_enqueue, until_live, until_suspect, withdraw, write, written,
+};
+use leasehold_fixtures::servers::{ServerOptions, ZooKeeperServer};
+pub(crate) use leasehold_testkit::soon;
+use leasehold_zookeeper::{ZooKeeperBackend, ZooKeeperConfig};
+use tokio::sync::OnceCell;
+use zookeeper_client::Client;
+
+/// The TTL of sessions that must survive, even on a busy machine.
+pub(crate) const TTL: Duration = Duration::from_secs(30);
+/// The TTL of sessions that are meant to expire.
+pub(crate) const SHORT_TTL: Duration = Duration::from_secs(6);
+pub(crate) const TICK: Duration = Duration::from_millis(500);
+
+/// Returns the shared server. Tests must not disrupt it.
+pub(crate) async fn server() -> &'static ZooKeeperServer {
+    static SERVER: OnceCell<ZooKeeperServer> = OnceCell::const_new();
+    SERVER.get_or_init(|| ZooKeeperServer::start(ServerOptions::default())).await
+}
+
+pub(crate) fn backend(endpoint: &str) -> ZooKeeperBackend {
+    ZooKeeperBackend::new(ZooKeeperConfig::new([endpoint]).tick(TICK)).unwrap()
+}
+
+pub(crate) fn options(namespace: &Namespace) -> SessionOptions {
+    SessionOptions { namespace: namespace.clone(), ..session_options(TTL, Duration::from_secs(30)) }
+}
+
+/// Opens a session, with retries: a server may briefly refuse clients after joining its cluster.
+pub(crate) async fn open(endpoint: &str, namespace: &Namespace) -> Arc<dyn Session> {
+    open_with(endpoint, options(namespace)).await
+}
+
+pub(crate) async fn open_with(endpoint: &str, options: SessionOptions) -> Arc<dyn Session> {
+    let opened = async {
+        loop {
+            match backend(endpoint).open_session(options.clone()).await {
+                Err(error) if error.kind() == BackendErrorKind::Unavailable => {}
+                opened => return opened.unwrap(),
+            }
+        }
+    };
+    soon(opened).await
+}
+
+/// Returns a unique namespace.
+pub(crate) fn namespace() -> Namespace {
+    Namespace::parse(&format!("test-{}", AttemptIds::new().unwrap().next())).unwrap()
+}
+
+pub(crate) fn lock(namespace: &Namespace, name: &str) -> KeyPath {
+    KeyPath::new(namespace, Kind::Lock, name).unwrap()
+}
+
+/// Returns the node of a register, as the crate's documentation describes it.
+pub(crate) fn node_of(register: &KeyPath) -> String {
+    let (directory, name) = register.as_str().rsplit_once('/').unwrap();
+    match directory.rsplit_once('/').unwrap() {
+        (namespace, "once") => format!("/{namespace}/!once/{}/{name}", &name[..2]),
+        (namespace, kind) => format!("/{namespace}/!{kind}/{name}"),
+    }
+}
+
+/// Returns the path of a mutex in each layout.
+pub(crate) fn lock_in_each_layout(namespace: &Namespace, name: &str) -> [KeyPath; 3] {
+    let verbatim = |profile| {
+        let path = format!("/app-{}/{profile}/{name}", namespace.as_str());
+        KeyPath::verbatim(namespace, ForeignQueueLayout::new(profile, Kind::Lock), &path).unwrap()
+    };
+    [lock(namespace, name), verbatim(ClientLayout::Curator), verbatim(ClientLayout::Kazoo)]
+}
+
+/// Returns a client that bypasses the backend.
+pub(crate) async fn observer(endpoint: &str) -> Client {
+    Client::connect(endpoint).await.unwrap()
+}
+
+pub(crate) fn try_entry(attempt: AttemptId, mode: Mode) -> NewEntry {
+    NewEntry { mode, only_if_free: true, ..entry(attempt) }
+}
+
+/// Enqueues an exclusive entry and returns its order.
+pub(crate) async fn enqueue_exclusive(queue: &dyn Queue, attempt: AttemptId) -> u64 {
+    try_enqueue(queue, attempt).await.unwrap()
+}
+
+/// Enqueues an exclusive entry, and returns its order and the contenders in the reply.
+pub(crate) async fn enqueue_and_list(queue: &dyn Queue, attempt: AttemptId) -> (u64, Vec<AttemptId>) {
+    let reply = queue.enqueue(entry(attempt)).await.unwrap();
+    let EnqueueOutcome::Placed { order, contenders: Some(seen) } = reply else { panic!("{reply:?}") };
+    (order, seen.iter().map(|contender| contender.attempt).collect())
+}
+
+/// Creates the queue's directory, and leaves the queue empty.
+pub(crate) async fn create_directory(queue: &dyn Queue, ids: &AttemptIds) {
+    withdraw(queue, enqueue(queue, ids).await).await;
+}
+
+/// Returns the server's current contenders, in order, and the queue's revision.
+pub(crate) async fn read_queue(queue: &dyn Queue) -> (Vec<Contender>, u64) {
+    // Force a fresh read: no queue has this revision, so a change is reported, and later reads
+    // cannot be older.
+    queue.changed(leasehold_core::WatchTarget::Queue { revision: u64::MAX }).await.unwrap();
+    let mut seen = None;
+    queue.contenders(&mut |all| seen = Some((all.iter().collect(), all.revision()))).await.unwrap();
+    seen.unwrap()
+}
+
+pub(crate) async fn attempts(queue: &dyn Queue) -> Vec<AttemptId> {
+    read_queue(queue).await.0.into_iter().map(|contender| contender.attempt).collect()
+}
+
+/// Returns `true` if the future stays pending long enough for a notification to have arrived.
+pub(crate) async fn stays_pending(future: &mut (impl Future + Unpin)) -> bool {
+    tokio::time::timeout(Duration::from_millis(300), future).await.is_err()
+}
+
+/// Returns how many watches there are.
+pub(crate) async fn watches(server: &ZooKeeperServer) -> usize {
+    // Each path is followed by the sessions that watch it, indented.
+    server.four_letter("wchp").await.lines().filter(|line| line.starts_with('\t')).count()
+}

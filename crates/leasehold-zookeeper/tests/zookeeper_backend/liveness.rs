@@ -1,0 +1,264 @@
+//! Session deadlines, renewal and loss.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use leasehold_core::{
+    AttemptIds, BackendErrorKind, EnqueueStatus, Liveness, LockBackend, LossReason, Namespace, Session,
+    SessionOptions, WatchTarget,
+};
+use leasehold_fixtures::servers::{ServerOptions, ZooKeeperCluster, ZooKeeperServer};
+use leasehold_fixtures::services::end_zookeeper_session;
+use leasehold_testkit::conformance::record_behaviours;
+use leasehold_testkit::proxy::Proxy;
+use leasehold_zookeeper::{ZooKeeperBackend, ZooKeeperConfig};
+use zookeeper_client::Client;
+
+use crate::fixture::*;
+
+#[tokio::test]
+async fn a_session_outlives_its_ttl_many_times() {
+    let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
+    let ttl = SHORT_TTL;
+    let session = open_with(&server.endpoint(), SessionOptions { ttl, ..options(&ns) }).await;
+    assert_eq!(session.ttl(), ttl);
+    let (queue, x) = (session.queue(&lock(&ns, "a")), ids.next());
+    enqueue_exclusive(&*queue, x).await;
+    // Skip the initial deadline, which counts from the leader's commit of the session.
+    tokio::time::sleep(TICK * 2).await;
+    let (began, mut most) = (Instant::now(), Duration::ZERO);
+    while began.elapsed() < 3 * ttl {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+        let (Liveness::Live { until } | Liveness::Suspect { until }) = session.liveness().current() else {
+            panic!("{:?}", session.liveness().current())
+        };
+        let left = until.saturating_since(session.liveness().clock().now());
+        assert!(left < ttl - TICK, "the deadline must lag by a tick: {left:?}");
+        most = most.max(left);
+    }
+    // A renewal guarantees the TTL minus a tick, a round trip and the margin. Check the best
+    // renewal, since a busy machine delays most.
+    assert!(most > ttl - TICK - ttl / 5, "{most:?}");
+    assert_eq!(attempts(&*queue).await, [x]);
+}
+
+#[tokio::test]
+async fn closing_a_session_deletes_its_entries() {
+    let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
+    let (a, b) = (open(&server.endpoint(), &ns).await, open(&server.endpoint(), &ns).await);
+    let (qa, qb) = (a.queue(&lock(&ns, "a")), b.queue(&lock(&ns, "a")));
+    let x = enqueue(&*qa, &ids).await;
+    let mut waiting = Box::pin(qa.changed(entry_interest(x)));
+    assert!(stays_pending(&mut waiting).await);
+    a.close().await;
+    assert_eq!(attempts(&*qb).await, []);
+    assert_eq!(kind(soon(waiting).await), BackendErrorKind::SessionLost);
+    assert_eq!(a.liveness().current(), Liveness::Lost(LossReason::ShutDown));
+    assert_eq!(kind(qa.enqueue(entry(ids.next())).await), BackendErrorKind::SessionLost);
+    // Dropping a session does the same in the background.
+    let c = open(&server.endpoint(), &ns).await;
+    let y = enqueue(&*c.queue(&lock(&ns, "a")), &ids).await;
+    attempts(&*qb).await;
+    let gone = qb.changed(entry_interest(y));
+    let began = Instant::now();
+    drop(c);
+    soon(gone).await.unwrap();
+    assert!(began.elapsed() < TTL, "not by expiry");
+}
+
+#[tokio::test]
+async fn session_ended_by_the_service_is_lost() {
+    let (endpoint, ns, ids) = (server().await.endpoint(), namespace(), AttemptIds::new().unwrap());
+    let client = Client::connector().with_session_timeout(TTL).connect(&endpoint).await.unwrap();
+    let backend = ZooKeeperBackend::from_client(client.clone()).tick(TICK);
+    let session = backend.open_session(options(&ns)).await.unwrap();
+    let (queue, x) = (session.queue(&lock(&ns, "a")), ids.next());
+    enqueue_exclusive(&*queue, x).await;
+    let waiting = queue.changed(entry_interest(x));
+    end_zookeeper_session(&endpoint, &session.id()).await.unwrap();
+    assert_eq!(soon(session.liveness().lost()).await, LossReason::SessionEnded);
+    assert_eq!(kind(soon(waiting).await), BackendErrorKind::SessionLost);
+    assert_eq!(kind(backend.open_session(options(&ns)).await), BackendErrorKind::SessionLost);
+}
+
+#[tokio::test]
+async fn cut_off_session_is_lost_before_the_service_expires_it() {
+    let _cited = record_behaviours("zookeeper", &[67]);
+    for silently in [false, true] {
+        let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
+        let proxy = Proxy::start(&server.endpoint()).await;
+        let a = open_with(&proxy.endpoint(), SessionOptions { ttl: SHORT_TTL, ..options(&ns) }).await;
+        let b = open(&server.endpoint(), &ns).await;
+        let (qa, qb) = (a.queue(&lock(&ns, "a")), b.queue(&lock(&ns, "a")));
+        let x = enqueue(&*qa, &ids).await;
+        attempts(&*qb).await;
+        let given_away = tokio::spawn({
+            let (qb, clock) = (qb.clone(), b.liveness().clock().clone());
+            async move {
+                qb.changed(entry_interest(x)).await.unwrap();
+                clock.now()
+            }
+        });
+        tokio::time::sleep(TICK * 3).await;
+        let mut states = a.liveness().subscribe();
+        if silently {
+            proxy.black_hole()
+        } else {
+            proxy.cut()
+        }
+        let suspect = soon(states.wait_for(|state| matches!(state, Liveness::Suspect { .. })));
+        let Liveness::Suspect { until } = *suspect.await.unwrap() else {
+            unreachable!("`wait_for` matched this state")
+        };
+        assert_eq!(soon(a.liveness().lost()).await, LossReason::DeadlinePassed);
+        assert!(a.liveness().clock().now() >= until, "the session was lost before its deadline");
+        assert!(until < soon(given_away).await.unwrap());
+        proxy.heal();
+        let outcome = soon(qa.changed(entry_interest(x))).await;
+        assert_eq!(kind(outcome), BackendErrorKind::SessionLost, "the loss is permanent");
+    }
+}
+
+/// Opens a session and disconnects it for 14 s. The client library's backoff doubles, so after 13.4
+/// s its next attempt is at 25.5 s, past the deadline.
+async fn cut_off_for_long(endpoint: &str, ns: &Namespace, meanwhile: impl AsyncFn(&str)) -> Arc<dyn Session> {
+    let proxy = Proxy::start(endpoint).await;
+    let ttl = Duration::from_secs(24);
+    let session = open_with(&proxy.endpoint(), SessionOptions { ttl, ..options(ns) }).await;
+    let mut states = session.liveness().subscribe();
+    proxy.cut();
+    soon(states.wait_for(|state| matches!(state, Liveness::Suspect { .. }))).await.unwrap();
+    meanwhile(&session.id()).await;
+    tokio::time::sleep(Duration::from_secs(14)).await;
+    proxy.heal();
+    soon(states.wait_for(|state| !matches!(state, Liveness::Suspect { .. }))).await.unwrap();
+    // Keep the proxy running.
+    std::mem::forget(proxy);
+    session
+}
+
+#[tokio::test]
+async fn a_session_is_renewed_while_its_client_pauses() {
+    let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
+    let session = cut_off_for_long(&server.endpoint(), &ns, async |_| {}).await;
+    assert!(matches!(session.liveness().current(), Liveness::Live { .. }), "{:?}", session.liveness());
+    // The client reconnects, and the session works.
+    soon(enqueue_exclusive(&*session.queue(&lock(&ns, "a")), ids.next())).await;
+}
+
+#[tokio::test]
+async fn a_session_that_ended_while_its_client_pauses_is_lost_at_once() {
+    let endpoint = server().await.endpoint();
+    let end = async |id: &str| end_zookeeper_session(&endpoint, id).await.unwrap();
+    let session = cut_off_for_long(&endpoint, &namespace(), end).await;
+    assert_eq!(session.liveness().current(), Liveness::Lost(LossReason::SessionEnded));
+}
+
+/// Holders and waiters survive a short outage.
+#[tokio::test]
+async fn a_restart_while_waiting() {
+    let _cited = record_behaviours("zookeeper", &[68]);
+    let server = ZooKeeperServer::start(ServerOptions::default()).await;
+    let (ns, ids) = (namespace(), AttemptIds::new().unwrap());
+    let (a, b) = (open(&server.endpoint(), &ns).await, open(&server.endpoint(), &ns).await);
+    let (qa, qb) = (a.queue(&lock(&ns, "a")), b.queue(&lock(&ns, "a")));
+    let [x, y] = [ids.next(), ids.next()];
+    enqueue_exclusive(&*qa, x).await;
+    enqueue_exclusive(&*qb, y).await;
+    let revision = read_queue(&*qb).await.1;
+    let mut entry_changed = Box::pin(qb.changed(entry_interest(x)));
+    let mut queue_changed = Box::pin(qb.changed(WatchTarget::Queue { revision }));
+    let register = lock(&ns, "register");
+    let mut register_changed = Box::pin(b.register_changed(&register, 0));
+    assert!(stays_pending(&mut entry_changed).await && stays_pending(&mut queue_changed).await);
+    assert!(stays_pending(&mut register_changed).await);
+    server.kill().await;
+    assert!(stays_pending(&mut entry_changed).await);
+    server.restart().await;
+    let outcome = soon(retry_transient(async || a.write(&register, write("x")).await)).await;
+    written(Ok(outcome));
+    soon(register_changed).await.unwrap();
+    assert!(stays_pending(&mut entry_changed).await);
+    withdraw(&*qa, x).await;
+    soon(entry_changed).await.unwrap();
+    soon(queue_changed).await.unwrap();
+    assert_eq!(attempts(&*qb).await, [y]);
+    assert!(a.liveness().is_alive() && b.liveness().is_alive());
+}
+
+async fn open_at(endpoints: Vec<String>, ns: &Namespace, ttl: Duration) -> Arc<dyn Session> {
+    let config = ZooKeeperConfig::new(endpoints).tick(TICK);
+    let options = SessionOptions { ttl, ..options(ns) };
+    ZooKeeperBackend::new(config).unwrap().open_session(options).await.unwrap()
+}
+
+/// Holds survive, and waiters are notified of changes under the new leader.
+#[tokio::test]
+async fn a_leader_is_killed() {
+    let _cited = record_behaviours("zookeeper", &[69]);
+    let cluster = ZooKeeperCluster::start(ServerOptions::default()).await;
+    let (ns, ids) = (namespace(), AttemptIds::new().unwrap());
+    let a = open_at(cluster.endpoints(), &ns, TTL).await;
+    let b = open_at(cluster.endpoints(), &ns, TTL).await;
+    let (qa, qb) = (a.queue(&lock(&ns, "a")), b.queue(&lock(&ns, "a")));
+    let [x, y] = [ids.next(), ids.next()];
+    let first = enqueue_exclusive(&*qa, x).await;
+    let second = enqueue_exclusive(&*qb, y).await;
+    let mut gone = Box::pin(qb.changed(entry_interest(x)));
+    assert!(stays_pending(&mut gone).await);
+    cluster.node(cluster.leader().await).kill().await;
+    soon(retry_transient(async || qa.withdraw(x, EnqueueStatus::Confirmed).await)).await;
+    soon(gone).await.unwrap();
+    let z = ids.next();
+    let third = soon(enqueue_exclusive(&*qa, z)).await;
+    assert!(first < second && second < third, "orders rise across leaders");
+    assert_eq!(attempts(&*qb).await, [y, z]);
+    assert!(a.liveness().is_alive() && b.liveness().is_alive());
+}
+
+/// The new leader restarts every session's timeout, so the entry outlives the holder's deadline.
+#[tokio::test]
+async fn after_a_change_of_leader_the_loss_is_still_signalled_first() {
+    let _cited = record_behaviours("zookeeper", &[70]);
+    let cluster = ZooKeeperCluster::start(ServerOptions::default()).await;
+    let leader = cluster.leader().await;
+    let [near, far] = [1, 2].map(|step| cluster.node((leader + step) % 3).endpoint());
+    let (proxy, ns, ids) = (Proxy::start(&near).await, namespace(), AttemptIds::new().unwrap());
+    let a = open_at(vec![proxy.endpoint()], &ns, SHORT_TTL).await;
+    let b = open_at(vec![far], &ns, TTL).await;
+    let (qa, qb) = (a.queue(&lock(&ns, "a")), b.queue(&lock(&ns, "a")));
+    let x = enqueue(&*qa, &ids).await;
+    let mut given_away = Box::pin(async {
+        while attempts(&*qb).await.contains(&x) {
+            qb.changed(entry_interest(x)).await.unwrap();
+        }
+    });
+    assert!(stays_pending(&mut given_away).await);
+    cluster.node(leader).kill().await;
+    proxy.cut();
+    soon(assert_lost_before(a.liveness().lost(), given_away)).await;
+}
+
+/// A follower without a leader keeps serving for a while, but cannot renew a session.
+#[tokio::test]
+async fn follower_without_leader_cannot_renew_a_session() {
+    let _cited = record_behaviours("zookeeper", &[66]);
+    let cluster = ZooKeeperCluster::start(ServerOptions::default()).await;
+    let leader = cluster.leader().await;
+    let follower = cluster.endpoints().swap_remove((leader + 1) % 3);
+    let session = open_at(vec![follower], &namespace(), SHORT_TTL).await;
+    // Otherwise the two followers could elect a new leader just before the deadline.
+    cluster.node((leader + 2) % 3).pause();
+    cluster.node(leader).pause();
+    let (liveness, mut states) = (session.liveness(), session.liveness().subscribe());
+    let provable = liveness.clock().now() + SHORT_TTL;
+    let lost = soon(states.wait_for(|state| match state {
+        Liveness::Live { until } | Liveness::Suspect { until } => {
+            assert!(*until < provable, "renewed without the leader");
+            false
+        }
+        Liveness::Lost(_) => true,
+    }));
+    assert_eq!(*lost.await.unwrap(), Liveness::Lost(LossReason::DeadlinePassed));
+    cluster.node(leader).resume();
+}

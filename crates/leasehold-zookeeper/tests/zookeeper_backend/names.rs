@@ -1,0 +1,54 @@
+//! One host name for several servers.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use leasehold::Coordinator;
+use leasehold_fixtures::names::{HOST, Records};
+use leasehold_fixtures::servers::{ServerOptions, ZooKeeperCluster};
+use leasehold_testkit::proxy::Proxy;
+use leasehold_zookeeper::{ZooKeeperBackend, ZooKeeperConfig};
+use tokio::time::sleep;
+
+use crate::fixture::*;
+
+/// Connects with the default connect timeout, which is as long as the client waits for a silent
+/// server at this TTL.
+async fn connect(records: &Records) -> Coordinator {
+    let config = ZooKeeperConfig::new([HOST]).resolver(records.resolver()).tick(TICK);
+    let builder = Coordinator::builder(ZooKeeperBackend::new(config).unwrap());
+    builder.namespace(namespace()).ttl(TTL).connect().await.unwrap()
+}
+
+#[tokio::test]
+async fn no_lock_is_lost_when_the_first_server_of_a_name_freezes() {
+    let cluster = ZooKeeperCluster::start(ServerOptions::default()).await;
+    let first = (cluster.leader().await + 1) % 3;
+    let mut endpoints = cluster.endpoints();
+    for endpoint in &endpoints {
+        open(endpoint, &namespace()).await;
+    }
+    endpoints.rotate_left(first);
+    let records = Records::new(&endpoints);
+    // Each client picks a server at random.
+    let lock = async |_| connect(&records).await.mutex("a").lock().await.unwrap();
+    let mut guards = join_all((0..9).map(lock)).await;
+
+    cluster.node(first).pause();
+    guards.extend(join_all((0..9).map(lock)).await);
+    sleep(TTL + Duration::from_secs(5)).await;
+    cluster.node(first).resume();
+    assert!(guards.iter().all(|guard| guard.is_held()));
+}
+
+#[tokio::test]
+async fn a_new_session_gets_the_current_addresses() {
+    let server = server().await;
+    let old = Proxy::start(&server.endpoint()).await;
+    let records = Records::new(&[old.endpoint()]);
+    let coordinator = connect(&records).await;
+    records.set(&[server.endpoint()]);
+    old.cut();
+    let next = soon(coordinator.to_builder().connect()).await.unwrap();
+    next.mutex("a").lock().await.unwrap().release().await.unwrap();
+}

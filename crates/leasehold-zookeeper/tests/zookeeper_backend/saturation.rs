@@ -1,0 +1,75 @@
+//! A directory with a saturated sequence counter, on a real server.
+
+use futures::future::join_all;
+use leasehold_core::{AttemptIds, Mode, UpdateEntry, WatchTarget};
+use leasehold_fixtures::servers::{ServerOptions, ZooKeeperServer};
+use leasehold_fixtures::{PLAIN_SNAPSHOTS, set_counter};
+use zookeeper_client::{Acls, CreateMode};
+
+use crate::fixture::*;
+
+#[tokio::test]
+async fn the_queue_goes_on_in_order_when_the_counter_is_stuck() {
+    let plain = PLAIN_SNAPSHOTS.iter().fold(ServerOptions::default(), |options, arg| options.arg(arg));
+    let server = ZooKeeperServer::start(plain).await;
+    let (ns, ids) = (namespace(), AttemptIds::new().unwrap());
+    let path = lock(&ns, "a");
+    let outside = observer(&server.endpoint()).await;
+    outside.mkdir(&format!("/{path}"), &CreateMode::Persistent.with_acls(Acls::anyone_all())).await.unwrap();
+    drop(outside);
+    server.restart().await; // writes a snapshot at startup
+    server.kill().await;
+    set_counter(&server.dir().join("data"), &format!("/{path}"), i32::MAX - 2);
+    server.restart().await;
+
+    let (a, b) = (open(&server.endpoint(), &ns).await, open(&server.endpoint(), &ns).await);
+    let (qa, qb) = (a.queue(&path), b.queue(&path));
+    let mut expected = Vec::new();
+    let mut orders = Vec::new();
+    for _ in 0..6 {
+        let x = ids.next();
+        orders.push(enqueue_exclusive(&*qa, x).await);
+        expected.push(x);
+    }
+    let children = observer(&server.endpoint()).await.list_children(&format!("/{path}")).await.unwrap();
+    let stuck = children.iter().filter(|child| child.ends_with(&i32::MAX.to_string())).count();
+    assert!(stuck > 1, "the counter is not stuck: {children:?}");
+    // Concurrent creations get negative sequence numbers. The queue sorts them by `order`.
+    let crowd: Vec<_> = (0..20).map(|_| ids.next()).collect();
+    let crowd_orders = join_all(crowd.iter().map(|x| enqueue_exclusive(&*qa, *x))).await;
+    let mut crowd: Vec<_> = crowd_orders.iter().copied().zip(crowd).collect();
+    crowd.sort();
+    expected.extend(crowd.iter().map(|(_, x)| *x));
+    orders.extend(crowd.iter().map(|(order, _)| *order));
+    assert_eq!(attempts(&*qa).await, expected);
+    assert_eq!(attempts(&*qb).await, expected);
+    assert!(orders.is_sorted());
+    let entries = qb.entries().await.unwrap();
+    assert_eq!(
+        entries.iter().map(|e| (e.attempt, e.order)).collect::<Vec<_>>(),
+        expected.iter().copied().zip(orders.clone()).collect::<Vec<_>>()
+    );
+
+    // A creation no longer changes `pzxid`, but a queue watch must still fire.
+    let revision = read_queue(&*qb).await.1;
+    let mut changed = Box::pin(qb.changed(WatchTarget::Queue { revision }));
+    assert!(stays_pending(&mut changed).await);
+    let late = ids.next();
+    expected.push(late);
+    assert_eq!(enqueue_and_list(&*qa, late).await.1, expected);
+    soon(changed).await.unwrap();
+    assert!(read_queue(&*qb).await.1 > revision);
+    soon(qb.changed(WatchTarget::Queue { revision })).await.unwrap();
+
+    // A mode change still keeps the position.
+    let change =
+        UpdateEntry { attempt: expected[1], mode: Mode::Shared, value: "s".into(), if_version: None };
+    qa.update_entry(change).await.unwrap();
+    assert_eq!(attempts(&*qb).await, expected);
+    assert_eq!(qb.entries().await.unwrap()[1].order, orders[1]);
+    for x in &expected {
+        withdraw(&*qa, *x).await;
+    }
+    assert_eq!(attempts(&*qb).await, []);
+    assert!(enqueue_exclusive(&*qb, ids.next()).await > orders[orders.len() - 1]);
+}

@@ -1,0 +1,153 @@
+//! Sessions over a ZooKeeper client supplied by the application.
+
+use std::time::Duration;
+
+use leasehold_core::{
+    AttemptIds, BackendErrorKind, ClientLayout, Coordinator, Liveness, LockBackend, LossReason,
+};
+use leasehold_fixtures::{spawn_lock, until_queued};
+use leasehold_zookeeper::ZooKeeperBackend;
+use zookeeper_client::{Acls, Client, CreateMode, SessionState};
+
+use crate::fixture::*;
+use leasehold_testkit::conformance::record_behaviours;
+
+#[tokio::test]
+async fn closing_removes_only_nodes_created_by_leasehold() {
+    let _cited = record_behaviours("zookeeper", &[71]);
+    let (endpoint, ns, ids) = (server().await.endpoint(), namespace(), AttemptIds::new().unwrap());
+    let client = Client::connector().with_session_timeout(TTL).connect(&endpoint).await.unwrap();
+    let ephemeral = CreateMode::Ephemeral.with_acls(Acls::anyone_all());
+    let own_node = format!("/own-{}", ids.next());
+    client.create(&own_node, b"", &ephemeral).await.unwrap();
+    let backend = ZooKeeperBackend::from_client(client.clone()).tick(TICK);
+    let session = backend.open_session(options(&ns)).await.unwrap();
+    assert_eq!(session.ttl(), TTL);
+    assert_eq!(session.id(), client.session_id().to_string());
+    let path = lock(&ns, "a");
+    let (queue, [x, y]) = (session.queue(&path), [ids.next(), ids.next()]);
+    enqueue_exclusive(&*queue, x).await;
+    enqueue_exclusive(&*queue, y).await;
+    withdraw(&*queue, y).await;
+    session.close().await;
+    assert_eq!(session.liveness().current(), Liveness::Lost(LossReason::ShutDown));
+    assert_eq!(client.list_children(&format!("/{path}")).await.unwrap(), Vec::<String>::new());
+    assert!(client.check_stat(&own_node).await.unwrap().is_some());
+    assert_eq!(client.state(), SessionState::SyncConnected);
+
+    // Dropping a session does the same in the background.
+    let session = backend.open_session(options(&ns)).await.unwrap();
+    enqueue(&*session.queue(&path), &ids).await;
+    drop(session);
+    soon(async { while !client.list_children(&format!("/{path}")).await.unwrap().is_empty() {} }).await;
+    assert!(client.check_stat(&own_node).await.unwrap().is_some());
+}
+
+/// On the server, a single session owns the nodes of both coordinators and of the application.
+#[tokio::test]
+async fn coordinators_over_one_client_do_not_remove_each_others_entries() {
+    const TTL: Duration = Duration::from_secs(15);
+    let (endpoint, ns) = (server().await.endpoint(), namespace());
+    let client = Client::connector().with_session_timeout(TTL).connect(&endpoint).await.unwrap();
+    let directory = |layout| format!("/app-{}/{layout}", ns.as_str());
+    let mutexes_of_a_new_coordinator = async || {
+        let backend = ZooKeeperBackend::from_client(client.clone()).tick(TICK);
+        let node = Coordinator::builder(backend).namespace(ns.clone()).connect().await.unwrap();
+        let foreign = |layout| node.at(layout, directory(layout)).mutex().unwrap();
+        [node.mutex("a"), foreign(ClientLayout::Curator), foreign(ClientLayout::Kazoo)]
+    };
+    let (first, second) = (mutexes_of_a_new_coordinator().await, mutexes_of_a_new_coordinator().await);
+    let mut queues = Vec::new();
+    for (first, second) in first.iter().zip(second) {
+        let (guard, waiting) = (first.lock().await.unwrap(), spawn_lock(second));
+        until_queued(first, 2).await;
+        queues.push((guard, waiting));
+    }
+    // The application also contends by itself, with a node in kazoo's format.
+    let kazoo = directory(ClientLayout::Kazoo);
+    let own_node = format!("{kazoo}/0f8fad5bd9cb469fa16570867728950e__lock__");
+    client
+        .create(&own_node, b"", &CreateMode::EphemeralSequential.with_acls(Acls::anyone_all()))
+        .await
+        .unwrap();
+    let last_changes = async || {
+        let mut zxids = Vec::new();
+        for path in [&format!("/{}", lock(&ns, "a")), &directory(ClientLayout::Curator), &kazoo] {
+            zxids.push(client.check_stat(path).await.unwrap().unwrap().pzxid);
+        }
+        zxids
+    };
+    let before = last_changes().await;
+    // An entry without an owner would be removed within this time.
+    tokio::time::sleep(TTL).await;
+    assert_eq!(last_changes().await, before, "no node is removed or created");
+    for (guard, waiting) in queues {
+        guard.release().await.unwrap();
+        soon(waiting).await.unwrap().unwrap().release().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_tick_of_zero_is_refused() {
+    let client = Client::connector().connect(&server().await.endpoint()).await.unwrap();
+    let backend = ZooKeeperBackend::from_client(client).tick(Duration::ZERO);
+    let opened = backend.open_session(options(&namespace())).await;
+    assert_eq!(kind(opened.map(drop)), BackendErrorKind::InvalidConfig);
+}
+
+#[tokio::test]
+async fn access_is_that_of_the_clients_user() {
+    let (endpoint, ns, ids) = (server().await.endpoint(), namespace(), AttemptIds::new().unwrap());
+    let client = Client::connector().with_auth("digest", b"app:secret").connect(&endpoint).await.unwrap();
+    let backend = ZooKeeperBackend::from_client(client.clone()).tick(TICK);
+    let session = backend.open_session(options(&ns)).await.unwrap();
+    let path = lock(&ns, "a");
+    enqueue_exclusive(&*session.queue(&path), ids.next()).await;
+    // A session over a supplied client creates only queue nodes, so opening may succeed.
+    let stranger = Client::connector().connect(&endpoint).await.unwrap();
+    let stranger = ZooKeeperBackend::from_client(stranger).tick(TICK);
+    let stranger = match stranger.open_session(options(&ns)).await {
+        Ok(stranger) => stranger,
+        // Since 3.8.4, `exists` requires read permission on the node.
+        Err(error) => return assert_eq!(error.kind(), BackendErrorKind::PermissionDenied, "{error}"),
+    };
+    let (elsewhere, theirs) = (stranger.queue(&lock(&ns, "b")), stranger.queue(&path));
+    assert_eq!(kind(theirs.contenders(&mut |_| {}).await), BackendErrorKind::PermissionDenied);
+    for queue in [theirs, elsewhere] {
+        let entered = queue.enqueue(entry(ids.next())).await;
+        assert_eq!(kind(entered), BackendErrorKind::PermissionDenied);
+    }
+}
+
+/// With the default tick of 2 s, the deadline must not lag by two ticks at the start.
+#[tokio::test]
+async fn a_healthy_session_over_a_client_gets_no_early_warning() {
+    let endpoint = server().await.endpoint();
+    let holds = [6, 8].map(Duration::from_secs).map(async |ttl| {
+        let client = Client::connector().with_session_timeout(ttl).connect(&endpoint).await.unwrap();
+        let backend = ZooKeeperBackend::from_client(client);
+        let node = Coordinator::builder(backend).namespace(namespace()).connect().await.unwrap();
+        let guard = node.mutex("a").lock().await.unwrap();
+        assert!(tokio::time::timeout(ttl, guard.expiring(ttl)).await.is_err(), "warned with TTL {ttl:?}");
+    });
+    futures::future::join_all(holds).await;
+}
+
+/// The client's task ends with its runtime, so every request fails at once.
+#[tokio::test]
+async fn a_client_without_its_runtime_does_not_block_the_driver() {
+    let endpoint = server().await.endpoint();
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+    let client = runtime.spawn(async move { Client::connector().connect(&endpoint).await });
+    let backend = ZooKeeperBackend::from_client(client.await.unwrap().unwrap()).tick(TICK);
+    let node = Coordinator::builder(backend).namespace(namespace()).connect().await.unwrap();
+    let guard = node.mutex("a").lock().await.unwrap();
+    let waiting = spawn_lock(node.mutex("a"));
+    until_queued(&node.mutex("a"), 2).await;
+    tokio::task::spawn_blocking(move || drop(runtime)).await.unwrap();
+    soon(guard.lost()).await;
+    let _ = soon(node.shutdown(Duration::ZERO)).await;
+    assert!(soon(waiting).await.unwrap().is_err());
+    let memory = soon(leasehold::connect("memory://")).await.unwrap();
+    soon(memory.mutex("a").with(async |_| ())).await.unwrap();
+}
