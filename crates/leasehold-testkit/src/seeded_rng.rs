@@ -1,5 +1,6 @@
 //! Repeatable random numbers for tests.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use leasehold_core::RandomSource;
@@ -21,6 +22,11 @@ impl SeededRng {
     /// Creates a separate generator for each `purpose`, so its draws shift no other sequence.
     pub fn for_purpose(seed: u64, purpose: u64) -> Self {
         Self::new(Self::new(seed ^ purpose.wrapping_mul(0x2545_f491_4f6c_dd1d)).draw())
+    }
+
+    /// Like [`for_purpose`](Self::for_purpose), with a name as the purpose.
+    pub fn for_actor(seed: u64, actor: &str) -> Self {
+        actor.bytes().fold(Self::new(seed), |rng, byte| Self::for_purpose(rng.draw(), byte.into()))
     }
 
     /// Takes the seed from the environment or picks a new seed, and prints it.
@@ -58,17 +64,38 @@ impl SeededRng {
         Duration::from_millis(self.below(end))
     }
 
+    /// Returns a duration within `range`, in milliseconds.
+    pub fn millis_in(&self, range: RangeInclusive<u64>) -> Duration {
+        Duration::from_millis(self.between(*range.start(), *range.end()))
+    }
+
     /// Returns `true` in `permille` of 1,000 calls, on average.
     pub fn chance(&self, permille: u64) -> bool {
         self.below(1000) < permille
     }
 
     /// Returns an element of `choices`.
-    pub fn pick<T: Copy>(&self, choices: &[T]) -> T {
-        choices[self.index(choices.len())]
+    pub fn pick<T: Clone>(&self, choices: &[T]) -> T {
+        choices[self.index(choices.len())].clone()
     }
 
     fn draw(&self) -> u64 {
         self.0.next_u64().expect("a seeded source never fails")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_seed_repeats_and_actors_differ() {
+        let rolls = |seed, actor| {
+            let rng = SeededRng::for_actor(seed, actor);
+            (0..8).map(|_| rng.below(1000)).collect::<Vec<_>>()
+        };
+        assert_eq!(rolls(7, "nemesis"), rolls(7, "nemesis"));
+        assert_ne!(rolls(7, "nemesis"), rolls(7, "a"));
+        assert_ne!(rolls(7, "nemesis"), rolls(8, "nemesis"));
     }
 }

@@ -23,7 +23,6 @@ mod progress;
 pub mod resource;
 pub mod run;
 pub mod scenario;
-pub mod seeded_rng;
 pub mod service;
 pub mod verdict;
 pub mod worker;

@@ -10,6 +10,7 @@ use leasehold_core::Clock;
 use leasehold_fixtures::process::Worker;
 use leasehold_fixtures::servers::ServerOptions;
 use leasehold_history::{EventKind, Recorder};
+use leasehold_testkit::SeededRng;
 use tokio::time::{sleep, timeout};
 
 use crate::event_log::EventLog;
@@ -18,7 +19,6 @@ use crate::nemesis::registry::{self, FaultFactory};
 use crate::nemesis::{Exemptions, Fault, FaultContext, FaultInterval, run_fault_loop};
 use crate::resource::{Request, ResourceClient, Response};
 use crate::scenario::Scenario;
-use crate::seeded_rng::SeededRng;
 use crate::service::{self, Service, ServiceKind};
 use crate::verdict::{self, Evidence, Verdict};
 use crate::worker::{Recipe, WorkerPlan};

@@ -15,10 +15,10 @@ use std::time::Duration;
 use leasehold_core::sync::Mutex;
 use leasehold_fixtures::process::Worker;
 use leasehold_history::{EventKind, Recorder};
+use leasehold_testkit::SeededRng;
 use leasehold_testkit::proxy::Proxy;
 use tokio::sync::{OwnedMutexGuard, mpsc, oneshot};
 
-use crate::seeded_rng::SeededRng;
 use crate::worker::WorkerPlan;
 
 /// The time for the workers to probe the locks, release everything and print `done`.
@@ -120,17 +120,17 @@ impl WorkerPool {
     }
 
     /// Reserves a random unreserved worker.
-    pub fn reserve(&self, rng: &mut SeededRng) -> Option<ReservedWorker> {
+    pub fn reserve(&self, rng: &SeededRng) -> Option<ReservedWorker> {
         self.reserve_by(rng, |_| 0)
     }
 
     /// Reserves the unreserved worker with the highest value of `most`. Breaks ties randomly.
     pub fn reserve_by(
         &self,
-        rng: &mut SeededRng,
+        rng: &SeededRng,
         most: impl Fn(&WorkerHandle) -> usize,
     ) -> Option<ReservedWorker> {
-        let first = rng.below(self.workers.len());
+        let first = rng.index(self.workers.len());
         let all = self.workers.iter().enumerate();
         let mut all: Vec<_> = all.cycle().skip(first).take(self.workers.len()).collect();
         all.sort_by_key(|(_, it)| Reverse(most(it)));

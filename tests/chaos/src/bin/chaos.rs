@@ -8,9 +8,9 @@ use clap::Parser;
 use leasehold_chaos::nemesis::registry;
 use leasehold_chaos::run::{Options, run};
 use leasehold_chaos::scenario::{CommonOptions, Scenario};
-use leasehold_chaos::seeded_rng::SeededRng;
 use leasehold_chaos::service::ServiceKind;
 use leasehold_chaos::worker::Recipe;
+use leasehold_testkit::SeededRng;
 
 /// The number of random fault pairs that `--each` runs per service.
 const PAIRS: usize = 5;
@@ -135,10 +135,10 @@ fn runs(line: Arguments) -> Result<Vec<Options>, String> {
 /// Returns every fault of a service, and some random pairs.
 fn faults_and_pairs(service: ServiceKind, seed: u64) -> Vec<String> {
     let names: Vec<&str> = registry::for_service(service).map(|make| make().name()).collect();
-    let mut rng = SeededRng::for_actor(seed, service.name());
+    let rng = SeededRng::for_actor(seed, service.name());
     let mut runs: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
     while runs.len() < names.len() + PAIRS {
-        let (one, other) = (rng.one_of(&names), rng.one_of(&names));
+        let (one, other) = (rng.pick(&names), rng.pick(&names));
         if one != other {
             runs.push(format!("{one}+{other}"));
         }

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
+use leasehold_testkit::SeededRng;
 
 use super::fault::{Fault, FaultClass, FaultContext, Injection};
 use crate::event_log::ObservedEntry;
-use crate::seeded_rng::SeededRng;
 use crate::service::ServiceKind;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,10 +53,10 @@ impl Fault for AdminFault {
         if self.action == AdminAction::Compact { &[ServiceKind::Etcd] } else { &ServiceKind::ALL }
     }
 
-    async fn choose_target(&mut self, context: &FaultContext, rng: &mut SeededRng) -> Option<Injection> {
+    async fn choose_target(&mut self, context: &FaultContext, rng: &SeededRng) -> Option<Injection> {
         let mut choose_entry = || {
             let entries = context.event_log.entries();
-            self.entry = (!entries.is_empty()).then(|| rng.one_of(&entries).clone());
+            self.entry = (!entries.is_empty()).then(|| rng.pick(&entries));
             self.entry.clone()
         };
         let target = match self.action {
@@ -68,7 +68,7 @@ impl Fault for AdminFault {
         Some(Injection { target, duration: Duration::ZERO })
     }
 
-    async fn inject(&mut self, context: &FaultContext, _rng: &mut SeededRng) {
+    async fn inject(&mut self, context: &FaultContext, _rng: &SeededRng) {
         // May fail during a server fault. The request then takes effect later or never.
         let _ = match (self.action, &self.entry) {
             (AdminAction::EndSession, Some(entry)) => {

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use leasehold_fixtures::servers::{ClockOffset, ServerOptions, WallClock};
+use leasehold_testkit::SeededRng;
 use tokio::sync::OwnedMutexGuard;
 
 use super::fault::{Exemptions, Fault, FaultClass, FaultContext, Injection};
-use crate::seeded_rng::SeededRng;
 use crate::service::ServiceKind;
 
 /// The size of a forward jump in milliseconds; beyond every TTL.
@@ -60,18 +60,18 @@ impl Fault for ClockJump {
         Exemptions { only_the_fence: true, recovery: LATER, ..Exemptions::default() }
     }
 
-    async fn choose_target(&mut self, context: &FaultContext, rng: &mut SeededRng) -> Option<Injection> {
+    async fn choose_target(&mut self, context: &FaultContext, rng: &SeededRng) -> Option<Injection> {
         self.reserved = Some(context.reserve_servers()?);
-        let to = if rng.percent(60) {
-            ClockOffset::Forward(rng.millis(FORWARD))
+        let to = if rng.chance(600) {
+            ClockOffset::Forward(rng.millis_in(FORWARD))
         } else {
-            ClockOffset::Back(rng.millis(500..=5_000))
+            ClockOffset::Back(rng.millis_in(500..=5_000))
         };
         self.to = Some(to);
-        Some(Injection { target: format!("{to:?}"), duration: rng.millis(500..=4_000) })
+        Some(Injection { target: format!("{to:?}"), duration: rng.millis_in(500..=4_000) })
     }
 
-    async fn inject(&mut self, _context: &FaultContext, _rng: &mut SeededRng) {
+    async fn inject(&mut self, _context: &FaultContext, _rng: &SeededRng) {
         if let (Some(clock), Some(to)) = (self.clock.get(), self.to) {
             clock.set(to);
         }

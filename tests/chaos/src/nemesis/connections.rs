@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
+use leasehold_testkit::SeededRng;
 use leasehold_testkit::proxy::Proxy;
 use tokio::time::sleep;
 
 use super::fault::{Fault, FaultClass, FaultContext, Injection};
-use crate::seeded_rng::SeededRng;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ConnectionFaultKind {
@@ -69,24 +69,24 @@ impl Fault for ConnectionFault {
         FaultClass::Connection
     }
 
-    async fn choose_target(&mut self, context: &FaultContext, rng: &mut SeededRng) -> Option<Injection> {
+    async fn choose_target(&mut self, context: &FaultContext, rng: &SeededRng) -> Option<Injection> {
         let members = context.pool.workers();
         let servers = members[0].proxies.len();
-        let target = if rng.percent(40) {
-            let server = rng.below(servers);
+        let target = if rng.chance(400) {
+            let server = rng.index(servers);
             self.routes = (0..members.len()).map(|member| (member, server)).collect();
             format!("all to server {server}")
         } else {
-            let member = rng.below(members.len());
+            let member = rng.index(members.len());
             self.routes = (0..servers).map(|server| (member, server)).collect();
             format!("process {member}")
         };
         // Both shorter and longer than the TTL.
-        Some(Injection { target, duration: rng.millis(100..=5000) })
+        Some(Injection { target, duration: rng.millis_in(100..=5000) })
     }
 
-    async fn inject(&mut self, context: &FaultContext, rng: &mut SeededRng) {
-        let (delay, bytes) = (rng.millis(20..=600), rng.below(400));
+    async fn inject(&mut self, context: &FaultContext, rng: &SeededRng) {
+        let (delay, bytes) = (rng.millis_in(20..=600), rng.index(400));
         for proxy in self.proxies(context) {
             match self.kind {
                 ConnectionFaultKind::Cut => proxy.cut(),

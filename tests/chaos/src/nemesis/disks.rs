@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use leasehold_fixtures::servers::{ServerOptions, Storage, SyncFault, fill_disk, free_disk};
+use leasehold_testkit::SeededRng;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::timeout;
 
 use super::fault::{Exemptions, Fault, FaultClass, FaultContext, Injection, LONGER_THAN_A_TTL};
-use crate::seeded_rng::SeededRng;
 use crate::service::ServiceKind;
 
 /// The time for a server to exit, restart and catch up. The cluster may have no leader meanwhile.
@@ -20,11 +20,11 @@ const RECOVERY: Duration = Duration::from_secs(10);
 const SMALL_DISK_SIZE: Storage = Storage::Small(200);
 
 /// Reserves the servers and picks a target, usually the leader.
-async fn target(context: &FaultContext, rng: &mut SeededRng) -> Option<(usize, OwnedMutexGuard<()>)> {
+async fn target(context: &FaultContext, rng: &SeededRng) -> Option<(usize, OwnedMutexGuard<()>)> {
     let reserved = context.reserve_servers()?;
     let servers = context.service.servers().endpoints().len();
     let leader = context.service.servers().leader().await?;
-    let step = if rng.percent(70) { 0 } else { rng.below(servers) };
+    let step = if rng.chance(700) { 0 } else { rng.index(servers) };
     Some(((leader + step) % servers, reserved))
 }
 
@@ -114,22 +114,22 @@ impl Fault for DiskFault {
         Exemptions { recovery: RECOVERY, event_log_lag: RECOVERY, ..Exemptions::default() }
     }
 
-    async fn choose_target(&mut self, context: &FaultContext, rng: &mut SeededRng) -> Option<Injection> {
+    async fn choose_target(&mut self, context: &FaultContext, rng: &SeededRng) -> Option<Injection> {
         let (server, reserved) = target(context, rng).await?;
         self.target = Some((server, reserved));
         let ttl = u64::try_from(context.ttl.as_millis()).unwrap_or(u64::MAX);
         let (delay, lasts) = match self.state {
-            DiskState::Slow => (Some(rng.millis(20..=ttl)), 1_000..=8_000),
+            DiskState::Slow => (Some(rng.millis_in(20..=ttl)), 1_000..=8_000),
             DiskState::SlowBy(delay) => (Some(delay), LONGER_THAN_A_TTL),
             DiskState::Failing => (None, 500..=4_000),
             DiskState::Full => (None, 1_000..=6_000),
         };
         self.delay = delay;
         let by = delay.map(|delay| format!(" by {delay:?}")).unwrap_or_default();
-        Some(Injection { target: format!("server {server}{by}"), duration: rng.millis(lasts) })
+        Some(Injection { target: format!("server {server}{by}"), duration: rng.millis_in(lasts) })
     }
 
-    async fn inject(&mut self, context: &FaultContext, _rng: &mut SeededRng) {
+    async fn inject(&mut self, context: &FaultContext, _rng: &SeededRng) {
         let Some((server, _)) = &self.target else { return };
         if self.state == DiskState::Full {
             fill_disk(&context.service.servers().dir(*server));

@@ -8,10 +8,10 @@ use std::time::Duration;
 use async_trait::async_trait;
 use leasehold_fixtures::servers::ServerOptions;
 use leasehold_history::Recorder;
+use leasehold_testkit::SeededRng;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use crate::event_log::EventLog;
-use crate::seeded_rng::SeededRng;
 use crate::service::{Service, ServiceKind};
 use crate::worker_pool::WorkerPool;
 
@@ -120,10 +120,10 @@ pub trait Fault: Send {
     }
 
     /// Chooses a target; `None` if there is none at the moment.
-    async fn choose_target(&mut self, context: &FaultContext, rng: &mut SeededRng) -> Option<Injection>;
+    async fn choose_target(&mut self, context: &FaultContext, rng: &SeededRng) -> Option<Injection>;
 
     /// Injects the fault.
-    async fn inject(&mut self, context: &FaultContext, rng: &mut SeededRng);
+    async fn inject(&mut self, context: &FaultContext, rng: &SeededRng);
 
     /// Ends the fault and waits for the recovery.
     async fn heal(&mut self, _context: &FaultContext) {}

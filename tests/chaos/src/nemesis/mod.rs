@@ -15,11 +15,10 @@ mod servers;
 use std::time::{Duration, Instant};
 
 use leasehold_history::EventKind;
+use leasehold_testkit::SeededRng;
 use tokio::time::sleep;
 
 pub use fault::{Exemptions, Fault, FaultClass, FaultContext, Injection};
-
-use crate::seeded_rng::SeededRng;
 
 /// The delay between two faults of a loop.
 #[derive(Debug, Clone, Copy)]
@@ -35,7 +34,7 @@ pub struct FaultInterval {
 pub async fn run_fault_loop(
     context: &FaultContext,
     faults: &mut [Box<dyn Fault>],
-    rng: &mut SeededRng,
+    rng: &SeededRng,
     pace: FaultInterval,
     until: Instant,
 ) {
@@ -43,19 +42,19 @@ pub async fn run_fault_loop(
         return;
     }
     loop {
-        let rest = rng.millis(pace.min_ms..=pace.max_ms);
+        let rest = rng.millis_in(pace.min_ms..=pace.max_ms);
         let left = until.saturating_duration_since(Instant::now());
         if left <= rest {
             return sleep(left).await;
         }
         sleep(rest).await;
-        let number = rng.below(faults.len());
+        let number = rng.index(faults.len());
         inject_once(context, faults[number].as_mut(), rng, until).await;
     }
 }
 
 /// Injects a fault, and heals it after its duration or at `until`.
-async fn inject_once(context: &FaultContext, fault: &mut dyn Fault, rng: &mut SeededRng, until: Instant) {
+async fn inject_once(context: &FaultContext, fault: &mut dyn Fault, rng: &SeededRng, until: Instant) {
     let Some(injection) = fault.choose_target(context, rng).await else { return };
     let id = context.recorder.next_id();
     let lasting = injection.duration > Duration::ZERO;

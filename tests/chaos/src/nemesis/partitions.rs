@@ -8,10 +8,10 @@ use std::time::Duration;
 use async_trait::async_trait;
 use leasehold_fixtures::network::Network;
 use leasehold_fixtures::servers::ServerOptions;
+use leasehold_testkit::SeededRng;
 use tokio::sync::OwnedMutexGuard;
 
 use super::fault::{Exemptions, Fault, FaultClass, FaultContext, Injection};
-use crate::seeded_rng::SeededRng;
 use crate::service::ServiceKind;
 
 /// The time for retransmissions after a partition (some seconds), and for the member to catch up.
@@ -70,19 +70,19 @@ impl Fault for Partition {
         Exemptions { event_log_lag: RECOVERY, recovery: RECOVERY, ..Exemptions::default() }
     }
 
-    async fn choose_target(&mut self, context: &FaultContext, rng: &mut SeededRng) -> Option<Injection> {
+    async fn choose_target(&mut self, context: &FaultContext, rng: &SeededRng) -> Option<Injection> {
         let reserved = context.reserve_servers()?;
         let leader = context.service.servers().leader().await?;
         let target = match self.role {
             MemberRole::Leader => leader,
-            MemberRole::Follower => (leader + 1 + rng.below(2)) % 3,
+            MemberRole::Follower => (leader + 1 + rng.index(2)) % 3,
         };
         self.target = Some((target, reserved));
         // From less than a TTL to longer than any server keeps serving without a quorum.
-        Some(Injection { target: format!("server {target}"), duration: rng.millis(500..=8_000) })
+        Some(Injection { target: format!("server {target}"), duration: rng.millis_in(500..=8_000) })
     }
 
-    async fn inject(&mut self, _context: &FaultContext, _rng: &mut SeededRng) {
+    async fn inject(&mut self, _context: &FaultContext, _rng: &SeededRng) {
         if let (Some(network), Some((target, _))) = (self.network.get(), &self.target) {
             network.isolate(*target);
         }

@@ -6,9 +6,9 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
+use leasehold_testkit::SeededRng;
 
 use super::fault::{Exemptions, Fault, FaultClass, FaultContext, Injection};
-use crate::seeded_rng::SeededRng;
 use crate::worker_pool::{ReservedWorker, WorkerHandle};
 
 /// The longest wait for an expiry. A disturbed service may not expire any session.
@@ -42,33 +42,33 @@ impl Fault for Pause {
         true
     }
 
-    async fn choose_target(&mut self, context: &FaultContext, rng: &mut SeededRng) -> Option<Injection> {
+    async fn choose_target(&mut self, context: &FaultContext, rng: &SeededRng) -> Option<Injection> {
         let firsts = context.event_log.first_sessions();
         let holds = |member: &WorkerHandle| {
             let sessions = member.sessions();
             firsts.iter().filter(|first| sessions.contains(first)).count()
         };
-        let victim = if rng.percent(25) {
+        let victim = if rng.chance(250) {
             context.pool.reserve(rng)?
         } else {
             let victim = context.pool.reserve_by(rng, holds)?;
             // Skip the pause while no worker holds a lock.
             (holds(&context.pool.workers()[victim.worker]) > 0).then_some(victim)?
         };
-        self.until_expired = rng.percent(80);
+        self.until_expired = rng.chance(800);
         self.time = if self.until_expired {
-            rng.millis(20..=900)
+            rng.millis_in(20..=900)
         } else {
             // Around the deadline.
             let ttl = u64::try_from(context.ttl.as_millis()).unwrap_or(u64::MAX);
-            rng.millis(ttl / 2..=ttl * 5 / 4)
+            rng.millis_in(ttl / 2..=ttl * 5 / 4)
         };
         let target = format!("process {}", victim.worker);
         self.victim = Some(victim);
         Some(Injection { target, duration: Duration::ZERO })
     }
 
-    async fn inject(&mut self, context: &FaultContext, _rng: &mut SeededRng) {
+    async fn inject(&mut self, context: &FaultContext, _rng: &SeededRng) {
         let Some(victim) = self.victim.take() else { return };
         context.pool.pause(victim.worker).await;
         if self.until_expired {
@@ -101,14 +101,14 @@ impl Fault for Kill {
         true
     }
 
-    async fn choose_target(&mut self, context: &FaultContext, rng: &mut SeededRng) -> Option<Injection> {
+    async fn choose_target(&mut self, context: &FaultContext, rng: &SeededRng) -> Option<Injection> {
         let victim = context.pool.reserve(rng)?;
         let target = format!("process {}", victim.worker);
         self.victim = Some(victim);
-        Some(Injection { target, duration: rng.millis(100..=4000) })
+        Some(Injection { target, duration: rng.millis_in(100..=4000) })
     }
 
-    async fn inject(&mut self, context: &FaultContext, _rng: &mut SeededRng) {
+    async fn inject(&mut self, context: &FaultContext, _rng: &SeededRng) {
         if let Some(victim) = &self.victim {
             context.pool.kill(victim.worker).await;
         }

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
+use leasehold_testkit::SeededRng;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::sleep;
 
 use super::fault::{Exemptions, Fault, FaultClass, FaultContext, Injection, LONGER_THAN_A_TTL};
-use crate::seeded_rng::SeededRng;
 use crate::service::ServiceKind;
 
 const CLUSTERS: &[ServiceKind] = &[ServiceKind::Etcd, ServiceKind::ZooKeeper];
@@ -88,10 +88,10 @@ impl Fault for ServerFault {
         Exemptions { event_log_lag: ELECTION, recovery: ELECTION, ..Exemptions::default() }
     }
 
-    async fn choose_target(&mut self, context: &FaultContext, rng: &mut SeededRng) -> Option<Injection> {
+    async fn choose_target(&mut self, context: &FaultContext, rng: &SeededRng) -> Option<Injection> {
         let reserved = context.reserve_servers()?;
         self.server = match self.selection {
-            ServerSelection::Any => rng.below(Self::count(context)),
+            ServerSelection::Any => rng.index(Self::count(context)),
             ServerSelection::Leader => context.service.servers().leader().await?,
             ServerSelection::Rolling | ServerSelection::All => 0,
         };
@@ -102,14 +102,14 @@ impl Fault for ServerFault {
         };
         // Past the election timeout, and sometimes past the TTL.
         let lasts = match self.action {
-            ServerAction::Killed | ServerAction::Replaced => rng.millis(200..=3000),
-            ServerAction::Stopped => rng.millis(1500..=6000),
-            ServerAction::Frozen => rng.millis(LONGER_THAN_A_TTL),
+            ServerAction::Killed | ServerAction::Replaced => rng.millis_in(200..=3000),
+            ServerAction::Stopped => rng.millis_in(1500..=6000),
+            ServerAction::Frozen => rng.millis_in(LONGER_THAN_A_TTL),
         };
         Some(Injection { target, duration: lasts })
     }
 
-    async fn inject(&mut self, context: &FaultContext, _rng: &mut SeededRng) {
+    async fn inject(&mut self, context: &FaultContext, _rng: &SeededRng) {
         match (self.action, self.selection) {
             (ServerAction::Stopped | ServerAction::Frozen, _) => context.service.servers().pause(self.server),
             (ServerAction::Killed, ServerSelection::Any | ServerSelection::Leader)

@@ -14,13 +14,13 @@ impl Actor {
     /// Reads the resource, then accesses it once or twice more. Only some holders check `is_held`
     /// before these accesses. The fence must reject the remaining stale holders.
     pub(super) async fn work(&mut self, held: &Held, target: &LockTarget) -> Io<()> {
-        let careful = self.rng.percent(25);
+        let careful = self.rng.chance(250);
         if !target.has_resource() {
             self.sleep_randomly().await;
             return Ok(());
         }
         let Some(mut version) = self.read(held, target).await? else { return Ok(()) };
-        for _ in 0..1 + self.rng.below(2) {
+        for _ in 0..1 + self.rng.index(2) {
             self.sleep_randomly().await;
             if careful && !held.is_held() {
                 return Ok(());
@@ -38,7 +38,7 @@ impl Actor {
 
     async fn sleep_randomly(&mut self) {
         let longest = self.plan.longest_rest_ms;
-        let time = self.rng.millis(0..=longest);
+        let time = self.rng.millis_in(0..=longest);
         if time > Duration::ZERO {
             sleep(time).await;
         }
@@ -56,7 +56,8 @@ impl Actor {
     async fn write(&mut self, held: &Held, target: &LockTarget, based_on: u64) -> Io<Option<u64>> {
         let token = held.fencing_token();
         // A random value identifies the write that a later read sees.
-        let value = self.rng.number();
+        // Every JSON parser represents these numbers exactly.
+        let value = self.rng.below(1 << 53);
         let resource = target.path.clone();
         let op = self.recorder.invoke(Call::Write { resource, token, based_on, value });
         let register = target.path.clone();

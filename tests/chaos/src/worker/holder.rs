@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use leasehold_core::{Coordinator, Error, ErrorKind, Guard, Held, LossReason, ReleaseError};
 use leasehold_history::{Acquire, CANCELLED, Call, EventKind, LockTarget, OpId, Outcome, Recorder};
+use leasehold_testkit::SeededRng;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -13,7 +14,6 @@ use super::Io;
 use super::plan::WorkerPlan;
 use super::recording::Sessions;
 use crate::resource::ResourceClient;
-use crate::seeded_rng::SeededRng;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum AcquireStyle {
@@ -91,7 +91,7 @@ impl Actor {
             kind @ ErrorKind::Indeterminate => self.recorder.info(op, format!("{kind:?}")),
             kind => self.recorder.fail(op, format!("{kind:?}")),
         }
-        let rest = self.rng.millis(50..=300);
+        let rest = self.rng.millis_in(50..=300);
         sleep(rest).await;
     }
 
@@ -116,7 +116,7 @@ impl Actor {
         let held = Held::clone(&guard);
         self.work(&held, target).await?;
         let release = self.recorder.invoke(Call::Release { hold: op });
-        if self.rng.percent(20) {
+        if self.rng.chance(200) {
             drop(guard);
             self.recorder.info(release, CANCELLED);
         } else {

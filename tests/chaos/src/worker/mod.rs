@@ -34,6 +34,7 @@ use leasehold_etcd::{EtcdBackend, EtcdConfig};
 use leasehold_history::{EventKind, Recorder};
 use leasehold_postgres::{PostgresBackend, PostgresConfig};
 use leasehold_redis::{RedisBackend, RedisConfig};
+use leasehold_testkit::SeededRng;
 use leasehold_testkit::hooks::HookedBackend;
 use leasehold_zookeeper::{ZooKeeperBackend, ZooKeeperConfig};
 use tokio::sync::watch;
@@ -44,7 +45,6 @@ pub use plan::{Recipe, WorkerPlan};
 pub(crate) use recording::CLOSED;
 
 use crate::resource::ResourceClient;
-use crate::seeded_rng::SeededRng;
 use crate::service::ServiceKind;
 use holder::Actor;
 use recording::{SessionRecorder, Sessions};

@@ -24,7 +24,7 @@ impl Actor {
             if self.plan.leaks {
                 self.leak_on_purpose().await;
             }
-            let pause = self.rng.millis(0..=self.plan.longest_pause_ms);
+            let pause = self.rng.millis_in(0..=self.plan.longest_pause_ms);
             sleep(pause).await;
         }
         Ok(())
@@ -33,7 +33,7 @@ impl Actor {
     /// Leaks memory, and a key that outlives the session.
     async fn leak_on_purpose(&mut self) {
         const MEMORY: usize = 64 << 10;
-        let register = self.coordinator.register(format!("left-{}", self.rng.number()));
+        let register = self.coordinator.register(format!("left-{}", self.rng.below(u64::MAX)));
         let written = register.write("left").await;
         let memory = vec![1_u8; MEMORY];
         tokio::spawn(async move {
@@ -43,8 +43,8 @@ impl Actor {
     }
 
     async fn round(&mut self) -> Io<()> {
-        let recipe = self.plan.recipes[self.rng.below(self.plan.recipes.len())];
-        let name = lock_name(recipe, self.rng.below(self.plan.names));
+        let recipe = self.plan.recipes[self.rng.index(self.plan.recipes.len())];
+        let name = lock_name(recipe, self.rng.index(self.plan.names));
         let style = self.random_acquire_style();
         match recipe {
             Recipe::Mutex => {
@@ -52,7 +52,7 @@ impl Actor {
                 let acquire = acquiring!(lock.lock(), try_lock, try_lock_for);
                 self.use_lock(self.lock_target(Kind::Lock, &name, Mode::Exclusive), style, acquire).await
             }
-            Recipe::RwLock if self.rng.percent(60) => {
+            Recipe::RwLock if self.rng.chance(600) => {
                 let lock = self.coordinator.rw_lock(&name);
                 let acquire = acquiring!(lock.read(), try_read, try_read_for);
                 self.use_lock(self.lock_target(Kind::RwLock, &name, Mode::Shared), style, acquire).await
@@ -60,7 +60,7 @@ impl Actor {
             Recipe::RwLock => self.write_round(&name, style).await,
             Recipe::Semaphore => {
                 let (lock, count) =
-                    (self.coordinator.semaphore(&name, LIMIT), 1 + u32::from(self.rng.percent(30)));
+                    (self.coordinator.semaphore(&name, LIMIT), 1 + u32::from(self.rng.chance(300)));
                 let mode = Mode::Permits { count, limit: LIMIT, granted: false };
                 let acquire = acquiring!(lock.acquire_many(count), try_acquire_many, try_acquire_many_for);
                 self.use_lock(self.lock_target(Kind::Semaphore, &name, mode), style, acquire).await
@@ -81,7 +81,7 @@ impl Actor {
         let Some((op, guard)) = self.acquire::<RwLockWriteGuard>(&target, style, acquire).await else {
             return Ok(());
         };
-        if self.rng.percent(60) {
+        if self.rng.chance(600) {
             return self.hold((op, guard), &target).await;
         }
         let held = guard.held();
@@ -92,10 +92,10 @@ impl Actor {
     }
 
     fn random_acquire_style(&mut self) -> AcquireStyle {
-        match self.rng.below(10) {
+        match self.rng.index(10) {
             0 | 1 => AcquireStyle::Try,
-            2 | 3 => AcquireStyle::For(self.rng.millis(10..=3000)),
-            4 => AcquireStyle::Dropped(self.rng.millis(0..=400)),
+            2 | 3 => AcquireStyle::For(self.rng.millis_in(10..=3000)),
+            4 => AcquireStyle::Dropped(self.rng.millis_in(0..=400)),
             _ => AcquireStyle::Forever,
         }
     }
