@@ -4,12 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use async_trait::async_trait;
-use leasehold_core::{
-    AttemptId, BackendError, Contenders, EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation, KeyPath,
-    NewEntry, Queue, Session, UpdateEntry, UpdateEntryOutcome, VisitContenders, WatchTarget, WithdrawOutcome,
-};
+use futures::future::BoxFuture;
+use leasehold_core::{BackendError, Contenders, KeyPath, Queue, Session, WatchTarget};
 
 use crate::hooks::BackendHooks;
+use crate::queue_hooks::{HookedQueue, QueueHooks};
 
 /// The number of calls of each operation.
 #[derive(Debug, Default)]
@@ -66,11 +65,41 @@ impl CallCounter {
     pub(crate) fn register_waits(&self) -> usize {
         self.register_waits.load(Ordering::SeqCst)
     }
+}
 
-    async fn count_wait(
-        &self,
-        change: impl Future<Output = Result<(), BackendError>>,
-    ) -> Result<(), BackendError> {
+/// Counts the operations on queues, and the waits for registers.
+#[async_trait]
+impl BackendHooks for Arc<CallCounter> {
+    fn queue(&self, session: &Arc<dyn Session>, path: &KeyPath) -> Arc<dyn Queue> {
+        Arc::new(HookedQueue { inner: session.queue(path), hooks: self.clone() })
+    }
+
+    fn on_register_wait(&self) {
+        self.register_waits.fetch_add(1, Ordering::SeqCst);
+    }
+}
+
+#[async_trait]
+impl QueueHooks for Arc<CallCounter> {
+    fn on_enqueue(&self) {
+        self.enqueues.fetch_add(1, Ordering::SeqCst);
+    }
+
+    fn on_read(&self) {
+        self.reads.fetch_add(1, Ordering::SeqCst);
+    }
+
+    fn after_visit(&self, contenders: &Contenders) {
+        self.last_read_len.store(contenders.len(), Ordering::SeqCst);
+    }
+
+    fn on_watch(&self, target: &WatchTarget) {
+        if matches!(target, WatchTarget::Queue { .. }) {
+            self.watched_queue_len.store(self.last_read_len.load(Ordering::SeqCst), Ordering::SeqCst);
+        }
+    }
+
+    async fn wait(&self, change: BoxFuture<'_, Result<(), BackendError>>) -> Result<(), BackendError> {
         self.waiting.fetch_add(1, Ordering::SeqCst);
         let waiting = WaiterGuard(self);
         let changed = change.await;
@@ -79,87 +108,7 @@ impl CallCounter {
         changed
     }
 
-    /// Counts a read, and wraps the visitor to record the queue length.
-    fn count_read<'a>(&'a self, look: VisitContenders<'a>) -> impl FnMut(&Contenders) + Send + 'a {
-        self.reads.fetch_add(1, Ordering::SeqCst);
-        |contenders| {
-            look(contenders);
-            self.last_read_len.store(contenders.len(), Ordering::SeqCst);
-        }
-    }
-}
-
-/// Counts the operations on queues, and the waits for registers.
-#[async_trait]
-impl BackendHooks for Arc<CallCounter> {
-    fn queue(&self, session: &Arc<dyn Session>, path: &KeyPath) -> Arc<dyn Queue> {
-        Arc::new(CountingQueue { inner: session.queue(path), counts: self.clone() })
-    }
-
-    fn on_register_wait(&self) {
-        self.register_waits.fetch_add(1, Ordering::SeqCst);
-    }
-}
-
-struct CountingQueue {
-    inner: Arc<dyn Queue>,
-    counts: Arc<CallCounter>,
-}
-
-#[async_trait]
-impl Queue for CountingQueue {
-    async fn enqueue(&self, entry: NewEntry) -> Result<EnqueueOutcome, BackendError> {
-        self.counts.enqueues.fetch_add(1, Ordering::SeqCst);
-        self.inner.enqueue(entry).await
-    }
-
-    async fn contenders(&self, look: VisitContenders<'_>) -> Result<(), BackendError> {
-        self.inner.contenders(&mut self.counts.count_read(look)).await
-    }
-
-    async fn changed(&self, target: WatchTarget) -> Result<(), BackendError> {
-        if matches!(target, WatchTarget::Queue { .. }) {
-            self.counts
-                .watched_queue_len
-                .store(self.counts.last_read_len.load(Ordering::SeqCst), Ordering::SeqCst);
-        }
-        self.counts.count_wait(self.inner.changed(target)).await
-    }
-
-    async fn predecessor(&self, look: VisitContenders<'_>) -> Result<(), BackendError> {
-        self.inner.predecessor(&mut self.counts.count_read(look)).await
-    }
-
-    async fn predecessor_changed(&self, target: WatchTarget) -> Result<(), BackendError> {
-        self.counts.count_wait(self.inner.predecessor_changed(target)).await
-    }
-
-    async fn withdraw(
-        &self,
-        attempt: AttemptId,
-        enqueue_status: EnqueueStatus,
-    ) -> Result<WithdrawOutcome, BackendError> {
-        self.counts.withdrawals.fetch_add(1, Ordering::SeqCst);
-        self.inner.withdraw(attempt, enqueue_status).await
-    }
-
-    async fn update_entry(&self, change: UpdateEntry) -> Result<UpdateEntryOutcome, BackendError> {
-        self.inner.update_entry(change).await
-    }
-
-    async fn entry(&self, attempt: AttemptId) -> Result<Option<Entry>, BackendError> {
-        self.inner.entry(attempt).await
-    }
-
-    async fn entries(&self) -> Result<Vec<Entry>, BackendError> {
-        self.inner.entries().await
-    }
-
-    async fn reload(&self) {
-        self.inner.reload().await;
-    }
-
-    fn confirm_grant(&self, attempt: AttemptId) -> Option<GrantConfirmation<'_>> {
-        self.inner.confirm_grant(attempt)
+    fn on_withdraw(&self) {
+        self.withdrawals.fetch_add(1, Ordering::SeqCst);
     }
 }

@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use leasehold_core::{
-    AttemptId, BackendError, Capabilities, Clock, DeleteOutcome, EnqueueOutcome, EnqueueStatus, Entry,
-    GrantConfirmation, KeyPath, Kind, LivenessCell, LockBackend, NewEntry, OwnEntry, Queue, RegisterWrite,
-    RegisterWriteOutcome, ServerReport, Session, SessionOptions, UpdateEntry, UpdateEntryOutcome,
-    VersionedValue, VisitContenders, WatchTarget, WithdrawOutcome,
+    BackendError, Capabilities, Clock, DeleteOutcome, EnqueueOutcome, KeyPath, Kind, LivenessCell,
+    LockBackend, OwnEntry, Queue, RegisterWrite, RegisterWriteOutcome, ServerReport, Session, SessionOptions,
+    VersionedValue,
 };
+
+use crate::queue_hooks::{HookedQueue, QueueHooks};
 
 /// Hooks into the calls to a backend. The default methods change nothing.
 #[async_trait]
@@ -183,67 +184,18 @@ pub fn after_enqueue<F>(
 where
     F: Future<Output = ()> + Send,
 {
-    Arc::new(AfterEnqueue { inner: queue, hook })
+    Arc::new(HookedQueue { inner: queue, hooks: AfterEnqueue(hook) })
 }
 
-struct AfterEnqueue<H> {
-    inner: Arc<dyn Queue>,
-    hook: H,
-}
+struct AfterEnqueue<H>(H);
 
 #[async_trait]
-impl<H, F> Queue for AfterEnqueue<H>
+impl<H, F> QueueHooks for AfterEnqueue<H>
 where
     H: Fn(&Result<EnqueueOutcome, BackendError>) -> F + Send + Sync + 'static,
     F: Future<Output = ()> + Send,
 {
-    async fn enqueue(&self, entry: NewEntry) -> Result<EnqueueOutcome, BackendError> {
-        let reply = self.inner.enqueue(entry).await;
-        (self.hook)(&reply).await;
-        reply
-    }
-
-    async fn contenders(&self, visit: VisitContenders<'_>) -> Result<(), BackendError> {
-        self.inner.contenders(visit).await
-    }
-
-    async fn changed(&self, target: WatchTarget) -> Result<(), BackendError> {
-        self.inner.changed(target).await
-    }
-
-    async fn predecessor(&self, visit: VisitContenders<'_>) -> Result<(), BackendError> {
-        self.inner.predecessor(visit).await
-    }
-
-    async fn predecessor_changed(&self, target: WatchTarget) -> Result<(), BackendError> {
-        self.inner.predecessor_changed(target).await
-    }
-
-    async fn withdraw(
-        &self,
-        attempt: AttemptId,
-        status: EnqueueStatus,
-    ) -> Result<WithdrawOutcome, BackendError> {
-        self.inner.withdraw(attempt, status).await
-    }
-
-    async fn update_entry(&self, change: UpdateEntry) -> Result<UpdateEntryOutcome, BackendError> {
-        self.inner.update_entry(change).await
-    }
-
-    async fn entry(&self, attempt: AttemptId) -> Result<Option<Entry>, BackendError> {
-        self.inner.entry(attempt).await
-    }
-
-    async fn entries(&self) -> Result<Vec<Entry>, BackendError> {
-        self.inner.entries().await
-    }
-
-    async fn reload(&self) {
-        self.inner.reload().await;
-    }
-
-    fn confirm_grant(&self, attempt: AttemptId) -> Option<GrantConfirmation<'_>> {
-        self.inner.confirm_grant(attempt)
+    async fn after_enqueue(&self, reply: &Result<EnqueueOutcome, BackendError>) {
+        self.0(reply).await;
     }
 }

@@ -26,6 +26,7 @@ pub mod polls;
 mod ports;
 #[cfg(target_os = "linux")]
 pub mod proxy;
+mod queue_hooks;
 pub mod recipes;
 mod seeded_rng;
 mod test_timeout;
