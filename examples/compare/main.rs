@@ -4,12 +4,11 @@
 //! cargo run --release --example compare   # memory only, no server
 //! ci/with-servers.sh cargo run --release --example compare --features etcd,zookeeper,redis
 //! cargo run --release --example compare --features etcd -- \
-//!     --etcd etcd://host:2379 --workers 16 --plot chart.svg
+//!     --etcd etcd://host:2379 --workers 16
 //! ```
 //!
 //! Each worker has its own coordinator and session.
 
-mod chart;
 mod measure;
 mod options;
 
@@ -30,10 +29,6 @@ async fn main() -> Result<(), Box<dyn Error>> {
         rows.push(measure::measure(name, url, options.workers, options.rounds).await?);
     }
     print_table(&options, &rows);
-    if let Some(file) = &options.plot {
-        std::fs::write(file, chart::svg(options.workers, &rows))?;
-        println!("\nchart: {}", file.display());
-    }
     Ok(())
 }
 

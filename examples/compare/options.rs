@@ -1,24 +1,21 @@
 //! The command line.
 
 use std::error::Error;
-use std::path::PathBuf;
 
 const HELP: &str = "\
-compare [--etcd URL] [--zookeeper URL] [--redis URL] [--workers N] [--rounds N] [--plot FILE]
+compare [--etcd URL] [--zookeeper URL] [--redis URL] [--workers N] [--rounds N]
 
 Measures memory and every service given by an option or by the variables
 LEASEHOLD_ETCD_URL, LEASEHOLD_ZOOKEEPER_URL and LEASEHOLD_REDIS_URL (ci/with-servers.sh sets them).
 
   --workers N   number of contending nodes (default 8)
-  --rounds N    total rounds of each measurement (default 400)
-  --plot FILE   write a chart as SVG";
+  --rounds N    total rounds of each measurement (default 400)";
 
 /// The services and the size of the measurement.
 pub(crate) struct Options {
     pub(crate) services: Vec<(&'static str, String)>,
     pub(crate) workers: usize,
     pub(crate) rounds: usize,
-    pub(crate) plot: Option<PathBuf>,
 }
 
 impl Options {
@@ -26,7 +23,7 @@ impl Options {
     pub(crate) fn read() -> Result<Option<Self>, Box<dyn Error>> {
         let [mut etcd, mut zookeeper, mut redis] =
             ["ETCD", "ZOOKEEPER", "REDIS"].map(|name| std::env::var(format!("LEASEHOLD_{name}_URL")).ok());
-        let (mut workers, mut rounds, mut plot) = (8, 400, None);
+        let (mut workers, mut rounds) = (8, 400);
         let mut arguments = std::env::args().skip(1);
         while let Some(argument) = arguments.next() {
             let mut value = || arguments.next().ok_or_else(|| format!("{argument} needs a value"));
@@ -36,7 +33,6 @@ impl Options {
                 "--redis" => redis = Some(value()?),
                 "--workers" => workers = value()?.parse()?,
                 "--rounds" => rounds = value()?.parse()?,
-                "--plot" => plot = Some(value()?.into()),
                 "--help" | "-h" => {
                     println!("{HELP}");
                     return Ok(None);
@@ -50,6 +46,6 @@ impl Options {
         let memory = Some("memory://compare".to_owned());
         let services = [("memory", memory), ("etcd", etcd), ("zookeeper", zookeeper), ("redis", redis)];
         let services = services.into_iter().filter_map(|(name, url)| url.map(|url| (name, url))).collect();
-        Ok(Some(Self { services, workers, rounds, plot }))
+        Ok(Some(Self { services, workers, rounds }))
     }
 }
