@@ -1,7 +1,6 @@
 //! The floors: the minimum cost of a lock on each service, with direct requests.
 
 mod etcd;
-mod jute;
 mod redis;
 mod zookeeper;
 

@@ -7,8 +7,8 @@
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
+use leasehold_fixtures::zookeeper_wire::{Message, RawClient};
 
-use super::jute::{Message, RawConnection, text};
 use crate::measure::{ContentionResult, Cost, Stopwatch, Waits};
 use crate::peers::Peer;
 use crate::{Failure, process};
@@ -24,28 +24,28 @@ const DIRECTORY: &str = "/floor";
 pub(crate) struct ZooKeeperFloor {
     endpoint: String,
     /// Reopened for each turn. Without pings, the sessions can expire between turns.
-    connections: [RawConnection; 2],
+    connections: [RawClient; 2],
 }
 
 impl ZooKeeperFloor {
     pub(crate) async fn connect(endpoint: &str) -> Result<Self, Failure> {
         let mut connections = connect(endpoint).await?;
-        connections[0].make_directory(DIRECTORY).await?;
+        connections[0].create(DIRECTORY, b"").await?;
         Ok(Self { endpoint: endpoint.to_owned(), connections })
     }
 
     /// Creates a block of nodes. Each client watches the nodes that its partner deletes.
     async fn make_nodes(&mut self) -> Result<Vec<String>, Failure> {
         for _ in 0..BLOCK {
-            self.connections[0].create("/floor/handoff-", VALUE, true);
+            self.connections[0].push_create_sequential("/floor/handoff-", VALUE);
         }
         self.connections[0].send().await?;
         let mut paths = Vec::new();
         for _ in 0..BLOCK {
-            paths.push(text(&self.connections[0].expect_success().await?)?);
+            paths.push(self.connections[0].expect_created().await?);
         }
         for (path, watcher) in paths.iter().zip([1, 0].into_iter().cycle()) {
-            self.connections[watcher].watch_data(path);
+            self.connections[watcher].push_watch_data(path);
         }
         for connection in &mut self.connections {
             connection.send().await?;
@@ -60,14 +60,14 @@ impl ZooKeeperFloor {
     async fn chain(&mut self, paths: &[String]) -> Result<(), Failure> {
         let mut unanswered = [0_u64; 2];
         for (path, deleter) in paths.iter().zip([0, 1].into_iter().cycle()) {
-            self.connections[deleter].delete(path);
+            self.connections[deleter].push_delete(path);
             self.connections[deleter].send().await?;
             unanswered[deleter] += 1;
             let watcher = 1 - deleter;
-            while let Message::Reply { code, .. } = self.connections[watcher].message().await? {
+            while let Message::Reply(reply) = self.connections[watcher].message().await? {
                 // The reply to the watcher's own previous deletion.
                 unanswered[watcher] -= 1;
-                if code != 0 {
+                if let Err(code) = reply {
                     return Err(format!("a deletion of the floor failed with code {code}").into());
                 }
             }
@@ -81,8 +81,8 @@ impl ZooKeeperFloor {
     }
 }
 
-async fn connect(endpoint: &str) -> Result<[RawConnection; 2], Failure> {
-    Ok([RawConnection::connect(endpoint).await?, RawConnection::connect(endpoint).await?])
+async fn connect(endpoint: &str) -> Result<[RawClient; 2], Failure> {
+    Ok([RawClient::connect(endpoint).await?, RawClient::connect(endpoint).await?])
 }
 
 #[async_trait]
@@ -100,12 +100,12 @@ impl Peer for ZooKeeperFloor {
         let connection = &mut self.connections[0];
         let started = Stopwatch::now()?;
         for _ in 0..rounds {
-            connection.create("/floor/alone-", VALUE, true);
-            connection.children(DIRECTORY);
+            connection.push_create_sequential("/floor/alone-", VALUE);
+            connection.push_children(DIRECTORY);
             connection.send().await?;
-            let path = text(&connection.expect_success().await?)?;
+            let path = connection.expect_created().await?;
             connection.expect_success().await?;
-            connection.delete(&path);
+            connection.push_delete(&path);
             connection.send().await?;
             connection.expect_success().await?;
         }
@@ -117,13 +117,13 @@ impl Peer for ZooKeeperFloor {
         let connection = &mut self.connections[0];
         let started = Stopwatch::now()?;
         for _ in 0..locks {
-            connection.create("/floor/alone-", VALUE, true);
+            connection.push_create_sequential("/floor/alone-", VALUE);
         }
         connection.send().await?;
         for _ in 0..locks {
             // Send each deletion as soon as the creation is confirmed.
-            let path = text(&connection.expect_success().await?)?;
-            connection.delete(&path);
+            let path = connection.expect_created().await?;
+            connection.push_delete(&path);
             connection.send().await?;
         }
         for _ in 0..locks {
