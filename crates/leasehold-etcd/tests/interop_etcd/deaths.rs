@@ -15,8 +15,8 @@ const TTL_OF_ETCDCTL: Duration = Duration::from_secs(60);
 
 #[tokio::test]
 #[ignore = "the process that the tests start"]
-async fn worker() {
-    leasehold_fixtures::foreign_path_worker::run().await.unwrap();
+async fn worker() -> Result<(), Box<dyn std::error::Error>> {
+    leasehold_fixtures::foreign_path_worker::run().await
 }
 
 /// Starts a leasehold process and waits until it holds the lock.

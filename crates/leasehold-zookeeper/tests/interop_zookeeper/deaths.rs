@@ -23,8 +23,8 @@ const PEER_TIMEOUT_MS: u32 = 30_000;
 
 #[tokio::test]
 #[ignore = "the process that the tests start"]
-async fn worker() {
-    leasehold_fixtures::foreign_path_worker::run().await.unwrap();
+async fn worker() -> Result<(), Box<dyn std::error::Error>> {
+    leasehold_fixtures::foreign_path_worker::run().await
 }
 
 /// Starts a leasehold process that acquires the lock.
