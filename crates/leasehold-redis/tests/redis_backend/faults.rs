@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold_core::{AttemptIds, BackendErrorKind, EnqueueStatus};
-use leasehold_fixtures::{spawn_lock, until};
+use leasehold_fixtures::until;
 use leasehold_testkit::conformance::record_behaviours;
 use leasehold_testkit::proxy::Proxy;
 use tokio::time::{sleep, timeout};
