@@ -1,34 +1,35 @@
-//! Cache update: concurrent misses cause a single load.
+//! Cache update: concurrent misses cause a single load, also after the value has expired.
 
-use std::collections::HashMap;
+use std::error::Error;
 use std::time::Duration;
 
 use tokio::sync::RwLock;
+use tokio::time::{Instant, sleep};
+
+const LIFETIME: Duration = Duration::from_millis(500);
 
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn std::error::Error>> {
+async fn main() -> Result<(), Box<dyn Error>> {
     let url = std::env::args().nth(1).unwrap_or("memory://".into());
     let coordinator = leasehold::connect(&url).await?;
-    // A stand-in for a cache that all processes share.
-    let cache = RwLock::new(HashMap::new());
+    // A stand-in for a cache that all processes share: a value and its expiry.
+    let cache = RwLock::new(None::<(u32, Instant)>);
 
-    let get = async |key: &'static str| {
-        if let Some(&value) = cache.read().await.get(key) {
-            return Ok(value);
-        }
-        let mutex = coordinator.mutex(format!("cache/{key}"));
-        let refresh = mutex.with(async |_held| {
-            // The previous holder may have loaded the value during the wait.
-            if let Some(&value) = cache.read().await.get(key) {
-                return value;
-            }
-            println!("loading {key} from the database");
-            tokio::time::sleep(Duration::from_millis(50)).await;
-            cache.write().await.insert(key, 42);
-            42
-        });
-        refresh.await
+    let lookup = async || {
+        let fresh = cache.read().await.filter(|(_, expiry)| Instant::now() < *expiry);
+        Ok::<_, Box<dyn Error>>(fresh.map(|(users, _)| users))
     };
-    println!("served {:?}", tokio::try_join!(get("users"), get("users"), get("users"))?);
+    let load = async |_held| {
+        println!("counting the users in the database");
+        sleep(Duration::from_millis(50)).await;
+        *cache.write().await = Some((42, Instant::now() + LIFETIME));
+        Ok(42)
+    };
+    let get = async || coordinator.single_flight("cache/users").get_or_load(lookup, load).await?;
+
+    println!("served {:?}", tokio::try_join!(get(), get(), get())?);
+    println!("served {} from the cache", get().await?);
+    sleep(LIFETIME).await;
+    println!("served {:?} after the expiry", tokio::try_join!(get(), get(), get())?);
     Ok(coordinator.shutdown(Duration::from_secs(5)).await?)
 }

@@ -28,6 +28,9 @@ pub enum ErrorKind {
     /// The work of a [`Once`](crate::Once) returned after it was asked to stop, so its completion
     /// was not recorded. See [`Held::mark_finished`](crate::Held::mark_finished).
     Interrupted,
+    /// Two loads of a [`SingleFlight`](crate::SingleFlight#failed-loads) failed while the call was
+    /// waiting. The call's own load did not run.
+    LoadFailed,
     /// The reply to a write was lost, so the write may or may not have been applied. A recipe's
     /// acquisition never fails with this kind.
     Indeterminate,

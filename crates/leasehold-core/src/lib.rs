@@ -97,6 +97,7 @@ pub use recipes::quorum_lock::{
 pub use recipes::register::{Register, Updated};
 pub use recipes::rw_lock::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 pub use recipes::semaphore::{Semaphore, SemaphorePermit};
+pub use recipes::single_flight::SingleFlight;
 pub use url::credential_file::CredentialFile;
 pub use url::duration::{ParseDurationError, parse_duration};
 pub use url::scheme::Scheme;

@@ -40,9 +40,9 @@
 //!
 //! [`Mutex`], [`CohortMutex`], [`RwLock`], [`Semaphore`], [`MultiLock`], [`QuorumLock`],
 //! [`Election`], [`Group`], [`Register`], [`Counter`], [`Barrier`], [`DoubleBarrier`],
-//! [`CountDownLatch`], [`Once`] and [`Admin`], with their guards. The feature `redis` adds
-//! `SingleKeyClient`. Streams become iterators, with `next_for` for a timeout. Values, events,
-//! errors and [`fencing`](crate::fencing) are shared with the async API.
+//! [`CountDownLatch`], [`Once`], [`SingleFlight`] and [`Admin`], with their guards. The feature
+//! `redis` adds `SingleKeyClient`. Streams become iterators, with `next_for` for a timeout. Values,
+//! events, errors and [`fencing`](crate::fencing) are shared with the async API.
 //!
 //! # Methods without a blocking version
 //!
@@ -97,6 +97,7 @@ mod quorum_lock;
 mod register;
 mod rw_lock;
 mod semaphore;
+mod single_flight;
 #[cfg(feature = "redis")]
 mod single_key;
 mod twin;
@@ -118,6 +119,7 @@ pub use quorum_lock::{QuorumGuard, QuorumLock};
 pub use register::Register;
 pub use rw_lock::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 pub use semaphore::{Semaphore, SemaphorePermit};
+pub use single_flight::SingleFlight;
 #[cfg(feature = "redis")]
 pub use single_key::{SingleKeyClient, SingleKeyGuard, SingleKeyLock};
 pub use wait::{wait, wait_for};

@@ -37,6 +37,7 @@
 //! | Elect a leader, divide work | [`Election`], [`Group`], [`Partition`] |
 //! | Wait for processes | [`Barrier`], [`DoubleBarrier`], [`CountDownLatch`] |
 //! | Run a job once, store small values | [`Once`], [`Register`], [`Counter`] |
+//! | Fill a cache with a single load | [`SingleFlight`] |
 //! | List holders, force a release | [`Admin`] |
 //!
 //! # Features
@@ -84,7 +85,7 @@ pub use leasehold_core::{
 };
 pub use leasehold_core::{
     Barrier, Completion, CountDownLatch, Counter, Occurrence, OccurrenceState, Once, ParseDurationError,
-    Register, Updated, VersionedValue, parse_duration,
+    Register, SingleFlight, Updated, VersionedValue, parse_duration,
 };
 
 /// TLS settings for all services. See [`connect`] for the URL options.

@@ -14,5 +14,6 @@ mod quorum_lock;
 mod races;
 mod reconciliation;
 mod registers;
+mod single_flight;
 mod stats;
 mod timing;

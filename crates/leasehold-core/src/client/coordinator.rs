@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures_channel::mpsc;
 use tokio::sync::oneshot;
 
+use crate::client::flights::Flights;
 use crate::client::local_leaders::LocalLeaders;
 use crate::contract::backend::Capabilities;
 use crate::contract::contenders::Mode;
@@ -44,12 +45,18 @@ struct CoordinatorShared {
     /// Closing this channel stops the session manager.
     commands: mpsc::UnboundedSender<Shutdown>,
     local_leaders: LocalLeaders,
+    flights: Flights,
 }
 
 impl Coordinator {
     pub(crate) fn new(engine: Arc<Engine>, commands: mpsc::UnboundedSender<Shutdown>) -> Self {
         Self {
-            shared: Arc::new(CoordinatorShared { engine, commands, local_leaders: LocalLeaders::default() }),
+            shared: Arc::new(CoordinatorShared {
+                engine,
+                commands,
+                local_leaders: LocalLeaders::default(),
+                flights: Flights::default(),
+            }),
         }
     }
 
@@ -112,6 +119,10 @@ impl Coordinator {
 
     pub(crate) fn local_leaders(&self) -> &LocalLeaders {
         &self.shared.local_leaders
+    }
+
+    pub(crate) fn flights(&self) -> &Flights {
+        &self.shared.flights
     }
 
     pub(crate) async fn acquire(&self, request: AcquireRequest) -> Result<Option<Grant>, Error> {

@@ -3,6 +3,7 @@
 pub(crate) mod builder;
 pub(crate) mod coordinator;
 mod diagnostics;
+pub(crate) mod flights;
 pub(crate) mod foreign_path;
 pub(crate) mod guard;
 pub(crate) mod local_leaders;

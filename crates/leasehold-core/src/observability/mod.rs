@@ -144,6 +144,7 @@ fn error_name(kind: ErrorKind) -> &'static str {
         ErrorKind::PeerLost => "peer_lost",
         ErrorKind::InUse => "in_use",
         ErrorKind::Interrupted => "interrupted",
+        ErrorKind::LoadFailed => "load_failed",
         ErrorKind::Indeterminate => "indeterminate",
         ErrorKind::UnknownScheme => "unknown_scheme",
         ErrorKind::SchemeTaken => "scheme_taken",

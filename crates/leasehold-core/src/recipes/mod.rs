@@ -15,3 +15,4 @@ pub(crate) mod quorum_lock;
 pub(crate) mod register;
 pub(crate) mod rw_lock;
 pub(crate) mod semaphore;
+pub(crate) mod single_flight;

@@ -1,9 +1,11 @@
 //! The load that the backend puts on etcd, measured by the server's metrics.
 
 use std::collections::HashSet;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use etcd_client::WatchOptions;
+use futures::future::join_all;
 use leasehold_core::{AttemptIds, BackendErrorKind, Coordinator, EnqueueOutcome, EnqueueStatus, NewEntry};
 use leasehold_fixtures::servers::{EtcdServer, Metrics, ServerOptions};
 use leasehold_testkit::conformance::record_behaviours;
@@ -249,4 +251,32 @@ async fn a_long_queue_is_listed_whole() {
     assert_eq!(contenders(&*observer.queue(&name)).await, expected);
     let entries = observer.queue(&name).entries().await.unwrap();
     assert!(entries.iter().map(|entry| (entry.order, entry.attempt)).eq(orders));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn concurrent_cache_misses_cost_one_acquisition_and_one_release() {
+    for (processes, callers) in [(3, 100), (30, 1)] {
+        let server = EtcdServer::start(ServerOptions::default()).await;
+        let (endpoint, mut admin) = (server.endpoint(), admin(&server).await);
+        let nodes = join_all((0..processes).map(|_| coordinator(&endpoint))).await;
+        let mut counts = async || {
+            let revision = admin.get("any", None).await.unwrap().header().unwrap().revision();
+            (revision, server.metrics().await.sum("etcd_server_proposals_committed_total") as usize)
+        };
+        let (before, cache) = (counts().await, OnceLock::new());
+        let get = async |node: &Coordinator| {
+            let load = async |_| {
+                sleep(Duration::from_millis(200)).await;
+                cache.set(42).map(|()| 42)
+            };
+            node.single_flight("a").get_or_load(async || Ok(cache.get().copied()), load).await.unwrap()
+        };
+        let values = join_all(nodes.iter().cycle().take(processes * callers).map(get)).await;
+        assert!(values.iter().all(|value| *value == Ok(42)), "{values:?}");
+        let after = counts().await;
+        let (revisions, proposals) = (after.0 - before.0, after.1 - before.1);
+        println!("{processes} x {callers}: {revisions} revisions, {proposals} proposals");
+        // A busy try is a proposal too. On a busy machine, a late try can be granted.
+        assert!(revisions <= 30 && proposals <= 10 * processes, "{revisions}, {proposals}");
+    }
 }

@@ -24,11 +24,12 @@ pub mod register;
 pub mod rw_lock;
 pub mod semaphore;
 pub mod shared_guard;
+pub mod single_flight;
 
 use crate::conformance::Case;
 
 /// The suites by name.
-pub static SUITES: [(&str, &[Case]); 17] = [
+pub static SUITES: [(&str, &[Case]); 18] = [
     ("admin", admin::CASES),
     ("bad_input", bad_input::CASES),
     ("barriers", barriers::CASES),
@@ -46,6 +47,7 @@ pub static SUITES: [(&str, &[Case]); 17] = [
     ("rw_lock", rw_lock::CASES),
     ("semaphore", semaphore::CASES),
     ("shared_guard", shared_guard::CASES),
+    ("single_flight", single_flight::CASES),
 ];
 
 /// Defines a recipe's `CASES`. Each name may be followed by the proven behaviours in brackets and a

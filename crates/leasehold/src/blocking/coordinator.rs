@@ -7,7 +7,7 @@ use leasehold_core::{Capabilities, CoordinatorBuilder, Error, Namespace, Shutdow
 use super::wait::wait;
 use super::{
     Admin, Barrier, CountDownLatch, Counter, DoubleBarrier, Election, Group, Mutex, Once, Register, RwLock,
-    Semaphore, twin,
+    Semaphore, SingleFlight, twin,
 };
 
 twin::handle! {
@@ -95,6 +95,11 @@ impl Coordinator {
     /// Returns a handle to the run-once job `name`, without I/O.
     pub fn once(&self, name: impl AsRef<str>) -> Once {
         self.inner.once(name).into()
+    }
+
+    /// Returns a handle to the single flight `name`, without I/O.
+    pub fn single_flight(&self, name: impl AsRef<str>) -> SingleFlight {
+        self.inner.single_flight(name).into()
     }
 
     /// Returns a handle to the group `name`, without I/O. The first use reports an invalid name.

@@ -6,6 +6,7 @@
 //! [leading]: crate::guide::leading
 //! [scheduling]: crate::guide::scheduling
 //! [fencing]: crate::guide::fencing
+//! [caching]: crate::guide::caching
 //! [testing]: crate::guide::testing
 //! [timeouts]: crate::guide::timeouts
 //! [shutdown]: crate::guide::shutdown
@@ -40,6 +41,9 @@ pub mod scheduling {
 }
 pub mod fencing {
     #![doc = include_str!("fencing.md")]
+}
+pub mod caching {
+    #![doc = include_str!("caching.md")]
 }
 pub mod testing {
     #![doc = include_str!("testing.md")]

@@ -9,6 +9,7 @@ mod elections;
 mod groups;
 mod locks;
 mod records;
+mod single_flight;
 
 use std::thread;
 use std::time::{Duration, Instant};

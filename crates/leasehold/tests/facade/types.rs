@@ -40,6 +40,7 @@ fn handles_are_plain_types() {
     plain::<DoubleBarrier>();
     plain::<CountDownLatch>();
     plain::<Once>();
+    plain::<leasehold::SingleFlight>();
     plain::<Admin>();
     plain::<ForeignPath>();
     plain::<ClientLayout>();
@@ -58,6 +59,7 @@ fn handles_are_plain_types() {
     plain::<blocking::DoubleBarrier>();
     plain::<blocking::CountDownLatch>();
     plain::<blocking::Once>();
+    plain::<blocking::SingleFlight>();
     plain::<blocking::Admin>();
     plain::<SharedGuard<MutexGuard>>();
     plain::<SharedGuard<CohortMutexGuard>>();

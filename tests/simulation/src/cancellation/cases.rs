@@ -60,6 +60,11 @@ async fn result(_held: Held) -> Result<&'static str, Error> {
     Ok("result")
 }
 
+async fn miss() -> Result<Option<&'static str>, Error> {
+    work(()).await;
+    Ok(None)
+}
+
 /// Returns every operation that creates state.
 pub(super) fn all() -> Vec<Case> {
     let locks = [mutexes(), rw_locks(), semaphores(), elections(), multi_locks()];
@@ -79,6 +84,8 @@ fn mutexes() -> Vec<Case> {
             node.mutex("m0").with(work),
             node.mutex("m0").lock().await?.release(),
             node.mutex("m0").min_hold(WAIT).lock().await?.release(),
+            node.single_flight("m0").get_or_load(miss, result),
+            node.single_flight("m0").try_get_or_load_for(WAIT, miss, result),
             node.mutex("m0").ask_to_release("the enumeration"),
             node.admin().grace(Duration::from_millis(20)).force_release(Recipe::Mutex, "m0", "a test"),
             cohort(node).lock(),

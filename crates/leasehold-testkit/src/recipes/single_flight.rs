@@ -1,0 +1,244 @@
+//! The conformance suite of `SingleFlight`.
+//!
+//! The cases prove:
+//!
+//! * A hit needs no service.
+//! * Concurrent misses cause a single load, and a single try per coordinator. Waiters do not poll.
+//! * A single waiter takes over from a load that fails, panics, is dropped or loses its lock.
+//! * Each coordinator runs at most two failing loads for its waiters.
+//! * Every call ends even if no value is ever stored.
+//! * A timeout ends only the wait, and the name is the name of a mutex.
+
+use std::panic::resume_unwind;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use futures::future::join_all;
+use leasehold_core::{Coordinator, Error, ErrorKind};
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
+
+use super::table;
+use crate::call_counter::CallCounter;
+use crate::fixture::{
+    ExclusionChecker, Fixture, QUIET_PERIOD, Release, assert_fails, assert_fails_for, assert_pending,
+    assert_timed_out, joined, soon, spawn, wait_until,
+};
+
+table! {
+    a_hit_needs_no_service
+    concurrent_misses_cause_a_single_load
+    processes_do_not_take_the_lock_in_turn
+    a_waiter_takes_over_after_a_failure
+    a_waiter_takes_over_after_a_panic
+    a_waiter_takes_over_after_a_drop
+    a_waiter_takes_over_after_a_lost_session
+    a_waiter_takes_over_after_a_crash
+    failing_loads_end_the_waits
+    every_call_ends_without_a_stored_value
+    a_holder_of_the_mutex_delays_the_load
+}
+
+type Outcome = Result<Result<u32, &'static str>, Error>;
+
+/// A cache for a single value, which counts the loads.
+#[derive(Default)]
+struct Cache {
+    value: OnceLock<u32>,
+    loads: AtomicUsize,
+}
+
+impl Cache {
+    async fn lookup(&self) -> Result<Option<u32>, &'static str> {
+        Ok(self.value.get().copied())
+    }
+
+    /// Calls with a new handle, and stores the result of `compute` in a load.
+    async fn get(
+        &self,
+        node: &Coordinator,
+        compute: impl Future<Output = Result<u32, &'static str>>,
+    ) -> Outcome {
+        let load = |_held| async move {
+            self.loads.fetch_add(1, SeqCst);
+            let value = compute.await?;
+            Ok(*self.value.get_or_init(|| value))
+        };
+        node.single_flight("page").get_or_load(|| self.lookup(), load).await
+    }
+}
+
+/// A running load, and the callers that wait for the load.
+struct Crowd {
+    cache: Arc<Cache>,
+    /// Ends the load. Dropping the sender makes the load panic.
+    finish: oneshot::Sender<Result<u32, &'static str>>,
+    loader: JoinHandle<Outcome>,
+    waiters: JoinHandle<Vec<Outcome>>,
+    counters: Vec<Arc<CallCounter>>,
+}
+
+impl Crowd {
+    /// Starts a load on `first`, and `callers` waiters on each of `nodes` further coordinators.
+    async fn gather(fixture: &Fixture, first: &Coordinator, nodes: usize, callers: usize) -> Self {
+        let (cache, (finish, finished)) = (Arc::<Cache>::default(), oneshot::channel());
+        let loader = spawn({
+            let (cache, node) = (cache.clone(), first.clone());
+            async move {
+                cache
+                    .get(&node, async {
+                        finished.await.unwrap_or_else(|error| resume_unwind(Box::new(error)))
+                    })
+                    .await
+            }
+        });
+        wait_until("the load begins", async || cache.loads.load(SeqCst) == 1).await;
+        let (mut nodes, counters): (Vec<_>, Vec<_>) =
+            join_all((0..nodes).map(|_| fixture.counting_node())).await.into_iter().unzip();
+        nodes.push(first.clone());
+        let waiters = spawn({
+            let cache = cache.clone();
+            async move {
+                let calls =
+                    (0..nodes.len() * callers).map(|at| cache.get(&nodes[at % nodes.len()], async { Ok(2) }));
+                join_all(calls).await
+            }
+        });
+        wait_until("all coordinators wait", async || counters.iter().all(|calls| calls.waiting() == 1)).await;
+        Self { cache, finish, loader, waiters, counters }
+    }
+}
+
+async fn assert_all_get(value: u32, waiters: JoinHandle<Vec<Outcome>>) {
+    for outcome in joined("the waiters go on", waiters).await {
+        assert_eq!(outcome.expect("answered"), Ok(value));
+    }
+}
+
+async fn a_hit_needs_no_service(fixture: Fixture) {
+    let ((node, calls), cache) =
+        (fixture.counting_node().await, Cache { value: 1.into(), ..Cache::default() });
+    assert_eq!(cache.get(&node, async { Ok(2) }).await.expect("a hit"), Ok(1));
+    assert_eq!((calls.enqueues(), calls.reads()), (0, 0));
+    node.shutdown(QUIET_PERIOD).await.expect("nothing is held");
+    assert_eq!(cache.get(&node, async { Ok(2) }).await.expect("a hit"), Ok(1));
+    assert_fails_for(Cache::default().get(&node, async { Ok(2) }).await, ErrorKind::Closed, "page");
+    let unnamed = node.single_flight("").get_or_load(|| cache.lookup(), async |_| Ok(2)).await;
+    assert_fails(unnamed, ErrorKind::InvalidName);
+}
+
+async fn concurrent_misses_cause_a_single_load(fixture: Fixture) {
+    let (nodes, cache) = (join_all((0..3).map(|_| fixture.counting_node())).await, Cache::default());
+    let calls = (0..300).map(|at| cache.get(&nodes[at % 3].0, async { Ok(1) }));
+    for outcome in soon("all are served", join_all(calls)).await {
+        assert_eq!(outcome.expect("answered"), Ok(1));
+    }
+    assert_eq!(cache.loads.load(SeqCst), 1);
+    // An enqueue causes at most two commits: the entry and its removal.
+    let enqueues: usize = nodes.iter().map(|(_, calls)| calls.enqueues()).sum();
+    assert!(enqueues <= 6, "{enqueues} enqueues");
+    fixture.wait_until_empty().await;
+}
+
+async fn processes_do_not_take_the_lock_in_turn(fixture: Fixture) {
+    let node = fixture.node().await;
+    let mut crowd = Crowd::gather(&fixture, &node, 8, 3).await;
+    assert_pending("the load is running", &mut crowd.waiters).await;
+    assert_eq!(node.mutex("page").contenders().await.expect("listed").len(), 1);
+    crowd.finish.send(Ok(1)).expect("the load is running");
+    assert_all_get(1, crowd.waiters).await;
+    for calls in crowd.counters {
+        assert_eq!((calls.enqueues(), calls.withdrawals()), (1, 0));
+        assert!(calls.reads() <= 6, "{} reads", calls.reads());
+    }
+    assert_eq!(joined("the load ends", crowd.loader).await.expect("answered"), Ok(1));
+    fixture.wait_until_empty().await;
+}
+
+async fn assert_taken_over(fixture: &Fixture, cache: &Cache, waiters: JoinHandle<Vec<Outcome>>) {
+    assert_all_get(2, waiters).await;
+    assert_eq!(cache.loads.load(SeqCst), 2);
+    fixture.wait_until_empty().await;
+}
+
+async fn a_waiter_takes_over_after_a_failure(fixture: Fixture) {
+    let crowd = Crowd::gather(&fixture, &fixture.node().await, 2, 20).await;
+    crowd.finish.send(Err("no luck")).expect("the load is running");
+    assert_eq!(joined("the load ends", crowd.loader).await.expect("answered"), Err("no luck"));
+    assert_taken_over(&fixture, &crowd.cache, crowd.waiters).await;
+}
+
+async fn a_waiter_takes_over_after_a_panic(fixture: Fixture) {
+    let crowd = Crowd::gather(&fixture, &fixture.node().await, 2, 20).await;
+    drop(crowd.finish);
+    assert!(soon("the load ends", crowd.loader).await.expect_err("a panic").is_panic());
+    assert_taken_over(&fixture, &crowd.cache, crowd.waiters).await;
+}
+
+async fn a_waiter_takes_over_after_a_drop(fixture: Fixture) {
+    let crowd = Crowd::gather(&fixture, &fixture.node().await, 2, 20).await;
+    crowd.loader.abort();
+    assert_taken_over(&fixture, &crowd.cache, crowd.waiters).await;
+}
+
+async fn a_waiter_takes_over_after_a_lost_session(fixture: Fixture) {
+    let fixture = fixture.with_session_kills();
+    let node = fixture.node().await;
+    let crowd = Crowd::gather(&fixture, &node, 2, 20).await;
+    fixture.expire(&node).await;
+    assert_fails_for(joined("the load is dropped", crowd.loader).await, ErrorKind::Lost, "page");
+    assert_taken_over(&fixture, &crowd.cache, crowd.waiters).await;
+}
+
+async fn a_waiter_takes_over_after_a_crash(fixture: Fixture) {
+    let fixture = fixture.with_session_kills();
+    let mut node = fixture.killable_node().await;
+    let crowd = Crowd::gather(&fixture, &node.coordinator, 2, 1).await;
+    node.kill();
+    // The last waiter belongs to the dead process.
+    for outcome in joined("the waiters go on", crowd.waiters).await.into_iter().take(2) {
+        assert_eq!(outcome.expect("answered"), Ok(2));
+    }
+    assert_eq!(crowd.cache.loads.load(SeqCst), 2);
+}
+
+async fn failing_loads_end_the_waits(fixture: Fixture) {
+    let (nodes, cache) = (join_all((0..3).map(|_| fixture.node())).await, Cache::default());
+    // Hold the lock until all callers have missed.
+    let guard = soon("granted", nodes[0].mutex("page").lock()).await.expect("granted");
+    let mut calls = join_all((0..300).map(|at| cache.get(&nodes[at % 3], async { Err("no luck") })));
+    assert_pending("the mutex is held", &mut calls).await;
+    guard.expect_released().await;
+    let (own, shared): (Vec<_>, Vec<_>) = soon("all fail", calls).await.into_iter().partition(Result::is_ok);
+    assert_eq!((own.len(), cache.loads.load(SeqCst)), (6, 6));
+    shared.into_iter().for_each(|outcome| assert_fails_for(outcome, ErrorKind::LoadFailed, "page"));
+    assert_eq!(soon("a later call", cache.get(&nodes[0], async { Ok(1) })).await.expect("answered"), Ok(1));
+    fixture.wait_until_empty().await;
+}
+
+async fn every_call_ends_without_a_stored_value(fixture: Fixture) {
+    let (nodes, checker) = (&join_all((0..3).map(|_| fixture.node())).await, &ExclusionChecker::default());
+    let calls = (0..15).map(|at| async move {
+        let load = |held| async move {
+            checker.hold_briefly(&held).await;
+            Ok::<_, ()>(at)
+        };
+        let outcome = nodes[at % 3].single_flight("page").get_or_load(async || Ok(None), load).await;
+        assert_eq!(outcome.expect("answered"), Ok(at));
+    });
+    soon("every caller loads", join_all(calls)).await;
+    fixture.wait_until_empty().await;
+}
+
+async fn a_holder_of_the_mutex_delays_the_load(fixture: Fixture) {
+    let (node, cache) = (fixture.node().await, Cache::default());
+    let guard = soon("granted", node.mutex("page").lock()).await.expect("granted");
+    let flight = node.single_flight("page");
+    let get = |timeout| flight.try_get_or_load_for(timeout, || cache.lookup(), async |_| Ok(1));
+    assert_eq!(soon("a try ends", get(Duration::ZERO)).await.expect("answered"), None);
+    assert_timed_out(soon("the wait ends", get(QUIET_PERIOD)).await);
+    guard.expect_released().await;
+    assert_eq!(soon("a try ends", get(Duration::ZERO)).await.expect("answered"), Some(Ok(1)));
+    fixture.wait_until_empty().await;
+}

@@ -1,0 +1,58 @@
+//! Blocking cache updates.
+
+use std::future::ready;
+use std::time::Duration;
+
+use leasehold_core::{Error, Held};
+
+use super::twin;
+use super::wait::wait;
+
+twin::handle! {
+    /// The blocking version of [`SingleFlight`](crate::SingleFlight).
+    SingleFlight
+}
+
+impl SingleFlight {
+    /// Returns the name.
+    pub fn name(&self) -> &str {
+        self.inner.name()
+    }
+
+    /// Returns the cached value, loads the value, or waits for a running load; see
+    /// [`SingleFlight::get_or_load`](crate::SingleFlight::get_or_load).
+    ///
+    /// Losing the lock does not interrupt `load`. The call reports the loss afterwards.
+    ///
+    /// # Errors
+    /// Same as the async method.
+    ///
+    /// # Panics
+    /// Panics in async code; see [the module](crate::blocking#panics).
+    #[track_caller]
+    pub fn get_or_load<T, E>(
+        &self,
+        mut lookup: impl FnMut() -> Result<Option<T>, E>,
+        load: impl FnOnce(Held) -> Result<T, E>,
+    ) -> Result<Result<T, E>, Error> {
+        wait(self.inner.get_or_load(|| ready(lookup()), |held| ready(load(held))))
+    }
+
+    /// Works like [`SingleFlight::get_or_load`], but returns `Ok(None)` if a different caller is
+    /// still loading after `timeout`.
+    ///
+    /// # Errors
+    /// Same as the async method.
+    ///
+    /// # Panics
+    /// Panics in async code; see [the module](crate::blocking#panics).
+    #[track_caller]
+    pub fn try_get_or_load_for<T, E>(
+        &self,
+        timeout: Duration,
+        mut lookup: impl FnMut() -> Result<Option<T>, E>,
+        load: impl FnOnce(Held) -> Result<T, E>,
+    ) -> Result<Option<Result<T, E>>, Error> {
+        wait(self.inner.try_get_or_load_for(timeout, || ready(lookup()), |held| ready(load(held))))
+    }
+}

@@ -1,0 +1,215 @@
+//! Attacks on the argument of `SingleFlight`: races, drops, outages and timeouts.
+
+use std::panic::resume_unwind;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
+use std::time::Duration;
+
+use futures::future::join_all;
+use leasehold::memory::{Fault, Operation};
+use leasehold::{Coordinator, Error, ErrorKind};
+use leasehold_testkit::polls::poll_times;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::fixture::*;
+
+/// A cache in which 0 is a miss. A load stores its own number.
+#[derive(Default)]
+struct Cache {
+    value: AtomicU32,
+    lookups: AtomicU32,
+    loads: AtomicU32,
+    /// The delay of a lookup's reply, which can be outdated.
+    lookup_time: Duration,
+    load_time: Duration,
+}
+
+impl Cache {
+    fn new(lookup_time: Duration, load_time: Duration) -> Self {
+        Self { lookup_time, load_time, ..Self::default() }
+    }
+
+    async fn lookup(&self) -> Result<Option<u32>, ()> {
+        self.lookups.fetch_add(1, SeqCst);
+        let value = self.value.load(SeqCst);
+        sleep(self.lookup_time).await;
+        Ok((value != 0).then_some(value))
+    }
+
+    async fn load(&self) -> Result<u32, ()> {
+        let number = self.loads.fetch_add(1, SeqCst) + 1;
+        sleep(self.load_time).await;
+        self.value.store(number, SeqCst);
+        Ok(number)
+    }
+
+    async fn get(&self, node: &Coordinator) -> Result<u32, Error> {
+        node.single_flight("one").get_or_load(|| self.lookup(), |_| self.load()).await.map(Result::unwrap)
+    }
+
+    async fn get_within(&self, node: &Coordinator, limit: Duration) -> Result<Option<u32>, Error> {
+        let flight = node.single_flight("one");
+        Ok(flight.try_get_or_load_for(limit, || self.lookup(), |_| self.load()).await?.map(Result::unwrap))
+    }
+}
+
+async fn after<T>(delay: Duration, call: impl Future<Output = T>) -> T {
+    sleep(delay).await;
+    call.await
+}
+
+#[track_caller]
+fn assert_all_fail(outcomes: Vec<Result<u32, Error>>, kind: ErrorKind) {
+    outcomes.into_iter().for_each(|outcome| assert_eq!(outcome.unwrap_err().kind(), kind));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_miss_at_any_moment_of_a_load_gets_its_value() {
+    for fault in [Fault::None, Fault::Stale, Fault::Delay(millis(3)), Fault::DelayReply(millis(3))] {
+        for (delay, is_local) in (0..60).flat_map(|delay| [(delay, false), (delay, true)]) {
+            let (service, [first, second]) = service_with_nodes().await;
+            let calls = disturb(&service, &second, move |_| fault);
+            let (cache, start) = (Cache::new(millis(4), millis(30)), Instant::now());
+            let late = after(millis(delay), cache.get(if is_local { &first } else { &second }));
+            assert_eq!(tokio::try_join!(cache.get(&first), late).unwrap(), (1, 1), "{fault:?} at {delay}");
+            assert!(start.elapsed() < millis(200) && calls.load(SeqCst) <= 10, "{fault:?} at {delay}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiters_do_not_poll_and_look_up_concurrently() {
+    let (service, nodes) = service_with_nodes::<3>().await;
+    let (cache, start) = (Cache::new(secs(1), secs(600)), Instant::now());
+    let reads = inject(&service, Operation::Contenders, Fault::None);
+    let values = join_all((0..300).map(|at| cache.get(&nodes[at % 3]))).await;
+    assert!(values.into_iter().all(|value| value.unwrap() == 1));
+    assert!(start.elapsed() < secs(607), "{:?}", start.elapsed());
+    assert!(cache.lookups.load(SeqCst) <= 610 && reads.load(SeqCst) <= 6, "{reads:?} {:?}", cache.lookups);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lost_notification_only_delays_the_waiters() {
+    let (service, [first, second]) = service_with_nodes().await;
+    inject(&service, Operation::Changed, Fault::LoseEvent(secs(3600)));
+    let cache = Cache::new(millis(1), secs(1));
+    let both = async { tokio::try_join!(cache.get(&first), cache.get(&second)) };
+    assert_eq!(timeout(TTL, both).await.unwrap().unwrap(), (1, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_caller_dropped_at_any_poll_blocks_no_waiter() {
+    // The dropped caller loads, waits for a local load, or waits for a remote load.
+    for (delay, first) in [(0, 0), (10, 0), (10, 1)] {
+        for polls in 0.. {
+            let (service, nodes) = service_with_nodes::<2>().await;
+            let cache = Cache::new(millis(2), millis(30));
+            let dropped = after(millis(delay), poll_times(cache.get(&nodes[0]), polls, millis(1)));
+            let rest = [(5, first), (15, 0), (15, 0), (15, 1)];
+            let rest = join_all(rest.map(|(delay, at)| after(millis(delay), cache.get(&nodes[at]))));
+            let (dropped, rest) = timeout(secs(1), async { tokio::join!(dropped, rest) }).await.unwrap();
+            let loads = cache.loads.load(SeqCst);
+            assert!(loads <= 2 && rest.into_iter().all(|value| value.unwrap() == loads), "{polls} polls");
+            wait_until_idle().await;
+            assert_eq!(entries(&service), 0);
+            if dropped.is_some() {
+                break;
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_process_does_not_starve_without_a_stored_value() {
+    let (service, [fast, slow]) = service_with_nodes().await;
+    disturb(&service, &slow, |_| Fault::Delay(millis(5)));
+    let cache = Cache::new(millis(0), millis(50));
+    let get = async |node: &Coordinator| {
+        node.single_flight("one").get_or_load(async || Ok(None), |_| cache.load()).await.unwrap().unwrap()
+    };
+    let (numbers, late) = tokio::join!(join_all((0..20).map(|_| get(&fast))), after(millis(1), get(&slow)));
+    assert!(numbers.is_sorted() && late <= 6, "{late} among {numbers:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_process_loads_once_into_its_own_cache() {
+    let (_service, nodes) = service_with_nodes::<6>().await;
+    let caches = nodes.each_ref().map(|_| Cache::new(millis(1), millis(50)));
+    let values = join_all((0..60).map(|at| caches[at % 6].get(&nodes[at % 6]))).await;
+    assert!(values.into_iter().all(|value| value.unwrap() == 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn panics_count_as_failed_loads() {
+    let (_service, [node]) = service_with_nodes().await;
+    let cache = Arc::new(Cache::new(millis(1), millis(50)));
+    let calls = (0..20).map(|_| {
+        let (flight, cache) = (node.single_flight("one"), cache.clone());
+        tokio::spawn(async move {
+            flight.get_or_load(|| cache.lookup(), async |_| resume_unwind(Box::new(()))).await
+        })
+    });
+    let outcomes: Vec<_> = join_all(calls).await.into_iter().flatten().collect();
+    assert_eq!(outcomes.len(), 18);
+    assert!(outcomes.into_iter().all(|outcome| outcome.unwrap_err().kind() == ErrorKind::LoadFailed));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_outage_fails_all_misses_together_and_no_hit() {
+    let (service, [node]) = service_with_nodes().await;
+    let cache = Cache::default();
+    service.pause();
+    assert_eq!(cache.get_within(&node, millis(100)).await.unwrap_err().kind(), ErrorKind::Unavailable);
+    let calls = join_all((0..100).map(|_| cache.get(&node)));
+    assert_all_fail(timeout(REQUEST_TIMEOUT + millis(50), calls).await.unwrap(), ErrorKind::Unavailable);
+    cache.value.store(7, SeqCst);
+    assert_eq!(cache.get(&node).await.unwrap(), 7);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_outage_ends_the_waits_for_a_load() {
+    let (service, nodes) = service_with_nodes::<2>().await;
+    let cache = Cache::new(millis(1), secs(3600));
+    let waiters = after(secs(1), join_all((0..100).map(|at| cache.get(&nodes[at % 2]))));
+    let all =
+        async { tokio::join!(cache.get(&nodes[0]), waiters, after(secs(2), async { service.pause() })) };
+    let (loader, waiters, ()) = timeout(TTL * 3, all).await.unwrap();
+    assert_eq!(loader.unwrap_err().kind(), ErrorKind::Lost);
+    assert_all_fail(waiters, ErrorKind::Unavailable);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shutdown_ends_the_waits_and_lets_the_load_finish() {
+    let (_service, nodes) = service_with_nodes::<2>().await;
+    let cache = Cache::new(millis(1), secs(5));
+    let waiters = after(secs(1), timeout(secs(3), join_all((0..10).map(|at| cache.get(&nodes[at % 2])))));
+    let shutdowns = after(secs(2), join_all(nodes.iter().map(|node| node.shutdown(secs(10)))));
+    let (loader, waiters, shutdowns) = tokio::join!(cache.get(&nodes[0]), waiters, shutdowns);
+    assert!(loader.unwrap() == 1 && shutdowns.iter().all(Result::is_ok));
+    assert_all_fail(waiters.unwrap(), ErrorKind::Closed);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_timeout_ends_the_wait_but_not_the_load() {
+    let (_service, nodes) = service_with_nodes::<2>().await;
+    let cache = Cache::new(millis(0), secs(60));
+    let waiters = [(0, 0), (0, 500), (1, 0), (1, 500), (1, 900)].map(async |(at, limit)| {
+        let start = Instant::now();
+        assert_eq!(cache.get_within(&nodes[at], millis(limit)).await.unwrap(), None);
+        assert!((millis(limit)..millis(limit + 10)).contains(&start.elapsed()));
+    });
+    let (loaded, _) =
+        tokio::join!(cache.get_within(&nodes[0], millis(100)), after(secs(1), join_all(waiters)));
+    assert_eq!(loaded.unwrap(), Some(1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_load_can_use_a_different_name_but_not_its_own() {
+    let (_service, [node]) = service_with_nodes().await;
+    for (name, expected) in [("two", Some(1)), ("one", None)] {
+        let cache = Cache::default();
+        let load = async |_| cache.get_within(&node, secs(60)).await;
+        let outer = node.single_flight(name).get_or_load(async || Ok(None), load).await;
+        assert_eq!(outer.unwrap().unwrap(), expected);
+    }
+}
