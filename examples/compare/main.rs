@@ -1,4 +1,4 @@
-//! A comparison of the latency and throughput of all backends.
+//! A comparison of the speed and the guarantees of all backends.
 //!
 //! ```sh
 //! cargo run --release --example compare   # memory only, no server
@@ -13,6 +13,7 @@ mod measure;
 mod options;
 
 use std::error::Error;
+use std::time::Duration;
 
 use measure::Measurement;
 use options::Options;
@@ -34,24 +35,43 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
 fn print_table(options: &Options, rows: &[Measurement]) {
     let (workers, rounds) = (options.workers, options.rounds);
-    println!("\n| backend | lock p50 | lock p99 | lock + release | handoffs/s, N = {workers} | L = N/T |");
-    println!("|---|---:|---:|---:|---:|---:|");
-    for row in rows {
-        println!(
-            "| {} | {:.3} ms | {:.3} ms | {:.3} ms | {:.0} | {:.0}/s |",
-            row.backend,
-            row.lock_p50.as_secs_f64() * 1e3,
-            row.lock_p99.as_secs_f64() * 1e3,
-            row.pair_p50.as_secs_f64() * 1e3,
-            row.handoffs_per_second,
-            row.throughput
-        );
-    }
+    let millis = |time: Duration| format!("{:.3}", time.as_secs_f64() * 1e3);
+    let yes = |is_guaranteed: bool| if is_guaranteed { "yes" } else { "NO" }.to_owned();
+    let line = |label: &str, cell: &dyn Fn(&Measurement) -> String| {
+        let cells: String = rows.iter().map(|row| format!(" {:>10} |", cell(row))).collect();
+        println!("| {label:<26} |{cells}");
+    };
     println!();
-    println!("lock p50/p99, lock + release (p50): one worker alone, {rounds} rounds.");
+    line("", &|row| row.backend.clone());
+    println!("|{}|{}", "-".repeat(28), "-----------:|".repeat(rows.len()));
+    line("lock p50, ms", &|row| millis(row.lock_p50));
+    line("lock p99, ms", &|row| millis(row.lock_p99));
+    line("lock + release p50, ms", &|row| millis(row.pair_p50));
+    line("handoffs/s", &|row| format!("{:.0}", row.handoffs_per_second));
+    line("T, ms", &|row| millis(row.last_grant));
+    line("L = N/T, grants/s", &|row| format!("{:.0}", row.throughput));
+    line("FIFO", &|row| yes(row.capabilities.fifo));
+    line("tokens safe in a failover", &|row| yes(row.capabilities.durable_tokens));
+    line("safe deadline", &|row| yes(row.capabilities.safe_deadline));
+    line("conditional writes", &|row| yes(row.capabilities.conditional_writes));
+    let contended = measure::contended_rounds(rounds, workers);
     println!(
-        "handoffs/s: {workers} nodes lock and release {} times each, all at once.",
-        measure::contended_rounds(rounds, workers)
+        "
+lock, lock + release: a single node without contention, {rounds} rounds.
+handoffs/s: {workers} nodes lock and release {contended} times each, all at once.
+L = N/T: N = {workers} nodes ask for the lock at once. T is the time until the last grant."
     );
-    println!("L = N/T: N = {workers} nodes each acquire the lock once; T ends at the last grant.");
+    if let Some(Measurement { backend, last_grant, throughput, .. }) = rows.last() {
+        let time = millis(*last_grant);
+        println!("  L is the throughput. For {backend}: {workers} / {time} ms = {throughput:.0} grants/s.");
+    }
+    println!(
+        "
+FIFO: waiters are granted in the order of their requests.
+tokens safe in a failover: fencing tokens keep increasing after a restart or a failover.
+  With NO, a new holder can get an old token, and a resource cannot tell the holders apart.
+safe deadline: the service never hands a lock on before the holder's own deadline.
+  With NO, two holders can overlap, for example after a jump of the server's clock.
+conditional writes: the service can refuse a register write of a former holder."
+    );
 }

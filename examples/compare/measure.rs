@@ -3,17 +3,21 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use leasehold::{Coordinator, Error};
+use leasehold::{Capabilities, Coordinator, Error};
 use tokio::sync::Barrier;
 use tokio::task::JoinSet;
 
 /// The results for a service.
 pub(crate) struct Measurement {
     pub(crate) backend: String,
+    pub(crate) capabilities: Capabilities,
     pub(crate) lock_p50: Duration,
     pub(crate) lock_p99: Duration,
     pub(crate) pair_p50: Duration,
     pub(crate) handoffs_per_second: f64,
+    /// T: the time until each of the N nodes has been granted once.
+    pub(crate) last_grant: Duration,
+    /// L = N/T.
     pub(crate) throughput: f64,
 }
 
@@ -40,15 +44,18 @@ pub(crate) async fn measure(
     measure_contended(&nodes, &format!("warm-up-{run}"), 1).await?;
     let (_, all) = measure_contended(&nodes, &format!("together-{run}"), contended).await?;
     let (last, _) = measure_contended(&nodes, &format!("once-{run}"), 1).await?;
+    let capabilities = nodes[0].capabilities();
     for node in nodes {
         node.shutdown(Duration::from_secs(5)).await?;
     }
     Ok(Measurement {
         backend: name.to_owned(),
+        capabilities,
         lock_p50: percentile(&mut locks, 50),
         lock_p99: percentile(&mut locks, 99),
         pair_p50: percentile(&mut pairs, 50),
         handoffs_per_second: (workers * contended) as f64 / all.as_secs_f64(),
+        last_grant: last,
         throughput: workers as f64 / last.as_secs_f64(),
     })
 }
