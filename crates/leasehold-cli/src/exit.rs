@@ -2,7 +2,7 @@
 
 use std::io;
 
-use leasehold::{Error, ErrorKind, ReleaseError, ShutdownError};
+use leasehold::{Error, ErrorKind};
 use rustix::process::Signal;
 
 /// `who` or `ask` found no holder.
@@ -136,18 +136,6 @@ impl From<Error> for CliError {
             _ => error.detail().to_owned(),
         };
         Self { status, message }
-    }
-}
-
-impl From<ReleaseError> for CliError {
-    fn from(error: ReleaseError) -> Self {
-        Error::from(error).into()
-    }
-}
-
-impl From<ShutdownError> for CliError {
-    fn from(error: ShutdownError) -> Self {
-        Error::from(error).into()
     }
 }
 

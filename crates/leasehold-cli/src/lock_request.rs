@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use leasehold::{
-    Coordinator, Error, FencingToken, Held, Leadership, LossReason, MutexGuard, Recipe, ReleaseError,
-    RwLockReadGuard, RwLockWriteGuard, SemaphorePermit,
+    Coordinator, Error, FencingToken, Held, Leadership, LossReason, MutexGuard, Recipe, RwLockReadGuard,
+    RwLockWriteGuard, SemaphorePermit,
 };
 
 use crate::acquire_timeout::AcquireTimeout;
@@ -188,7 +188,7 @@ impl Hold for AnyGuard {
         }
     }
 
-    async fn release(self) -> Result<(), ReleaseError> {
+    async fn release(self) -> Result<(), Error> {
         match self {
             AnyGuard::Mutex(guard) => guard.release().await,
             AnyGuard::Shared(guard) => guard.release().await,

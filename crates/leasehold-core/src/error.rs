@@ -33,6 +33,9 @@ pub enum ErrorKind {
     LoadFailed,
     /// The reply to a write was lost, so the write may or may not have been applied. A recipe's
     /// acquisition never fails with this kind.
+    ///
+    /// For a release: the service did not confirm in time. The release continues in the background.
+    /// At the latest, the lock is free when the session ends.
     Indeterminate,
     /// No backend has the URL's scheme.
     UnknownScheme,
@@ -43,8 +46,7 @@ pub enum ErrorKind {
     /// The service was unreachable, is full, or did not reply in time. The call had no effect and
     /// holds nothing.
     ///
-    /// For a release: the service did not confirm it in time. For a shutdown: a lock was still held
-    /// at the end of the grace period.
+    /// For a shutdown: a lock was still held at the end of the grace period.
     Unavailable,
     /// The server's certificate was rejected: it is signed by an untrusted authority, is for
     /// another host, or has expired. No request was sent to the server.
@@ -235,58 +237,6 @@ impl fmt::Debug for TruncatedName<'_> {
         match self.0.char_indices().nth(80) {
             Some((end, _)) => write!(f, "{:?}…", &self.0[..end]),
             None => fmt::Debug::fmt(self.0, f),
-        }
-    }
-}
-
-/// The error of a failed release.
-#[derive(Debug, Clone)]
-#[non_exhaustive]
-pub enum ReleaseError {
-    /// The lock was lost before the release. The last work may have run without the lock.
-    Lost(Error),
-    /// The service did not confirm the release in time. The withdrawal continues in the background.
-    /// At the latest, the entry expires with the session, within a TTL after this process exits.
-    Unknown(Error),
-}
-
-impl ReleaseError {
-    /// Returns the inner error.
-    pub fn error(&self) -> &Error {
-        match self {
-            ReleaseError::Lost(error) | ReleaseError::Unknown(error) => error,
-        }
-    }
-
-    pub(crate) fn with_member(self, label: &str) -> Self {
-        match self {
-            ReleaseError::Lost(error) => ReleaseError::Lost(error.with_member(label)),
-            ReleaseError::Unknown(error) => ReleaseError::Unknown(error.with_member(label)),
-        }
-    }
-
-    /// Returns `true` if the lock was lost before the release.
-    pub fn is_lost(&self) -> bool {
-        matches!(self, ReleaseError::Lost(_))
-    }
-}
-
-impl fmt::Display for ReleaseError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.error().fmt(f)
-    }
-}
-
-impl StdError for ReleaseError {
-    fn source(&self) -> Option<&(dyn StdError + 'static)> {
-        self.error().source()
-    }
-}
-
-impl From<ReleaseError> for Error {
-    fn from(error: ReleaseError) -> Self {
-        match error {
-            ReleaseError::Lost(error) | ReleaseError::Unknown(error) => error,
         }
     }
 }

@@ -48,9 +48,10 @@ pub use admin::{
     Stored,
 };
 pub use client::builder::{CoordinatorBuilder, DEFAULT_TIMEOUT, DEFAULT_TTL};
-pub use client::coordinator::{Coordinator, ShutdownError};
+pub use client::coordinator::Coordinator;
 pub use client::foreign_path::ForeignPath;
-pub use client::guard::{Guard, SharedGuard};
+pub use client::guard::{Guard, SharedGuard, work_and_release};
+pub use client::lock::Lock;
 pub use contract::backend::{
     Capabilities, DeleteOutcome, EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation, HeldEntry,
     LockBackend, MAX_SESSION_TIME, NewEntry, OwnEntry, Queue, RegisterWrite, RegisterWriteOutcome, Session,
@@ -73,11 +74,13 @@ pub use contract::server_report::{ClockSkew, Finding, ServerReport, Severity};
 pub use contract::session_deadline::{Liveness, LivenessCell, LossReason, SessionTasks, local_deadline};
 pub use engine::driver_runtime;
 pub use engine::held::Held;
-pub use error::{Error, ErrorKind, ReleaseError};
+pub use engine::hold::{Hold, work_while_held};
+pub use error::{Error, ErrorKind};
 pub use observability::stats::{Bucket, Histogram, Stats};
 pub use observability::status::{SessionState, Status, StatusReceiver};
 pub use recipes::barrier::Barrier;
 pub use recipes::cohort::{CohortConfig, CohortMutex, CohortMutexGuard};
+pub use recipes::composite::{CompositeGuard, CompositeHeld, CompositeMember};
 pub use recipes::counter::Counter;
 pub use recipes::double_barrier::{DoubleBarrier, DoubleBarrierGuard};
 pub use recipes::election::{Candidate, Election, LeaderStream, Leadership};
@@ -85,15 +88,11 @@ pub use recipes::group::{
     Group, GroupEvent, Member, MemberEvents, MemberId, MemberStream, Membership, PersistentMembership,
 };
 pub use recipes::latch::CountDownLatch;
-pub use recipes::multi_lock::{
-    MemberHeld, MemberLost, MultiHeld, MultiLock, MultiLockGuard, MultiReleaseError,
-};
+pub use recipes::multi_lock::MultiLock;
 pub use recipes::mutex::{Mutex, MutexGuard};
 pub use recipes::once::{Completion, JobResult, Occurrence, OccurrenceState, Once};
 pub use recipes::partition::{OwnedItem, Partition};
-pub use recipes::quorum_lock::{
-    QuorumGuard, QuorumHeld, QuorumLock, QuorumLost, QuorumMember, QuorumReleaseError,
-};
+pub use recipes::quorum_lock::QuorumLock;
 pub use recipes::register::{Register, Updated};
 pub use recipes::rw_lock::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 pub use recipes::semaphore::{Semaphore, SemaphorePermit};

@@ -233,5 +233,5 @@ pub use leasehold_tls::{Tls, TlsErrorKind};
 pub use scheme::RedisScheme;
 pub use server_settings::ServerSettings;
 pub use single_key::{
-    SingleKeyClient, SingleKeyClientBuilder, SingleKeyGuard, SingleKeyHolder, SingleKeyLock,
+    SingleKeyClient, SingleKeyClientBuilder, SingleKeyGuard, SingleKeyHeld, SingleKeyHolder, SingleKeyLock,
 };

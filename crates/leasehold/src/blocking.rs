@@ -11,8 +11,7 @@
 //! })?; // an error if the lock was lost meanwhile
 //!
 //! if let Some(guard) = coordinator.mutex("cache/users").try_lock_for(Duration::from_secs(3))? {
-//!     assert!(guard.is_held()); // check before each step that needs the lock
-//!     guard.release()?;
+//!     guard.with(|held| assert!(held.is_held()))?; // check before each step that needs the lock
 //! }
 //! coordinator.shutdown(Duration::from_secs(10))?;
 //! # Ok(()) }
@@ -78,8 +77,10 @@
 //! * [`Coordinator::server_reports`](crate::Coordinator::server_reports),
 //!   [`Admin::watch`](crate::Admin::watch) and
 //!   [`Admin::layout`](crate::Admin::layout).
-//! * `release` of a [shared guard](crate::SharedGuard), and the futures of [`Held`](crate::Held):
-//!   `wait(held.lost())`.
+//! * `release` and `with` of a [shared guard](crate::SharedGuard), and the futures of
+//!   [`Held`](crate::Held): `wait(held.lost())`.
+//! * The traits [`Lock`](crate::Lock) and [`Guard`](crate::Guard): pass `as_async()` or
+//!   `into_async()` to generic code.
 
 mod admin;
 mod barrier;
@@ -112,10 +113,10 @@ pub use double_barrier::{DoubleBarrier, DoubleBarrierGuard};
 pub use election::{Election, LeaderStream, Leadership};
 pub use group::{Group, MemberEvents, MemberStream, Membership, PersistentMembership};
 pub use latch::CountDownLatch;
-pub use multi_lock::{MultiLock, MultiLockGuard};
+pub use multi_lock::{CompositeGuard, MultiLock};
 pub use mutex::{Mutex, MutexGuard};
 pub use once::Once;
-pub use quorum_lock::{QuorumGuard, QuorumLock};
+pub use quorum_lock::QuorumLock;
 pub use register::Register;
 pub use rw_lock::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 pub use semaphore::{Semaphore, SemaphorePermit};

@@ -9,9 +9,11 @@
 //!     println!("token {}", held.fencing_token());
 //! }).await?; // an error if the lock was lost
 //!
-//! let guard = coordinator.mutex("cache/users").lock().await?; // or use a guard
-//! guard.while_held(async { /* dropped if the lock is lost */ }).await?;
-//! guard.release().await?;
+//! // Limit the wait, but not the work.
+//! match coordinator.mutex("user/7").try_lock_for(std::time::Duration::from_millis(500)).await? {
+//!     Some(guard) => guard.with(async |_held| { /* dropped if the lock is lost */ }).await?,
+//!     None => println!("busy"),
+//! }
 //!
 //! coordinator.shutdown(std::time::Duration::from_secs(10)).await?;
 //! # Ok(()) }
@@ -22,6 +24,7 @@
 //! reject such writes by their token; see [`fencing`].
 //!
 //! - [Getting started](guide::starting) shows a failover on etcd in ten minutes.
+//! - [Locks in an application](guide::locking) shows timeouts, errors and generic code.
 //! - The [`guide`] covers scheduled jobs, testing, timeouts, Kubernetes, security and errors.
 //! - [`blocking`] is the API for programs without async.
 //! - [`Connector`] adds third-party backends.
@@ -71,17 +74,16 @@ pub use leasehold_core::fencing;
 pub use leasehold_core::observability;
 pub use leasehold_core::{
     Admin, BackendError, BackendErrorKind, Bucket, Candidate, Capabilities, ClientLayout, ClockSkew,
-    CohortConfig, CohortMutex, CohortMutexGuard, ContenderInfo, ContenderState, Coordinator,
-    CoordinatorBuilder, DEFAULT_TTL, DoubleBarrier, DoubleBarrierGuard, Election, EntryDetails, EntryId,
-    Error, ErrorKind, FencingToken, Finding, ForeignPath, Group, GroupEvent, Guard, Held, Histogram,
-    HolderInfo, JobResult, Kind, LeaderStream, Leadership, LockBackend, LossReason, MAX_NAME_BYTES, Member,
-    MemberEvents, MemberHeld, MemberId, MemberLost, MemberStream, Membership, Mode, MultiHeld, MultiLock,
-    MultiLockGuard, MultiReleaseError, Mutex, MutexGuard, NameError, Namespace, OwnedItem,
-    ParseClientLayoutError, ParseEntryIdError, ParseModeError, ParseTokenError, Partition,
-    PersistentMembership, PollHook, QueueStream, QuorumGuard, QuorumHeld, QuorumLock, QuorumLost,
-    QuorumMember, QuorumReleaseError, RandomSource, Recipe, ReleaseError, Released, RwLock, RwLockReadGuard,
-    RwLockWriteGuard, Scheme, Secret, Semaphore, SemaphorePermit, ServerReport, ServiceUrl, SessionState,
-    Severity, SharedGuard, ShutdownError, Stats, Status, StatusReceiver, Stored,
+    CohortConfig, CohortMutex, CohortMutexGuard, CompositeGuard, CompositeHeld, CompositeMember,
+    ContenderInfo, ContenderState, Coordinator, CoordinatorBuilder, DEFAULT_TTL, DoubleBarrier,
+    DoubleBarrierGuard, Election, EntryDetails, EntryId, Error, ErrorKind, FencingToken, Finding,
+    ForeignPath, Group, GroupEvent, Guard, Held, Histogram, Hold, HolderInfo, JobResult, Kind, LeaderStream,
+    Leadership, Lock, LockBackend, LossReason, MAX_NAME_BYTES, Member, MemberEvents, MemberId, MemberStream,
+    Membership, Mode, MultiLock, Mutex, MutexGuard, NameError, Namespace, OwnedItem, ParseClientLayoutError,
+    ParseEntryIdError, ParseModeError, ParseTokenError, Partition, PersistentMembership, PollHook,
+    QueueStream, QuorumLock, RandomSource, Recipe, Released, RwLock, RwLockReadGuard, RwLockWriteGuard,
+    Scheme, Secret, Semaphore, SemaphorePermit, ServerReport, ServiceUrl, SessionState, Severity,
+    SharedGuard, Stats, Status, StatusReceiver, Stored,
 };
 pub use leasehold_core::{
     Barrier, Completion, CountDownLatch, Counter, Occurrence, OccurrenceState, Once, ParseDurationError,
@@ -121,6 +123,6 @@ pub mod zookeeper {
 pub mod redis {
     pub use leasehold_redis::{
         RedisBackend, RedisConfig, ServerSettings, SingleKeyClient, SingleKeyClientBuilder, SingleKeyGuard,
-        SingleKeyHolder, SingleKeyLock,
+        SingleKeyHeld, SingleKeyHolder, SingleKeyLock,
     };
 }

@@ -3,7 +3,7 @@
 use std::pin::Pin;
 use std::time::Duration;
 
-use leasehold_core::{Error, Mode, ReleaseError, RwLockReadGuard, RwLockWriteGuard};
+use leasehold_core::{Error, ErrorKind, Mode, RwLockReadGuard, RwLockWriteGuard};
 
 use super::call::{CANCELLED, Call, Outcome};
 use super::event::OpId;
@@ -60,11 +60,10 @@ impl Recorder {
     }
 
     /// Records the result of a release.
-    pub fn released(&self, op: OpId, result: &Result<(), ReleaseError>) {
+    pub fn released(&self, op: OpId, result: &Result<(), Error>) {
         match result {
             Ok(()) => self.ok(op, Outcome::Done),
-            Err(ReleaseError::Lost(error)) => self.fail(op, format!("{:?}", error.kind())),
-            // `Unknown`, or a future variant.
+            Err(error) if error.kind() == ErrorKind::Lost => self.fail(op, format!("{:?}", error.kind())),
             Err(_) => self.info(op, "Unknown"),
         }
     }

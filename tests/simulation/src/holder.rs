@@ -3,7 +3,7 @@
 use std::ops::Deref;
 use std::time::Duration;
 
-use leasehold_core::{Error, ErrorKind, Guard, Held, Mode, ReleaseError};
+use leasehold_core::{Error, ErrorKind, Guard, Held, Mode};
 use leasehold_history::{Acquire, CANCELLED, Call, LockTarget, OpId, Outcome, STALE};
 use leasehold_testkit::polls::poll_times;
 use tokio::time::sleep;
@@ -56,7 +56,7 @@ impl Actor {
         hold: &HoldPlan,
         acquire: Acquire<'_, G>,
     ) where
-        G: Guard<ReleaseError = ReleaseError> + Deref<Target = Held>,
+        G: Guard<Target = Held>,
     {
         if let Some(held) = self.acquire(&target, ask, acquire).await {
             self.hold(held, &target, hold).await;
@@ -124,7 +124,7 @@ impl Actor {
     /// Does the planned work, then ends the hold.
     pub(crate) async fn hold<G>(&self, (op, guard): (OpId, G), target: &LockTarget, hold: &HoldPlan)
     where
-        G: Guard<ReleaseError = ReleaseError> + Deref<Target = Held>,
+        G: Guard<Target = Held>,
     {
         let held = Held::clone(&guard);
         self.work(&held, target, &hold.work).await;
@@ -133,7 +133,7 @@ impl Actor {
 
     pub(crate) async fn end<G>(&self, (op, guard): (OpId, G), target: &LockTarget, end: HoldEnd)
     where
-        G: Guard<ReleaseError = ReleaseError> + Deref<Target = Held>,
+        G: Guard<Target = Held>,
     {
         let held = Held::clone(&guard);
         if let HoldEnd::UntilLost(time) = end {
@@ -146,7 +146,9 @@ impl Actor {
                 self.recorder().released(release, &released);
                 match released {
                     Ok(()) => {}
-                    Err(ReleaseError::Lost(_)) => self.simulation.log.count("released_lost"),
+                    Err(error) if error.kind() == ErrorKind::Lost => {
+                        self.simulation.log.count("released_lost")
+                    }
                     Err(_) => self.simulation.log.count("released_unknown"),
                 }
             }

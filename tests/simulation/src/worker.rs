@@ -167,7 +167,7 @@ impl Actor {
             Some(Ok(None)) => return ops.iter().for_each(|op| self.recorder().busy(*op, only_if_free)),
             Some(Ok(Some(guard))) => guard,
         };
-        let members: Vec<Held> = guard.held().members().iter().map(|member| member.held()).collect();
+        let members: Vec<Held> = guard.held().members().iter().filter_map(|member| member.held()).collect();
         for ((held, target), op) in std::iter::zip(&members, &places).zip(ops) {
             self.granted(op, target, held);
         }

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
-use leasehold_core::{Coordinator, CoordinatorBuilder, ErrorKind, Recipe, ReleaseError};
+use leasehold_core::{Coordinator, CoordinatorBuilder, ErrorKind, Recipe};
 use leasehold_testkit::proxy::{Proxy, ProxyCounts};
 use tokio::sync::Notify;
 use tokio::time::timeout;
@@ -122,7 +122,7 @@ async fn converse(
     assert!(!held.is_held(), "{name}: still held after the release");
     let release_unknown = match released {
         Ok(()) => false,
-        Err(ReleaseError::Unknown(_)) => true,
+        Err(error) if error.kind() == ErrorKind::Indeterminate => true,
         Err(error) => panic!("{name}: {error:?}"),
     };
     let began = Instant::now();

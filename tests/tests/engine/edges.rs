@@ -10,7 +10,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::poll;
 use leasehold::memory::{Fault, MemoryService, Operation};
-use leasehold::{Coordinator, ErrorKind, LossReason, MultiLock, Recipe, Released, ShutdownError};
+use leasehold::{Coordinator, ErrorKind, LossReason, MultiLock, Recipe, Released};
 use leasehold_core::{BackendError, BackendErrorKind, Session};
 use leasehold_testkit::hooks::{BackendHooks, HookedBackend};
 use tokio::time::{Instant, sleep};
@@ -136,8 +136,8 @@ async fn shutdown_does_not_count_rejected_callers() {
             mutex.lock().await.unwrap_err().kind()
         }
     });
-    let stopped: Result<(), ShutdownError> = node.shutdown(secs(5)).await;
-    assert_eq!(stopped, Ok(()));
+    let stopped = node.shutdown(secs(5)).await;
+    assert!(stopped.is_ok());
     assert_eq!(releasing.await.unwrap(), ErrorKind::Closed);
     assert!(service.is_empty());
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::poll;
 use leasehold::memory::{Fault, MemoryService, Operation};
-use leasehold::{Coordinator, ErrorKind, LossReason, ReleaseError};
+use leasehold::{Coordinator, ErrorKind, LossReason};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::fixture::*;
@@ -73,7 +73,7 @@ async fn unconfirmed_release_returns_at_the_request_timeout() {
     let guard = node.mutex("one").lock().await.unwrap();
     inject(&service, Operation::Withdraw, Fault::LoseRequest);
     let released = timeout(REQUEST_TIMEOUT + millis(2), guard.release()).await;
-    assert!(matches!(released, Ok(Err(ReleaseError::Unknown(_)))), "{released:?}");
+    assert!(matches!(&released, Ok(Err(error)) if error.kind() == ErrorKind::Indeterminate), "{released:?}");
     assert_eq!(entries(&service), 1);
     service.clear_on_call();
     sleep(REQUEST_TIMEOUT).await;

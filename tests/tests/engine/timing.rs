@@ -194,7 +194,7 @@ async fn a_shutdown_keeps_to_its_grace() {
     let grace = secs(3);
     let start = Instant::now();
     let error = node.shutdown(grace).await.unwrap_err();
-    assert_eq!(error.unfinished, 1);
+    assert!(error.detail().starts_with("1 acquisition(s)"));
     assert_about(start.elapsed(), grace);
     assert_eq!(stubborn.lost().await, LossReason::ShutDown);
     assert_eq!(entries(&service), 1, "the entry stays, since the work may still run");

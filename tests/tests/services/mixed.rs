@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use leasehold::fencing::FencedRegister;
-use leasehold::{LossReason, MultiLock, QuorumLock, Recipe};
+use leasehold::{CompositeHeld, LossReason, MultiLock, QuorumLock, Recipe};
 use leasehold_fixtures::servers::{EtcdServer, RedisServer, ServerOptions, ZooKeeperServer};
 use leasehold_fixtures::until;
 use leasehold_testkit::soon;
@@ -19,10 +19,11 @@ async fn a_fence_moves_from_zookeeper_to_etcd() {
     let (old, new, store) = (old.mutex("x"), new.mutex("x"), FencedRegister::new(()));
     let both = MultiLock::new().member("1 old", old.clone()).member("2 new", new.clone());
 
-    let earlier = both.with(async |held| held.tokens()).await.unwrap();
+    let tokens = |held: &CompositeHeld| ["1 old", "2 new"].map(|label| held.token(label, "x").unwrap());
+    let earlier = both.with(async |held| tokens(&held)).await.unwrap();
     let guard = both.lock().await.unwrap();
     assert!(old.try_lock().await.unwrap().is_none() && new.try_lock().await.unwrap().is_none());
-    let tokens = guard.tokens();
+    let tokens = tokens(&guard);
     store.hand_over(tokens[0], tokens[1]).unwrap();
     guard.release().await.unwrap();
     for stale in [earlier[0], earlier[1], tokens[0]] {
@@ -53,11 +54,11 @@ async fn a_mixed_quorum_excludes_and_is_lost_with_its_majority() {
 
     let guard = lock.lock().await.unwrap();
     for (removed, (_, member)) in members[..2].iter().enumerate() {
-        until(async || guard.members().iter().filter(|member| member.is_held).count() == 3 - removed).await;
+        until(async || guard.members().iter().filter(|member| member.is_held()).count() == 3 - removed).await;
         assert!(guard.is_held());
         member.admin().grace(Duration::ZERO).force_release(Recipe::Mutex, "x", "test").await.unwrap();
     }
-    assert_eq!(soon(guard.lost()).await.reason, LossReason::ForceReleased);
-    assert!(guard.release().await.unwrap_err().is_lost());
+    assert_eq!(soon(guard.lost()).await, LossReason::ForceReleased);
+    assert!(guard.release().await.unwrap_err().loss_reason().is_some());
     soon(lock.lock()).await.unwrap().release().await.unwrap();
 }

@@ -32,7 +32,8 @@ async fn exclude_each_other(urls: [String; 2]) {
                 let read = number.load(Ordering::SeqCst);
                 tokio::task::yield_now().await;
                 number.store(read + 1, Ordering::SeqCst);
-                for (store, token) in stores.iter().zip(guard.tokens()) {
+                for (store, member) in stores.iter().zip(guard.members()) {
+                    let token = member.fencing_token().unwrap();
                     store.update(token, |value| *value += 1).expect("each service's tokens rise");
                 }
                 guard.release().await.unwrap();
@@ -80,12 +81,12 @@ async fn the_second_service_is_down() {
     let both = MultiLock::new().member("1 old", old.mutex("x")).member("2 new", new.mutex("x"));
     let guard = both.lock().await.unwrap();
     etcd.kill().await;
-    let loss = soon(guard.lost()).await;
-    assert_eq!(loss.label, "2 new");
+    soon(guard.lost()).await;
+    assert!(!guard.member("2 new", "x").unwrap().is_held());
     assert!(other.mutex("x").try_lock().await.unwrap().is_none(), "the other member stays");
     let error = guard.release().await.unwrap_err();
-    let failures: Vec<_> = error.failures().map(|(label, error)| (label, error.is_lost())).collect();
-    assert_eq!(failures, [("2 new", true)], "{error}");
+    assert_eq!((error.kind(), error.backend()), (ErrorKind::Lost, Some("etcd")), "{error}");
+    assert!(error.to_string().contains("member \"2 new\""), "{error}");
     let free = soon(other.mutex("x").try_lock()).await.unwrap().expect("the other member was released");
     free.release().await.unwrap();
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use leasehold::{FencingToken, LossReason, ReleaseError};
+use leasehold::{Error, FencingToken, LossReason};
 
 /// The lock under which a job runs.
 pub(crate) trait Hold {
@@ -21,5 +21,5 @@ pub(crate) trait Hold {
     /// Waits for a release request, and returns the requester's name.
     fn asked_to_release(&self) -> BoxFuture<'static, String>;
 
-    async fn release(self) -> Result<(), ReleaseError>;
+    async fn release(self) -> Result<(), Error>;
 }

@@ -15,7 +15,7 @@
 use std::ffi::OsString;
 use std::time::Duration;
 
-use leasehold::LossReason;
+use leasehold::{ErrorKind, LossReason};
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
 
@@ -64,11 +64,11 @@ pub(crate) async fn run(
     }
     match guard.release().await {
         Ok(()) => outcome,
-        Err(error) if error.is_lost() && lost => outcome.and_then(|_| {
+        Err(error) if error.kind() == ErrorKind::Lost && lost => outcome.and_then(|_| {
             Err(CliError::new(LOST, format!("{name:?} was lost before the command had ended")))
         }),
         // The outcome already reports the loss, or the loss does not matter.
-        Err(error) if error.is_lost() => outcome,
+        Err(error) if error.kind() == ErrorKind::Lost => outcome,
         Err(error) => {
             note(&CliError::from(error).message);
             outcome

@@ -20,7 +20,7 @@ use crate::engine::acquisition::{self, AcquireRequest};
 use crate::engine::held::Held;
 use crate::engine::hold_task::{EntryPatch, Grant, HoldLimits};
 use crate::engine::session_manager::Shutdown;
-use crate::error::{Error, ErrorKind, ReleaseError};
+use crate::error::{Error, ErrorKind};
 use crate::observability::stats::{Stats, StatsRecorder};
 use crate::observability::status::StatusReceiver;
 use crate::rules::GrantRule;
@@ -98,16 +98,22 @@ impl Coordinator {
     /// share the first call's `grace` and result. Later calls return `Ok` immediately.
     ///
     /// # Errors
-    /// [`ShutdownError`] if acquisitions are unfinished after `grace`.
+    /// [`ErrorKind::Unavailable`] if holds, unconfirmed releases or requests remain after `grace`.
+    /// The message states their number.
     ///
     /// # Cancel safety
     /// After the first poll, the shutdown continues even if the future is dropped.
-    pub async fn shutdown(&self, grace: Duration) -> Result<(), ShutdownError> {
+    pub async fn shutdown(&self, grace: Duration) -> Result<(), Error> {
         let (done, answer) = oneshot::channel();
         let asked = self.shared.commands.unbounded_send(Shutdown { grace, done });
         match if asked.is_ok() { answer.await } else { Ok(0) } {
             Ok(0) => Ok(()),
-            Ok(unfinished) => Err(ShutdownError { unfinished }),
+            Ok(unfinished) => {
+                let detail = format!(
+                    "{unfinished} acquisition(s) had not ended when the grace period was over; their locks become free after the TTL"
+                );
+                Err(Error::new(ErrorKind::Unavailable, "shutdown", detail))
+            }
             // The driver's runtime has shut down, so all tasks have ended.
             Err(_) => Ok(()),
         }
@@ -133,23 +139,6 @@ impl Coordinator {
 impl fmt::Debug for Coordinator {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Coordinator").field(&self.shared.engine).finish()
-    }
-}
-
-/// The error for a shutdown with unfinished acquisitions after the grace period.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "{unfinished} acquisition(s) had not ended when the grace period was over; their locks become free after the TTL"
-)]
-#[non_exhaustive]
-pub struct ShutdownError {
-    /// The number of remaining holds, unconfirmed releases and running requests.
-    pub unfinished: usize,
-}
-
-impl From<ShutdownError> for Error {
-    fn from(error: ShutdownError) -> Self {
-        Error::new(ErrorKind::Unavailable, "shutdown", error.to_string())
     }
 }
 
@@ -352,21 +341,8 @@ impl HeldGuard {
         &self.coordinator
     }
 
-    pub(crate) async fn release(self) -> Result<(), ReleaseError> {
+    pub(crate) async fn release(self) -> Result<(), Error> {
         self.grant.release().await
-    }
-
-    /// Runs `work` while the hold lasts, then releases. An unconfirmed release is not an error.
-    pub(crate) async fn with<F, W>(self, work: F) -> Result<W::Output, Error>
-    where
-        F: FnOnce(Held) -> W,
-        W: Future,
-    {
-        let output = self.held().run_work(work).await?;
-        match self.release().await {
-            Ok(()) | Err(ReleaseError::Unknown(_)) => Ok(output),
-            Err(ReleaseError::Lost(error)) => Err(error),
-        }
     }
 
     /// Changes the entry, keeping the hold and its token.

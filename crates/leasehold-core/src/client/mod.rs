@@ -7,6 +7,7 @@ pub(crate) mod flights;
 pub(crate) mod foreign_path;
 pub(crate) mod guard;
 pub(crate) mod local_leaders;
+pub(crate) mod lock;
 pub(crate) mod queue_watcher;
 pub(crate) mod register_create;
 mod register_delete;

@@ -236,7 +236,7 @@ impl LivenessCell {
     /// Dropping the future has no effect.
     pub async fn expiring(&self, margin: Duration) {
         while let Liveness::Live { until } | Liveness::Suspect { until } = self.current() {
-            let left = until.saturating_since(self.clock.now()).saturating_sub(margin.min(self.max_margin));
+            let left = until.saturating_since(self.clock.now()).saturating_sub(self.limit_margin(margin));
             if left.is_zero() {
                 return;
             }
@@ -244,9 +244,22 @@ impl LivenessCell {
         }
     }
 
-    /// Waits until the loss of the session is noticed. Has no timer, so another task must await
-    /// [`LivenessCell::lost`].
-    pub(crate) async fn wait_loss_noticed(&self) -> LossReason {
+    /// Returns the margin that [`LivenessCell::expiring`] applies.
+    pub(crate) fn limit_margin(&self, margin: Duration) -> Duration {
+        margin.min(self.max_margin)
+    }
+
+    /// Returns a new token that is cancelled when the loss of the session is noticed.
+    pub fn cancellation_token(&self) -> CancellationToken {
+        self.ended.child_token()
+    }
+
+    /// Waits until the loss of the session is noticed. Has no timer and needs no runtime, so
+    /// another task must await [`LivenessCell::lost`].
+    ///
+    /// # Cancel safety
+    /// Dropping the future has no effect.
+    pub async fn wait_loss_noticed(&self) -> LossReason {
         loop {
             if let Liveness::Lost(reason) = self.current() {
                 return reason;

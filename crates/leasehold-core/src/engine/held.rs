@@ -18,11 +18,9 @@ pub(crate) mod interruption;
 mod local_turn;
 
 use std::fmt;
-use std::future::{Future, poll_fn};
-use std::pin::pin;
+use std::future::Future;
 use std::sync::atomic::{AtomicBool, Ordering, fence};
 use std::sync::{Arc, OnceLock, Weak};
-use std::task::Poll;
 use std::time::Duration;
 
 use futures_util::future::{FutureExt, select_all};
@@ -37,6 +35,7 @@ use crate::contract::contenders::{AttemptId, Mode};
 use crate::contract::fencing_token::FencingToken;
 use crate::contract::key_path::KeyPath;
 use crate::contract::session_deadline::{Liveness, LivenessCell, LossReason};
+use crate::engine::hold::{Hold, work_while_held};
 use crate::engine::queue_entry::QueueEntry;
 use crate::engine::{Engine, LiveSession};
 use crate::error::{Error, ErrorKind};
@@ -241,6 +240,27 @@ impl HoldState {
         }
     }
 
+    /// Returns `true` if the hold has ended, or its deadline is nearer than `margin`.
+    pub(crate) fn is_expiring(&self, margin: Duration) -> bool {
+        self.remaining() <= self.liveness.limit_margin(margin)
+    }
+
+    /// Waits until the hold has ended, or its deadline is nearer than `margin`.
+    pub(crate) async fn wait_expiring(&self, margin: Duration) {
+        // The timer runs on the driver, so the caller needs no tokio runtime.
+        let timer = self.engine.upgrade().map(|engine| {
+            let liveness = self.liveness.clone();
+            AbortOnDropHandle::new(engine.driver.spawn(async move { liveness.expiring(margin).await }))
+        });
+        if let Some(timer) = timer {
+            tokio::select! {
+                biased;
+                _ = self.wait_ended() => {}
+                _ = timer => {}
+            }
+        }
+    }
+
     /// Asks the work to stop, without ending the hold.
     pub(crate) fn request_stop(&self) {
         self.stop_token().cancel();
@@ -255,11 +275,11 @@ impl HoldState {
         self.add_context(match cause {
             Some(cause) => {
                 let message = format!("{UNCONFIRMED}: {}", cause.message());
-                let (kind, remedy) = (BackendErrorKind::Unavailable, cause.remedy().unwrap_or_default());
+                let (kind, remedy) = (BackendErrorKind::Indeterminate, cause.remedy().unwrap_or_default());
                 let error = BackendError::new(kind, message).with_remedy(kind, remedy);
                 Error::from_backend("release", Arc::new(error.with_source(cause)))
             }
-            None => Error::new(ErrorKind::Unavailable, "release", UNCONFIRMED),
+            None => Error::new(ErrorKind::Indeterminate, "release", UNCONFIRMED),
         })
     }
 
@@ -370,18 +390,7 @@ impl Held {
     pub fn expiring(&self, margin: Duration) -> impl Future<Output = ()> + Send + 'static {
         let state = self.state.clone();
         async move {
-            // The timer runs on the driver, so the caller needs no tokio runtime.
-            let timer = state.engine.upgrade().map(|engine| {
-                let liveness = state.liveness.clone();
-                AbortOnDropHandle::new(engine.driver.spawn(async move { liveness.expiring(margin).await }))
-            });
-            if let Some(timer) = timer {
-                tokio::select! {
-                    biased;
-                    _ = state.wait_ended() => {}
-                    _ = timer => {}
-                }
-            }
+            state.wait_expiring(margin).await;
             if state.end_reason() != Some(LossReason::Released) {
                 state.interruption.note_asked_to_stop();
             }
@@ -444,32 +453,30 @@ impl Held {
     /// # Cancel safety
     /// Dropping the future drops `work`.
     pub async fn while_held<F: Future>(&self, work: F) -> Result<F::Output, Error> {
-        let worked = work_while_held(|| self.state.end_reason(), self.state.wait_ended(), work).await;
-        worked.map_err(|reason| self.state.error("hold", reason))
+        work_while_held(self, work).await
     }
 }
 
-/// Returns the output of `work`, or the loss reason if the hold ends first.
-///
-/// `ended` completes when the hold ends. `loss` checks the clock before each poll of the work:
-/// after a pause, the runtime may poll the work before the task that reports the loss.
-pub(crate) async fn work_while_held<L, F: Future>(
-    loss: impl Fn() -> Option<L>,
-    ended: impl Future<Output = L>,
-    work: F,
-) -> Result<F::Output, L> {
-    let (mut ended, mut work) = (pin!(ended), pin!(work));
-    poll_fn(|cx| {
-        if let Some(loss) = loss() {
-            return Poll::Ready(Err(loss));
-        }
-        if let Poll::Ready(loss) = ended.as_mut().poll(cx) {
-            return Poll::Ready(Err(loss));
-        }
-        // The hold may have ended while the work ran.
-        work.as_mut().poll(cx).map(|output| loss().map_or(Ok(output), Err))
-    })
-    .await
+impl Hold for Held {
+    fn is_held(&self) -> bool {
+        self.is_held()
+    }
+
+    fn check(&self) -> Result<(), Error> {
+        self.state.end_reason().map_or(Ok(()), |reason| Err(self.state.error("hold", reason)))
+    }
+
+    fn lost(&self) -> impl Future<Output = LossReason> + Send + 'static {
+        self.lost()
+    }
+
+    fn expiring(&self, margin: Duration) -> impl Future<Output = ()> + Send + 'static {
+        self.expiring(margin)
+    }
+
+    fn cancellation_token(&self) -> CancellationToken {
+        self.cancellation_token()
+    }
 }
 
 /// Waits until any of the holds ends. Never completes if `holds` is empty.

@@ -64,7 +64,7 @@ use crate::engine::Engine;
 use crate::engine::held::{Held, HoldState};
 use crate::engine::local_holds::Registration;
 use crate::engine::queue_entry::{EntryValue, QueueEntry, ReleaseOutcome, ValueFormat, transient_backoff};
-use crate::error::{Error, ReleaseError};
+use crate::error::Error;
 use crate::util::environment;
 
 /// The guard's side of a hold. Dropping it releases the lock.
@@ -117,24 +117,24 @@ impl Grant {
     }
 
     /// Releases the lock and waits for the service's confirmation.
-    pub(crate) async fn release(self) -> Result<(), ReleaseError> {
+    pub(crate) async fn release(self) -> Result<(), Error> {
         let state = self.held.state();
         let error = |reason| state.error("release", reason);
         // `end` keeps the first reason, so a loss between the two calls is still reported.
         match state.end_reason().unwrap_or_else(|| state.end(LossReason::Released)) {
             LossReason::Released => {}
-            reason => return Err(ReleaseError::Lost(error(reason))),
+            reason => return Err(error(reason)),
         }
         let (reply, outcome) = oneshot::channel();
         let sent = self.commands.unbounded_send(HoldCommand::Release(reply)).is_ok();
         match if sent { outcome.await.ok() } else { None } {
             Some(ReleaseOutcome::Done) => Ok(()),
-            Some(ReleaseOutcome::Lost(reason)) => Err(ReleaseError::Lost(error(reason))),
+            Some(ReleaseOutcome::Lost(reason)) => Err(error(reason)),
             Some(ReleaseOutcome::Unknown(cause)) => {
-                Err(ReleaseError::Unknown(state.unconfirmed_release_error(cause.map(|cause| *cause))))
+                Err(state.unconfirmed_release_error(cause.map(|cause| *cause)))
             }
             // The driver's runtime is gone.
-            None => Err(ReleaseError::Unknown(state.unconfirmed_release_error(None))),
+            None => Err(state.unconfirmed_release_error(None)),
         }
     }
 

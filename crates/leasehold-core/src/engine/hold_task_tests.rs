@@ -144,7 +144,7 @@ async fn change_after_force_release_returns_lost() {
         assert!(!guard.held().is_held());
         run_until_idle().await;
         assert_eq!(fake.first_entry(), None, "the holder withdraws its entry");
-        assert!(guard.release().await.unwrap_err().is_lost());
+        assert!(guard.release().await.unwrap_err().loss_reason().is_some());
     }
 }
 

@@ -4,6 +4,7 @@ pub(crate) mod acquisition;
 #[cfg(test)]
 pub(crate) mod fake_backend;
 pub(crate) mod held;
+pub(crate) mod hold;
 pub(crate) mod hold_task;
 mod local_holds;
 pub(crate) mod queue_entry;

@@ -2,6 +2,7 @@
 
 pub(crate) mod barrier;
 pub(crate) mod cohort;
+pub(crate) mod composite;
 pub(crate) mod counter;
 pub(crate) mod double_barrier;
 pub(crate) mod election;

@@ -10,6 +10,7 @@ use crate::admin::{self, ContenderInfo, Released};
 use crate::client::coordinator::{AcquireOptions, Coordinator, HeldGuard, Resource};
 use crate::client::foreign_path::ForeignPath;
 use crate::client::guard::guard_methods;
+use crate::client::lock::impl_lock;
 use crate::contract::contenders::Mode;
 use crate::contract::key_path::Kind;
 use crate::contract::recipe::Recipe;
@@ -54,6 +55,9 @@ pub struct Mutex {
 impl Coordinator {
     /// Returns a handle to the mutex `name`. Performs no I/O; an invalid name is reported on first
     /// use.
+    ///
+    /// A semaphore or a read/write lock of the same name is a separate lock, and does not exclude
+    /// this mutex. The same applies to redis-py's lock of this name.
     pub fn mutex(&self, name: impl AsRef<str>) -> Mutex {
         Mutex::from_resource(Resource::new(self.clone(), Kind::Lock, name.as_ref()))
     }
@@ -162,7 +166,8 @@ impl Mutex {
     /// `work` is dropped at its current await point. A coordinator shutdown cancels
     /// [`Held::cancellation_token`] and waits for `work`.
     ///
-    /// An `async |held| { … }` closure can borrow local variables, also mutably.
+    /// An `async |held| { … }` closure can borrow local variables, also mutably. To limit the wait,
+    /// use [`Mutex::try_lock_for`]. A timeout around this call would also interrupt `work`.
     ///
     /// ```
     /// # use leasehold_core::{Coordinator, Error};
@@ -188,7 +193,7 @@ impl Mutex {
         F: FnOnce(Held) -> W,
         W: Future,
     {
-        self.lock().await?.inner.with(work).await
+        self.lock().await?.with(work).await
     }
 
     /// Acquires the lock, waiting without a timeout.
@@ -197,10 +202,10 @@ impl Mutex {
     /// # use leasehold_core::{Coordinator, Error};
     /// # async fn example(coordinator: Coordinator) -> Result<(), Error> {
     /// let guard = coordinator.mutex("cache/users").lock().await?;
-    /// guard.while_held(async {
+    /// guard.with(async |held| {
     ///     // Dropped if the lock is lost.
+    ///     println!("under token {}", held.fencing_token());
     /// }).await?;
-    /// guard.release().await?; // dropping the guard releases too, but ignores errors
     /// # Ok(()) }
     /// ```
     ///
@@ -246,6 +251,17 @@ impl Mutex {
     /// Acquires the lock, waiting at most `timeout`, including the time for requests. Returns
     /// `Ok(None)` if the lock stayed busy. A zero timeout acts like [`Mutex::try_lock`].
     ///
+    /// ```
+    /// # use leasehold_core::{Coordinator, Error};
+    /// # use std::time::Duration;
+    /// # async fn example(coordinator: Coordinator) -> Result<(), Error> {
+    /// match coordinator.mutex("user/7").try_lock_for(Duration::from_millis(500)).await? {
+    ///     Some(guard) => guard.with(async |held| println!("{}", held.fencing_token())).await?,
+    ///     None => println!("the user is busy"),
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// Same as [`Mutex::lock`], and [`Unavailable`](crate::ErrorKind::Unavailable) if the service
     /// did not reply within `timeout`.
@@ -287,6 +303,8 @@ impl Mutex {
         AcquireOptions { limits: self.limits, ..options }
     }
 }
+
+impl_lock!(Mutex, MutexGuard);
 
 impl fmt::Debug for Mutex {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

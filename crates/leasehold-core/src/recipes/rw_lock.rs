@@ -2,7 +2,6 @@
 //!
 //! [`RwLockRule`] decides which entries hold. Its module explains safety and wake-ups.
 
-use std::convert::Infallible;
 use std::fmt;
 use std::future::Future;
 use std::time::Duration;
@@ -10,12 +9,13 @@ use std::time::Duration;
 use crate::client::coordinator::{AcquireOptions, Coordinator, HeldGuard, Resource};
 use crate::client::foreign_path::ForeignPath;
 use crate::client::guard::guard_methods;
+use crate::client::lock::impl_lock;
 use crate::contract::contenders::Mode;
 use crate::contract::key_path::Kind;
 use crate::contract::recipe::Recipe;
 use crate::engine::held::Held;
 use crate::engine::hold_task::EntryPatch;
-use crate::error::{Error, ErrorKind};
+use crate::error::Error;
 use crate::observability::stats::Stats;
 use crate::rules::RwLockRule;
 use crate::util::acquire_timeout::AcquireTimeout;
@@ -82,6 +82,8 @@ pub struct RwLock {
 impl Coordinator {
     /// Returns a handle to the read/write lock `name`. Performs no I/O; an invalid name is reported
     /// on first use.
+    ///
+    /// A mutex or a semaphore of the same name is a separate lock, and does not exclude this lock.
     pub fn rw_lock(&self, name: impl AsRef<str>) -> RwLock {
         RwLock::from_resource(Resource::new(self.clone(), Kind::RwLock, name.as_ref()))
     }
@@ -119,8 +121,8 @@ impl RwLock {
     /// `work` is dropped at its current await point.
     ///
     /// # Errors
-    /// Same as [`RwLock::read`], and [`Lost`](ErrorKind::Lost) if the lock was lost during `work`
-    /// or before the release. A release that is not confirmed in time is not an error, and
+    /// Same as [`RwLock::read`], and [`Lost`](crate::ErrorKind::Lost) if the lock was lost during
+    /// `work` or before the release. A release that is not confirmed in time is not an error, and
     /// continues in the background.
     ///
     /// # Cancel safety
@@ -131,7 +133,7 @@ impl RwLock {
         F: FnOnce(Held) -> W,
         W: Future,
     {
-        self.read().await?.inner.with(work).await
+        self.read().await?.with(work).await
     }
 
     /// Acquires the write lock, runs `work` while the lock is held, and releases. See
@@ -158,16 +160,18 @@ impl RwLock {
         F: FnOnce(Held) -> W,
         W: Future,
     {
-        self.write().await?.inner.with(work).await
+        self.write().await?.with(work).await
     }
 
     /// Acquires a read lock, waiting without a timeout.
     ///
     /// # Errors
-    /// - [`ErrorKind::InvalidName`].
-    /// - [`ErrorKind::Closed`] if the coordinator is shut down, even during the wait.
-    /// - [`ErrorKind::Unauthenticated`], [`ErrorKind::PermissionDenied`], [`ErrorKind::TooLarge`],
-    ///   … if the service refuses permanently.
+    /// - [`InvalidName`](crate::ErrorKind::InvalidName).
+    /// - [`Closed`](crate::ErrorKind::Closed) if the coordinator is shut down, even during the
+    ///   wait.
+    /// - [`Unauthenticated`](crate::ErrorKind::Unauthenticated),
+    ///   [`PermissionDenied`](crate::ErrorKind::PermissionDenied),
+    ///   [`TooLarge`](crate::ErrorKind::TooLarge), … if the service refuses permanently.
     ///
     /// While the service is unreachable, the call keeps waiting.
     ///
@@ -186,8 +190,8 @@ impl RwLock {
     /// timeout.
     ///
     /// # Errors
-    /// Same as [`RwLock::read`], and [`ErrorKind::Unavailable`] if the service did not reply within
-    /// the request timeout.
+    /// Same as [`RwLock::read`], and [`Unavailable`](crate::ErrorKind::Unavailable) if the service
+    /// did not reply within the request timeout.
     ///
     /// # Cancel safety
     /// Same as [`RwLock::read`].
@@ -199,8 +203,8 @@ impl RwLock {
     /// `Ok(None)` if a writer is still ahead. A zero timeout acts like [`RwLock::try_read`].
     ///
     /// # Errors
-    /// Same as [`RwLock::read`], and [`ErrorKind::Unavailable`] if the service did not reply within
-    /// `timeout`.
+    /// Same as [`RwLock::read`], and [`Unavailable`](crate::ErrorKind::Unavailable) if the service
+    /// did not reply within `timeout`.
     ///
     /// # Cancel safety
     /// Same as [`RwLock::read`].
@@ -265,6 +269,8 @@ impl RwLock {
     }
 }
 
+impl_lock!(RwLock, RwLockWriteGuard, write, try_write, try_write_for);
+
 impl fmt::Debug for RwLock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("RwLock").field("name", &self.resource).finish_non_exhaustive()
@@ -277,29 +283,16 @@ impl fmt::Debug for RwLock {
 /// Dropping the guard releases the lock in the background, ignores errors and needs no runtime.
 /// [`RwLockReadGuard::release`] waits and reports errors. The TTL is the fallback for both. The
 /// guard dereferences to [`Held`]. See [`RwLock`] for how to check its token.
+///
+/// There is no upgrade, because two readers upgrading at the same time would deadlock. Release the
+/// guard, call [`RwLock::write`], and *read the data again*. If no writer may come in between,
+/// start with the write lock and [downgrade](RwLockWriteGuard::downgrade) after the last write.
 #[must_use = "dropping the guard releases the lock immediately"]
 pub struct RwLockReadGuard {
     inner: HeldGuard,
 }
 
 guard_methods!(RwLockReadGuard);
-
-impl RwLockReadGuard {
-    /// Always fails. Keeps the read lock and sends no request.
-    ///
-    /// Two readers upgrading at the same time would deadlock. Instead, release the guard, call
-    /// [`RwLock::write`], and *read the data again*, because another writer may have changed it. If
-    /// no writer may come in between, start with [`RwLock::write`] and call
-    /// [`RwLockWriteGuard::downgrade`] after the last write.
-    ///
-    /// # Errors
-    /// [`ErrorKind::Unsupported`], always.
-    pub fn upgrade(&self) -> Result<Infallible, Error> {
-        let why = "two readers that both became writers would wait for each other for ever: release, take the write lock, \
-                   and read again what may have changed";
-        Err(self.inner.held().state().add_context(Error::new(ErrorKind::Unsupported, "upgrade", why)))
-    }
-}
 
 /// An [`RwLock`] held exclusively, for writing. The guard is owned and can move between tasks.
 ///
@@ -321,10 +314,12 @@ impl RwLockWriteGuard {
     /// [guarded write](crate::Register::write_held) is applied before the downgrade, or never.
     ///
     /// # Errors
-    /// - [`ErrorKind::Lost`] if the lock was lost before the service confirmed the change. The
-    ///   change may still have been applied.
-    /// - [`ErrorKind::Unsupported`] at a path in [another client's layout](crate::Coordinator::at).
-    /// - [`ErrorKind::PermissionDenied`], … if the service refuses permanently.
+    /// - [`Lost`](crate::ErrorKind::Lost) if the lock was lost before the service confirmed the
+    ///   change. The change may still have been applied.
+    /// - [`Unsupported`](crate::ErrorKind::Unsupported) at a path in [another client's
+    ///   layout](crate::Coordinator::at).
+    /// - [`PermissionDenied`](crate::ErrorKind::PermissionDenied), … if the service refuses
+    ///   permanently.
     ///
     /// Any error releases the lock. While the service is unreachable, the call waits until the lock
     /// is lost.

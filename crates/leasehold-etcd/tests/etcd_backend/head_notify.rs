@@ -285,7 +285,7 @@ async fn forced_removal_leaves_no_helper_keys() {
     let next = soon(waits).await.unwrap().unwrap();
     next.release().await.unwrap();
     until(async || keys(&server).await == 3).await;
-    assert!(held.release().await.unwrap_err().is_lost());
+    assert!(held.release().await.unwrap_err().loss_reason().is_some());
 }
 
 /// A waiter that uses a replica is notified like any waiter, and ignores the notification.

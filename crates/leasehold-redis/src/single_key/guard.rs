@@ -2,130 +2,83 @@
 
 use std::fmt;
 use std::future::Future;
-use std::sync::Arc;
-use std::time::Duration;
+use std::ops::Deref;
 
-use leasehold_core::{Error, ErrorKind, Liveness, LivenessCell, LossReason, ReleaseError};
+use leasehold_core::{Error, ErrorKind, Guard, Liveness, LossReason, SharedGuard, work_and_release};
 use tokio::sync::oneshot;
 
-use super::lock::BACKEND;
+use super::held::SingleKeyHeld;
 use super::owner::RemoveOutcome;
 
 /// A held [`SingleKeyLock`](super::SingleKeyLock). The guard is owned and can move between tasks.
 ///
 /// Dropping the guard removes the key in the background, ignores errors and needs no runtime.
 /// [`SingleKeyGuard::release`] waits and reports the result. If the removal fails, the key expires
-/// after the TTL. A lost guard is never held again.
+/// after the TTL. The guard dereferences to [`SingleKeyHeld`].
 #[must_use = "dropping the guard releases the lock"]
 pub struct SingleKeyGuard {
-    key: Arc<str>,
-    liveness: Arc<LivenessCell>,
+    held: SingleKeyHeld,
     /// Passes a reply channel to the hold task. Closing this channel also starts the removal.
     release: Option<oneshot::Sender<oneshot::Sender<RemoveOutcome>>>,
 }
 
 impl SingleKeyGuard {
-    pub(super) fn new(
-        key: Arc<str>,
-        liveness: Arc<LivenessCell>,
-        release: oneshot::Sender<oneshot::Sender<RemoveOutcome>>,
-    ) -> Self {
-        Self { key, liveness, release: Some(release) }
+    pub(super) fn new(held: SingleKeyHeld, release: oneshot::Sender<oneshot::Sender<RemoveOutcome>>) -> Self {
+        Self { held, release: Some(release) }
     }
 
-    /// Returns the key.
-    pub fn key(&self) -> &str {
-        &self.key
+    /// Returns a cloneable handle to the hold, for tasks that work under the lock.
+    pub fn held(&self) -> SingleKeyHeld {
+        self.held.clone()
     }
 
-    /// Returns `true` if the lock is held according to the local deadline.
-    ///
-    /// Reads only the local clock. Returns `false` before the key can expire, provided the clock
-    /// rates of this host and the server differ by at most 1 %.
-    ///
-    /// The lock may be lost before the caller *acts* on the result. There is no fencing token to
-    /// close this gap.
-    pub fn is_held(&self) -> bool {
-        self.liveness.is_alive()
-    }
-
-    /// Waits until the hold ends, and returns the reason.
-    ///
-    /// [`LossReason::EntryRemoved`] means the key is missing or has another holder, which is
-    /// noticed within a third of the TTL. [`LossReason::Released`] means the guard released the
-    /// lock.
-    ///
-    /// # Cancel safety
-    /// Dropping the future has no effect.
-    pub fn lost(&self) -> impl Future<Output = LossReason> + Send + 'static {
-        let liveness = self.liveness.clone();
-        async move { liveness.lost().await }
-    }
-
-    /// Waits until the local deadline is nearer than `margin`, or the hold has ended.
-    ///
-    /// The margin is limited to a quarter of the TTL. The deadline comes so near only if renewals
-    /// fail. The holder can use the remaining time to stop its work.
-    ///
-    /// # Panics
-    /// If polled outside a tokio runtime with timers.
-    ///
-    /// # Cancel safety
-    /// Dropping the future has no effect.
-    pub fn expiring(&self, margin: Duration) -> impl Future<Output = ()> + Send + 'static {
-        let liveness = self.liveness.clone();
-        async move { liveness.expiring(margin).await }
-    }
-
-    /// Runs `work` for as long as the hold lasts.
+    /// Runs `work` while the hold lasts, and then releases. If the hold is lost first, `work` is
+    /// dropped at its current await point.
     ///
     /// # Errors
-    /// [`ErrorKind::Lost`] if the hold ends first. `work` is then dropped at its current await.
-    /// Requests that it has already sent still take effect.
+    /// [`ErrorKind::Lost`] if the hold was lost during `work` or before the release. A release that
+    /// is not confirmed in time is not an error, and continues in the background.
     ///
     /// # Cancel safety
-    /// Dropping the future drops `work`.
-    pub async fn while_held<F: Future>(&self, work: F) -> Result<F::Output, Error> {
-        let output = tokio::select! {
-            biased;
-            reason = self.liveness.lost() => return Err(self.lost_error("hold", reason)),
-            output = work => output,
-        };
-        match self.liveness.current() {
-            Liveness::Lost(reason) => Err(self.lost_error("hold", reason)),
-            _ => Ok(output),
-        }
+    /// Dropping the future drops `work`, and releases in the background.
+    pub async fn with<F, W>(self, work: F) -> Result<W::Output, Error>
+    where
+        F: FnOnce(SingleKeyHeld) -> W,
+        W: Future,
+    {
+        work_and_release(self, work).await
     }
 
     /// Releases the lock and waits for the server's confirmation.
     ///
     /// # Errors
-    /// [`ReleaseError::Lost`] if the lock was already lost. [`ReleaseError::Unknown`] if the server
-    /// did not confirm within the request timeout; the removal then continues in the background
-    /// until the key expires.
+    /// - [`ErrorKind::Lost`] if the lock was lost before the release.
+    /// - [`ErrorKind::Indeterminate`] if the server did not confirm within the request timeout. The
+    ///   removal continues in the background until the key expires.
     ///
     /// # Cancel safety
     /// After the first poll, the release continues even if the future is dropped.
-    pub async fn release(mut self) -> Result<(), ReleaseError> {
+    pub async fn release(mut self) -> Result<(), Error> {
         if let Some(reason) = self.end() {
-            return Err(ReleaseError::Lost(self.lost_error("release", reason)));
+            return Err(self.add_context(Error::lost("release", reason)));
         }
         let (reply, outcome) = oneshot::channel();
         let sent = self.release.take().is_some_and(|release| release.send(reply).is_ok());
-        match if sent { outcome.await.ok() } else { None } {
-            Some(RemoveOutcome::Removed) => Ok(()),
-            Some(RemoveOutcome::NotFound) => {
-                Err(ReleaseError::Lost(self.lost_error("release", LossReason::EntryRemoved)))
-            }
-            Some(RemoveOutcome::Unknown) | None => {
-                let detail = "the service did not confirm the release in time";
-                Err(ReleaseError::Unknown(self.add_context(Error::new(
-                    ErrorKind::Unavailable,
-                    "release",
-                    detail,
-                ))))
-            }
-        }
+        let error = match if sent { outcome.await.ok() } else { None } {
+            Some(RemoveOutcome::Removed) => return Ok(()),
+            Some(RemoveOutcome::NotFound) => Error::lost("release", LossReason::EntryRemoved),
+            Some(RemoveOutcome::Unknown) | None => Error::new(
+                ErrorKind::Indeterminate,
+                "release",
+                "the service did not confirm the release in time",
+            ),
+        };
+        Err(self.add_context(error))
+    }
+
+    /// Converts this guard into a cloneable guard. The last clone releases the lock.
+    pub fn share(self) -> SharedGuard<Self> {
+        Guard::share(self)
     }
 
     /// Marks the hold as released. Returns the reason if it was already lost.
@@ -136,13 +89,19 @@ impl SingleKeyGuard {
             Liveness::Lost(reason) => Some(reason),
         }
     }
+}
 
-    fn lost_error(&self, operation: &'static str, reason: LossReason) -> Error {
-        self.add_context(Error::lost(operation, reason))
+impl Guard for SingleKeyGuard {
+    fn release(self) -> impl Future<Output = Result<(), Error>> + Send {
+        self.release()
     }
+}
 
-    fn add_context(&self, error: Error) -> Error {
-        error.with_name(self.key.clone()).with_backend(BACKEND)
+impl Deref for SingleKeyGuard {
+    type Target = SingleKeyHeld;
+
+    fn deref(&self) -> &SingleKeyHeld {
+        &self.held
     }
 }
 
@@ -155,9 +114,6 @@ impl Drop for SingleKeyGuard {
 
 impl fmt::Debug for SingleKeyGuard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SingleKeyGuard")
-            .field("key", &self.key)
-            .field("state", &self.liveness.current())
-            .finish()
+        f.debug_tuple("SingleKeyGuard").field(&self.held).finish()
     }
 }

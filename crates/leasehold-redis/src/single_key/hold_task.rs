@@ -17,6 +17,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::timeout;
 
 use super::guard::SingleKeyGuard;
+use super::held::SingleKeyHeld;
 use super::lock::SingleKeyLock;
 use super::owner::{KeyOwner, RemoveOutcome};
 
@@ -43,7 +44,8 @@ pub(super) fn begin(
     lock: SingleKeyLock,
 ) -> (SingleKeyGuard, HoldTask) {
     let (release, released) = oneshot::channel();
-    let guard = SingleKeyGuard::new(lock.key.clone(), liveness.clone(), release);
+    let held = SingleKeyHeld::new(lock.key.clone(), liveness.clone(), lock.client.driver.clone());
+    let guard = SingleKeyGuard::new(held, release);
     (guard, HoldTask { owner, lock, liveness: FailClosed(liveness), released })
 }
 

@@ -4,12 +4,13 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::{BackendError, Error, ErrorKind, LossReason, MAX_SESSION_TIME};
+use leasehold_core::{BackendError, Error, ErrorKind, Lock, LossReason, MAX_SESSION_TIME};
 use tokio::sync::{Mutex, Notify, oneshot};
 
 use super::acquisition::{AcquireTimeout, Acquisition};
 use super::client::SingleKeyClient;
 use super::guard::SingleKeyGuard;
+use super::held::SingleKeyHeld;
 use crate::backend::MIN_TTL;
 
 pub(super) const BACKEND: &str = "redis";
@@ -84,6 +85,28 @@ impl SingleKeyLock {
     /// Returns the key.
     pub fn key(&self) -> &str {
         &self.key
+    }
+
+    /// Acquires the lock, runs `work` while the lock is held, and releases.
+    ///
+    /// ```
+    /// # use leasehold_core::Error;
+    /// # async fn example(keys: leasehold_redis::SingleKeyClient) -> Result<(), Error> {
+    /// keys.lock("report").with(async |held| println!("holding {}", held.key())).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// As [`SingleKeyLock::lock`] and [`SingleKeyGuard::with`].
+    ///
+    /// # Cancel safety
+    /// Dropping the future drops `work`, and cleans up as in [`SingleKeyLock::lock`].
+    pub async fn with<F, W>(&self, work: F) -> Result<W::Output, Error>
+    where
+        F: FnOnce(SingleKeyHeld) -> W,
+        W: Future,
+    {
+        self.lock().await?.with(work).await
     }
 
     /// Acquires the lock. Waits without limit, also while the server is unreachable.
@@ -164,6 +187,26 @@ impl SingleKeyLock {
 
     fn add_context(&self, error: Error) -> Error {
         error.with_name(self.key.clone()).with_backend(BACKEND)
+    }
+}
+
+impl Lock for SingleKeyLock {
+    type Hold = SingleKeyHeld;
+    type Guard = SingleKeyGuard;
+
+    fn lock(&self) -> impl Future<Output = Result<SingleKeyGuard, Error>> + Send {
+        self.lock()
+    }
+
+    fn try_lock(&self) -> impl Future<Output = Result<Option<SingleKeyGuard>, Error>> + Send {
+        self.try_lock()
+    }
+
+    fn try_lock_for(
+        &self,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<Option<SingleKeyGuard>, Error>> + Send {
+        self.try_lock_for(timeout)
     }
 }
 

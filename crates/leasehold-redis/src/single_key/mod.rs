@@ -20,6 +20,7 @@
 mod acquisition;
 mod client;
 mod guard;
+mod held;
 mod hold_task;
 mod holder;
 mod lock;
@@ -27,5 +28,6 @@ mod owner;
 
 pub use client::{SingleKeyClient, SingleKeyClientBuilder};
 pub use guard::SingleKeyGuard;
+pub use held::SingleKeyHeld;
 pub use holder::SingleKeyHolder;
 pub use lock::SingleKeyLock;

@@ -154,7 +154,7 @@ async fn flushdb_gives_two_holders_and_repeats_a_completed_job() {
     assert!(old_guard.is_held() && new_guard.fencing_token() > old_guard.fencing_token());
     assert_eq!(job(&new, "second").await, "second");
     link.heal();
-    assert!(old_guard.release().await.unwrap_err().is_lost());
+    assert!(old_guard.release().await.unwrap_err().loss_reason().is_some());
 }
 
 #[tokio::test]

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::future::join_all;
-use leasehold::{Coordinator, ErrorKind, LossReason, QuorumHeld, QuorumLock};
+use leasehold::{CompositeHeld, Coordinator, ErrorKind, LossReason, QuorumLock};
 use leasehold_fixtures::servers::{RedisServer, ServerOptions};
 use leasehold_fixtures::until;
 use leasehold_testkit::conformance::record_behaviours;
@@ -46,11 +46,11 @@ async fn contender(servers: &[RedisServer]) -> QuorumLock {
     contender_at(servers.iter().map(RedisServer::endpoint)).await
 }
 
-fn held(held: &QuorumHeld) -> Vec<bool> {
-    held.members().iter().map(|member| member.is_held).collect()
+fn held(held: &CompositeHeld) -> Vec<bool> {
+    held.members().iter().map(|member| member.is_held()).collect()
 }
 
-async fn until_held(guard: &QuorumHeld, members: &[bool]) {
+async fn until_held(guard: &CompositeHeld, members: &[bool]) {
     let reached = timeout(Duration::from_secs(30), until(async || held(guard) == members)).await;
     assert!(reached.is_ok(), "found {:?}, expected {members:?}", guard.members());
 }
@@ -205,8 +205,11 @@ async fn cut_off_holder_is_notified_before_the_next_grant() {
     let remaining = guard.remaining();
     assert!(remaining <= TTL, "{remaining:?}");
     let (lost, told) = soon(telling).await.unwrap();
-    assert_eq!(lost.reason, LossReason::DeadlinePassed, "{lost}");
-    assert_eq!(lost.members.iter().map(|member| member.is_held).collect::<Vec<_>>(), [false, true, false]);
+    assert_eq!(lost, LossReason::DeadlinePassed, "{lost}");
+    assert_eq!(
+        guard.members().iter().map(|member| member.is_held()).collect::<Vec<_>>(),
+        [false, true, false]
+    );
     drop(guard);
     let (did_both_hold, granted, next) = soon(waiting).await.unwrap();
     assert!(!did_both_hold && granted > told, "granted {:?} before the holder was notified", told - granted);
@@ -226,11 +229,11 @@ async fn a_dead_majority_is_a_loss() {
     }
     assert!(guard.is_held(), "grants stay valid until the deadline");
     let lost = soon(guard.lost()).await;
-    assert!(lost.members.iter().filter(|member| member.is_held).count() == 2, "{lost}");
+    assert!(guard.members().iter().filter(|member| member.is_held()).count() == 2, "{lost}");
     let error = other.try_lock().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
     let error = guard.release().await.unwrap_err();
-    assert!(error.is_lost() && error.failures().len() == 0, "{error}");
+    assert!(error.loss_reason().is_some(), "{error}");
     assert_no_leftovers(&servers[3..]).await;
     join_all(servers[..3].iter().map(RedisServer::restart)).await;
     let next = soon(other.lock()).await.unwrap();
@@ -285,7 +288,7 @@ async fn a_member_that_forgets_votes_twice() {
     .await;
     assert!(second.is_held());
     let lost = soon(guard.lost()).await;
-    assert!(!lost.members[1].is_held && second.is_held(), "the first holder notices later: {lost}");
+    assert!(!guard.members()[1].is_held() && second.is_held(), "the first holder notices later: {lost}");
     drop(guard);
     second.release().await.unwrap();
     proxy.heal();
@@ -296,7 +299,7 @@ async fn a_member_that_forgets_votes_twice() {
 async fn contenders_while_members_die() {
     const ROUNDS: usize = 12;
     let servers = servers(5).await;
-    let last: Arc<Mutex<Option<QuorumHeld>>> = Arc::default();
+    let last: Arc<Mutex<Option<CompositeHeld>>> = Arc::default();
     let mut tasks = Vec::new();
     for _ in 0..4 {
         let (lock, last) = (contender(&servers).await, last.clone());

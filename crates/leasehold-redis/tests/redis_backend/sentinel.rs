@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use leasehold_core::{
-    AttemptIds, BackendErrorKind, Coordinator, Kind, LockBackend, LossReason, MutexGuard, SessionOptions,
+    AttemptIds, BackendErrorKind, Coordinator, ErrorKind, Kind, LockBackend, LossReason, MutexGuard,
+    SessionOptions,
 };
 use leasehold_fixtures::servers::{
     RedisClient, RedisReply, RedisSentinels, RedisServer, Sentinel, Server, ServerOptions,
@@ -144,7 +145,7 @@ async fn a_release_confirmed_only_by_the_old_primary_frees_the_lock() {
 /// Releases the guard. Without a primary, the outcome is `Unknown` and the release completes later.
 async fn release(guard: MutexGuard) {
     if let Err(error) = guard.release().await {
-        assert!(matches!(error, leasehold_core::ReleaseError::Unknown { .. }), "{error:?}");
+        assert_eq!(error.kind(), ErrorKind::Indeterminate, "{error:?}");
     }
 }
 
@@ -168,7 +169,7 @@ async fn a_failover_that_loses_everything_ends_the_holds_and_the_waiters_go_on()
     assert!(failed_at.elapsed() < OUTLIVES_FAILOVERS, "the server reports the loss before the deadline");
     assert!(next.fencing_token() > guard.fencing_token(), "the clock keeps tokens increasing");
     assert!(!guard.held().is_held(), "the loss is permanent");
-    assert!(matches!(guard.release().await, Err(leasehold_core::ReleaseError::Lost { .. })));
+    assert_eq!(guard.release().await.unwrap_err().kind(), ErrorKind::Lost);
     soon(next.release()).await.unwrap();
     soon(first.mutex("a").lock()).await.unwrap().release().await.unwrap();
     assert_ne!(first.status().borrow().session, session, "the session did not come back");

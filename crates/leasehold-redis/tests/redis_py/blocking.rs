@@ -83,3 +83,17 @@ async fn threads_wait_for_each_other() {
     assert_ne!(token(&server).await, holder);
     soon(guard.into_async().release()).await.unwrap();
 }
+
+#[tokio::test]
+async fn a_hold_is_awaited_without_a_runtime() {
+    let server = server().await;
+    let guard = on_a_thread(&server, |lock| lock.lock().unwrap()).await;
+    let held = guard.held();
+    let waiting = std::thread::spawn(move || {
+        assert_eq!(wait_for(held.lost(), Duration::ZERO), None);
+        drop(guard);
+        (wait_for(held.expiring(TTL), Duration::MAX), wait_for(held.lost(), Duration::ZERO))
+    });
+    let ended = soon(tokio::task::spawn_blocking(|| waiting.join())).await.unwrap().unwrap();
+    assert_eq!(ended, (Some(()), Some(LossReason::Released)));
+}

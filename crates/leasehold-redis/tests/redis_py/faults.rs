@@ -3,11 +3,12 @@
 
 use std::time::Duration;
 
-use leasehold::{ErrorKind, LossReason};
+use leasehold::{ErrorKind, Lock, LossReason};
 use leasehold_fixtures::servers::RedisServer;
 use leasehold_redis::SingleKeyLock;
 use leasehold_testkit::polls::drop_at_every_poll;
 use leasehold_testkit::proxy::Proxy;
+use leasehold_testkit::recipes::guards::{Disturbance, GuardTrial};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -113,7 +114,7 @@ async fn a_silent_server_loses_the_hold_before_the_key_expires() {
     assert_eq!(python.line().await.as_deref(), Some("got"));
     // The delayed renewals and the release must not affect Python's key.
     proxy.heal();
-    assert!(guard.release().await.unwrap_err().is_lost());
+    assert!(guard.release().await.unwrap_err().loss_reason().is_some());
     sleep(Duration::from_millis(700)).await;
     assert_eq!(request(&mut python, "owned").await, "True");
     assert!(remaining_ms(&server).await > 5_000);
@@ -139,7 +140,7 @@ async fn unconfirmed_release_is_reported() {
     let guard = lock(&proxy.endpoint()).await.ttl(LONG_TTL).lock().await.unwrap();
     proxy.black_hole();
     let error = soon(guard.release()).await.unwrap_err();
-    assert!(!error.is_lost() && error.error().kind() == ErrorKind::Unavailable, "{error:?}");
+    assert_eq!(error.kind(), ErrorKind::Indeterminate, "{error:?}");
     // The release continues in the background.
     proxy.heal();
     until_free(&server).await;
@@ -165,4 +166,33 @@ async fn a_hundred_waiters_of_one_process_poll_as_one() {
     holder.release().await.unwrap();
     // Each release notifies the next waiter. Polling would take at least 5 s.
     timeout(Duration::from_secs(4), waiters.join_all()).await.expect("local waiters are notified");
+}
+
+#[tokio::test]
+async fn the_guard_behaves_like_every_guard() {
+    let server = server().await;
+    for disturbance in [Disturbance::None, Disturbance::Loss, Disturbance::Silence] {
+        let proxy = Proxy::start(&server.endpoint()).await;
+        let client = single_key_client(&proxy.endpoint()).await;
+        // Only a renewal notices the deletion during the work.
+        let ttl = if disturbance == Disturbance::Loss { TTL * 3 } else { LONG_TTL };
+        let mut trial = GuardTrial::new(disturbance);
+        trial.add(async |name| Lock::lock(&client.lock(name).ttl(ttl)).await).await;
+        match disturbance {
+            Disturbance::None => {}
+            Disturbance::Loss => drop(server.command(&["FLUSHALL"]).await),
+            Disturbance::Silence => proxy.black_hole(),
+        }
+        for reason in trial.finish().await {
+            assert_eq!(reason, LossReason::EntryRemoved);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_mutex_does_not_exclude_a_key_of_the_same_name() {
+    let server = server().await;
+    let coordinator = leasehold::connect(&format!("redis://{}", server.endpoint())).await.unwrap();
+    let _mutex = coordinator.mutex(KEY).lock().await.unwrap();
+    assert!(lock(&server.endpoint()).await.try_lock().await.unwrap().is_some());
 }

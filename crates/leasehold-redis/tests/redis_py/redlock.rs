@@ -43,7 +43,7 @@ async fn share_with(client: &str, version: &str, program: &str) {
     let stale = lock.lock().await.unwrap();
     server.command(&["DEL", KEY]).await;
     assert_eq!(request(&mut peer, "acquire").await, "ok");
-    assert!(stale.release().await.unwrap_err().is_lost());
+    assert!(stale.release().await.unwrap_err().loss_reason().is_some());
     assert_eq!(request(&mut peer, "extend").await, "ok");
     server.command(&["DEL", KEY]).await;
     let guard = lock.lock().await.unwrap();

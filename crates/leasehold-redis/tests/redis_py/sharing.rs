@@ -152,8 +152,8 @@ async fn a_key_that_python_took_by_force_is_lost_and_stays_pythons() {
             assert_eq!(work.loss_reason(), Some(LossReason::EntryRemoved), "{work}");
         }
         let error = guard.release().await.unwrap_err();
-        assert!(error.is_lost(), "{error}");
-        assert_eq!(error.error().loss_reason(), Some(LossReason::EntryRemoved));
+        assert!(error.loss_reason().is_some(), "{error}");
+        assert_eq!(error.loss_reason(), Some(LossReason::EntryRemoved));
         assert!(error.to_string().contains(KEY), "{error}");
         assert_eq!(request(&mut python, "owned").await, "True");
         assert_eq!(request(&mut python, "release").await, "released");
@@ -191,6 +191,6 @@ async fn a_key_of_another_type_is_named() {
     let guard = lock.lock().await.unwrap();
     server.command(&["DEL", KEY]).await;
     server.command(&["LPUSH", KEY, "a stranger's"]).await;
-    assert!(guard.release().await.unwrap_err().is_lost());
+    assert!(guard.release().await.unwrap_err().loss_reason().is_some());
     assert_eq!(server.command(&["TYPE", KEY]).await.text(), "list");
 }

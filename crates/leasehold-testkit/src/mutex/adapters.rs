@@ -4,7 +4,7 @@ use std::ops::Deref;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use leasehold_core::{CohortConfig, Coordinator, Error, Guard, Held, Kind, ReleaseError};
+use leasehold_core::{CohortConfig, Coordinator, Error, Guard, Held, Kind};
 
 use self::MutexAdapter::{AsCohort, AsElection, AsMutex, AsSemaphore, AsWriteLock};
 use crate::fixture::Release;
@@ -156,10 +156,10 @@ impl Lock {
 pub(super) struct AdapterGuard {
     held: Held,
     /// The release, not yet polled. This future owns the recipe's guard.
-    release: BoxFuture<'static, Result<(), ReleaseError>>,
+    release: BoxFuture<'static, Result<(), Error>>,
 }
 
-fn erase(guard: impl Guard<ReleaseError = ReleaseError, Target = Held>) -> AdapterGuard {
+fn erase(guard: impl Guard<Target = Held>) -> AdapterGuard {
     AdapterGuard { held: Held::clone(&guard), release: Box::pin(async { guard.release().await }) }
 }
 
@@ -168,7 +168,7 @@ impl AdapterGuard {
         self.held.clone()
     }
 
-    pub(super) fn release(self) -> BoxFuture<'static, Result<(), ReleaseError>> {
+    pub(super) fn release(self) -> BoxFuture<'static, Result<(), Error>> {
         self.release
     }
 }

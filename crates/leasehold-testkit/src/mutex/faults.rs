@@ -99,7 +99,7 @@ pub(super) async fn release_during_a_cut_fails_and_frees_the_lock_later(fixture:
     drop(dropped);
     let error =
         soon("the release returns within the request timeout", guard.release()).await.expect_err("no reply");
-    assert!(!error.is_lost(), "the lock was held at the release: {error}");
+    assert_eq!(error.kind(), ErrorKind::Indeterminate, "{error}");
     fixture.service.heal().await;
     // The entries are withdrawn in the background, or deleted with the session.
     fixture.wait_until_empty().await;
@@ -184,7 +184,7 @@ pub(super) async fn a_queue_removed_while_waiting(fixture: MutexFixture) {
         next = soon("the lock is granted again", node.mutex("one").lock()).await.expect("locked");
     }
     assert!(next.fencing_token() > held.fencing_token());
-    assert!(held.release().await.expect_err("lost").is_lost());
+    assert!(held.release().await.expect_err("lost").loss_reason().is_some());
     assert!(next.is_held(), "the stale release does not affect the new holder");
     next.release().await.expect("released");
     fixture.wait_until_empty().await;

@@ -42,12 +42,12 @@ pub(super) async fn timed_out_shutdown_frees_locks_only_after_the_ttl(fixture: M
     let (node, other) = (fixture.node().await, fixture.node().await);
     let stubborn = node.mutex("one").lock().await.expect("locked");
     let error = node.shutdown(Duration::from_millis(50)).await.expect_err("the guard is not given up");
-    assert_eq!(error.unfinished, 1);
+    assert!(error.detail().starts_with("1 acquisition(s)"));
     assert_eq!(soon("the loss is reported", stubborn.lost()).await, LossReason::ShutDown);
     assert!(!stubborn.is_held());
     assert!(other.mutex("one").try_lock().await.expect("answered").is_none(), "not before the TTL");
     let next = soon("free after the TTL", other.mutex("one").lock()).await.expect("locked");
-    assert!(stubborn.release().await.expect_err("lost").is_lost());
+    assert!(stubborn.release().await.expect_err("lost").loss_reason().is_some());
     next.release().await.expect("released");
     fixture.wait_until_empty().await;
 }

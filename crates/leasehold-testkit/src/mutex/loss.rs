@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use leasehold_core::{ErrorKind, LossReason, ReleaseError};
+use leasehold_core::{ErrorKind, LossReason};
 use tokio::time::sleep;
 
 use super::MutexFixture;
@@ -40,8 +40,8 @@ pub(super) async fn a_lost_guard_stays_lost(fixture: MutexFixture) {
     assert_fails(worked, ErrorKind::Lost);
     soon("the loss is reported again", guard.lost()).await;
     let error = guard.release().await.expect_err("lost");
-    assert!(error.is_lost(), "{error}");
-    assert_eq!((error.error().name(), error.error().backend()), (Some("one"), Some(fixture.service.name())));
+    assert!(error.loss_reason().is_some(), "{error}");
+    assert_eq!((error.name(), error.backend()), (Some("one"), Some(fixture.service.name())));
 }
 
 pub(super) async fn a_stale_release_does_not_affect_the_next_holder(fixture: MutexFixture) {
@@ -52,7 +52,7 @@ pub(super) async fn a_stale_release_does_not_affect_the_next_holder(fixture: Mut
     let fresh = soon("the next is granted", other.mutex("one").lock()).await.expect("locked");
     // Compare only the count, because a pending grant announcement may rename a key.
     let before = fixture.list_keys().await.len();
-    assert!(matches!(stale.release().await, Err(ReleaseError::Lost(_))));
+    assert_fails(stale.release().await, ErrorKind::Lost);
     let third = soon("a new session opens", node.mutex("one").try_lock()).await.expect("answered");
     assert!(third.is_none(), "the second still holds");
     assert_eq!(fixture.list_keys().await.len(), before);
@@ -77,7 +77,7 @@ pub(super) async fn an_entry_removed_by_hand_is_reported_as_lost(fixture: MutexF
         "the loss is reported before the TTL ends: {:?}",
         removed.elapsed()
     );
-    assert!(guard.release().await.expect_err("lost").is_lost());
+    assert!(guard.release().await.expect_err("lost").loss_reason().is_some());
     acquire_and_release("the session lives", node.mutex("one").lock()).await;
     fixture.wait_until_empty().await;
 }
@@ -129,7 +129,7 @@ pub(super) async fn a_cut_holder_is_notified_before_its_entry_expires(fixture: M
     let ((reason, after), ()) = soon("the local deadline", async { tokio::join!(notified, looks) }).await;
     assert_eq!(reason, LossReason::DeadlinePassed);
     assert!(after < fixture.service.ttl() * 3, "the loss is reported within the TTL plus slack: {after:?}");
-    assert!(guard.release().await.expect_err("lost").is_lost());
+    assert!(guard.release().await.expect_err("lost").loss_reason().is_some());
     fixture.service.heal().await;
     acquire_and_release("the next session", node.mutex("one").lock()).await;
     fixture.wait_until_empty().await;

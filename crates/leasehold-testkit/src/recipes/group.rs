@@ -261,7 +261,7 @@ async fn a_lost_membership_is_reported_and_stays_lost(fixture: Fixture) {
     let next = soon("the next session", node.group("one").join("c")).await.expect("joined");
     assert!(!member.is_held() && next.id() != member.id());
     assert!(next.fencing_token() > member.fencing_token());
-    assert!(member.release().await.expect_err("lost").is_lost());
+    assert!(member.release().await.expect_err("lost").loss_reason().is_some());
     wait_for_members(&mut watch, &["c"]).await;
     next.release().await.expect("released");
     fixture.wait_until_empty().await;

@@ -37,7 +37,7 @@ async fn a_maximum_hold_is_lost_and_handed_over(fixture: Fixture) {
     let next = granted("the next is granted", next).await;
     assert!(next.fencing_token() > guard.fencing_token());
     let error = guard.release().await.expect_err("lost");
-    assert_eq!(error.error().loss_reason(), Some(LossReason::MaxHoldPassed));
+    assert_eq!(error.loss_reason(), Some(LossReason::MaxHoldPassed));
     assert!(next.is_held());
     next.release().await.expect("released");
     // The session is still alive, so the same node can lock again.
@@ -77,7 +77,7 @@ async fn a_minimum_hold_dies_with_its_session(fixture: Fixture) {
     fixture.expire(&node).await;
     let next = soon("the service frees the lock", other.mutex("one").lock()).await.expect("locked");
     let released = joined("the release is answered", releasing).await;
-    assert!(released.expect_err("the minimum hold ended early").is_lost());
+    assert!(released.expect_err("the minimum hold ended early").loss_reason().is_some());
     next.release().await.expect("released");
     fixture.wait_until_empty().await;
 }
@@ -88,7 +88,7 @@ async fn a_shutdown_cuts_a_minimum_hold(fixture: Fixture) {
     drop(node.mutex("one").min_hold(LONG).lock().await.expect("locked"));
     let error =
         soon("the shutdown ends after its grace period", node.shutdown(Duration::from_millis(100))).await;
-    assert_eq!(error.expect_err("the minimum hold lasts").unfinished, 1);
+    assert!(error.expect_err("the minimum hold lasts").detail().starts_with("1 acquisition(s)"));
     assert!(
         other.mutex("one").try_lock().await.expect("answered").is_none(),
         "the lock is held until the session expires"

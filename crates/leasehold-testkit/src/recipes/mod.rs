@@ -15,6 +15,7 @@ pub mod deletion;
 pub mod double_barrier;
 pub mod election;
 pub mod group;
+pub mod guards;
 pub mod hold_limits;
 pub mod multi_lock;
 pub mod once;
@@ -29,7 +30,7 @@ pub mod single_flight;
 use crate::conformance::Case;
 
 /// The suites by name.
-pub static SUITES: [(&str, &[Case]); 18] = [
+pub static SUITES: [(&str, &[Case]); 19] = [
     ("admin", admin::CASES),
     ("bad_input", bad_input::CASES),
     ("barriers", barriers::CASES),
@@ -38,6 +39,7 @@ pub static SUITES: [(&str, &[Case]); 18] = [
     ("double_barrier", double_barrier::CASES),
     ("election", election::CASES),
     ("group", group::CASES),
+    ("guards", guards::CASES),
     ("hold_limits", hold_limits::CASES),
     ("multi_lock", multi_lock::CASES),
     ("once", once::CASES),

@@ -16,7 +16,7 @@
 
 use std::time::{Duration, Instant};
 
-use leasehold_core::{Coordinator, ErrorKind, LossReason, MultiHeld, MultiLock, Namespace};
+use leasehold_core::{CompositeHeld, Coordinator, ErrorKind, LossReason, MultiLock, Namespace};
 
 use super::table;
 use crate::fixture::{
@@ -57,7 +57,7 @@ async fn opposite_orders_do_not_deadlock(fixture: Fixture) {
                 let guard = multi.lock().await.expect("locked");
                 assert_eq!(guard.members().iter().map(|m| m.name()).collect::<Vec<_>>(), ["left", "right"]);
                 for (checker, member) in checkers.iter().zip(guard.members()) {
-                    checker.enter(member);
+                    checker.enter(&member.held().expect("a hold"));
                 }
                 tokio::task::yield_now().await;
                 checkers.iter().for_each(ExclusionChecker::leave);
@@ -86,9 +86,9 @@ async fn a_ring_of_overlapping_sets_does_not_deadlock(fixture: Fixture) {
         tasks.push(spawn(async move {
             for _ in 0..ROUNDS {
                 let entered = checkers.clone();
-                let work = |held: MultiHeld| async move {
+                let work = |held: CompositeHeld| async move {
                     for (name, checker) in &entered {
-                        checker.enter(held.member("service", name).expect("a member"));
+                        checker.enter(&held.member("service", name).and_then(|m| m.held()).expect("a hold"));
                     }
                     tokio::task::yield_now().await;
                     entered.iter().for_each(|(_, checker)| checker.leave());
@@ -117,21 +117,22 @@ async fn members_are_identified_by_label_namespace_and_name(fixture: Fixture) {
         .member("b", node.mutex("w"))
         .member("a", node.mutex("y"));
     let guard = multi.lock().await.expect("locked");
-    let order: Vec<_> = guard.members().iter().map(|m| (m.label(), m.namespace(), m.name())).collect();
+    let members = guard.members();
+    let order: Vec<_> = members.iter().map(|m| (m.label(), m.namespace(), m.name())).collect();
     let (here, there) = (node.namespace(), beside.namespace());
     assert_eq!(
         order,
         [("a", here, "y"), ("a", here, "z"), ("a", there, "y"), ("b", here, "w"), ("b", here, "x")]
     );
-    assert_eq!(guard.token("b", "x"), Some(guard.members()[4].fencing_token()));
-    assert_eq!(guard.tokens().len(), 5);
+    assert_eq!(guard.token("b", "x"), members[4].fencing_token());
     for (label, name) in [("a", "x"), ("c", "x"), ("a", "y")] {
         assert_eq!(guard.token(label, name), None, "{label} {name} is unknown or ambiguous");
     }
-    let first = guard.tokens();
     guard.release().await.expect("released");
     let again = multi.try_lock().await.expect("answered").expect("free");
-    assert!(first.iter().zip(again.tokens()).all(|(first, then)| then > *first));
+    assert!(
+        members.iter().zip(again.members()).all(|(first, then)| then.fencing_token() > first.fencing_token())
+    );
     drop(again);
     fixture.wait_until_empty().await;
 }
@@ -262,25 +263,24 @@ async fn losing_one_member_loses_the_multi_lock(fixture: Fixture) {
     let (one, two, other) = (fixture.node().await, fixture.node().await, fixture.node().await);
     let guard = two_node_lock(&one, &two).lock().await.expect("locked");
     let (held, lost, stop) = (guard.held(), guard.lost(), guard.cancellation_token());
-    assert!(guard.is_held() && guard.loss().is_none() && !stop.is_cancelled());
+    assert!(guard.is_held() && !stop.is_cancelled());
     fixture.expire(&two).await;
     let loss = soon("the loss is reported", lost).await;
-    assert_eq!((&*loss.label, &*loss.name, &loss.namespace), ("two", "b", two.namespace()));
-    assert_lost_with_session(loss.reason);
-    assert!(!guard.is_held() && !held.is_held() && guard.loss() == Some(&loss));
+    let losses: Vec<_> = held.members().iter().map(|member| member.loss_reason()).collect();
+    assert_eq!(losses, [None, Some(loss)]);
+    assert_lost_with_session(loss);
+    assert!(!guard.is_held() && !held.is_held());
     soon("the work is asked to stop", stop.cancelled()).await;
     assert!(held.member("one", "a").expect("a member").is_held(), "the remaining member is still held");
     assert!(other.mutex("a").try_lock().await.expect("answered").is_none());
     let worked = guard.while_held(async { panic!("no work is begun after a loss") }).await;
     let error = worked.expect_err("lost");
-    assert_eq!((error.kind(), error.loss_reason()), (ErrorKind::Lost, Some(loss.reason)));
+    assert_eq!((error.kind(), error.loss_reason()), (ErrorKind::Lost, Some(loss)));
     assert!(error.to_string().contains("member \"two\""), "{error}");
     let error = guard.release().await.expect_err("a member was lost");
-    assert!(error.is_lost());
-    let failures: Vec<_> = error.failures().map(|(label, error)| (label, error.is_lost())).collect();
-    assert_eq!(failures, [("two", true)], "{error}");
-    assert_eq!(held.loss(), Some(&loss), "the first loss is kept");
-    assert_eq!(soon("the loss is reported again", held.lost()).await, loss);
+    assert_eq!((error.loss_reason(), error.name()), (Some(loss), Some("b")), "{error}");
+    assert!(error.detail().starts_with("member \"two\"") && !error.detail().contains("\"one\""), "{error}");
+    assert_eq!(soon("the first loss is kept", held.lost()).await, loss);
     let next =
         other.mutex("a").try_lock().await.expect("answered").expect("the remaining member was released");
     next.release().await.expect("released");
@@ -290,7 +290,7 @@ async fn losing_one_member_loses_the_multi_lock(fixture: Fixture) {
     let held = guard.held();
     guard.release().await.expect("released");
     assert!(!held.is_held());
-    assert_eq!(held.lost().await.reason, LossReason::Released);
+    assert_eq!(held.lost().await, LossReason::Released);
     fixture.wait_until_empty().await;
 }
 
@@ -306,7 +306,7 @@ async fn work_is_dropped_with_the_first_loss(fixture: Fixture) {
         };
         multi.with(work).await
     });
-    let held: MultiHeld = soon("the work begins", beginning).await.expect("begun");
+    let held: CompositeHeld = soon("the work begins", beginning).await.expect("begun");
     assert!(held.is_held());
     fixture.expire(&one).await;
     let error = joined("the work is dropped", working).await.expect_err("lost");

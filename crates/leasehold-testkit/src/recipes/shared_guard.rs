@@ -5,7 +5,7 @@
 //! * The lock is released exactly once, when the last share is released or dropped. This also holds
 //!   for concurrent releases.
 //! * The only remaining share can be unwrapped into the guard.
-//! * All shares see a loss, and the last release reports the loss.
+//! * All shares see a loss, and each release reports the loss.
 //! * Sharing does not make the lock reentrant.
 //! * Read guards, write guards and multi-lock guards can be shared too.
 
@@ -19,7 +19,7 @@ use crate::fixture::{Fixture, soon, spawn};
 table! {
     the_last_share_releases
     dropped_shares_release_with_the_last
-    exactly_one_concurrent_share_release_is_the_last
+    the_last_concurrent_share_release_frees_the_lock
     a_share_is_unwrapped_when_it_is_alone
     a_loss_concerns_all_shares
     a_share_does_not_make_the_lock_reentrant
@@ -32,11 +32,11 @@ async fn the_last_share_releases(fixture: Fixture) {
     let (second, third) = (first.clone(), first.clone());
     let held = third.held();
     assert!(first.fencing_token() == second.fencing_token() && third.name() == "one");
-    assert!(!first.release().await.expect("two shares remain"));
-    assert!(!third.release().await.expect("a share remains"));
+    first.release().await.expect("two shares remain");
+    third.with(async |_| ()).await.expect("a share remains");
     assert!(second.is_held() && held.is_held());
     assert!(other.mutex("one").try_lock().await.expect("answered").is_none());
-    assert!(second.release().await.expect("released"), "the last share releases the lock");
+    second.release().await.expect("released");
     assert!(!held.is_held());
     assert!(
         other.mutex("one").try_lock().await.expect("answered").is_some(),
@@ -60,7 +60,7 @@ async fn dropped_shares_release_with_the_last(fixture: Fixture) {
     fixture.wait_until_empty().await;
 }
 
-async fn exactly_one_concurrent_share_release_is_the_last(fixture: Fixture) {
+async fn the_last_concurrent_share_release_frees_the_lock(fixture: Fixture) {
     const SHARES: usize = 8;
     let mutex = fixture.node().await.mutex("one");
     for _ in 0..20 {
@@ -78,11 +78,9 @@ async fn exactly_one_concurrent_share_release_is_the_last(fixture: Fixture) {
         // Drop before the tasks start. Otherwise this share could be the last.
         drop(shared);
         start.wait().await;
-        let mut last = 0;
         for task in tasks {
-            last += usize::from(task.await.expect("no panic"));
+            task.await.expect("no panic");
         }
-        assert_eq!(last, 1);
         assert!(fixture.list_keys().await.is_empty(), "the last release waits for the service");
     }
 }
@@ -106,8 +104,8 @@ async fn a_loss_concerns_all_shares(fixture: Fixture) {
     fixture.expire(&node).await;
     soon("the loss is reported", second.lost()).await;
     assert!(!first.is_held() && !second.is_held() && !first.clone().is_held());
-    assert!(!first.release().await.expect("not the last"));
-    assert!(second.release().await.expect_err("lost").is_lost());
+    assert!(first.release().await.expect_err("lost").loss_reason().is_some());
+    assert!(second.release().await.expect_err("lost").loss_reason().is_some());
     fixture.wait_until_empty().await;
 }
 
@@ -122,9 +120,9 @@ async fn a_share_does_not_make_the_lock_reentrant(fixture: Fixture) {
 
 async fn guards_of_all_kinds_are_shared(fixture: Fixture) {
     /// Clones, unwraps and releases a share of any guard type.
-    async fn pass_around<G: Guard<ReleaseError: std::fmt::Debug>>(shared: SharedGuard<G>) {
+    async fn pass_around<G: Guard>(shared: SharedGuard<G>) {
         let passed = shared.clone();
-        let shared = shared.try_unwrap().err().expect("another share exists");
+        let shared = shared.try_unwrap().expect_err("another share exists");
         spawn(async { drop(passed) }).await.expect("no panic");
         let Ok(guard) = shared.try_unwrap() else { panic!("alone") };
         guard.release().await.expect("released");

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_core::{Held, ReleaseError, Stats};
+use leasehold_core::{Held, Stats};
 
 use super::twin;
 
@@ -14,7 +14,7 @@ twin::handle! {
 
 twin::guard! {
     /// A held [`CohortMutex`].
-    CohortMutexGuard, Held, ReleaseError
+    CohortMutexGuard, Held
 }
 
 impl CohortMutex {

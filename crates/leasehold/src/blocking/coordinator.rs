@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_core::{Capabilities, CoordinatorBuilder, Error, Namespace, ShutdownError, StatusReceiver};
+use leasehold_core::{Capabilities, CoordinatorBuilder, Error, Namespace, StatusReceiver};
 
 use super::wait::wait;
 use super::{
@@ -147,12 +147,12 @@ impl Coordinator {
     /// Shuts down gracefully; see [`Coordinator::shutdown`](crate::Coordinator::shutdown).
     ///
     /// # Errors
-    /// [`ShutdownError`] if acquisitions are still active after `grace`.
+    /// [`Unavailable`](crate::ErrorKind::Unavailable) if acquisitions remain after `grace`.
     ///
     /// # Panics
     /// Panics in async code; see [the module](crate::blocking#panics).
     #[track_caller]
-    pub fn shutdown(&self, grace: Duration) -> Result<(), ShutdownError> {
+    pub fn shutdown(&self, grace: Duration) -> Result<(), Error> {
         wait(self.inner.shutdown(grace))
     }
 }

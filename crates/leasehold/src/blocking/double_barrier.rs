@@ -1,5 +1,6 @@
 //! The blocking double barrier.
 
+use std::future::ready;
 use std::ops::Deref;
 
 use leasehold_core::{Error, Held};
@@ -74,6 +75,19 @@ impl DoubleBarrierGuard {
     /// Returns an owned, cloneable view of this party's hold, for worker threads.
     pub fn held(&self) -> Held {
         self.inner.held()
+    }
+
+    /// Runs `work`, and then [leaves](DoubleBarrierGuard::leave). A loss does not interrupt `work`.
+    ///
+    /// # Errors
+    /// Same as the async method.
+    ///
+    /// # Panics
+    /// Panics in async code; see [the module](crate::blocking#panics). The round then fails for all
+    /// parties.
+    #[track_caller]
+    pub fn with<T>(self, work: impl FnOnce(Held) -> T) -> Result<T, Error> {
+        wait(self.inner.with(|held| ready(work(held))))
     }
 
     /// Leaves the barrier and waits until all parties leave.

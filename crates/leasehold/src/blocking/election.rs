@@ -4,7 +4,7 @@ use std::future::Future;
 use std::time::Duration;
 
 use bytes::Bytes;
-use leasehold_core::{Candidate, Error, Held, ReleaseError, Stats};
+use leasehold_core::{Candidate, Error, Held, Stats};
 
 use super::twin;
 use super::wait::wait;
@@ -28,7 +28,7 @@ twin::handle! {
 
 twin::guard! {
     /// The leadership of an [`Election`].
-    Leadership, Held, ReleaseError
+    Leadership, Held
 }
 
 twin::stream! {

@@ -3,7 +3,7 @@
 use std::future::Future;
 
 use bytes::Bytes;
-use leasehold_core::{Error, GroupEvent, Held, Member, MemberId, ReleaseError, Stats};
+use leasehold_core::{Error, GroupEvent, Held, Member, MemberId, Stats};
 
 use super::twin;
 use super::wait::wait;
@@ -29,7 +29,7 @@ twin::handle! {
 
 twin::guard! {
     /// A membership in a [`Group`].
-    Membership, Held, ReleaseError
+    Membership, Held
 }
 
 twin::stream! {
@@ -139,7 +139,7 @@ impl PersistentMembership {
     /// # Panics
     /// Panics in async code; see [the module](crate::blocking#panics). The member still leaves.
     #[track_caller]
-    pub fn release(self) -> Result<(), ReleaseError> {
+    pub fn release(self) -> Result<(), Error> {
         wait(self.inner.release())
     }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::{MultiHeld, MultiReleaseError};
+use leasehold_core::CompositeHeld;
 
 use super::{Mutex, twin};
 
@@ -16,8 +16,8 @@ twin::handle! {
 }
 
 twin::guard! {
-    /// A guard for all members of a [`MultiLock`].
-    MultiLockGuard, MultiHeld, MultiReleaseError
+    /// A held [`MultiLock`] or [`QuorumLock`](super::QuorumLock).
+    CompositeGuard, CompositeHeld
 }
 
 impl MultiLock {
@@ -33,21 +33,21 @@ impl MultiLock {
 
     twin::with! {
         /// Acquires all members, runs `work`, and releases them.
-        with by lock, MultiHeld
+        with by lock, CompositeHeld
     }
 
     twin::waits! {
         /// Acquires all members, waiting without a timeout.
-        lock() -> MultiLockGuard
+        lock() -> CompositeGuard
     }
 
     twin::waits! {
         /// Acquires all members. Returns `Ok(None)` if any member has a holder or waiter.
-        try_lock() -> Option<MultiLockGuard>
+        try_lock() -> Option<CompositeGuard>
     }
 
     twin::waits! {
         /// Acquires all members. Returns `Ok(None)` if any member is still busy after `timeout`.
-        try_lock_for(timeout: Duration) -> Option<MultiLockGuard>
+        try_lock_for(timeout: Duration) -> Option<CompositeGuard>
     }
 }

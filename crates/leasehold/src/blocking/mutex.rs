@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_core::{CohortConfig, ContenderInfo, Held, ReleaseError, Released, Stats};
+use leasehold_core::{CohortConfig, ContenderInfo, Held, Released, Stats};
 
 use super::{CohortMutex, twin};
 
@@ -13,7 +13,7 @@ twin::handle! {
 
 twin::guard! {
     /// A held [`Mutex`].
-    MutexGuard, Held, ReleaseError
+    MutexGuard, Held
 }
 
 impl Mutex {

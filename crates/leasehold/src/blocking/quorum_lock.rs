@@ -3,19 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::{Capabilities, Error, QuorumHeld, QuorumReleaseError};
+use leasehold_core::{Capabilities, CompositeHeld, Error};
 
-use super::{Coordinator, twin};
+use super::{CompositeGuard, Coordinator, twin};
 
 twin::handle! {
     /// The blocking version of [`QuorumLock`](crate::QuorumLock): a lock on a majority of
     /// independent services.
     QuorumLock
-}
-
-twin::guard! {
-    /// A guard for at least a majority of the members of a [`QuorumLock`].
-    QuorumGuard, QuorumHeld, QuorumReleaseError
 }
 
 impl QuorumLock {
@@ -62,22 +57,22 @@ impl QuorumLock {
 
     twin::with! {
         /// Acquires the lock, runs `work`, and releases the lock.
-        with by lock, QuorumHeld
+        with by lock, CompositeHeld
     }
 
     twin::waits! {
         /// Acquires the lock, waiting without a timeout.
-        lock() -> QuorumGuard
+        lock() -> CompositeGuard
     }
 
     twin::waits! {
         /// Acquires the lock if a majority is free. Returns `Ok(None)` if too many members are
         /// busy.
-        try_lock() -> Option<QuorumGuard>
+        try_lock() -> Option<CompositeGuard>
     }
 
     twin::waits! {
         /// Acquires the lock. Returns `Ok(None)` if the lock is still busy after `timeout`.
-        try_lock_for(timeout: Duration) -> Option<QuorumGuard>
+        try_lock_for(timeout: Duration) -> Option<CompositeGuard>
     }
 }

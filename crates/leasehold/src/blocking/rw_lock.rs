@@ -1,9 +1,8 @@
 //! The blocking read/write lock.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
-use leasehold_core::{Error, Held, ReleaseError, Stats};
+use leasehold_core::{Error, Held, Stats};
 
 use super::twin;
 use super::wait::wait;
@@ -15,12 +14,12 @@ twin::handle! {
 
 twin::guard! {
     /// A [`RwLock`] held for reading.
-    RwLockReadGuard, Held, ReleaseError
+    RwLockReadGuard, Held
 }
 
 twin::guard! {
     /// A [`RwLock`] held for writing.
-    RwLockWriteGuard, Held, ReleaseError
+    RwLockWriteGuard, Held
 }
 
 impl RwLock {
@@ -72,16 +71,6 @@ impl RwLock {
     twin::waits! {
         /// Locks for writing. Returns `Ok(None)` if the lock is still busy after `timeout`.
         try_write_for(timeout: Duration) -> Option<RwLockWriteGuard>
-    }
-}
-
-impl RwLockReadGuard {
-    /// Fails in all cases; see [`RwLockReadGuard::upgrade`](crate::RwLockReadGuard::upgrade).
-    ///
-    /// # Errors
-    /// [`ErrorKind::Unsupported`](crate::ErrorKind::Unsupported), always.
-    pub fn upgrade(&self) -> Result<Infallible, Error> {
-        self.inner.upgrade()
     }
 }
 

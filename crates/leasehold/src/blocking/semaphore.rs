@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_core::{Held, ReleaseError, Stats};
+use leasehold_core::{Held, Stats};
 
 use super::twin;
 
@@ -13,7 +13,7 @@ twin::handle! {
 
 twin::guard! {
     /// Permits of a [`Semaphore`].
-    SemaphorePermit, Held, ReleaseError
+    SemaphorePermit, Held
 }
 
 impl SemaphorePermit {

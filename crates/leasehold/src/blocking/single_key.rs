@@ -1,10 +1,9 @@
 //! The blocking single-key Redis lock.
 
-use std::future::Future;
 use std::time::Duration;
 
-use leasehold_core::{Error, LossReason, ReleaseError};
-use leasehold_redis::SingleKeyClientBuilder;
+use leasehold_core::Error;
+use leasehold_redis::{SingleKeyClientBuilder, SingleKeyHeld};
 
 use super::{twin, wait};
 
@@ -70,25 +69,9 @@ impl SingleKeyLock {
         self.inner.key()
     }
 
-    /// Acquires the lock, runs `work`, and releases the lock.
-    ///
-    /// A loss does not interrupt `work`. If `work` panics, the lock is released.
-    ///
-    /// # Errors
-    /// The errors of the acquisition. [`ErrorKind::Lost`](crate::ErrorKind::Lost) if the lock was
-    /// lost before `work` returned; the output is then dropped. An unconfirmed release is not an
-    /// error and continues in the background.
-    ///
-    /// # Panics
-    /// Panics in async code; see [the module](crate::blocking#panics).
-    #[track_caller]
-    pub fn with<T>(&self, work: impl FnOnce(&SingleKeyGuard) -> T) -> Result<T, Error> {
-        let guard = self.lock()?;
-        let output = work(&guard);
-        match guard.release() {
-            Err(error) if error.is_lost() => Err(error.into()),
-            _ => Ok(output),
-        }
+    twin::with! {
+        /// Acquires the lock, runs `work`, and releases the lock.
+        with by lock, SingleKeyHeld
     }
 
     twin::waits! {
@@ -107,56 +90,7 @@ impl SingleKeyLock {
     }
 }
 
-/// A held [`SingleKeyLock`].
-///
-/// Dropping the guard releases the hold in the background, and never blocks or panics.
-#[derive(Debug)]
-#[must_use = "dropping the guard releases the hold immediately"]
-pub struct SingleKeyGuard {
-    inner: leasehold_redis::SingleKeyGuard,
-}
-
-impl SingleKeyGuard {
-    /// Returns the key.
-    pub fn key(&self) -> &str {
-        self.inner.key()
-    }
-
-    /// Returns `true` if the lock is held according to the local deadline; see
-    /// [`SingleKeyGuard::is_held`](crate::redis::SingleKeyGuard::is_held).
-    pub fn is_held(&self) -> bool {
-        self.inner.is_held()
-    }
-
-    /// Returns a future that resolves with the reason when the hold ends. Pass it to [`wait`] or
-    /// [`wait_for`](crate::blocking::wait_for) on any thread.
-    ///
-    /// # Cancel safety
-    /// Dropping the future has no effect.
-    pub fn lost(&self) -> impl Future<Output = LossReason> + Send + 'static {
-        self.inner.lost()
-    }
-
-    /// Releases the lock and waits for the server to confirm.
-    ///
-    /// # Errors
-    /// Same as [`SingleKeyGuard::release`](crate::redis::SingleKeyGuard::release).
-    ///
-    /// # Panics
-    /// Panics in async code; see [the module](crate::blocking#panics). The hold is still released.
-    #[track_caller]
-    pub fn release(self) -> Result<(), ReleaseError> {
-        wait(self.inner.release())
-    }
-
-    /// Converts to the async type.
-    pub fn into_async(self) -> leasehold_redis::SingleKeyGuard {
-        self.inner
-    }
-}
-
-impl From<leasehold_redis::SingleKeyGuard> for SingleKeyGuard {
-    fn from(inner: leasehold_redis::SingleKeyGuard) -> Self {
-        Self { inner }
-    }
+twin::guard! {
+    /// A held [`SingleKeyLock`].
+    SingleKeyGuard of leasehold_redis::SingleKeyGuard, SingleKeyHeld
 }

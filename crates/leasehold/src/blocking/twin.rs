@@ -27,23 +27,42 @@ macro_rules! handle {
     };
 }
 
-/// Defines a guard that wraps the core type of the same name, given its `Deref` target and its
-/// release error.
+/// Defines a guard that wraps the core type of the same name, or the type after `of`, given its
+/// `Deref` target.
 macro_rules! guard {
-    ($(#[$attribute:meta])* $name:ident, $held:ty, $error:ty) => {
+    ($(#[$attribute:meta])* $name:ident, $held:ty) => {
+        $crate::blocking::twin::guard! { $(#[$attribute])* $name of leasehold_core::$name, $held }
+    };
+    ($(#[$attribute:meta])* $name:ident of $twin:ty, $held:ty) => {
         $(#[$attribute])*
         ///
         /// Dropping the guard releases the hold in the background, and never blocks or panics.
         #[derive(Debug)]
         #[must_use = "dropping the guard releases the hold immediately"]
         pub struct $name {
-            inner: leasehold_core::$name,
+            inner: $twin,
         }
 
         impl $name {
             /// Returns an owned, cloneable view of the hold, for worker threads.
             pub fn held(&self) -> $held {
                 self.inner.held()
+            }
+
+            /// Runs `work`, and then releases the hold. Skips `work` if the hold is already lost.
+            ///
+            /// A loss does not interrupt `work`. If `work` panics, the hold is released.
+            ///
+            /// # Errors
+            /// [`ErrorKind::Lost`](crate::ErrorKind::Lost) if the hold was lost before the release;
+            /// the output is then dropped. An unconfirmed release is not an error and continues in
+            /// the background.
+            ///
+            /// # Panics
+            /// Panics in async code; see [the module](crate::blocking#panics).
+            #[track_caller]
+            pub fn with<T>(self, work: impl FnOnce($held) -> T) -> Result<T, leasehold_core::Error> {
+                $crate::blocking::wait(self.inner.with(|held| std::future::ready(work(held))))
             }
 
             /// Releases the hold and waits for the service to confirm.
@@ -55,25 +74,25 @@ macro_rules! guard {
             /// Panics in async code; see [the module](crate::blocking#panics). The hold is still
             /// released.
             #[track_caller]
-            pub fn release(self) -> Result<(), $error> {
+            pub fn release(self) -> Result<(), leasehold_core::Error> {
                 $crate::blocking::wait(self.inner.release())
             }
 
             /// Converts to a cloneable guard, which is released with its last clone.
             ///
             /// To wait for a release, call [`wait(shared.release())`](crate::blocking::wait).
-            pub fn share(self) -> leasehold_core::SharedGuard<leasehold_core::$name> {
+            pub fn share(self) -> leasehold_core::SharedGuard<$twin> {
                 self.inner.share()
             }
 
             /// Converts to the async type.
-            pub fn into_async(self) -> leasehold_core::$name {
+            pub fn into_async(self) -> $twin {
                 self.inner
             }
         }
 
-        impl From<leasehold_core::$name> for $name {
-            fn from(inner: leasehold_core::$name) -> Self {
+        impl From<$twin> for $name {
+            fn from(inner: $twin) -> Self {
                 Self { inner }
             }
         }
@@ -149,12 +168,7 @@ macro_rules! with {
         /// Panics in async code; see [the module](crate::blocking#panics).
         #[track_caller]
         pub fn $method<T>(&self, work: impl FnOnce($held) -> T) -> Result<T, leasehold_core::Error> {
-            let guard = self.$acquire()?;
-            let output = work(guard.held());
-            match guard.release() {
-                Err(error) if error.is_lost() => Err(error.into()),
-                _ => Ok(output),
-            }
+            self.$acquire()?.with(work)
         }
     };
 }

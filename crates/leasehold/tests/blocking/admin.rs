@@ -28,7 +28,7 @@ fn admin_lists_asks_and_force_releases_holders() {
     let released = admin.force_release(Recipe::Mutex, "cache/users", "ops").unwrap();
     assert_eq!(released, Released::ByForce);
     assert_eq!(wait(guard.lost()), LossReason::ForceReleased);
-    assert!(guard.release().unwrap_err().is_lost());
+    assert!(guard.release().unwrap_err().loss_reason().is_some());
     assert_eq!(admin.force_release(Recipe::Mutex, "cache/users", "ops").unwrap(), Released::WasFree);
     assert_eq!(
         admin.force_release_entry(Recipe::Mutex, "cache/users", entry, "ops").unwrap(),

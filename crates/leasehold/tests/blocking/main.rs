@@ -7,6 +7,7 @@ mod async_interop;
 mod double_barriers;
 mod elections;
 mod groups;
+mod guards;
 mod locks;
 mod records;
 mod single_flight;

@@ -1,13 +1,14 @@
 //! The forms of closures, mostly inside `tokio::spawn`, where the future must be `Send`.
 
 use std::future::pending;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold::memory::MemoryService;
-use leasehold::{CohortConfig, Coordinator, Election, Error, Held};
+use leasehold::{CohortConfig, Coordinator, Election, Error, Guard, Held, Hold, Lock, MultiLock};
 use tokio::runtime::Handle;
-use tokio::sync::Notify;
+use tokio::sync::{Mutex, Notify};
 use tokio::time::interval;
 
 async fn append(log: &mut String, text: &str) {
@@ -163,5 +164,49 @@ async fn the_closures_of_a_single_flight_borrow_and_use_the_question_mark() -> R
     let node = leasehold::connect("memory://closures").await?;
     let task = tokio::spawn(async move { handler(&node, &Mutex::default(), "c").await });
     assert_eq!(task.await.unwrap()?, 7);
+    Ok(())
+}
+
+#[tokio::test]
+async fn closures_of_guards_borrow_and_move() -> Result<(), Error> {
+    let node = leasehold::connect("memory://closures").await?;
+    let task = tokio::spawn(async move {
+        let (mut log, text, mutex) = (String::new(), String::from("x"), node.mutex("c"));
+        let multi = MultiLock::new().member("a", mutex.clone());
+        mutex.lock().await?.with(async |held| append(&mut log, held.name()).await).await?;
+        mutex.lock().await?.share().with(async |_| append(&mut log, &text).await).await?;
+        multi.lock().await?.with(async |_| append(&mut log, &text).await).await?;
+        node.double_barrier("c", 1).enter().await?.with(async |_| append(&mut log, &text).await).await?;
+        assert_eq!(mutex.lock().await?.with(async move |_| log + &text).await?, "cxxxx");
+        Ok(())
+    });
+    task.await.unwrap()
+}
+
+#[tokio::test]
+async fn work_need_not_be_send_without_the_traits() -> Result<(), Error> {
+    let (node, local) = (leasehold::connect("memory://closures").await?, Rc::new(7));
+    assert_eq!(node.mutex("d").lock().await?.with(async |_| local.clone()).await?, local);
+    Ok(())
+}
+
+#[tokio::test]
+async fn generic_code_needs_no_further_bounds() -> Result<(), Error> {
+    async fn through_lock<L: Lock>(lock: &L) -> Result<String, Error> {
+        let lock = lock.clone();
+        let task = tokio::spawn(async move {
+            let (mut log, text) = (String::new(), String::from("x"));
+            lock.with(async |held| held.while_held(append(&mut log, &text)).await).await??;
+            lock.try_lock().await?.unwrap().with(async move |_| log + &text).await
+        });
+        task.await.unwrap()
+    }
+    async fn through_guard<G: Guard<Target = Held>>(guard: G) -> Result<String, Error> {
+        tokio::spawn(guard.with(async |held| held.name().to_owned())).await.unwrap()
+    }
+    let node = leasehold::connect("memory://closures").await?;
+    assert_eq!(through_lock(&node.rw_lock("e")).await?, "xx");
+    assert_eq!(through_lock(&MultiLock::new().member("a", node.mutex("e"))).await?, "xx");
+    assert_eq!(through_guard(node.semaphore("e", 2).acquire().await?).await?, "e");
     Ok(())
 }

@@ -5,15 +5,14 @@ use std::time::Duration;
 use leasehold::fencing::{Fence, FencedRegister, ParseFenceError, StaleToken};
 use leasehold::{
     Admin, Barrier, Bucket, Candidate, Capabilities, ClientLayout, CohortConfig, CohortMutex,
-    CohortMutexGuard, Completion, ContenderInfo, ContenderState, Coordinator, CoordinatorBuilder,
-    CountDownLatch, Counter, DoubleBarrier, DoubleBarrierGuard, Election, EntryDetails, EntryId, Error,
-    ErrorKind, FencingToken, ForeignPath, Group, GroupEvent, Held, Histogram, HolderInfo, LeaderStream,
-    Leadership, LossReason, Member, MemberEvents, MemberHeld, MemberId, MemberLost, MemberStream, Membership,
-    Mode, MultiHeld, MultiLock, MultiLockGuard, MultiReleaseError, Mutex, MutexGuard, NameError, Namespace,
-    Once, OwnedItem, ParseEntryIdError, ParseModeError, ParseTokenError, Partition, PersistentMembership,
-    QueueStream, QuorumGuard, QuorumHeld, QuorumLock, QuorumLost, QuorumMember, QuorumReleaseError, Recipe,
-    Register, ReleaseError, Released, RwLock, RwLockReadGuard, RwLockWriteGuard, Semaphore, SemaphorePermit,
-    SessionState, SharedGuard, ShutdownError, Stats, Status, Updated, VersionedValue, blocking,
+    CohortMutexGuard, Completion, CompositeGuard, CompositeHeld, CompositeMember, ContenderInfo,
+    ContenderState, Coordinator, CoordinatorBuilder, CountDownLatch, Counter, DoubleBarrier,
+    DoubleBarrierGuard, Election, EntryDetails, EntryId, Error, ErrorKind, FencingToken, ForeignPath, Group,
+    GroupEvent, Held, Histogram, HolderInfo, LeaderStream, Leadership, LossReason, Member, MemberEvents,
+    MemberId, MemberStream, Membership, Mode, MultiLock, Mutex, MutexGuard, NameError, Namespace, Once,
+    OwnedItem, ParseEntryIdError, ParseModeError, ParseTokenError, Partition, PersistentMembership,
+    QueueStream, QuorumLock, Recipe, Register, Released, RwLock, RwLockReadGuard, RwLockWriteGuard,
+    Semaphore, SemaphorePermit, SessionState, SharedGuard, Stats, Status, Updated, VersionedValue, blocking,
 };
 
 fn plain<T: Clone + Send + Sync + 'static>() {}
@@ -66,8 +65,7 @@ fn handles_are_plain_types() {
     plain::<SharedGuard<RwLockReadGuard>>();
     plain::<SharedGuard<RwLockWriteGuard>>();
     plain::<SharedGuard<SemaphorePermit>>();
-    plain::<SharedGuard<MultiLockGuard>>();
-    plain::<SharedGuard<QuorumGuard>>();
+    plain::<SharedGuard<CompositeGuard>>();
     plain::<SharedGuard<Leadership>>();
     plain::<SharedGuard<Membership>>();
     plain::<std::sync::Arc<FencedRegister<Vec<u8>>>>();
@@ -76,12 +74,8 @@ fn handles_are_plain_types() {
 #[test]
 fn values_are_plain_types() {
     plain::<Held>();
-    plain::<MultiHeld>();
-    plain::<MemberHeld>();
-    plain::<MemberLost>();
-    plain::<QuorumHeld>();
-    plain::<QuorumMember>();
-    plain::<QuorumLost>();
+    plain::<CompositeHeld>();
+    plain::<CompositeMember>();
     plain::<OwnedItem>();
     plain::<FencingToken>();
     plain::<Candidate>();
@@ -120,8 +114,7 @@ fn guards_and_streams_are_owned() {
     owned::<RwLockReadGuard>();
     owned::<RwLockWriteGuard>();
     owned::<SemaphorePermit>();
-    owned::<MultiLockGuard>();
-    owned::<QuorumGuard>();
+    owned::<CompositeGuard>();
     owned::<Leadership>();
     owned::<Membership>();
     owned::<DoubleBarrierGuard>();
@@ -135,8 +128,7 @@ fn guards_and_streams_are_owned() {
     owned::<blocking::RwLockReadGuard>();
     owned::<blocking::RwLockWriteGuard>();
     owned::<blocking::SemaphorePermit>();
-    owned::<blocking::MultiLockGuard>();
-    owned::<blocking::QuorumGuard>();
+    owned::<blocking::CompositeGuard>();
     owned::<blocking::Leadership>();
     owned::<blocking::Membership>();
     owned::<blocking::DoubleBarrierGuard>();
@@ -150,10 +142,6 @@ fn guards_and_streams_are_owned() {
 #[test]
 fn error_types_implement_error() {
     error::<Error>();
-    error::<ReleaseError>();
-    error::<MultiReleaseError>();
-    error::<QuorumReleaseError>();
-    error::<ShutdownError>();
     error::<NameError>();
     error::<ParseFenceError>();
     error::<StaleToken>();
@@ -196,13 +184,13 @@ fn futures_of_a_cohort_are_send(mutex: &CohortMutex, guard: CohortMutexGuard) {
 #[allow(dead_code)]
 fn futures_of_a_multi_lock_are_send(
     multi: &MultiLock,
-    guard: MultiLockGuard,
+    guard: CompositeGuard,
     shared: SharedGuard<MutexGuard>,
 ) {
     send(&multi.lock());
     send(&multi.try_lock());
     send(&multi.try_lock_for(Duration::ZERO));
-    send(&multi.with(|held| async move { held.tokens() }));
+    send(&multi.with(|held| async move { held.members() }));
     send(&guard.while_held(async {}));
     independent(guard.lost());
     independent(guard.release());
@@ -210,7 +198,7 @@ fn futures_of_a_multi_lock_are_send(
 }
 
 #[allow(dead_code)]
-fn futures_of_a_quorum_are_send(quorum: &QuorumLock, guard: QuorumGuard) {
+fn futures_of_a_quorum_are_send(quorum: &QuorumLock, guard: CompositeGuard) {
     send(&quorum.lock());
     send(&quorum.try_lock());
     send(&quorum.try_lock_for(Duration::ZERO));

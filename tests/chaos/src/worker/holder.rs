@@ -4,7 +4,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::{Coordinator, Error, ErrorKind, Guard, Held, LossReason, ReleaseError};
+use leasehold_core::{Coordinator, Error, ErrorKind, Guard, Held, LossReason};
 use leasehold_history::{Acquire, CANCELLED, Call, EventKind, LockTarget, OpId, Outcome, Recorder};
 use leasehold_testkit::SeededRng;
 use tokio::sync::watch;
@@ -80,7 +80,7 @@ impl Actor {
         acquire: Acquire<'_, G>,
     ) -> Io<()>
     where
-        G: Guard<ReleaseError = ReleaseError> + Deref<Target = Held>,
+        G: Guard<Target = Held>,
     {
         let Some(held) = self.acquire(&target, style, acquire).await else { return Ok(()) };
         self.hold(held, &target).await
@@ -111,7 +111,7 @@ impl Actor {
     /// Accesses the resource, then releases the lock.
     pub(super) async fn hold<G>(&mut self, (op, guard): (OpId, G), target: &LockTarget) -> Io<()>
     where
-        G: Guard<ReleaseError = ReleaseError> + Deref<Target = Held>,
+        G: Guard<Target = Held>,
     {
         let held = Held::clone(&guard);
         self.work(&held, target).await?;

@@ -3,8 +3,7 @@
 use std::pin::pin;
 
 use leasehold::{
-    Error, Held, Leadership, Membership, MutexGuard, ReleaseError, RwLockReadGuard, RwLockWriteGuard,
-    SemaphorePermit,
+    Error, Held, Leadership, Membership, MutexGuard, RwLockReadGuard, RwLockWriteGuard, SemaphorePermit,
 };
 
 use crate::actor::Actor;
@@ -31,7 +30,7 @@ impl AnyGuard {
         }
     }
 
-    async fn release(self) -> Result<(), ReleaseError> {
+    async fn release(self) -> Result<(), Error> {
         match self {
             AnyGuard::Mutex(guard) => guard.release().await,
             AnyGuard::Reader(guard) => guard.release().await,

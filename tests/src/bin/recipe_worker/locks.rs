@@ -104,7 +104,12 @@ impl Actor {
         match words {
             ["lock", names @ ..] => {
                 let guard = self.multi_lock(names).lock().await?;
-                let tokens: Vec<_> = guard.tokens().iter().map(|token| token.to_string()).collect();
+                let tokens: Vec<_> = guard
+                    .members()
+                    .iter()
+                    .filter_map(|member| member.fencing_token())
+                    .map(|token| token.to_string())
+                    .collect();
                 self.report(format_args!("granted {}", tokens.join(" ")));
                 let held = guard.held();
                 let mut lost = pin!(held.lost());
@@ -113,7 +118,8 @@ impl Actor {
                     let command = tokio::select! {
                         loss = &mut lost, if !is_lost => {
                             is_lost = true;
-                            self.report(format_args!("lost {} {:?}", loss.name, loss.reason));
+                            let member = held.members().into_iter().find(|member| !member.is_held());
+                            self.report(format_args!("lost {} {loss:?}", member.expect("a lost member").name()));
                             continue;
                         }
                         command = self.next() => command,
@@ -135,9 +141,9 @@ impl Actor {
                 let lock = self.multi_lock(names);
                 for _ in 0..self.parse::<u32>(times) {
                     lock.with(|held| {
-                        let inside = held.members().iter().map(|member| {
+                        let inside = held.members().into_iter().map(|member| {
                             FlockChecker::new(Path::new(dir), member.name())
-                                .enter_exclusive(member.fencing_token())
+                                .enter_exclusive(member.fencing_token().expect("a token"))
                         });
                         stay_inside(inside.collect())
                     })

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold::memory::MemoryService;
-use leasehold::{Error, ErrorKind, LossReason, Recipe, ReleaseError, Released};
+use leasehold::{Error, ErrorKind, LossReason, Recipe, Released};
 use leasehold_fixtures::spawn_lock;
 use tokio::time::{Instant, sleep};
 
@@ -66,7 +66,7 @@ async fn a_release_that_races_the_maximum() {
                 released += 1;
                 assert_eq!(reason, LossReason::Released);
             }
-            Err(ReleaseError::Lost(error)) => {
+            Err(error) if error.kind() == ErrorKind::Lost => {
                 passed += 1;
                 assert_eq!((reason, error.loss_reason()), (LossReason::MaxHoldPassed, Some(reason)));
             }
@@ -181,11 +181,11 @@ async fn a_shutdown_waits_for_a_minimum_hold_within_its_grace() {
     let releasing = tokio::spawn(guard.release());
     let (outcome, took) = timed(holder.shutdown(secs(5))).await;
     assert_about(took, secs(5));
-    assert_eq!(outcome.unwrap_err().unfinished, 1);
+    assert!(outcome.unwrap_err().detail().starts_with("1 acquisition(s)"));
     let (released, took) = timed(releasing).await;
     assert_about(took, Duration::ZERO);
     let unknown = released.unwrap();
-    assert!(matches!(&unknown, Err(ReleaseError::Unknown(_))), "{unknown:?}");
+    assert!(matches!(&unknown, Err(error) if error.kind() == ErrorKind::Indeterminate), "{unknown:?}");
     assert_eq!(entries(&service), 1, "the entry stays as long as possible");
     sleep(TTL + TICK).await;
     assert!(service.is_empty(), "the entry expires with the session");

@@ -9,7 +9,7 @@ mod pauses;
 use std::time::Duration;
 
 use leasehold::memory::MemoryBackend;
-use leasehold::{Coordinator, ErrorKind, LossReason, ReleaseError};
+use leasehold::{Coordinator, Error, ErrorKind, LossReason};
 use leasehold_fixtures::spawn_lock;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
@@ -28,9 +28,9 @@ async fn timed<T>(future: impl Future<Output = T>) -> (T, Duration) {
 
 /// Returns the loss reason of a late release.
 #[track_caller]
-fn lost(released: Result<(), ReleaseError>) -> Option<LossReason> {
+fn lost(released: Result<(), Error>) -> Option<LossReason> {
     match released {
-        Err(ReleaseError::Lost(error)) => error.loss_reason(),
+        Err(error) if error.kind() == ErrorKind::Lost => error.loss_reason(),
         other => panic!("not lost: {other:?}"),
     }
 }

@@ -66,7 +66,7 @@ async fn holder_acquires_and_releases_all_members() {
         let [one, other] = [members.contender().await, members.contender().await];
         let guard = one.lock_all().await;
         assert_eq!(held(&guard), vec![true; count], "members beyond the majority are acquired too");
-        assert!(guard.is_held() && guard.loss().is_none());
+        assert!(guard.is_held());
         assert!(other.lock.try_lock().await.unwrap().is_none());
         let (max_wait, start) = (millis(1234), Instant::now());
         assert!(other.lock.try_lock_for(max_wait).await.unwrap().is_none());
@@ -227,10 +227,10 @@ async fn a_release_is_reported_by_member() {
     let start = Instant::now();
     let error = guard.release().await.unwrap_err();
     assert!(start.elapsed() <= REQUEST_TIMEOUT + SLACK, "{:?}", start.elapsed());
-    let failures: Vec<_> = error.failures().map(|(label, error)| (label, error.is_lost())).collect();
-    assert_eq!(failures, [("1", false), ("3", false)], "{error}");
-    assert!(!error.is_lost() && !held.is_held());
-    assert_eq!(leasehold::Error::from(error).kind(), ErrorKind::Unavailable);
+    let named = ["1", "2", "3"].map(|label| error.detail().contains(&format!("member {label:?}")));
+    assert_eq!(named, [true, false, true], "{error}");
+    assert!(!held.is_held());
+    assert_eq!(error.kind(), ErrorKind::Indeterminate);
     members.0[0].resume();
     members.0[2].resume();
     members.assert_no_leftovers().await;

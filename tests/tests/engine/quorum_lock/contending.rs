@@ -196,7 +196,7 @@ async fn dead_holder_and_waiter_block_at_most_one_ttl() {
     let (lost, start) = (guard.lost(), Instant::now());
     let next = soon(next).await.unwrap();
     assert!(start.elapsed() <= TTL + SLACK, "{:?}", start.elapsed());
-    assert_eq!(soon(lost).await.reason, LossReason::DeadlinePassed);
+    assert_eq!(soon(lost).await, LossReason::DeadlinePassed);
     assert!(next.is_held() && !guard.is_held());
     waiting.abort();
 }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use leasehold::memory::MemoryService;
-use leasehold::{Coordinator, LossReason, QuorumGuard, QuorumHeld, QuorumLock};
+use leasehold::{CompositeGuard, CompositeHeld, Coordinator, LossReason, QuorumLock};
 pub(crate) use leasehold_testkit::soon;
 use tokio::time::{sleep, timeout};
 
@@ -88,14 +88,14 @@ impl Contender {
     }
 
     /// Acquires the lock, and waits until the members beyond the majority are acquired too.
-    pub(crate) async fn lock_all(&self) -> QuorumGuard {
+    pub(crate) async fn lock_all(&self) -> CompositeGuard {
         let guard = self.lock.lock().await.unwrap();
         wait_until_idle().await;
         guard
     }
 
     /// Acquires the lock in a new task.
-    pub(crate) fn spawn_lock(&self) -> tokio::task::JoinHandle<QuorumGuard> {
+    pub(crate) fn spawn_lock(&self) -> tokio::task::JoinHandle<CompositeGuard> {
         let lock = self.lock.clone();
         tokio::spawn(async move { lock.lock().await.unwrap() })
     }
@@ -107,13 +107,13 @@ impl Contender {
 }
 
 /// Returns `is_held` for each member.
-pub(crate) fn held(held: &QuorumHeld) -> Vec<bool> {
-    held.members().iter().map(|member| member.is_held).collect()
+pub(crate) fn held(held: &CompositeHeld) -> Vec<bool> {
+    held.members().iter().map(|member| member.is_held()).collect()
 }
 
 /// Returns each member's loss reason.
-pub(crate) fn losses(held: &QuorumHeld) -> Vec<Option<LossReason>> {
-    held.members().iter().map(|member| member.loss).collect()
+pub(crate) fn losses(held: &CompositeHeld) -> Vec<Option<LossReason>> {
+    held.members().iter().map(|member| member.loss_reason()).collect()
 }
 
 /// A checker that panics on a grant while the previous holder still considers the lock held.
@@ -126,7 +126,7 @@ pub(crate) struct ExclusionChecker {
 }
 
 struct RecordedHold {
-    held: QuorumHeld,
+    held: CompositeHeld,
     /// The number of expiries before the acquisition began.
     expiries: usize,
 }
@@ -141,10 +141,10 @@ impl ExclusionChecker {
     ///
     /// A service that ends a session grants the lock to the next contender before the holder is
     /// notified. So holds may overlap if a session has ended since the holder's acquisition began.
-    pub(crate) async fn lock_and_hold(&self, lock: &QuorumLock, time: Duration) -> QuorumGuard {
+    pub(crate) async fn lock_and_hold(&self, lock: &QuorumLock, time: Duration) -> CompositeGuard {
         let expiries = self.expiries.load(Ordering::SeqCst);
         let guard = lock.lock().await.unwrap();
-        let held = QuorumHeld::clone(&guard);
+        let held = CompositeHeld::clone(&guard);
         let before = self.last.lock().unwrap().replace(RecordedHold { held, expiries });
         if let Some(before) = before
             && before.held.is_held()

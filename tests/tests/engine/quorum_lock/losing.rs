@@ -3,9 +3,10 @@
 use std::sync::mpsc;
 
 use leasehold::memory::{Call, Fault, MemoryService, Operation};
-use leasehold::{ErrorKind, LossReason};
-use leasehold_core::local_deadline;
+use leasehold::{ErrorKind, LossReason, QuorumLock};
+use leasehold_core::{KeyPath, Kind, local_deadline};
 use leasehold_fixtures::until;
+use leasehold_testkit::recipes::guards::{Disturbance, GuardTrial};
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::{Instant, sleep};
 
@@ -52,11 +53,10 @@ async fn the_deadline_is_that_of_the_majority() {
         let lost = tokio::time::timeout(secs(100), guard.lost()).await.unwrap();
         let took = start.elapsed();
         assert!(took + SLACK >= until && took <= until + SLACK, "{ttls:?}: {took:?}, not {until:?}");
-        assert_eq!(lost.reason, LossReason::DeadlinePassed);
-        let left = lost.members.iter().filter(|member| member.is_held).count();
+        assert_eq!(lost, LossReason::DeadlinePassed);
+        let left = guard.members().iter().filter(|member| member.is_held()).count();
         assert!(left < one.lock.majority(), "{lost}");
         assert!(!guard.is_held() && guard.remaining().is_zero());
-        assert_eq!(guard.loss(), Some(lost));
     }
 }
 
@@ -74,14 +74,12 @@ fn blocked_runtime_does_not_extend_the_hold() {
     // Nothing runs but this thread.
     std::thread::sleep(guard.remaining());
     assert!(!guard.is_held() && guard.remaining().is_zero());
-    let reason = guard.loss().unwrap().reason;
-    assert_eq!(reason, LossReason::DeadlinePassed);
     // The lock stays lost when the runtime resumes.
     runtime.block_on(async {
         let lost = guard.lost().await;
-        assert_eq!(Some(lost), guard.loss());
+        assert_eq!(lost, LossReason::DeadlinePassed);
         let error = guard.release().await.unwrap_err();
-        assert!(error.is_lost(), "{error}");
+        assert!(error.loss_reason().is_some(), "{error}");
         drop(contender);
     });
 }
@@ -131,7 +129,7 @@ fn unobserved_loss_is_permanent() {
     go_on.send(()).unwrap();
     runtimes[1].block_on(async {
         let lost = soon(guard.lost()).await;
-        assert_eq!(lost.members.iter().filter(|member| member.is_held).count(), 1, "{lost}");
+        assert_eq!(guard.members().iter().filter(|member| member.is_held()).count(), 1, "{lost}");
         assert!(!guard.is_held());
     });
     drop(guard);
@@ -150,20 +148,19 @@ async fn loss_is_signalled_and_remaining_entries_stay() {
     members.0[0].expire_session(&one.session(0));
     members.0[1].expire_session(&one.session(1));
     let lost = soon(lost).await;
-    assert!(lost.reason != LossReason::Released && !guard.is_held());
+    assert!(lost != LossReason::Released && !guard.is_held());
     assert!(stop.is_cancelled());
-    let told: Vec<_> = lost.members.iter().map(|member| (&*member.label, member.is_held)).collect();
-    assert_eq!(told, [("1", false), ("2", false), ("3", true)]);
-    assert!(lost.to_string().starts_with("1 of 3 members are left; member \"1\": "), "{lost}");
+    assert_eq!(held(&guard), [false, false, true]);
     let error = guard.while_held(async { panic!("no work is begun after a loss") }).await.unwrap_err();
-    assert_eq!((error.kind(), error.loss_reason()), (ErrorKind::Lost, Some(lost.reason)), "{error}");
+    assert_eq!((error.kind(), error.loss_reason()), (ErrorKind::Lost, Some(lost)), "{error}");
+    assert!(error.detail().starts_with("1 of 3 members are left; member \"1\": "), "{error}");
     // `other` acquires the majority, while `one` still holds the third member.
     let next = soon(other.lock.lock()).await.unwrap();
     wait_until_idle().await;
     assert_eq!(held(&next), [true, true, false]);
     assert_eq!(members.entries()[2], 2);
     let error = guard.release().await.unwrap_err();
-    assert!(error.is_lost() && error.failures().len() == 0, "{error}");
+    assert!(error.loss_reason().is_some(), "{error}");
     wait_until_idle().await;
     assert_eq!(held(&next), [true; 3]);
     next.release().await.unwrap();
@@ -211,7 +208,7 @@ fn lock_is_lost_when_its_maintenance_runtime_stops() {
     assert!(!guard.is_held());
     assert!(guard.cancellation_token().is_cancelled());
     let error = leasehold::blocking::wait(guard.release()).unwrap_err();
-    assert!(error.is_lost(), "{error}");
+    assert!(error.loss_reason().is_some(), "{error}");
     drop(contender);
 }
 
@@ -229,4 +226,59 @@ fn member_with_a_stopped_runtime_counts_as_lost() {
     assert_eq!(lock().unwrap_err().kind(), ErrorKind::DriverGone);
     runtimes.remove(0).shutdown_timeout(secs(10));
     assert_eq!(lock().unwrap_err().kind(), ErrorKind::DriverGone);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_guard_behaves_like_every_guard() {
+    for disturbance in [Disturbance::None, Disturbance::Loss, Disturbance::Silence] {
+        let members = Members::paused(3);
+        let nodes = members.contender().await.nodes;
+        let lock = |name: &str| QuorumLock::new(["1", "2", "3"].into_iter().zip(nodes.clone()), name);
+        let mut trial = GuardTrial::new(disturbance);
+        trial.add(async |name| lock(name)?.lock().await).await;
+        wait_until_idle().await;
+        match disturbance {
+            Disturbance::None => {}
+            Disturbance::Loss => members.0.iter().for_each(MemoryService::expire_sessions),
+            Disturbance::Silence => members.0.iter().for_each(MemoryService::pause),
+        }
+        for reason in trial.finish().await {
+            assert_eq!(reason, LossReason::SessionEnded);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_that_finds_no_majority_reports_a_loss() {
+    for (removed, expected) in [(1, None), (2, Some(LossReason::EntryRemoved))] {
+        let members = Members::paused(3);
+        let one = members.contender().await;
+        let guard = one.lock_all().await;
+        let path = KeyPath::new(one.nodes[0].namespace(), Kind::Lock, "x").unwrap();
+        members.0[..removed].iter().for_each(|service| service.remove_queue(&path));
+        assert_eq!(guard.release().await.err().map(|error| error.loss_reason().unwrap()), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_early_warning_needs_an_expiring_majority() {
+    let members = Members::paused(3);
+    let guard = members.contender().await.lock_all().await;
+    let margin = TTL / 5;
+    let warned = tokio::spawn(guard.expiring(margin));
+    members.0[0].pause();
+    sleep(TTL * 2).await;
+    assert!(!warned.is_finished(), "a minority has expired");
+    members.0[1].pause();
+    soon(warned).await.unwrap();
+    let remaining = guard.remaining();
+    assert!(remaining <= margin && remaining + SLACK >= margin, "{remaining:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn members_offer_no_token() {
+    let members = Members::paused(3);
+    let guard = members.contender().await.lock_all().await;
+    assert!(guard.members().iter().all(|member| member.is_held() && member.held().is_none()));
+    assert!(guard.member("1", "x").is_some() && guard.token("1", "x").is_none());
 }

@@ -22,7 +22,7 @@ async fn a_holder_outlives_a_rolling_restart() {
         }
         // Long enough for any session to expire unless renewed.
         tokio::time::sleep(TTL * 3).await;
-        assert!(guard.is_held() && guard.loss().is_none());
+        assert!(guard.is_held());
         guard.release().await.unwrap();
         members.assert_no_leftovers().await;
         other.lock.lock().await.unwrap().release().await.unwrap();
@@ -87,7 +87,7 @@ async fn force_released_member_is_not_reacquired() {
     assert!(guard.is_held());
     taken(2).await;
     let lost = soon(guard.lost()).await;
-    assert_eq!(lost.reason, LossReason::ForceReleased);
+    assert_eq!(lost, LossReason::ForceReleased);
     assert_eq!(members.entries(), [0, 1, 0]);
     drop(guard);
     members.assert_no_leftovers().await;
@@ -124,7 +124,7 @@ async fn coordinators_are_shut_down_under_a_holder() {
     let (first, second) = tokio::join!(two.nodes[1].shutdown(brief), two.nodes[2].shutdown(brief));
     assert_eq!([first.is_ok(), second.is_ok()].iter().filter(|ok| **ok).count(), 1, "{first:?} {second:?}");
     let lost = soon(guard.lost()).await;
-    assert!(lost.members.iter().any(|member| member.loss == Some(LossReason::ShutDown)), "{lost}");
+    assert!(losses(&guard).contains(&Some(LossReason::ShutDown)), "{lost}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -133,10 +133,10 @@ async fn a_shared_guard_is_released_with_its_last_owner() {
     let one = members.contender().await;
     let shared = one.lock.lock().await.unwrap().share();
     let other = shared.clone();
-    assert!(!shared.release().await.unwrap());
+    shared.release().await.unwrap();
     assert!(other.is_held());
     wait_until_idle().await;
     assert_eq!(members.entries(), [1; 3]);
-    assert!(other.release().await.unwrap());
+    other.release().await.unwrap();
     members.assert_no_leftovers().await;
 }

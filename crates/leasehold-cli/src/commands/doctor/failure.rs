@@ -43,8 +43,8 @@ impl Step {
     }
 
     /// Creates the failure for the error of a call.
-    pub(super) fn failed(self, error: impl Into<Error>) -> Failure {
-        let error = refusal_behind(error.into());
+    pub(super) fn failed(self, error: Error) -> Failure {
+        let error = refusal_behind(error);
         let (cause, remedy) = cause_and_remedy(&error, self);
         Failure { status: CliError::from(error.clone()).status, ..self.problem(cause, remedy) }
     }

@@ -13,7 +13,7 @@
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
-use leasehold::{Coordinator, Mutex, MutexGuard, Recipe};
+use leasehold::{Coordinator, ErrorKind, Mutex, MutexGuard, Recipe};
 use tokio::time::{sleep, timeout};
 
 use super::failure::{Failure, Step, notification_remedy};
@@ -79,7 +79,7 @@ impl Trial {
             early = &mut granted => {
                 let _early = early?;
                 return Err(match guard.release().await {
-                    Err(lost) if lost.is_lost() => Step::Handoff.failed(lost),
+                    Err(lost) if lost.kind() == ErrorKind::Lost => Step::Handoff.failed(lost),
                     _ => Step::Wait.problem(
                         "a second session got the lock before the release",
                         "list only servers of a single cluster in the URL, or behind its host name",

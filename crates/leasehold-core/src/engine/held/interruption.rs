@@ -36,20 +36,20 @@ struct Observer {
 
 /// The requests to stop, as far as visible to the work of a hold.
 #[derive(Default)]
-pub(super) struct Interruption {
+pub(crate) struct Interruption {
     token_taken: AtomicBool,
     asked_to_stop: AtomicBool,
     finished: AtomicBool,
     cancelled_before_end: AtomicBool,
 }
 
-/// Records that the application has taken the token of a hold with changing members.
-pub(crate) fn note_token_taken() {
-    Interruption::default().set(|flags| &flags.token_taken);
-}
-
 impl Interruption {
-    pub(super) fn note_asked_to_stop(&self) {
+    /// Records that the application has taken the cancellation token.
+    pub(crate) fn note_token_taken(&self) {
+        self.set(|flags| &flags.token_taken);
+    }
+
+    pub(crate) fn note_asked_to_stop(&self) {
         self.set(|flags| &flags.asked_to_stop);
     }
 
@@ -91,7 +91,7 @@ impl Held {
 
     /// Records that the application has taken this hold's cancellation token, or a derived token.
     pub(crate) fn note_token_taken(&self) {
-        self.state.interruption.set(|flags| &flags.token_taken);
+        self.state.interruption.note_token_taken();
         let _ = OBSERVER.try_with(|observer| {
             let mut holds = observer.with_token.lock();
             let matters = |held: &Held| held.state.reason.get().is_none() || held.state.is_stop_requested();

@@ -1,14 +1,12 @@
 //! The guard of a turn on a cohort's entry.
 
-use std::fmt;
-use std::future::Future;
 use std::sync::Arc;
 
 use super::shared::CohortShared;
 use crate::client::guard::guard_methods;
 use crate::contract::session_deadline::LossReason;
 use crate::engine::held::Held;
-use crate::error::{Error, ReleaseError};
+use crate::error::Error;
 
 /// A held [`CohortMutex`](crate::CohortMutex). The guard is owned and can move between tasks.
 ///
@@ -44,26 +42,13 @@ impl Turn {
         self.held.clone()
     }
 
-    pub(super) async fn release(mut self) -> Result<(), ReleaseError> {
+    pub(super) async fn release(mut self) -> Result<(), Error> {
         let reason = self.end();
         let left = self.shared.take().and_then(|shared| shared.on_turn_ended(&self.held));
         match (reason, left) {
             (LossReason::Released, Some(entry)) => entry.release().await,
             (LossReason::Released, None) => Ok(()),
-            (reason, _) => Err(ReleaseError::Lost(self.held.state().error("release", reason))),
-        }
-    }
-
-    /// Runs `work` while the turn lasts, then releases. An unconfirmed release is not an error.
-    pub(super) async fn with<F, W>(self, work: F) -> Result<W::Output, Error>
-    where
-        F: FnOnce(Held) -> W,
-        W: Future,
-    {
-        let output = self.held.run_work(work).await?;
-        match self.release().await {
-            Ok(()) | Err(ReleaseError::Unknown(_)) => Ok(output),
-            Err(ReleaseError::Lost(error)) => Err(error),
+            (reason, _) => Err(self.held.state().error("release", reason)),
         }
     }
 
@@ -80,11 +65,5 @@ impl Drop for Turn {
             self.end();
             drop(shared.on_turn_ended(&self.held));
         }
-    }
-}
-
-impl fmt::Debug for Turn {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.held.fmt(f)
     }
 }

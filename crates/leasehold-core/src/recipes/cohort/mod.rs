@@ -60,6 +60,7 @@ use std::time::Duration;
 
 use self::guard::Turn;
 use self::shared::CohortShared;
+use crate::client::lock::impl_lock;
 use crate::engine::held::Held;
 use crate::error::{Error, ErrorKind};
 use crate::observability::stats::Stats;
@@ -187,7 +188,7 @@ impl CohortMutex {
         F: FnOnce(Held) -> W,
         W: Future,
     {
-        self.lock().await?.inner.with(work).await
+        self.lock().await?.with(work).await
     }
 
     /// Acquires the lock, waiting without a timeout.
@@ -246,6 +247,8 @@ impl CohortMutex {
         Ok(turn.map(|inner| CohortMutexGuard { inner }))
     }
 }
+
+impl_lock!(CohortMutex, CohortMutexGuard);
 
 impl fmt::Debug for CohortMutex {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -330,6 +330,30 @@ impl DoubleBarrierGuard {
         self.guard.held().clone()
     }
 
+    /// Runs `work` while this party is inside, and then [leaves](DoubleBarrierGuard::leave).
+    ///
+    /// ```
+    /// # use leasehold_core::{DoubleBarrier, Error};
+    /// # async fn example(barrier: DoubleBarrier) -> Result<(), Error> {
+    /// barrier.enter().await?.with(async |_held| println!("all parties are here")).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// Same as [`DoubleBarrierGuard::leave`], and [`Lost`](ErrorKind::Lost) if this party lost its
+    /// session or entry during `work`. `work` is then dropped at its current await point.
+    ///
+    /// # Cancel safety
+    /// Dropping the future during `work` breaks the round. Afterwards, the party leaves anyway.
+    pub async fn with<F, W>(self, work: F) -> Result<W::Output, Error>
+    where
+        F: FnOnce(Held) -> W,
+        W: Future,
+    {
+        let output = self.run_work(work).await?;
+        self.leave().await.map(|()| output)
+    }
+
     /// Leaves the barrier, waiting until all parties have left.
     ///
     /// # Errors

@@ -30,7 +30,7 @@ use super::member::MemberId;
 use super::{Group, Membership};
 use crate::contract::contenders::Mode;
 use crate::contract::session_deadline::LossReason;
-use crate::error::{Error, ErrorKind, ReleaseError};
+use crate::error::{Error, ErrorKind};
 
 /// A group membership that rejoins after each loss. See [`Group::join_persistent`].
 ///
@@ -44,7 +44,7 @@ pub struct PersistentMembership {
     leave: oneshot::Sender<LeaveReply>,
 }
 
-type LeaveReply = oneshot::Sender<Result<(), ReleaseError>>;
+type LeaveReply = oneshot::Sender<Result<(), Error>>;
 
 #[derive(Clone)]
 pub(crate) enum MembershipState {
@@ -116,14 +116,17 @@ impl PersistentMembership {
     ///
     /// # Cancel safety
     /// Once polled, the operation continues even if the future is dropped.
-    pub async fn release(self) -> Result<(), ReleaseError> {
+    pub async fn release(self) -> Result<(), Error> {
         let (reply, outcome) = oneshot::channel();
         let left = if self.leave.send(reply).is_ok() { outcome.await.ok() } else { None };
         match left {
             Some(left) => left,
             // The membership had already ended, as reported through the state.
             None if matches!(*self.state.borrow(), MembershipState::Ended(_)) => Ok(()),
-            None => Err(ReleaseError::Unknown(driver_gone_error(&self.group))),
+            None => {
+                let detail = LossReason::DriverGone.to_string();
+                Err(self.group.resource.error(ErrorKind::Indeterminate, "release", &detail))
+            }
         }
     }
 
@@ -220,7 +223,7 @@ impl RejoinTask {
     }
 
     /// Publishes the end, then replies to the caller of `release`, if any.
-    fn report_left(&self, reply: Option<LeaveReply>, outcome: Result<(), ReleaseError>) {
+    fn report_left(&self, reply: Option<LeaveReply>, outcome: Result<(), Error>) {
         self.end(self.group.resource.add_context(Error::lost("join_persistent", LossReason::Released)));
         if let Some(reply) = reply {
             // The caller may have dropped its future.

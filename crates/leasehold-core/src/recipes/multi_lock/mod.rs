@@ -18,9 +18,8 @@
 //!    the order. Earlier members stay held.
 //! 6. **Cancellation.** Dropping the future drops the guards and the current acquisition. Each
 //!    cleans up on its driver. The same applies during the rollback of a failed attempt.
-
-mod guard;
-mod held;
+//! 7. **The request to stop.** A task cancels the hold's token as soon as the token of any member
+//!    is cancelled. The token is also cancelled if the task is dropped with its runtime.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -28,16 +27,18 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use self::guard::AcquiredMember;
+use futures_util::future::{FutureExt, select_all};
+
+use crate::client::lock::impl_lock;
 use crate::contract::key_path::KeyPath;
 use crate::contract::session_deadline::LossReason;
 use crate::engine::held::any_lost;
 use crate::error::{Error, ErrorKind};
+use crate::recipes::composite::guard::{AcquiredMember, MemberOwner, release_all};
+use crate::recipes::composite::state::CompositeState;
+use crate::recipes::composite::{CompositeGuard, CompositeHeld, CompositeMember};
 use crate::recipes::mutex::Mutex;
 use crate::util::acquire_timeout::{AcquireTimeout, Deadline};
-
-pub use self::guard::{MultiLockGuard, MultiReleaseError};
-pub use self::held::{MemberHeld, MemberLost, MultiHeld};
 
 /// A lock that acquires all of a set of [mutexes](Mutex) or none. The mutexes may be on different
 /// services.
@@ -70,7 +71,7 @@ pub use self::held::{MemberHeld, MemberLost, MultiHeld};
 ///
 /// # Guarantees and limits
 ///
-/// A [`MultiLockGuard`] is returned only if all members were held at the same instant. Each member
+/// A [`CompositeGuard`] is returned only if all members were held at the same instant. Each member
 /// has the guarantees of a [`Mutex`] and its own fencing token. **There is no combined token.** A
 /// resource needs a fence for each lock protecting it.
 ///
@@ -83,10 +84,9 @@ pub use self::held::{MemberHeld, MemberLost, MultiHeld};
 /// If a member is lost during the acquisition, the multi-lock rejoins the end of the member's
 /// queue, and also acquires all later members again.
 ///
-/// After the acquisition, the first loss ends the whole hold: [`MultiHeld::is_held`] returns
-/// `false`, [`MultiHeld::lost`] names the member, and [`MultiLock::with`] drops its work. The
-/// remaining members stay locked until the guard is released or dropped, to protect the holder's
-/// cleanup.
+/// After the acquisition, the first loss ends the whole hold: [`CompositeHeld::is_held`] returns
+/// `false`, and [`MultiLock::with`] drops its work and names the member. The remaining members stay
+/// locked until the guard is released or dropped, to protect the holder's cleanup.
 ///
 #[doc = include_str!("migration.md")]
 #[derive(Clone, Default)]
@@ -149,15 +149,10 @@ impl MultiLock {
     /// Dropping the future drops `work` and releases all members, as in [`MultiLock::lock`].
     pub async fn with<F, W>(&self, work: F) -> Result<W::Output, Error>
     where
-        F: FnOnce(MultiHeld) -> W,
+        F: FnOnce(CompositeHeld) -> W,
         W: Future,
     {
-        let guard = self.lock().await?;
-        let output = guard.run_work(work).await?;
-        match guard.release().await {
-            Err(error) if error.is_lost() => Err(error.into()),
-            _ => Ok(output),
-        }
+        self.lock().await?.with(work).await
     }
 
     /// Acquires all members, waiting without a timeout.
@@ -171,7 +166,7 @@ impl MultiLock {
     /// # Cancel safety
     /// Dropping the future withdraws all entries in the background within about a round trip, at
     /// the latest when the sessions end. Nothing stays held.
-    pub async fn lock(&self) -> Result<MultiLockGuard, Error> {
+    pub async fn lock(&self) -> Result<CompositeGuard, Error> {
         match self.acquire("lock", AcquireTimeout::Never).await? {
             Some(guard) => Ok(guard),
             // Only a try or a timeout ends without a guard.
@@ -193,7 +188,7 @@ impl MultiLock {
     ///
     /// # Cancel safety
     /// Same as [`MultiLock::lock`].
-    pub async fn try_lock(&self) -> Result<Option<MultiLockGuard>, Error> {
+    pub async fn try_lock(&self) -> Result<Option<CompositeGuard>, Error> {
         self.acquire("try_lock", AcquireTimeout::Immediate).await
     }
 
@@ -208,7 +203,7 @@ impl MultiLock {
     ///
     /// # Cancel safety
     /// Same as [`MultiLock::lock`].
-    pub async fn try_lock_for(&self, timeout: Duration) -> Result<Option<MultiLockGuard>, Error> {
+    pub async fn try_lock_for(&self, timeout: Duration) -> Result<Option<CompositeGuard>, Error> {
         self.acquire("try_lock_for", timeout.into()).await
     }
 
@@ -216,22 +211,22 @@ impl MultiLock {
         &self,
         operation: &'static str,
         timeout: AcquireTimeout,
-    ) -> Result<Option<MultiLockGuard>, Error> {
+    ) -> Result<Option<CompositeGuard>, Error> {
         let order = self.lock_order(operation)?;
         let deadline = Deadline::new(timeout);
         let mut acquired: Vec<AcquiredMember> = Vec::with_capacity(order.len());
         loop {
             if let Some((index, reason)) = first_lost(&acquired) {
                 if timeout == AcquireTimeout::Immediate {
-                    let lost = &acquired[index].held;
-                    let error = lost.state().error(operation, reason).with_member(lost.label());
+                    let (label, lost) = &acquired[index];
+                    let error = lost.held().state().error(operation, reason).with_member(label);
                     roll_back(acquired, timeout).await;
                     return Err(error);
                 }
                 acquired.truncate(index);
             }
             let Some(next) = order.get(acquired.len()) else {
-                return Ok(Some(MultiLockGuard::new(acquired)));
+                return Ok(Some(deliver(&order, acquired)));
             };
             let Some(remaining) = deadline.remaining() else {
                 roll_back(acquired, timeout).await;
@@ -240,10 +235,10 @@ impl MultiLock {
             let granted = tokio::select! {
                 biased;
                 granted = next.mutex.acquire_internal(operation, remaining) => granted,
-                () = any_lost(acquired.iter().map(|acquired| &*acquired.held)) => continue,
+                () = any_lost(acquired.iter().map(|(_, guard)| guard.held())) => continue,
             };
             match granted {
-                Ok(Some(guard)) => acquired.push(AcquiredMember::new(next.label.clone(), guard)),
+                Ok(Some(guard)) => acquired.push((next.label.clone(), guard)),
                 Ok(None) => {
                     roll_back(acquired, timeout).await;
                     return Ok(None);
@@ -284,17 +279,36 @@ impl MultiLock {
     }
 }
 
+impl_lock!(MultiLock, CompositeGuard);
+
 impl fmt::Debug for MultiLock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_map().entries(self.members.iter().map(|member| (&member.label, &member.mutex))).finish()
     }
 }
 
+/// Returns the guard of all members. `acquired` has a guard for each member of `order`.
+fn deliver(order: &[OrderedMember<'_>], acquired: Vec<AcquiredMember>) -> CompositeGuard {
+    let (mut members, mut stops) = (Vec::new(), Vec::new());
+    for (member, (label, guard)) in order.iter().zip(&acquired) {
+        guard.mark_delivered();
+        members.push(CompositeMember::new(label.clone(), member.mutex, Some(guard.held().clone())));
+        stops.push(guard.held().state().stop_token().clone().cancelled_owned().boxed());
+    }
+    let state = CompositeState::new(None, members.len(), members);
+    let cancel_when_dropped = state.stop_token().clone().drop_guard();
+    acquired[0].1.coordinator().engine().driver.spawn(async move {
+        select_all(stops).await;
+        drop(cancel_when_dropped);
+    });
+    CompositeGuard::new(state, MemberOwner::Guard(acquired))
+}
+
 fn first_lost(acquired: &[AcquiredMember]) -> Option<(usize, LossReason)> {
     acquired
         .iter()
         .enumerate()
-        .find_map(|(index, acquired)| Some((index, acquired.held.state().end_reason()?)))
+        .find_map(|(index, (_, guard))| Some((index, guard.held().state().end_reason()?)))
 }
 
 /// Releases the members acquired by a failed attempt.
@@ -306,6 +320,6 @@ async fn roll_back(acquired: Vec<AcquiredMember>, timeout: AcquireTimeout) {
         AcquireTimeout::After(_) => drop(acquired),
         // Ignore errors: the attempt has already failed, and an unconfirmed release continues in
         // the background.
-        AcquireTimeout::Immediate | AcquireTimeout::Never => drop(guard::release(acquired).await),
+        AcquireTimeout::Immediate | AcquireTimeout::Never => drop(release_all(acquired).await),
     }
 }

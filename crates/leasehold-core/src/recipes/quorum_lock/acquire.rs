@@ -18,15 +18,17 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::QuorumLock;
-use super::guard::{QuorumGuard, release};
+use super::maintenance::QuorumMaintenance;
 use crate::client::coordinator::HeldGuard;
 use crate::engine::held::any_lost;
 use crate::error::{Error, ErrorKind};
+use crate::recipes::composite::CompositeGuard;
+use crate::recipes::composite::guard::release_members;
 use crate::util::acquire_timeout::AcquireTimeout;
 use crate::util::environment::{Backoff, deadline_after};
 
 /// The channel for the result to the caller.
-type Reply = oneshot::Sender<Result<Option<QuorumGuard>, Error>>;
+type Reply = oneshot::Sender<Result<Option<CompositeGuard>, Error>>;
 
 /// Acquires the lock and sends the result. Stops if the caller drops its future.
 pub(super) async fn acquire_and_reply(
@@ -100,7 +102,7 @@ impl<'a> QuorumAcquire<'a> {
         Self { lock, operation, responses, acquired: Vec::new(), pending: FuturesUnordered::new() }
     }
 
-    async fn acquire(&mut self, acquire_timeout: AcquireTimeout) -> Result<Option<QuorumGuard>, Error> {
+    async fn acquire(&mut self, acquire_timeout: AcquireTimeout) -> Result<Option<CompositeGuard>, Error> {
         match acquire_timeout {
             AcquireTimeout::Immediate => self.try_once().await,
             AcquireTimeout::Never => self.retry_until_acquired().await.map(Some),
@@ -113,7 +115,7 @@ impl<'a> QuorumAcquire<'a> {
         }
     }
 
-    async fn try_once(&mut self) -> Result<Option<QuorumGuard>, Error> {
+    async fn try_once(&mut self) -> Result<Option<CompositeGuard>, Error> {
         self.try_all_members(true).await;
         if let Some(guard) = self.take_guard() {
             return Ok(Some(guard));
@@ -122,7 +124,7 @@ impl<'a> QuorumAcquire<'a> {
         self.check_availability().map(|()| None)
     }
 
-    async fn retry_until_acquired(&mut self) -> Result<QuorumGuard, Error> {
+    async fn retry_until_acquired(&mut self) -> Result<CompositeGuard, Error> {
         let first = || Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
         let mut backoff = first();
         loop {
@@ -211,11 +213,11 @@ impl<'a> QuorumAcquire<'a> {
     }
 
     /// Returns the guard if a majority is held.
-    fn take_guard(&mut self) -> Option<QuorumGuard> {
+    fn take_guard(&mut self) -> Option<CompositeGuard> {
         if !self.has_majority() {
             return None;
         }
-        let guard = QuorumGuard::new(
+        let guard = QuorumMaintenance::start(
             self.lock,
             std::mem::take(&mut self.acquired),
             std::mem::take(&mut self.pending),
@@ -230,7 +232,8 @@ impl<'a> QuorumAcquire<'a> {
         let acquired =
             self.acquired.drain(..).map(|(index, guard)| (self.lock.members[index].label.clone(), guard));
         // Unconfirmed releases continue in the background.
-        let _ = timeout(self.lock.member_timeout, release(acquired.collect(), 0, Duration::MAX)).await;
+        let _ =
+            timeout(self.lock.member_timeout, release_members(acquired.collect(), 0, Duration::MAX)).await;
     }
 
     fn roll_back_in_background(&mut self) {

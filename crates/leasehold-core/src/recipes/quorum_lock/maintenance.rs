@@ -28,20 +28,18 @@ use tokio::sync::oneshot;
 
 use super::QuorumLock;
 use super::acquire::MemberRequest;
-use super::guard::{ReleaseReport, release};
-use super::held::QuorumHoldState;
 use crate::client::coordinator::HeldGuard;
 use crate::contract::session_deadline::LossReason;
 use crate::engine::held::Held;
 use crate::error::{Error, ErrorKind};
+use crate::recipes::composite::guard::{MemberOwner, ReleaseReply, release_members};
+use crate::recipes::composite::state::CompositeState;
+use crate::recipes::composite::{CompositeGuard, CompositeMember};
 use crate::util::acquire_timeout::AcquireTimeout;
 use crate::util::environment::Backoff;
 
 /// The maximum delay before retrying a member after a refusal.
 const REFUSED_RETRY_DELAY: Duration = Duration::from_secs(10);
-
-/// The reply channel of a request to release all members.
-pub(super) type ReleaseReply = oneshot::Sender<ReleaseReport>;
 
 enum MemberEvent {
     /// The member's acquisition has finished.
@@ -52,16 +50,37 @@ enum MemberEvent {
 }
 
 pub(super) struct QuorumMaintenance {
-    state: Arc<QuorumHoldState>,
+    state: Arc<CompositeState>,
     lock: QuorumLock,
     acquired: Vec<Option<HeldGuard>>,
     events: FuturesUnordered<BoxFuture<'static, MemberEvent>>,
 }
 
 impl QuorumMaintenance {
+    /// Starts the task and returns its guard. `acquired` must be a majority.
+    pub(super) fn start(
+        lock: &QuorumLock,
+        acquired: Vec<(usize, HeldGuard)>,
+        pending: FuturesUnordered<MemberRequest>,
+    ) -> CompositeGuard {
+        let driver = acquired[0].1.coordinator().engine().driver.clone();
+        let mut guards: Vec<_> = lock.members.iter().map(|_| None).collect();
+        for (index, guard) in acquired {
+            guards[index] = Some(guard);
+        }
+        let members = lock.members.iter().zip(&guards).map(|(member, guard)| {
+            let held = guard.as_ref().map(|guard| guard.held().clone());
+            CompositeMember::new(member.label.clone(), &member.mutex, held)
+        });
+        let state = CompositeState::new(Some(lock.name.clone()), lock.majority(), members.collect());
+        let (release, released) = oneshot::channel();
+        driver.handle().spawn(Self::new(state.clone(), lock.clone(), guards, pending).run(released));
+        CompositeGuard::new(state, MemberOwner::Task(release))
+    }
+
     /// Takes over the held members and pending requests, and starts acquiring the rest.
-    pub(super) fn new(
-        state: Arc<QuorumHoldState>,
+    fn new(
+        state: Arc<CompositeState>,
         lock: QuorumLock,
         acquired: Vec<Option<HeldGuard>>,
         pending: FuturesUnordered<MemberRequest>,
@@ -83,7 +102,7 @@ impl QuorumMaintenance {
         maintenance
     }
 
-    pub(super) async fn run(mut self, mut released: oneshot::Receiver<ReleaseReply>) {
+    async fn run(mut self, mut released: oneshot::Receiver<ReleaseReply>) {
         loop {
             tokio::select! {
                 biased;
@@ -114,7 +133,7 @@ impl QuorumMaintenance {
             MemberEvent::Ended(index, reason) => {
                 self.acquired[index] = None;
                 // Check for every reason, so a loss is always reported.
-                self.state.check_majority();
+                self.state.check_members();
                 if !matches!(reason, LossReason::ForceReleased | LossReason::ShutDown) {
                     self.acquire_member(index, Duration::ZERO);
                 }
@@ -125,7 +144,7 @@ impl QuorumMaintenance {
 
     /// Starts waiting in a member's queue after the delay, unless the lock's hold has ended.
     fn acquire_member(&mut self, index: usize, after: Duration) {
-        if self.state.check_majority().is_some() {
+        if self.state.check_members().is_some() {
             return;
         }
         let request = MemberRequest::new(&self.lock, index, "lock", AcquireTimeout::Never);
@@ -147,7 +166,7 @@ impl QuorumMaintenance {
             self.acquired[index] = None;
             return;
         }
-        self.state.request_stop();
+        self.state.stop_token().cancel();
         if let Some(guard) = &self.acquired[index] {
             let lost = guard.held().lost();
             self.events.push(async move { MemberEvent::Ended(index, lost.await) }.boxed());
@@ -158,13 +177,12 @@ impl QuorumMaintenance {
         self.events.clear();
         let acquired = (self.acquired.iter_mut().zip(&*self.lock.members))
             .filter_map(|(acquired, member)| Some((member.label.clone(), acquired.take()?)))
-            // A member lost since the last event has already reported its loss.
-            .filter(|(_, guard)| guard.held().is_held())
             .collect();
         if let Some(report) = report {
             let tolerated_failures = self.lock.members.len() - self.lock.majority();
             // The caller may have dropped its future.
-            let _ = report.send(release(acquired, tolerated_failures, self.lock.member_timeout).await);
+            let _ =
+                report.send(release_members(acquired, tolerated_failures, self.lock.member_timeout).await);
         }
     }
 }

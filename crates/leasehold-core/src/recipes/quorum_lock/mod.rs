@@ -4,7 +4,7 @@
 //!
 //! A member is a mutex on its own coordinator. Holding the lock means holding more than half of the
 //! members at the same instant. [`acquire`] acquires the lock, [`maintenance`] keeps it, and
-//! [`held`] defines when the hold ends.
+//! [`state`](crate::recipes::composite::state) defines when the hold ends.
 //!
 //! 1. **Exclusion.** Two majorities share a member, and a member has a single holder. So two holds
 //!    never overlap while each member meets its guarantees. How and when the members were acquired
@@ -37,8 +37,6 @@
 //!    runtime.
 
 mod acquire;
-mod guard;
-mod held;
 mod maintenance;
 
 use std::fmt;
@@ -49,15 +47,14 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use crate::client::coordinator::Coordinator;
+use crate::client::lock::impl_lock;
 use crate::contract::backend::Capabilities;
 use crate::contract::session_deadline::LossReason;
 use crate::error::{Error, ErrorKind};
 use crate::observability::status::SessionState;
+use crate::recipes::composite::{CompositeGuard, CompositeHeld};
 use crate::recipes::mutex::Mutex;
 use crate::util::acquire_timeout::AcquireTimeout;
-
-pub use self::guard::{QuorumGuard, QuorumReleaseError};
-pub use self::held::{QuorumHeld, QuorumLost, QuorumMember};
 
 /// The default for [`QuorumLock::member_timeout`].
 const MEMBER_TIMEOUT: Duration = Duration::from_millis(500);
@@ -98,9 +95,9 @@ const MIN_MEMBERS: usize = 3;
 /// # Guarantees and limits
 ///
 /// At any time, at most one guard is held according to the local deadlines
-/// ([`QuorumHeld::is_held`]), **provided every member meets its own guarantees**. Exclusion depends
-/// on the member shared by two majorities. [`QuorumLock::capabilities`] returns the combined
-/// guarantees.
+/// ([`CompositeHeld::is_held`]), **provided every member meets its own guarantees**. Exclusion
+/// depends on the member shared by two majorities. [`QuorumLock::capabilities`] returns the
+/// combined guarantees.
 ///
 /// Some services have no safe deadline, such as Redis with its wall clock. If the holder has a bare
 /// majority, a single faulty service can admit a second holder. If all members are held, a majority
@@ -265,15 +262,10 @@ impl QuorumLock {
     /// Dropping the future drops `work` and releases all members, as in [`QuorumLock::lock`].
     pub async fn with<F, W>(&self, work: F) -> Result<W::Output, Error>
     where
-        F: FnOnce(QuorumHeld) -> W,
+        F: FnOnce(CompositeHeld) -> W,
         W: Future,
     {
-        let guard = self.lock().await?;
-        let output = guard.run_work(work).await?;
-        match guard.release().await {
-            Err(error) if error.is_lost() => Err(error.into()),
-            _ => Ok(output),
-        }
+        self.lock().await?.with(work).await
     }
 
     /// Acquires the lock, waiting without a timeout.
@@ -287,7 +279,7 @@ impl QuorumLock {
     /// Dropping the future withdraws all entries in the background, and nothing stays held. This
     /// takes about a round trip on reachable members. On unreachable members, the entry stays until
     /// they reply again or the session ends.
-    pub async fn lock(&self) -> Result<QuorumGuard, Error> {
+    pub async fn lock(&self) -> Result<CompositeGuard, Error> {
         match self.acquire("lock", AcquireTimeout::Never).await? {
             Some(guard) => Ok(guard),
             // Only a try or a timeout ends without a guard.
@@ -305,7 +297,7 @@ impl QuorumLock {
     ///
     /// # Cancel safety
     /// Same as [`QuorumLock::lock`].
-    pub async fn try_lock(&self) -> Result<Option<QuorumGuard>, Error> {
+    pub async fn try_lock(&self) -> Result<Option<CompositeGuard>, Error> {
         self.acquire("try_lock", AcquireTimeout::Immediate).await
     }
 
@@ -320,7 +312,7 @@ impl QuorumLock {
     ///
     /// # Cancel safety
     /// Same as [`QuorumLock::lock`].
-    pub async fn try_lock_for(&self, timeout: Duration) -> Result<Option<QuorumGuard>, Error> {
+    pub async fn try_lock_for(&self, timeout: Duration) -> Result<Option<CompositeGuard>, Error> {
         self.acquire("try_lock_for", timeout.into()).await
     }
 
@@ -328,7 +320,7 @@ impl QuorumLock {
         &self,
         operation: &'static str,
         timeout: AcquireTimeout,
-    ) -> Result<Option<QuorumGuard>, Error> {
+    ) -> Result<Option<CompositeGuard>, Error> {
         for member in &*self.members {
             let (reply, answer) = oneshot::channel();
             let driver = &member.coordinator().engine().driver;
@@ -341,6 +333,8 @@ impl QuorumLock {
         Err(Error::new(ErrorKind::DriverGone, operation, gone).with_name(self.name.clone()))
     }
 }
+
+impl_lock!(QuorumLock, CompositeGuard);
 
 impl fmt::Debug for QuorumLock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

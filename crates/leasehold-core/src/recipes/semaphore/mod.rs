@@ -92,6 +92,8 @@ pub struct Semaphore {
 impl Coordinator {
     /// Returns a handle to the semaphore `name` with `limit` permits. Performs no I/O; an invalid
     /// name or limit is reported on first use.
+    ///
+    /// A mutex or a read/write lock of the same name is a separate lock, and takes no permit.
     pub fn semaphore(&self, name: impl AsRef<str>, limit: u32) -> Semaphore {
         Semaphore::from_resource(Resource::new(self.clone(), Kind::Semaphore, name.as_ref()), None, limit)
     }
@@ -162,7 +164,7 @@ impl Semaphore {
         F: FnOnce(Held) -> W,
         W: Future,
     {
-        self.acquire().await?.inner.with(work).await
+        self.acquire().await?.with(work).await
     }
 
     /// Acquires a permit, waiting without a timeout.

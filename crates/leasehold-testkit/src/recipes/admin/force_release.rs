@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_core::{LossReason, Recipe, ReleaseError, Released};
+use leasehold_core::{ErrorKind, LossReason, Recipe, Released};
 
 use super::ids;
 use crate::fixture::{
@@ -57,7 +57,7 @@ pub(super) async fn a_live_holder_is_released_by_force(fixture: Fixture) {
     let next = granted("the next is granted", waiting).await;
     assert!(next.fencing_token() > held.fencing_token());
     let error = guard.release().await.expect_err("lost");
-    assert_eq!(error.error().loss_reason(), Some(reason));
+    assert_eq!(error.loss_reason(), Some(reason));
     assert!(next.is_held() && next.fencing_token() > held.fencing_token());
     next.release().await.expect("released");
     let again = soon("its session lives", node.mutex("one").lock()).await.expect("locked");
@@ -102,7 +102,7 @@ pub(super) async fn a_cut_holder_is_released_by_force(fixture: Fixture) {
     fixture.service.heal().await;
     let reason = soon("the loss is reported", guard.lost()).await;
     assert_ne!(reason, LossReason::Released);
-    assert!(guard.release().await.expect_err("lost").is_lost());
+    assert!(guard.release().await.expect_err("lost").loss_reason().is_some());
     assert!(next.is_held(), "the stale release does not affect the new holder");
     next.release().await.expect("released");
     acquire_and_release("the old holder can lock again", cut.mutex("one").lock()).await;
@@ -140,7 +140,7 @@ pub(super) async fn force_races_the_release(fixture: Fixture) {
         let broken = broken.expect("answered");
         match &released {
             Ok(()) => assert!(!is_asked || broken != Released::ByForce, "round {round}"),
-            Err(ReleaseError::Lost(error)) => {
+            Err(error) if error.kind() == ErrorKind::Lost => {
                 assert!(error.loss_reason().is_some_and(is_forced_loss), "round {round}: {error}");
                 assert_eq!((is_asked, broken), (false, Released::ByForce), "round {round}");
             }

@@ -32,7 +32,7 @@ pub(super) async fn a_loss_is_reported_to_the_task_that_has_the_turn(fixture: Fi
         assert!(third.fencing_token().order() > second.fencing_token().order());
         // Releasing the lost guard does not affect the next hold.
         let error = second.release().await.expect_err("lost");
-        assert!(error.is_lost() && error.error().loss_reason() == Some(reason), "{error}");
+        assert!(error.loss_reason() == Some(reason), "{error}");
         assert!(third.is_held() && mutex.try_lock().await.expect("answered").is_none());
         drop(third);
     }
@@ -56,7 +56,7 @@ pub(super) async fn waiting_tasks_outlive_a_lost_session(fixture: Fixture) {
             let next = soon("the wait went on", waiting.next()).await.expect("a task is waiting");
             checker.hold_briefly(&next.expect("no panic").expect("locked")).await;
         }
-        assert!(guard.release().await.expect_err("lost").is_lost());
+        assert!(guard.release().await.expect_err("lost").loss_reason().is_some());
     }
     drop(mutex);
     fixture.wait_until_empty().await;

@@ -42,7 +42,7 @@ pub(super) async fn next_candidate_leads_after_crash_expiry_or_release(fixture: 
     let reason = soon("the loss is reported", expires.lost()).await;
     leaders.record(&releases);
     assert_lost_with_session(reason);
-    assert!(expires.release().await.expect_err("lost").is_lost());
+    assert!(expires.release().await.expect_err("lost").loss_reason().is_some());
     releases.release().await.expect("released");
     let last = wait_until_elected(fourth_stands).await;
     leaders.record(&last);
@@ -151,7 +151,7 @@ pub(super) async fn a_leader_removed_by_hand_can_campaign_again(fixture: Fixture
         assert_eq!(error.loss_reason(), Some(LossReason::EntryRemoved));
         let again = become_leader(&node, "again").await;
         assert!(again.fencing_token() > before.fencing_token());
-        assert!(before.release().await.expect_err("lost").is_lost());
+        assert!(before.release().await.expect_err("lost").loss_reason().is_some());
         assert!(again.is_held(), "the stale release does not affect the new leader");
         before = again;
     }

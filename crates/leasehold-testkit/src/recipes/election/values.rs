@@ -110,7 +110,7 @@ pub(super) async fn set_value_does_not_keep_a_release_waiting(fixture: Fixture) 
     let held = leads.held();
     let begun = std::time::Instant::now();
     let error = soon("an answer", leads.release()).await.expect_err("no reply");
-    assert!(!error.is_lost(), "the leadership was held at the release: {error}");
+    assert_eq!(error.kind(), ErrorKind::Indeterminate, "{error}");
     let took = begun.elapsed();
     assert!(took < fixture.service.ttl() * 4, "releasing ends by the request timeout, not the TTL: {took:?}");
     assert_eq!(held.lost().await, LossReason::Released);

@@ -72,7 +72,7 @@ pub(super) async fn no_recipe_writes_under_a_recreated_entry(fixture: Fixture) {
     let both = MultiLock::new().member("here", node.mutex("first")).member("here", node.mutex("second"));
     let both = both.lock().await.expect("locked");
     for member in both.members() {
-        conditions.push(write(&member.held()).await);
+        conditions.push(write(&member.held().expect("a hold")).await);
     }
     drop(both);
     let ran = node.once("job").run(|_held| async { Ok::<_, Infallible>("done") }).await;

@@ -1,4 +1,4 @@
-//! Cases for downgrades, refused upgrades and fencing.
+//! Cases for downgrades and fencing.
 
 use std::time::Duration;
 
@@ -92,29 +92,6 @@ pub(super) async fn a_downgrade_of_a_lost_hold(fixture: Fixture) {
     assert_eq!(error.loss_reason(), Some(LossReason::EntryRemoved), "{error}");
     assert!(!held.is_held());
     acquire_and_release("the lock is available", other.rw_lock("one").write()).await;
-    fixture.wait_until_empty().await;
-}
-
-pub(super) async fn an_upgrade_is_refused(fixture: Fixture) {
-    let (one, other) = (fixture.node().await.rw_lock("one"), fixture.node().await.rw_lock("one"));
-    // Two upgrading readers would deadlock.
-    let readers = [one.read().await.expect("locked"), other.read().await.expect("locked")];
-    // Compare only the count, because a pending grant announcement may rename a key.
-    let before = fixture.list_keys().await.len();
-    for reader in &readers {
-        let error = reader.upgrade().expect_err("always");
-        assert_eq!((error.kind(), error.name()), (ErrorKind::Unsupported, Some("one")));
-        assert!(
-            !error.is_retryable() && error.to_string().contains("release"),
-            "the error advises a release: {error}"
-        );
-    }
-    assert_eq!(fixture.list_keys().await.len(), before);
-    assert!(readers.iter().all(|reader| reader.is_held()));
-    for reader in readers {
-        reader.release().await.expect("released");
-    }
-    acquire_and_release("free", one.write()).await;
     fixture.wait_until_empty().await;
 }
 

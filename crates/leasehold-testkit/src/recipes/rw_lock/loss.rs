@@ -56,7 +56,7 @@ pub(super) async fn a_lost_session_is_reported_and_hands_over(fixture: Fixture) 
     let writer = granted("the writer is next", writer).await;
     soon("the loss is reported", reader.lost()).await;
     assert!(!reader.is_held() && writer.is_held());
-    assert!(reader.release().await.expect_err("lost").is_lost());
+    assert!(reader.release().await.expect_err("lost").loss_reason().is_some());
     assert!(writer.is_held(), "the stale release does not affect the writer");
     // End the writer's session too.
     let behind = spawn_read(node.rw_lock("one"));
@@ -65,7 +65,7 @@ pub(super) async fn a_lost_session_is_reported_and_hands_over(fixture: Fixture) 
     let behind = granted("the reader is next", behind).await;
     soon("the loss is reported", writer.lost()).await;
     assert!(behind.fencing_token() > writer.fencing_token());
-    assert!(writer.release().await.expect_err("lost").is_lost());
+    assert!(writer.release().await.expect_err("lost").loss_reason().is_some());
     behind.release().await.expect("released");
     fixture.wait_until_empty().await;
 }

@@ -7,8 +7,7 @@
 //!   overtake nor wait. Concurrent calls of `try_read` all succeed.
 //! * A release wakes only the granted waiters. Readers do not wait for each other, and a cancelled
 //!   waiter blocks no later waiter.
-//! * A downgrade keeps the hold, even if the reply is lost, and fails for a lost hold. An upgrade
-//!   is refused instead of deadlocking.
+//! * A downgrade keeps the hold, even if the reply is lost, and fails for a lost hold.
 //! * A fence rejects only stale read and write tokens.
 //! * The entry of a dead reader is removed, and an expired session gets no grant.
 //! * Lost sessions are reported, and waiters survive a restart.
@@ -38,7 +37,6 @@ table! {
     downgrade::a_downgrade_lets_no_writer_in_between [38]
     downgrade::a_downgrade_with_a_lost_reply [38]
     downgrade::a_downgrade_of_a_lost_hold [38]
-    downgrade::an_upgrade_is_refused [38]
     downgrade::a_fence_rejects_only_stale_read_and_write_tokens
     loss::a_dead_reader_is_cleaned_up [39]
     loss::an_expired_session_is_granted_nothing [40]

@@ -22,7 +22,7 @@ pub(super) async fn a_lost_session_returns_its_permits(service: Arc<dyn TestServ
     for permit in lost {
         soon("the loss is reported", permit.lost()).await;
         assert!(!permit.is_held());
-        assert!(permit.release().await.expect_err("lost").is_lost());
+        assert!(permit.release().await.expect_err("lost").loss_reason().is_some());
     }
     drop((kept, waited));
     fixture.wait_until_empty().await;
@@ -81,7 +81,7 @@ pub(super) async fn acquired_after_the_server_was_lost(service: Arc<dyn TestServ
     let all = expect_granted("in the next session", waiting).await;
     assert!(all.is_held() && all.fencing_token() > held.fencing_token());
     all.release().await.expect("released");
-    assert!(held.release().await.expect_err("lost").is_lost());
+    assert!(held.release().await.expect_err("lost").loss_reason().is_some());
     fixture.wait_until_empty().await;
 }
 
@@ -126,7 +126,7 @@ pub(super) async fn a_permit_is_never_returned_twice(service: Arc<dyn TestServic
     fixture.expire(&node).await;
     soon("the loss is reported", lost.lost()).await;
     let third = soon("the lost permit is free again", far.acquire()).await.expect("acquired");
-    assert!(lost.release().await.expect_err("lost").is_lost());
+    assert!(lost.release().await.expect_err("lost").loss_reason().is_some());
     let mut waiting = spawn_acquire(near.clone(), 1);
     assert_still_waiting("a lost permit was given back twice", &mut waiting).await;
     third.release().await.expect("released");

@@ -1,0 +1,96 @@
+//! The interface of all holds, and the loop that runs work under a hold.
+
+use std::fmt;
+use std::future::{Future, poll_fn};
+use std::pin::pin;
+use std::task::Poll;
+use std::time::Duration;
+
+use tokio_util::sync::CancellationToken;
+
+use crate::contract::session_deadline::LossReason;
+use crate::error::Error;
+
+/// A handle for observing the hold of any lock. Each [`Guard`](crate::Guard) dereferences to a
+/// `Hold`.
+///
+/// The trait has no fencing token, because some locks have none. Code that needs a token takes a
+/// [`Held`](crate::Held).
+///
+/// ```
+/// # extern crate leasehold_core as leasehold;
+/// use leasehold::{Error, Hold};
+///
+/// fn import(held: &impl Hold, rows: &[&str]) -> Result<(), Error> {
+///     for row in rows {
+///         held.check()?;
+///         println!("importing {row}");
+///     }
+///     Ok(())
+/// }
+/// ```
+pub trait Hold: Clone + fmt::Debug + Send + Sync + 'static {
+    /// Returns `true` if the lock is still held, according to the local deadline. See
+    /// [`Held::is_held`](crate::Held::is_held) for the limits of this check.
+    fn is_held(&self) -> bool;
+
+    /// Checks that the lock is still held, like [`Hold::is_held`].
+    ///
+    /// # Errors
+    /// [`Lost`](crate::ErrorKind::Lost), with its [reason](Error::loss_reason), if the hold has
+    /// ended.
+    fn check(&self) -> Result<(), Error>;
+
+    /// Waits until the hold ends, and returns the reason. See [`Held::lost`](crate::Held::lost).
+    ///
+    /// # Cancel safety
+    /// Dropping the future has no effect.
+    fn lost(&self) -> impl Future<Output = LossReason> + Send + 'static;
+
+    /// Waits until the hold will end within `margin`, or has ended. See
+    /// [`Held::expiring`](crate::Held::expiring).
+    ///
+    /// # Cancel safety
+    /// Dropping the future has no effect.
+    fn expiring(&self, margin: Duration) -> impl Future<Output = ()> + Send + 'static;
+
+    /// Returns a token that is cancelled when the work should stop. See
+    /// [`Held::cancellation_token`](crate::Held::cancellation_token).
+    fn cancellation_token(&self) -> CancellationToken;
+
+    /// Runs `work` while the hold lasts. See [`Held::while_held`](crate::Held::while_held).
+    ///
+    /// # Errors
+    /// [`Lost`](crate::ErrorKind::Lost) if the hold ends first.
+    ///
+    /// # Cancel safety
+    /// Dropping the future drops `work`.
+    fn while_held<F>(&self, work: F) -> impl Future<Output = Result<F::Output, Error>> + Send
+    where
+        F: Future + Send,
+    {
+        work_while_held(self, work)
+    }
+}
+
+/// Implements [`Hold::while_held`], also for work that is not `Send`. For authors of a [`Hold`].
+///
+/// # Errors
+/// Same as [`Hold::while_held`].
+///
+/// # Cancel safety
+/// Dropping the future drops `work`.
+pub async fn work_while_held<H: Hold, F: Future>(held: &H, work: F) -> Result<F::Output, Error> {
+    let (mut ended, mut work) = (pin!(held.lost()), pin!(work));
+    poll_fn(|cx| {
+        let ended = ended.as_mut().poll(cx);
+        // After a pause, the runtime may poll the work before the task that reports the loss.
+        held.check()?;
+        if let Poll::Ready(reason) = ended {
+            return Poll::Ready(Err(Error::lost("hold", reason)));
+        }
+        // The hold may have ended while the work ran.
+        work.as_mut().poll(cx).map(|output| held.check().map(|()| output))
+    })
+    .await
+}

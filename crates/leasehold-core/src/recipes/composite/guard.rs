@@ -1,0 +1,171 @@
+//! The guard of a multi-lock or a quorum lock, and the release of its members.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use super::held::CompositeHeld;
+use super::state::CompositeState;
+use crate::client::coordinator::HeldGuard;
+use crate::client::guard::guard_methods;
+use crate::contract::session_deadline::LossReason;
+use crate::error::{Error, ErrorKind};
+use crate::util::environment::{deadline_after, sleep_until_deadline};
+
+/// The label and the guard of an acquired member.
+pub(crate) type AcquiredMember = (Arc<str>, HeldGuard);
+
+/// The reply channel of a request to release all members.
+pub(crate) type ReleaseReply = oneshot::Sender<ReleaseReport>;
+
+/// A held [`MultiLock`](crate::MultiLock) or [`QuorumLock`](crate::QuorumLock). Dereferences to
+/// [`CompositeHeld`].
+///
+/// Dropping the guard releases all members in the background, ignores errors and needs no runtime.
+/// Each member's TTL is the fallback.
+///
+/// [`CompositeGuard::release`] releases all members concurrently, even after a loss. The message of
+/// an error names each failed member. A quorum lock tolerates an unconfirmed minority, and waits
+/// for a minority at most for the [member timeout](crate::QuorumLock::member_timeout).
+#[must_use = "dropping the guard releases the lock immediately"]
+pub struct CompositeGuard {
+    inner: Acquired,
+}
+
+guard_methods!(CompositeGuard, CompositeHeld);
+
+impl CompositeGuard {
+    pub(crate) fn new(state: Arc<CompositeState>, owner: MemberOwner) -> Self {
+        Self { inner: Acquired { held: CompositeHeld { state }, owner: Some(owner) } }
+    }
+}
+
+/// The owner of the members' guards. Dropping this value releases the members.
+pub(crate) enum MemberOwner {
+    /// The guard owns all members, in lock order.
+    Guard(Vec<AcquiredMember>),
+    /// A task owns the members. A message requests the release.
+    Task(oneshot::Sender<ReleaseReply>),
+}
+
+struct Acquired {
+    held: CompositeHeld,
+    /// `None` once the release has begun.
+    owner: Option<MemberOwner>,
+}
+
+impl Acquired {
+    fn held(&self) -> &CompositeHeld {
+        &self.held
+    }
+
+    async fn release(mut self) -> Result<(), Error> {
+        let state = &self.held.state;
+        // Record an unnoticed loss before the releases end the remaining holds.
+        let end = state.end(LossReason::Released);
+        let report = match self.owner.take() {
+            Some(MemberOwner::Guard(acquired)) => Some(release_all(acquired).await),
+            Some(MemberOwner::Task(task)) => {
+                let (reply, report) = oneshot::channel();
+                if task.send(reply).is_ok() { report.await.ok() } else { None }
+            }
+            None => None,
+        };
+        if end.reason != LossReason::Released {
+            let unconfirmed = report.map(|report| report.unconfirmed).unwrap_or_default();
+            return Err(with_more(end.error.with_operation("release"), unconfirmed));
+        }
+        let Some(report) = report else {
+            let detail = LossReason::DriverGone.to_string();
+            return Err(state.add_context(Error::new(ErrorKind::Indeterminate, "release", detail)));
+        };
+        report.into_result(state.required)
+    }
+}
+
+impl Drop for Acquired {
+    fn drop(&mut self) {
+        // An unnoticed loss stays a loss. The members are released after this call.
+        self.held.state.end(LossReason::Released);
+    }
+}
+
+/// The outcomes of the members' releases. Each error names its member.
+#[derive(Debug, Default)]
+pub(crate) struct ReleaseReport {
+    confirmed: usize,
+    lost: Vec<Error>,
+    unconfirmed: Vec<Error>,
+    /// The number of unconfirmed releases that still leave the lock free.
+    tolerated: usize,
+}
+
+impl ReleaseReport {
+    /// Returns the outcome for a lock that needs `required` members.
+    fn into_result(self, required: usize) -> Result<(), Error> {
+        let Self { confirmed, mut lost, unconfirmed, tolerated } = self;
+        if confirmed + unconfirmed.len() >= required {
+            lost.clear();
+        }
+        if lost.is_empty() && unconfirmed.len() <= tolerated {
+            return Ok(());
+        }
+        let mut failures = lost.into_iter().chain(unconfirmed);
+        failures.next().map_or(Ok(()), |first| Err(with_more(first, failures)))
+    }
+}
+
+/// Appends the messages of further errors.
+fn with_more(error: Error, more: impl IntoIterator<Item = Error>) -> Error {
+    let detail = more.into_iter().fold(error.detail().to_owned(), |detail, more| format!("{detail}; {more}"));
+    error.with_detail(detail)
+}
+
+/// Releases all members concurrently, starting with the last, and waits for all replies.
+pub(crate) async fn release_all(mut acquired: Vec<AcquiredMember>) -> ReleaseReport {
+    acquired.reverse();
+    release_members(acquired, 0, Duration::MAX).await
+}
+
+/// Releases all members concurrently. Stops waiting after `timeout` in total, provided at most
+/// `tolerated` releases are unconfirmed.
+///
+/// Dropping the future still releases all members: a polled release continues, and an unpolled
+/// release drops its guard.
+pub(crate) async fn release_members(
+    acquired: Vec<AcquiredMember>,
+    tolerated: usize,
+    timeout: Duration,
+) -> ReleaseReport {
+    let deadline = deadline_after(Instant::now(), timeout);
+    // A member counts as unconfirmed until its reply arrives.
+    let mut outcomes: Vec<_> = (acquired.iter())
+        .map(|(label, guard)| (label.clone(), Err(guard.held().state().unconfirmed_release_error(None))))
+        .collect();
+    let mut releases: FuturesUnordered<_> = (acquired.into_iter().enumerate())
+        .map(|(index, (_, guard))| async move { (index, guard.release().await) })
+        .collect();
+    let is_unconfirmed = |error: &Error| error.kind() != ErrorKind::Lost;
+    while !releases.is_empty() {
+        let unconfirmed = outcomes.iter().filter(|(_, outcome)| outcome.as_ref().is_err_and(is_unconfirmed));
+        let give_up = deadline.filter(|_| unconfirmed.count() <= tolerated);
+        tokio::select! {
+            biased;
+            Some((index, outcome)) = releases.next() => outcomes[index].1 = outcome,
+            () = sleep_until_deadline(give_up) => break,
+        }
+    }
+    outcomes.sort_by(|(a, _), (b, _)| a.cmp(b));
+    let mut report = ReleaseReport { tolerated, ..ReleaseReport::default() };
+    for (label, outcome) in outcomes {
+        match outcome {
+            Ok(()) => report.confirmed += 1,
+            Err(error) if is_unconfirmed(&error) => report.unconfirmed.push(error.with_member(&label)),
+            Err(error) => report.lost.push(error.with_member(&label)),
+        }
+    }
+    report
+}

@@ -1,0 +1,161 @@
+//! The hold of a multi-lock or a quorum lock.
+
+use std::fmt;
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio_util::sync::CancellationToken;
+
+use super::member::CompositeMember;
+use super::state::CompositeState;
+use crate::contract::fencing_token::FencingToken;
+use crate::contract::session_deadline::LossReason;
+use crate::engine::hold::{Hold, work_while_held};
+use crate::error::Error;
+
+/// A handle to the hold of a [`MultiLock`](crate::MultiLock) or a
+/// [`QuorumLock`](crate::QuorumLock). Owned, `'static` and cheap to clone.
+///
+/// A multi-lock needs all members, and a quorum lock needs a majority. Once too few members are
+/// held, the hold ends permanently. Only the guard keeps the members locked.
+///
+/// The hold has no fencing token. Each member of a multi-lock has its own
+/// [token](CompositeHeld::token).
+///
+/// ```compile_fail,E0599
+/// # fn example(held: leasehold_core::CompositeHeld) {
+/// held.fencing_token();
+/// # }
+/// ```
+#[derive(Clone)]
+pub struct CompositeHeld {
+    pub(super) state: Arc<CompositeState>,
+}
+
+impl CompositeHeld {
+    /// Returns all members in lock order: by label, then namespace, then name.
+    ///
+    /// ```
+    /// # async fn example(held: leasehold_core::CompositeHeld) {
+    /// let reason = held.lost().await;
+    /// for member in held.members().iter().filter(|member| !member.is_held()) {
+    ///     eprintln!("{member}");
+    /// }
+    /// # }
+    /// ```
+    pub fn members(&self) -> Vec<CompositeMember> {
+        self.state.members()
+    }
+
+    /// Returns the member with this label and name. Returns `None` if there is no match, or several
+    /// in different namespaces.
+    pub fn member(&self, label: &str, name: &str) -> Option<CompositeMember> {
+        let mut found =
+            self.members().into_iter().filter(|member| member.label() == label && member.name() == name);
+        found.next().filter(|_| found.next().is_none())
+    }
+
+    /// Returns the fencing token of a multi-lock's [member](CompositeHeld::member). Returns `None`
+    /// for a quorum lock; see [`CompositeMember::held`].
+    pub fn token(&self, label: &str, name: &str) -> Option<FencingToken> {
+        self.member(label, name)?.fencing_token()
+    }
+
+    /// Returns `true` if enough members are held, each by its local deadline. See
+    /// [`Held::is_held`](crate::Held::is_held) for the limits of this check.
+    pub fn is_held(&self) -> bool {
+        self.state.check_members().is_none()
+    }
+
+    /// Returns how long enough members stay held without further renewals, by their local
+    /// deadlines. Renewals extend this time. Returns zero if the lock is not held.
+    pub fn remaining(&self) -> Duration {
+        if !self.is_held() {
+            return Duration::ZERO;
+        }
+        let mut remaining: Vec<_> =
+            self.state.holds(|_| true).iter().map(|held| held.state().remaining()).collect();
+        remaining.sort_unstable_by(|a, b| b.cmp(a));
+        remaining.get(self.state.required - 1).copied().unwrap_or_default()
+    }
+
+    /// Waits until the hold ends, and returns the reason of the first lost member in lock order.
+    ///
+    /// After a release by the guard, the reason is [`LossReason::Released`]. All callers get the
+    /// same result. [`CompositeHeld::members`] has the details.
+    ///
+    /// # Cancel safety
+    /// Dropping the future has no effect.
+    pub fn lost(&self) -> impl Future<Output = LossReason> + Send + 'static {
+        let state = self.state.clone();
+        async move { state.wait_ended().await }
+    }
+
+    /// Waits until too few members will be held after `margin`, or the hold has ended. See
+    /// [`Held::expiring`](crate::Held::expiring).
+    ///
+    /// # Cancel safety
+    /// Dropping the future has no effect.
+    pub fn expiring(&self, margin: Duration) -> impl Future<Output = ()> + Send + 'static {
+        let state = self.state.clone();
+        async move {
+            state.wait_expiring(margin).await;
+            if state.check_members().is_none_or(|end| end.reason != LossReason::Released) {
+                state.interruption.note_asked_to_stop();
+            }
+        }
+    }
+
+    /// Returns a token that is cancelled when the hold ends, or when coordinator shutdowns would
+    /// leave too few members. See [`Held::cancellation_token`](crate::Held::cancellation_token).
+    pub fn cancellation_token(&self) -> CancellationToken {
+        self.state.interruption.note_token_taken();
+        self.members().iter().filter_map(CompositeMember::held).for_each(|held| held.note_token_taken());
+        self.state.stop_token().clone()
+    }
+
+    /// Runs `work` while enough members are held. See
+    /// [`Held::while_held`](crate::Held::while_held).
+    ///
+    /// # Errors
+    /// [`Lost`](crate::ErrorKind::Lost), naming the lost members, if the hold ends first. `work` is
+    /// dropped at its current await point. Requests already sent can still take effect.
+    ///
+    /// # Cancel safety
+    /// Dropping the future drops `work`.
+    pub async fn while_held<F: Future>(&self, work: F) -> Result<F::Output, Error> {
+        work_while_held(self, work).await
+    }
+}
+
+impl Hold for CompositeHeld {
+    fn is_held(&self) -> bool {
+        self.is_held()
+    }
+
+    fn check(&self) -> Result<(), Error> {
+        self.state.check_members().map_or(Ok(()), |end| Err(end.error))
+    }
+
+    fn lost(&self) -> impl Future<Output = LossReason> + Send + 'static {
+        self.lost()
+    }
+
+    fn expiring(&self, margin: Duration) -> impl Future<Output = ()> + Send + 'static {
+        self.expiring(margin)
+    }
+
+    fn cancellation_token(&self) -> CancellationToken {
+        self.cancellation_token()
+    }
+}
+
+impl fmt::Debug for CompositeHeld {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("CompositeHeld")
+            .field("members", &self.members())
+            .field("ended", &self.state.check_members().map(|end| end.reason))
+            .finish()
+    }
+}

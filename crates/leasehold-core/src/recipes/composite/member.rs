@@ -1,0 +1,96 @@
+//! A member of a composite hold.
+
+use std::fmt;
+use std::sync::Arc;
+
+use crate::contract::fencing_token::FencingToken;
+use crate::contract::key_path::Namespace;
+use crate::contract::session_deadline::LossReason;
+use crate::engine::held::Held;
+use crate::recipes::mutex::Mutex;
+
+/// A member of a [`CompositeHeld`](crate::CompositeHeld), with its latest hold.
+///
+/// The value follows this hold to its end. A quorum lock may then acquire the member again, which
+/// only a new call of [`members`](crate::CompositeHeld::members) shows.
+#[derive(Clone)]
+pub struct CompositeMember {
+    label: Arc<str>,
+    namespace: Namespace,
+    name: Arc<str>,
+    /// `None` if the member has not been acquired yet.
+    pub(super) hold: Option<Held>,
+    /// `true` if the whole hold needs this member, so the member's token fences the whole hold.
+    pub(super) is_required: bool,
+}
+
+impl CompositeMember {
+    pub(crate) fn new(label: Arc<str>, mutex: &Mutex, hold: Option<Held>) -> Self {
+        let resource = mutex.resource();
+        let (namespace, name) = (resource.coordinator().namespace().clone(), resource.name().clone());
+        Self { label, namespace, name, hold, is_required: false }
+    }
+
+    /// Returns the member's label.
+    pub fn label(&self) -> &str {
+        &self.label
+    }
+
+    /// Returns the member's namespace.
+    pub fn namespace(&self) -> &Namespace {
+        &self.namespace
+    }
+
+    /// Returns the member's lock name.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Returns `true` if the member is held. See [`Held::is_held`] for the limits of this check.
+    pub fn is_held(&self) -> bool {
+        self.hold.as_ref().is_some_and(Held::is_held)
+    }
+
+    /// Returns the reason why the member's hold ended. Returns `None` if the member is held, or has
+    /// not been acquired yet.
+    pub fn loss_reason(&self) -> Option<LossReason> {
+        self.hold.as_ref()?.state().end_reason()
+    }
+
+    /// Returns the hold of a multi-lock's member, for example for a
+    /// [guarded write](crate::Register::write_held).
+    ///
+    /// Returns `None` for a quorum lock. The next holder may not need this member, so the member's
+    /// hold protects nothing.
+    pub fn held(&self) -> Option<Held> {
+        self.hold.clone().filter(|_| self.is_required)
+    }
+
+    /// Returns the fencing token of a multi-lock's member. Tokens of different members are not
+    /// comparable. Returns `None` for a quorum lock, like [`CompositeMember::held`].
+    pub fn fencing_token(&self) -> Option<FencingToken> {
+        self.held().map(|held| held.fencing_token())
+    }
+}
+
+impl fmt::Display for CompositeMember {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "member {:?}: ", self.label)?;
+        match self.loss_reason() {
+            Some(reason) => reason.fmt(f),
+            None if self.hold.is_some() => f.write_str("held"),
+            None => f.write_str("not taken"),
+        }
+    }
+}
+
+impl fmt::Debug for CompositeMember {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("CompositeMember")
+            .field("label", &self.label)
+            .field("name", &self.name)
+            .field("is_held", &self.is_held())
+            .field("loss_reason", &self.loss_reason())
+            .finish_non_exhaustive()
+    }
+}

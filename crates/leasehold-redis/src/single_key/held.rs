@@ -1,0 +1,131 @@
+//! The hold of a single-key lock.
+
+use std::fmt;
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasehold_core::{Error, Hold, Liveness, LivenessCell, LossReason, work_while_held};
+use tokio::runtime::Handle;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::lock::BACKEND;
+
+/// A handle for observing the hold of a [`SingleKeyLock`](super::SingleKeyLock). Owned, `'static`
+/// and cheap to clone. Its methods need no runtime.
+///
+/// Only the guard keeps the lock. An ended hold never resumes. There is no fencing token.
+#[derive(Clone)]
+pub struct SingleKeyHeld {
+    key: Arc<str>,
+    pub(super) liveness: Arc<LivenessCell>,
+    driver: Handle,
+}
+
+impl SingleKeyHeld {
+    pub(super) fn new(key: Arc<str>, liveness: Arc<LivenessCell>, driver: Handle) -> Self {
+        Self { key, liveness, driver }
+    }
+
+    /// Returns the key.
+    pub fn key(&self) -> &str {
+        &self.key
+    }
+
+    /// Returns `true` if the lock is held according to the local deadline.
+    ///
+    /// Reads only the local clock. Returns `false` before the key can expire, provided the clock
+    /// rates of this host and the server differ by at most 1 %.
+    ///
+    /// The lock may be lost before the caller *acts* on the result. There is no fencing token to
+    /// close this gap.
+    pub fn is_held(&self) -> bool {
+        self.liveness.is_alive()
+    }
+
+    /// Waits until the hold ends, and returns the reason.
+    ///
+    /// [`LossReason::EntryRemoved`] means the key is missing or has another holder, which is
+    /// noticed within a third of the TTL. [`LossReason::Released`] means the guard released the
+    /// lock.
+    ///
+    /// # Cancel safety
+    /// Dropping the future has no effect.
+    pub fn lost(&self) -> impl Future<Output = LossReason> + Send + 'static {
+        let liveness = self.liveness.clone();
+        // The hold task enforces the deadline.
+        async move { liveness.wait_loss_noticed().await }
+    }
+
+    /// Waits until the local deadline is nearer than `margin`, or the hold has ended.
+    ///
+    /// The margin is limited to a quarter of the TTL. The deadline comes so near only if renewals
+    /// fail. The holder can use the remaining time to stop its work.
+    ///
+    /// # Cancel safety
+    /// Dropping the future has no effect.
+    pub fn expiring(&self, margin: Duration) -> impl Future<Output = ()> + Send + 'static {
+        let (liveness, driver) = (self.liveness.clone(), self.driver.clone());
+        async move {
+            // A join error means that the driver is gone, which also ends the hold.
+            let _ =
+                AbortOnDropHandle::new(driver.spawn(async move { liveness.expiring(margin).await })).await;
+        }
+    }
+
+    /// Returns a token that is cancelled when the hold ends.
+    pub fn cancellation_token(&self) -> CancellationToken {
+        self.liveness.cancellation_token()
+    }
+
+    /// Runs `work` for as long as the hold lasts.
+    ///
+    /// # Errors
+    /// [`Lost`](leasehold_core::ErrorKind::Lost) if the hold ends first. `work` is then dropped at
+    /// its current await. Requests already sent can still take effect.
+    ///
+    /// # Cancel safety
+    /// Dropping the future drops `work`.
+    pub async fn while_held<F: Future>(&self, work: F) -> Result<F::Output, Error> {
+        work_while_held(self, work).await
+    }
+
+    pub(super) fn add_context(&self, error: Error) -> Error {
+        error.with_name(self.key.clone()).with_backend(BACKEND)
+    }
+}
+
+impl Hold for SingleKeyHeld {
+    fn is_held(&self) -> bool {
+        self.is_held()
+    }
+
+    fn check(&self) -> Result<(), Error> {
+        match self.liveness.current() {
+            Liveness::Lost(reason) => Err(self.add_context(Error::lost("hold", reason))),
+            Liveness::Live { .. } | Liveness::Suspect { .. } => Ok(()),
+        }
+    }
+
+    fn lost(&self) -> impl Future<Output = LossReason> + Send + 'static {
+        self.lost()
+    }
+
+    fn expiring(&self, margin: Duration) -> impl Future<Output = ()> + Send + 'static {
+        self.expiring(margin)
+    }
+
+    fn cancellation_token(&self) -> CancellationToken {
+        self.cancellation_token()
+    }
+}
+
+impl fmt::Debug for SingleKeyHeld {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SingleKeyHeld")
+            .field("key", &self.key)
+            .field("state", &self.liveness.current())
+            .finish()
+    }
+}

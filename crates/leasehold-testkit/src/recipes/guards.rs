@@ -1,0 +1,187 @@
+//! The conformance suite of the behaviour that all guards share.
+//!
+//! The cases run the same generic code over every guard, and prove:
+//!
+//! * `with` returns the output of its work, and releases.
+//! * A loss during the work and a loss before the release both give `Lost`, with a reason.
+//! * An unconfirmed release is no error for `with`, and is `Indeterminate` for `release`.
+//! * Locks of different kinds with the same name are independent.
+
+use std::any::type_name;
+use std::future::pending;
+
+use leasehold_core::{CohortConfig, Coordinator, Error, ErrorKind, Guard, Hold, Lock, LossReason, MultiLock};
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+
+use super::table;
+use crate::fixture::{Fixture, TEST_TIMEOUT, acquire_and_release, assert_lost_with_session, soon, spawn};
+
+table! {
+    every_guard_runs_work_and_releases
+    every_guard_reports_a_loss
+    every_guard_reports_an_unconfirmed_release
+    kinds_of_locks_with_the_same_name_are_independent
+}
+
+/// The event that a test causes between [`GuardTrial::add`] and [`GuardTrial::finish`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Disturbance {
+    /// No event.
+    None,
+    /// The service ends all holds.
+    Loss,
+    /// The service stops replying for longer than the request timeout, but less than the TTL.
+    Silence,
+}
+
+/// The way in which a hold is used.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Usage {
+    FinishedWork,
+    EndlessWork,
+    Release,
+}
+
+/// A test of any guards under a disturbance, for locks outside the conformance suites too.
+#[derive(Debug)]
+pub struct GuardTrial {
+    disturbance: Disturbance,
+    disturbed: CancellationToken,
+    holds: Vec<(&'static str, Usage, JoinHandle<Result<(), Error>>)>,
+}
+
+impl GuardTrial {
+    /// Creates a trial without guards.
+    pub fn new(disturbance: Disturbance) -> Self {
+        Self { disturbance, disturbed: CancellationToken::new(), holds: Vec::new() }
+    }
+
+    /// Acquires a guard of a new name for each usage, and waits until its task has begun.
+    ///
+    /// # Panics
+    /// If an acquisition fails.
+    pub async fn add<G: Guard>(&mut self, acquire: impl AsyncFn(&str) -> Result<G, Error>) {
+        for usage in [Usage::FinishedWork, Usage::Release, Usage::EndlessWork] {
+            if usage == Usage::EndlessWork && self.disturbance != Disturbance::Loss {
+                continue;
+            }
+            let guard = acquire(&format!("guard-{}", self.holds.len())).await.expect("acquired");
+            let (begun, beginning) = oneshot::channel();
+            let task = spawn(use_guard(guard, usage, begun, self.disturbed.clone()));
+            beginning.await.expect("the task has begun");
+            self.holds.push((type_name::<G>(), usage, task));
+        }
+    }
+
+    /// Ends the work, checks all outcomes, and returns the reasons of the losses.
+    ///
+    /// # Panics
+    /// If an outcome does not match the disturbance.
+    pub async fn finish(self) -> Vec<LossReason> {
+        self.disturbed.cancel();
+        let mut reasons = Vec::new();
+        for (guard, usage, task) in self.holds {
+            let error = soon(guard, task).await.expect("no panic").err();
+            let expected = match (self.disturbance, usage) {
+                (Disturbance::Loss, _) => Some(ErrorKind::Lost),
+                (Disturbance::Silence, Usage::Release) => Some(ErrorKind::Indeterminate),
+                _ => None,
+            };
+            assert_eq!(error.as_ref().map(Error::kind), expected, "{guard}, {usage:?}: {error:?}");
+            if let Some(error) = error {
+                assert_eq!(error.loss_reason().is_some(), error.kind() == ErrorKind::Lost, "{error}");
+                assert_eq!(error.is_retryable(), error.kind() == ErrorKind::Lost, "{error}");
+                reasons.extend(error.loss_reason());
+            }
+        }
+        reasons
+    }
+}
+
+async fn use_guard<G: Guard>(
+    guard: G,
+    usage: Usage,
+    begun: oneshot::Sender<()>,
+    disturbed: CancellationToken,
+) -> Result<(), Error> {
+    let (held, stop, mut steps) = (guard.held(), guard.cancellation_token(), 0);
+    let work = async {
+        assert!(held.is_held() && held.check().is_ok() && !stop.is_cancelled());
+        begun.send(()).expect("the trial listens");
+        disturbed.cancelled().await;
+        if usage == Usage::EndlessWork {
+            pending::<()>().await;
+        }
+        steps += 1;
+        steps
+    };
+    let outcome = if usage == Usage::Release {
+        work.await;
+        guard.release().await
+    } else {
+        guard.with(async |_| work.await).await.map(|output| assert_eq!(output, 1))
+    };
+    held.expiring(TEST_TIMEOUT).await;
+    assert!(!held.is_held() && stop.is_cancelled());
+    assert_eq!(held.check().expect_err("ended").loss_reason(), Some(held.lost().await));
+    outcome
+}
+
+/// Returns a trial with every guard that a single coordinator can have.
+async fn trial_of_every_guard(node: &Coordinator, disturbance: Disturbance) -> GuardTrial {
+    async fn try_lock<L: Lock>(lock: L) -> Result<L::Guard, Error> {
+        Ok(lock.try_lock_for(TEST_TIMEOUT).await?.expect("free"))
+    }
+    let both = |name: &str| {
+        MultiLock::new().member("a", node.mutex(name)).member("b", node.mutex(format!("{name}b")))
+    };
+    let mut trial = GuardTrial::new(disturbance);
+    trial.add(async |name| try_lock(node.mutex(name)).await).await;
+    trial.add(async |name| try_lock(node.mutex(name).cohort(CohortConfig::default())).await).await;
+    trial.add(async |name| try_lock(node.rw_lock(name)).await).await;
+    trial.add(async |name| try_lock(both(name)).await).await;
+    trial.add(async |name| node.rw_lock(name).read().await).await;
+    trial.add(async |name| node.semaphore(name, 3).acquire_many(2).await).await;
+    trial.add(async |name| node.election(name).campaign("value").await).await;
+    trial.add(async |name| node.group(name).join("value").await).await;
+    trial.add(async |name| Ok(node.mutex(name).lock().await?.share())).await;
+    trial
+}
+
+async fn every_guard_runs_work_and_releases(fixture: Fixture) {
+    let node = fixture.node().await;
+    trial_of_every_guard(&node, Disturbance::None).await.finish().await;
+    assert_eq!(fixture.list_keys().await, [""; 0], "each release was confirmed");
+}
+
+async fn every_guard_reports_a_loss(fixture: Fixture) {
+    let fixture = fixture.with_session_kills();
+    let (node, other) = (fixture.node().await, fixture.node().await);
+    let trial = trial_of_every_guard(&node, Disturbance::Loss).await;
+    let _witness = node.mutex("witness").lock().await.expect("locked");
+    fixture.expire(&node).await;
+    acquire_and_release("the session has ended", other.mutex("witness").lock()).await;
+    trial.finish().await.into_iter().for_each(assert_lost_with_session);
+}
+
+async fn every_guard_reports_an_unconfirmed_release(fixture: Fixture) {
+    let fixture = fixture.with_cuts();
+    let node = fixture.node().await;
+    let trial = trial_of_every_guard(&node, Disturbance::Silence).await;
+    fixture.service.cut().await;
+    trial.finish().await;
+    fixture.service.heal().await;
+    fixture.wait_until_empty().await;
+}
+
+async fn kinds_of_locks_with_the_same_name_are_independent(fixture: Fixture) {
+    let node = fixture.node().await;
+    let mutex = node.mutex("one").try_lock().await.expect("answered");
+    let writer = node.rw_lock("one").try_write().await.expect("answered");
+    let permit = node.semaphore("one", 1).try_acquire().await.expect("answered");
+    assert!(mutex.is_some() && writer.is_some() && permit.is_some());
+    drop((mutex, writer, permit));
+    fixture.wait_until_empty().await;
+}
