@@ -2,6 +2,7 @@
 // link, so these definitions point rustdoc to the modules instead.
 
 //! [starting]: crate::guide::starting
+//! [locking]: crate::guide::locking
 //! [choosing]: crate::guide::choosing
 //! [leading]: crate::guide::leading
 //! [scheduling]: crate::guide::scheduling
@@ -29,6 +30,9 @@
 
 pub mod starting {
     #![doc = include_str!("starting.md")]
+}
+pub mod locking {
+    #![doc = include_str!("locking.md")]
 }
 pub mod choosing {
     #![doc = include_str!("choosing.md")]

@@ -1,0 +1,34 @@
+//! Generic code over any lock, and over any guard with a fencing token.
+
+use std::time::Duration;
+
+use leasehold::{Error, Guard, Held, Hold, Lock, MultiLock};
+
+async fn compact<L: Lock>(lock: &L, what: &str) -> Result<(), Error> {
+    let Some(guard) = lock.try_lock_for(Duration::from_secs(5)).await? else {
+        println!("{what} is busy");
+        return Ok(());
+    };
+    guard.with(async |held| println!("compacting {what}; held: {}", held.is_held())).await
+}
+
+// The guard of a multi-lock has no single token, so passing it here does not compile.
+async fn export<G: Guard<Target = Held>>(guard: G) -> Result<(), Error> {
+    guard.with(async |held| println!("exporting with token {}", held.fencing_token())).await
+}
+
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    let url = std::env::args().nth(1).unwrap_or("memory://".into());
+    let coordinator = leasehold::connect(&url).await?;
+    let (log, index) = (coordinator.mutex("log"), coordinator.rw_lock("index"));
+    let both = MultiLock::new().member("db", log.clone()).member("db", coordinator.mutex("archive"));
+
+    compact(&log, "the log").await?;
+    compact(&index, "the index").await?;
+    compact(&both, "the log and the archive").await?;
+
+    export(index.read().await?).await?;
+    tokio::spawn(export(log.lock().await?)).await??;
+    Ok(coordinator.shutdown(Duration::from_secs(5)).await?)
+}
