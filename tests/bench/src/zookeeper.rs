@@ -14,8 +14,8 @@ pub(crate) async fn set_up(storage: Storage, warm: usize) -> Result<Setup, Failu
     let options = ServerOptions::default().storage(storage).arg("-XX:TieredStopAtLevel=4").arg("-Xmx512m");
     let server = ZooKeeperServer::try_start(options).await?;
     let endpoint = server.endpoint();
-    let told = server.four_letter("srvr").await;
-    let version = told.lines().find_map(|line| line.strip_prefix("Zookeeper version:"));
+    let reply = server.four_letter("srvr").await;
+    let version = reply.lines().find_map(|line| line.strip_prefix("Zookeeper version:"));
     let version = version.and_then(|version| version.split(',').next()).unwrap_or_default().trim();
     let mut setup = Setup::new(server, vec![("server", format!("ZooKeeper {version}"))]);
     let mut floor = ZooKeeperFloor::connect(&endpoint).await?;
@@ -33,8 +33,8 @@ pub(crate) async fn set_up(storage: Storage, warm: usize) -> Result<Setup, Failu
 #[async_trait]
 impl Target for ZooKeeperServer {
     async fn counts(&self, _client: &dyn Peer) -> Result<Counts, Failure> {
-        let told = self.four_letter("srvr").await;
-        let value = |name| told.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default().trim();
+        let reply = self.four_letter("srvr").await;
+        let value = |name| reply.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default().trim();
         let (received, sent): (f64, f64) = (value("Received:").parse()?, value("Sent:").parse()?);
         let commits = i64::from_str_radix(value("Zxid:").trim_start_matches("0x"), 16)?;
         // Every sent packet is a reply or a watch event.

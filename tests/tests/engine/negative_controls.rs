@@ -15,7 +15,7 @@ use leasehold::FencingToken;
 use leasehold::fencing::Fence;
 use leasehold::memory::{MemoryBackend, MemoryService};
 use leasehold_core::{AttemptId, AttemptIds, EnqueueStatus, KeyPath, LockBackend, Mode, Session};
-use leasehold_fixtures::contract::{contenders, entry_interest, lock, try_enqueue, withdraw};
+use leasehold_fixtures::contract::{contenders, entry_target, lock, try_enqueue, withdraw};
 use leasehold_history::{
     Call, Checker, EventKind, History, OpId, Outcome, Recorder, RemovalCause, Report, STALE, ViolationKind,
 };
@@ -168,7 +168,7 @@ impl RawClient {
 
     async fn wait(&self, hold: &Hold, rule: GrantCondition) {
         while let (Some(attempt), _) = self.read_queue(hold.attempt).await {
-            self.session.queue(&self.path).changed(entry_interest(attempt)).await.unwrap();
+            self.session.queue(&self.path).changed(entry_target(attempt)).await.unwrap();
             if rule == GrantCondition::PredecessorGone {
                 break;
             }

@@ -178,12 +178,12 @@ async fn loss_is_signalled_before_the_service_expires_the_session() {
     });
     let start = Instant::now();
     assert_eq!(guard.lost().await, LossReason::DeadlinePassed);
-    let told = start.elapsed();
+    let noticed = start.elapsed();
     assert!(!service.entries(&path("one")).is_empty(), "the service still has the entry");
     while !service.entries(&path("one")).is_empty() {
         sleep(millis(5)).await;
     }
-    let margin = start.elapsed() - told;
+    let margin = start.elapsed() - noticed;
     assert!((millis(50)..=millis(150)).contains(&margin), "{margin:?} of {TTL:?}");
 }
 

@@ -93,7 +93,7 @@ async fn users_and_passwords() {
     let outsider = open(Some(("visitor", "v"))).await.unwrap();
     let queue = outsider.queue(&lock("a"));
     assert_eq!(kind(queue.enqueue(entry(ids.next())).await), BackendErrorKind::PermissionDenied);
-    let waited = timeout(SOON, queue.changed(entry_interest(attempt))).await.expect("the wait ends");
+    let waited = timeout(SOON, queue.changed(entry_target(attempt))).await.expect("the wait ends");
     assert_eq!(kind(waited), BackendErrorKind::PermissionDenied);
     outsider.close().await;
     session.close().await;
@@ -148,7 +148,7 @@ async fn changes_during_a_broken_watch_are_not_missed() {
         withdraw(&*held, ahead).await;
         compact(&server).await;
         proxy.heal();
-        timeout(SOON, waiting.changed(entry_interest(ahead))).await.expect("the removal was missed").unwrap();
+        timeout(SOON, waiting.changed(entry_target(ahead))).await.expect("the removal was missed").unwrap();
         until_live(&*waiter).await;
         assert_eq!(withdraw(&*waiting, own).await, WithdrawOutcome::Removed);
     }
@@ -202,7 +202,7 @@ async fn a_revoked_lease_ends_the_session() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let (session, queue, ids) = open_queue(&server.endpoint(), Duration::from_secs(3)).await;
     let attempt = enqueue(&*queue, &ids).await;
-    let (removed, ()) = tokio::join!(queue.changed(entry_interest(attempt)), async {
+    let (removed, ()) = tokio::join!(queue.changed(entry_target(attempt)), async {
         // The watch is open once the replica can be read.
         assert_eq!(contenders(&*queue).await, [attempt]);
         revoke(&server, &*session).await;
@@ -255,7 +255,7 @@ async fn a_silent_connection_is_left_for_a_new_one() {
     assert!(lost.is_err(), "a new connection renews: {lost:?}");
     // The watch moved too.
     withdraw(&*rival.queue(&name), ahead).await;
-    timeout(SOON, queue.changed(entry_interest(ahead))).await.expect("the removal was missed").unwrap();
+    timeout(SOON, queue.changed(entry_target(ahead))).await.expect("the removal was missed").unwrap();
 }
 
 /// In a rolling restart, a starting member accepts connections long before it replies.
@@ -315,7 +315,7 @@ async fn the_loss_is_signalled_before_the_entry_is_gone() {
     let seen = observer.queue(&name);
     assert_eq!(contenders(&*seen).await, [attempt]);
     proxy.black_hole();
-    let ordered = assert_lost_before(session.liveness().lost(), seen.changed(entry_interest(attempt)));
+    let ordered = assert_lost_before(session.liveness().lost(), seen.changed(entry_target(attempt)));
     timeout(Duration::from_secs(10), ordered).await.expect("the entry expires").unwrap();
 }
 
@@ -408,7 +408,7 @@ async fn after_a_change_of_leader_the_loss_is_still_signalled_first() {
     assert_eq!(contenders(&*seen).await, [attempt]);
     cluster.node(leader).kill().await;
     proxy.cut();
-    let ordered = assert_lost_before(session.liveness().lost(), seen.changed(entry_interest(attempt)));
+    let ordered = assert_lost_before(session.liveness().lost(), seen.changed(entry_target(attempt)));
     timeout(SOON, ordered).await.expect("the entry expires").unwrap();
 }
 

@@ -72,7 +72,7 @@ impl Waiter {
         let begun = Instant::now();
         let first = async {
             while let Some(ahead) = self.predecessor().await {
-                self.queue.predecessor_changed(entry_interest(ahead)).await.unwrap();
+                self.queue.predecessor_changed(entry_target(ahead)).await.unwrap();
             }
         };
         soon(first).await;
@@ -129,8 +129,8 @@ async fn a_handoff_is_one_event_and_no_request_but_the_removal() {
     assert!((WAITERS - 1..WAITERS + looks).contains(&counted("Txn")), "{} transactions", counted("Txn"));
     // On a busy machine, a waiter may wait long enough to also watch its predecessor.
     let watches = counted("Watch");
-    let told = events(&after) - events(&before);
-    assert!(told <= WAITERS - 1 + watches, "{told} events, {watches} watches");
+    let notified = events(&after) - events(&before);
+    assert!(notified <= WAITERS - 1 + watches, "{notified} events, {watches} watches");
     assert!(counted("Range") <= renewals(&after) - renewals(&before) + 2 * watches + looks + 1);
     waiters[WAITERS - 1].leave().await;
     // The marker key was deleted with the last waiter. Only per-session keys remain.
@@ -148,7 +148,7 @@ async fn next_waiter_detects_a_dead_head() {
     // A dead waiter in the middle of the queue has no effect yet.
     revoke(&server, &*waiters[2].session).await;
     let ahead = waiters[3].predecessor().await.unwrap();
-    let mut waits = Box::pin(waiters[3].queue.predecessor_changed(entry_interest(ahead)));
+    let mut waits = Box::pin(waiters[3].queue.predecessor_changed(entry_target(ahead)));
     assert!(timeout(Duration::from_millis(300), &mut waits).await.is_err());
     waiters[1].leave().await;
     soon(waits).await.unwrap();
@@ -164,7 +164,7 @@ async fn entry_deleted_by_an_administrator_is_detected() {
     let a_key = key_of(&server, a.attempt).await;
     let c_key = key_of(&server, c.attempt).await;
     // The holder is notified of the deletion, and the next waiter becomes the head.
-    let mut own = Box::pin(a.queue.predecessor_changed(entry_interest(a.attempt)));
+    let mut own = Box::pin(a.queue.predecessor_changed(entry_target(a.attempt)));
     assert!(timeout(Duration::from_millis(100), &mut own).await.is_err());
     admin.delete(a_key, None).await.unwrap();
     soon(own).await.unwrap();
@@ -174,7 +174,7 @@ async fn entry_deleted_by_an_administrator_is_detected() {
     b.wait_until_first().await;
     // A waiter is also notified when its entry is deleted.
     assert!(c.predecessor().await.is_some());
-    let waits = c.queue.predecessor_changed(entry_interest(c.attempt));
+    let waits = c.queue.predecessor_changed(entry_target(c.attempt));
     admin.delete(c_key, None).await.unwrap();
     soon(waits).await.unwrap();
     // `b` has no successor now.
@@ -300,15 +300,15 @@ async fn notification_of_a_replicating_session_has_no_effect() {
     withdraw(&*queue, first).await;
     assert_eq!(holder.predecessor().await, None);
     let key = format!("{}!notify-{:016x}", lock("a"), second.session_nonce());
-    let told = async || {
+    let notified = async || {
         let key = admin(&server).await.get(key.as_str(), None).await.unwrap();
         key.kvs().first().unwrap().version()
     };
-    let before = told().await;
+    let before = notified().await;
     holder.leave().await;
     assert_eq!(contenders(&*queue).await, [second]);
     sleep(Duration::from_millis(300)).await;
-    assert_eq!(told().await, before + 1);
+    assert_eq!(notified().await, before + 1);
 }
 
 /// A waiter withdraws just as it is notified of its turn.
@@ -371,8 +371,8 @@ async fn entry_change_is_reported_to_its_owner() {
     let change =
         UpdateEntry { attempt: a.attempt, mode: Mode::Exclusive, value: "new".into(), if_version: None };
     // Another session updates the entry.
-    let (told, published) = tokio::join!(soon(waits), b.queue.update_entry(change.clone()));
-    told.unwrap();
+    let (notified, published) = tokio::join!(soon(waits), b.queue.update_entry(change.clone()));
+    notified.unwrap();
     let Ok(UpdateEntryOutcome::Done { version }) = published else { panic!("{published:?}") };
     // `a` still holds the lock.
     assert_eq!(a.predecessor().await, None);

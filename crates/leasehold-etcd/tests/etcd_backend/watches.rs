@@ -21,7 +21,7 @@ async fn each_watch_gets_its_own_events_although_replies_are_reordered() {
         let queue = later.queue(path);
         assert_eq!(contenders(&*queue).await, [attempt]);
         withdraw(&*writer.queue(path), attempt).await;
-        queue.changed(entry_interest(attempt)).await.unwrap();
+        queue.changed(entry_target(attempt)).await.unwrap();
     });
     soon(join_all(handoffs)).await;
 }

@@ -94,7 +94,7 @@ async fn the_documented_rights_are_enough() {
     let (first, second) = (enqueue(&*queue, &ids).await, enqueue(&*theirs, &ids).await);
     assert_eq!(contenders(&*theirs).await, [first, second]);
     let withdrawal = queue.withdraw(first, leasehold_core::EnqueueStatus::Unknown);
-    soon(async { tokio::try_join!(theirs.changed(entry_interest(first)), withdrawal) }).await.unwrap();
+    soon(async { tokio::try_join!(theirs.changed(entry_target(first)), withdrawal) }).await.unwrap();
     session.write(&register("r"), write("v")).await.unwrap();
     assert_eq!(other.read(&register("r")).await.unwrap().unwrap().value, "v");
     assert_eq!(other.queues(leasehold_core::Kind::Lock).await.unwrap(), [lock("a")]);
@@ -122,7 +122,7 @@ async fn missing_subscribe_permission_fails_the_wait() {
     let (queue, ids) = (session.queue(&lock("a")), AttemptIds::new().unwrap());
     let attempt = enqueue(&*queue, &ids).await;
     assert_eq!(kind(soon(queue.contenders(&mut |_| {})).await), BackendErrorKind::PermissionDenied);
-    assert_eq!(kind(soon(queue.changed(entry_interest(attempt))).await), BackendErrorKind::PermissionDenied);
+    assert_eq!(kind(soon(queue.changed(entry_target(attempt))).await), BackendErrorKind::PermissionDenied);
     let wait = soon(session.register_changed(&register("r"), 0)).await;
     assert_eq!(kind(wait), BackendErrorKind::PermissionDenied);
     // Reading works once the permission is granted.

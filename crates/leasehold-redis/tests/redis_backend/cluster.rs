@@ -49,11 +49,11 @@ async fn any_node_leads_to_the_slot_owner() {
     }
     let reports = RedisBackend::new(RedisConfig::cluster([&owner])).unwrap();
     let reports = reports.inspect(Duration::from_secs(2)).await.unwrap();
-    let mut told: Vec<_> = reports.iter().map(|report| report.endpoint.clone()).collect();
+    let mut reported: Vec<_> = reports.iter().map(|report| report.endpoint.clone()).collect();
     let mut all = cluster.endpoints();
-    told.sort();
+    reported.sort();
     all.sort();
-    assert_eq!(told, all);
+    assert_eq!(reported, all);
     assert!(reports.iter().all(|report| report.cluster && report.primary));
     // A cluster node cannot be used as a standalone server.
     let opened = try_open(RedisConfig::new(owner)).await;

@@ -94,7 +94,7 @@ async fn a_thousand_waiters_share_two_connections_and_one_subscription() {
         let (ahead, own, granted) = (pair[0], pair[1], granted.clone());
         let queue = session.queue(&lock("a"));
         tokio::spawn(async move {
-            queue.changed(entry_interest(ahead)).await.unwrap();
+            queue.changed(entry_target(ahead)).await.unwrap();
             granted.send(own).unwrap();
         });
     }

@@ -78,6 +78,6 @@ async fn session_expiry_wakes_the_next_waiter() {
     sleep(TTL * 2).await;
     assert!(session.liveness().is_alive());
     drop(session);
-    soon(queue.changed(entry_interest(attempt))).await.unwrap();
+    soon(queue.changed(entry_target(attempt))).await.unwrap();
     assert_eq!(contenders(&*queue).await.len(), 1);
 }

@@ -26,25 +26,25 @@ async fn predecessor_is_correct_after_any_withdrawal() {
     assert_eq!(predecessor_view(&*theirs).await, [a, b, c, d]);
     // Both sessions withdraw entries from the middle of the queue.
     withdraw(&*theirs, b).await;
-    soon(ours.predecessor_changed(entry_interest(b))).await.unwrap();
+    soon(ours.predecessor_changed(entry_target(b))).await.unwrap();
     assert_eq!(predecessor_view(&*ours).await, [a, c, d, e]);
     withdraw(&*ours, c).await;
     withdraw(&*theirs, d).await;
-    soon(ours.predecessor_changed(entry_interest(d))).await.unwrap();
+    soon(ours.predecessor_changed(entry_target(d))).await.unwrap();
     assert_eq!(predecessor_view(&*ours).await, [a, e]);
     // An entry without a predecessor is first.
     withdraw(&*theirs, a).await;
-    soon(ours.predecessor_changed(entry_interest(a))).await.unwrap();
+    soon(ours.predecessor_changed(entry_target(a))).await.unwrap();
     assert_eq!((predecessor_view(&*ours).await, contenders(&*ours).await), (vec![e], vec![e]));
     // Another session updates and then withdraws this session's entry.
     let change = UpdateEntry { attempt: e, mode: Mode::Exclusive, value: "asked".into(), if_version: None };
     let version = ours.entry(e).await.unwrap().unwrap().version;
     theirs.update_entry(change).await.unwrap();
-    let interest =
+    let target =
         leasehold_core::WatchTarget::Entry { attempt: e, mode: Mode::Exclusive, version: Some(version) };
-    soon(ours.predecessor_changed(interest)).await.unwrap();
+    soon(ours.predecessor_changed(target)).await.unwrap();
     withdraw(&*theirs, e).await;
-    soon(ours.predecessor_changed(entry_interest(e))).await.unwrap();
+    soon(ours.predecessor_changed(entry_target(e))).await.unwrap();
     assert!(predecessor_view(&*ours).await.is_empty());
 }
 
@@ -80,13 +80,13 @@ async fn deleted_or_dead_predecessor_is_skipped() {
     server.command(&["HDEL", &entries, &c.to_string()]).await;
     // Redis publishes nothing. A coordinator reloads when it finds the entry missing.
     ours.reload().await;
-    soon(ours.predecessor_changed(entry_interest(c))).await.unwrap();
+    soon(ours.predecessor_changed(entry_target(c))).await.unwrap();
     assert_eq!(predecessor_view(&*ours).await, [b, d], "losing its predecessor does not make an entry first");
     drop(mortal);
-    soon(ours.predecessor_changed(entry_interest(b))).await.unwrap();
+    soon(ours.predecessor_changed(entry_target(b))).await.unwrap();
     assert_eq!(predecessor_view(&*ours).await, [a, d]);
     withdraw(&*firsts, a).await;
-    soon(ours.predecessor_changed(entry_interest(a))).await.unwrap();
+    soon(ours.predecessor_changed(entry_target(a))).await.unwrap();
     assert_eq!(predecessor_view(&*ours).await, [d]);
 }
 
@@ -133,7 +133,7 @@ async fn predecessor_matches_the_full_queue_under_churn() {
                     if seen == ahead {
                         return;
                     }
-                    let outdated = entry_interest(seen.expect("a predecessor exists"));
+                    let outdated = entry_target(seen.expect("a predecessor exists"));
                     queue.predecessor_changed(outdated).await.unwrap();
                 }
             })

@@ -204,7 +204,7 @@ async fn cut_off_holder_is_notified_before_the_next_grant() {
     proxies[2].black_hole();
     let remaining = guard.remaining();
     assert!(remaining <= TTL, "{remaining:?}");
-    let (lost, told) = soon(telling).await.unwrap();
+    let (lost, noticed) = soon(telling).await.unwrap();
     assert_eq!(lost, LossReason::DeadlinePassed, "{lost}");
     assert_eq!(
         guard.members().iter().map(|member| member.is_held()).collect::<Vec<_>>(),
@@ -212,7 +212,11 @@ async fn cut_off_holder_is_notified_before_the_next_grant() {
     );
     drop(guard);
     let (did_both_hold, granted, next) = soon(waiting).await.unwrap();
-    assert!(!did_both_hold && granted > told, "granted {:?} before the holder was notified", told - granted);
+    assert!(
+        !did_both_hold && granted > noticed,
+        "granted {:?} before the holder was notified",
+        noticed - granted
+    );
     next.release().await.unwrap();
     proxies.iter().for_each(Proxy::heal);
     assert_no_leftovers(&servers).await;

@@ -340,9 +340,9 @@ async fn a_session_is_suspect_while_there_is_no_primary_and_lost_if_none_comes()
 #[tokio::test]
 async fn a_primary_that_is_not_reached_is_named_and_its_sentinel_is_not_blamed() {
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let told = silent.local_addr().unwrap().to_string();
-    let config = RedisConfig::sentinel("main", [fake_sentinel(&told).await]);
+    let announced = silent.local_addr().unwrap().to_string();
+    let config = RedisConfig::sentinel("main", [fake_sentinel(&announced).await]);
     let options = SessionOptions { connect_timeout: Duration::from_secs(3), ..options(TTL) };
     let opened = RedisBackend::new(config).unwrap().open_session(options).await;
-    assert_fails(opened, BackendErrorKind::Unavailable, &format!("Redis at {told} did not answer"));
+    assert_fails(opened, BackendErrorKind::Unavailable, &format!("Redis at {announced} did not answer"));
 }

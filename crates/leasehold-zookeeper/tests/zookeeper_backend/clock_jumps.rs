@@ -40,8 +40,8 @@ async fn clock_jumps_do_not_affect_expiry() {
         let right = i64::try_from(SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis()).unwrap();
         clock.set(set);
         // Verify that the server uses this clock.
-        let told = time_of(&server).await - right - by;
-        assert!((0..60_000).contains(&told), "{told} ms off");
+        let reported = time_of(&server).await - right - by;
+        assert!((0..60_000).contains(&reported), "{reported} ms off");
         let waited = tokio::time::timeout(SHORT_TTL * 2, &mut next).await;
         assert!(waited.is_err() && first.held().is_held(), "the clock jump ended the hold");
         proxy.black_hole();

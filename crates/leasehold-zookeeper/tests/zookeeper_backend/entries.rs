@@ -118,10 +118,10 @@ async fn entry_changes_are_reported_and_leave_no_watch() {
     let x = ids.next();
     let version = enqueue_exclusive(&*qa, x).await;
     attempts(&*qb).await;
-    let interest = |version| WatchTarget::Entry { attempt: x, mode: Mode::Exclusive, version };
-    let mut gone = Box::pin(qb.changed(interest(None)));
-    let mut again = Box::pin(qb.changed(interest(None)));
-    let mut value = Box::pin(qb.changed(interest(Some(version))));
+    let target = |version| WatchTarget::Entry { attempt: x, mode: Mode::Exclusive, version };
+    let mut gone = Box::pin(qb.changed(target(None)));
+    let mut again = Box::pin(qb.changed(target(None)));
+    let mut value = Box::pin(qb.changed(target(Some(version))));
     assert!(
         stays_pending(&mut gone).await && stays_pending(&mut again).await && stays_pending(&mut value).await
     );
@@ -129,9 +129,9 @@ async fn entry_changes_are_reported_and_leave_no_watch() {
     let change = UpdateEntry { attempt: x, mode: Mode::Exclusive, value: "new".into(), if_version: None };
     let newer = updated(qa.update_entry(change).await.unwrap());
     soon(value).await.unwrap();
-    soon(qb.changed(interest(Some(version)))).await.unwrap();
+    soon(qb.changed(target(Some(version)))).await.unwrap();
     assert!(newer > version);
-    let mut value = Box::pin(qb.changed(interest(Some(newer))));
+    let mut value = Box::pin(qb.changed(target(Some(newer))));
     assert!(
         stays_pending(&mut value).await && stays_pending(&mut gone).await,
         "a value change does not wake a watch without a version"
@@ -139,11 +139,11 @@ async fn entry_changes_are_reported_and_leave_no_watch() {
     drop((value, again));
     withdraw(&*qa, x).await;
     soon(gone).await.unwrap();
-    soon(qb.changed(interest(None))).await.unwrap();
+    soon(qb.changed(target(None))).await.unwrap();
     // Dropping a wait removes its watch.
     let y = enqueue(&*qa, &ids).await;
     attempts(&*qb).await;
-    let mut dropped = Box::pin(qb.changed(entry_interest(y)));
+    let mut dropped = Box::pin(qb.changed(entry_target(y)));
     assert!(stays_pending(&mut dropped).await);
     assert_eq!(watches(&server).await, 1);
     drop(dropped);
@@ -187,7 +187,7 @@ async fn a_change_of_mode_keeps_place_and_order() {
     attempts(&*qb).await;
     let change =
         |mode, value, if_version| UpdateEntry { attempt: x, mode, value: Bytes::from(value), if_version };
-    let mut waiting = Box::pin(qb.changed(entry_interest(x)));
+    let mut waiting = Box::pin(qb.changed(entry_target(x)));
     assert!(stays_pending(&mut waiting).await);
     let version = updated(qa.update_entry(change(Mode::Shared, "s", Some(first))).await.unwrap());
     soon(waiting).await.unwrap();

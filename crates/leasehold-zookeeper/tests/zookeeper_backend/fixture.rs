@@ -8,7 +8,7 @@ use leasehold_core::{
     KeyPath, Kind, LockBackend, Mode, Namespace, NewEntry, Queue, Session, SessionOptions,
 };
 pub(crate) use leasehold_fixtures::contract::{
-    assert_fails, assert_lost_before, enqueue, entry, entry_interest, kind, placed, retry_transient,
+    assert_fails, assert_lost_before, enqueue, entry, entry_target, kind, placed, retry_transient,
     session_options, try_enqueue, until_live, until_suspect, withdraw, write, written,
 };
 use leasehold_fixtures::servers::{ServerOptions, ZooKeeperServer};

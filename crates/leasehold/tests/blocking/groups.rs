@@ -96,9 +96,9 @@ fn persistent_membership_rejoins_after_a_loss() {
 
     let persistent = group.join_persistent("c").unwrap();
     let ended = persistent.ended();
-    let told = thread::spawn(move || wait(ended));
+    let waiter = thread::spawn(move || wait(ended));
     coordinator.shutdown(TIMEOUT).unwrap();
-    assert_eq!(told.join().unwrap().kind(), ErrorKind::Closed);
+    assert_eq!(waiter.join().unwrap().kind(), ErrorKind::Closed);
     persistent.release().unwrap();
     wait_until_empty(&service);
 }

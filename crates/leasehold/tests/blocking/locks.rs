@@ -107,15 +107,15 @@ fn unresponsive_service_fails_within_the_timeout() {
 fn loss_during_the_work_is_returned_afterwards() {
     let service = MemoryService::new();
     let coordinator = open(&service);
-    let (told, telling) = mpsc::channel();
+    let (sender, receiver) = mpsc::channel();
     let worked = coordinator.mutex("one").with(|held| {
         let lost = held.lost();
         let waiting = thread::spawn(move || wait(lost));
         expire(&service, &coordinator);
-        told.send(waiting.join().unwrap()).unwrap();
+        sender.send(waiting.join().unwrap()).unwrap();
         assert!(!held.is_held() && held.cancellation_token().is_cancelled());
     });
-    let reason = telling.recv().unwrap();
+    let reason = receiver.recv().unwrap();
     assert_ne!(reason, LossReason::Released);
     let error = worked.unwrap_err();
     assert_eq!((error.kind(), error.loss_reason()), (ErrorKind::Lost, Some(reason)));
