@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold::Recipe;
+use leasehold::admin::Recipe;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {

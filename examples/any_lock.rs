@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use leasehold::{Error, Guard, Held, Hold, Lock, MultiLock};
+use leasehold::composite::MultiLock;
+use leasehold::{Error, Guard, Held, Hold, Lock};
 
 async fn compact<L: Lock>(lock: &L, what: &str) -> Result<(), Error> {
     let Some(guard) = lock.try_lock_for(Duration::from_secs(5)).await? else {

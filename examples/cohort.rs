@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold::CohortConfig;
+use leasehold::cohort::CohortConfig;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {

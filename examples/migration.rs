@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use leasehold::MultiLock;
+use leasehold::composite::MultiLock;
 use leasehold::fencing::FencedRegister;
 
 #[tokio::main]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold::MultiLock;
+use leasehold::composite::MultiLock;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {

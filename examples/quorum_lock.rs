@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold::QuorumLock;
+use leasehold::composite::QuorumLock;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use leasehold::{Capabilities, Coordinator, Error};
+use leasehold::backend::Capabilities;
+use leasehold::{Coordinator, Error};
 use tokio::sync::Barrier;
 use tokio::task::JoinSet;
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold::{Coordinator, Error};
-use leasehold_core::DEFAULT_TIMEOUT;
+use leasehold_core::config::DEFAULT_TIMEOUT;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::connection::{ConnectionArgs, retry_backoff};

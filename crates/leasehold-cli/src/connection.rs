@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use clap::Args;
-use leasehold::{Coordinator, CoordinatorBuilder, HolderInfo, ServiceUrl};
-use leasehold_core::Backoff;
+use leasehold::backend::ServiceUrl;
+use leasehold::config::HolderInfo;
+use leasehold::{Coordinator, CoordinatorBuilder};
+use leasehold_core::backend::Backoff;
 
 use crate::exit::CliError;
 

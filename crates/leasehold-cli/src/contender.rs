@@ -1,7 +1,8 @@
 //! Output formats for contenders.
 
 use clap::ValueEnum;
-use leasehold::{ContenderInfo, Mode, Recipe};
+use leasehold::admin::{ContenderInfo, Recipe};
+use leasehold::backend::Mode;
 use serde_json::{Value, json};
 
 use crate::output::{format_duration, format_timestamp};

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use leasehold::admin::Recipe;
 use leasehold::{
-    Coordinator, Error, FencingToken, Held, Leadership, LossReason, MutexGuard, Recipe, RwLockReadGuard,
+    Coordinator, Error, FencingToken, Held, Leadership, LossReason, MutexGuard, RwLockReadGuard,
     RwLockWriteGuard, SemaphorePermit,
 };
 

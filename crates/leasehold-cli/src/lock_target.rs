@@ -2,7 +2,9 @@
 
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use leasehold::{Admin, ClientLayout, ContenderInfo, Coordinator, Election, Error, Mutex, RwLock, Semaphore};
+use leasehold::admin::{Admin, ContenderInfo};
+use leasehold::interop::ClientLayout;
+use leasehold::{Coordinator, Election, Error, Mutex, RwLock, Semaphore};
 
 use crate::contender::RecipeArg;
 use crate::exit::CliError;

@@ -2,7 +2,8 @@
 
 use std::time::{Duration, SystemTime};
 
-use leasehold::{Coordinator, Occurrence, OccurrenceState, Once};
+use leasehold::once::{Occurrence, OccurrenceState};
+use leasehold::{Coordinator, Once};
 use serde_json::{Value, json};
 
 use crate::output::{self, format_duration, format_timestamp};

@@ -2,7 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use leasehold::{ContenderInfo, HolderInfo};
+use leasehold::admin::ContenderInfo;
+use leasehold::config::HolderInfo;
 use rustix::process::Signal;
 use tokio::time::sleep;
 

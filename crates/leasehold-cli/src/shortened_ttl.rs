@@ -1,7 +1,8 @@
 //! The warning about a TTL that the service has shortened.
 
 use humantime::format_duration;
-use leasehold::{Coordinator, Finding, Severity};
+use leasehold::Coordinator;
+use leasehold::backend::{Finding, Severity};
 
 use crate::output;
 

@@ -1,6 +1,7 @@
 //! Output formats for the names of stored data.
 
-use leasehold::{Admin, Error, Stored};
+use leasehold::Error;
+use leasehold::admin::{Admin, Stored};
 use serde_json::{Value, json};
 
 use crate::contender::RecipeArg;

@@ -9,7 +9,7 @@ use std::str::FromStr;
 use crate::client::register_record::check_record as record;
 use crate::contract::contenders::{AttemptId, Mode};
 use crate::contract::fencing_token::FencingToken;
-use crate::contract::key_path::{KeyPath, Kind, Namespace};
+use crate::contract::key_path::{KeyKind, KeyPath, Namespace};
 use crate::engine::queue_entry::check_entry_value as entry_value;
 use crate::fencing::Fence;
 use crate::recipes::double_barrier::check_double_barrier as double_barrier;
@@ -37,9 +37,9 @@ fn has_one_spelling<T: FromStr + Display>(text: &str) -> bool {
 fn segment(bytes: &[u8]) -> bool {
     let Ok(segment) = std::str::from_utf8(bytes) else { return false };
     let namespace = Namespace::default();
-    let Some(path) = KeyPath::from_listing(&namespace, Kind::Lock, segment) else { return false };
-    assert_eq!(path.as_str(), format!("{}{segment}", KeyPath::prefix(&namespace, Kind::Lock)));
-    assert_eq!(KeyPath::new(&namespace, Kind::Lock, &path.name()), Ok(path));
+    let Some(path) = KeyPath::from_listing(&namespace, KeyKind::Mutex, segment) else { return false };
+    assert_eq!(path.as_str(), format!("{}{segment}", KeyPath::prefix(&namespace, KeyKind::Mutex)));
+    assert_eq!(KeyPath::new(&namespace, KeyKind::Mutex, &path.name()), Ok(path));
     assert!(!segment.contains('/') && segment != "." && segment != "..");
     true
 }

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use leasehold_core::FencingToken;
+use leasehold_core::backend::{AttemptId, Contender, Contenders, KeyKind, KeyPath, Mode};
+use leasehold_core::config::{MAX_NAME_BYTES, NameError, Namespace};
 use leasehold_core::fencing::Fence;
-use leasehold_core::{
-    AttemptId, Contender, Contenders, FencingToken, KeyPath, Kind, MAX_NAME_BYTES, Mode, NameError, Namespace,
-};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -15,7 +15,7 @@ fn names() -> impl Strategy<Value = String> {
 }
 
 fn path(name: &str) -> Result<KeyPath, NameError> {
-    KeyPath::new(&Namespace::default(), Kind::Lock, name)
+    KeyPath::new(&Namespace::default(), KeyKind::Mutex, name)
 }
 
 fn attempt(id: u128) -> AttemptId {
@@ -27,13 +27,13 @@ proptest! {
     fn a_name_is_one_segment_and_reads_back_or_is_refused_for_a_reason(name in names()) {
         match path(&name) {
             Ok(path) => {
-                let prefix = KeyPath::prefix(&Namespace::default(), Kind::Lock);
+                let prefix = KeyPath::prefix(&Namespace::default(), KeyKind::Mutex);
                 let segment = path.as_str().strip_prefix(&prefix).expect("the prefix");
                 prop_assert!(!segment.is_empty() && segment != "." && segment != "..");
                 let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.~%".contains(&byte);
                 prop_assert!(segment.bytes().all(plain), "{}", segment);
                 prop_assert_eq!(path.name(), name);
-                let listed = KeyPath::from_listing(&Namespace::default(), Kind::Lock, segment);
+                let listed = KeyPath::from_listing(&Namespace::default(), KeyKind::Mutex, segment);
                 prop_assert_eq!(listed, Some(path));
             }
             Err(NameError::Empty) => prop_assert!(name.is_empty()),
@@ -59,7 +59,7 @@ proptest! {
     fn namespaces_keep_their_names_apart(one in names(), other in names(), name in "[a-z]{1,9}") {
         if let (Ok(one), Ok(other)) = (Namespace::parse(&one), Namespace::parse(&other)) {
             prop_assert!(one.as_str().split('/').all(|segment| !["", ".", ".."].contains(&segment)));
-            let [a, b] = [&one, &other].map(|namespace| KeyPath::new(namespace, Kind::Lock, &name));
+            let [a, b] = [&one, &other].map(|namespace| KeyPath::new(namespace, KeyKind::Mutex, &name));
             prop_assert_eq!(a == b, one == other);
         }
     }

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use etcd_client::Client;
-use leasehold_core::{
-    BackendError, BackendErrorKind, Capabilities, ClientLayout, Kind, LockBackend, ServerReport, Session,
+use leasehold_core::backend::{
+    BackendError, BackendErrorKind, Capabilities, ClientLayout, KeyKind, LockBackend, ServerReport, Session,
     SessionOptions, check_format,
 };
 use tokio::time::{Instant, timeout};
@@ -99,7 +99,7 @@ impl LockBackend for EtcdBackend {
     fn capabilities(&self) -> Capabilities {
         let mut promised = Capabilities::full(MIN_TTL, MAX_VALUE_BYTES);
         promised.client_layouts =
-            &[(ClientLayout::EtcdV3, Kind::Lock), (ClientLayout::EtcdV3, Kind::Election)];
+            &[(ClientLayout::EtcdV3, KeyKind::Mutex), (ClientLayout::EtcdV3, KeyKind::Election)];
         promised
     }
 

@@ -2,8 +2,7 @@
 
 use std::fmt;
 
-use leasehold_core::endpoints::{Endpoints, Host, Resolver};
-use leasehold_core::{BackendError, BackendErrorKind, Secret};
+use leasehold_core::backend::{BackendError, BackendErrorKind, Endpoints, Host, Resolver, Secret};
 #[cfg(feature = "tls")]
 use leasehold_tls::Tls;
 
@@ -19,7 +18,7 @@ pub(crate) const DEFAULT_REPLICA_LIMIT: usize = 4;
 /// let config = EtcdConfig::new(["10.0.0.1:2379", "10.0.0.2:2379"]).user("app", "secret");
 /// assert!(!format!("{config:?}").contains("secret"));
 /// let backend = EtcdBackend::new(config)?;
-/// # Ok::<(), leasehold_core::BackendError>(())
+/// # Ok::<(), leasehold_core::backend::BackendError>(())
 /// ```
 #[derive(Clone, PartialEq, Eq)]
 #[must_use]

@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use etcd_client::{ResponseHeader, StatusResponse};
-use leasehold_core::endpoints::Endpoint;
-use leasehold_core::sync::Mutex;
-use leasehold_core::{BackendError, BackendErrorKind, Finding, ServerReport, Severity};
+use leasehold_core::backend::sync::Mutex;
+use leasehold_core::backend::{BackendError, BackendErrorKind, Endpoint, Finding, ServerReport, Severity};
 use tokio::time::timeout;
 
 use crate::connection::ClientSource;

@@ -7,8 +7,8 @@
 use std::error::Error as StdError;
 
 use etcd_client::Error;
-pub(crate) use leasehold_core::Idempotency;
-use leasehold_core::{BackendError, BackendErrorKind};
+pub(crate) use leasehold_core::backend::Idempotency;
+use leasehold_core::backend::{BackendError, BackendErrorKind};
 use tonic::{Code, ConnectError, Status};
 
 use crate::connection::endpoint::RequestFailure;

@@ -21,7 +21,7 @@
 //!   an attempt, the key suffix and the create revision.
 //! - `<path>`: a register, with its value.
 //! - `<namespace>/once/<hash>!<job>%2F<occurrence>`: the register for a completed occurrence.
-//! - `<namespace>/!format`: the register for the [format version](leasehold_core::check_format).
+//! - `<namespace>/!format`: the register for the [format version](leasehold_core::backend::check_format).
 //! - `<namespace>/!sessions/<lease>`: the session key, which shows that the session exists.
 //!
 //! Other keys below a queue's path are ignored.
@@ -35,7 +35,7 @@
 //! Mutexes and elections can be shared with etcd's Go client (package `concurrency`), with
 //! `etcdctl lock` and `elect`, and with the server's lock and election APIs. Use
 //! [`Coordinator::at`](leasehold_core::Coordinator::at) with
-//! [`ClientLayout::EtcdV3`](leasehold_core::ClientLayout::EtcdV3). The keys are:
+//! [`ClientLayout::EtcdV3`](leasehold_core::interop::ClientLayout::EtcdV3). The keys are:
 //!
 //! - `<path>/<lease>-<attempt>`: a leasehold entry, attached to the session's lease. The value is
 //!   empty for a mutex, and the candidate's value for an election.
@@ -126,3 +126,7 @@ pub use config::EtcdConfig;
 #[cfg(feature = "tls")]
 pub use leasehold_tls::{Tls, TlsErrorKind};
 pub use scheme::EtcdScheme;
+
+/// The client crate, in the version that `from_client` accepts.
+#[doc(no_inline)]
+pub use etcd_client;

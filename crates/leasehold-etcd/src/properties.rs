@@ -3,13 +3,13 @@
 //! Each check takes arbitrary bytes and returns `true` if the decoder accepts them. A check panics
 //! if the decoder accepts invalid input.
 
-use leasehold_core::{KeyPath, Kind, Namespace};
+use leasehold_core::backend::{KeyKind, KeyPath, Namespace};
 
 use crate::queue::head_notify::notification;
 use crate::queue::keys;
 
 fn queue() -> KeyPath {
-    KeyPath::new(&Namespace::default(), Kind::Lock, "a").expect("a name")
+    KeyPath::new(&Namespace::default(), KeyKind::Mutex, "a").expect("a name")
 }
 
 /// Checks the bytes as a full key, and as a suffix of a queue's path.
@@ -34,7 +34,7 @@ fn entry_value(bytes: &[u8]) -> bool {
 
 /// Checks a key from the listing of all queues of a kind.
 fn listed_key(bytes: &[u8]) -> bool {
-    let (namespace, kind) = (Namespace::default(), Kind::Lock);
+    let (namespace, kind) = (Namespace::default(), KeyKind::Mutex);
     let Some(path) = keys::queue_of(&namespace, kind, bytes) else { return false };
     let prefix = keys::entry_prefix(&path);
     assert!(bytes.starts_with(prefix.as_bytes()), "{path}");
@@ -57,7 +57,7 @@ pub fn check(bytes: &[u8]) {
 
 #[cfg(test)]
 mod tests {
-    use leasehold_core::{AttemptId, Mode};
+    use leasehold_core::backend::{AttemptId, Mode};
     use proptest::prelude::*;
 
     use super::*;
@@ -104,11 +104,11 @@ mod tests {
             prop_assert!(entry_key(key.as_bytes()) && listed_key(key.as_bytes()));
             // A key of another queue, and a tombstone.
             let namespace = Namespace::default();
-            let other = KeyPath::new(&namespace, Kind::Lock, &format!("a{other}")).unwrap();
+            let other = KeyPath::new(&namespace, KeyKind::Mutex, &format!("a{other}")).unwrap();
             for foreign in [keys::entry_key(&keys::entry_prefix(&other), slot), format!("{}{slot}", keys::tombstone_prefix(&queue))] {
                 prop_assert_eq!(keys::slot_of(&prefix, foreign.as_bytes()), None);
             }
-            prop_assert_eq!(keys::queue_of(&namespace, Kind::Lock, key.as_bytes()), Some(queue));
+            prop_assert_eq!(keys::queue_of(&namespace, KeyKind::Mutex, key.as_bytes()), Some(queue));
         }
 
         #[test]

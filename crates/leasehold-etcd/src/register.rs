@@ -15,8 +15,8 @@
 //! asks for a narrow range of hashes, and continues with wider ranges only if keys are missing.
 
 use etcd_client::{Compare, CompareOp, GetOptions, TxnOp, TxnOpResponse};
-use leasehold_core::{
-    BackendError, BackendErrorKind, DeleteOutcome, HeldEntry, KeyPath, Kind, Mode, RegisterWrite,
+use leasehold_core::backend::{
+    BackendError, BackendErrorKind, DeleteOutcome, HeldEntry, KeyKind, KeyPath, Mode, RegisterWrite,
     RegisterWriteOutcome, VersionedValue, check_deletable,
 };
 use tokio::time::Instant;
@@ -156,16 +156,16 @@ pub(crate) async fn delete(
     Ok(if response.succeeded { DeleteOutcome::Deleted } else { DeleteOutcome::VersionDiffers })
 }
 
-/// Reads a page for [`scan_registers`](leasehold_core::scan_registers).
+/// Reads a page for [`scan_registers`](leasehold_core::backend::scan_registers).
 pub(crate) async fn read_keys(
     context: &SessionContext,
-    kind: Kind,
+    kind: KeyKind,
     after: Vec<u8>,
     limit: usize,
 ) -> Result<Vec<Vec<u8>>, BackendError> {
     const WHAT: &str = "listing of registers";
     let prefix = KeyPath::prefix(&context.namespace, kind);
-    let hash = leading_hash(&after).filter(|_| kind == Kind::Once);
+    let hash = leading_hash(&after).filter(|_| kind == KeyKind::Once);
     let ends = HASH_RANGE_WIDTHS.into_iter().filter_map(|width| hash?.checked_add(width));
     let mut ends: Vec<_> = ends.map(|end| format!("{prefix}{end:08x}")).collect();
     ends.push(keys::prefix_end(&prefix));

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use leasehold_core::LockBackend;
+use leasehold_core::backend::LockBackend;
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
 use leasehold_fixtures::services::EtcdTestService;
 use leasehold_testkit::contract::{Access, TestService};

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use leasehold_core::{
-    BackendError, Capabilities, Clock, Coordinator, Error, LivenessCell, LockBackend, PollHook, Session,
-    SessionOptions,
+use leasehold_core::backend::{
+    BackendError, Capabilities, Clock, LivenessCell, LockBackend, PollHook, Session, SessionOptions,
 };
+use leasehold_core::{Coordinator, Error};
 use tokio::runtime::Handle;
 
 use crate::connection::fault::Operation;
@@ -66,7 +66,7 @@ impl MemoryBackend {
     /// Breaks the connection until `heal` is called.
     ///
     /// Pending requests become indeterminate, and new requests fail with
-    /// [`Unavailable`](leasehold_core::BackendErrorKind::Unavailable). Sessions become suspect
+    /// [`Unavailable`](leasehold_core::backend::BackendErrorKind::Unavailable). Sessions become suspect
     /// immediately. Waits stay pending.
     pub fn cut(&self) {
         self.network.cut();
@@ -75,7 +75,7 @@ impl MemoryBackend {
     /// Drops all replies, including replies to renewals, until `heal` is called.
     ///
     /// Requests still arrive, but fail with
-    /// [`Indeterminate`](leasehold_core::BackendErrorKind::Indeterminate) after the request
+    /// [`Indeterminate`](leasehold_core::backend::BackendErrorKind::Indeterminate) after the request
     /// timeout.
     pub fn cut_replies(&self) {
         self.network.lose_replies();

@@ -1,6 +1,6 @@
 //! Service and network errors.
 
-use leasehold_core::{BackendError, BackendErrorKind};
+use leasehold_core::backend::{BackendError, BackendErrorKind};
 
 use crate::connection::fault::Operation;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use leasehold_core::{
+use leasehold_core::backend::{
     AttemptId, BackendError, EnqueueOutcome, EnqueueStatus, Entry, KeyPath, NewEntry, Queue, UpdateEntry,
     UpdateEntryOutcome, VisitContenders, WatchTarget, WithdrawOutcome,
 };

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use leasehold_core::{BackendError, BackendErrorKind, LockBackend, Scheme, ServiceUrl};
+use leasehold_core::backend::{BackendError, BackendErrorKind, LockBackend, Scheme, ServiceUrl};
 
 use crate::service::MemoryService;
 

@@ -19,8 +19,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use leasehold_core::{
-    BackendError, BackendErrorKind, DeleteOutcome, KeyPath, Kind, LivenessCell, LossReason, Namespace,
+use leasehold_core::backend::{
+    BackendError, BackendErrorKind, DeleteOutcome, KeyKind, KeyPath, LivenessCell, LossReason, Namespace,
     OwnEntry, PollHook, Queue, RegisterWrite, RegisterWriteOutcome, Session, VersionedValue, check_deletable,
 };
 use tokio::task::AbortHandle;
@@ -96,7 +96,7 @@ impl Session for MemorySession {
         Arc::new(MemoryQueue::new(self.connection.clone(), self.session, path.clone(), self.closing.clone()))
     }
 
-    async fn queues(&self, kind: Kind) -> Result<Vec<KeyPath>, BackendError> {
+    async fn queues(&self, kind: KeyKind) -> Result<Vec<KeyPath>, BackendError> {
         let (session, prefix) = (self.session, KeyPath::prefix(&self.namespace, kind));
         self.connection
             .call(CallContext::new(Operation::Queues), move |state, _| {
@@ -154,7 +154,12 @@ impl Session for MemorySession {
             .await
     }
 
-    async fn registers(&self, kind: Kind, after: &str, count: usize) -> Result<Vec<KeyPath>, BackendError> {
+    async fn registers(
+        &self,
+        kind: KeyKind,
+        after: &str,
+        count: usize,
+    ) -> Result<Vec<KeyPath>, BackendError> {
         let (session, prefix) = (self.session, KeyPath::prefix(&self.namespace, kind));
         let start = KeyPath::from_listing(&self.namespace, kind, after).map_or(Unbounded, Excluded);
         let after = format!("{prefix}{after}");

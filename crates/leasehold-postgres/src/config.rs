@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use leasehold_core::{BackendError, BackendErrorKind, Secret};
+use leasehold_core::backend::{BackendError, BackendErrorKind, Secret};
 use tokio_postgres::Config;
 use tokio_postgres::config::{SslMode, TargetSessionAttrs};
 
@@ -17,7 +17,7 @@ const DEFAULT_PORT: u16 = 5432;
 /// let config = PostgresConfig::new(hosts).user("app", "secret").database("locks");
 /// assert!(!format!("{config:?}").contains("secret"));
 /// let backend = PostgresBackend::new(config)?;
-/// # Ok::<(), leasehold_core::BackendError>(())
+/// # Ok::<(), leasehold_core::backend::BackendError>(())
 /// ```
 #[derive(Clone, PartialEq, Eq)]
 #[must_use]

@@ -4,8 +4,8 @@
 //! This module does not retry. [`ErrorClass::breaks_connection`] decides whether a connection is
 //! reused.
 
-pub(crate) use leasehold_core::Idempotency;
-use leasehold_core::{BackendError, BackendErrorKind};
+pub(crate) use leasehold_core::backend::Idempotency;
+use leasehold_core::backend::{BackendError, BackendErrorKind};
 use tokio_postgres::Error;
 
 /// The state of a request after an error.

@@ -1,6 +1,6 @@
 //! Checks the server's settings and layout, and creates a missing layout.
 
-use leasehold_core::{BackendError, BackendErrorKind};
+use leasehold_core::backend::{BackendError, BackendErrorKind};
 
 use crate::connection::{Call, Connection};
 use crate::error::{Idempotency, corrupt};

@@ -1,8 +1,8 @@
 //! Versioned registers: rows with a version, a value and the id of the last write.
 
 use bytes::Bytes;
-use leasehold_core::{
-    BackendError, BackendErrorKind, DeleteOutcome, KeyPath, Kind, Namespace, RegisterWrite,
+use leasehold_core::backend::{
+    BackendError, BackendErrorKind, DeleteOutcome, KeyKind, KeyPath, Namespace, RegisterWrite,
     RegisterWriteOutcome, VersionedValue, check_deletable, random_id,
 };
 use tokio::time::Instant;
@@ -116,11 +116,11 @@ pub(crate) async fn delete(
     }
 }
 
-/// Reads a page for [`scan_registers`](leasehold_core::scan_registers).
+/// Reads a page for [`scan_registers`](leasehold_core::backend::scan_registers).
 pub(crate) async fn read_keys(
     context: &SessionContext,
     namespace: &Namespace,
-    kind: Kind,
+    kind: KeyKind,
     after: Vec<u8>,
     limit: usize,
 ) -> Result<Vec<Vec<u8>>, BackendError> {

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use leasehold_core::endpoints::{Host, Resolver};
-use leasehold_core::{BackendError, BackendErrorKind, Secret};
+use leasehold_core::backend::{BackendError, BackendErrorKind, Host, Resolver, Secret};
 #[cfg(feature = "tls")]
 use leasehold_tls::Tls;
 
@@ -26,7 +25,7 @@ use leasehold_tls::Tls;
 ///
 /// let cluster = RedisConfig::cluster(["10.0.0.1:6379", "10.0.0.2:6379"]);
 /// let backend = RedisBackend::new(cluster)?;
-/// # Ok::<(), leasehold_core::BackendError>(())
+/// # Ok::<(), leasehold_core::backend::BackendError>(())
 /// ```
 #[derive(Clone, PartialEq, Eq)]
 #[must_use]

@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use leasehold_core::{ClockSkew, Finding, ServerReport, Severity};
+use leasehold_core::backend::{ClockSkew, Finding, ServerReport, Severity};
 
 use crate::server_settings::ServerSettings;
 

@@ -10,8 +10,8 @@
 
 use std::fmt::Display;
 
-pub(crate) use leasehold_core::Idempotency;
-use leasehold_core::{BackendError, BackendErrorKind};
+pub(crate) use leasehold_core::backend::Idempotency;
+use leasehold_core::backend::{BackendError, BackendErrorKind};
 use redis::{ErrorKind, RedisError};
 
 /// A part of the message of Redis 6 to 8 and Valkey for a script that calls a disabled command.

@@ -3,7 +3,7 @@
 //! Each check returns `true` if the decoder accepts the bytes, and panics if it accepts invalid
 //! input.
 
-use leasehold_core::replica::{EntryChange, ListedEntry};
+use leasehold_core::backend::replica::{EntryChange, ListedEntry};
 
 use crate::queue::codec;
 use crate::server_settings::ServerSettings;
@@ -91,7 +91,7 @@ pub fn check(bytes: &[u8]) {
 
 #[cfg(test)]
 mod tests {
-    use leasehold_core::{AttemptId, Contender, Mode};
+    use leasehold_core::backend::{AttemptId, Contender, Mode};
     use proptest::prelude::*;
 
     use super::*;

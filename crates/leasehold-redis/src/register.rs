@@ -15,8 +15,8 @@
 //!    The deletion waits for the Redis replicas, and so does each read or deletion that finds a
 //!    tombstone. They return only after they have removed the tombstone.
 
-use leasehold_core::{
-    BackendError, BackendErrorKind, DeleteOutcome, KeyPath, Kind, RegisterWrite, RegisterWriteOutcome,
+use leasehold_core::backend::{
+    BackendError, BackendErrorKind, DeleteOutcome, KeyKind, KeyPath, RegisterWrite, RegisterWriteOutcome,
     VersionedValue, check_deletable,
 };
 use tokio::time::{Instant, timeout_at};
@@ -201,10 +201,10 @@ pub(crate) async fn delete(
     }
 }
 
-/// Reads a page for [`scan_registers`](leasehold_core::scan_registers).
+/// Reads a page for [`scan_registers`](leasehold_core::backend::scan_registers).
 pub(crate) async fn read_keys(
     context: &SessionContext,
-    kind: Kind,
+    kind: KeyKind,
     after: Vec<u8>,
     limit: usize,
 ) -> Result<Vec<Vec<u8>>, BackendError> {

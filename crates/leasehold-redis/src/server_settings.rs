@@ -3,8 +3,7 @@
 use std::collections::HashMap;
 use std::time::{Duration, SystemTime};
 
-use leasehold_core::endpoints::Endpoint;
-use leasehold_core::{BackendError, BackendErrorKind};
+use leasehold_core::backend::{BackendError, BackendErrorKind, Endpoint};
 
 use crate::connection::dialer::OpenClient;
 use crate::error::{Idempotency, backend_error, corrupt};

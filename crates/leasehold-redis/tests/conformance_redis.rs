@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use leasehold_core::LockBackend;
+use leasehold_core::backend::LockBackend;
 use leasehold_fixtures::services::RedisTestService;
 use leasehold_redis::{RedisBackend, RedisConfig};
 use leasehold_testkit::contract::{Access, TestService};

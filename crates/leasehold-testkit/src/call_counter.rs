@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use async_trait::async_trait;
 use futures::future::BoxFuture;
-use leasehold_core::{BackendError, Contenders, KeyPath, Queue, Session, WatchTarget};
+use leasehold_core::backend::{BackendError, Contenders, KeyPath, Queue, Session, WatchTarget};
 
 use crate::hooks::BackendHooks;
 use crate::queue_hooks::{HookedQueue, QueueHooks};

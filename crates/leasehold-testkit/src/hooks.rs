@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use leasehold_core::{
-    BackendError, Capabilities, Clock, DeleteOutcome, EnqueueOutcome, KeyPath, Kind, LivenessCell,
+use leasehold_core::backend::{
+    BackendError, Capabilities, Clock, DeleteOutcome, EnqueueOutcome, KeyKind, KeyPath, LivenessCell,
     LockBackend, OwnEntry, Queue, RegisterWrite, RegisterWriteOutcome, ServerReport, Session, SessionOptions,
-    VersionedValue,
 };
+use leasehold_core::register::VersionedValue;
 
 use crate::queue_hooks::{HookedQueue, QueueHooks};
 
@@ -131,7 +131,7 @@ impl<A: BackendHooks> Session for HookedSession<A> {
         self.hooks.queue(&self.session, path)
     }
 
-    async fn queues(&self, kind: Kind) -> Result<Vec<KeyPath>, BackendError> {
+    async fn queues(&self, kind: KeyKind) -> Result<Vec<KeyPath>, BackendError> {
         self.session.queues(kind).await
     }
 
@@ -156,7 +156,12 @@ impl<A: BackendHooks> Session for HookedSession<A> {
         self.session.delete(register, version).await
     }
 
-    async fn registers(&self, kind: Kind, after: &str, count: usize) -> Result<Vec<KeyPath>, BackendError> {
+    async fn registers(
+        &self,
+        kind: KeyKind,
+        after: &str,
+        count: usize,
+    ) -> Result<Vec<KeyPath>, BackendError> {
         self.session.registers(kind, after, count).await
     }
 

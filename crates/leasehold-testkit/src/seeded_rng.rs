@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use leasehold_core::RandomSource;
+use leasehold_core::backend::RandomSource;
 
 const SEED_VAR: &str = "LEASEHOLD_SEED";
 

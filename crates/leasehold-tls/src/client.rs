@@ -18,9 +18,8 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use futures_util::future::join_all;
-use leasehold_core::endpoints::Endpoint;
-use leasehold_core::sync::Mutex;
-use leasehold_core::{BackendError, BackendErrorKind};
+use leasehold_core::backend::sync::Mutex;
+use leasehold_core::backend::{BackendError, BackendErrorKind, Endpoint};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;

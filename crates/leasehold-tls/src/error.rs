@@ -3,7 +3,7 @@
 use std::error::Error as StdError;
 use std::{fmt, io};
 
-use leasehold_core::BackendErrorKind;
+use leasehold_core::backend::BackendErrorKind;
 use tokio_rustls::rustls::{self, AlertDescription, CertificateError};
 
 /// The cause of a TLS failure. Available among the [sources](StdError::source) of the error.

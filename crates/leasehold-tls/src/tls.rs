@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 
-use leasehold_core::{BackendError, BackendErrorKind, CredentialFile, ServiceUrl};
+use leasehold_core::backend::{BackendError, BackendErrorKind, CredentialFile, ServiceUrl};
 
 /// The maximum size of a file. A bundle of all public authorities has about 200 KiB.
 const MAX_FILE_BYTES: u64 = 16 << 20;
@@ -26,7 +26,7 @@ const MAX_FILE_BYTES: u64 = 16 << 20;
 /// let tls = Tls::new()
 ///     .authorities_file("ca.pem")?
 ///     .identity_files("client.pem", "client-key.pem")?;
-/// # Ok::<(), leasehold_core::BackendError>(())
+/// # Ok::<(), leasehold_core::backend::BackendError>(())
 /// ```
 #[derive(Clone, PartialEq, Eq, Default)]
 #[must_use]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use leasehold_core::{
+use leasehold_core::backend::{
     BackendError, BackendErrorKind, Capabilities, Clock, LivenessCell, LockBackend, Namespace, ServerReport,
     Session, SessionOptions, Severity, Timestamp, check_format,
 };

@@ -3,8 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use leasehold_core::endpoints::{Host, Resolver};
-use leasehold_core::{BackendError, BackendErrorKind, Secret};
+use leasehold_core::backend::{BackendError, BackendErrorKind, Host, Resolver, Secret};
 #[cfg(feature = "tls")]
 use leasehold_tls::Tls;
 

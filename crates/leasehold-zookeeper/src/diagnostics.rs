@@ -5,8 +5,7 @@
 use std::time::Duration;
 use std::{fmt, io};
 
-use leasehold_core::endpoints::Endpoint;
-use leasehold_core::{BackendError, BackendErrorKind, Finding, ServerReport, Severity};
+use leasehold_core::backend::{BackendError, BackendErrorKind, Endpoint, Finding, ServerReport, Severity};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;

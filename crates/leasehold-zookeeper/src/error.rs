@@ -1,7 +1,7 @@
 //! Conversion of client errors to the contract's errors.
 
-pub(crate) use leasehold_core::Idempotency;
-use leasehold_core::{BackendError, BackendErrorKind};
+pub(crate) use leasehold_core::backend::Idempotency;
+use leasehold_core::backend::{BackendError, BackendErrorKind};
 use zookeeper_client::{Error, MultiWriteError};
 
 /// The code of `EphemeralOnLocalSession`, which the client crate does not know.

@@ -14,7 +14,7 @@
 //! | register | `/<namespace>/!<kind>/<name>` | persistent |
 //! | record of `Once` | `/<namespace>/!once/<shard>/<hash>!<name>` | persistent |
 //! | marker of a register or record | `<register>/<random id>` | persistent, empty |
-//! | [format version](leasehold_core::check_format) | `/<namespace>/!format` | persistent, public |
+//! | [format version](leasehold_core::backend::check_format) | `/<namespace>/!format` | persistent, public |
 //! | session | `/<namespace>/!sessions/<id>` | ephemeral, empty |
 //!
 //! Entries and registers store their value as the node's data. A shard is a container, named by the
@@ -181,3 +181,7 @@ pub use config::ZooKeeperConfig;
 #[cfg(feature = "tls")]
 pub use leasehold_tls::{Tls, TlsErrorKind};
 pub use scheme::ZooKeeperScheme;
+
+/// The client crate, in the version that `from_client` accepts.
+#[doc(no_inline)]
+pub use zookeeper_client;

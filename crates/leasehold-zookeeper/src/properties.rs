@@ -69,7 +69,7 @@ pub fn check(bytes: &[u8]) {
 
 #[cfg(test)]
 mod tests {
-    use leasehold_core::{AttemptId, Mode};
+    use leasehold_core::backend::{AttemptId, Mode};
     use proptest::collection::{hash_set, vec};
     use proptest::option;
     use proptest::prelude::*;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use leasehold_core::{BackendError, LockBackend, Scheme, ServiceUrl};
+use leasehold_core::backend::{BackendError, LockBackend, Scheme, ServiceUrl};
 
 use crate::backend::ZooKeeperBackend;
 use crate::config::{ZooKeeperConfig, invalid};

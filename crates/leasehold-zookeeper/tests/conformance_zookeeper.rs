@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::LockBackend;
+use leasehold_core::backend::LockBackend;
 use leasehold_fixtures::services::ZooKeeperTestService;
 use leasehold_testkit::contract::{Access, TestService};
 use leasehold_zookeeper::{ZooKeeperBackend, ZooKeeperConfig};

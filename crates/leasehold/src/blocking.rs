@@ -48,7 +48,7 @@
 //! [`wait`] blocks on a future of this crate: `wait(handle.as_async().method())`. [`wait_for`] adds
 //! a timeout. These items have no blocking version:
 //!
-//! * [`Partition`](crate::Partition) processes many items concurrently, so its `work` must not
+//! * [`Partition`](crate::group::Partition) processes many items concurrently, so its `work` must not
 //!   block. Pass each item to a thread and await the thread's signal:
 //!
 //!   ```
@@ -75,8 +75,8 @@
 //! * [`Register::watch`](crate::Register::watch): call [`Register::changed`] in a loop.
 //! * [`Coordinator::at`](crate::Coordinator::at): convert its handles, as in `Mutex::from(mutex)`.
 //! * [`Coordinator::server_reports`](crate::Coordinator::server_reports),
-//!   [`Admin::watch`](crate::Admin::watch) and
-//!   [`Admin::layout`](crate::Admin::layout).
+//!   [`Admin::watch`](crate::admin::Admin::watch) and
+//!   [`Admin::layout`](crate::admin::Admin::layout).
 //! * `release` and `with` of a [shared guard](crate::SharedGuard), and the futures of
 //!   [`Held`](crate::Held): `wait(held.lost())`.
 //! * The traits [`Lock`](crate::Lock) and [`Guard`](crate::Guard): pass `as_async()` or

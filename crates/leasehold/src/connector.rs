@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use leasehold_core::{Coordinator, CoordinatorBuilder, Error, ErrorKind, LockBackend, Scheme, ServiceUrl};
+use leasehold_core::backend::{LockBackend, Scheme, ServiceUrl};
+use leasehold_core::{Coordinator, CoordinatorBuilder, Error, ErrorKind};
 
 /// The built-in schemes that were not compiled in, each with its feature.
 const DISABLED_SCHEMES: &[(&str, &str)] = &[
@@ -38,7 +39,7 @@ const DISABLED_SCHEMES: &[(&str, &str)] = &[
 ///
 /// ```
 /// # use std::sync::Arc;
-/// # use leasehold_core::{BackendError, LockBackend, Scheme, ServiceUrl};
+/// # use leasehold_core::backend::{BackendError, LockBackend, Scheme, ServiceUrl};
 /// # #[derive(Debug)]
 /// # struct PostgresScheme;
 /// # impl Scheme for PostgresScheme {
@@ -187,6 +188,6 @@ fn is_valid_scheme(name: &str) -> bool {
         && name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b"+-.".contains(&b))
 }
 
-fn connect_error(error: leasehold_core::BackendError) -> Error {
+fn connect_error(error: leasehold_core::backend::BackendError) -> Error {
     Error::from_backend("connect", Arc::new(error))
 }

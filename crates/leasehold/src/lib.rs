@@ -24,10 +24,11 @@
 //! reject such writes by their token; see [`fencing`].
 //!
 //! - [Getting started](guide::starting) shows a failover on etcd in ten minutes.
-//! - [Locks in an application](guide::locking) shows timeouts, errors and generic code.
-//! - The [`guide`] covers scheduled jobs, testing, timeouts, Kubernetes, security and errors.
+//! - The everyday jobs are [locking](guide::locking), [leading](guide::leading),
+//!   [scheduling](guide::scheduling) and [caching](guide::caching).
+//! - The [`guide`] also covers testing, timeouts, Kubernetes, security and errors.
 //! - [`blocking`] is the API for programs without async.
-//! - [`Connector`] adds third-party backends.
+//! - [`Connector`] adds third-party backends. Their authors start at [`backend`].
 //!
 //! # Recipes
 //!
@@ -35,13 +36,13 @@
 //!
 //! | Purpose | Recipes |
 //! |---|---|
-//! | Limit concurrent access | [`Mutex`], [`CohortMutex`], [`RwLock`], [`Semaphore`] |
-//! | Lock several names or services | [`MultiLock`] (all), [`QuorumLock`] (a majority) |
-//! | Elect a leader, divide work | [`Election`], [`Group`], [`Partition`] |
-//! | Wait for processes | [`Barrier`], [`DoubleBarrier`], [`CountDownLatch`] |
-//! | Run a job once, store small values | [`Once`], [`Register`], [`Counter`] |
+//! | Limit concurrent access | [`Mutex`], [`cohort::CohortMutex`], [`RwLock`], [`Semaphore`] |
+//! | Lock several names or services | [`composite::MultiLock`] (all), [`composite::QuorumLock`] (a majority) |
+//! | Elect a leader, divide work | [`Election`], [`group::Group`], [`group::Partition`] |
+//! | Wait for processes | [`barrier::Barrier`], [`barrier::DoubleBarrier`], [`barrier::CountDownLatch`] |
+//! | Run a job once, store small values | [`Once`], [`Register`], [`register::Counter`] |
 //! | Fill a cache with a single load | [`SingleFlight`] |
-//! | List holders, force a release | [`Admin`] |
+//! | List holders, force a release | [`admin::Admin`] |
 //!
 //! # Features
 //!
@@ -67,27 +68,17 @@ pub mod guide;
 
 pub use connect::{builder, connect, connect_lazy};
 pub use connector::Connector;
-pub use leasehold_core::endpoints::{Host, Resolver};
-#[doc(inline)]
-pub use leasehold_core::fencing;
-#[doc(inline)]
-pub use leasehold_core::observability;
+#[doc(no_inline)]
+pub use leasehold_core::{Bytes, CancellationToken, Stream};
 pub use leasehold_core::{
-    Admin, BackendError, BackendErrorKind, Bucket, Candidate, Capabilities, ClientLayout, ClockSkew,
-    CohortConfig, CohortMutex, CohortMutexGuard, CompositeGuard, CompositeHeld, CompositeMember,
-    ContenderInfo, ContenderState, Coordinator, CoordinatorBuilder, DEFAULT_TTL, DoubleBarrier,
-    DoubleBarrierGuard, Election, EntryDetails, EntryId, Error, ErrorKind, FencingToken, Finding,
-    ForeignPath, Group, GroupEvent, Guard, Held, Histogram, Hold, HolderInfo, JobResult, Kind, LeaderStream,
-    Leadership, Lock, LockBackend, LossReason, MAX_NAME_BYTES, Member, MemberEvents, MemberId, MemberStream,
-    Membership, Mode, MultiLock, Mutex, MutexGuard, NameError, Namespace, OwnedItem, ParseClientLayoutError,
-    ParseEntryIdError, ParseModeError, ParseTokenError, Partition, PersistentMembership, PollHook,
-    QueueStream, QuorumLock, RandomSource, Recipe, Released, RwLock, RwLockReadGuard, RwLockWriteGuard,
-    Scheme, Secret, Semaphore, SemaphorePermit, ServerReport, ServiceUrl, SessionState, Severity,
-    SharedGuard, Stats, Status, StatusReceiver, Stored,
+    Coordinator, CoordinatorBuilder, Election, Error, ErrorKind, FencingToken, Guard, Held, Hold, Leadership,
+    Lock, LossReason, Mutex, MutexGuard, Once, Register, RwLock, RwLockReadGuard, RwLockWriteGuard,
+    Semaphore, SemaphorePermit, SharedGuard, SingleFlight,
 };
+#[doc(inline)]
 pub use leasehold_core::{
-    Barrier, Completion, CountDownLatch, Counter, Occurrence, OccurrenceState, Once, ParseDurationError,
-    Register, SingleFlight, Updated, VersionedValue, parse_duration,
+    admin, backend, barrier, cohort, composite, config, election, fencing, group, interop, observability,
+    once, register,
 };
 
 /// TLS settings for all services. See [`connect`] for the URL options.
@@ -99,7 +90,6 @@ pub mod tls {
 /// The in-process backend, with [`MemoryService`](memory::MemoryService) for application tests.
 #[cfg(feature = "memory")]
 pub mod memory {
-    pub use leasehold_core::{AttemptId, Entry, KeyPath};
     pub use leasehold_memory::{
         Call, EntryEvent, EntryEventKind, Fault, MemoryBackend, MemoryService, Operation, RemovalReason,
     };
@@ -108,12 +98,16 @@ pub mod memory {
 /// The etcd backend, for configuration in code or use of an existing client.
 #[cfg(feature = "etcd")]
 pub mod etcd {
+    #[doc(no_inline)]
+    pub use leasehold_etcd::etcd_client;
     pub use leasehold_etcd::{EtcdBackend, EtcdConfig};
 }
 
 /// The ZooKeeper backend, for configuration in code or use of an existing client.
 #[cfg(feature = "zookeeper")]
 pub mod zookeeper {
+    #[doc(no_inline)]
+    pub use leasehold_zookeeper::zookeeper_client;
     pub use leasehold_zookeeper::{ZooKeeperBackend, ZooKeeperConfig};
 }
 

@@ -79,7 +79,8 @@ impl fmt::Display for Progress {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use leasehold_core::{FencingToken, Mode};
+    use leasehold_core::FencingToken;
+    use leasehold_core::backend::Mode;
 
     use super::*;
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use leasehold_core::Clock;
+use leasehold_core::backend::Clock;
 use leasehold_fixtures::process::Worker;
 use leasehold_fixtures::servers::ServerOptions;
 use leasehold_history::{EventKind, Recorder};

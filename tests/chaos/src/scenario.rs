@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
-use leasehold_core::DEFAULT_TTL;
+use leasehold_core::config::DEFAULT_TTL;
 
 use crate::nemesis::registry::{self, FaultFactory};
 use crate::run::{Options, Workload};

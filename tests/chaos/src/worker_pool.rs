@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use leasehold_core::sync::Mutex;
+use leasehold_core::backend::sync::Mutex;
 use leasehold_fixtures::process::Worker;
 use leasehold_history::{EventKind, Recorder};
 use leasehold_testkit::SeededRng;

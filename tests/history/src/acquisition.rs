@@ -3,7 +3,8 @@
 use std::pin::Pin;
 use std::time::Duration;
 
-use leasehold_core::{Error, ErrorKind, Mode, RwLockReadGuard, RwLockWriteGuard};
+use leasehold_core::backend::Mode;
+use leasehold_core::{Error, ErrorKind, RwLockReadGuard, RwLockWriteGuard};
 
 use super::call::{CANCELLED, Call, Outcome};
 use super::event::OpId;

@@ -1,6 +1,7 @@
 //! The operations of a history.
 
-use leasehold_core::{FencingToken, Mode};
+use leasehold_core::FencingToken;
+use leasehold_core::backend::Mode;
 use serde::{Deserialize, Serialize};
 
 use super::as_text;

@@ -17,7 +17,7 @@ use super::{event_log, holds};
 /// The cost is O(n log n) for n events, times the number of concurrent contenders or writers.
 ///
 /// ```
-/// use leasehold_core::Clock;
+/// use leasehold_core::backend::Clock;
 /// use leasehold_history::{Call, Checker, History, ViolationKind, Outcome, Recorder};
 ///
 /// let recorder = Recorder::in_memory("a", Clock::system());

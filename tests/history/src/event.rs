@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::as_text;
 use super::call::{Call, Outcome};
-use leasehold_core::Mode;
+use leasehold_core::backend::Mode;
 
 /// A line of a history.
 ///
@@ -126,7 +126,7 @@ pub enum EventKind {
     EntryCreated {
         /// The queue.
         lock: String,
-        /// The [`AttemptId`](leasehold_core::AttemptId) as text, or the service's name for the
+        /// The [`AttemptId`](leasehold_core::backend::AttemptId) as text, or the service's name for the
         /// entry.
         entry: String,
         /// The order in its fencing token.

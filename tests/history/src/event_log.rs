@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use leasehold_core::Mode;
+use leasehold_core::backend::Mode;
 
 use super::event::{EventKind, RemovalCause};
 use super::operations::{History, Moment};

@@ -2,7 +2,8 @@
 
 use std::collections::HashMap;
 
-use leasehold_core::{FencingToken, Mode};
+use leasehold_core::FencingToken;
+use leasehold_core::backend::Mode;
 
 use super::call::{Call, Outcome};
 use super::event::EventKind;

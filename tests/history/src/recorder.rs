@@ -15,8 +15,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use leasehold_core::sync::Mutex;
-use leasehold_core::{Clock, Liveness, LivenessCell, Timestamp};
+use leasehold_core::backend::sync::Mutex;
+use leasehold_core::backend::{Clock, Liveness, LivenessCell, Timestamp};
 
 use super::call::{Call, Outcome};
 use super::event::{Event, EventKind, OpId};

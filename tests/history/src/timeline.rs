@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use leasehold_core::Mode;
+use leasehold_core::backend::Mode;
 
 use super::call::STALE;
 use super::event::EventKind;
@@ -205,7 +205,8 @@ fn escaped(text: &str) -> String {
 mod tests {
     use super::*;
     use crate::{Call, Outcome, Recorder};
-    use leasehold_core::{Clock, FencingToken};
+    use leasehold_core::FencingToken;
+    use leasehold_core::backend::Clock;
 
     #[test]
     fn timeline_draws_holds_and_faults() {

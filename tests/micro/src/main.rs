@@ -5,7 +5,8 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::{CohortConfig, Coordinator};
+use leasehold_core::Coordinator;
+use leasehold_core::cohort::CohortConfig;
 use leasehold_memory::MemoryService;
 use tokio::runtime::{Builder, Handle};
 use tokio::task::yield_now;

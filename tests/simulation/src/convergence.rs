@@ -22,8 +22,9 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::sync::Mutex;
-use leasehold_core::{AttemptId, Contender, Contenders, Held, KeyPath, Kind, Timestamp};
+use leasehold_core::Held;
+use leasehold_core::backend::sync::Mutex;
+use leasehold_core::backend::{AttemptId, Contender, Contenders, KeyKind, KeyPath, Timestamp};
 use leasehold_memory::{Call, EntryEvent, EntryEventKind, Operation};
 use tokio::time::sleep;
 
@@ -89,7 +90,7 @@ impl ConvergenceChecker {
         let mut state = self.0.lock();
         match call.operation {
             Operation::Enqueue => drop(state.sessions.insert(attempt, session)),
-            Operation::Withdraw if !(breaks && is_of_kind(path, Kind::Lock)) => {
+            Operation::Withdraw if !(breaks && is_of_kind(path, KeyKind::Mutex)) => {
                 state.withdrawn.insert(attempt);
             }
             _ => {}
@@ -232,14 +233,14 @@ impl CheckerState {
 
 /// Returns `true` if a worker gets a guard for each grant of the session in this queue.
 fn is_showing_grants(simulation: &Simulation, path: &KeyPath, session: u64) -> bool {
-    if is_of_kind(path, Kind::Lock) {
+    if is_of_kind(path, KeyKind::Mutex) {
         let process = simulation.outages.process_of(session);
         return process.is_some_and(|process| !simulation.plan.is_holding_without_guard(&process));
     }
-    [Kind::RwLock, Kind::Semaphore, Kind::Election].into_iter().any(|kind| is_of_kind(path, kind))
+    [KeyKind::RwLock, KeyKind::Semaphore, KeyKind::Election].into_iter().any(|kind| is_of_kind(path, kind))
 }
 
-type Register = (KeyPath, leasehold_core::VersionedValue);
+type Register = (KeyPath, leasehold_core::register::VersionedValue);
 
 impl Lag {
     fn promise(self) -> &'static str {

@@ -13,7 +13,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use leasehold_core::sync::Mutex;
+use leasehold_core::backend::sync::Mutex;
 use leasehold_core::{Held, LossReason};
 use leasehold_history::{EventKind, OpId, Recorder};
 

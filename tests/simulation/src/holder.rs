@@ -3,7 +3,8 @@
 use std::ops::Deref;
 use std::time::Duration;
 
-use leasehold_core::{Error, ErrorKind, Guard, Held, Mode};
+use leasehold_core::backend::Mode;
+use leasehold_core::{Error, ErrorKind, Guard, Held};
 use leasehold_history::{Acquire, CANCELLED, Call, LockTarget, OpId, Outcome, STALE};
 use leasehold_testkit::polls::poll_times;
 use tokio::time::sleep;

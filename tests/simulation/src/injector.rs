@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use leasehold_core::sync::Mutex;
-use leasehold_core::{Clock, KeyPath};
+use leasehold_core::backend::sync::Mutex;
+use leasehold_core::backend::{Clock, KeyPath};
 use leasehold_memory::{Call, EntryEvent, EntryEventKind, Fault, Operation};
 use leasehold_testkit::SeededRng;
 

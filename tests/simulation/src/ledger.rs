@@ -15,8 +15,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use leasehold_core::sync::Mutex;
-use leasehold_core::{AttemptId, FencingToken, Held, KeyPath};
+use leasehold_core::backend::sync::Mutex;
+use leasehold_core::backend::{AttemptId, KeyPath};
+use leasehold_core::{FencingToken, Held};
 use leasehold_memory::{EntryEvent, EntryEventKind, RemovalReason};
 
 use crate::log::Log;

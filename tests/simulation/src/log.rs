@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::hash::{DefaultHasher, Hasher};
 
-use leasehold_core::Clock;
-use leasehold_core::sync::Mutex;
+use leasehold_core::backend::Clock;
+use leasehold_core::backend::sync::Mutex;
 
 /// A log of every call, disturbance and step result.
 pub(crate) struct Log {

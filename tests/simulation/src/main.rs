@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-use leasehold_core::sync::Mutex;
+use leasehold_core::backend::sync::Mutex;
 use leasehold_simulation::{Counts, Outcome, Plan, Violation, minimise, run};
 use lexopt::{Arg, Parser, ValueExt};
 

@@ -14,8 +14,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use leasehold_core::sync::Mutex;
-use leasehold_core::{Clock, FencingToken, Held, Liveness, LivenessCell, Mode, Timestamp};
+use leasehold_core::backend::sync::Mutex;
+use leasehold_core::backend::{Clock, Liveness, LivenessCell, Mode, Timestamp};
+use leasehold_core::{FencingToken, Held};
 use leasehold_history::LockTarget;
 use leasehold_memory::{EntryEvent, EntryEventKind, RemovalReason};
 

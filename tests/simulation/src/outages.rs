@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::sync::Mutex;
-use leasehold_core::{Clock, LivenessCell, Timestamp};
+use leasehold_core::backend::sync::Mutex;
+use leasehold_core::backend::{Clock, LivenessCell, Timestamp};
 
 use crate::mutual_exclusion::deadline;
 

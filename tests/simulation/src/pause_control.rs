@@ -10,8 +10,8 @@
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use leasehold_core::PollHook;
-use leasehold_core::sync::Mutex;
+use leasehold_core::backend::PollHook;
+use leasehold_core::backend::sync::Mutex;
 use leasehold_testkit::SeededRng;
 
 /// Pauses and resumes one process.

@@ -14,8 +14,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use leasehold_core::sync::Mutex;
-use leasehold_core::{BackendError, CohortConfig, CohortMutex, Coordinator, HolderInfo, Session, Timestamp};
+use leasehold_core::Coordinator;
+use leasehold_core::backend::sync::Mutex;
+use leasehold_core::backend::{BackendError, Session, Timestamp};
+use leasehold_core::cohort::{CohortConfig, CohortMutex};
+use leasehold_core::config::HolderInfo;
 use leasehold_history::Recorder;
 use leasehold_memory::MemoryBackend;
 use leasehold_testkit::SeededRng;

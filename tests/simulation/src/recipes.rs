@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use leasehold_core::{Coordinator, Error, ErrorKind, Kind, Mode};
+use leasehold_core::backend::{KeyKind, Mode};
+use leasehold_core::{Coordinator, Error, ErrorKind};
 use leasehold_history::{CANCELLED, Call, Outcome};
 use leasehold_testkit::polls::poll_times;
 use tokio::time::{sleep, timeout};
@@ -26,7 +27,7 @@ async fn poll_at_most<T>(polls: Option<usize>, future: impl Future<Output = T>) 
 impl Actor {
     pub(crate) async fn register_step(&self, coordinator: &Coordinator, step: RegisterStep) {
         let register = coordinator.register("r");
-        let name = path(Kind::Register, "r").to_string();
+        let name = path(KeyKind::Register, "r").to_string();
         if let RegisterStep::Write = step {
             return self.write_register(coordinator, &name, None).await;
         }
@@ -120,7 +121,7 @@ impl Actor {
             BarrierStep::Set => barrier.set().await,
             BarrierStep::Lift => barrier.lift().await,
             BarrierStep::Wait(time) => {
-                let path = path(Kind::Barrier, "b");
+                let path = path(KeyKind::Barrier, "b");
                 let _wait = self.waits(Wait::Register { path, open: "lifted", is_open_if_absent: true });
                 barrier.wait_for(Duration::from_millis(time)).await.map(drop)
             }
@@ -139,12 +140,12 @@ impl Actor {
         const COUNT: u32 = 4;
         let latch = coordinator.latch("l", COUNT);
         if let Some(time) = wait {
-            let path = path(Kind::Latch, "l");
+            let path = path(KeyKind::Latch, "l");
             let _wait = self.waits(Wait::Register { path, open: "left=0", is_open_if_absent: false });
             match poll_at_most(polls, latch.wait_for(Duration::from_millis(time))).await {
                 Some(Ok(true)) => {
                     let counted = self.simulation.tallies().counted_down;
-                    if counted < COUNT.into() && !self.simulation.is_forgotten(Kind::Latch, "l") {
+                    if counted < COUNT.into() && !self.simulation.is_forgotten(KeyKind::Latch, "l") {
                         self.violated("Latch", format_args!("passed after {counted}"));
                     }
                     self.simulation.log.count("latch_passed");
@@ -184,7 +185,7 @@ impl Actor {
             None => self.simulation.log.count("dropped"),
             Some(Ok(Ok(completion))) => {
                 self.simulation.log.count("once_completed");
-                if self.simulation.is_forgotten(Kind::Once, &format!("o/{occurrence}")) {
+                if self.simulation.is_forgotten(KeyKind::Once, &format!("o/{occurrence}")) {
                     return;
                 }
                 let mut tallies = self.simulation.tallies();
@@ -215,7 +216,7 @@ impl Actor {
         polls: Option<usize>,
     ) {
         let group = coordinator.group("g");
-        let place = lock_target(Kind::Group, "g", Mode::Shared);
+        let place = lock_target(KeyKind::Group, "g", Mode::Shared);
         let op = self.recorder().invoke_acquire(&place, false);
         let membership = match poll_at_most(polls, group.join("member")).await {
             None => {
@@ -273,7 +274,7 @@ impl Actor {
         let tallies = simulation.tallies();
         let known = tallies.added - tallies.taken;
         let (least, most) = (known - tallies.perhaps_taken, known + tallies.perhaps_added);
-        if !(least..=most).contains(&value) && !simulation.is_forgotten(Kind::Register, "c") {
+        if !(least..=most).contains(&value) && !simulation.is_forgotten(KeyKind::Register, "c") {
             simulation.log.record_violation(
                 "Counter",
                 format_args!("the value is {value}, but between {least} and {most} was added"),
@@ -290,7 +291,7 @@ impl Actor {
         const PARTIES: u32 = 2;
         let barrier = coordinator.double_barrier("d", PARTIES);
         let time = Duration::from_millis(acquire_timeout);
-        let meetings = || self.simulation.exclusion.meetings(path(Kind::DoubleBarrier, "d").as_str());
+        let meetings = || self.simulation.exclusion.meetings(path(KeyKind::DoubleBarrier, "d").as_str());
         let meetings_before = meetings();
         let entered = timeout(time, poll_at_most(polls, barrier.enter())).await;
         let inside = match entered {

@@ -1,8 +1,8 @@
 //! The resource that a lock protects.
 
 use leasehold_core::FencingToken;
+use leasehold_core::backend::sync::Mutex;
 use leasehold_core::fencing::{Fence, StaleToken};
-use leasehold_core::sync::Mutex;
 
 /// A versioned value behind a fence.
 pub(crate) struct Resource(Mutex<ResourceState>);

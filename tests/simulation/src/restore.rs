@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::{KeyPath, Kind, Timestamp};
+use leasehold_core::backend::{KeyKind, KeyPath, Timestamp};
 use tokio::time::sleep;
 
 use crate::plan::Millis;
@@ -52,7 +52,7 @@ pub(crate) fn forget(simulation: &Arc<Simulation>, time: Millis, late_replies: b
         let mut restores = simulation.restores.lock();
         // A counter that was created and deleted again is in neither list.
         if has_deleted {
-            restores.reverted.insert(path(Kind::Register, "c"));
+            restores.reverted.insert(path(KeyKind::Register, "c"));
         }
         (restores.is_pending, restores.late_replies_until) = (false, None);
         for register in before.iter().chain(&after) {

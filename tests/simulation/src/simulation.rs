@@ -5,8 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use leasehold_core::sync::Mutex;
-use leasehold_core::{Clock, FencingToken, KeyPath, Kind, LockBackend, Namespace};
+use leasehold_core::FencingToken;
+use leasehold_core::backend::sync::Mutex;
+use leasehold_core::backend::{Clock, KeyKind, KeyPath, LockBackend};
+use leasehold_core::config::Namespace;
 use leasehold_history::{EventKind, Recorder};
 use leasehold_memory::{EntryEvent, EntryEventKind, MemoryService, Operation, RemovalReason};
 use tokio::sync::watch;
@@ -146,7 +148,7 @@ impl Simulation {
     }
 
     /// Returns `true` if the service has lost a write to the registers of this recipe.
-    pub(crate) fn is_forgotten(&self, kind: Kind, name: &str) -> bool {
+    pub(crate) fn is_forgotten(&self, kind: KeyKind, name: &str) -> bool {
         self.data_lost.load(Ordering::Relaxed) || self.restores.lock().is_reverted(&path(kind, name))
     }
 
@@ -180,26 +182,26 @@ impl Simulation {
 }
 
 /// Returns the path of a recipe's queue.
-pub(crate) fn path(kind: Kind, name: &str) -> KeyPath {
+pub(crate) fn path(kind: KeyKind, name: &str) -> KeyPath {
     KeyPath::new(&Namespace::default(), kind, name).expect("a sound name")
 }
 
 /// Returns `true` if `queue` belongs to a recipe of this kind.
-pub(crate) fn is_of_kind(queue: &KeyPath, kind: Kind) -> bool {
+pub(crate) fn is_of_kind(queue: &KeyPath, kind: KeyKind) -> bool {
     queue.as_str().starts_with(&KeyPath::prefix(&Namespace::default(), kind))
 }
 
 /// Returns the queues used by locks and disturbances.
 pub(crate) fn queues() -> [KeyPath; 8] {
     [
-        path(Kind::Lock, MUTEXES[0]),
-        path(Kind::Lock, MUTEXES[1]),
-        path(Kind::RwLock, "rw"),
-        path(Kind::Semaphore, "s"),
-        path(Kind::Election, "e"),
-        path(Kind::Group, "g"),
-        path(Kind::DoubleBarrier, "d"),
-        path(Kind::OnceRun, "o"),
+        path(KeyKind::Mutex, MUTEXES[0]),
+        path(KeyKind::Mutex, MUTEXES[1]),
+        path(KeyKind::RwLock, "rw"),
+        path(KeyKind::Semaphore, "s"),
+        path(KeyKind::Election, "e"),
+        path(KeyKind::Group, "g"),
+        path(KeyKind::DoubleBarrier, "d"),
+        path(KeyKind::OnceRun, "o"),
     ]
 }
 

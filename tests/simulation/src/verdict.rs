@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use leasehold_core::Kind;
+use leasehold_core::backend::KeyKind;
 use leasehold_history::{
     Call, Checker, Event, EventKind, History, OpId, Outcome, RemovalCause, ViolationKind,
 };
@@ -47,7 +47,7 @@ pub(crate) fn judge(simulation: &Simulation, events: &[Event]) -> Verdict {
     });
     let report = checker.check(&History::new(events));
     let lies = has_scheduled_fault(plan, |what| matches!(what, Disturbance::Unrelayed { .. }));
-    let forgets = simulation.is_forgotten(Kind::Register, "r");
+    let forgets = simulation.is_forgotten(KeyKind::Register, "r");
     let excuse = |violation: &leasehold_history::Violation| match violation.kind {
         // Too many possible orders to search.
         ViolationKind::Undecided => Some("undecided"),

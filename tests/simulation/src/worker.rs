@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::{Coordinator, ErrorKind, FencingToken, Held, Kind, Mode, Recipe, RwLockWriteGuard};
+use leasehold_core::admin::Recipe;
+use leasehold_core::backend::{KeyKind, Mode};
+use leasehold_core::{Coordinator, ErrorKind, FencingToken, Held, RwLockWriteGuard};
 use leasehold_history::{CANCELLED, Call, LockTarget, Outcome, acquiring};
 use tokio::time::{sleep, timeout};
 
@@ -82,7 +84,7 @@ impl Actor {
             Step::Read { ask, hold } => {
                 let lock = coordinator.rw_lock("rw");
                 let acquire = acquiring!(lock.read(), try_read, try_read_for);
-                self.use_lock(lock_target(Kind::RwLock, "rw", Mode::Shared), *ask, hold, acquire).await;
+                self.use_lock(lock_target(KeyKind::RwLock, "rw", Mode::Shared), *ask, hold, acquire).await;
             }
             Step::Write { ask, hold, downgrade } => {
                 self.write_step(coordinator, *ask, hold, *downgrade).await
@@ -92,11 +94,11 @@ impl Actor {
                 let mode = Mode::Permits { count, limit: LIMIT, granted: false };
                 let acquire =
                     acquiring!(semaphore.acquire_many(count), try_acquire_many, try_acquire_many_for);
-                self.use_lock(lock_target(Kind::Semaphore, "s", mode), *ask, hold, acquire).await;
+                self.use_lock(lock_target(KeyKind::Semaphore, "s", mode), *ask, hold, acquire).await;
             }
             Step::Campaign { ask, hold, set_value } => {
                 let (election, target) =
-                    (coordinator.election("e"), lock_target(Kind::Election, "e", Mode::Exclusive));
+                    (coordinator.election("e"), lock_target(KeyKind::Election, "e", Mode::Exclusive));
                 let acquire = acquiring!(election.campaign("candidate"), try_campaign, try_campaign_for);
                 if let Some((op, leadership)) = self.acquire(&target, *ask, acquire).await {
                     if *set_value && let Err(error) = leadership.set_value("leader").await {
@@ -130,7 +132,7 @@ impl Actor {
         downgrade: bool,
     ) {
         let lock = coordinator.rw_lock("rw");
-        let mut target = lock_target(Kind::RwLock, "rw", Mode::Exclusive);
+        let mut target = lock_target(KeyKind::RwLock, "rw", Mode::Exclusive);
         let acquire = acquiring!(lock.write(), try_write, try_write_for);
         let Some((op, guard)) = self.acquire::<RwLockWriteGuard>(&target, ask, acquire).await else { return };
         let held = guard.held();
@@ -152,7 +154,7 @@ impl Actor {
 
     async fn multi_step(&self, coordinator: &Coordinator, ask: AcquireStyle, hold: &HoldPlan) {
         let mutex = |name: usize| coordinator.mutex(MUTEXES[name]);
-        let multi = leasehold_core::MultiLock::new().member("it", mutex(1)).member("it", mutex(0));
+        let multi = leasehold_core::composite::MultiLock::new().member("it", mutex(1)).member("it", mutex(0));
         let places = [mutex_target(0), mutex_target(1)];
         let only_if_free = matches!(ask, AcquireStyle::Try);
         let ops = places.each_ref().map(|target| self.recorder().invoke_acquire(target, only_if_free));
@@ -207,7 +209,7 @@ impl Actor {
             Ok(states) => states,
             Err(error) => return self.check_error(&error, &[]),
         };
-        let (path, mut last) = (path(Kind::Election, "e"), None);
+        let (path, mut last) = (path(KeyKind::Election, "e"), None);
         let watched = async {
             let mut _wait = self.waits(Wait::Leader { path: path.clone(), shown: None });
             while let Some(leader) = states.next().await {
@@ -230,9 +232,9 @@ impl Actor {
 }
 
 fn mutex_target(name: usize) -> LockTarget {
-    lock_target(Kind::Lock, MUTEXES[name], Mode::Exclusive)
+    lock_target(KeyKind::Mutex, MUTEXES[name], Mode::Exclusive)
 }
 
-pub(crate) fn lock_target(kind: Kind, name: &str, mode: Mode) -> LockTarget {
+pub(crate) fn lock_target(kind: KeyKind, name: &str, mode: Mode) -> LockTarget {
     LockTarget { path: path(kind, name).to_string(), mode }
 }

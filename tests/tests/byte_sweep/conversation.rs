@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
-use leasehold_core::{Coordinator, CoordinatorBuilder, ErrorKind, Recipe};
+use leasehold_core::admin::Recipe;
+use leasehold_core::{Coordinator, CoordinatorBuilder, ErrorKind};
 use leasehold_testkit::proxy::{Proxy, ProxyCounts};
 use tokio::sync::Notify;
 use tokio::time::timeout;

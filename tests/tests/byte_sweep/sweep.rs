@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::{StreamExt, stream};
-use leasehold_core::{Coordinator, CoordinatorBuilder, Recipe};
+use leasehold_core::admin::Recipe;
+use leasehold_core::{Coordinator, CoordinatorBuilder};
 use leasehold_testkit::conformance::is_nightly;
 
 use crate::conversation::{Direction, Outcome, REQUEST_TIMEOUT, TTL, run_with_cut};

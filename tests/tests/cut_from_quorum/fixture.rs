@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use leasehold_core::{Clock, Mode, Mutex, MutexGuard};
+use leasehold_core::backend::{Clock, Mode};
+use leasehold_core::{Mutex, MutexGuard};
 use leasehold_history::{Call, Checker, EventKind, History, OpId, Outcome, Recorder, Report, ViolationKind};
 pub(crate) use leasehold_testkit::soon;
 

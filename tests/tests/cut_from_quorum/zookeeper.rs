@@ -3,7 +3,8 @@
 
 use std::time::{Duration, Instant};
 
-use leasehold_core::{ClientLayout, Coordinator, FencingToken, LossReason};
+use leasehold_core::interop::ClientLayout;
+use leasehold_core::{Coordinator, FencingToken, LossReason};
 use leasehold_fixtures::network::Network;
 use leasehold_fixtures::servers::{ServerOptions, ZooKeeperCluster};
 use leasehold_history::{EventKind, Outcome, ViolationKind as Violated};

@@ -7,7 +7,7 @@ use std::task::Poll;
 
 use leasehold::Coordinator;
 use leasehold::memory::MemoryService;
-use leasehold_core::PollHook;
+use leasehold_core::backend::PollHook;
 use leasehold_fixtures::spawn_lock;
 use tokio::task::{coop, yield_now};
 use tokio::time::{Instant, sleep};

@@ -7,10 +7,12 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use leasehold::barrier::{DoubleBarrier, DoubleBarrierGuard};
 use leasehold::memory::{Call, Fault, MemoryService, Operation};
-use leasehold::{Coordinator, DoubleBarrier, DoubleBarrierGuard, ErrorKind};
-use leasehold_core::sync::Mutex;
-use leasehold_core::{KeyPath, Kind, Namespace};
+use leasehold::{Coordinator, ErrorKind};
+use leasehold_core::backend::sync::Mutex;
+use leasehold_core::backend::{KeyKind, KeyPath};
+use leasehold_core::config::Namespace;
 use leasehold_fixtures::until;
 use tokio::time::{sleep, timeout};
 
@@ -84,7 +86,7 @@ async fn finish(parties: Vec<tokio::task::JoinHandle<()>>) {
 }
 
 async fn assert_no_leftovers(service: &MemoryService) {
-    let path = KeyPath::new(&Namespace::default(), Kind::DoubleBarrier, "one").unwrap();
+    let path = KeyPath::new(&Namespace::default(), KeyKind::DoubleBarrier, "one").unwrap();
     until(async || service.entries(&path).is_empty()).await;
 }
 

@@ -9,9 +9,11 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::poll;
+use leasehold::admin::{Recipe, Released};
+use leasehold::composite::MultiLock;
 use leasehold::memory::{Fault, MemoryService, Operation};
-use leasehold::{Coordinator, ErrorKind, LossReason, MultiLock, Recipe, Released};
-use leasehold_core::{BackendError, BackendErrorKind, Session};
+use leasehold::{Coordinator, ErrorKind, LossReason};
+use leasehold_core::backend::{BackendError, BackendErrorKind, Session};
 use leasehold_testkit::hooks::{BackendHooks, HookedBackend};
 use tokio::time::{Instant, sleep};
 
@@ -231,7 +233,7 @@ async fn a_quorum_lock_accepts_extreme_durations() {
         members
             .push((label, builder_for(MemoryService::with_tokio_time().backend()).connect().await.unwrap()));
     }
-    let lock = leasehold::QuorumLock::new(members, "one").unwrap();
+    let lock = leasehold::composite::QuorumLock::new(members, "one").unwrap();
     for time in [Duration::ZERO, Duration::from_nanos(1)] {
         let outcome = lock.clone().member_timeout(time).try_lock_for(time).await;
         assert!(outcome.err().is_none_or(|error| error.kind() != ErrorKind::DriverGone));

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use leasehold::memory::{Fault, MemoryBackend, MemoryService, Operation};
 use leasehold::{Coordinator, CoordinatorBuilder};
-use leasehold_core::{KeyPath, Kind, LockBackend, Namespace, Session, SessionOptions};
+use leasehold_core::backend::{KeyKind, KeyPath, LockBackend, Session, SessionOptions};
+use leasehold_core::config::Namespace;
 pub(crate) use leasehold_testkit::SeededRng;
 use tokio::runtime::Handle;
 use tokio::time::sleep;
@@ -94,7 +95,7 @@ pub(crate) fn session_of(node: &Coordinator) -> Option<String> {
 }
 
 pub(crate) fn path(name: &str) -> KeyPath {
-    KeyPath::new(&Namespace::default(), Kind::Lock, name).unwrap()
+    KeyPath::new(&Namespace::default(), KeyKind::Mutex, name).unwrap()
 }
 
 /// Returns the number of entries of the mutex `one`.

@@ -5,9 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use leasehold::interop::ClientLayout;
 use leasehold::memory::{Fault, MemoryService, Operation};
-use leasehold::{ClientLayout, Coordinator, ErrorKind, Semaphore, SemaphorePermit};
-use leasehold_core::{ForeignQueueLayout, KeyPath, Kind, LockBackend, Namespace};
+use leasehold::{Coordinator, ErrorKind, Semaphore, SemaphorePermit};
+use leasehold_core::backend::{ForeignQueueLayout, KeyKind, KeyPath, LockBackend};
+use leasehold_core::config::Namespace;
 use leasehold_testkit::hooks::HookedBackend;
 use leasehold_testkit::polls::drop_at_every_poll;
 use tokio::task::{JoinHandle, JoinSet};
@@ -20,7 +22,7 @@ const PATH: &str = "/app/permits";
 /// Returns a coordinator over a memory backend that declares support for Curator's semaphore.
 async fn node(service: &MemoryService) -> Coordinator {
     let mut promised = service.backend().capabilities();
-    promised.client_layouts = &[(ClientLayout::Curator, Kind::Semaphore)];
+    promised.client_layouts = &[(ClientLayout::Curator, KeyKind::Semaphore)];
     builder_for(HookedBackend::new(service.backend(), promised)).connect().await.unwrap()
 }
 
@@ -35,7 +37,7 @@ fn waiting(node: &Coordinator) -> JoinHandle<SemaphorePermit> {
 
 /// Returns the number of entries of the gate lock and of the permit queue.
 fn entries(service: &MemoryService, limit: u32) -> (usize, usize) {
-    let layout = ForeignQueueLayout::new(ClientLayout::Curator, Kind::Semaphore);
+    let layout = ForeignQueueLayout::new(ClientLayout::Curator, KeyKind::Semaphore);
     let at = |layout| service.entries(&KeyPath::verbatim(&Namespace::default(), layout, PATH).unwrap()).len();
     (at(layout.for_gate_lock()), at(layout.with_limit(limit)))
 }

@@ -14,7 +14,7 @@ use std::time::Duration;
 use leasehold::FencingToken;
 use leasehold::fencing::Fence;
 use leasehold::memory::{MemoryBackend, MemoryService};
-use leasehold_core::{AttemptId, AttemptIds, EnqueueStatus, KeyPath, LockBackend, Mode, Session};
+use leasehold_core::backend::{AttemptId, AttemptIds, EnqueueStatus, KeyPath, LockBackend, Mode, Session};
 use leasehold_fixtures::contract::{contenders, entry_target, lock, try_enqueue, withdraw};
 use leasehold_history::{
     Call, Checker, EventKind, History, OpId, Outcome, Recorder, RemovalCause, Report, STALE, ViolationKind,

@@ -5,9 +5,12 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::join_all;
+use leasehold::admin::Stored;
+use leasehold::config::HolderInfo;
 use leasehold::memory::{Fault, MemoryService, Operation};
-use leasehold::{Completion, Coordinator, ErrorKind, HolderInfo, Once, Stored};
-use leasehold_core::{Clock, LockBackend};
+use leasehold::once::Completion;
+use leasehold::{Coordinator, ErrorKind, Once};
+use leasehold_core::backend::{Clock, LockBackend};
 use leasehold_testkit::hooks::HookedBackend;
 use tokio::time::sleep;
 

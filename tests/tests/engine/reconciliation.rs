@@ -8,8 +8,9 @@ use std::time::Duration;
 use futures::future::join_all;
 use leasehold::memory::{Fault, MemoryService, Operation};
 use leasehold::{Coordinator, LossReason};
-use leasehold_core::sync::Mutex;
-use leasehold_core::{KeyPath, Kind, Namespace};
+use leasehold_core::backend::sync::Mutex;
+use leasehold_core::backend::{KeyKind, KeyPath};
+use leasehold_core::config::Namespace;
 use tokio::time::{sleep, timeout};
 
 use crate::fixture::*;
@@ -106,7 +107,7 @@ async fn a_release_request_reaches_each_holder_in_rotation() {
     let guards = join_all((0..3).map(async |n| node.mutex(n.to_string()).lock().await.unwrap())).await;
     sleep(secs(1)).await;
     for guard in &guards {
-        operator.admin().ask_to_release(leasehold::Recipe::Mutex, guard.name(), "ops").await.unwrap();
+        operator.admin().ask_to_release(leasehold::admin::Recipe::Mutex, guard.name(), "ops").await.unwrap();
     }
     within(TTL, "the requests arrive", join_all(guards.iter().map(|guard| guard.asked_to_release()))).await;
 }
@@ -118,10 +119,10 @@ async fn a_barrier_that_is_lifted_under_a_repeated_version_ends_the_wait() {
     let barrier = deaf_node(&service).await.barrier("one");
     other.barrier("one").set().await.unwrap();
     let backup = service.backup();
-    let path = KeyPath::new(&Namespace::default(), Kind::Barrier, "one").unwrap();
+    let path = KeyPath::new(&Namespace::default(), KeyKind::Barrier, "one").unwrap();
     let session = raw_session(&service.backend(), TTL).await;
     let value = session.read(&path).await.unwrap().unwrap().value;
-    let again = leasehold_core::RegisterWrite { value, if_version: None, if_held: None };
+    let again = leasehold_core::backend::RegisterWrite { value, if_version: None, if_held: None };
     session.write(&path, again).await.unwrap();
     let seen = service.registers()[0].1.version;
     let waiting = tokio::spawn(async move { barrier.wait().await });
@@ -152,7 +153,7 @@ async fn a_watcher_sees_another_value_under_a_repeated_version() {
             }
         }
     });
-    let path = KeyPath::new(&Namespace::default(), Kind::Election, "one").unwrap();
+    let path = KeyPath::new(&Namespace::default(), KeyKind::Election, "one").unwrap();
     let seen = service.entries(&path)[0].version;
     service.restore(&backup);
     sleep(millis(100)).await;

@@ -3,8 +3,9 @@
 use std::future::pending;
 use std::time::Duration;
 
+use leasehold::Coordinator;
 use leasehold::memory::MemoryService;
-use leasehold::{Coordinator, Stats};
+use leasehold::observability::Stats;
 use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use leasehold::composite::MultiLock;
 use leasehold::memory::{Fault, MemoryService, Operation};
-use leasehold::{ErrorKind, LossReason, MultiLock};
-use leasehold_core::{Mode, UpdateEntry};
+use leasehold::{ErrorKind, LossReason};
+use leasehold_core::backend::{Mode, UpdateEntry};
 use leasehold_fixtures::spawn_lock;
 use tokio::time::{Instant, sleep};
 

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use leasehold::Recipe;
+use leasehold::admin::Recipe;
 use leasehold_fixtures::servers::{EtcdServer, RedisClient, RedisServer, ServerOptions, ZooKeeperServer};
 use leasehold_fixtures::{spawn_lock, until_queued};
 use zookeeper_client::{Acls, CreateMode};

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold::{ErrorKind, Secret};
-use leasehold_core::LockBackend;
+use leasehold::ErrorKind;
+use leasehold::config::Secret;
+use leasehold_core::backend::LockBackend;
 use leasehold_fixtures::servers::{RedisServer, ServerOptions};
 
 use crate::fixture::*;

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use leasehold::ErrorKind;
+use leasehold::backend::Severity;
 use leasehold::tls::Tls;
-use leasehold::{ErrorKind, Severity};
-use leasehold_core::BackendErrorKind;
+use leasehold_core::backend::BackendErrorKind;
 use leasehold_fixtures::certificates::{Authority, Flaw};
 use leasehold_fixtures::servers::{ServerOptions, ServerTls, ZooKeeperServer};
 use leasehold_tls::TlsClient;
@@ -65,7 +66,7 @@ async fn digest_user(server: &ZooKeeperServer, user: &str) -> Client {
 /// Expires all sessions with the default TTL by pausing the server for longer than the TTL.
 async fn end_sessions(server: &ZooKeeperServer) {
     server.pause();
-    tokio::time::sleep(leasehold::DEFAULT_TTL + Duration::from_secs(2)).await;
+    tokio::time::sleep(leasehold::config::DEFAULT_TTL + Duration::from_secs(2)).await;
     server.resume();
 }
 
@@ -141,7 +142,7 @@ async fn a_digest_user_has_its_nodes_to_itself() {
 async fn lock_at_foreign_path_leaves_parent_nodes_open() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     let ours = connect(&format!("zookeeper://app:app-hunter2@{}?tick=500ms", server.endpoint())).await;
-    let at = ours.at(leasehold::ClientLayout::Curator, "/shared/deep/lock").mutex().unwrap();
+    let at = ours.at(leasehold::interop::ClientLayout::Curator, "/shared/deep/lock").mutex().unwrap();
     let guard = at.lock().await.unwrap();
     let eve = digest_user(&server, "eve:x").await;
     let open = CreateMode::Persistent.with_acls(Acls::creator_all());

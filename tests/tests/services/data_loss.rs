@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::{
-    AttemptIds, BackendError, BackendErrorKind, Coordinator, EnqueueStatus, HeldEntry, LockBackend, Mode,
-    MutexGuard, Queue, RegisterWriteOutcome, Scheme, ServiceUrl, Session, UpdateEntry, WithdrawOutcome,
+use leasehold_core::backend::{
+    AttemptIds, BackendError, BackendErrorKind, EnqueueStatus, HeldEntry, LockBackend, Mode, Queue,
+    RegisterWriteOutcome, Scheme, ServiceUrl, Session, UpdateEntry, WithdrawOutcome,
 };
+use leasehold_core::{Coordinator, MutexGuard};
 use leasehold_fixtures::backup::{back_up, restore};
 use leasehold_fixtures::contract::*;
 use leasehold_fixtures::servers::{

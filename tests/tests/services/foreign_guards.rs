@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use leasehold_core::{
-    AttemptIds, ForeignQueueLayout, HeldEntry, KeyPath, Kind, Mode, Namespace, NewEntry,
-    RegisterWriteOutcome, Scheme, ServiceUrl,
+use leasehold_core::backend::{
+    AttemptIds, ForeignQueueLayout, HeldEntry, KeyKind, KeyPath, Mode, NewEntry, RegisterWriteOutcome,
+    Scheme, ServiceUrl,
 };
+use leasehold_core::config::Namespace;
 use leasehold_fixtures::contract::*;
 use leasehold_fixtures::servers::{EtcdServer, ServerOptions, ZooKeeperServer};
 
@@ -26,7 +27,7 @@ async fn only_the_granted_entry_guards_a_write(scheme: impl Scheme, url: String)
         let layout = ForeignQueueLayout::new(client, kind);
         let queue = KeyPath::verbatim(&Namespace::default(), layout, &format!("/app/{number}")).unwrap();
         let mode = match kind {
-            Kind::Semaphore => Mode::Permits { count: 1, limit: 1, granted: false },
+            KeyKind::Semaphore => Mode::Permits { count: 1, limit: 1, granted: false },
             _ => Mode::Exclusive,
         };
         let attempt = ids.next();

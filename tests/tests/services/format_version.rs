@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::{
-    Clock, Coordinator, ErrorKind, KeyPath, LockBackend, Namespace, RegisterWrite, Scheme, ServiceUrl,
-    Session, SessionOptions, check_format,
+use leasehold_core::backend::{
+    Clock, KeyPath, LockBackend, RegisterWrite, Scheme, ServiceUrl, Session, SessionOptions, check_format,
 };
+use leasehold_core::config::Namespace;
+use leasehold_core::{Coordinator, ErrorKind};
 use leasehold_fixtures::servers::{EtcdServer, PostgresServer, RedisServer, ServerOptions, ZooKeeperServer};
 use leasehold_memory::{Fault, MemoryService, Operation};
 

@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use futures::future::join_all;
+use leasehold::LossReason;
+use leasehold::admin::Recipe;
+use leasehold::composite::{CompositeHeld, MultiLock, QuorumLock};
 use leasehold::fencing::FencedRegister;
-use leasehold::{CompositeHeld, LossReason, MultiLock, QuorumLock, Recipe};
 use leasehold_fixtures::servers::{EtcdServer, RedisServer, ServerOptions, ZooKeeperServer};
 use leasehold_fixtures::until;
 use leasehold_testkit::soon;

@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use leasehold::composite::MultiLock;
 use leasehold::fencing::FencedRegister;
 use leasehold::memory::MemoryService;
-use leasehold::{Coordinator, ErrorKind, MultiLock};
+use leasehold::{Coordinator, ErrorKind};
 use leasehold_fixtures::servers::{EtcdServer, ServerOptions, ZooKeeperServer};
 use leasehold_fixtures::until;
 use leasehold_testkit::soon;

@@ -4,7 +4,9 @@ use std::sync::{Once, mpsc};
 use std::thread;
 use std::time::Duration;
 
-use leasehold_core::{Coordinator, LossReason, Recipe, Scheme, ServiceUrl};
+use leasehold_core::admin::Recipe;
+use leasehold_core::backend::{Scheme, ServiceUrl};
+use leasehold_core::{Coordinator, LossReason};
 use leasehold_fixtures::servers::{EtcdServer, PostgresServer, RedisServer, ServerOptions, ZooKeeperServer};
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;

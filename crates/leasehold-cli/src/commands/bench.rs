@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use leasehold::{Coordinator, Mutex, parse_duration};
+use leasehold::config::parse_duration;
+use leasehold::{Coordinator, Mutex};
 use serde_json::json;
 use tokio::task::JoinSet;
 

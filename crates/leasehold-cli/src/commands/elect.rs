@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::Args;
 use futures_util::FutureExt;
 use futures_util::future::FusedFuture;
-use leasehold::parse_duration;
+use leasehold::config::parse_duration;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 

@@ -4,7 +4,9 @@ use std::io::{self, BufRead, IsTerminal, Write};
 use std::time::Duration;
 
 use clap::Args;
-use leasehold::{Coordinator, HolderInfo, Released, parse_duration};
+use leasehold::Coordinator;
+use leasehold::admin::Released;
+use leasehold::config::{HolderInfo, parse_duration};
 use serde_json::json;
 
 use crate::connection::{ConnectionArgs, close_session};

@@ -3,7 +3,8 @@
 use std::time::{Duration, SystemTime};
 
 use clap::Args;
-use leasehold::{Occurrence, OccurrenceState, parse_duration};
+use leasehold::config::parse_duration;
+use leasehold::once::{Occurrence, OccurrenceState};
 
 use crate::connection::{ConnectionArgs, close_session};
 use crate::exit::{CliResult, Exit, NO_RECORD, NOT_OBTAINED, SOFTWARE};

@@ -1,7 +1,7 @@
 //! `leasehold leader`.
 
 use clap::Args;
-use leasehold::Candidate;
+use leasehold::election::Candidate;
 use serde_json::{Value, json};
 
 use crate::connection::ConnectionArgs;

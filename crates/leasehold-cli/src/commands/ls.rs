@@ -5,7 +5,7 @@ use std::time::SystemTime;
 
 use clap::Args;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use leasehold::{Admin, ContenderInfo};
+use leasehold::admin::{Admin, ContenderInfo};
 use rustix::termios::tcgetwinsize;
 use tokio::time::sleep;
 

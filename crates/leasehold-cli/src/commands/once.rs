@@ -14,7 +14,8 @@ use std::pin::pin;
 use std::time::Duration;
 
 use clap::Args;
-use leasehold::{Held, Once, parse_duration};
+use leasehold::config::parse_duration;
+use leasehold::{Held, Once};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
-use leasehold::parse_duration;
+use leasehold::config::parse_duration;
 
 use crate::acquire_timeout::AcquireTimeout;
 use crate::connection::ConnectionArgs;

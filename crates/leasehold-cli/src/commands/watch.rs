@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal};
 use std::time::{Duration, SystemTime};
 
 use clap::Args;
-use leasehold::ContenderInfo;
+use leasehold::admin::ContenderInfo;
 use rustix::termios::{Winsize, tcgetwinsize};
 use tokio::time::sleep;
 

@@ -1,8 +1,10 @@
 //! `leasehold who`.
 
 use clap::Args;
-use leasehold::{ContenderInfo, Coordinator, Error, ErrorKind, Occurrence, OccurrenceState};
-use leasehold_core::{join_names, split_names};
+use leasehold::admin::ContenderInfo;
+use leasehold::once::{Occurrence, OccurrenceState};
+use leasehold::{Coordinator, Error, ErrorKind};
+use leasehold_core::backend::{join_names, split_names};
 
 use crate::connection::{ConnectionArgs, close_session};
 use crate::contender::{self, RecipeArg};

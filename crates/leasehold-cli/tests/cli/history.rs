@@ -1,7 +1,8 @@
 //! The records of jobs in `history`, `forget`, `ls` and `who`.
 
 use futures_util::{StreamExt, stream};
-use leasehold::{Coordinator, HolderInfo};
+use leasehold::Coordinator;
+use leasehold::config::HolderInfo;
 use leasehold_fixtures::servers::{EtcdServer, PostgresServer, RedisServer, ServerOptions, ZooKeeperServer};
 use serde_json::{Value, json};
 

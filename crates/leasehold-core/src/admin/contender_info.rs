@@ -8,10 +8,10 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 
 use super::contender_state::ContenderState;
-use crate::contract::backend::Entry;
 use crate::contract::contenders::{AttemptId, Mode};
 use crate::contract::fencing_token::FencingToken;
 use crate::contract::holder_info::HolderInfo;
+use crate::contract::queue::Entry;
 use crate::engine::queue_entry::ValueFormat;
 
 /// The id of a queue entry, and thus of an acquisition. Ids are never reused.
@@ -51,7 +51,7 @@ impl FromStr for EntryId {
     }
 }
 
-/// A holder or waiter, as listed by [`Admin::contenders`](crate::Admin::contenders).
+/// A holder or waiter, as listed by [`Admin::contenders`](crate::admin::Admin::contenders).
 ///
 /// `Display` writes a single human-readable line, without the payload.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use crate::contract::backend::Entry;
 use crate::contract::contenders::{Contender, Contenders};
+use crate::contract::queue::Entry;
 use crate::contract::recipe::Recipe;
 use crate::rules::{Decision, rule_of};
 

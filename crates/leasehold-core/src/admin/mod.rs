@@ -15,9 +15,10 @@ pub use queue_admin::Released;
 pub use queue_stream::QueueStream;
 pub use stored::Stored;
 
+pub use crate::contract::recipe::Recipe;
+
 use crate::client::coordinator::{Coordinator, Resource};
 use crate::contract::client_layout::ClientLayout;
-use crate::contract::recipe::Recipe;
 use crate::error::{Error, ErrorKind};
 
 /// The default time for which [`Admin::force_release`] waits for the holder to release.
@@ -31,7 +32,8 @@ pub(crate) const DEFAULT_GRACE: Duration = Duration::from_secs(10);
 ///
 /// ```
 /// # extern crate leasehold_core as leasehold;
-/// use leasehold::{Coordinator, Recipe};
+/// use leasehold::admin::Recipe;
+/// use leasehold::Coordinator;
 ///
 /// # async fn example(coordinator: Coordinator) -> Result<(), leasehold_core::Error> {
 /// let admin = coordinator.admin();
@@ -155,7 +157,7 @@ impl Admin {
     /// Same as [`Admin::contenders`], and:
     ///
     /// - [`ErrorKind::InvalidArgument`] if `requester` is longer than
-    ///   [`MAX_NAME_BYTES`](crate::MAX_NAME_BYTES) bytes.
+    ///   [`MAX_NAME_BYTES`](crate::config::MAX_NAME_BYTES) bytes.
     /// - [`ErrorKind::Corrupt`] if leasehold did not create the entry, so its holder cannot be
     ///   notified.
     /// - [`ErrorKind::TooLarge`] if the request does not fit into the entry.

@@ -40,12 +40,12 @@ use super::contender_info::{ContenderInfo, EntryId};
 use super::contender_state::{ContenderState, contender_states};
 use crate::client::coordinator::Resource;
 use crate::client::requests::{RequestError, request_idempotent};
-use crate::contract::backend::{
-    EnqueueStatus, Entry, Queue, UpdateEntry, UpdateEntryOutcome, WatchTarget, WithdrawOutcome,
-};
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::contenders::AttemptId;
 use crate::contract::key_path::KeyPath;
+use crate::contract::queue::{
+    EnqueueStatus, Entry, Queue, UpdateEntry, UpdateEntryOutcome, WatchTarget, WithdrawOutcome,
+};
 use crate::contract::recipe::Recipe;
 use crate::engine::Engine;
 use crate::engine::queue_entry::{EntryValue, ValueFormat, transient_backoff};

@@ -23,7 +23,7 @@ use crate::contract::recipe::Recipe;
 use crate::engine::queue_entry::ValueFormat;
 use crate::error::Error;
 
-/// A stream of a queue's contenders. See [`Admin::watch`](crate::Admin::watch).
+/// A stream of a queue's contenders. See [`Admin::watch`](crate::admin::Admin::watch).
 #[must_use = "a stream does nothing unless it is polled"]
 pub struct QueueStream {
     name: Arc<str>,
@@ -47,7 +47,7 @@ impl QueueStream {
         &self.name
     }
 
-    /// Waits for the next state (see [`Admin::watch`](crate::Admin::watch)). Returns `None`
+    /// Waits for the next state (see [`Admin::watch`](crate::admin::Admin::watch)). Returns `None`
     /// after the coordinator is shut down.
     ///
     /// # Cancel safety

@@ -4,7 +4,7 @@ use std::fmt;
 
 use super::Admin;
 use crate::client::coordinator::Resource;
-use crate::contract::key_path::{KeyPath, Kind};
+use crate::contract::key_path::{KeyKind, KeyPath};
 use crate::error::{Error, ErrorKind};
 
 /// A kind of data kept in the service until its deletion, for [`Admin::stored`].
@@ -32,13 +32,13 @@ impl Stored {
     pub const ALL: [Stored; 5] =
         [Stored::Register, Stored::Barrier, Stored::Latch, Stored::DoubleBarrier, Stored::Record];
 
-    fn kind(self) -> Kind {
+    fn kind(self) -> KeyKind {
         match self {
-            Stored::Register => Kind::Register,
-            Stored::Barrier => Kind::Barrier,
-            Stored::Latch => Kind::Latch,
-            Stored::DoubleBarrier => Kind::DoubleBarrierRound,
-            Stored::Record => Kind::Once,
+            Stored::Register => KeyKind::Register,
+            Stored::Barrier => KeyKind::Barrier,
+            Stored::Latch => KeyKind::Latch,
+            Stored::DoubleBarrier => KeyKind::DoubleBarrierRound,
+            Stored::Record => KeyKind::Once,
         }
     }
 }

@@ -36,11 +36,12 @@ pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// ```
 /// # extern crate leasehold_core as leasehold;
 /// # async fn example(
-/// #     backend: impl leasehold_core::LockBackend,
+/// #     backend: impl leasehold_core::backend::LockBackend,
 /// # ) -> Result<(), Box<dyn std::error::Error>> {
 /// use std::time::Duration;
 ///
-/// use leasehold::{Coordinator, HolderInfo, Namespace};
+/// use leasehold::config::{HolderInfo, Namespace};
+/// use leasehold::Coordinator;
 ///
 /// let coordinator = Coordinator::builder(backend)
 ///     .namespace(Namespace::parse("team/prod")?)

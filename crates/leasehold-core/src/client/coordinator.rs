@@ -13,7 +13,7 @@ use crate::client::flights::Flights;
 use crate::client::local_leaders::LocalLeaders;
 use crate::contract::backend::Capabilities;
 use crate::contract::contenders::Mode;
-use crate::contract::key_path::{KeyPath, Kind, NameError, Namespace};
+use crate::contract::key_path::{KeyKind, KeyPath, NameError, Namespace};
 use crate::contract::session_deadline::LossReason;
 use crate::engine::Engine;
 use crate::engine::acquisition::{self, AcquireRequest};
@@ -191,7 +191,7 @@ impl AcquireOptions {
 }
 
 impl Resource {
-    pub(crate) fn new(coordinator: Coordinator, kind: Kind, name: &str) -> Self {
+    pub(crate) fn new(coordinator: Coordinator, kind: KeyKind, name: &str) -> Self {
         let path = KeyPath::new(coordinator.namespace(), kind, name);
         Self { coordinator, name: name.into(), path, stats: Arc::default() }
     }

@@ -84,12 +84,12 @@ impl Drop for Seat<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::contract::key_path::{Kind, Namespace};
+    use crate::contract::key_path::{KeyKind, Namespace};
 
     #[test]
     fn a_flight_lasts_as_long_as_its_seats() {
         let flights = Flights::default();
-        let join = |name| flights.join(KeyPath::new(&Namespace::default(), Kind::Lock, name).unwrap());
+        let join = |name| flights.join(KeyPath::new(&Namespace::default(), KeyKind::Mutex, name).unwrap());
         let (first, second, stranger) = (join("a"), join("a"), join("b"));
         assert!(!Arc::ptr_eq(&first.flight, &stranger.flight));
         drop((first, stranger));

@@ -64,12 +64,13 @@ impl Coordinator {
     /// The path is used verbatim, without the namespace. This method sends no request. An invalid
     /// path or unsupported layout is reported when you create a recipe.
     ///
-    /// [`Capabilities::client_layouts`](crate::Capabilities::client_layouts) lists the supported
+    /// [`Capabilities::client_layouts`](crate::backend::Capabilities::client_layouts) lists the supported
     /// layouts.
     ///
     /// ```
     /// # extern crate leasehold_core as leasehold;
-    /// use leasehold::{Coordinator, Error, ClientLayout};
+    /// use leasehold::interop::ClientLayout;
+    /// use leasehold::{Coordinator, Error};
     ///
     /// # async fn example(coordinator: Coordinator) -> Result<(), Error> {
     /// // The same lock as `etcdctl lock /app/backup`.

@@ -20,9 +20,9 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::sync::ReusableBoxFuture;
 
-use crate::contract::backend::{Entry, Queue, WatchTarget};
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::key_path::KeyPath;
+use crate::contract::queue::{Entry, Queue, WatchTarget};
 use crate::contract::session_deadline::LossReason;
 use crate::engine::queue_entry::transient_backoff;
 use crate::engine::{Engine, NoSession};

@@ -23,9 +23,9 @@ use crate::client::coordinator::Resource;
 use crate::client::register_record::PLACEHOLDER;
 use crate::client::register_write::{Precondition, WriteOutcome, is_indeterminate};
 use crate::client::requests::{RequestError, request_idempotent};
-use crate::contract::backend::{HeldEntry, RegisterWrite, RegisterWriteOutcome, Session};
 use crate::contract::backend_error::BackendError;
 use crate::contract::key_path::KeyPath;
+use crate::contract::session::{HeldEntry, RegisterWrite, RegisterWriteOutcome, Session};
 use crate::engine::held::Held;
 use crate::error::{Error, ErrorKind};
 

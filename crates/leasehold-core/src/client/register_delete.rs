@@ -19,7 +19,7 @@
 use crate::client::coordinator::Resource;
 use crate::client::register_record::{RegisterRecord, without_placeholder};
 use crate::client::requests::request_idempotent;
-use crate::contract::backend::{DeleteOutcome, VersionedValue};
+use crate::contract::session::{DeleteOutcome, VersionedValue};
 use crate::error::{Error, ErrorKind};
 
 /// The outcome of deleting a version.

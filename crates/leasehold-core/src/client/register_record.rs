@@ -33,7 +33,7 @@ use std::fmt;
 
 use bytes::Bytes;
 
-use crate::contract::backend::VersionedValue;
+use crate::contract::session::VersionedValue;
 
 /// The maximum number of write ids in the header.
 pub(crate) const MAX_WRITE_IDS: usize = 16;

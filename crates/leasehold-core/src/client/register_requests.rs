@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use crate::client::coordinator::Resource;
-use crate::contract::backend::{DeleteOutcome, RegisterWrite, RegisterWriteOutcome, VersionedValue};
-use crate::contract::key_path::{KeyPath, Kind};
+use crate::contract::key_path::{KeyKind, KeyPath};
+use crate::contract::session::{DeleteOutcome, RegisterWrite, RegisterWriteOutcome, VersionedValue};
 use crate::error::Error;
 
 impl Resource {
@@ -82,14 +82,14 @@ impl Resource {
         .await
     }
 
-    /// Lists the next registers of a kind. See [`Session::registers`](crate::Session::registers).
+    /// Lists the next registers of a kind. See [`Session::registers`](crate::backend::Session::registers).
     ///
     /// # Errors
     /// As [`Resource::read_with_retry`].
     pub(crate) async fn list_registers_after(
         &self,
         operation: &'static str,
-        kind: Kind,
+        kind: KeyKind,
         after: &str,
         count: usize,
     ) -> Result<Vec<KeyPath>, Error> {
@@ -109,7 +109,7 @@ impl Resource {
     pub(crate) async fn list_registers(
         &self,
         operation: &'static str,
-        kind: Kind,
+        kind: KeyKind,
         prefix: &str,
     ) -> Result<Vec<KeyPath>, Error> {
         const PAGE_SIZE: usize = 1000;

@@ -13,9 +13,9 @@ use tokio::time::Instant;
 
 use crate::client::coordinator::Resource;
 use crate::client::requests::{AbortOnDrop, Condition, RequestError, poll_condition};
-use crate::contract::backend::{Session, VersionedValue};
 use crate::contract::backend_error::BackendError;
 use crate::contract::key_path::KeyPath;
+use crate::contract::session::{Session, VersionedValue};
 use crate::engine::LiveSession;
 use crate::error::{Error, ErrorKind};
 use crate::util::acquire_timeout::AcquireTimeout;

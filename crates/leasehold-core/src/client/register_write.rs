@@ -43,8 +43,8 @@ use tokio::time::Instant;
 
 use crate::client::coordinator::Resource;
 use crate::client::register_record::{RegisterRecord, WriteId, WriteStatus, encode_first};
-use crate::contract::backend::{HeldEntry, RegisterWrite, RegisterWriteOutcome};
 use crate::contract::key_path::KeyPath;
+use crate::contract::session::{HeldEntry, RegisterWrite, RegisterWriteOutcome};
 use crate::contract::session_deadline::LossReason;
 use crate::engine::held::Held;
 use crate::engine::queue_entry::transient_backoff;

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::contract::key_path::Kind;
+use crate::contract::key_path::KeyKind;
 
 /// The format in which a third-party client stores its locks.
 ///
@@ -12,7 +12,7 @@ use crate::contract::key_path::Kind;
 ///
 /// ```
 /// # extern crate leasehold_core as leasehold;
-/// use leasehold::ClientLayout;
+/// use leasehold::interop::ClientLayout;
 /// assert_eq!("etcd-v3".parse(), Ok(ClientLayout::EtcdV3));
 /// assert_eq!(ClientLayout::Kazoo.to_string(), "kazoo");
 /// ```
@@ -41,10 +41,10 @@ impl ClientLayout {
     }
 
     /// Returns `true` if contenders must hold a gate lock to enter a queue of this kind.
-    pub(crate) fn has_gate_lock(self, kind: Kind) -> bool {
+    pub(crate) fn has_gate_lock(self, kind: KeyKind) -> bool {
         match self {
             ClientLayout::EtcdV3 => false,
-            ClientLayout::Curator | ClientLayout::Kazoo => kind == Kind::Semaphore,
+            ClientLayout::Curator | ClientLayout::Kazoo => kind == KeyKind::Semaphore,
         }
     }
 
@@ -87,14 +87,14 @@ impl FromStr for ClientLayout {
 }
 
 /// The layout of a queue at a verbatim path. Backends get it from
-/// [`KeyPath::foreign_layout`](crate::KeyPath::foreign_layout).
+/// [`KeyPath::foreign_layout`](crate::backend::KeyPath::foreign_layout).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[non_exhaustive]
 pub struct ForeignQueueLayout {
     /// The client that defines the layout.
     pub client: ClientLayout,
     /// The kind of queue. A mutex and a semaphore at the same path have different queues.
-    pub kind: Kind,
+    pub kind: KeyKind,
     /// The semaphore's number of permits, which the client's entries do not store.
     pub limit: Option<u32>,
     /// `true` for the queue's gate lock, which contenders hold to enter the queue one at a time.
@@ -103,7 +103,7 @@ pub struct ForeignQueueLayout {
 
 impl ForeignQueueLayout {
     /// Creates the layout of a queue without permits.
-    pub const fn new(client: ClientLayout, kind: Kind) -> Self {
+    pub const fn new(client: ClientLayout, kind: KeyKind) -> Self {
         Self { client, kind, limit: None, is_gate_lock: false }
     }
 

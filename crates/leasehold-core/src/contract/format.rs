@@ -14,9 +14,9 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::contract::backend::{RegisterWrite, RegisterWriteOutcome, Session};
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::key_path::{FORMAT_SEGMENT, KeyPath, Namespace};
+use crate::contract::session::{RegisterWrite, RegisterWriteOutcome, Session};
 use crate::util::environment::Backoff;
 
 const THIS_BUILD: &str = concat!("leasehold ", env!("CARGO_PKG_VERSION"));
@@ -24,7 +24,7 @@ const THIS_BUILD: &str = concat!("leasehold ", env!("CARGO_PKG_VERSION"));
 /// Returns `session` if its namespace has the format `version`. A new namespace gets this version.
 ///
 /// A backend for a server calls this function as the last step of
-/// [`open_session`](crate::LockBackend::open_session), with the rest of the connect timeout as
+/// [`open_session`](crate::backend::LockBackend::open_session), with the rest of the connect timeout as
 /// `limit`. The backend raises `version` when older builds can no longer share its data.
 ///
 /// # Errors

@@ -82,9 +82,9 @@ impl Default for Namespace {
 /// The kind of object stored at a key. Kinds separate equal names of different recipes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[non_exhaustive]
-pub enum Kind {
+pub enum KeyKind {
     /// Mutexes.
-    Lock,
+    Mutex,
     /// Read/write locks.
     RwLock,
     /// Semaphores.
@@ -114,39 +114,39 @@ pub enum Kind {
     Register,
 }
 
-impl Kind {
+impl KeyKind {
     /// The kinds that are queues.
-    pub const QUEUES: [Kind; 8] = [
-        Kind::Lock,
-        Kind::RwLock,
-        Kind::Semaphore,
-        Kind::Election,
-        Kind::Group,
-        Kind::Partition,
-        Kind::DoubleBarrier,
-        Kind::OnceRun,
+    pub const QUEUES: [KeyKind; 8] = [
+        KeyKind::Mutex,
+        KeyKind::RwLock,
+        KeyKind::Semaphore,
+        KeyKind::Election,
+        KeyKind::Group,
+        KeyKind::Partition,
+        KeyKind::DoubleBarrier,
+        KeyKind::OnceRun,
     ];
 
     /// The kinds that are registers.
-    pub const REGISTERS: [Kind; 5] =
-        [Kind::Barrier, Kind::DoubleBarrierRound, Kind::Latch, Kind::Once, Kind::Register];
+    pub const REGISTERS: [KeyKind; 5] =
+        [KeyKind::Barrier, KeyKind::DoubleBarrierRound, KeyKind::Latch, KeyKind::Once, KeyKind::Register];
 
     /// Returns the path segment for this kind.
     pub fn segment(self) -> &'static str {
         match self {
-            Kind::Lock => "locks",
-            Kind::RwLock => "rw-locks",
-            Kind::Semaphore => "semaphores",
-            Kind::Election => "elections",
-            Kind::Group => "groups",
-            Kind::Partition => "partitions",
-            Kind::Barrier => "barriers",
-            Kind::DoubleBarrier => "double-barriers",
-            Kind::DoubleBarrierRound => "double-barrier-rounds",
-            Kind::Latch => "latches",
-            Kind::Once => "once",
-            Kind::OnceRun => "once-runs",
-            Kind::Register => "registers",
+            KeyKind::Mutex => "locks",
+            KeyKind::RwLock => "rw-locks",
+            KeyKind::Semaphore => "semaphores",
+            KeyKind::Election => "elections",
+            KeyKind::Group => "groups",
+            KeyKind::Partition => "partitions",
+            KeyKind::Barrier => "barriers",
+            KeyKind::DoubleBarrier => "double-barriers",
+            KeyKind::DoubleBarrierRound => "double-barrier-rounds",
+            KeyKind::Latch => "latches",
+            KeyKind::Once => "once",
+            KeyKind::OnceRun => "once-runs",
+            KeyKind::Register => "registers",
         }
     }
 }
@@ -185,10 +185,10 @@ impl KeyPath {
     /// # Errors
     /// [`NameError`] if the name is empty, is longer than [`MAX_NAME_BYTES`], or contains a control
     /// character.
-    pub fn new(namespace: &Namespace, kind: Kind, name: &str) -> Result<Self, NameError> {
+    pub fn new(namespace: &Namespace, kind: KeyKind, name: &str) -> Result<Self, NameError> {
         check_name(name)?;
         let mut text = Self::prefix(namespace, kind);
-        if kind == Kind::Once {
+        if kind == KeyKind::Once {
             // The hash is part of the stored format, so `std`'s unspecified hasher does not serve.
             let mut hasher = SipHasher24::new();
             hasher.write(name.as_bytes());
@@ -220,7 +220,7 @@ impl KeyPath {
         Ok(Self { text: path.to_owned(), foreign_layout: Some(layout) })
     }
 
-    /// Returns the path of the register for the [format version](crate::check_format). No name has
+    /// Returns the path of the register for the [format version](crate::backend::check_format). No name has
     /// this path, because `!` is escaped in names.
     pub fn format_version(namespace: &Namespace) -> Self {
         Self { text: format!("{}/{FORMAT_SEGMENT}", namespace.as_str()), foreign_layout: None }
@@ -244,12 +244,12 @@ impl KeyPath {
         }
         // Every acquisition calls this. Splitting bytes is much cheaper than splitting a `str`.
         let segment = self.text.as_bytes().rsplit(|byte| *byte == b'/').nth(1).unwrap_or_default();
-        let mut known = Kind::QUEUES.into_iter().map(Kind::segment);
+        let mut known = KeyKind::QUEUES.into_iter().map(KeyKind::segment);
         known.find(|known| known.as_bytes() == segment).unwrap_or("others")
     }
 
     /// Returns the common prefix of all paths of a kind, including the trailing slash.
-    pub fn prefix(namespace: &Namespace, kind: Kind) -> String {
+    pub fn prefix(namespace: &Namespace, kind: KeyKind) -> String {
         format!("{}/{}/", namespace.as_str(), kind.segment())
     }
 
@@ -268,7 +268,7 @@ impl KeyPath {
 
     /// Rebuilds a path from the escaped last segment in a listing. Returns `None` if
     /// [`KeyPath::new`] cannot have produced the segment.
-    pub fn from_listing(namespace: &Namespace, kind: Kind, segment: &str) -> Option<Self> {
+    pub fn from_listing(namespace: &Namespace, kind: KeyKind, segment: &str) -> Option<Self> {
         let name = unescape(segment).decode_utf8().ok()?;
         let path = Self::new(namespace, kind, &name).ok()?;
         (path.last_segment() == segment).then_some(path)
@@ -277,7 +277,7 @@ impl KeyPath {
     /// Parses the text of a queue's path in `namespace`. Returns `None` for any other text.
     pub fn parse_queue(namespace: &Namespace, text: &str) -> Option<Self> {
         let (kind, name) = text.strip_prefix(namespace.as_str())?.strip_prefix('/')?.split_once('/')?;
-        let kind = Kind::QUEUES.into_iter().find(|known| known.segment() == kind)?;
+        let kind = KeyKind::QUEUES.into_iter().find(|known| known.segment() == kind)?;
         Self::from_listing(namespace, kind, name)
     }
 
@@ -332,7 +332,7 @@ mod tests {
     use super::*;
 
     fn path(name: &str) -> KeyPath {
-        KeyPath::new(&Namespace::default(), Kind::Lock, name).unwrap()
+        KeyPath::new(&Namespace::default(), KeyKind::Mutex, name).unwrap()
     }
 
     #[test]
@@ -367,7 +367,7 @@ mod tests {
             assert!(![".", ".."].contains(&path.last_segment()));
             assert_eq!(path.name(), name);
             assert_eq!(
-                KeyPath::from_listing(&Namespace::default(), Kind::Lock, path.last_segment()),
+                KeyPath::from_listing(&Namespace::default(), KeyKind::Mutex, path.last_segment()),
                 Some(path.clone())
             );
             assert!(seen.insert(path));
@@ -377,11 +377,11 @@ mod tests {
     #[test]
     fn a_record_has_a_stable_hash_and_reads_back() {
         let namespace = Namespace::default();
-        let path = KeyPath::new(&namespace, Kind::Once, "job/1!").unwrap();
+        let path = KeyPath::new(&namespace, KeyKind::Once, "job/1!").unwrap();
         assert_eq!((path.as_str(), path.name().as_str()), ("leasehold/once/da5da2b3!job%2F1%21", "job/1!"));
-        assert_eq!(KeyPath::from_listing(&namespace, Kind::Once, path.last_segment()), Some(path.clone()));
-        assert_eq!(KeyPath::from_listing(&namespace, Kind::Lock, path.last_segment()), None);
-        assert_eq!(KeyPath::from_listing(&namespace, Kind::Once, "00000000!job%2F1%21"), None);
+        assert_eq!(KeyPath::from_listing(&namespace, KeyKind::Once, path.last_segment()), Some(path.clone()));
+        assert_eq!(KeyPath::from_listing(&namespace, KeyKind::Mutex, path.last_segment()), None);
+        assert_eq!(KeyPath::from_listing(&namespace, KeyKind::Once, "00000000!job%2F1%21"), None);
     }
 
     #[test]
@@ -398,7 +398,7 @@ mod tests {
 
     #[test]
     fn bad_names_are_refused_with_the_reason() {
-        let new = |name: &str| KeyPath::new(&Namespace::default(), Kind::Lock, name);
+        let new = |name: &str| KeyPath::new(&Namespace::default(), KeyKind::Mutex, name);
         assert_eq!(new(""), Err(NameError::Empty));
         assert_eq!(new(&"x".repeat(256)), Err(NameError::TooLong(256)));
         assert!(new(&"x".repeat(255)).is_ok());
@@ -413,8 +413,9 @@ mod tests {
     #[test]
     fn a_verbatim_path_is_kept_as_it_is_and_apart_from_the_namespace() {
         let namespace = Namespace::parse("team/prod").unwrap();
-        let verbatim =
-            |layout, path| KeyPath::verbatim(&namespace, ForeignQueueLayout::new(layout, Kind::Lock), path);
+        let verbatim = |layout, path| {
+            KeyPath::verbatim(&namespace, ForeignQueueLayout::new(layout, KeyKind::Mutex), path)
+        };
         for path in ["/app/lock", "app/lock", "lock", "a b/", "/team/products", "/prod"] {
             let made = verbatim(ClientLayout::EtcdV3, path).unwrap();
             assert_eq!((made.as_str(), made.name().as_str()), (path, path));
@@ -427,7 +428,8 @@ mod tests {
         }
         assert!(matches!(verbatim(ClientLayout::Kazoo, "lock"), Err(NameError::InvalidForLayout { .. })));
         assert_eq!(verbatim(ClientLayout::EtcdV3, ""), Err(NameError::Empty));
-        let (mutex, election) = (ForeignQueueLayout::new(ClientLayout::EtcdV3, Kind::Lock), Kind::Election);
+        let (mutex, election) =
+            (ForeignQueueLayout::new(ClientLayout::EtcdV3, KeyKind::Mutex), KeyKind::Election);
         let election = ForeignQueueLayout { kind: election, ..mutex };
         let made = |layout| KeyPath::verbatim(&namespace, layout, "/a").unwrap();
         assert_ne!(made(mutex), made(election), "one path, two queues");
@@ -444,7 +446,11 @@ mod tests {
     #[test]
     fn from_listing_rejects_foreign_segments() {
         for foreign in ["a b", "%2f", ".", "", "%FF"] {
-            assert_eq!(KeyPath::from_listing(&Namespace::default(), Kind::Lock, foreign), None, "{foreign}");
+            assert_eq!(
+                KeyPath::from_listing(&Namespace::default(), KeyKind::Mutex, foreign),
+                None,
+                "{foreign}"
+            );
         }
     }
 }

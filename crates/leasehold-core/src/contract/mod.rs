@@ -1,6 +1,6 @@
 //! The traits that a backend implements, and the values that pass through them.
 //!
-//! Start with [`backend`], which has the numbered clauses.
+//! [`backend`], [`session`] and [`queue`] have the numbered clauses.
 
 pub(crate) mod backend;
 pub(crate) mod backend_error;
@@ -10,8 +10,10 @@ pub(crate) mod fencing_token;
 pub(crate) mod format;
 pub(crate) mod holder_info;
 pub(crate) mod key_path;
+pub(crate) mod queue;
 pub(crate) mod recipe;
 pub(crate) mod register_scan;
 pub(crate) mod renewal;
 pub(crate) mod server_report;
+pub(crate) mod session;
 pub(crate) mod session_deadline;

@@ -2,9 +2,9 @@
 
 use std::fmt;
 
-use crate::contract::key_path::Kind;
+use crate::contract::key_path::KeyKind;
 
-/// A recipe with a queue of contenders, for [`Admin`](crate::Admin).
+/// A recipe with a queue of contenders, for [`Admin`](crate::admin::Admin).
 ///
 /// Equal names in different recipes are independent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -41,16 +41,16 @@ impl Recipe {
         Recipe::Once,
     ];
 
-    pub(crate) fn kind(self) -> Kind {
+    pub(crate) fn kind(self) -> KeyKind {
         match self {
-            Recipe::Mutex => Kind::Lock,
-            Recipe::RwLock => Kind::RwLock,
-            Recipe::Semaphore => Kind::Semaphore,
-            Recipe::Election => Kind::Election,
-            Recipe::Group => Kind::Group,
-            Recipe::Partition => Kind::Partition,
-            Recipe::DoubleBarrier => Kind::DoubleBarrier,
-            Recipe::Once => Kind::OnceRun,
+            Recipe::Mutex => KeyKind::Mutex,
+            Recipe::RwLock => KeyKind::RwLock,
+            Recipe::Semaphore => KeyKind::Semaphore,
+            Recipe::Election => KeyKind::Election,
+            Recipe::Group => KeyKind::Group,
+            Recipe::Partition => KeyKind::Partition,
+            Recipe::DoubleBarrier => KeyKind::DoubleBarrier,
+            Recipe::Once => KeyKind::OnceRun,
         }
     }
 }
@@ -76,6 +76,6 @@ mod tests {
 
     #[test]
     fn every_queue_belongs_to_one_recipe() {
-        assert_eq!(Recipe::ALL.map(Recipe::kind), Kind::QUEUES);
+        assert_eq!(Recipe::ALL.map(Recipe::kind), KeyKind::QUEUES);
     }
 }

@@ -1,7 +1,7 @@
 //! Listing of registers, for a service with sorted keys.
 
 use crate::contract::backend_error::BackendError;
-use crate::contract::key_path::{KeyPath, Kind, Namespace};
+use crate::contract::key_path::{KeyKind, KeyPath, Namespace};
 
 /// The fewest keys per request, so a few foreign keys cost no second request.
 const MIN_PAGE_SIZE: usize = 16;
@@ -9,7 +9,7 @@ const MIN_PAGE_SIZE: usize = 16;
 /// The most keys per request.
 const MAX_PAGE_SIZE: usize = 1000;
 
-/// Implements [`Session::registers`](crate::Session::registers) over a sorted range of keys.
+/// Implements [`Session::registers`](crate::backend::Session::registers) over a sorted range of keys.
 ///
 /// `read_keys(after, limit)` returns the first `limit` keys above `after`, sorted by bytes, and
 /// fewer keys only at the end. All keys are relative to the kind's [prefix](KeyPath::prefix).
@@ -23,7 +23,7 @@ const MAX_PAGE_SIZE: usize = 1000;
 /// Dropping the future drops the pending call of `read_keys`.
 pub async fn scan_registers<F>(
     namespace: &Namespace,
-    kind: Kind,
+    kind: KeyKind,
     after: &str,
     count: usize,
     read_keys: impl Fn(Vec<u8>, usize) -> F,

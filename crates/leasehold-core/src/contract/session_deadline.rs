@@ -185,7 +185,7 @@ impl LivenessCell {
     /// Checks that the session is alive before an operation.
     ///
     /// # Errors
-    /// [`SessionLost`](crate::BackendErrorKind::SessionLost).
+    /// [`SessionLost`](crate::backend::BackendErrorKind::SessionLost).
     pub fn check_alive(&self, operation: &str) -> Result<(), BackendError> {
         if self.is_alive() { Ok(()) } else { Err(BackendError::session_ended(operation)) }
     }

@@ -8,12 +8,12 @@ use crate::contract::backend_error::{BackendError, BackendErrorKind};
 /// A DNS name or an IP address with a port, as configured. Displays as `name:port`.
 ///
 /// ```
-/// use leasehold_core::endpoints::Host;
+/// use leasehold_core::config::Host;
 ///
 /// let host = Host::parse("etcd", "[::1]:2379")?;
 /// assert_eq!((host.name(), host.port()), ("::1", 2379));
 /// assert_eq!(host.to_string(), "[::1]:2379");
-/// # Ok::<(), leasehold_core::BackendError>(())
+/// # Ok::<(), leasehold_core::backend::BackendError>(())
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Host {

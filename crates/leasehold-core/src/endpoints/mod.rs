@@ -58,9 +58,10 @@ const DISPLAYED_HOSTS: usize = 3;
 ///
 /// ```no_run
 /// # async fn greet(_: std::net::SocketAddr) -> Result<(), BackendError> { Ok(()) }
-/// # use leasehold_core::BackendError;
+/// # use leasehold_core::backend::BackendError;
 /// # async fn example() -> Result<(), BackendError> {
-/// use leasehold_core::endpoints::{Endpoints, Host, Resolver};
+/// use leasehold_core::backend::Endpoints;
+/// use leasehold_core::config::{Host, Resolver};
 ///
 /// let endpoints = Endpoints::new([Host::parse("mine", "locks.svc:4711")?], Resolver::system());
 /// let (endpoint, connection) = endpoints.connect(|endpoint| greet(endpoint.address())).await?;

@@ -10,7 +10,7 @@ use crate::contract::server_report::{Finding, ServerReport};
 
 impl Endpoints {
     /// Returns `report` of each endpoint, and a report for each name without an address after
-    /// `limit`. For [`server_reports`](crate::LockBackend::server_reports).
+    /// `limit`. For [`server_reports`](crate::backend::LockBackend::server_reports).
     ///
     /// A server often listens on only IPv4 or IPv6, while its name has both. So an address family
     /// of a name is left out if only servers of the second family report their versions.

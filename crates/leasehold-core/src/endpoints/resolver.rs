@@ -17,7 +17,7 @@ type LookUp = dyn Fn(Host) -> BoxFuture<'static, io::Result<Vec<SocketAddr>>> + 
 ///
 /// ```
 /// # mod leasehold { pub use leasehold_core::endpoints::*; }
-/// use leasehold::Resolver;
+/// use leasehold::config::Resolver;
 ///
 /// let resolver = Resolver::new(|host| async move {
 ///     Ok((1..=3).map(|last| ([10, 0, 0, last], host.port()).into()).collect())

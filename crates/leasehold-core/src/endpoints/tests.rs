@@ -165,7 +165,7 @@ async fn reports_name_each_server_and_each_unknown_name_but_no_unused_family() {
     });
     let endpoints = names(&["gone", "svc"], resolver);
     let reports = endpoints.reports(ATTEMPT_DELAY, async |endpoint| {
-        let mut report = crate::ServerReport::new(endpoint.to_string());
+        let mut report = crate::backend::ServerReport::new(endpoint.to_string());
         report.version = (endpoint.address().to_string() == "10.0.0.2:1").then(String::new);
         report
     });

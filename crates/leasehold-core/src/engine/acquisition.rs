@@ -32,7 +32,7 @@
 //!    This is safe, because every read of the queue first checks that the entry exists.
 //! 6. **A grant has three conditions**, checked in this order:
 //!    - The rule grants the entry, in a state of the queue that contains the entry. If the backend
-//!      [confirms grants](crate::Queue::confirm_grant), the rule also grants it in the confirmed
+//!      [confirms grants](crate::backend::Queue::confirm_grant), the rule also grants it in the confirmed
 //!      state.
 //!    - The session is alive and its local deadline has not passed.
 //!    - The caller is still waiting. Otherwise the [`Grant`] is dropped with the reply channel,
@@ -62,11 +62,11 @@ use tokio::sync::oneshot;
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::contract::backend::{EnqueueOutcome, NewEntry};
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::contenders::{AttemptId, Contenders, Mode};
 use crate::contract::fencing_token::FencingToken;
 use crate::contract::key_path::KeyPath;
+use crate::contract::queue::{EnqueueOutcome, NewEntry};
 use crate::contract::session_deadline::LossReason;
 use crate::engine::held::HoldState;
 use crate::engine::hold_task::{Grant, HoldLimits, HoldTask, value_of_new_entry};

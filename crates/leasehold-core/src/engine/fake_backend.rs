@@ -10,15 +10,18 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use crate::client::coordinator::Coordinator;
-use crate::contract::backend::{
-    Capabilities, DeleteOutcome, EnqueueOutcome, EnqueueStatus, Entry, LockBackend, NewEntry, OwnEntry,
-    Queue, RegisterWrite, RegisterWriteOutcome, Session, SessionOptions, UpdateEntry, UpdateEntryOutcome,
-    VersionedValue, VisitContenders, WatchTarget, WithdrawOutcome,
-};
+use crate::contract::backend::{Capabilities, LockBackend, SessionOptions};
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::client_layout::ClientLayout;
 use crate::contract::contenders::{AttemptId, Contender, Contenders};
-use crate::contract::key_path::{KeyPath, Kind};
+use crate::contract::key_path::{KeyKind, KeyPath};
+use crate::contract::queue::{
+    EnqueueOutcome, EnqueueStatus, Entry, NewEntry, Queue, UpdateEntry, UpdateEntryOutcome, VisitContenders,
+    WatchTarget, WithdrawOutcome,
+};
+use crate::contract::session::{
+    DeleteOutcome, OwnEntry, RegisterWrite, RegisterWriteOutcome, Session, VersionedValue,
+};
 use crate::contract::session_deadline::LivenessCell;
 use crate::util::environment::Clock;
 use crate::util::sync::Mutex;
@@ -147,7 +150,7 @@ impl LockBackend for FakeBackend {
     fn capabilities(&self) -> Capabilities {
         let mut promised = Capabilities::full(TTL, usize::MAX);
         promised.client_layouts =
-            &[(ClientLayout::EtcdV3, Kind::Lock), (ClientLayout::EtcdV3, Kind::Election)];
+            &[(ClientLayout::EtcdV3, KeyKind::Mutex), (ClientLayout::EtcdV3, KeyKind::Election)];
         promised
     }
 
@@ -185,7 +188,7 @@ impl Session for FakeSession {
         Arc::new(self.fake.clone())
     }
 
-    async fn queues(&self, _kind: Kind) -> Result<Vec<KeyPath>, BackendError> {
+    async fn queues(&self, _kind: KeyKind) -> Result<Vec<KeyPath>, BackendError> {
         unsupported()
     }
 
@@ -211,7 +214,7 @@ impl Session for FakeSession {
 
     async fn registers(
         &self,
-        _kind: Kind,
+        _kind: KeyKind,
         _after: &str,
         _count: usize,
     ) -> Result<Vec<KeyPath>, BackendError> {

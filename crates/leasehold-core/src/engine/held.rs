@@ -29,11 +29,11 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::contract::backend::HeldEntry;
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::contenders::{AttemptId, Mode};
 use crate::contract::fencing_token::FencingToken;
 use crate::contract::key_path::KeyPath;
+use crate::contract::session::HeldEntry;
 use crate::contract::session_deadline::{Liveness, LivenessCell, LossReason};
 use crate::engine::hold::{Hold, work_while_held};
 use crate::engine::queue_entry::QueueEntry;
@@ -336,7 +336,7 @@ impl Held {
     ///
     /// The result becomes `false` before the service can reassign the lock, on two conditions. This
     /// host's clock must run at the speed of the service's clock (within 1 %). The service must not
-    /// end sessions early ([`safe_deadline`](crate::Capabilities::safe_deadline)).
+    /// end sessions early ([`safe_deadline`](crate::backend::Capabilities::safe_deadline)).
     ///
     /// This method reads the clock itself, so it works even if the driver is blocked.
     ///

@@ -56,9 +56,9 @@ use futures_util::stream::StreamExt;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::contract::backend::{Entry, UpdateEntry, UpdateEntryOutcome};
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::contenders::Mode;
+use crate::contract::queue::{Entry, UpdateEntry, UpdateEntryOutcome};
 use crate::contract::session_deadline::{LivenessCell, LossReason};
 use crate::engine::Engine;
 use crate::engine::held::{Held, HoldState};

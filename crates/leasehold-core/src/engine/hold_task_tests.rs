@@ -7,10 +7,10 @@ use tokio::time::Instant;
 
 use super::{EntryPatch, HoldLimits};
 use crate::client::coordinator::{AcquireOptions, HeldGuard, Resource};
-use crate::contract::backend::Entry;
 use crate::contract::backend_error::BackendErrorKind;
 use crate::contract::contenders::Mode;
-use crate::contract::key_path::Kind;
+use crate::contract::key_path::KeyKind;
+use crate::contract::queue::Entry;
 use crate::contract::session_deadline::LossReason;
 use crate::engine::fake_backend::{FakeBackend, UpdateFault, set_raw_value};
 use crate::engine::queue_entry::EntryValue;
@@ -19,7 +19,7 @@ use crate::rules::FifoRule;
 use crate::util::acquire_timeout::AcquireTimeout;
 
 async fn hold(fake: &FakeBackend, mode: Mode, limits: HoldLimits) -> HeldGuard {
-    let resource = Resource::new(fake.coordinator().await, Kind::Lock, "one");
+    let resource = Resource::new(fake.coordinator().await, KeyKind::Mutex, "one");
     let options =
         AcquireOptions { limits, ..AcquireOptions::new("lock", &FifoRule, mode, AcquireTimeout::Never) };
     resource.acquire_without_timeout(options).await.unwrap()

@@ -23,9 +23,10 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::contract::backend::{LockBackend, Session, SessionOptions};
+use crate::contract::backend::{LockBackend, SessionOptions};
 use crate::contract::backend_error::BackendError;
 use crate::contract::holder_info::HolderInfo;
+use crate::contract::session::Session;
 use crate::contract::session_deadline::{Liveness, LivenessCell, LossReason};
 use crate::engine::local_holds::LocalHolds;
 use crate::engine::reconciliation::Beliefs;

@@ -27,13 +27,11 @@ use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::contract::backend::{
-    EnqueueStatus, Entry, GrantConfirmation, Queue, WatchTarget, WithdrawOutcome,
-};
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::contenders::{AttemptId, Contenders, Mode};
 use crate::contract::holder_info::HolderInfo;
 use crate::contract::key_path::KeyPath;
+use crate::contract::queue::{EnqueueStatus, Entry, GrantConfirmation, Queue, WatchTarget, WithdrawOutcome};
 use crate::contract::session_deadline::{Liveness, LossReason};
 use crate::engine::reconciliation::{Awaited, Ownership};
 use crate::engine::{Engine, LiveSession};

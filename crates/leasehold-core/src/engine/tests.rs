@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use crate::client::coordinator::{AcquireOptions, Coordinator, HeldGuard, Resource};
 use crate::contract::contenders::Mode;
-use crate::contract::key_path::Kind;
+use crate::contract::key_path::KeyKind;
 use crate::engine::fake_backend::FakeBackend;
 use crate::engine::hold_task::EntryPatch;
 use crate::rules::AlwaysGranted;
@@ -49,7 +49,7 @@ fn assert_all_calls_return<T, F: Future>(prepare: impl AsyncFn() -> T, ask: impl
 }
 
 async fn join(coordinator: Coordinator) -> HeldGuard {
-    let resource = Resource::new(coordinator, Kind::Group, "one");
+    let resource = Resource::new(coordinator, KeyKind::Group, "one");
     let join = AcquireOptions::new("join", &AlwaysGranted, Mode::Shared, AcquireTimeout::Never);
     resource.acquire_without_timeout(join).await.unwrap()
 }

@@ -57,3 +57,5 @@ mod register;
 
 pub use fence::{Fence, ParseFenceError, StaleToken};
 pub use register::FencedRegister;
+
+pub use crate::contract::fencing_token::ParseTokenError;

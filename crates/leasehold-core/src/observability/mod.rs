@@ -2,10 +2,10 @@
 //!
 //! The `tracing` feature emits spans and events, and the `metrics` feature records metrics, through
 //! the crates of the same names. Install a subscriber or a recorder to receive them. The crate
-//! `leasehold` enables `tracing` by default. [`Alerts`], [`Stats`](crate::Stats) and
-//! [`Status`](crate::Status) are always available.
+//! `leasehold` enables `tracing` by default. [`Alerts`], [`Stats`](crate::observability::Stats) and
+//! [`Status`](crate::observability::Status) are always available.
 //!
-//! [`Stats`](crate::Stats) counts per handle. Metrics count the same events for the whole process.
+//! [`Stats`](crate::observability::Stats) counts per handle. Metrics count the same events for the whole process.
 //! The lock name is not a label, to keep the number of series small.
 //!
 //! Fields and labels never contain entry values or credentials. Error fields contain the errors
@@ -39,7 +39,7 @@
 //! - **With [`runtime`](crate::CoordinatorBuilder::runtime)**, leasehold calls the subscriber and
 //!   the recorder directly. So tests can use thread-local subscribers and paused time. But a
 //!   blocked log blocks the runtime, and can block the methods of a guard.
-//! - **The driver runs** custom backends, [poll hooks](crate::PollHook), wakers, and the destructor
+//! - **The driver runs** custom backends, [poll hooks](crate::backend::PollHook), wakers, and the destructor
 //!   of a value passed to `Bytes::from_owner`. This code must not block.
 //!
 //! # Overhead
@@ -100,6 +100,8 @@ use events::Scope;
 pub(crate) use events::Span;
 pub use report_queue::dropped_reports;
 pub(crate) use session::{SessionObserver, session_closed, session_refused, ttl_shortened};
+pub use stats::{Bucket, Histogram, Stats};
+pub use status::{SessionState, Status, StatusReceiver};
 
 /// Counts a pending withdrawal until the returned value is dropped.
 pub(crate) fn track_withdrawal(origin: Origin) -> PendingWithdrawal {

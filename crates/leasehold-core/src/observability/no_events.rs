@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use super::{Origin, Reporter};
-use crate::contract::backend::Session;
 use crate::contract::backend_error::BackendError;
 use crate::contract::contenders::AttemptId;
 use crate::contract::fencing_token::FencingToken;
+use crate::contract::session::Session;
 use crate::contract::session_deadline::LossReason;
 use crate::error::Error;
 use crate::observability::stats::AcquireOutcome;

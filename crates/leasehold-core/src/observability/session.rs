@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Alert, AlertSink, Origin, events, metrics};
-use crate::contract::backend::Session;
 use crate::contract::backend_error::BackendError;
+use crate::contract::session::Session;
 use crate::contract::session_deadline::{Liveness, LossReason};
 use crate::util::environment::Timestamp;
 

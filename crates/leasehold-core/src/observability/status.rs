@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::sync::watch::error::RecvError;
+
+use crate::error::{Error, ErrorKind};
 
 /// The state of a coordinator's session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -86,26 +87,27 @@ impl StatusReceiver {
     /// Waits for an unseen status, which then counts as seen.
     ///
     /// # Errors
-    /// If the coordinator is gone, so the status cannot change any more.
+    /// [`ErrorKind::Closed`] if the coordinator is gone, so the status cannot change any more.
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
-    pub async fn changed(&mut self) -> Result<(), RecvError> {
-        self.0.changed().await
+    pub async fn changed(&mut self) -> Result<(), Error> {
+        let closed = |_| Error::new(ErrorKind::Closed, "status", "the coordinator is gone");
+        self.0.changed().await.map_err(closed)
     }
 
     /// Waits until the status meets `condition`, and returns this status. A short-lived status
     /// may be skipped.
     ///
     /// # Errors
-    /// If the coordinator is gone, and its last status does not meet `condition`.
+    /// [`ErrorKind::Closed`] if the coordinator is gone, and its last status does not meet `condition`.
     ///
     /// # Cancel safety
     /// Dropping the future has no effect, except that the checked statuses count as seen.
     pub async fn wait_for(
         &mut self,
         mut condition: impl FnMut(&Status) -> bool,
-    ) -> Result<Arc<Status>, RecvError> {
+    ) -> Result<Arc<Status>, Error> {
         loop {
             let status = self.borrow_and_update();
             if condition(&status) {

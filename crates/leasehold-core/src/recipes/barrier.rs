@@ -23,8 +23,8 @@ use bytes::Bytes;
 use crate::client::coordinator::{Coordinator, Resource};
 use crate::client::register_record::RegisterRecord;
 use crate::client::register_write::Update;
-use crate::contract::backend::VersionedValue;
-use crate::contract::key_path::Kind;
+use crate::contract::key_path::KeyKind;
+use crate::contract::session::VersionedValue;
 use crate::error::{Error, ErrorKind};
 use crate::util::acquire_timeout::AcquireTimeout;
 
@@ -61,7 +61,7 @@ impl Coordinator {
     /// Returns a handle to the barrier `name`. Performs no I/O; an invalid name is reported on
     /// first use.
     pub fn barrier(&self, name: impl AsRef<str>) -> Barrier {
-        Barrier { resource: Resource::new(self.clone(), Kind::Barrier, name.as_ref()) }
+        Barrier { resource: Resource::new(self.clone(), KeyKind::Barrier, name.as_ref()) }
     }
 }
 

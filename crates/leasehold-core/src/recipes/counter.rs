@@ -12,7 +12,7 @@ use std::future::ready;
 use crate::client::coordinator::{Coordinator, Resource};
 use crate::client::register_record::RegisterRecord;
 use crate::client::register_write::Update;
-use crate::contract::key_path::Kind;
+use crate::contract::key_path::KeyKind;
 use crate::error::{Error, ErrorKind};
 
 /// An integer counter shared by all nodes.
@@ -47,7 +47,7 @@ impl Coordinator {
     /// Returns a handle to the counter stored in the [register](Coordinator::register) `name`.
     /// Performs no I/O; an invalid name is reported on first use.
     pub fn counter(&self, name: impl AsRef<str>) -> Counter {
-        Counter { resource: Resource::new(self.clone(), Kind::Register, name.as_ref()) }
+        Counter { resource: Resource::new(self.clone(), KeyKind::Register, name.as_ref()) }
     }
 }
 

@@ -12,7 +12,7 @@ use crate::client::foreign_path::ForeignPath;
 use crate::client::guard::guard_methods;
 use crate::client::lock::impl_lock;
 use crate::contract::contenders::Mode;
-use crate::contract::key_path::Kind;
+use crate::contract::key_path::KeyKind;
 use crate::contract::recipe::Recipe;
 use crate::engine::held::Held;
 use crate::engine::hold_task::HoldLimits;
@@ -34,7 +34,7 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// # Guarantees and limits
 ///
 /// At any time, at most one guard of a name is held according to its local deadline
-/// ([`Held::is_held`]), subject to the backend's [`Capabilities`](crate::Capabilities).
+/// ([`Held::is_held`]), subject to the backend's [`Capabilities`](crate::backend::Capabilities).
 ///
 /// No lease-based lock can guarantee that *code* never runs concurrently: a process may be paused
 /// right after checking its lock. Send the [`fencing_token`](Held::fencing_token) to the resource,
@@ -59,7 +59,7 @@ impl Coordinator {
     /// A semaphore or a read/write lock of the same name is a separate lock, and does not exclude
     /// this mutex. The same applies to redis-py's lock of this name.
     pub fn mutex(&self, name: impl AsRef<str>) -> Mutex {
-        Mutex::from_resource(Resource::new(self.clone(), Kind::Lock, name.as_ref()))
+        Mutex::from_resource(Resource::new(self.clone(), KeyKind::Mutex, name.as_ref()))
     }
 }
 
@@ -128,7 +128,7 @@ impl Mutex {
     /// Lists the holder and the waiters in queue order.
     ///
     /// # Errors
-    /// Same as [`Admin::contenders`](crate::Admin::contenders).
+    /// Same as [`Admin::contenders`](crate::admin::Admin::contenders).
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
@@ -140,7 +140,7 @@ impl Mutex {
     /// holder.
     ///
     /// # Errors
-    /// Same as [`Admin::ask_to_release`](crate::Admin::ask_to_release).
+    /// Same as [`Admin::ask_to_release`](crate::admin::Admin::ask_to_release).
     ///
     /// # Cancel safety
     /// Once polled, the operation continues even if the future is dropped.
@@ -151,7 +151,7 @@ impl Mutex {
     /// Asks the current holder to release the lock, and forces the release after 10 s.
     ///
     /// # Errors
-    /// Same as [`Admin::force_release`](crate::Admin::force_release), which also describes the
+    /// Same as [`Admin::force_release`](crate::admin::Admin::force_release), which also describes the
     /// steps.
     ///
     /// # Cancel safety

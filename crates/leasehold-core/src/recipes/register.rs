@@ -17,8 +17,8 @@ use futures_util::Stream;
 use crate::client::coordinator::{Coordinator, Resource};
 use crate::client::register_record::{RegisterRecord, without_placeholder};
 use crate::client::register_write::{Precondition, Update, UpdateOutcome, WriteOutcome};
-use crate::contract::backend::VersionedValue;
-use crate::contract::key_path::Kind;
+use crate::contract::key_path::KeyKind;
+use crate::contract::session::VersionedValue;
 use crate::engine::held::Held;
 use crate::error::{Error, ErrorKind};
 use crate::util::acquire_timeout::AcquireTimeout;
@@ -32,7 +32,7 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// A `Register` is a name and a [`Coordinator`]. Creating it performs no I/O. The value outlives
 /// sessions and processes, until a [deletion](Register::delete). Use a register for small data
 /// such as settings, positions and numbers. The size limit is
-/// [`Capabilities::max_value_bytes`](crate::Capabilities::max_value_bytes), minus about 700 bytes
+/// [`Capabilities::max_value_bytes`](crate::backend::Capabilities::max_value_bytes), minus about 700 bytes
 /// for leasehold's header.
 ///
 /// The values are bytes by default. With the feature `serde`, `json` returns a typed register.
@@ -59,7 +59,7 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// No higher version ever repeats, even after a deletion.
 ///
 /// A conditional write of the first value costs an additional request, which reserves the name. If
-/// the write is interrupted, [`Admin::stored`](crate::Admin::stored) may list a name
+/// the write is interrupted, [`Admin::stored`](crate::admin::Admin::stored) may list a name
 /// without a value. [`Register::delete`] removes such a name too.
 ///
 /// Each write has a unique id, and the header keeps the latest 16 ids. After a lost reply, the
@@ -113,7 +113,7 @@ impl Coordinator {
     /// first use.
     pub fn register(&self, name: impl AsRef<str>) -> Register {
         Register {
-            resource: Resource::new(self.clone(), Kind::Register, name.as_ref()),
+            resource: Resource::new(self.clone(), KeyKind::Register, name.as_ref()),
             encode: |bytes| Ok(bytes.clone()),
             decode: Ok,
         }
@@ -204,7 +204,7 @@ impl<T> Register<T> {
     ///   written.
     /// - [`ErrorKind::InvalidArgument`] if `held` belongs to a different coordinator.
     /// - [`ErrorKind::Unsupported`] if the service lacks
-    ///   [`Capabilities::conditional_writes`](crate::Capabilities::conditional_writes).
+    ///   [`Capabilities::conditional_writes`](crate::backend::Capabilities::conditional_writes).
     ///
     /// # Cancel safety
     /// Same as [`Register::write`].

@@ -11,7 +11,7 @@ use crate::client::foreign_path::ForeignPath;
 use crate::client::guard::guard_methods;
 use crate::client::lock::impl_lock;
 use crate::contract::contenders::Mode;
-use crate::contract::key_path::Kind;
+use crate::contract::key_path::KeyKind;
 use crate::contract::recipe::Recipe;
 use crate::engine::held::Held;
 use crate::engine::hold_task::EntryPatch;
@@ -50,7 +50,7 @@ use crate::util::acquire_timeout::AcquireTimeout;
 ///
 /// A write guard is never held together with another guard of the name, according to the local
 /// deadlines ([`Held::is_held`]) and subject to the backend's
-/// [`Capabilities`](crate::Capabilities). No lease-based lock can guarantee this for *code*: a
+/// [`Capabilities`](crate::backend::Capabilities). No lease-based lock can guarantee this for *code*: a
 /// process may be paused right after checking its lock. Only fencing tokens close this gap.
 ///
 /// # Fencing with two marks
@@ -85,7 +85,7 @@ impl Coordinator {
     ///
     /// A mutex or a semaphore of the same name is a separate lock, and does not exclude this lock.
     pub fn rw_lock(&self, name: impl AsRef<str>) -> RwLock {
-        RwLock::from_resource(Resource::new(self.clone(), Kind::RwLock, name.as_ref()))
+        RwLock::from_resource(Resource::new(self.clone(), KeyKind::RwLock, name.as_ref()))
     }
 }
 

@@ -21,8 +21,8 @@
 //!    watches its new predecessor.
 
 use super::{Decision, GrantRule};
-use crate::contract::backend::WatchTarget;
 use crate::contract::contenders::{AttemptId, Contenders};
+use crate::contract::queue::WatchTarget;
 
 /// The rule that grants only the first entry.
 pub(crate) struct FifoRule;

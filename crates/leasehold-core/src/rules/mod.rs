@@ -7,8 +7,8 @@ mod model_checker;
 mod rw_lock;
 mod semaphore;
 
-use crate::contract::backend::WatchTarget;
 use crate::contract::contenders::{AttemptId, Contenders, Mode};
+use crate::contract::queue::WatchTarget;
 use crate::contract::recipe::Recipe;
 
 pub(crate) use always_granted::AlwaysGranted;

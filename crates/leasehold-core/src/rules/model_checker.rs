@@ -7,8 +7,8 @@
 
 use std::collections::HashSet;
 
-use crate::contract::backend::WatchTarget;
 use crate::contract::contenders::{AttemptId, AttemptIds, Contender, Contenders, Mode};
+use crate::contract::queue::WatchTarget;
 use crate::rules::{Decision, GrantRule};
 
 /// A rule and its required properties.

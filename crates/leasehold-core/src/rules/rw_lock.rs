@@ -28,8 +28,8 @@
 //!    releases the lock, after the change or without it.
 
 use super::{Decision, GrantRule};
-use crate::contract::backend::WatchTarget;
 use crate::contract::contenders::{AttemptId, Contenders, Mode};
+use crate::contract::queue::WatchTarget;
 
 /// The rule that grants an entry if no entry ahead conflicts with it.
 pub(crate) struct RwLockRule;

@@ -81,8 +81,8 @@
 //! * A decision scans entries only until the permits are used up, however long the queue is.
 
 use super::{Decision, GrantRule};
-use crate::contract::backend::WatchTarget;
 use crate::contract::contenders::{AttemptId, Contender, Contenders, Mode, permits_fit};
+use crate::contract::queue::WatchTarget;
 
 /// The rule that grants an entry if its permits and all permits ahead are within their limits.
 pub(crate) struct SemaphoreRule;

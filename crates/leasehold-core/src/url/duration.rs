@@ -8,7 +8,7 @@ use std::time::Duration;
 /// # extern crate leasehold_core as leasehold;
 /// use std::time::Duration;
 ///
-/// use leasehold::parse_duration;
+/// use leasehold::config::parse_duration;
 ///
 /// assert_eq!(parse_duration("1m 30s"), Ok(Duration::from_secs(90)));
 /// assert!(parse_duration("90").is_err());

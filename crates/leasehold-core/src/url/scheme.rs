@@ -12,13 +12,13 @@ use crate::url::service_url::ServiceUrl;
 ///
 /// ```
 /// use std::sync::Arc;
-/// use leasehold_core::{BackendError, LockBackend, Scheme, ServiceUrl};
+/// use leasehold_core::backend::{BackendError, LockBackend, Scheme, ServiceUrl};
 ///
-/// # use leasehold_core::{BackendErrorKind, Capabilities, SessionOptions, Session};
+/// # use leasehold_core::backend::{BackendErrorKind, Capabilities, Session, SessionOptions};
 /// # struct MyConfig;
 /// # impl MyConfig {
 /// #     fn new(_: Vec<String>) -> Self { Self }
-/// #     fn user(self, _: &str, _: leasehold_core::Secret) -> Self { self }
+/// #     fn user(self, _: &str, _: leasehold_core::config::Secret) -> Self { self }
 /// #     fn tls(self, _: bool) -> Self { self }
 /// # }
 /// # #[derive(Debug)]

@@ -17,7 +17,7 @@ const MAX_BYTES: u64 = 64 * 1024;
 ///
 /// ```
 /// # extern crate leasehold_core as leasehold;
-/// use leasehold::Secret;
+/// use leasehold::config::Secret;
 ///
 /// let secret = Secret::from("hunter2");
 /// assert_eq!(format!("{secret:?}"), "Secret(…)");

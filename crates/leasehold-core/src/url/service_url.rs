@@ -22,7 +22,7 @@ use crate::url::secret::Secret;
 /// `password_env=VARIABLE`.
 ///
 /// ```
-/// use leasehold_core::ServiceUrl;
+/// use leasehold_core::backend::ServiceUrl;
 ///
 /// let text = "Mine://me:pass%40word@a,b:7/team/prod?ttl=5s&tls=true";
 /// let mut url = ServiceUrl::parse(text).unwrap();

@@ -129,8 +129,8 @@ const MAX_DELAY: Duration = Duration::from_secs(30 * 366 * 24 * 3600);
 /// use std::time::Duration;
 ///
 /// let now = tokio::time::Instant::now();
-/// assert_eq!(leasehold_core::deadline_after(now, Duration::ZERO), Some(now));
-/// assert_eq!(leasehold_core::deadline_after(now, Duration::MAX), None);
+/// assert_eq!(leasehold_core::backend::deadline_after(now, Duration::ZERO), Some(now));
+/// assert_eq!(leasehold_core::backend::deadline_after(now, Duration::MAX), None);
 /// ```
 pub fn deadline_after(start: tokio::time::Instant, time: Duration) -> Option<tokio::time::Instant> {
     (time <= MAX_DELAY).then(|| start + time)

@@ -4,4 +4,4 @@ pub(crate) mod acquire_timeout;
 pub(crate) mod environment;
 pub(crate) mod off_thread;
 pub(crate) mod poll_hook;
-pub mod sync;
+pub(crate) mod sync;

@@ -18,8 +18,7 @@ use std::time::Duration;
 use etcd_client::ResponseHeader;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use leasehold_core::endpoints::Endpoint;
-use leasehold_core::{BackendError, BackendErrorKind, MAX_SESSION_TIME, RandomSource};
+use leasehold_core::backend::{BackendError, BackendErrorKind, Endpoint, MAX_SESSION_TIME, RandomSource};
 use tokio::time::{Instant, timeout_at};
 
 use crate::connection::source::{Members, Settings};

@@ -22,8 +22,7 @@ use etcd_client::{
     WatchStream,
 };
 use futures_util::FutureExt;
-use leasehold_core::Backoff;
-use leasehold_core::endpoints::Endpoint;
+use leasehold_core::backend::{Backoff, Endpoint};
 use tokio::time::{sleep, timeout};
 
 use crate::connection::login::Login;

@@ -30,8 +30,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use leasehold_core::endpoints::Endpoint;
-use leasehold_core::{BackendError, BackendErrorKind, Backoff};
+use leasehold_core::backend::{BackendError, BackendErrorKind, Backoff, Endpoint};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::connection::endpoint::ServerConnection;

@@ -1,7 +1,7 @@
 //! Paged listings of key ranges.
 
 use etcd_client::{GetOptions, KeyValue};
-use leasehold_core::BackendError;
+use leasehold_core::backend::BackendError;
 
 use crate::connection::Connection;
 use crate::error::{Idempotency, corrupt};

@@ -24,8 +24,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_client::{Channel, Error};
-use leasehold_core::sync::Mutex;
-use leasehold_core::{BackendError, Backoff, Secret};
+use leasehold_core::backend::sync::Mutex;
+use leasehold_core::backend::{BackendError, Backoff, Secret};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tonic::body::Body;

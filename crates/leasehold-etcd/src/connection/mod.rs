@@ -47,7 +47,7 @@ use std::time::Duration;
 use etcd_client::{Error, ResponseHeader};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use leasehold_core::BackendError;
+use leasehold_core::backend::BackendError;
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep, timeout};
 

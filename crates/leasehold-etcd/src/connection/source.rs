@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use etcd_client::{Channel, Client, ConnectOptions, Error};
 use hyper_util::rt::TokioIo;
-use leasehold_core::endpoints::{Endpoint, Endpoints};
-use leasehold_core::{BackendError, BackendErrorKind};
+use leasehold_core::backend::{BackendError, BackendErrorKind, Endpoint, Endpoints};
 #[cfg(feature = "tls")]
 use leasehold_tls::TlsClient;
 use tokio::io::{AsyncRead, AsyncWrite};

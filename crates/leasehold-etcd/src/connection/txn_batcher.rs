@@ -35,8 +35,8 @@ use std::sync::Arc;
 
 use etcd_client::{Txn, TxnOp, TxnOpResponse, TxnResponse};
 use futures_util::future::join_all;
-use leasehold_core::sync::Mutex;
-use leasehold_core::{BackendError, BackendErrorKind};
+use leasehold_core::backend::sync::Mutex;
+use leasehold_core::backend::{BackendError, BackendErrorKind};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::timeout;

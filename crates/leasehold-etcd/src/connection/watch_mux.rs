@@ -15,7 +15,7 @@
 //!    ms. So the subscriber must read the current state after each [`WatchEvent::Resync`].
 //! 3. If the stream fails or ends, or after a failover, the pending watches are queued again. The
 //!    open watches end with [`WatchEvent::Interrupted`], and their owners subscribe again,
-//!    [waiters first](leasehold_core::replica::WatchPacer). A compaction interrupts only the
+//!    [waiters first](leasehold_core::backend::replica::WatchPacer). A compaction interrupts only the
 //!    affected watch. The backoff grows while streams are short-lived, and is reset by a failover.
 //!    The session always watches its key, so a new stream also reports each reconnection to the
 //!    engine.
@@ -41,7 +41,7 @@ use std::time::Duration;
 
 use etcd_client::{GetOptions, WatchOptions, WatchRequestSender, WatchResponse, WatchResponseStream};
 use futures_util::Stream;
-use leasehold_core::{BackendError, Backoff, LivenessCell};
+use leasehold_core::backend::{BackendError, Backoff, LivenessCell};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -66,7 +66,7 @@ pub(crate) struct KeyRange {
 }
 
 /// An event of a watch. Changes arrive in revision order.
-type WatchEvent = leasehold_core::replica::WatchEvent<WatchResponse>;
+type WatchEvent = leasehold_core::backend::replica::WatchEvent<WatchResponse>;
 
 /// The event stream of a watch.
 #[derive(Debug)]

@@ -17,7 +17,7 @@
 //!    unanswered try, the engine would otherwise assume that this try had removed the entry.
 
 use etcd_client::{Compare, CompareOp, GetOptions, SortOrder, SortTarget, Txn, TxnOp, TxnOpResponse};
-use leasehold_core::{AttemptId, BackendError, BackendErrorKind};
+use leasehold_core::backend::{AttemptId, BackendError, BackendErrorKind};
 
 use crate::error::{Idempotency, corrupt};
 use crate::queue::head_notify::QueuePosition;

@@ -29,7 +29,7 @@ use std::time::Duration;
 use etcd_client::{
     Compare, CompareOp, GetOptions, GetResponse, KeyValue, PutOptions, Txn, TxnOp, TxnOpResponse,
 };
-use leasehold_core::{
+use leasehold_core::backend::{
     AttemptId, BackendError, BackendErrorKind, Backoff, Contender, Contenders, EnqueueOutcome, Mode, NewEntry,
 };
 use tokio::time::{Instant, sleep, timeout};

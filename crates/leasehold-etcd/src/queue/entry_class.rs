@@ -24,7 +24,7 @@
 use std::fmt;
 
 use etcd_client::{Compare, CompareOp};
-use leasehold_core::{Contenders, Mode};
+use leasehold_core::backend::{Contenders, Mode};
 
 use crate::queue::keys::{self, Layout};
 

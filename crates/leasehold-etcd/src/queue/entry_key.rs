@@ -9,7 +9,7 @@
 //!    attempt, so any other entry there is older.
 
 use etcd_client::{Compare, CompareOp, KeyValue, Txn, TxnOp};
-use leasehold_core::AttemptId;
+use leasehold_core::backend::AttemptId;
 
 use crate::queue::head_notify::notification::created_at;
 use crate::queue::keys::{self, Layout};

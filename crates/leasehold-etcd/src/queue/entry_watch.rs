@@ -4,15 +4,15 @@
 //!
 //! The key is read each time the watch opens, and events report all later changes. Dropping the
 //! future cancels the watch. A holder's watch waits for its
-//! [turn](leasehold_core::replica::WatchPacer), also after an interruption.
+//! [turn](leasehold_core::backend::replica::WatchPacer), also after an interruption.
 
 use std::future::pending;
 use std::time::Duration;
 
 use etcd_client::{GetOptions, KeyValue};
 use futures_util::StreamExt;
-use leasehold_core::replica::WatchEvent;
-use leasehold_core::{BackendError, Backoff};
+use leasehold_core::backend::replica::WatchEvent;
+use leasehold_core::backend::{BackendError, Backoff};
 use tokio::time::sleep;
 
 use crate::connection::Connection;

@@ -19,8 +19,8 @@ use std::collections::{BinaryHeap, HashMap};
 use std::fmt;
 use std::str::FromStr;
 
-use leasehold_core::sync::Mutex;
-use leasehold_core::{AttemptId, BackendError, BackendErrorKind, KeyPath, Mode, OwnEntry};
+use leasehold_core::backend::sync::Mutex;
+use leasehold_core::backend::{AttemptId, BackendError, BackendErrorKind, KeyPath, Mode, OwnEntry};
 
 use crate::queue::entry_class::EntryClass;
 
@@ -199,7 +199,7 @@ impl KeyPool {
 mod tests {
     use std::time::Duration;
 
-    use leasehold_core::AttemptIds;
+    use leasehold_core::backend::AttemptIds;
 
     use super::*;
 

@@ -8,7 +8,7 @@
 //! - All other keys below the path are ignored.
 //! - A tombstone is `<path>!<attempt>`.
 //!
-//! In the foreign layout [`EtcdV3`](leasehold_core::ClientLayout::EtcdV3) of etcd's Go client:
+//! In the foreign layout [`EtcdV3`](leasehold_core::interop::ClientLayout::EtcdV3) of etcd's Go client:
 //!
 //! - An entry is `<path>/<lease>-<attempt>`, with the lease in hexadecimal.
 //! - Its value is the caller's value.
@@ -21,7 +21,7 @@
 //! not reused, so each acquisition makes the lock more expensive until compaction.
 
 use etcd_client::{Compare, CompareOp, KeyValue};
-use leasehold_core::{AttemptId, KeyPath, Kind, Mode, Namespace};
+use leasehold_core::backend::{AttemptId, KeyKind, KeyPath, Mode, Namespace};
 
 use crate::connection::listing::Listing;
 use crate::queue::key_pool::KeySlot;
@@ -76,7 +76,7 @@ pub(crate) fn slot_of(prefix: &str, key: &[u8]) -> Option<KeySlot> {
 }
 
 /// Returns the queue of this kind that contains `key`, if any.
-pub(crate) fn queue_of(namespace: &Namespace, kind: Kind, key: &[u8]) -> Option<KeyPath> {
+pub(crate) fn queue_of(namespace: &Namespace, kind: KeyKind, key: &[u8]) -> Option<KeyPath> {
     let rest = key.strip_prefix(KeyPath::prefix(namespace, kind).as_bytes())?;
     let (name, _) = std::str::from_utf8(rest).ok()?.split_once('/')?;
     KeyPath::from_listing(namespace, kind, name)
@@ -234,7 +234,7 @@ impl Layout {
 mod tests {
     use std::collections::HashSet;
 
-    use leasehold_core::{AttemptIds, ClientLayout, ForeignQueueLayout, Kind};
+    use leasehold_core::backend::{AttemptIds, ClientLayout, ForeignQueueLayout, KeyKind};
 
     use super::*;
     use crate::queue::entry_class::EntryClass;
@@ -242,7 +242,7 @@ mod tests {
     const SLOT: KeySlot = KeySlot { class: EntryClass::Exclusive, session: 0x1f, number: 2 };
 
     fn path(name: &str) -> KeyPath {
-        KeyPath::new(&Namespace::default(), Kind::Lock, name).unwrap()
+        KeyPath::new(&Namespace::default(), KeyKind::Mutex, name).unwrap()
     }
 
     #[test]
@@ -292,7 +292,7 @@ mod tests {
 
     fn foreign_layout(path: &str) -> Layout {
         let (namespace, layout) =
-            (Namespace::default(), ForeignQueueLayout::new(ClientLayout::EtcdV3, Kind::Lock));
+            (Namespace::default(), ForeignQueueLayout::new(ClientLayout::EtcdV3, KeyKind::Mutex));
         Layout::of(&namespace, &KeyPath::verbatim(&namespace, layout, path).unwrap())
     }
 

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use etcd_client::{Event, EventType, GetOptions, WatchResponse};
 use futures_util::{Stream, StreamExt};
-use leasehold_core::replica::{
+use leasehold_core::backend::replica::{
     EntryChange, ListedEntry, QueueReplica, QueueSnapshot, RegisterReplica, RegisterState, ReplicaSource,
     ReplicaTask, WatchEvent, WatchPacer,
 };
-use leasehold_core::{BackendError, Contender};
+use leasehold_core::backend::{BackendError, Contender};
 use tokio_util::sync::CancellationToken;
 
 use crate::connection::watch_mux::{KeyRange, WatchMux};

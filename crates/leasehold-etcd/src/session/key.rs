@@ -10,7 +10,7 @@ use std::time::Duration;
 use etcd_client::{
     Compare, CompareOp, Error, GetOptions, GetResponse, KeyValue, PutOptions, Txn, TxnOp, TxnOpResponse,
 };
-use leasehold_core::{BackendError, Namespace};
+use leasehold_core::backend::{BackendError, Namespace};
 
 use crate::connection::Connection;
 use crate::connection::endpoint::ServerConnection;

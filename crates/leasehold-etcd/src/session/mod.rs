@@ -44,11 +44,11 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use etcd_client::{Compare, Error, LeaseGrantOptions, Txn, TxnOp};
-use leasehold_core::replica::{PathCache, WatchPacer};
-use leasehold_core::{
-    BackendError, BackendErrorKind, Backoff, Clock, DeleteOutcome, KeyPath, Kind, LivenessCell, LossReason,
-    Namespace, OwnEntry, Queue, RandomSource, RegisterWrite, RegisterWriteOutcome, Session, SessionTasks,
-    VersionedValue, keep_renewed, renewal_timeout, scan_registers,
+use leasehold_core::backend::replica::{PathCache, WatchPacer};
+use leasehold_core::backend::{
+    BackendError, BackendErrorKind, Backoff, Clock, DeleteOutcome, KeyKind, KeyPath, LivenessCell,
+    LossReason, Namespace, OwnEntry, Queue, RandomSource, RegisterWrite, RegisterWriteOutcome, Session,
+    SessionTasks, VersionedValue, keep_renewed, renewal_timeout, scan_registers,
 };
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
@@ -175,7 +175,7 @@ impl Session for EtcdSession {
         Arc::new(EtcdQueue::new(self.context.clone(), path.clone(), replica_task, head_waiters))
     }
 
-    async fn queues(&self, kind: Kind) -> Result<Vec<KeyPath>, BackendError> {
+    async fn queues(&self, kind: KeyKind) -> Result<Vec<KeyPath>, BackendError> {
         let namespace = &self.context.namespace;
         let prefix = KeyPath::prefix(namespace, kind);
         let listing = listing::list(&self.context.connection, "listing of queues", &prefix).await?;
@@ -215,7 +215,12 @@ impl Session for EtcdSession {
         register::delete(&self.context, register, version).await
     }
 
-    async fn registers(&self, kind: Kind, after: &str, count: usize) -> Result<Vec<KeyPath>, BackendError> {
+    async fn registers(
+        &self,
+        kind: KeyKind,
+        after: &str,
+        count: usize,
+    ) -> Result<Vec<KeyPath>, BackendError> {
         let read_keys = |after, limit| register::read_keys(&self.context, kind, after, limit);
         scan_registers(&self.context.namespace, kind, after, count, read_keys).await
     }
@@ -371,5 +376,5 @@ fn is_renewed<T>(response: Result<T, Error>) -> Result<bool, Error> {
 fn positive_seconds(seconds: i64) -> Option<Duration> {
     let seconds = u64::try_from(seconds).ok().filter(|seconds| *seconds > 0)?;
     // A shorter TTL only moves the local deadline earlier.
-    Some(Duration::from_secs(seconds).min(leasehold_core::MAX_SESSION_TIME))
+    Some(Duration::from_secs(seconds).min(leasehold_core::backend::MAX_SESSION_TIME))
 }

@@ -19,8 +19,8 @@ use std::collections::HashMap;
 
 use etcd_client::LeaseTimeToLiveOptions;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
-use leasehold_core::{
-    BackendError, BackendErrorKind, ClientLayout, ForeignQueueLayout, KeyPath, Kind, OwnEntry,
+use leasehold_core::backend::{
+    BackendError, BackendErrorKind, ClientLayout, ForeignQueueLayout, KeyKind, KeyPath, OwnEntry,
 };
 
 use crate::connection::listing;
@@ -78,7 +78,7 @@ pub(crate) async fn list(context: &SessionContext) -> Result<Vec<OwnEntry>, Back
 async fn list_namespace(context: &SessionContext) -> Result<Vec<OwnEntry>, BackendError> {
     let SessionContext { connection, lease, namespace, .. } = context;
     let mut entries = Vec::new();
-    for kind in Kind::QUEUES {
+    for kind in KeyKind::QUEUES {
         let listing = listing::list(connection, WHAT, &KeyPath::prefix(namespace, kind)).await?;
         entries.extend(listing.kvs.iter().filter(|kv| kv.lease() == lease.id).filter_map(|kv| {
             let queue = keys::queue_of(namespace, kind, kv.key())?;
@@ -105,7 +105,7 @@ async fn read_native_entry(
 /// Returns `None` for the session's other keys, which are all in its namespace.
 fn parse_foreign_entry(context: &SessionContext, path: &str, name: &str) -> Option<OwnEntry> {
     // Locks and elections have the same keys.
-    let layout = ForeignQueueLayout::new(ClientLayout::EtcdV3, Kind::Lock);
+    let layout = ForeignQueueLayout::new(ClientLayout::EtcdV3, KeyKind::Mutex);
     let queue = KeyPath::verbatim(&context.namespace, layout, path).ok()?;
     Some(OwnEntry { queue, attempt: name.split_once('-')?.1.parse().ok()? })
 }

@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::future::join_all;
-use leasehold_core::{AttemptIds, Coordinator, EnqueueOutcome, NewEntry};
+use leasehold_core::Coordinator;
+use leasehold_core::backend::{AttemptIds, EnqueueOutcome, NewEntry};
 use leasehold_fixtures::servers::{EtcdServer, ServerOptions};
 use leasehold_testkit::polls::poll_times;
 use tokio::task::{JoinSet, yield_now};

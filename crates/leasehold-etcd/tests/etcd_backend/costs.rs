@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use etcd_client::WatchOptions;
 use futures::future::join_all;
-use leasehold_core::{AttemptIds, BackendErrorKind, Coordinator, EnqueueOutcome, EnqueueStatus, NewEntry};
+use leasehold_core::Coordinator;
+use leasehold_core::backend::{AttemptIds, BackendErrorKind, EnqueueOutcome, EnqueueStatus, NewEntry};
 use leasehold_fixtures::servers::{EtcdServer, Metrics, ServerOptions};
 use leasehold_testkit::conformance::record_behaviours;
 use tokio::time::{Instant, sleep, timeout};

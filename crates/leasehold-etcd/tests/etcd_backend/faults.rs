@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use etcd_client::Permission;
-use leasehold_core::{
-    AttemptIds, BackendErrorKind, EnqueueOutcome, EnqueueStatus, Kind, Liveness, LockBackend, LossReason,
-    NewEntry, RegisterWrite, SessionOptions, WithdrawOutcome,
+use leasehold_core::LossReason;
+use leasehold_core::backend::{
+    AttemptIds, BackendErrorKind, EnqueueOutcome, EnqueueStatus, KeyKind, Liveness, LockBackend, NewEntry,
+    RegisterWrite, SessionOptions, WithdrawOutcome,
 };
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
 use leasehold_fixtures::servers::{EtcdCluster, EtcdServer, ServerOptions};
@@ -110,7 +111,7 @@ async fn waiting_survives_compaction_and_restarts() {
     let own = enqueue(&*waiting, &ids).await;
     assert_eq!(contenders(&*waiting).await, [ahead, own]);
     let changed = spawn_watch(waiter.queue(&name), ahead);
-    let register = path(Kind::Register, "r");
+    let register = path(KeyKind::Register, "r");
     let register_changed = tokio::spawn({
         let (waiter, register) = (waiter.clone(), register.clone());
         async move { waiter.register_changed(&register, 0).await }
@@ -178,7 +179,7 @@ async fn a_late_enqueue_of_a_withdrawn_attempt_leaves_nothing() {
     assert_eq!(queue.entries().await.unwrap().len(), 1);
     assert_eq!(kind(queue.enqueue(entry(attempt)).await), BackendErrorKind::Withdrawn);
     assert_eq!(queue.withdraw(attempt, EnqueueStatus::Unknown).await.unwrap(), WithdrawOutcome::NotFound);
-    assert_eq!(session.queues(Kind::Lock).await.unwrap(), [lock("a")]);
+    assert_eq!(session.queues(KeyKind::Mutex).await.unwrap(), [lock("a")]);
     session.close().await;
     assert_eq!(keys(&server).await, 0, "entry and tombstone are deleted with the session");
 }
@@ -449,7 +450,7 @@ async fn an_expired_token_is_replaced() {
         let attempt = enqueue(&*queue, &ids).await;
         assert_eq!((listed, contenders(&*queue).await), (0, vec![attempt]));
         tokio::time::sleep(Duration::from_secs(3)).await;
-        let looked = session.queue(&path(Kind::Election, name));
+        let looked = session.queue(&path(KeyKind::Election, name));
         assert_eq!(contenders(&*looked).await, [], "a new watch works after the token has expired");
         assert_eq!(withdraw(&*queue, attempt).await, WithdrawOutcome::Removed);
     }

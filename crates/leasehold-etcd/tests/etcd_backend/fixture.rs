@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_client::{Client, CompactionOptions, GetOptions};
-use leasehold_core::{AttemptIds, Coordinator, LockBackend, Queue, Session, SessionOptions};
+use leasehold_core::Coordinator;
+use leasehold_core::backend::{AttemptIds, LockBackend, Queue, Session, SessionOptions};
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
 pub(crate) use leasehold_fixtures::contract::*;
 use leasehold_fixtures::servers::{EtcdServer, Metrics, ServerOptions};

@@ -5,10 +5,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use etcd_client::GetOptions;
-use leasehold_core::{
-    AttemptId, AttemptIds, Coordinator, ErrorKind, LockBackend, Mode, Queue, Session, UpdateEntry,
-    UpdateEntryOutcome, WatchTarget,
+use leasehold_core::backend::{
+    AttemptId, AttemptIds, LockBackend, Mode, Queue, Session, UpdateEntry, UpdateEntryOutcome, WatchTarget,
 };
+use leasehold_core::{Coordinator, ErrorKind};
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
 use leasehold_fixtures::servers::{EtcdServer, Metrics, ServerOptions};
 use leasehold_fixtures::{spawn_lock, until};
@@ -61,7 +61,8 @@ impl Waiter {
 
     async fn predecessor(&self) -> Option<AttemptId> {
         let mut seen = Vec::new();
-        let look = &mut |c: &leasehold_core::Contenders| seen = c.iter().map(|c| c.attempt).collect();
+        let look =
+            &mut |c: &leasehold_core::backend::Contenders| seen = c.iter().map(|c| c.attempt).collect();
         soon(self.queue.predecessor(look)).await.unwrap();
         assert_eq!(seen.last(), Some(&self.attempt), "the waiter's view ends with its own entry");
         seen.len().checked_sub(2).map(|at| seen[at])

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use leasehold_core::{Coordinator, LockBackend, Severity};
+use leasehold_core::Coordinator;
+use leasehold_core::backend::{LockBackend, Severity};
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
 use leasehold_fixtures::names::{HOST, Records};
 use leasehold_fixtures::servers::{EtcdCluster, ServerOptions};

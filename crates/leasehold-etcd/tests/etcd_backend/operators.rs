@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Client, CompactionOptions, MemberAddOptions};
 use futures::future::{join_all, select_all};
-use leasehold_core::{AttemptIds, BackendErrorKind, Coordinator, ErrorKind, Kind, LockBackend, LossReason};
+use leasehold_core::backend::{AttemptIds, BackendErrorKind, KeyKind, LockBackend};
+use leasehold_core::{Coordinator, ErrorKind, LossReason};
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
 use leasehold_fixtures::backup::{back_up, restore};
 use leasehold_fixtures::servers::{EtcdCluster, EtcdServer, ServerOptions, SyncFault};
@@ -78,7 +79,7 @@ async fn requests_go_on_at_another_member_when_one_is_killed() {
     }
     cluster.node((cluster.leader().await + 1) % 3).kill().await;
     for session in sessions {
-        let asked = session.read(&path(Kind::Register, "a")).await;
+        let asked = session.read(&path(KeyKind::Register, "a")).await;
         assert!(asked.is_ok(), "{asked:?}");
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use etcd_client::{Txn, TxnOp};
-use leasehold_core::{DeleteOutcome, KeyPath, Kind};
+use leasehold_core::backend::{DeleteOutcome, KeyKind, KeyPath};
 use leasehold_fixtures::servers::{EtcdServer, ServerOptions};
 
 use crate::fixture::*;
@@ -33,7 +33,7 @@ async fn a_full_server_lists_and_deletes_registers() {
     while admin.put("elsewhere", vec![b'x'; 500_000], None).await.is_ok() {}
     let refused = session.write(&register("new"), write("v")).await.unwrap_err();
     assert!(refused.to_string().contains("space exceeded"), "{refused}");
-    assert!(session.registers(Kind::Register, "", 10).await.unwrap().contains(&register("r")));
+    assert!(session.registers(KeyKind::Register, "", 10).await.unwrap().contains(&register("r")));
     assert_eq!(session.delete(&register("r"), version).await.unwrap(), DeleteOutcome::Deleted);
     assert_eq!(session.read(&register("r")).await.unwrap(), None);
 }
@@ -48,7 +48,7 @@ async fn a_listing_reads_no_values_and_jumps_over_a_nested_namespace() {
     let foreign = (0..20).map(|byte| [own[1].as_str().as_bytes(), &[b'/', 0xff, byte]].concat());
     put_all(&server, nested.chain(foreign), b"").await;
     let before = sent_bytes(&server).await;
-    assert_eq!(session.registers(Kind::Register, "", 10).await.unwrap(), own);
+    assert_eq!(session.registers(KeyKind::Register, "", 10).await.unwrap(), own);
     let sent = sent_bytes(&server).await - before;
     assert!(sent < 10_000.0, "{sent} bytes");
 }
@@ -57,7 +57,8 @@ async fn a_listing_reads_no_values_and_jumps_over_a_nested_namespace() {
 async fn records_are_listed_across_the_ranges_of_hashes() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let session = open(&server.endpoint(), LONG_TTL).await;
-    let mut all: Vec<KeyPath> = (0..1000).map(|number| path(Kind::Once, &format!("job/{number}"))).collect();
+    let mut all: Vec<KeyPath> =
+        (0..1000).map(|number| path(KeyKind::Once, &format!("job/{number}"))).collect();
     all.sort();
     put_all(&server, all.iter().map(|path| path.as_str().into()), b"").await;
     for after in ["", "!", "7", "7F", "efffffff", "ff", "g", all[500].last_segment()] {
@@ -65,7 +66,7 @@ async fn records_are_listed_across_the_ranges_of_hashes() {
             let later = all.iter().filter(|path| path.last_segment() > after);
             let expected: Vec<_> = later.take(count).cloned().collect();
             let before = handled_requests(&server, "Range").await;
-            assert_eq!(session.registers(Kind::Once, after, count).await.unwrap(), expected, "{after}");
+            assert_eq!(session.registers(KeyKind::Once, after, count).await.unwrap(), expected, "{after}");
             let requests = handled_requests(&server, "Range").await - before;
             // The session's watch also reads its key once.
             assert!(count > 1000 || requests <= 4, "{requests} requests for {count} after {after}");

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use futures::stream::{self, StreamExt};
-use leasehold_core::{AttemptIds, Coordinator, LossReason};
+use leasehold_core::backend::AttemptIds;
+use leasehold_core::{Coordinator, LossReason};
 use leasehold_fixtures::servers::{EtcdServer, ServerOptions};
 use leasehold_fixtures::{spawn_lock, until, until_queued};
 use leasehold_testkit::proxy::Proxy;

@@ -4,7 +4,8 @@
 
 use std::time::Duration;
 
-use leasehold_core::{Coordinator, LossReason, Recipe};
+use leasehold_core::admin::Recipe;
+use leasehold_core::{Coordinator, LossReason};
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
 use leasehold_fixtures::servers::{EtcdServer, ServerOptions};
 use leasehold_fixtures::until;

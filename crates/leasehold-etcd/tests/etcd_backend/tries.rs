@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use etcd_client::{EventType, WatchOptions};
 use futures::future::join_all;
-use leasehold_core::{AttemptIds, Contender, Contenders, Coordinator, EnqueueOutcome, Mode, NewEntry};
+use leasehold_core::Coordinator;
+use leasehold_core::backend::{AttemptIds, Contender, Contenders, EnqueueOutcome, Mode, NewEntry};
 use leasehold_fixtures::servers::{EtcdServer, ServerOptions};
 use leasehold_testkit::soon;
 

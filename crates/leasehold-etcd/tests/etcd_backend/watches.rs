@@ -1,7 +1,7 @@
 //! Watches that are created at the same time.
 
 use futures::future::join_all;
-use leasehold_core::AttemptIds;
+use leasehold_core::backend::AttemptIds;
 use leasehold_fixtures::servers::{EtcdServer, ServerOptions};
 use leasehold_testkit::soon;
 

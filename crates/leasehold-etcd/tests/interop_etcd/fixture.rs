@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use leasehold_core::{ClientLayout, Coordinator, ForeignPath};
+use leasehold_core::Coordinator;
+use leasehold_core::interop::{ClientLayout, ForeignPath};
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
 use leasehold_fixtures::build_peer;
 use leasehold_fixtures::interop::{InteropRecorder, record_interop};

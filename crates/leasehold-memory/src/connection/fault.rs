@@ -4,8 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::sync::Mutex;
-use leasehold_core::{AttemptId, KeyPath};
+use leasehold_core::backend::sync::Mutex;
+use leasehold_core::backend::{AttemptId, KeyPath};
 
 /// The operation of a call to the service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

@@ -20,8 +20,8 @@ pub(crate) mod network;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::replica::Registration;
-use leasehold_core::{
+use leasehold_core::backend::replica::Registration;
+use leasehold_core::backend::{
     AttemptId, BackendError, BackendErrorKind, KeyPath, LivenessCell, LossReason, Timestamp,
 };
 use tokio::sync::oneshot;

@@ -12,7 +12,7 @@ use std::fmt;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use leasehold_core::{AttemptId, KeyPath, Timestamp, VersionedValue};
+use leasehold_core::backend::{AttemptId, KeyPath, Timestamp, VersionedValue};
 
 use crate::service::MemoryService;
 use crate::service::events::{EntryEvent, EntryEventKind, RemovalReason};

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use leasehold_core::sync::Mutex;
-use leasehold_core::{AttemptId, KeyPath, Mode};
+use leasehold_core::backend::sync::Mutex;
+use leasehold_core::backend::{AttemptId, KeyPath, Mode};
 
 /// A change of a queue, as passed to the hook of
 /// [`MemoryService::on_change`](crate::MemoryService::on_change).

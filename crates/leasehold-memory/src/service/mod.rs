@@ -13,8 +13,9 @@ use std::fmt;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use leasehold_core::sync::Mutex;
-use leasehold_core::{AttemptId, Clock, Coordinator, Entry, KeyPath, VersionedValue};
+use leasehold_core::Coordinator;
+use leasehold_core::backend::sync::Mutex;
+use leasehold_core::backend::{AttemptId, Clock, Entry, KeyPath, VersionedValue};
 
 use self::events::{EntryEvent, RemovalReason};
 use self::queue_table::QueueRecord;

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use leasehold_core::{
+use leasehold_core::backend::{
     AttemptId, BackendError, BackendErrorKind, Contender, Contenders, EnqueueOutcome, EnqueueStatus, Entry,
     HeldEntry, KeyPath, NewEntry, UpdateEntry, UpdateEntryOutcome, WithdrawOutcome,
 };

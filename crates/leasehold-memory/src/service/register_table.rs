@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use leasehold_core::{
+use leasehold_core::backend::{
     BackendError, DeleteOutcome, KeyPath, RegisterWrite, RegisterWriteOutcome, VersionedValue,
 };
 

@@ -2,8 +2,8 @@
 
 use std::sync::{Arc, Weak};
 
-use leasehold_core::sync::Mutex;
-use leasehold_core::{Clock, Timestamp};
+use leasehold_core::backend::sync::Mutex;
+use leasehold_core::backend::{Clock, Timestamp};
 use tokio::sync::{Notify, watch};
 
 use crate::connection::fault::FaultHook;

@@ -12,8 +12,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::replica::{Waiters, WakeList};
-use leasehold_core::{AttemptId, BackendError, KeyPath, Timestamp, VersionedValue};
+use leasehold_core::backend::replica::{Waiters, WakeList};
+use leasehold_core::backend::{AttemptId, BackendError, KeyPath, Timestamp, VersionedValue};
 use tokio_util::sync::CancellationToken;
 
 use crate::error::session_lost;

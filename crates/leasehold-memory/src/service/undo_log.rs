@@ -11,7 +11,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
-use leasehold_core::{AttemptId, Contender, Contenders, KeyPath};
+use leasehold_core::backend::{AttemptId, Contender, Contenders, KeyPath};
 
 use crate::service::events::{EntryEvent, EntryEventKind};
 use crate::service::state::ServiceState;

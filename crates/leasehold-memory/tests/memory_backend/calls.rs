@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crate::common::*;
-use leasehold_core::{
+use leasehold_core::backend::{
     AttemptIds, BackendErrorKind, EnqueueStatus, LockBackend, Mode, RegisterWrite, RegisterWriteOutcome,
     WatchTarget, WithdrawOutcome,
 };

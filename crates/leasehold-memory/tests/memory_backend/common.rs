@@ -3,17 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::{
-    AttemptId, AttemptIds, BackendError, Contenders, EnqueueOutcome, EnqueueStatus, KeyPath, Kind,
-    LockBackend, Mode, Namespace, NewEntry, Queue, Session, SessionOptions, WatchTarget,
+use leasehold_core::backend::{
+    AttemptId, AttemptIds, BackendError, Contenders, EnqueueOutcome, EnqueueStatus, KeyKind, KeyPath,
+    LockBackend, Mode, NewEntry, Queue, Session, SessionOptions, WatchTarget,
 };
+use leasehold_core::config::Namespace;
 use leasehold_memory::{Call, Fault, MemoryBackend, MemoryService, Operation};
 
 pub(crate) const TTL: Duration = Duration::from_secs(10);
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) fn path(name: &str) -> KeyPath {
-    KeyPath::new(&Namespace::default(), Kind::Lock, name).unwrap()
+    KeyPath::new(&Namespace::default(), KeyKind::Mutex, name).unwrap()
 }
 
 pub(crate) fn options(backend: &MemoryBackend) -> SessionOptions {
@@ -70,6 +71,9 @@ pub(crate) fn fault_on_each(operation: Operation, fault: Fault) -> impl Fn(&Call
     move |call| if call.operation == operation { fault } else { Fault::None }
 }
 
-pub(crate) async fn withdraw(queue: &Arc<dyn Queue>, attempt: AttemptId) -> leasehold_core::WithdrawOutcome {
+pub(crate) async fn withdraw(
+    queue: &Arc<dyn Queue>,
+    attempt: AttemptId,
+) -> leasehold_core::backend::WithdrawOutcome {
     queue.withdraw(attempt, EnqueueStatus::Confirmed).await.unwrap()
 }

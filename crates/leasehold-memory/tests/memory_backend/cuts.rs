@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use leasehold_core::BackendErrorKind::{Indeterminate, Unavailable};
-use leasehold_core::LockBackend;
+use leasehold_core::backend::BackendErrorKind::{Indeterminate, Unavailable};
+use leasehold_core::backend::LockBackend;
 use leasehold_memory::{Fault, MemoryBackend, MemoryService, Operation};
 use tokio::time::{sleep, timeout};
 

@@ -1,6 +1,7 @@
 //! A connection that drops notifications.
 
-use leasehold_core::{LockBackend, LossReason, RegisterWrite};
+use leasehold_core::LossReason;
+use leasehold_core::backend::{LockBackend, RegisterWrite};
 use leasehold_memory::MemoryService;
 use tokio::time::{Instant, timeout};
 

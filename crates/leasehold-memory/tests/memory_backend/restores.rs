@@ -2,7 +2,8 @@
 
 use std::sync::{Arc, Mutex};
 
-use leasehold_core::{BackendErrorKind, EnqueueStatus, LossReason, Mode, RegisterWrite};
+use leasehold_core::LossReason;
+use leasehold_core::backend::{BackendErrorKind, EnqueueStatus, Mode, RegisterWrite};
 use leasehold_memory::{EntryEventKind, Fault, MemoryService, Operation, RemovalReason};
 use tokio::time::{sleep, timeout};
 

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use crate::common::*;
-use leasehold_core::{BackendErrorKind, Liveness, LivenessCell, LockBackend, LossReason, SessionOptions};
+use leasehold_core::LossReason;
+use leasehold_core::backend::{BackendErrorKind, Liveness, LivenessCell, LockBackend, SessionOptions};
 use leasehold_memory::{Fault, MemoryService, Operation};
 use tokio::time::Instant;
 

@@ -26,8 +26,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::TryFutureExt;
-use leasehold_core::sync::Mutex as SyncMutex;
-use leasehold_core::{BackendError, BackendErrorKind, Secret, renewal_timeout};
+use leasehold_core::backend::sync::Mutex as SyncMutex;
+use leasehold_core::backend::{BackendError, BackendErrorKind, Secret, renewal_timeout};
 use tokio::sync::{Mutex, Notify, mpsc, watch};
 use tokio::time::timeout;
 use tokio_postgres::types::{ToSql, Type};

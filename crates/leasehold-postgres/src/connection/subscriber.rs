@@ -7,8 +7,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use leasehold_core::BackendError;
-use leasehold_core::replica::{Subscriber, SubscriberEvent};
+use leasehold_core::backend::BackendError;
+use leasehold_core::backend::replica::{Subscriber, SubscriberEvent};
 use tokio::sync::mpsc;
 use tokio_postgres::Row;
 

@@ -1,8 +1,8 @@
 //! Parsers for function results and trigger notifications.
 
 use bytes::Bytes;
-use leasehold_core::replica::{EntryChange, ListedEntry, RegisterState};
-use leasehold_core::{BackendError, Contender, Contenders, Entry};
+use leasehold_core::backend::replica::{EntryChange, ListedEntry, RegisterState};
+use leasehold_core::backend::{BackendError, Contender, Contenders, Entry};
 use tokio_postgres::Row;
 use tokio_postgres::types::FromSql;
 
@@ -90,7 +90,7 @@ pub(crate) fn parse_entry(row: &Row, what: &str) -> Result<Option<Entry>, Backen
 
 #[cfg(test)]
 mod tests {
-    use leasehold_core::{AttemptIds, Mode};
+    use leasehold_core::backend::{AttemptIds, Mode};
 
     use super::*;
 

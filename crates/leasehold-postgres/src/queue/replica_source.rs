@@ -13,11 +13,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
-use leasehold_core::replica::{
+use leasehold_core::backend::replica::{
     EntryChange, ExpirySweeper, QueueReplica, QueueSnapshot, RegisterReplica, RegisterState, ReplicaSource,
     ReplicaTask, Subscriptions, WatchEvent, WatchPacer,
 };
-use leasehold_core::{BackendError, KeyPath};
+use leasehold_core::backend::{BackendError, KeyPath};
 use tokio_util::sync::CancellationToken;
 
 use crate::connection::{Call, text};

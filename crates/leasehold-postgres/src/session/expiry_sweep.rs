@@ -3,12 +3,12 @@
 //! PostgreSQL deletes nothing by itself. A sweep removes each expired session in its own
 //! transaction, and triggers publish the removed entries. If a queue is watched, the sweep then
 //! asks when the next session may expire. The
-//! [`ExpirySweeper`](leasehold_core::replica::ExpirySweeper) sets the schedule.
+//! [`ExpirySweeper`](leasehold_core::backend::replica::ExpirySweeper) sets the schedule.
 
 use std::time::Duration;
 
-use leasehold_core::BackendError;
-use leasehold_core::replica::PathCache;
+use leasehold_core::backend::BackendError;
+use leasehold_core::backend::replica::PathCache;
 
 use crate::connection::{Call, Connection, text};
 use crate::error::{Idempotency, corrupt};

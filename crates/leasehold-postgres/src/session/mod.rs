@@ -29,9 +29,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use leasehold_core::replica::{ExpirySweeper, PathCache, Subscriptions, WatchPacer};
-use leasehold_core::{
-    BackendError, Backoff, DeleteOutcome, KeyPath, Kind, LivenessCell, LossReason, Namespace, OwnEntry,
+use leasehold_core::backend::replica::{ExpirySweeper, PathCache, Subscriptions, WatchPacer};
+use leasehold_core::backend::{
+    BackendError, Backoff, DeleteOutcome, KeyKind, KeyPath, LivenessCell, LossReason, Namespace, OwnEntry,
     Queue, RegisterWrite, RegisterWriteOutcome, Session, SessionTasks, VersionedValue, keep_renewed,
     renewal_timeout, scan_registers,
 };
@@ -178,7 +178,7 @@ impl Session for PostgresSession {
         Arc::new(PostgresQueue::new(self.context.clone(), replica_task))
     }
 
-    async fn queues(&self, kind: Kind) -> Result<Vec<KeyPath>, BackendError> {
+    async fn queues(&self, kind: KeyKind) -> Result<Vec<KeyPath>, BackendError> {
         const WHAT: &str = "listing of queues";
         let statement =
             "SELECT DISTINCT queue FROM leasehold.entries WHERE queue >= $1 AND queue < $2 ORDER BY queue";
@@ -234,7 +234,12 @@ impl Session for PostgresSession {
         register::delete(&self.context, register, version).await
     }
 
-    async fn registers(&self, kind: Kind, after: &str, count: usize) -> Result<Vec<KeyPath>, BackendError> {
+    async fn registers(
+        &self,
+        kind: KeyKind,
+        after: &str,
+        count: usize,
+    ) -> Result<Vec<KeyPath>, BackendError> {
         let read_keys =
             |after, limit| register::read_keys(&self.context, &self.namespace, kind, after, limit);
         scan_registers(&self.namespace, kind, after, count, read_keys).await

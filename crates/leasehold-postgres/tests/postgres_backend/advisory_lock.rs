@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::service::{client, connect};
-use leasehold_core::{
-    AttemptIds, EnqueueOutcome, EnqueueStatus, KeyPath, Kind, LockBackend, Mode, Namespace, NewEntry,
-    Session, SessionOptions, WithdrawOutcome,
+use leasehold_core::backend::{
+    AttemptIds, EnqueueOutcome, EnqueueStatus, KeyKind, KeyPath, LockBackend, Mode, NewEntry, Session,
+    SessionOptions, WithdrawOutcome,
 };
+use leasehold_core::config::Namespace;
 use leasehold_fixtures::servers::{PostgresServer, ServerOptions};
 use tokio::time::sleep;
 
@@ -29,7 +30,7 @@ async fn the_advisory_lock_of_a_queue_does_not_block_renewals() {
     let server = PostgresServer::start(ServerOptions::default()).await;
     let backend = connect(&server.endpoint());
     let (dead, alive) = (session(&backend).await, session(&backend).await);
-    let path = KeyPath::new(&Namespace::default(), Kind::Lock, "locked").unwrap();
+    let path = KeyPath::new(&Namespace::default(), KeyKind::Mutex, "locked").unwrap();
     let attempt = AttemptIds::new().unwrap().next();
     let entry = NewEntry { attempt, mode: Mode::Exclusive, value: "".into(), only_if_free: false };
     assert!(matches!(dead.queue(&path).enqueue(entry).await, Ok(EnqueueOutcome::Placed { .. })));

@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::service::client;
-use leasehold_core::{
-    AttemptIds, BackendError, BackendErrorKind, DeleteOutcome, EnqueueOutcome, KeyPath, Kind, LockBackend,
-    Mode, Namespace, NewEntry, RegisterWrite, Session, SessionOptions,
+use leasehold_core::backend::{
+    AttemptIds, BackendError, BackendErrorKind, DeleteOutcome, EnqueueOutcome, KeyKind, KeyPath, LockBackend,
+    Mode, NewEntry, RegisterWrite, Session, SessionOptions,
 };
+use leasehold_core::config::Namespace;
 use leasehold_fixtures::servers::{PostgresServer, ServerOptions};
 use leasehold_postgres::{PostgresBackend, PostgresConfig};
 use leasehold_testkit::conformance::record_behaviours;
@@ -53,7 +54,7 @@ async fn a_role_without_privileges_is_denied_and_leaves_no_rows() {
 
     let (locker, visitor) =
         (open(&endpoint, "locker").await.unwrap(), open(&endpoint, "visitor").await.unwrap());
-    let path = KeyPath::new(&Namespace::default(), Kind::Lock, "permitted").unwrap();
+    let path = KeyPath::new(&Namespace::default(), KeyKind::Mutex, "permitted").unwrap();
     let ids = AttemptIds::new().unwrap();
     let entry =
         || NewEntry { attempt: ids.next(), mode: Mode::Exclusive, value: "".into(), only_if_free: false };
@@ -62,13 +63,13 @@ async fn a_role_without_privileges_is_denied_and_leaves_no_rows() {
     assert!(locker.queue(&path).entries().await.unwrap().is_empty(), "nothing is left");
     let placed = locker.queue(&path).enqueue(entry()).await.unwrap();
     assert!(matches!(placed, EnqueueOutcome::Placed { .. }), "{placed:?}");
-    let register = KeyPath::new(&Namespace::default(), Kind::Register, "permitted").unwrap();
+    let register = KeyPath::new(&Namespace::default(), KeyKind::Register, "permitted").unwrap();
     let write = RegisterWrite { value: "".into(), if_version: None, if_held: None };
     locker.write(&register, write).await.unwrap();
     let version = visitor.read(&register).await.unwrap().unwrap().version;
     let refused = visitor.delete(&register, version).await.unwrap_err();
     assert_eq!(refused.kind(), BackendErrorKind::PermissionDenied, "{refused:?}");
-    assert_eq!(visitor.registers(Kind::Register, "", 10).await.unwrap().len(), 1);
+    assert_eq!(visitor.registers(KeyKind::Register, "", 10).await.unwrap().len(), 1);
     assert_eq!(locker.delete(&register, version).await.unwrap(), DeleteOutcome::Deleted);
     visitor.close().await;
     locker.close().await;

@@ -1,6 +1,6 @@
 //! Further requests for the cause of an error, where the server's message names no cause.
 
-use leasehold_core::{BackendError, BackendErrorKind};
+use leasehold_core::backend::{BackendError, BackendErrorKind};
 use redis::Value;
 
 use super::Connection;

@@ -9,9 +9,8 @@ use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
 
-use leasehold_core::endpoints::{Endpoint, Endpoints, Host};
-use leasehold_core::sync::Mutex;
-use leasehold_core::{BackendError, BackendErrorKind};
+use leasehold_core::backend::sync::Mutex;
+use leasehold_core::backend::{BackendError, BackendErrorKind, Endpoint, Endpoints, Host};
 #[cfg(feature = "tls")]
 use leasehold_tls::{TlsClient, TlsErrorKind};
 use redis::aio::{MultiplexedConnection, PubSub};

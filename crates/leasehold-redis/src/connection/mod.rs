@@ -38,9 +38,10 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::endpoints::Endpoint;
-use leasehold_core::sync::Mutex as SyncMutex;
-use leasehold_core::{BackendError, BackendErrorKind, Backoff, Namespace, renewal_timeout};
+use leasehold_core::backend::sync::Mutex as SyncMutex;
+use leasehold_core::backend::{
+    BackendError, BackendErrorKind, Backoff, Endpoint, Namespace, renewal_timeout,
+};
 use redis::aio::PubSub;
 use redis::{Cmd, FromRedisValue, RedisError, Script, Value};
 use tokio::sync::{Mutex, watch};

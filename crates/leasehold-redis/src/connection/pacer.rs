@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use leasehold_core::{BackendError, Backoff};
+use leasehold_core::backend::{BackendError, Backoff};
 use tokio::time::{Instant, sleep_until};
 
 /// The pauses stay short, because renewals wait for them too.

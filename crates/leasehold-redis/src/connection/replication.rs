@@ -21,9 +21,8 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared, ready};
-use leasehold_core::endpoints::Endpoint;
-use leasehold_core::sync::Mutex;
-use leasehold_core::{BackendError, BackendErrorKind};
+use leasehold_core::backend::sync::Mutex;
+use leasehold_core::backend::{BackendError, BackendErrorKind, Endpoint};
 use redis::Cmd;
 use tokio::time::{Instant, timeout_at};
 

@@ -8,8 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::BackendError;
-use leasehold_core::endpoints::{Endpoint, Endpoints};
+use leasehold_core::backend::{BackendError, Endpoint, Endpoints};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 

@@ -7,9 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
-use leasehold_core::BackendError;
-use leasehold_core::endpoints::Endpoint;
-use leasehold_core::replica::{Subscriber, SubscriberEvent};
+use leasehold_core::backend::replica::{Subscriber, SubscriberEvent};
+use leasehold_core::backend::{BackendError, Endpoint};
 use redis::Value;
 use redis::aio::{PubSubSink, PubSubStream};
 use tokio::time::{Instant, sleep_until};

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use leasehold_core::replica::{EntryChange, ListedEntry, RegisterState};
-use leasehold_core::{Contender, Contenders, Entry};
+use leasehold_core::backend::replica::{EntryChange, ListedEntry, RegisterState};
+use leasehold_core::backend::{Contender, Contenders, Entry};
 
 /// Parses a sequence number.
 pub(crate) fn parse_number(digits: &[u8]) -> Option<u64> {
@@ -102,7 +102,7 @@ fn text(bytes: &[u8]) -> Option<&str> {
 
 #[cfg(test)]
 mod tests {
-    use leasehold_core::{AttemptIds, Mode};
+    use leasehold_core::backend::{AttemptIds, Mode};
 
     use super::*;
 

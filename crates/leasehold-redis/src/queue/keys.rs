@@ -7,7 +7,7 @@
 //! All locks share a few keys, so a session's cost does not grow with the number of locks. Sorted
 //! sets and hashes are nearly as fast with a million members as with a thousand.
 
-use leasehold_core::{KeyPath, Namespace};
+use leasehold_core::backend::{KeyPath, Namespace};
 
 /// Limited because the server makes several copies of a script argument.
 pub(crate) const MAX_VALUE_BYTES: usize = 1024 * 1024;
@@ -82,7 +82,7 @@ impl Keyspace {
 
 #[cfg(test)]
 mod tests {
-    use leasehold_core::Kind;
+    use leasehold_core::backend::KeyKind;
 
     use super::*;
 
@@ -90,7 +90,7 @@ mod tests {
     fn a_namespace_has_one_hash_tag() {
         let namespace = Namespace::parse("team/prod").unwrap();
         let keyspace = Keyspace::new(&namespace, 0, "5e55");
-        let name = keyspace.name(&KeyPath::new(&namespace, Kind::Lock, "a/b").unwrap());
+        let name = keyspace.name(&KeyPath::new(&namespace, KeyKind::Mutex, "a/b").unwrap());
         assert_eq!(name, "locks/a%2Fb");
         let mut all = keyspace.script_keys();
         let more = [

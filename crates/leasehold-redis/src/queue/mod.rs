@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use futures::future::join_all;
-use leasehold_core::{
+use leasehold_core::backend::{
     AttemptId, BackendError, BackendErrorKind, Contenders, EnqueueOutcome, EnqueueStatus, Entry,
     GrantConfirmation, KeyPath, NewEntry, Queue, UpdateEntry, UpdateEntryOutcome, VisitContenders,
     WatchTarget, WithdrawOutcome,

@@ -8,11 +8,11 @@
 use std::sync::Arc;
 
 use futures::{Stream, StreamExt};
-use leasehold_core::replica::{
+use leasehold_core::backend::replica::{
     EntryChange, ExpirySweeper, PathCache, QueueReplica, QueueSnapshot, RegisterReplica, RegisterState,
     ReplicaSource, ReplicaTask, Subscriptions, WatchEvent, WatchPacer,
 };
-use leasehold_core::{BackendError, KeyPath};
+use leasehold_core::backend::{BackendError, KeyPath};
 use tokio_util::sync::CancellationToken;
 
 use crate::connection::Call;

@@ -4,11 +4,11 @@
 //! publishes the removal of their entries.
 //!
 //! Every session waiting behind a dead session sweeps, and the first sweep does the removal. The
-//! [`ExpirySweeper`](leasehold_core::replica::ExpirySweeper) sets the schedule.
+//! [`ExpirySweeper`](leasehold_core::backend::replica::ExpirySweeper) sets the schedule.
 
 use std::time::Duration;
 
-use leasehold_core::BackendError;
+use leasehold_core::backend::BackendError;
 
 use crate::connection::Call;
 use crate::error::{Idempotency, corrupt};

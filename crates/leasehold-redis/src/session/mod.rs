@@ -28,9 +28,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use leasehold_core::replica::{ExpirySweeper, PathCache, Subscriptions, WatchPacer};
-use leasehold_core::{
-    BackendError, Backoff, DeleteOutcome, KeyPath, Kind, LivenessCell, LossReason, Namespace, OwnEntry,
+use leasehold_core::backend::replica::{ExpirySweeper, PathCache, Subscriptions, WatchPacer};
+use leasehold_core::backend::{
+    BackendError, Backoff, DeleteOutcome, KeyKind, KeyPath, LivenessCell, LossReason, Namespace, OwnEntry,
     Queue, RegisterWrite, RegisterWriteOutcome, Session, SessionTasks, VersionedValue, keep_renewed,
     renewal_timeout, scan_registers,
 };
@@ -182,7 +182,7 @@ impl Session for RedisSession {
         Arc::new(RedisQueue::new(self.replica_context.clone(), self.queues.clone(), path.clone()))
     }
 
-    async fn queues(&self, kind: Kind) -> Result<Vec<KeyPath>, BackendError> {
+    async fn queues(&self, kind: KeyKind) -> Result<Vec<KeyPath>, BackendError> {
         let (keys, args) =
             (self.context.keyspace.script_keys(), self.context.args(&[kind.segment().as_bytes()]));
         let (what, script) = ("listing of queues", &scripts::QUEUES);
@@ -237,7 +237,12 @@ impl Session for RedisSession {
         register::delete(&self.context, register, version).await
     }
 
-    async fn registers(&self, kind: Kind, after: &str, count: usize) -> Result<Vec<KeyPath>, BackendError> {
+    async fn registers(
+        &self,
+        kind: KeyKind,
+        after: &str,
+        count: usize,
+    ) -> Result<Vec<KeyPath>, BackendError> {
         let read_keys = |after, limit| register::read_keys(&self.context, kind, after, limit);
         scan_registers(&self.namespace, kind, after, count, read_keys).await
     }

@@ -10,7 +10,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::{BackendError, BackendErrorKind, Backoff, Clock, LivenessCell, deadline_after};
+use leasehold_core::backend::{BackendError, BackendErrorKind, Backoff, Clock, LivenessCell, deadline_after};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until};
 

@@ -4,10 +4,12 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::{
-    BackendError, BackendErrorKind, DEFAULT_TTL, Error, ErrorKind, LossReason, MAX_SESSION_TIME, Namespace,
-    Scheme, ServiceUrl, driver_runtime,
+use leasehold_core::backend::{
+    BackendError, BackendErrorKind, LossReason, MAX_SESSION_TIME, Namespace, Scheme, ServiceUrl,
+    driver_runtime,
 };
+use leasehold_core::config::DEFAULT_TTL;
+use leasehold_core::{Error, ErrorKind};
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 

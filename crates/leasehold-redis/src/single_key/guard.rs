@@ -4,7 +4,8 @@ use std::fmt;
 use std::future::Future;
 use std::ops::Deref;
 
-use leasehold_core::{Error, ErrorKind, Guard, Liveness, LossReason, SharedGuard, work_and_release};
+use leasehold_core::backend::{Liveness, LossReason, work_and_release};
+use leasehold_core::{Error, ErrorKind, Guard, SharedGuard};
 use tokio::sync::oneshot;
 
 use super::held::SingleKeyHeld;

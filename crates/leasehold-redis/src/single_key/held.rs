@@ -5,7 +5,8 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::{Error, Hold, Liveness, LivenessCell, LossReason, work_while_held};
+use leasehold_core::backend::{Liveness, LivenessCell, LossReason, work_while_held};
+use leasehold_core::{Error, Hold};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;

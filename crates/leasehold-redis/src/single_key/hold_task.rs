@@ -12,7 +12,7 @@
 use std::pin::pin;
 use std::sync::Arc;
 
-use leasehold_core::{Liveness, LivenessCell, LossReason, keep_renewed, renewal_timeout};
+use leasehold_core::backend::{Liveness, LivenessCell, LossReason, keep_renewed, renewal_timeout};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::timeout;
 

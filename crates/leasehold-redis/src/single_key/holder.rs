@@ -4,7 +4,8 @@ use std::fmt;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use leasehold_core::{BackendError, Error};
+use leasehold_core::Error;
+use leasehold_core::backend::BackendError;
 use redis::Script;
 
 use super::lock::SingleKeyLock;

@@ -4,7 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::{BackendError, Error, ErrorKind, Lock, LossReason, MAX_SESSION_TIME};
+use leasehold_core::backend::{BackendError, LossReason, MAX_SESSION_TIME};
+use leasehold_core::{Error, ErrorKind, Lock};
 use tokio::sync::{Mutex, Notify, oneshot};
 
 use super::acquisition::{AcquireTimeout, Acquisition};

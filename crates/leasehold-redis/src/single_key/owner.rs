@@ -3,7 +3,7 @@
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use leasehold_core::{BackendError, BackendErrorKind, Backoff, LossReason, random_id};
+use leasehold_core::backend::{BackendError, BackendErrorKind, Backoff, LossReason, random_id};
 use redis::Script;
 use tokio::time::{Instant, sleep, timeout_at};
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_core::{AttemptIds, BackendErrorKind, LockBackend, SessionOptions};
+use leasehold_core::backend::{AttemptIds, BackendErrorKind, LockBackend, SessionOptions};
 use leasehold_fixtures::servers::RedisServer;
 use leasehold_redis::{RedisBackend, RedisConfig};
 use leasehold_testkit::conformance::record_behaviours;
@@ -93,11 +93,11 @@ async fn the_documented_rights_are_enough() {
     let (queue, theirs) = (session.queue(&lock("a")), other.queue(&lock("a")));
     let (first, second) = (enqueue(&*queue, &ids).await, enqueue(&*theirs, &ids).await);
     assert_eq!(contenders(&*theirs).await, [first, second]);
-    let withdrawal = queue.withdraw(first, leasehold_core::EnqueueStatus::Unknown);
+    let withdrawal = queue.withdraw(first, leasehold_core::backend::EnqueueStatus::Unknown);
     soon(async { tokio::try_join!(theirs.changed(entry_target(first)), withdrawal) }).await.unwrap();
     session.write(&register("r"), write("v")).await.unwrap();
     assert_eq!(other.read(&register("r")).await.unwrap().unwrap().value, "v");
-    assert_eq!(other.queues(leasehold_core::Kind::Lock).await.unwrap(), [lock("a")]);
+    assert_eq!(other.queues(leasehold_core::backend::KeyKind::Mutex).await.unwrap(), [lock("a")]);
     session.close().await;
     other.close().await;
 }

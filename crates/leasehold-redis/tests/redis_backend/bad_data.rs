@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use leasehold_core::{
-    AttemptIds, BackendErrorKind, Coordinator, EnqueueStatus, LossReason, UpdateEntry, WithdrawOutcome,
-};
+use leasehold_core::backend::{AttemptIds, BackendErrorKind, EnqueueStatus, UpdateEntry, WithdrawOutcome};
+use leasehold_core::{Coordinator, LossReason};
 use leasehold_fixtures::servers::RedisServer;
 use leasehold_fixtures::{spawn_lock, until_queued};
 use leasehold_redis::RedisConfig;

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::{AttemptIds, BackendErrorKind, Coordinator, Session};
+use leasehold_core::Coordinator;
+use leasehold_core::backend::{AttemptIds, BackendErrorKind, Session};
 use leasehold_fixtures::servers::{RedisClient, RedisCluster, ServerOptions};
 use leasehold_fixtures::until;
 use leasehold_redis::{RedisBackend, RedisConfig};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_core::{AttemptIds, BackendErrorKind, EnqueueStatus};
+use leasehold_core::backend::{AttemptIds, BackendErrorKind, EnqueueStatus};
 use leasehold_fixtures::until;
 use leasehold_testkit::conformance::record_behaviours;
 use leasehold_testkit::proxy::Proxy;

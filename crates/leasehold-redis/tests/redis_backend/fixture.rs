@@ -3,11 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::endpoints::Resolver;
-use leasehold_core::{
-    AttemptIds, BackendError, Coordinator, FencingToken, LockBackend, MutexGuard, Queue, Session,
-    SessionOptions,
-};
+use leasehold_core::backend::{AttemptIds, BackendError, LockBackend, Queue, Session, SessionOptions};
+use leasehold_core::config::Resolver;
+use leasehold_core::{Coordinator, FencingToken, MutexGuard};
 pub(crate) use leasehold_fixtures::contract::*;
 use leasehold_fixtures::servers::{RedisServer, ServerOptions};
 use leasehold_fixtures::until;

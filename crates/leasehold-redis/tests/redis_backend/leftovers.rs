@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_core::{AttemptIds, EnqueueStatus};
+use leasehold_core::backend::{AttemptIds, EnqueueStatus};
 use leasehold_fixtures::until;
 use tokio::time::sleep;
 

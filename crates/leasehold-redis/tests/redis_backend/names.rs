@@ -4,8 +4,9 @@ use std::future::ready;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use leasehold_core::endpoints::Resolver;
-use leasehold_core::{AttemptIds, BackendErrorKind, Coordinator};
+use leasehold_core::Coordinator;
+use leasehold_core::backend::{AttemptIds, BackendErrorKind};
+use leasehold_core::config::Resolver;
 use leasehold_fixtures::servers::{RedisCluster, RedisServer, ServerOptions};
 use leasehold_fixtures::{spawn_lock, until, until_queued};
 use leasehold_redis::{RedisBackend, RedisConfig};

@@ -1,6 +1,6 @@
 //! Sessions that track only the predecessors of their own entries.
 
-use leasehold_core::{AttemptId, AttemptIds, Mode, Queue, UpdateEntry};
+use leasehold_core::backend::{AttemptId, AttemptIds, Mode, Queue, UpdateEntry};
 use leasehold_fixtures::until;
 use tokio::task::JoinSet;
 
@@ -40,8 +40,11 @@ async fn predecessor_is_correct_after_any_withdrawal() {
     let change = UpdateEntry { attempt: e, mode: Mode::Exclusive, value: "asked".into(), if_version: None };
     let version = ours.entry(e).await.unwrap().unwrap().version;
     theirs.update_entry(change).await.unwrap();
-    let target =
-        leasehold_core::WatchTarget::Entry { attempt: e, mode: Mode::Exclusive, version: Some(version) };
+    let target = leasehold_core::backend::WatchTarget::Entry {
+        attempt: e,
+        mode: Mode::Exclusive,
+        version: Some(version),
+    };
     soon(ours.predecessor_changed(target)).await.unwrap();
     withdraw(&*theirs, e).await;
     soon(ours.predecessor_changed(entry_target(e))).await.unwrap();

@@ -12,7 +12,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::future::join_all;
-use leasehold::{CompositeHeld, Coordinator, ErrorKind, LossReason, QuorumLock};
+use leasehold::composite::{CompositeHeld, QuorumLock};
+use leasehold::{Coordinator, ErrorKind, LossReason};
 use leasehold_fixtures::servers::{RedisServer, ServerOptions};
 use leasehold_fixtures::until;
 use leasehold_testkit::conformance::record_behaviours;

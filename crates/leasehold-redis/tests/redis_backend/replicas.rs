@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold::redis::SingleKeyClient;
 use leasehold::{Coordinator, Error, ErrorKind};
-use leasehold_core::{BackendErrorKind, Kind, Severity};
+use leasehold_core::backend::{BackendErrorKind, KeyKind, Severity};
 use leasehold_fixtures::servers::{RedisCluster, RedisSentinels, RedisServer, ServerOptions};
 use leasehold_fixtures::{spawn_lock, until, until_queued};
 use leasehold_redis::RedisConfig;
@@ -184,7 +184,7 @@ async fn an_unconfirmed_deletion_is_never_reported_as_done() {
         assert_fails(session.delete(&path, unconfirmed).await, BackendErrorKind::Indeterminate, "replicas");
     }
     assert_fails(session.read(&path).await, BackendErrorKind::Unavailable, "replicas");
-    assert_eq!(session.registers(Kind::Register, "", 10).await.unwrap(), [register("r")]);
+    assert_eq!(session.registers(KeyKind::Register, "", 10).await.unwrap(), [register("r")]);
     pair.heal().await;
     assert_eq!(soon(retry_transient(async || session.read(&path).await)).await, None);
     assert_eq!(pair.primary.keys("*:register*").await, [key("register:!format")], "no tombstone is left");

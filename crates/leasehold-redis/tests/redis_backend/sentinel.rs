@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
-use leasehold_core::{
-    AttemptIds, BackendErrorKind, Coordinator, ErrorKind, Kind, LockBackend, LossReason, MutexGuard,
-    SessionOptions,
-};
+use leasehold_core::backend::{AttemptIds, BackendErrorKind, KeyKind, LockBackend, SessionOptions};
+use leasehold_core::{Coordinator, ErrorKind, LossReason, MutexGuard};
 use leasehold_fixtures::servers::{
     RedisClient, RedisReply, RedisSentinels, RedisServer, Sentinel, Server, ServerOptions,
 };
@@ -90,7 +88,7 @@ async fn a_failover_keeps_the_listing_and_a_waiter_learns_of_a_later_deletion() 
     let primary = sentinels.primary().await;
     replicated(primary).await;
     fail_over(&sentinels, primary).await;
-    let listed = soon(retry_transient(async || session.registers(Kind::Register, "", 10).await)).await;
+    let listed = soon(retry_transient(async || session.registers(KeyKind::Register, "", 10).await)).await;
     assert_eq!(listed, [register("kept")]);
     soon(retry_transient(async || session.delete(&kept, version).await)).await;
     soon(waiting).await.unwrap().unwrap();

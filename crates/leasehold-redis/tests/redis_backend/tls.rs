@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use leasehold_core::{AttemptIds, BackendErrorKind, LockBackend, SessionOptions};
+use leasehold_core::backend::{AttemptIds, BackendErrorKind, LockBackend, SessionOptions};
 use leasehold_fixtures::certificates::{Authority, Flaw, Identity, LOCAL_HOSTS};
 use leasehold_fixtures::servers::{RedisServer, ServerOptions, ServerTls};
 use leasehold_redis::{RedisBackend, RedisConfig, Tls};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures::future::LocalBoxFuture;
-use leasehold_core::Capabilities;
+use leasehold_core::backend::Capabilities;
 
 use crate::contract::TestService;
 

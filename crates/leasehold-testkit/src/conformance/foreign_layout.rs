@@ -10,9 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use leasehold_core::{
-    ClientLayout, ForeignQueueLayout, KeyPath, Kind, LockBackend, Namespace, Queue, Session,
-};
+use leasehold_core::backend::{ForeignQueueLayout, KeyKind, KeyPath, LockBackend, Queue, Session};
+use leasehold_core::config::Namespace;
+use leasehold_core::interop::ClientLayout;
 
 use crate::contract::{Access, TestService};
 use crate::hooks::{BackendHooks, HookedBackend};
@@ -44,10 +44,10 @@ fn prefixed_path(path: &KeyPath) -> KeyPath {
     KeyPath::from_listing(&namespace, kind, segment).expect("a valid name")
 }
 
-fn parts(path: &KeyPath) -> (&str, Kind, &str) {
+fn parts(path: &KeyPath) -> (&str, KeyKind, &str) {
     let (rest, segment) = path.as_str().rsplit_once('/').expect("a path of a namespace");
     let (namespace, kind) = rest.rsplit_once('/').expect("a path of a namespace");
-    let kind = Kind::QUEUES.into_iter().find(|known| known.segment() == kind).expect("a queue's path");
+    let kind = KeyKind::QUEUES.into_iter().find(|known| known.segment() == kind).expect("a queue's path");
     (namespace, kind, segment)
 }
 

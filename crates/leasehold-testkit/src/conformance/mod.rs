@@ -22,7 +22,7 @@
 //!
 //! A skipped case never counts as passed. It is listed as ignored, with one of these reasons:
 //!
-//! * The backend does not [declare](leasehold_core::Capabilities) the tested capability. Another
+//! * The backend does not [declare](leasehold_core::backend::Capabilities) the tested capability. Another
 //!   case then checks that the backend refuses the operation.
 //! * The case does not apply to a recipe that is [used as a mutex](crate::mutex::adapters).
 //! * The case is not in the sample. On a real service, each mutex case runs with the mutex and
@@ -37,7 +37,7 @@
 //!
 //! # Other clients' layouts
 //!
-//! A backend can [support](leasehold_core::Capabilities::client_layouts) the layouts of other
+//! A backend can [support](leasehold_core::backend::Capabilities::client_layouts) the layouts of other
 //! clients. With `LEASEHOLD_NIGHTLY=1`, the mutex cases also run in each supported layout.
 //! Otherwise these runs are not even listed. Each layout has its own column in the table, for
 //! example `zookeeper in curator`. Such a column need not cover all behaviours.
@@ -75,7 +75,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use leasehold_core::LockBackend;
+use leasehold_core::backend::LockBackend;
 use libtest_mimic::{Arguments, Failed, Trial};
 
 use crate::contract::TestService;

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use futures::future::LocalBoxFuture;
-use leasehold_core::{Capabilities, ClientLayout};
+use leasehold_core::backend::Capabilities;
+use leasehold_core::interop::ClientLayout;
 
 use super::foreign_layout::ForeignLayoutService;
 use super::record::{CaseOutcome, CaseRun};
@@ -218,7 +219,7 @@ mod tests {
     use std::collections::HashSet;
     use std::time::Duration;
 
-    use leasehold_core::Kind;
+    use leasehold_core::backend::KeyKind;
 
     use super::*;
 
@@ -231,7 +232,8 @@ mod tests {
     #[test]
     fn the_names_of_all_cases_differ() {
         let mut speaks = Capabilities::full(Duration::ZERO, 1);
-        speaks.client_layouts = &[(ClientLayout::Curator, Kind::Lock), (ClientLayout::Kazoo, Kind::Lock)];
+        speaks.client_layouts =
+            &[(ClientLayout::Curator, KeyKind::Mutex), (ClientLayout::Kazoo, KeyKind::Mutex)];
         let all = plan("x", speaks, true);
         let names: HashSet<_> = all.iter().map(|planned| &planned.run.case).collect();
         assert_eq!(names.len(), all.len());
@@ -284,10 +286,10 @@ mod tests {
     fn each_case_runs_in_all_supported_layouts() {
         let mut speaks = Capabilities::full(Duration::ZERO, 1);
         speaks.client_layouts = &[
-            (ClientLayout::Curator, Kind::Lock),
-            (ClientLayout::Kazoo, Kind::Lock),
-            (ClientLayout::Kazoo, Kind::Election),
-            (ClientLayout::Curator, Kind::Semaphore),
+            (ClientLayout::Curator, KeyKind::Mutex),
+            (ClientLayout::Kazoo, KeyKind::Mutex),
+            (ClientLayout::Kazoo, KeyKind::Election),
+            (ClientLayout::Curator, KeyKind::Semaphore),
         ];
         let run = |everything| {
             let planned = plan("x", speaks, everything);

@@ -160,7 +160,7 @@ mod tests {
     /// Lists the cases that cite a behaviour, as in `behaviours.md`. A mutex case appears only
     /// once, not for each adapter.
     fn cases_citing(behaviour: u32) -> String {
-        let capabilities = leasehold_core::Capabilities::full(std::time::Duration::ZERO, 1);
+        let capabilities = leasehold_core::backend::Capabilities::full(std::time::Duration::ZERO, 1);
         let planned = plan("memory", capabilities, true);
         let citing =
             planned.iter().map(|planned| &planned.run).filter(|run| run.behaviours.contains(&behaviour));

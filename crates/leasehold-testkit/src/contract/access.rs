@@ -1,7 +1,6 @@
 //! The settings with which a case reaches a service.
 
-use leasehold_core::Secret;
-use leasehold_core::endpoints::Resolver;
+use leasehold_core::config::{Resolver, Secret};
 
 /// The part of a backend's configuration that a case chooses.
 #[derive(Debug, Clone)]

@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use leasehold_core::{
-    BackendErrorKind, DeleteOutcome, KeyPath, Kind, Mode, RegisterWrite, RegisterWriteOutcome, Session,
-    VersionedValue,
+use leasehold_core::backend::{
+    BackendErrorKind, DeleteOutcome, KeyKind, KeyPath, Mode, RegisterWrite, RegisterWriteOutcome, Session,
 };
+use leasehold_core::register::VersionedValue;
 use tokio::task::yield_now;
 use tokio::time::sleep;
 
@@ -36,7 +36,7 @@ async fn write_twice(session: &Arc<dyn Session>, register: &KeyPath) -> [u64; 2]
 pub(super) async fn a_deletion_needs_the_current_version(fixture: Fixture) {
     let (session, other) = (fixture.session().await, fixture.session().await);
     let absurd = [0, u64::from(u32::MAX), 1 << 32, 1 << 53, (1 << 63) - 1, 1 << 63, u64::MAX];
-    for kind in Kind::REGISTERS {
+    for kind in KeyKind::REGISTERS {
         let register = fixture.path_of(kind, "r");
         for version in [0, 1, u64::MAX] {
             assert_eq!(try_delete(&session, &register, version).await, DeleteOutcome::VersionDiffers);
@@ -225,7 +225,7 @@ pub(super) async fn concurrent_writers_and_deleters_lose_no_update(fixture: Fixt
 
 pub(super) async fn unconditional_writes_succeed_between_deletions(fixture: Fixture) {
     let sessions = join_all((0..3).map(|_| fixture.session())).await;
-    let register = fixture.path_of(Kind::Once, "r");
+    let register = fixture.path_of(KeyKind::Once, "r");
     join_all(sessions.iter().map(async |session| {
         let mut last = 0;
         for _ in 0..10 {
@@ -246,12 +246,12 @@ pub(super) async fn a_deletion_leaves_no_data(fixture: Fixture) {
         let mut keys = fixture.service.list_keys(&format!("{}/", fixture.namespace.as_str())).await;
         // A service with directories may keep a directory per kind.
         let is_directory = |key: String| {
-            Kind::REGISTERS.iter().any(|kind| KeyPath::prefix(&fixture.namespace, *kind) == key)
+            KeyKind::REGISTERS.iter().any(|kind| KeyPath::prefix(&fixture.namespace, *kind) == key)
         };
         keys.retain(|key| !key.ends_with("/!format") && !is_directory(format!("{key}/")));
         keys
     };
-    let registers = Kind::REGISTERS.map(|kind| ["a", "a/b"].map(|name| fixture.path_of(kind, name)));
+    let registers = KeyKind::REGISTERS.map(|kind| ["a", "a/b"].map(|name| fixture.path_of(kind, name)));
     let registers = registers.as_flattened();
     let versions = join_all(registers.iter().map(|register| write_twice(&session, register))).await;
     assert!(stored().await.len() >= registers.len(), "the test service lists registers");

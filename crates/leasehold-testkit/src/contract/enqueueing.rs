@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use leasehold_core::{
+use leasehold_core::backend::{
     AttemptId, BackendErrorKind, EnqueueOutcome, EnqueueStatus, Mode, NewEntry, UpdateEntry,
 };
 
@@ -148,7 +148,7 @@ pub(super) async fn concurrent_enqueues_if_free_place_at_most_one_entry(fixture:
 pub(super) async fn a_session_reads_its_own_writes(fixture: Fixture) {
     let (client, other) = (fixture.client().await, fixture.client().await);
     let mut revision = client.contenders().await.revision();
-    let mut grew = |contenders: &leasehold_core::Contenders, what: &str| {
+    let mut grew = |contenders: &leasehold_core::backend::Contenders, what: &str| {
         assert!(contenders.revision() > revision, "the revision grows with: {what}");
         revision = contenders.revision();
     };

@@ -1,7 +1,7 @@
 //! Cases for `update_entry`: updates in place, compare-and-set, and updates by another session.
 
 use futures::future::join_all;
-use leasehold_core::{BackendErrorKind, Mode, UpdateEntry, UpdateEntryOutcome};
+use leasehold_core::backend::{BackendErrorKind, Mode, UpdateEntry, UpdateEntryOutcome};
 
 use super::queue_client::*;
 

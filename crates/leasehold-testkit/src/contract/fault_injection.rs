@@ -1,6 +1,6 @@
 //! Cases with cuts, restarts and lost replies.
 
-use leasehold_core::{BackendErrorKind, EnqueueStatus, Mode, WatchTarget, WithdrawOutcome};
+use leasehold_core::backend::{BackendErrorKind, EnqueueStatus, Mode, WatchTarget, WithdrawOutcome};
 use tokio::time::sleep;
 
 use super::queue_client::*;

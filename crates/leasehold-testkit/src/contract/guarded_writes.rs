@@ -1,6 +1,6 @@
 //! Cases for register writes with `if_held`.
 
-use leasehold_core::{
+use leasehold_core::backend::{
     AttemptId, BackendErrorKind, HeldEntry, Mode, RegisterWrite, RegisterWriteOutcome, UpdateEntry,
     UpdateEntryOutcome, WithdrawOutcome,
 };

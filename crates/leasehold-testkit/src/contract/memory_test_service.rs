@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use leasehold_core::sync::Mutex;
-use leasehold_core::{KeyPath, LockBackend, Namespace};
+use leasehold_core::backend::sync::Mutex;
+use leasehold_core::backend::{KeyPath, LockBackend};
+use leasehold_core::config::Namespace;
 use leasehold_memory::{Backup, Fault, MemoryBackend, MemoryService, Operation};
 
 use super::{Access, TestService};

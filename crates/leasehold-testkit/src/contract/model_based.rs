@@ -1,7 +1,7 @@
 //! Random operations on a queue, compared with a model after each step.
 
 use bytes::Bytes;
-use leasehold_core::{
+use leasehold_core::backend::{
     AttemptId, BackendErrorKind, Contenders, EnqueueOutcome, EnqueueStatus, Mode, NewEntry, UpdateEntry,
     UpdateEntryOutcome, WithdrawOutcome,
 };

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use leasehold_core::{EnqueueStatus, KeyPath, Kind, Mode, Namespace};
+use leasehold_core::backend::{EnqueueStatus, KeyKind, KeyPath, Mode};
+use leasehold_core::config::Namespace;
 
 use super::queue_client::*;
 
@@ -34,8 +35,8 @@ const HOSTILE: [&str; 24] = [
 ];
 
 pub(super) fn hostile_names() -> impl Iterator<Item = String> {
-    let longest = "x".repeat(leasehold_core::MAX_NAME_BYTES);
-    let widest = "锁".repeat(leasehold_core::MAX_NAME_BYTES / 3);
+    let longest = "x".repeat(leasehold_core::config::MAX_NAME_BYTES);
+    let widest = "锁".repeat(leasehold_core::config::MAX_NAME_BYTES / 3);
     HOSTILE.into_iter().map(str::to_owned).chain([longest, widest])
 }
 
@@ -52,17 +53,17 @@ pub(super) async fn hostile_names_are_kept_apart(fixture: Fixture) {
         assert_eq!(client.enqueue_if_free(new_attempt(), Mode::Exclusive).await, None, "{path} is busy");
     }
     paths.sort();
-    assert_eq!(other.queues(Kind::Lock).await.expect("listed"), paths);
+    assert_eq!(other.queues(KeyKind::Mutex).await.expect("listed"), paths);
 }
 
 pub(super) async fn queues_lists_only_paths_with_contenders(fixture: Fixture) {
     let session = fixture.session().await;
     let listed = async |kind| session.queues(kind).await.expect("listed");
-    assert_eq!(listed(Kind::Lock).await, []);
+    assert_eq!(listed(KeyKind::Mutex).await, []);
     let below =
         Namespace::parse(&format!("{}/locks", fixture.namespace.as_str())).expect("a valid namespace");
-    let election = KeyPath::new(&fixture.namespace, Kind::Election, "b").expect("a valid name");
-    let nested = KeyPath::new(&below, Kind::Lock, "c").expect("a valid name");
+    let election = KeyPath::new(&fixture.namespace, KeyKind::Election, "b").expect("a valid name");
+    let nested = KeyPath::new(&below, KeyKind::Mutex, "c").expect("a valid name");
     for path in [fixture.path("b"), fixture.path("a"), election.clone(), nested] {
         QueueClient::new(Arc::clone(&session), &path).enqueue_new().await;
     }
@@ -70,9 +71,9 @@ pub(super) async fn queues_lists_only_paths_with_contenders(fixture: Fixture) {
     let attempt = emptied().enqueue_new().await;
     session.write(&fixture.path("a register"), write("v", None)).await.expect("written");
     emptied().withdraw(attempt).await;
-    assert_eq!(listed(Kind::Lock).await, [fixture.path("a"), fixture.path("b")], "the paths are sorted");
-    assert_eq!(listed(Kind::Election).await, [election]);
-    assert_eq!(listed(Kind::Group).await, []);
+    assert_eq!(listed(KeyKind::Mutex).await, [fixture.path("a"), fixture.path("b")], "the paths are sorted");
+    assert_eq!(listed(KeyKind::Election).await, [election]);
+    assert_eq!(listed(KeyKind::Group).await, []);
 }
 
 pub(super) async fn foreign_data_is_ignored(fixture: Fixture) {
@@ -81,7 +82,7 @@ pub(super) async fn foreign_data_is_ignored(fixture: Fixture) {
     fixture.service.insert_foreign_data(&path).await;
     assert_eq!(client.attempts().await, []);
     assert_eq!(client.entries().await, []);
-    assert_eq!(client.session.queues(Kind::Lock).await.expect("listed"), []);
+    assert_eq!(client.session.queues(KeyKind::Mutex).await.expect("listed"), []);
     let [first, second] = [new_attempt(), new_attempt()];
     assert!(client.enqueue_if_free(first, Mode::Exclusive).await.is_some(), "the queue is free");
     other.enqueue_exclusive(second).await;

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use leasehold_core::{
-    AttemptId, BackendError, BackendErrorKind, Contenders, EnqueueOutcome, EnqueueStatus, Entry, KeyPath,
-    Kind, Mode, NewEntry, Queue, RegisterWrite, Session, SessionOptions, UpdateEntry, UpdateEntryOutcome,
+use leasehold_core::backend::{
+    AttemptId, BackendError, BackendErrorKind, Contenders, EnqueueOutcome, EnqueueStatus, Entry, KeyKind,
+    KeyPath, Mode, NewEntry, Queue, RegisterWrite, Session, SessionOptions, UpdateEntry, UpdateEntryOutcome,
     WatchTarget, WithdrawOutcome,
 };
 use tokio::time::{Instant, sleep};
@@ -47,7 +47,7 @@ impl Fixture {
     }
 
     pub(super) fn register(&self, name: &str) -> KeyPath {
-        self.path_of(Kind::Register, name)
+        self.path_of(KeyKind::Register, name)
     }
 
     /// Returns a client for the queue `q`, with its own session.

@@ -3,19 +3,20 @@
 use std::sync::Arc;
 
 use futures::future::join_all;
-use leasehold_core::{KeyPath, Kind, Namespace, Session, SessionOptions};
+use leasehold_core::backend::{KeyKind, KeyPath, Session, SessionOptions};
+use leasehold_core::config::Namespace;
 
 use super::deletion::delete;
 use super::naming::hostile_names;
 use super::queue_client::*;
 use super::registers::{apply, read};
 
-async fn page(session: &Arc<dyn Session>, kind: Kind, after: &str, count: usize) -> Vec<KeyPath> {
+async fn page(session: &Arc<dyn Session>, kind: KeyKind, after: &str, count: usize) -> Vec<KeyPath> {
     soon("a listing ends", session.registers(kind, after, count)).await.expect("the listing succeeds")
 }
 
 /// Lists all registers of a kind, in pages of `count`.
-async fn list(session: &Arc<dyn Session>, kind: Kind, count: usize) -> Vec<KeyPath> {
+async fn list(session: &Arc<dyn Session>, kind: KeyKind, count: usize) -> Vec<KeyPath> {
     let mut all: Vec<KeyPath> = Vec::new();
     loop {
         let next = page(session, kind, all.last().map_or("", KeyPath::last_segment), count).await;
@@ -32,7 +33,7 @@ async fn list(session: &Arc<dyn Session>, kind: Kind, count: usize) -> Vec<KeyPa
 async fn create(
     fixture: &Fixture,
     session: &Arc<dyn Session>,
-    kind: Kind,
+    kind: KeyKind,
     names: impl IntoIterator<Item = impl AsRef<str>>,
 ) -> Vec<KeyPath> {
     let mut paths: Vec<_> = names.into_iter().map(|name| fixture.path_of(kind, name.as_ref())).collect();
@@ -50,11 +51,11 @@ async fn read_and_delete(session: &Arc<dyn Session>, path: &KeyPath) {
 pub(super) async fn each_kind_is_listed_alone(fixture: Fixture) {
     let (session, other) = (fixture.session().await, fixture.session().await);
     let mut created = Vec::new();
-    for kind in Kind::REGISTERS {
+    for kind in KeyKind::REGISTERS {
         assert_eq!(list(&other, kind, 10).await, []);
         created.push(create(&fixture, &session, kind, ["shared", kind.segment()]).await);
     }
-    for (kind, paths) in Kind::REGISTERS.into_iter().zip(created) {
+    for (kind, paths) in KeyKind::REGISTERS.into_iter().zip(created) {
         assert_eq!(list(&other, kind, 10).await, paths);
         read_and_delete(&session, &paths[0]).await;
         assert_eq!(list(&other, kind, 10).await, paths[1..]);
@@ -65,7 +66,7 @@ pub(super) async fn each_kind_is_listed_alone(fixture: Fixture) {
 
 pub(super) async fn a_page_starts_after_any_text(fixture: Fixture) {
     let session = fixture.session().await;
-    for kind in [Kind::Register, Kind::Once] {
+    for kind in [KeyKind::Register, KeyKind::Once] {
         let names = (0..40).map(|number| number.to_string());
         let paths = create(&fixture, &session, kind, names).await;
         for count in [1, 7, 40, 41, usize::MAX] {
@@ -91,7 +92,7 @@ pub(super) async fn a_page_starts_after_any_text(fixture: Fixture) {
 
 pub(super) async fn hostile_names_are_listed_and_deleted_apart(fixture: Fixture) {
     let (session, other) = (fixture.session().await, fixture.session().await);
-    for kind in [Kind::Register, Kind::Once] {
+    for kind in [KeyKind::Register, KeyKind::Once] {
         // A collation for people sorts the further names differently.
         let further = ["a-b", "a.b", "a_b", "a~", "ab", "B", "0", "-", "_", "!format", "{a}", "a:b"];
         let names = hostile_names().chain(further.map(str::to_owned));
@@ -108,7 +109,7 @@ pub(super) async fn hostile_names_are_listed_and_deleted_apart(fixture: Fixture)
 
 pub(super) async fn foreign_keys_and_nested_namespaces_are_skipped(fixture: Fixture) {
     let session = fixture.session().await;
-    for kind in [Kind::Register, Kind::Once] {
+    for kind in [KeyKind::Register, KeyKind::Once] {
         let paths = create(&fixture, &session, kind, ["a", "m", "z"]).await;
         let directory = KeyPath::prefix(&fixture.namespace, kind);
         let mut nested = Vec::new();
@@ -137,7 +138,7 @@ pub(super) async fn foreign_keys_and_nested_namespaces_are_skipped(fixture: Fixt
 
 pub(super) async fn a_listing_has_every_lasting_register_during_changes(fixture: Fixture) {
     let (session, other) = (fixture.session().await, fixture.session().await);
-    for kind in [Kind::Register, Kind::Once] {
+    for kind in [KeyKind::Register, KeyKind::Once] {
         let names = |suffix| (0..8).map(move |number| format!("{number} {suffix}"));
         let lasting = create(&fixture, &session, kind, names("lasting")).await;
         for _ in 0..3 {

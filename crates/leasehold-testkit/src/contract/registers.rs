@@ -4,9 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use leasehold_core::{
-    BackendErrorKind, KeyPath, RegisterWrite, RegisterWriteOutcome, Session, VersionedValue,
-};
+use leasehold_core::backend::{BackendErrorKind, KeyPath, RegisterWrite, RegisterWriteOutcome, Session};
+use leasehold_core::register::VersionedValue;
 use tokio::time::{sleep, timeout};
 
 use super::queue_client::*;

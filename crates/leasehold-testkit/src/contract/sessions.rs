@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use leasehold_core::{
-    BackendError, BackendErrorKind, Contenders, EnqueueStatus, Kind, Liveness, LossReason, Mode, OwnEntry,
-    Session, SessionOptions, UpdateEntry, WatchTarget,
+use leasehold_core::LossReason;
+use leasehold_core::backend::{
+    BackendError, BackendErrorKind, Contenders, EnqueueStatus, KeyKind, Liveness, Mode, OwnEntry, Session,
+    SessionOptions, UpdateEntry, WatchTarget,
 };
 use tokio::time::{Instant, sleep};
 
@@ -232,7 +233,7 @@ pub(super) async fn every_operation_ends_in_time(fixture: Fixture) {
         assert_ends_in_time(limit, "entries", client.queue.entries()),
         assert_ends_in_time(limit, "publish", client.queue.update_entry(change)),
         assert_ends_in_time(limit, "withdraw", withdraw),
-        assert_ends_in_time(limit, "queues", session.queues(Kind::Lock)),
+        assert_ends_in_time(limit, "queues", session.queues(KeyKind::Mutex)),
         assert_ends_in_time(limit, "read", session.read(&register)),
         assert_ends_in_time(limit, "write", session.write(&register, write("v", None))),
     );
@@ -246,7 +247,7 @@ pub(super) async fn every_operation_ends_in_time(fixture: Fixture) {
 pub(super) async fn own_entries_lists_the_entries_of_the_session(fixture: Fixture) {
     let (client, other) = (fixture.client().await, fixture.client().await);
     let mut expected = Vec::new();
-    for (kind, name) in Kind::QUEUES.into_iter().zip(["a/b", "é !", "..", "%2F"].into_iter().cycle()) {
+    for (kind, name) in KeyKind::QUEUES.into_iter().zip(["a/b", "é !", "..", "%2F"].into_iter().cycle()) {
         let queue = fixture.path_of(kind, name);
         let own = QueueClient::new(client.session.clone(), &queue);
         let (kept, withdrawn) = (own.enqueue_new().await, own.enqueue_new().await);

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use leasehold_core::{KeyPath, LockBackend, Namespace};
+use leasehold_core::backend::{KeyPath, LockBackend};
+use leasehold_core::config::Namespace;
 
 use super::Access;
 

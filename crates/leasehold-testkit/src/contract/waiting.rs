@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use futures::future::{join, join_all, select};
-use leasehold_core::{AttemptId, Contender, Contenders, Mode, WatchTarget, WithdrawOutcome};
+use leasehold_core::backend::{AttemptId, Contender, Contenders, Mode, WatchTarget, WithdrawOutcome};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -112,7 +112,7 @@ pub(super) async fn a_change_wakes_only_interested_waiters(fixture: Fixture) {
     assert_eq!(waiters.len(), WAITERS, "all waiters are still waiting");
     woken.store(0, Ordering::SeqCst);
     for (withdrawn, place) in [0, WAITERS / 2, WAITERS - 1].into_iter().enumerate() {
-        assert_eq!(client.withdraw(attempts[place]).await, leasehold_core::WithdrawOutcome::Removed);
+        assert_eq!(client.withdraw(attempts[place]).await, leasehold_core::backend::WithdrawOutcome::Removed);
         soon("its waiter leaves", waiters.join_next()).await.expect("a waiter").expect("no panic");
         sleep(QUIET_PERIOD).await;
         assert_eq!(woken.load(Ordering::SeqCst), withdrawn + 1, "each change wakes a single waiter");

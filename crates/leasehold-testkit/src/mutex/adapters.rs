@@ -4,7 +4,9 @@ use std::ops::Deref;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use leasehold_core::{CohortConfig, Coordinator, Error, Guard, Held, Kind};
+use leasehold_core::backend::KeyKind;
+use leasehold_core::cohort::CohortConfig;
+use leasehold_core::{Coordinator, Error, Guard, Held};
 
 use self::MutexAdapter::{AsCohort, AsElection, AsMutex, AsSemaphore, AsWriteLock};
 use crate::fixture::Release;
@@ -43,12 +45,12 @@ impl MutexAdapter {
     }
 
     /// Returns the kind of the recipe's queues.
-    pub fn kind(self) -> Kind {
+    pub fn kind(self) -> KeyKind {
         match self {
-            AsMutex | AsCohort => Kind::Lock,
-            AsSemaphore => Kind::Semaphore,
-            AsWriteLock => Kind::RwLock,
-            AsElection => Kind::Election,
+            AsMutex | AsCohort => KeyKind::Mutex,
+            AsSemaphore => KeyKind::Semaphore,
+            AsWriteLock => KeyKind::RwLock,
+            AsElection => KeyKind::Election,
         }
     }
 }

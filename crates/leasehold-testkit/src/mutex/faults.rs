@@ -1,6 +1,7 @@
 //! Cases with cuts, restarts, lost replies and foreign data.
 
-use leasehold_core::{Error, ErrorKind, LossReason, SessionState};
+use leasehold_core::observability::SessionState;
+use leasehold_core::{Error, ErrorKind, LossReason};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 

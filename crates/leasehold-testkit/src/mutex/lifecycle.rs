@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use leasehold_core::{ErrorKind, LossReason, SessionState};
+use leasehold_core::observability::SessionState;
+use leasehold_core::{ErrorKind, LossReason};
 
 use super::MutexFixture;
 use crate::fixture::{assert_fails, granted, join_thread, release_when_granted, soon, spawn};

@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use futures::future::join_all;
 use leasehold_core::ErrorKind;
-use leasehold_core::endpoints::Resolver;
+use leasehold_core::config::Resolver;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 use super::{BusyLock, assert_new_coordinator_locks, assert_short_error, builder};

@@ -1,6 +1,7 @@
 //! A service that is full for a while.
 
-use leasehold_core::{DeleteOutcome, Error, ErrorKind, Kind};
+use leasehold_core::backend::{DeleteOutcome, KeyKind};
+use leasehold_core::{Error, ErrorKind};
 
 use super::{BusyLock, PASSWORD, access, assert_new_coordinator_locks, assert_short_error, builder};
 use crate::contract::Access;
@@ -13,7 +14,7 @@ pub(super) async fn full_storage_is_waited_out(fixture: Fixture) {
     let (holder, waiter, expired) = (fixture.node().await, fixture.node().await, fixture.node().await);
     let busy = BusyLock::new("busy", &holder, &waiter).await;
     let cleaner = fixture.direct_session().await;
-    for kind in Kind::REGISTERS {
+    for kind in KeyKind::REGISTERS {
         write_raw(&cleaner, &fixture.path_of(kind, "old"), b"value").await;
     }
     fixture.service.set_storage_full(true).await;
@@ -37,7 +38,7 @@ pub(super) async fn full_storage_is_waited_out(fixture: Fixture) {
     }
     busy.hand_over().await;
     // Deleting data is the remedy for a full service.
-    for kind in Kind::REGISTERS {
+    for kind in KeyKind::REGISTERS {
         let register = fixture.path_of(kind, "old");
         assert_eq!(cleaner.registers(kind, "", 2).await.expect("listed"), std::slice::from_ref(&register));
         let version = cleaner.read(&register).await.expect("read").expect("the register exists").version;

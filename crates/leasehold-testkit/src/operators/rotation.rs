@@ -4,7 +4,9 @@ use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use leasehold_core::{Coordinator, ErrorKind, LockBackend, Secret};
+use leasehold_core::backend::LockBackend;
+use leasehold_core::config::Secret;
+use leasehold_core::{Coordinator, ErrorKind};
 use tempfile::TempDir;
 use tokio::time::sleep;
 

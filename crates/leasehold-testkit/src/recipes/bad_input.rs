@@ -9,10 +9,11 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use leasehold_core::{
-    CohortConfig, Coordinator, CoordinatorBuilder, EnqueueStatus, Error, ErrorKind, Kind, Mode, MultiLock,
-    NewEntry, Recipe, RegisterWrite,
-};
+use leasehold_core::admin::Recipe;
+use leasehold_core::backend::{EnqueueStatus, KeyKind, Mode, NewEntry, RegisterWrite};
+use leasehold_core::cohort::CohortConfig;
+use leasehold_core::composite::MultiLock;
+use leasehold_core::{Coordinator, CoordinatorBuilder, Error, ErrorKind};
 
 use super::table;
 use crate::fixture::{
@@ -172,7 +173,7 @@ async fn edited_registers_do_not_end_the_session(fixture: Fixture) {
     let witness = node.mutex("witness").lock().await.expect("locked");
     let edit = async |kind, value: String| {
         let write = RegisterWrite { value: value.into(), if_version: None, if_held: None };
-        let name = if kind == Kind::Once { "one/old" } else { "one" };
+        let name = if kind == KeyKind::Once { "one/old" } else { "one" };
         editor.write(&fixture.path_of(kind, name), write).await.expect("written");
     };
     let check = |what: &str, outcome: Result<(), Error>| {
@@ -183,27 +184,27 @@ async fn edited_registers_do_not_end_the_session(fixture: Fixture) {
         );
     };
     for number in NUMBERS {
-        edit(Kind::Register, format!("leasehold/1 {number}:0000000000000001\n1")).await;
+        edit(KeyKind::Register, format!("leasehold/1 {number}:0000000000000001\n1")).await;
         check("a write id", soon("an answer", node.counter("one").add(1)).await.map(drop));
         for amount in [1, -1] {
-            edit(Kind::Register, format!("leasehold/1\n{number}")).await;
+            edit(KeyKind::Register, format!("leasehold/1\n{number}")).await;
             check("a counter", soon("an answer", node.counter("one").add(amount)).await.map(drop));
         }
-        edit(Kind::Barrier, format!("leasehold/1\n{number}")).await;
+        edit(KeyKind::Barrier, format!("leasehold/1\n{number}")).await;
         check("a barrier", soon("an answer", node.barrier("one").wait()).await);
         let latch = node.latch("one", 1);
         for round in
             [format!("round={number}&count=1&left=0"), format!("round=1&count={number}&left={number}")]
         {
-            edit(Kind::Latch, format!("leasehold/1\nfirst={number}&{round}")).await;
+            edit(KeyKind::Latch, format!("leasehold/1\nfirst={number}&{round}")).await;
             check("a latch", soon("an answer", latch.reset()).await.map(drop));
             check("a latch", soon("an answer", latch.count_down()).await.map(drop));
         }
-        edit(Kind::DoubleBarrierRound, format!("round={number}&phase=done&parties=")).await;
+        edit(KeyKind::DoubleBarrierRound, format!("round={number}&phase=done&parties=")).await;
         let barrier = node.double_barrier("one", 1);
         check("a double barrier", soon("an answer", async { barrier.enter().await?.leave().await }).await);
         let record = format!("at={number}&took={number}&expires={number}&by={}&host=\n", new_attempt());
-        edit(Kind::Once, record).await;
+        edit(KeyKind::Once, record).await;
         for occurrence in ["old".to_owned(), format!("new {number}")] {
             let once = node.once("one").occurrence(occurrence);
             let ran = soon("an answer", once.run(async |_| Ok::<_, Infallible>(""))).await;

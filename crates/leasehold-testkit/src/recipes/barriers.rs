@@ -14,9 +14,9 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::join_all;
-use leasehold_core::{
-    Barrier, Coordinator, CountDownLatch, ErrorKind, KeyPath, Kind, RegisterWrite, Session,
-};
+use leasehold_core::backend::{KeyKind, KeyPath, RegisterWrite, Session};
+use leasehold_core::barrier::{Barrier, CountDownLatch};
+use leasehold_core::{Coordinator, ErrorKind};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
@@ -74,7 +74,7 @@ async fn expect_waits_end(waiting: impl IntoIterator<Item = Wait>) {
     }
 }
 
-async fn is_written(fixture: &Fixture, kind: Kind) -> bool {
+async fn is_written(fixture: &Fixture, kind: KeyKind) -> bool {
     !fixture.service.list_keys(fixture.path_of(kind, "one").as_str()).await.is_empty()
 }
 
@@ -85,7 +85,7 @@ async fn a_barrier_that_was_never_set(fixture: Fixture) {
     soon("the barrier is open", barrier.wait()).await.expect("the wait succeeds");
     assert!(barrier.wait_for(Duration::ZERO).await.expect("answered"));
     barrier.lift().await.expect("there is nothing to lift");
-    assert!(!is_written(&fixture, Kind::Barrier).await, "nothing is written");
+    assert!(!is_written(&fixture, KeyKind::Barrier).await, "nothing is written");
 }
 
 async fn a_barrier_is_set_and_lifted(fixture: Fixture) {
@@ -154,7 +154,7 @@ async fn spurious_wake_ups_at_a_barrier(fixture: Fixture) {
     let barrier = node.barrier("one");
     barrier.set().await.expect("set");
     let mut waiting = spawn_barrier_wait(&node);
-    touch_repeatedly(&foreign_client, &fixture.path_of(Kind::Barrier, "one")).await;
+    touch_repeatedly(&foreign_client, &fixture.path_of(KeyKind::Barrier, "one")).await;
     assert_pending("the barrier is set", barrier.wait()).await;
     assert_still_waiting([&mut waiting]);
     barrier.lift().await.expect("lifted");
@@ -165,7 +165,7 @@ async fn an_unused_latch_starts_at_its_full_count(fixture: Fixture) {
     let (node, other) = (fixture.node().await, fixture.direct_node().await);
     let latch = node.latch("one", 2);
     assert_eq!(latch.count().await.expect("read"), 2);
-    assert!(!is_written(&fixture, Kind::Latch).await, "nothing is written");
+    assert!(!is_written(&fixture, KeyKind::Latch).await, "nothing is written");
     assert!(!latch.wait_for(Duration::ZERO).await.expect("answered"));
     let mut waiting = spawn_latch_wait(&node, 2);
     assert_pending("the count is full", latch.wait()).await;
@@ -219,7 +219,7 @@ async fn spurious_wake_ups_at_a_latch(fixture: Fixture) {
     assert!(!latch.wait_for(Duration::ZERO).await.expect("the latch is created"));
     let mut waiting = spawn_latch_wait(&node, 1);
     assert_pending("the count is 1", latch.wait()).await;
-    touch_repeatedly(&foreign_client, &fixture.path_of(Kind::Latch, "one")).await;
+    touch_repeatedly(&foreign_client, &fixture.path_of(KeyKind::Latch, "one")).await;
     assert_pending("the count is 1", latch.wait()).await;
     assert_still_waiting([&mut waiting]);
     assert_eq!(latch.count_down().await.expect("counted"), 0);
@@ -256,7 +256,7 @@ async fn disagreeing_counts_are_refused(fixture: Fixture) {
         assert_fails_for(latch.wait_for(Duration::from_secs(9)).await, kind, "one");
         assert_fails_for(latch.reset().await, kind, "one");
     };
-    let written = || is_written(&fixture, Kind::Latch);
+    let written = || is_written(&fixture, KeyKind::Latch);
     refused(node.latch("one", 0), ErrorKind::InvalidArgument).await;
     assert!(!written().await, "nothing is written");
     let mut waiting = spawn_latch_wait(&node, 2);
@@ -368,7 +368,7 @@ async fn foreign_data_and_bad_names_are_errors(fixture: Fixture) {
         refused(node.barrier(name), node.latch(name, 1), ErrorKind::InvalidName).await;
     }
     for foreign in [&b"set"[..], b"leasehold/1 0:1\nround=0", b"\xff\n"] {
-        for kind in [Kind::Barrier, Kind::Latch] {
+        for kind in [KeyKind::Barrier, KeyKind::Latch] {
             write_raw(&foreign_client, &fixture.path_of(kind, "one"), foreign).await;
         }
         soon("the foreign data is visible", async {

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use leasehold_core::sync::Mutex;
-use leasehold_core::{
-    AttemptId, Contenders, EnqueueOutcome, EnqueueStatus, Error, ErrorKind, Held, Mode, MutexGuard, NewEntry,
-    Queue, RwLock, RwLockReadGuard, RwLockWriteGuard, WatchTarget, WithdrawOutcome,
+use leasehold_core::backend::sync::Mutex;
+use leasehold_core::backend::{
+    AttemptId, Contenders, EnqueueOutcome, EnqueueStatus, Mode, NewEntry, Queue, WatchTarget, WithdrawOutcome,
 };
+use leasehold_core::{Error, ErrorKind, Held, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 

@@ -14,7 +14,9 @@ use std::pin::pin;
 
 use futures::future::join_all;
 use futures::{StreamExt, stream};
-use leasehold_core::{Coordinator, Error, ErrorKind, Kind, Stored};
+use leasehold_core::admin::Stored;
+use leasehold_core::backend::KeyKind;
+use leasehold_core::{Coordinator, Error, ErrorKind};
 
 use super::table;
 use crate::fixture::{
@@ -35,11 +37,11 @@ table! {
 }
 
 /// The kinds that [`delete`] supports.
-const KINDS: [(Stored, Kind); 4] = [
-    (Stored::Register, Kind::Register),
-    (Stored::Barrier, Kind::Barrier),
-    (Stored::Latch, Kind::Latch),
-    (Stored::DoubleBarrier, Kind::DoubleBarrierRound),
+const KINDS: [(Stored, KeyKind); 4] = [
+    (Stored::Register, KeyKind::Register),
+    (Stored::Barrier, KeyKind::Barrier),
+    (Stored::Latch, KeyKind::Latch),
+    (Stored::DoubleBarrier, KeyKind::DoubleBarrierRound),
 ];
 
 /// Deletes a name from a listing, without knowledge of its count or parties.
@@ -195,7 +197,7 @@ async fn a_double_barrier_is_deleted_only_without_parties(fixture: Fixture) {
     for leaves in [true, false, true] {
         let party = barrier.clone();
         let first = spawn(async move { party.enter().await });
-        observer.wait_for_len_of(Kind::DoubleBarrier, "one", 1).await;
+        observer.wait_for_len_of(KeyKind::DoubleBarrier, "one", 1).await;
         in_use().await;
         let second = soon("both enter", barrier.enter()).await.expect("entered");
         let first = granted("both enter", first).await;
@@ -209,7 +211,7 @@ async fn a_double_barrier_is_deleted_only_without_parties(fixture: Fixture) {
         } else {
             drop((first, second));
         }
-        observer.wait_for_len_of(Kind::DoubleBarrier, "one", 0).await;
+        observer.wait_for_len_of(KeyKind::DoubleBarrier, "one", 0).await;
         assert!(barrier.delete().await.expect("deleted"));
         assert_nothing_stored(&fixture, &node).await;
     }
@@ -256,7 +258,7 @@ async fn damaged_values_and_placeholders_are_deleted(fixture: Fixture) {
         }
     }
     assert_nothing_stored(&fixture, &node).await;
-    write_raw(&editor, &fixture.path_of(Kind::Register, "one"), placeholder).await;
+    write_raw(&editor, &fixture.path_of(KeyKind::Register, "one"), placeholder).await;
     let register = node.register("one");
     assert_eq!(register.read().await.expect("read"), None);
     assert!(register.compare_and_set(0, "first").await.expect("answered").is_some());

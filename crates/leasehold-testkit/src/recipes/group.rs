@@ -14,10 +14,9 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use leasehold_core::{
-    ErrorKind, Group, GroupEvent, Kind, LossReason, Member, MemberEvents, MemberId, MemberStream, Mode,
-    NewEntry,
-};
+use leasehold_core::backend::{KeyKind, Mode, NewEntry};
+use leasehold_core::group::{Group, GroupEvent, Member, MemberEvents, MemberId, MemberStream};
+use leasehold_core::{ErrorKind, LossReason};
 use tokio::time::{sleep, timeout};
 
 use super::table;
@@ -218,7 +217,7 @@ async fn replaying_the_events_gives_the_member_list(fixture: Fixture) {
 
 async fn foreign_entries_are_not_members(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let (node, path) = (fixture.node().await, fixture.path_of(Kind::Group, "one"));
+    let (node, path) = (fixture.node().await, fixture.path_of(KeyKind::Group, "one"));
     fixture.service.insert_foreign_data(&path).await;
     let foreign = fixture.list_keys().await;
     let mut events = node.group("one").events().expect("a valid name");
@@ -229,7 +228,7 @@ async fn foreign_entries_are_not_members(fixture: Fixture) {
     let value = b"\xff\0 nothing of ours"[..].into();
     let entry = NewEntry { attempt, mode: Mode::Shared, value, only_if_free: false };
     session.queue(&path).enqueue(entry).await.expect("placed");
-    fixture.observer().await.wait_for_len_of(Kind::Group, "one", 2).await;
+    fixture.observer().await.wait_for_len_of(KeyKind::Group, "one", 2).await;
     let last = node.group("one").join("b").await.expect("joined");
     for expected in [&member, &last] {
         let event = soon("an event", events.next()).await;

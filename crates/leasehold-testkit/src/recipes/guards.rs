@@ -10,7 +10,9 @@
 use std::any::type_name;
 use std::future::pending;
 
-use leasehold_core::{CohortConfig, Coordinator, Error, ErrorKind, Guard, Hold, Lock, LossReason, MultiLock};
+use leasehold_core::cohort::CohortConfig;
+use leasehold_core::composite::MultiLock;
+use leasehold_core::{Coordinator, Error, ErrorKind, Guard, Hold, Lock, LossReason};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;

@@ -16,7 +16,9 @@
 
 use std::time::{Duration, Instant};
 
-use leasehold_core::{CompositeHeld, Coordinator, ErrorKind, LossReason, MultiLock, Namespace};
+use leasehold_core::composite::{CompositeHeld, MultiLock};
+use leasehold_core::config::Namespace;
+use leasehold_core::{Coordinator, ErrorKind, LossReason};
 
 use super::table;
 use crate::fixture::{

@@ -13,7 +13,9 @@
 
 use std::collections::BTreeMap;
 
-use leasehold_core::{Coordinator, Error, ErrorKind, FencingToken, Kind, OwnedItem, Partition};
+use leasehold_core::backend::KeyKind;
+use leasehold_core::group::{OwnedItem, Partition};
+use leasehold_core::{Coordinator, Error, ErrorKind, FencingToken};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
@@ -266,7 +268,7 @@ async fn a_handover_waits_for_the_work(fixture: Fixture) {
 async fn wait_for_contended_item(fixture: &Fixture, count: usize) -> String {
     let observer = fixture.observer().await;
     let waits = items(count).into_iter().map(async |item| {
-        observer.wait_for_len_of(Kind::Partition, &format!("one/{item}"), 2).await;
+        observer.wait_for_len_of(KeyKind::Partition, &format!("one/{item}"), 2).await;
         item
     });
     futures::future::select_all(waits.map(Box::pin)).await.0
@@ -314,7 +316,7 @@ async fn lost_items_are_acquired_again(fixture: Fixture) {
     // An administrator removes the entry of a single item.
     let mut lost = tracker.tokens();
     lost.retain(|item, _| item == "item 0");
-    fixture.service.remove_queue(&fixture.path_of(Kind::Partition, "one/item 0")).await;
+    fixture.service.remove_queue(&fixture.path_of(KeyKind::Partition, "one/item 0")).await;
     tracker.wait_until_reacquired(&lost).await;
     tracker.wait_until_divided(ITEMS, &["a"]).await;
     a.stop().await.expect("stopped");
@@ -337,11 +339,11 @@ async fn work_that_ends_is_not_begun_again(fixture: Fixture) {
     // Each change of the group makes the run check its items again.
     for _ in 0..3 {
         let member = other.group("one").join("b").await.expect("joined");
-        observer.wait_for_len_of(Kind::Group, "one", 2).await;
+        observer.wait_for_len_of(KeyKind::Group, "one", 2).await;
         member.release().await.expect("released");
-        observer.wait_for_len_of(Kind::Group, "one", 1).await;
+        observer.wait_for_len_of(KeyKind::Group, "one", 1).await;
     }
-    observer.wait_for_len_of(Kind::Partition, "one/a", 1).await;
+    observer.wait_for_len_of(KeyKind::Partition, "one/a", 1).await;
     assert_eq!(*times.borrow(), 1);
     stop.send(()).expect("the run is alive");
     joined("the run ends", running).await.expect("stopped");

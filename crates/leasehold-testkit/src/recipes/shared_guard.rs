@@ -11,7 +11,8 @@
 
 use std::sync::Arc;
 
-use leasehold_core::{Guard, MultiLock, MutexGuard, SharedGuard};
+use leasehold_core::composite::MultiLock;
+use leasehold_core::{Guard, MutexGuard, SharedGuard};
 
 use super::table;
 use crate::fixture::{Fixture, soon, spawn};

@@ -14,8 +14,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use leasehold_core::BackendError;
-use leasehold_core::endpoints::{ATTEMPT_DELAY, Endpoint, Endpoints};
+use leasehold_core::backend::{ATTEMPT_DELAY, BackendError, Endpoint, Endpoints};
 use tokio::time::sleep;
 use zookeeper_client::{Client, Connector, Error};
 
@@ -183,7 +182,7 @@ impl ClientSettings {
 
 #[cfg(test)]
 mod tests {
-    use leasehold_core::endpoints::Resolver;
+    use leasehold_core::backend::Resolver;
 
     use super::*;
 

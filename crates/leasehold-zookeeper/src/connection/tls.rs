@@ -3,8 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use leasehold_core::BackendError;
-use leasehold_core::endpoints::{Endpoint, Host};
+use leasehold_core::backend::{BackendError, Endpoint, Host};
 use leasehold_tls::rustls::crypto::{CryptoProvider, ring};
 use leasehold_tls::{Tls, TlsClient, TlsStream};
 use tokio::net::TcpStream;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_core::{BackendError, BackendErrorKind, Backoff};
+use leasehold_core::backend::{BackendError, BackendErrorKind, Backoff};
 use zookeeper_client::Error;
 
 use crate::connection::watches::{NodeEvent, RegisteredWatch, WatchKind};

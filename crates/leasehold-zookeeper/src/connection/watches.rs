@@ -26,7 +26,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
-use leasehold_core::sync::Mutex;
+use leasehold_core::backend::sync::Mutex;
 use zookeeper_client::{Client, Error, EventType, OneshotWatcher, Stat, StateWatcher};
 
 use crate::queue::layout::Layout;

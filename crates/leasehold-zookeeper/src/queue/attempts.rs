@@ -28,8 +28,8 @@
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 
-use leasehold_core::sync::Mutex;
-use leasehold_core::{AttemptId, BackendError, BackendErrorKind};
+use leasehold_core::backend::sync::Mutex;
+use leasehold_core::backend::{AttemptId, BackendError, BackendErrorKind};
 
 use crate::queue::layout::{Directory, NodeName};
 
@@ -234,7 +234,7 @@ impl AttemptTable {
 mod tests {
     use super::*;
     use crate::queue::layout::Layout;
-    use leasehold_core::{AttemptIds, Mode};
+    use leasehold_core::backend::{AttemptIds, Mode};
 
     fn directory() -> Directory {
         Directory { path: "/q".into(), layout: Layout::Native }

@@ -15,7 +15,7 @@
 
 use std::collections::HashMap;
 
-use leasehold_core::{AttemptId, BackendError, BackendErrorKind, Contender, Contenders};
+use leasehold_core::backend::{AttemptId, BackendError, BackendErrorKind, Contender, Contenders};
 
 use crate::queue::layout::{Child, Directory, Layout, NodeName};
 
@@ -185,7 +185,7 @@ impl Listing {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use leasehold_core::{AttemptIds, Mode};
+    use leasehold_core::backend::{AttemptIds, Mode};
 
     fn children(names: &[NodeName], pzxid: i64) -> Children {
         let mut texts: Vec<_> = names.iter().map(|name| Layout::Native.format_name(name)).collect();

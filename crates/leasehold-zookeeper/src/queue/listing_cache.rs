@@ -23,8 +23,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use leasehold_core::AttemptId;
-use leasehold_core::sync::Mutex;
+use leasehold_core::backend::AttemptId;
+use leasehold_core::backend::sync::Mutex;
 
 use crate::queue::listing::Listing;
 
@@ -130,7 +130,7 @@ mod tests {
     use super::*;
     use crate::queue::layout::{Layout, NodeName};
     use crate::queue::listing::Children;
-    use leasehold_core::{AttemptIds, Mode};
+    use leasehold_core::backend::{AttemptIds, Mode};
 
     fn listing(attempts: &[AttemptId]) -> Listing {
         let name = |(sequence, attempt): (i32, &AttemptId)| {

@@ -14,8 +14,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::{StreamExt, TryStreamExt, stream};
-use leasehold_core::AttemptId;
-use leasehold_core::sync::Mutex;
+use leasehold_core::backend::AttemptId;
+use leasehold_core::backend::sync::Mutex;
 use tokio::sync::oneshot;
 use zookeeper_client::{Client, Error};
 

@@ -8,7 +8,7 @@
 //! watcher's first event is a deletion, the entry has left the queue. A version is the zxid of the
 //! last change, so versions keep increasing across a replacement.
 
-use leasehold_core::{BackendError, BackendErrorKind, UpdateEntry, UpdateEntryOutcome};
+use leasehold_core::backend::{BackendError, BackendErrorKind, UpdateEntry, UpdateEntryOutcome};
 use zookeeper_client::{CreateMode, Error, MultiWriteResult, Stat};
 
 use crate::connection::Request;

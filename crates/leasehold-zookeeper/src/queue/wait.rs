@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use leasehold_core::{AttemptId, BackendError, Mode};
+use leasehold_core::backend::{AttemptId, BackendError, Mode};
 use zookeeper_client::SessionState;
 
 use crate::connection::watches::{InitialState, NodeEvent, WatchKind};

@@ -3,17 +3,17 @@
 //! The directory of a kind starts with `!`, which no namespace contains. Otherwise the node of a
 //! nested namespace could not be told from a register.
 //!
-//! ZooKeeper lists only whole directories. So the records of [`Kind::Once`] are split into 256
+//! ZooKeeper lists only whole directories. So the records of [`KeyKind::Once`] are split into 256
 //! *shards* by the first digits of their hash.
 
-use leasehold_core::{AttemptId, KeyPath, Kind};
+use leasehold_core::backend::{AttemptId, KeyKind, KeyPath};
 use zookeeper_client::CreateMode;
 
 /// The length of a shard's name, in hexadecimal digits.
 pub(super) const SHARD_DIGITS: usize = 2;
 
 /// The kind with shards.
-pub(super) const SHARDED: Kind = Kind::Once;
+pub(super) const SHARDED: KeyKind = KeyKind::Once;
 
 /// Returns the directory for the registers of a kind.
 pub(super) fn kind_directory(namespace: &str, kind_segment: &str) -> String {

@@ -9,7 +9,7 @@
 //!    the sizes of the listed shards predict how many more shards the page needs.
 
 use futures::future::try_join_all;
-use leasehold_core::{BackendError, KeyPath, Kind, Namespace};
+use leasehold_core::backend::{BackendError, KeyKind, KeyPath, Namespace};
 use zookeeper_client::Error;
 
 use super::layout::{SHARD_DIGITS, SHARDED, kind_directory, shards};
@@ -19,7 +19,7 @@ use crate::connection::{Connection, Request};
 pub(crate) async fn list(
     connection: &Connection,
     namespace: &Namespace,
-    kind: Kind,
+    kind: KeyKind,
     after: &str,
     count: usize,
 ) -> Result<Vec<KeyPath>, BackendError> {
@@ -35,7 +35,7 @@ struct Listing<'a> {
     request: &'a Request<'a>,
     directory: String,
     namespace: &'a Namespace,
-    kind: Kind,
+    kind: KeyKind,
     after: &'a str,
 }
 

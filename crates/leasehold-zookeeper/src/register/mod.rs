@@ -24,7 +24,7 @@ mod writer;
 
 use std::sync::Arc;
 
-use leasehold_core::{
+use leasehold_core::backend::{
     BackendError, BackendErrorKind, DeleteOutcome, KeyPath, RegisterWrite, RegisterWriteOutcome,
     VersionedValue, check_deletable,
 };

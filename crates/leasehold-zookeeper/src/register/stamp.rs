@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 
 use futures::FutureExt;
-use leasehold_core::AttemptId;
-use leasehold_core::sync::Mutex;
+use leasehold_core::backend::AttemptId;
+use leasehold_core::backend::sync::Mutex;
 use zookeeper_client::{Stat, StateWatcher};
 
 use crate::queue::listing::as_unsigned;

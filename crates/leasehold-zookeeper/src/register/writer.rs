@@ -13,7 +13,7 @@
 //!    ([`attempts`](crate::queue::attempts)), and the engine does not enqueue a placed attempt
 //!    again. So the node is not created again between the comparison and the transaction.
 
-use leasehold_core::{
+use leasehold_core::backend::{
     AttemptId, AttemptIds, BackendError, BackendErrorKind, HeldEntry, RegisterWrite, RegisterWriteOutcome,
 };
 use zookeeper_client::{Acls, CreateMode, Error, MultiWriteResult, MultiWriter};

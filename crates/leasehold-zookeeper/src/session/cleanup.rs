@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::AttemptId;
+use leasehold_core::backend::AttemptId;
 use zookeeper_client::{Client, Error};
 
 use crate::connection::wait_connected;

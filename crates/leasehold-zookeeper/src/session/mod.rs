@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::{StreamExt, TryStreamExt, stream};
-use leasehold_core::replica::PathCache;
-use leasehold_core::{
-    BackendError, BackendErrorKind, DeleteOutcome, KeyPath, Kind, LivenessCell, LossReason, Namespace,
+use leasehold_core::backend::replica::PathCache;
+use leasehold_core::backend::{
+    BackendError, BackendErrorKind, DeleteOutcome, KeyKind, KeyPath, LivenessCell, LossReason, Namespace,
     OwnEntry, Queue, RegisterWrite, RegisterWriteOutcome, Session, VersionedValue,
 };
 use zookeeper_client::Error;
@@ -69,7 +69,7 @@ impl Session for ZooKeeperSession {
         self.queues.get_or_insert_with(path, || ZooKeeperQueue::new(self.connection.clone(), path))
     }
 
-    async fn queues(&self, kind: Kind) -> Result<Vec<KeyPath>, BackendError> {
+    async fn queues(&self, kind: KeyKind) -> Result<Vec<KeyPath>, BackendError> {
         let prefix = KeyPath::prefix(&self.namespace, kind);
         let directory = format!("/{}", prefix.trim_end_matches('/'));
         let request = self.connection.request("listing the queues")?;
@@ -124,7 +124,12 @@ impl Session for ZooKeeperSession {
         self.registers.delete(register, version).await
     }
 
-    async fn registers(&self, kind: Kind, after: &str, count: usize) -> Result<Vec<KeyPath>, BackendError> {
+    async fn registers(
+        &self,
+        kind: KeyKind,
+        after: &str,
+        count: usize,
+    ) -> Result<Vec<KeyPath>, BackendError> {
         register::list(&self.connection, &self.namespace, kind, after, count).await
     }
 

@@ -26,7 +26,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use leasehold_core::{LossReason, Timestamp};
+use leasehold_core::backend::{LossReason, Timestamp};
 use tokio::time::Instant;
 use zookeeper_client::{Client, Error, SessionState};
 
@@ -179,7 +179,7 @@ impl RenewalTracker {
 /// Takes a tick and a few round trips.
 pub(crate) async fn prove_alive(
     client: &Client,
-    clock: &leasehold_core::Clock,
+    clock: &leasehold_core::backend::Clock,
     tick: Duration,
 ) -> Result<(Timestamp, RenewalWindow), Error> {
     let mut window = RenewalWindow::new(tick);
@@ -195,7 +195,7 @@ pub(crate) async fn prove_alive(
 
 #[cfg(test)]
 mod tests {
-    use leasehold_core::Clock;
+    use leasehold_core::backend::Clock;
 
     use super::*;
 

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use leasehold_core::Timestamp;
+use leasehold_core::backend::Timestamp;
 
 /// The maximum number of unproven renewals kept per tick. More frequent renewals are skipped, which
 /// only makes the deadline earlier.
@@ -72,7 +72,7 @@ impl RenewalWindow {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use leasehold_core::Clock;
+    use leasehold_core::backend::Clock;
 
     const TICK: Duration = Duration::from_millis(500);
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold::ClientLayout;
+use leasehold::interop::ClientLayout;
 use leasehold_fixtures::process::Worker;
 use leasehold_fixtures::spawn_lock;
 use tokio::time::sleep;

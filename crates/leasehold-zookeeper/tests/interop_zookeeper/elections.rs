@@ -1,6 +1,7 @@
 //! An election shared with Curator or kazoo.
 
-use leasehold::{ClientLayout, ErrorKind};
+use leasehold::ErrorKind;
+use leasehold::interop::ClientLayout;
 use leasehold_fixtures::interop::handover_rounds;
 
 use crate::fixture::*;

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use leasehold::interop::ClientLayout;
 use leasehold::zookeeper::ZooKeeperConfig;
-use leasehold::{ClientLayout, Coordinator, ErrorKind};
-use leasehold_core::AttemptIds;
+use leasehold::{Coordinator, ErrorKind};
+use leasehold_core::backend::AttemptIds;
 use leasehold_fixtures::servers::{ServerOptions, ZooKeeperServer};
 pub(crate) use leasehold_fixtures::until;
 use leasehold_fixtures::until_within;
@@ -98,8 +99,8 @@ pub(crate) fn matches_layout(layout: ClientLayout, name: &str, word: &str) -> bo
 /// Generates each test for both Curator and kazoo, in separate modules.
 macro_rules! with_both {
     ($($case:ident),+ $(,)?) => {
-        leasehold_fixtures::test_module!(curator, leasehold::ClientLayout::Curator, $($case)+);
-        leasehold_fixtures::test_module!(kazoo, leasehold::ClientLayout::Kazoo, $($case)+);
+        leasehold_fixtures::test_module!(curator, leasehold::interop::ClientLayout::Curator, $($case)+);
+        leasehold_fixtures::test_module!(kazoo, leasehold::interop::ClientLayout::Kazoo, $($case)+);
     };
 }
 pub(crate) use with_both;

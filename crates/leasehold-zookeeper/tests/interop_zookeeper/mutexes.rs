@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold::ClientLayout;
+use leasehold::interop::ClientLayout;
 use leasehold_fixtures::interop::handover_rounds;
 use tokio::task::JoinSet;
 use tokio::time::sleep;

@@ -1,6 +1,6 @@
 //! The Curator and kazoo peer processes.
 
-use leasehold::ClientLayout;
+use leasehold::interop::ClientLayout;
 use leasehold_fixtures::interop::{self, InteropRecorder};
 use leasehold_fixtures::process::Worker;
 use leasehold_fixtures::{build_peer, request};

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use leasehold::{ClientLayout, ErrorKind};
+use leasehold::ErrorKind;
+use leasehold::interop::ClientLayout;
 use leasehold_fixtures::{spawn_lock, until};
 use tokio::time::sleep;
 

@@ -3,7 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use leasehold::{ClientLayout, ErrorKind, Semaphore, SemaphorePermit};
+use leasehold::interop::ClientLayout;
+use leasehold::{ErrorKind, Semaphore, SemaphorePermit};
 use leasehold_fixtures::interop::{InteropRecorder, handover_rounds};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::sleep;

@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use leasehold::{ClientLayout, Error, ErrorKind};
+use leasehold::interop::ClientLayout;
+use leasehold::{Error, ErrorKind};
 use leasehold_fixtures::servers::{ServerOptions, ZooKeeperServer};
 use leasehold_fixtures::{PLAIN_SNAPSHOTS, set_counter, spawn_lock};
 use tokio::time::sleep;

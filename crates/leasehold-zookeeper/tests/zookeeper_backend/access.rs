@@ -2,9 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use leasehold_core::{
-    AttemptIds, BackendErrorKind, DeleteOutcome, KeyPath, Kind, LockBackend, Secret, SessionOptions,
+use leasehold_core::backend::{
+    AttemptIds, BackendErrorKind, DeleteOutcome, KeyKind, KeyPath, LockBackend, SessionOptions,
 };
+use leasehold_core::config::Secret;
 use leasehold_fixtures::servers::{ServerOptions, ZooKeeperCluster};
 use leasehold_zookeeper::{ZooKeeperBackend, ZooKeeperConfig};
 use zookeeper_client::{Acls, CreateMode};
@@ -83,7 +84,7 @@ async fn a_shared_user_can_delete_registers() {
         ZooKeeperBackend::new(config.tick(TICK)).unwrap().open_session(options(&ns)).await.unwrap()
     };
     let (alice, bob) = (user("alice").await, user("bob").await);
-    let record = KeyPath::new(&ns, Kind::Once, "r").unwrap();
+    let record = KeyPath::new(&ns, KeyKind::Once, "r").unwrap();
     let version = written(alice.write(&record, write("v")).await);
     let version = written(bob.write(&record, crate::registers::write("w", Some(version))).await);
     assert_eq!(bob.delete(&record, version).await.unwrap(), DeleteOutcome::Deleted);
@@ -102,10 +103,10 @@ async fn below_a_chroot() {
     enqueue_exclusive(&*queue, x).await;
     assert_eq!(outside.list_children(&format!("/apps/ours/{path}")).await.unwrap().len(), 1);
     withdraw(&*queue, x).await;
-    let record = KeyPath::new(&ns, Kind::Once, "r").unwrap();
+    let record = KeyPath::new(&ns, KeyKind::Once, "r").unwrap();
     let version = written(session.write(&record, write("v")).await);
     assert_eq!(outside.get_data(&format!("/apps/ours{}", node_of(&record))).await.unwrap().0, b"v");
-    assert_eq!(session.registers(Kind::Once, "", 8).await.unwrap(), std::slice::from_ref(&record));
+    assert_eq!(session.registers(KeyKind::Once, "", 8).await.unwrap(), std::slice::from_ref(&record));
     assert_eq!(session.delete(&record, version).await.unwrap(), DeleteOutcome::Deleted);
     session.close().await;
 }

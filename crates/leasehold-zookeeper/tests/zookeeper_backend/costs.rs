@@ -1,6 +1,6 @@
 //! The load that the backend puts on ZooKeeper, measured by the server's packet counter.
 
-use leasehold_core::AttemptIds;
+use leasehold_core::backend::AttemptIds;
 use leasehold_fixtures::servers::{ServerOptions, ZooKeeperServer};
 use zookeeper_client::{Acl, Acls, AuthId, CreateMode, Permission};
 

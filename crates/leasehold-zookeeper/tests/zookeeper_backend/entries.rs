@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use leasehold_core::{
-    AttemptIds, BackendErrorKind, EnqueueOutcome, KeyPath, Kind, Mode, UpdateEntry, UpdateEntryOutcome,
+use leasehold_core::backend::{
+    AttemptIds, BackendErrorKind, EnqueueOutcome, KeyKind, KeyPath, Mode, UpdateEntry, UpdateEntryOutcome,
     WatchTarget, WithdrawOutcome,
 };
 use leasehold_fixtures::servers::{ServerOptions, ZooKeeperServer};
@@ -41,14 +41,14 @@ async fn places_orders_and_withdrawals() {
         [(x, first), (y, second), (z, third)]
     );
     assert!(entries.iter().all(|e| e.value == "value" && e.version == e.order));
-    assert_eq!(a.queues(Kind::Lock).await.unwrap(), std::slice::from_ref(&path));
+    assert_eq!(a.queues(KeyKind::Mutex).await.unwrap(), std::slice::from_ref(&path));
     assert_eq!(withdraw(&*qb, y).await, WithdrawOutcome::Removed);
     assert_eq!(withdraw(&*qb, x).await, WithdrawOutcome::Removed, "another session's entry");
     assert_eq!(withdraw(&*qa, x).await, WithdrawOutcome::NotFound);
     assert_eq!(kind(qa.enqueue(entry(x)).await), BackendErrorKind::Withdrawn);
     assert_eq!(attempts(&*qa).await, [z]);
     withdraw(&*qa, z).await;
-    assert_eq!(a.queues(Kind::Lock).await.unwrap(), Vec::<KeyPath>::new());
+    assert_eq!(a.queues(KeyKind::Mutex).await.unwrap(), Vec::<KeyPath>::new());
 }
 
 #[tokio::test]
@@ -229,7 +229,7 @@ async fn foreign_nodes_are_left_alone() {
     for foreign in ["lock-0000000000", "_c_0f8fad5b-d9cb-469f-a165-70867728950e-lock-0000000000", "x"] {
         outside.create(&format!("{directory}/{foreign}"), b"", &persistent).await.unwrap();
     }
-    assert_eq!(session.queues(Kind::Lock).await.unwrap(), Vec::<KeyPath>::new());
+    assert_eq!(session.queues(KeyKind::Mutex).await.unwrap(), Vec::<KeyPath>::new());
     let x = ids.next();
     placed(queue.enqueue(try_entry(x, Mode::Exclusive)).await.unwrap());
     assert_eq!(attempts(&*queue).await, [x]);
@@ -267,12 +267,12 @@ async fn a_reaped_directory_is_made_again_and_orders_rise() {
 async fn a_value_that_is_too_large_is_refused_and_the_largest_is_not() {
     let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
     let backend = backend(&server.endpoint());
-    let session = leasehold_core::LockBackend::open_session(&backend, options(&ns)).await.unwrap();
-    let most = leasehold_core::LockBackend::capabilities(&backend).max_value_bytes;
-    let path = KeyPath::new(&ns, Kind::Lock, &"/".repeat(255)).unwrap();
+    let session = leasehold_core::backend::LockBackend::open_session(&backend, options(&ns)).await.unwrap();
+    let most = leasehold_core::backend::LockBackend::capabilities(&backend).max_value_bytes;
+    let path = KeyPath::new(&ns, KeyKind::Mutex, &"/".repeat(255)).unwrap();
     let queue = session.queue(&path);
     let x = ids.next();
-    let large = |bytes| leasehold_core::NewEntry { value: vec![7; bytes].into(), ..entry(x) };
+    let large = |bytes| leasehold_core::backend::NewEntry { value: vec![7; bytes].into(), ..entry(x) };
     assert_eq!(kind(queue.enqueue(large(most + 1)).await), BackendErrorKind::TooLarge);
     assert!(matches!(queue.enqueue(large(most)).await.unwrap(), EnqueueOutcome::Placed { .. }));
     let change =

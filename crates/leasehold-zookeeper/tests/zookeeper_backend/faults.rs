@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::future::try_join_all;
-use leasehold_core::{
+use leasehold_core::backend::{
     AttemptIds, BackendErrorKind, EnqueueOutcome, EnqueueStatus, LockBackend, Mode, SessionOptions,
     WatchTarget, WithdrawOutcome,
 };
@@ -153,7 +153,7 @@ async fn dropped_at_every_poll() {
         for polls in poll_counts() {
             let path = &lock_in_each_layout(&ns, &format!("{only_if_free} {polls}"))[layout];
             let (queue, x) = (session.queue(path), ids.next());
-            let new = leasehold_core::NewEntry { only_if_free, ..entry(x) };
+            let new = leasehold_core::backend::NewEntry { only_if_free, ..entry(x) };
             let outcome = poll_times(queue.enqueue(new), polls, Duration::from_millis(20)).await;
             queue.withdraw(x, EnqueueStatus::Unknown).await.unwrap();
             assert_eq!(attempts(&*queue).await, []);

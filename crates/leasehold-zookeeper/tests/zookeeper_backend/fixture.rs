@@ -3,10 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::{
-    AttemptId, AttemptIds, BackendErrorKind, ClientLayout, Contender, EnqueueOutcome, ForeignQueueLayout,
-    KeyPath, Kind, LockBackend, Mode, Namespace, NewEntry, Queue, Session, SessionOptions,
+use leasehold_core::backend::{
+    AttemptId, AttemptIds, BackendErrorKind, Contender, EnqueueOutcome, ForeignQueueLayout, KeyKind, KeyPath,
+    LockBackend, Mode, NewEntry, Queue, Session, SessionOptions,
 };
+use leasehold_core::config::Namespace;
+use leasehold_core::interop::ClientLayout;
 pub(crate) use leasehold_fixtures::contract::{
     assert_fails, assert_lost_before, enqueue, entry, entry_target, kind, placed, retry_transient,
     session_options, try_enqueue, until_live, until_suspect, withdraw, write, written,
@@ -60,7 +62,7 @@ pub(crate) fn namespace() -> Namespace {
 }
 
 pub(crate) fn lock(namespace: &Namespace, name: &str) -> KeyPath {
-    KeyPath::new(namespace, Kind::Lock, name).unwrap()
+    KeyPath::new(namespace, KeyKind::Mutex, name).unwrap()
 }
 
 /// Returns the node of a register, as the crate's documentation describes it.
@@ -76,7 +78,7 @@ pub(crate) fn node_of(register: &KeyPath) -> String {
 pub(crate) fn lock_in_each_layout(namespace: &Namespace, name: &str) -> [KeyPath; 3] {
     let verbatim = |profile| {
         let path = format!("/app-{}/{profile}/{name}", namespace.as_str());
-        KeyPath::verbatim(namespace, ForeignQueueLayout::new(profile, Kind::Lock), &path).unwrap()
+        KeyPath::verbatim(namespace, ForeignQueueLayout::new(profile, KeyKind::Mutex), &path).unwrap()
     };
     [lock(namespace, name), verbatim(ClientLayout::Curator), verbatim(ClientLayout::Kazoo)]
 }
@@ -111,7 +113,7 @@ pub(crate) async fn create_directory(queue: &dyn Queue, ids: &AttemptIds) {
 pub(crate) async fn read_queue(queue: &dyn Queue) -> (Vec<Contender>, u64) {
     // Force a fresh read: no queue has this revision, so a change is reported, and later reads
     // cannot be older.
-    queue.changed(leasehold_core::WatchTarget::Queue { revision: u64::MAX }).await.unwrap();
+    queue.changed(leasehold_core::backend::WatchTarget::Queue { revision: u64::MAX }).await.unwrap();
     let mut seen = None;
     queue.contenders(&mut |all| seen = Some((all.iter().collect(), all.revision()))).await.unwrap();
     seen.unwrap()

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use leasehold_core::{
-    AttemptIds, BackendErrorKind, EnqueueStatus, Liveness, LockBackend, LossReason, Namespace, Session,
-    SessionOptions, WatchTarget,
+use leasehold_core::LossReason;
+use leasehold_core::backend::{
+    AttemptIds, BackendErrorKind, EnqueueStatus, Liveness, LockBackend, Session, SessionOptions, WatchTarget,
 };
+use leasehold_core::config::Namespace;
 use leasehold_fixtures::servers::{ServerOptions, ZooKeeperCluster, ZooKeeperServer};
 use leasehold_fixtures::services::end_zookeeper_session;
 use leasehold_testkit::conformance::record_behaviours;

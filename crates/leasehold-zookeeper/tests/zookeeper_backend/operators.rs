@@ -60,7 +60,7 @@ async fn a_session_with_too_many_locks_is_refused_more_and_does_the_server_no_ha
     // its entries.
     coordinator.shutdown(Duration::ZERO).await.unwrap_err();
     soon(async {
-        while !more.admin().names(leasehold::Recipe::Mutex, "").await.unwrap().is_empty() {
+        while !more.admin().names(leasehold::admin::Recipe::Mutex, "").await.unwrap().is_empty() {
             sleep(Duration::from_millis(500)).await;
         }
     })
@@ -94,7 +94,7 @@ async fn the_directories_of_many_names_are_not_listed_and_go_away() {
     for released in join_all(guards.into_iter().map(|guard| guard.unwrap().release())).await {
         released.unwrap();
     }
-    assert!(coordinator.admin().names(leasehold::Recipe::Mutex, "").await.unwrap().is_empty());
+    assert!(coordinator.admin().names(leasehold::admin::Recipe::Mutex, "").await.unwrap().is_empty());
     let client = Client::connect(&server.endpoint()).await.unwrap();
     leasehold_fixtures::until(async || match client.list_children("/prod/locks").await {
         Err(zookeeper_client::Error::NoNode) => true,

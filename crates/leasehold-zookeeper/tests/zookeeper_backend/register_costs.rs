@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use leasehold_core::{DeleteOutcome, KeyPath, Kind};
+use leasehold_core::backend::{DeleteOutcome, KeyKind, KeyPath};
 use leasehold_fixtures::servers::{ServerOptions, ZooKeeperServer};
 use leasehold_testkit::proxy::Proxy;
 use zookeeper_client::{Acls, CreateMode};
@@ -45,7 +45,7 @@ async fn fill(server: &ZooKeeperServer, registers: &[KeyPath]) {
 async fn a_known_version_needs_a_single_transaction() {
     let (server, ns) = (ZooKeeperServer::start(ServerOptions::default()).await, namespace());
     let (session, other) = (open(&server.endpoint(), &ns).await, open(&server.endpoint(), &ns).await);
-    let register = KeyPath::new(&ns, Kind::Register, "r").unwrap();
+    let register = KeyPath::new(&ns, KeyKind::Register, "r").unwrap();
     let mut version = written(session.write(&register, write("v", Some(0))).await);
     let chained = async || version = written(session.write(&register, write("v", Some(version))).await);
     assert_eq!(requests_per_call(&server, chained).await, 1);
@@ -69,13 +69,13 @@ async fn a_page_of_records_reads_few_shards() {
     // A `sync` and the list of shards, then a shard per record, or a single shard.
     for (count, max_requests, max_bytes) in [(20, 2 + 1 + 8, 2_000), (25_600, 2 + 1, 8_000)] {
         let ns = namespace();
-        let record = |number| KeyPath::new(&ns, Kind::Once, &format!("job/{number}")).unwrap();
+        let record = |number| KeyPath::new(&ns, KeyKind::Once, &format!("job/{number}")).unwrap();
         let records: Vec<_> = (0..count).map(record).collect();
         fill(&server, &records).await;
         let session = open(&proxy.endpoint(), &ns).await;
         let (mut starts, before) = (records.iter().cycle(), proxy.counts().reply_bytes);
         let requests = requests_per_call(&server, async || {
-            session.registers(Kind::Once, starts.next().unwrap().last_segment(), 8).await.unwrap();
+            session.registers(KeyKind::Once, starts.next().unwrap().last_segment(), 8).await.unwrap();
         });
         let requests = requests.await;
         let bytes = (proxy.counts().reply_bytes - before) as u64 / ROUNDS;
@@ -83,7 +83,7 @@ async fn a_page_of_records_reads_few_shards() {
             requests <= max_requests && bytes <= max_bytes,
             "{count}: {requests} requests, {bytes} bytes"
         );
-        assert_eq!(session.registers(Kind::Once, "", usize::MAX).await.unwrap().len(), count);
+        assert_eq!(session.registers(KeyKind::Once, "", usize::MAX).await.unwrap().len(), count);
         session.close().await;
     }
 }
@@ -91,14 +91,14 @@ async fn a_page_of_records_reads_few_shards() {
 #[tokio::test]
 async fn a_listing_above_a_megabyte_keeps_the_connection() {
     let (server, ns) = (server().await, namespace());
-    let register = |number| KeyPath::new(&ns, Kind::Register, &format!("{number:04}{}", " ".repeat(250)));
+    let register = |number| KeyPath::new(&ns, KeyKind::Register, &format!("{number:04}{}", " ".repeat(250)));
     let registers: Vec<_> = (0..3000).map(|number| register(number).unwrap()).collect();
     fill(server, &registers).await;
     let proxy = Proxy::start(&server.endpoint()).await;
     let session = open(&proxy.endpoint(), &ns).await;
     let before = proxy.counts();
-    assert!(session.registers(Kind::Register, "", 8).await.unwrap() == registers);
-    assert_eq!(session.registers(Kind::Latch, "", 8).await.unwrap(), []);
+    assert!(session.registers(KeyKind::Register, "", 8).await.unwrap() == registers);
+    assert_eq!(session.registers(KeyKind::Latch, "", 8).await.unwrap(), []);
     assert!(proxy.counts().reply_bytes - before.reply_bytes > 2 << 20);
     assert_eq!(proxy.counts().accepted, before.accepted);
 }
@@ -110,9 +110,9 @@ async fn empty_shards_vanish() {
     let (server, ns) = (ZooKeeperServer::start(options).await, namespace());
     let (session, client) = (open(&server.endpoint(), &ns).await, observer(&server.endpoint()).await);
     for round in 0..ROUNDS {
-        let record = KeyPath::new(&ns, Kind::Once, &(round % 3).to_string()).unwrap();
+        let record = KeyPath::new(&ns, KeyKind::Once, &(round % 3).to_string()).unwrap();
         let version = written(session.write(&record, write("v", Some(0))).await);
-        assert_eq!(session.registers(Kind::Once, "", 8).await.unwrap(), std::slice::from_ref(&record));
+        assert_eq!(session.registers(KeyKind::Once, "", 8).await.unwrap(), std::slice::from_ref(&record));
         assert_eq!(session.delete(&record, version).await.unwrap(), DeleteOutcome::Deleted);
     }
     soon(async {

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use leasehold_core::{
-    AttemptIds, BackendErrorKind, DeleteOutcome, HeldEntry, KeyPath, Kind, Mode, RegisterWrite,
-    RegisterWriteOutcome, UpdateEntry, VersionedValue,
+use leasehold_core::backend::{
+    AttemptIds, BackendErrorKind, DeleteOutcome, HeldEntry, KeyKind, KeyPath, Mode, RegisterWrite,
+    RegisterWriteOutcome, UpdateEntry,
 };
+use leasehold_core::register::VersionedValue;
 use leasehold_fixtures::servers::{ServerOptions, ZooKeeperCluster, ZooKeeperServer};
 use zookeeper_client::{Acls, CreateMode};
 
@@ -20,7 +21,7 @@ pub(crate) fn write(value: &'static str, if_version: Option<u64>) -> RegisterWri
 async fn compare_and_set() {
     let (server, ns) = (server().await, namespace());
     let (a, b) = (open(&server.endpoint(), &ns).await, open(&server.endpoint(), &ns).await);
-    let register = KeyPath::new(&ns, Kind::Register, "r").unwrap();
+    let register = KeyPath::new(&ns, KeyKind::Register, "r").unwrap();
     assert_eq!(a.read(&register).await.unwrap(), None);
     for wrong in [7, u64::MAX] {
         let refused = a.write(&register, write("x", Some(wrong))).await;
@@ -33,7 +34,7 @@ async fn compare_and_set() {
     let third = written(a.write(&register, write("z", None)).await);
     assert!(version < second && second < third);
     assert_eq!(a.read(&register).await.unwrap(), Some(VersionedValue { value: "z".into(), version: third }));
-    let another = KeyPath::new(&ns, Kind::Barrier, "unconditional").unwrap();
+    let another = KeyPath::new(&ns, KeyKind::Barrier, "unconditional").unwrap();
     written(a.write(&another, write("z", None)).await);
     let most = vec![0; 1 << 20];
     let large = RegisterWrite { value: most.into(), if_version: None, if_held: None };
@@ -44,7 +45,7 @@ async fn compare_and_set() {
 async fn only_while_held() {
     let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
     let (a, b) = (open(&server.endpoint(), &ns).await, open(&server.endpoint(), &ns).await);
-    let register = KeyPath::new(&ns, Kind::Register, "r").unwrap();
+    let register = KeyPath::new(&ns, KeyKind::Register, "r").unwrap();
     let path = lock(&ns, "l");
     let (qa, qb) = (a.queue(&path), b.queue(&path));
     let x = ids.next();
@@ -79,7 +80,7 @@ async fn only_while_held() {
 async fn register_changes_are_reported() {
     let (server, ns) = (server().await, namespace());
     let (a, b) = (open(&server.endpoint(), &ns).await, open(&server.endpoint(), &ns).await);
-    let register = KeyPath::new(&ns, Kind::Barrier, "r").unwrap();
+    let register = KeyPath::new(&ns, KeyKind::Barrier, "r").unwrap();
     let mut created = Box::pin(b.register_changed(&register, 0));
     assert!(stays_pending(&mut created).await);
     let first = written(a.write(&register, write("x", None)).await);
@@ -108,7 +109,7 @@ async fn read_from_a_lagging_server_sees_confirmed_writes() {
     let lagging = cluster.node((leader + 1) % 3);
     let writer = open(&cluster.node(leader).endpoint(), &ns).await;
     let reader = open(&lagging.endpoint(), &ns).await;
-    let register = KeyPath::new(&ns, Kind::Register, "r").unwrap();
+    let register = KeyPath::new(&ns, KeyKind::Register, "r").unwrap();
     for round in 0..30_u8 {
         lagging.pause();
         let write =
@@ -126,7 +127,7 @@ async fn read_from_a_lagging_server_sees_confirmed_writes() {
         assert_eq!(written, RegisterWriteOutcome::Written { version: seen.version });
     }
     // The reader has no stamp of these versions, and must not trust its server either.
-    let record = KeyPath::new(&ns, Kind::Once, "r").unwrap();
+    let record = KeyPath::new(&ns, KeyKind::Once, "r").unwrap();
     for _ in 0..10 {
         lagging.pause();
         let version = written(writer.write(&record, write("v", None)).await);
@@ -144,7 +145,7 @@ async fn nodes_made_by_hand_can_be_written_and_deleted() {
     let (server, ns) = (server().await, namespace());
     let (session, client) = (open(&server.endpoint(), &ns).await, observer(&server.endpoint()).await);
     let options = CreateMode::Persistent.with_acls(Acls::anyone_all());
-    let register = KeyPath::new(&ns, Kind::Once, "r").unwrap();
+    let register = KeyPath::new(&ns, KeyKind::Once, "r").unwrap();
     let node = node_of(&register);
     client.mkdir(&node, &options).await.unwrap();
     let by_hand = session.read(&register).await.unwrap().unwrap().version;
@@ -171,14 +172,14 @@ async fn foreign_nodes_are_not_listed() {
     let (server, ns) = (server().await, namespace());
     let (session, client) = (open(&server.endpoint(), &ns).await, observer(&server.endpoint()).await);
     let options = CreateMode::Persistent.with_acls(Acls::anyone_all());
-    for kind in [Kind::Register, Kind::Once] {
+    for kind in [KeyKind::Register, KeyKind::Once] {
         let register = KeyPath::new(&ns, kind, "r").unwrap();
         written(session.write(&register, write("v", None)).await);
-        let misplaced = KeyPath::new(&ns, Kind::Once, "misplaced").unwrap();
+        let misplaced = KeyPath::new(&ns, KeyKind::Once, "misplaced").unwrap();
         let misplaced = misplaced.last_segment();
         let shard = if misplaced.starts_with("00") { "01" } else { "00" };
         let (in_shard, outside) = (format!("{shard}/{misplaced}"), format!("x y/{misplaced}"));
-        let in_shard = (kind == Kind::Once).then_some(in_shard.as_str());
+        let in_shard = (kind == KeyKind::Once).then_some(in_shard.as_str());
         for node in ["a b", "%zz", "锁", misplaced, &outside].into_iter().chain(in_shard) {
             client.mkdir(&format!("/{}/!{}/{node}", ns.as_str(), kind.segment()), &options).await.unwrap();
         }
@@ -191,7 +192,7 @@ async fn foreign_nodes_are_not_listed() {
 async fn a_version_from_before_a_restore_is_refused() {
     let (server, ns) = (ZooKeeperServer::start(ServerOptions::default()).await, namespace());
     let session = open(&server.endpoint(), &ns).await;
-    let register = KeyPath::new(&ns, Kind::Register, "r").unwrap();
+    let register = KeyPath::new(&ns, KeyKind::Register, "r").unwrap();
     let saved = written(session.write(&register, write("saved", Some(0))).await);
     server.back_up().await;
     let forgotten = written(session.write(&register, write("forgotten", Some(saved))).await);

@@ -1,7 +1,7 @@
 //! A directory with a saturated sequence counter, on a real server.
 
 use futures::future::join_all;
-use leasehold_core::{AttemptIds, Mode, UpdateEntry, WatchTarget};
+use leasehold_core::backend::{AttemptIds, Mode, UpdateEntry, WatchTarget};
 use leasehold_fixtures::servers::{ServerOptions, ZooKeeperServer};
 use leasehold_fixtures::{PLAIN_SNAPSHOTS, set_counter};
 use zookeeper_client::{Acls, CreateMode};

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use leasehold_core::{
-    AttemptIds, BackendErrorKind, ClientLayout, Coordinator, Liveness, LockBackend, LossReason,
-};
+use leasehold_core::backend::{AttemptIds, BackendErrorKind, Liveness, LockBackend};
+use leasehold_core::interop::ClientLayout;
+use leasehold_core::{Coordinator, LossReason};
 use leasehold_fixtures::{spawn_lock, until_queued};
 use leasehold_zookeeper::ZooKeeperBackend;
 use zookeeper_client::{Acls, Client, CreateMode, SessionState};

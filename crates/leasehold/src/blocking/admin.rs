@@ -2,15 +2,16 @@
 
 use std::time::Duration;
 
-use leasehold_core::{ContenderInfo, EntryId, Recipe, Released, Stored};
+use leasehold_core::admin::{ContenderInfo, EntryId, Recipe, Released, Stored};
 
 use super::twin;
 
 twin::handle! {
-    /// The blocking version of [`Admin`](crate::Admin).
+    /// The blocking version of [`Admin`](crate::admin::Admin).
     ///
     /// ```
-    /// use leasehold::{Recipe, blocking};
+    /// use leasehold::admin::Recipe;
+    /// use leasehold::blocking;
     ///
     /// # fn main() -> Result<(), leasehold::Error> {
     /// let admin = blocking::connect("memory://")?.admin();
@@ -21,7 +22,7 @@ twin::handle! {
     /// }
     /// # Ok(()) }
     /// ```
-    Admin
+    Admin of leasehold_core::admin::Admin
 }
 
 impl Admin {
@@ -53,13 +54,13 @@ impl Admin {
 
     twin::waits! {
         /// Asks the current holders to release, then forces the release if necessary; see
-        /// [`Admin::force_release`](crate::Admin::force_release).
+        /// [`Admin::force_release`](crate::admin::Admin::force_release).
         force_release(recipe: Recipe, name: impl AsRef<str>, requester: impl AsRef<str>) => Released
     }
 
     twin::waits! {
         /// Forces the release of an entry; see
-        /// [`Admin::force_release_entry`](crate::Admin::force_release_entry).
+        /// [`Admin::force_release_entry`](crate::admin::Admin::force_release_entry).
         force_release_entry(recipe: Recipe, name: impl AsRef<str>, entry: EntryId, requester: impl AsRef<str>) => Released
     }
 

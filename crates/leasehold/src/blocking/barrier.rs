@@ -5,8 +5,8 @@ use std::time::Duration;
 use super::twin;
 
 twin::handle! {
-    /// The blocking version of [`Barrier`](crate::Barrier).
-    Barrier
+    /// The blocking version of [`Barrier`](crate::barrier::Barrier).
+    Barrier of leasehold_core::barrier::Barrier
 }
 
 impl Barrier {
@@ -41,7 +41,7 @@ impl Barrier {
     }
 
     twin::waits! {
-        /// Deletes a lifted barrier; see [`Barrier::delete`](crate::Barrier::delete).
+        /// Deletes a lifted barrier; see [`Barrier::delete`](crate::barrier::Barrier::delete).
         delete() => bool
     }
 }

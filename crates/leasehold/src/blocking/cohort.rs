@@ -2,19 +2,20 @@
 
 use std::time::Duration;
 
-use leasehold_core::{Held, Stats};
+use leasehold_core::Held;
+use leasehold_core::observability::Stats;
 
 use super::twin;
 
 twin::handle! {
-    /// The blocking version of [`CohortMutex`](crate::CohortMutex): a mutex that threads pass on
+    /// The blocking version of [`CohortMutex`](crate::cohort::CohortMutex): a mutex that threads pass on
     /// without requests.
-    CohortMutex
+    CohortMutex of leasehold_core::cohort::CohortMutex
 }
 
 twin::guard! {
     /// A held [`CohortMutex`].
-    CohortMutexGuard, Held
+    CohortMutexGuard of leasehold_core::cohort::CohortMutexGuard, Held
 }
 
 impl CohortMutex {
@@ -23,7 +24,7 @@ impl CohortMutex {
         self.inner.name()
     }
 
-    /// Returns this handle's statistics; see [`CohortMutex::stats`](crate::CohortMutex::stats).
+    /// Returns this handle's statistics; see [`CohortMutex::stats`](crate::cohort::CohortMutex::stats).
     pub fn stats(&self) -> Stats {
         self.inner.stats()
     }

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use leasehold_core::{Capabilities, CoordinatorBuilder, Error, Namespace, StatusReceiver};
+use leasehold_core::backend::Capabilities;
+use leasehold_core::config::Namespace;
+use leasehold_core::observability::StatusReceiver;
+use leasehold_core::{CoordinatorBuilder, Error};
 
 use super::wait::wait;
 use super::{

@@ -3,8 +3,8 @@
 use super::twin;
 
 twin::handle! {
-    /// The blocking version of [`Counter`](crate::Counter).
-    Counter
+    /// The blocking version of [`Counter`](crate::register::Counter).
+    Counter of leasehold_core::register::Counter
 }
 
 impl Counter {

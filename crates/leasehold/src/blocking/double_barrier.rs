@@ -9,7 +9,7 @@ use super::twin;
 use super::wait::wait;
 
 twin::handle! {
-    /// The blocking version of [`DoubleBarrier`](crate::DoubleBarrier).
+    /// The blocking version of [`DoubleBarrier`](crate::barrier::DoubleBarrier).
     ///
     /// ```
     /// use leasehold::blocking;
@@ -30,7 +30,7 @@ twin::handle! {
     /// })
     /// # }
     /// ```
-    DoubleBarrier
+    DoubleBarrier of leasehold_core::barrier::DoubleBarrier
 }
 
 impl DoubleBarrier {
@@ -50,24 +50,24 @@ impl DoubleBarrier {
     }
 
     twin::waits! {
-        /// Deletes the latest round; see [`DoubleBarrier::delete`](crate::DoubleBarrier::delete).
+        /// Deletes the latest round; see [`DoubleBarrier::delete`](crate::barrier::DoubleBarrier::delete).
         delete() => bool
     }
 }
 
-/// The blocking version of [`DoubleBarrierGuard`](crate::DoubleBarrierGuard).
+/// The blocking version of [`DoubleBarrierGuard`](crate::barrier::DoubleBarrierGuard).
 ///
 /// Dropping the guard without [leaving](DoubleBarrierGuard::leave) fails the round for all parties.
 /// The drop never blocks or panics.
 #[derive(Debug)]
 #[must_use = "dropping the guard without leaving fails the round for all parties"]
 pub struct DoubleBarrierGuard {
-    inner: leasehold_core::DoubleBarrierGuard,
+    inner: leasehold_core::barrier::DoubleBarrierGuard,
 }
 
 impl DoubleBarrierGuard {
     /// Returns the round number; see
-    /// [`DoubleBarrierGuard::round`](crate::DoubleBarrierGuard::round).
+    /// [`DoubleBarrierGuard::round`](crate::barrier::DoubleBarrierGuard::round).
     pub fn round(&self) -> u64 {
         self.inner.round()
     }
@@ -104,13 +104,13 @@ impl DoubleBarrierGuard {
     }
 
     /// Converts to the async type.
-    pub fn into_async(self) -> leasehold_core::DoubleBarrierGuard {
+    pub fn into_async(self) -> leasehold_core::barrier::DoubleBarrierGuard {
         self.inner
     }
 }
 
-impl From<leasehold_core::DoubleBarrierGuard> for DoubleBarrierGuard {
-    fn from(inner: leasehold_core::DoubleBarrierGuard) -> Self {
+impl From<leasehold_core::barrier::DoubleBarrierGuard> for DoubleBarrierGuard {
+    fn from(inner: leasehold_core::barrier::DoubleBarrierGuard) -> Self {
         Self { inner }
     }
 }

@@ -4,7 +4,9 @@ use std::future::Future;
 use std::time::Duration;
 
 use bytes::Bytes;
-use leasehold_core::{Candidate, Error, Held, Stats};
+use leasehold_core::election::Candidate;
+use leasehold_core::observability::Stats;
+use leasehold_core::{Error, Held};
 
 use super::twin;
 use super::wait::wait;
@@ -33,7 +35,7 @@ twin::guard! {
 
 twin::stream! {
     /// An iterator over leader changes; see [`Election::watch`].
-    LeaderStream of Option<Candidate>
+    LeaderStream in election of Option<Candidate>
 }
 
 impl Election {

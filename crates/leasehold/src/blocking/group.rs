@@ -3,16 +3,19 @@
 use std::future::Future;
 
 use bytes::Bytes;
-use leasehold_core::{Error, GroupEvent, Held, Member, MemberId, Stats};
+use leasehold_core::group::{GroupEvent, Member, MemberId};
+use leasehold_core::observability::Stats;
+use leasehold_core::{Error, Held};
 
 use super::twin;
 use super::wait::wait;
 
 twin::handle! {
-    /// The blocking version of [`Group`](crate::Group).
+    /// The blocking version of [`Group`](crate::group::Group).
     ///
     /// ```
-    /// use leasehold::{GroupEvent, blocking};
+    /// use leasehold::group::GroupEvent;
+    /// use leasehold::blocking;
     /// use std::time::Duration;
     ///
     /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -24,22 +27,22 @@ twin::handle! {
     /// membership.release()?;
     /// # Ok(()) }
     /// ```
-    Group
+    Group of leasehold_core::group::Group
 }
 
 twin::guard! {
     /// A membership in a [`Group`].
-    Membership, Held
+    Membership of leasehold_core::group::Membership, Held
 }
 
 twin::stream! {
     /// An iterator over the member list after each change; see [`Group::watch`].
-    MemberStream of Vec<Member>
+    MemberStream in group of Vec<Member>
 }
 
 twin::stream! {
     /// An iterator over the events of a group; see [`Group::events`].
-    MemberEvents of GroupEvent
+    MemberEvents in group of GroupEvent
 }
 
 impl Group {
@@ -48,7 +51,7 @@ impl Group {
         self.inner.name()
     }
 
-    /// Returns this handle's statistics; see [`Group::stats`](crate::Group::stats).
+    /// Returns this handle's statistics; see [`Group::stats`](crate::group::Group::stats).
     pub fn stats(&self) -> Stats {
         self.inner.stats()
     }
@@ -60,7 +63,7 @@ impl Group {
 
     twin::waits! {
         /// Joins the group, and rejoins after each loss; see
-        /// [`Group::join_persistent`](crate::Group::join_persistent).
+        /// [`Group::join_persistent`](crate::group::Group::join_persistent).
         join_persistent(value: impl Into<Bytes>) -> PersistentMembership
     }
 
@@ -70,7 +73,7 @@ impl Group {
     }
 
     /// Returns an iterator over the member list, now and after each change; see
-    /// [`Group::watch`](crate::Group::watch). Only the iterator blocks.
+    /// [`Group::watch`](crate::group::Group::watch). Only the iterator blocks.
     ///
     /// # Errors
     /// Same as the async method.
@@ -79,7 +82,7 @@ impl Group {
     }
 
     /// Returns an iterator over joins, value changes and departures; see
-    /// [`Group::events`](crate::Group::events). Only the iterator blocks.
+    /// [`Group::events`](crate::group::Group::events). Only the iterator blocks.
     ///
     /// # Errors
     /// Same as the async method.
@@ -100,14 +103,14 @@ impl Membership {
     }
 }
 
-/// The blocking version of [`PersistentMembership`](crate::PersistentMembership), which rejoins its
+/// The blocking version of [`PersistentMembership`](crate::group::PersistentMembership), which rejoins its
 /// [`Group`] in the background after each loss.
 ///
 /// Dropping the membership leaves the group in the background, and never blocks or panics.
 #[derive(Debug)]
 #[must_use = "dropping it leaves the group"]
 pub struct PersistentMembership {
-    inner: leasehold_core::PersistentMembership,
+    inner: leasehold_core::group::PersistentMembership,
 }
 
 impl PersistentMembership {
@@ -122,7 +125,7 @@ impl PersistentMembership {
     }
 
     /// Returns a future that resolves when the membership ends permanently; see
-    /// [`PersistentMembership::ended`](crate::PersistentMembership::ended). A thread can
+    /// [`PersistentMembership::ended`](crate::group::PersistentMembership::ended). A thread can
     /// [block](crate::blocking::wait) on it.
     ///
     /// # Cancel safety
@@ -144,13 +147,13 @@ impl PersistentMembership {
     }
 
     /// Converts to the async type.
-    pub fn into_async(self) -> leasehold_core::PersistentMembership {
+    pub fn into_async(self) -> leasehold_core::group::PersistentMembership {
         self.inner
     }
 }
 
-impl From<leasehold_core::PersistentMembership> for PersistentMembership {
-    fn from(inner: leasehold_core::PersistentMembership) -> Self {
+impl From<leasehold_core::group::PersistentMembership> for PersistentMembership {
+    fn from(inner: leasehold_core::group::PersistentMembership) -> Self {
         Self { inner }
     }
 }

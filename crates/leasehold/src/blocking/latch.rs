@@ -5,8 +5,8 @@ use std::time::Duration;
 use super::twin;
 
 twin::handle! {
-    /// The blocking version of [`CountDownLatch`](crate::CountDownLatch).
-    CountDownLatch
+    /// The blocking version of [`CountDownLatch`](crate::barrier::CountDownLatch).
+    CountDownLatch of leasehold_core::barrier::CountDownLatch
 }
 
 impl CountDownLatch {
@@ -36,12 +36,12 @@ impl CountDownLatch {
     }
 
     twin::waits! {
-        /// Begins a new round; see [`CountDownLatch::reset`](crate::CountDownLatch::reset).
+        /// Begins a new round; see [`CountDownLatch::reset`](crate::barrier::CountDownLatch::reset).
         reset() => bool
     }
 
     twin::waits! {
-        /// Deletes a latch at zero; see [`CountDownLatch::delete`](crate::CountDownLatch::delete).
+        /// Deletes a latch at zero; see [`CountDownLatch::delete`](crate::barrier::CountDownLatch::delete).
         delete() => bool
     }
 }

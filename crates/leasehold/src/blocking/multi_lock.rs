@@ -3,21 +3,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::CompositeHeld;
+use leasehold_core::composite::CompositeHeld;
 
 use super::{Mutex, twin};
 
 twin::handle! {
-    /// The blocking version of [`MultiLock`](crate::MultiLock), which acquires all of its mutexes
+    /// The blocking version of [`MultiLock`](crate::composite::MultiLock), which acquires all of its mutexes
     /// or none.
     #[derive(Default)]
     #[must_use = "a multi-lock does nothing until it is locked"]
-    MultiLock
+    MultiLock of leasehold_core::composite::MultiLock
 }
 
 twin::guard! {
     /// A held [`MultiLock`] or [`QuorumLock`](super::QuorumLock).
-    CompositeGuard, CompositeHeld
+    CompositeGuard of leasehold_core::composite::CompositeGuard, CompositeHeld
 }
 
 impl MultiLock {
@@ -26,7 +26,7 @@ impl MultiLock {
         Self::default()
     }
 
-    /// Adds a member. See [`MultiLock`](crate::MultiLock#labels) for the meaning of the label.
+    /// Adds a member. See [`MultiLock`](crate::composite::MultiLock#labels) for the meaning of the label.
     pub fn member(self, label: impl Into<Arc<str>>, mutex: Mutex) -> Self {
         self.inner.member(label, mutex.as_async().clone()).into()
     }

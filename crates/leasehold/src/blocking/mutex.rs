@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use leasehold_core::{CohortConfig, ContenderInfo, Held, Released, Stats};
+use leasehold_core::Held;
+use leasehold_core::admin::{ContenderInfo, Released};
+use leasehold_core::cohort::CohortConfig;
+use leasehold_core::observability::Stats;
 
 use super::{CohortMutex, twin};
 

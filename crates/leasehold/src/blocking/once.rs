@@ -3,7 +3,9 @@
 use std::future::ready;
 use std::time::Duration;
 
-use leasehold_core::{Completion, Error, Held, JobResult, Occurrence, Stats};
+use leasehold_core::observability::Stats;
+use leasehold_core::once::{Completion, JobResult, Occurrence};
+use leasehold_core::{Error, Held};
 
 use super::twin;
 use super::wait::wait;

@@ -3,32 +3,34 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::{Capabilities, CompositeHeld, Error};
+use leasehold_core::Error;
+use leasehold_core::backend::Capabilities;
+use leasehold_core::composite::CompositeHeld;
 
 use super::{CompositeGuard, Coordinator, twin};
 
 twin::handle! {
-    /// The blocking version of [`QuorumLock`](crate::QuorumLock): a lock on a majority of
+    /// The blocking version of [`QuorumLock`](crate::composite::QuorumLock): a lock on a majority of
     /// independent services.
-    QuorumLock
+    QuorumLock of leasehold_core::composite::QuorumLock
 }
 
 impl QuorumLock {
     /// Creates the lock `name` over the labelled members; see
-    /// [`QuorumLock`](crate::QuorumLock#the-members).
+    /// [`QuorumLock`](crate::composite::QuorumLock#the-members).
     ///
     /// # Errors
-    /// Same as [`QuorumLock::new`](crate::QuorumLock::new).
+    /// Same as [`QuorumLock::new`](crate::composite::QuorumLock::new).
     pub fn new<L: Into<Arc<str>>>(
         members: impl IntoIterator<Item = (L, Coordinator)>,
         name: impl AsRef<str>,
     ) -> Result<Self, Error> {
         let members = members.into_iter().map(|(label, coordinator)| (label, coordinator.as_async().clone()));
-        leasehold_core::QuorumLock::new(members, name).map(From::from)
+        leasehold_core::composite::QuorumLock::new(members, name).map(From::from)
     }
 
     /// Sets how long a member may take to reply; see
-    /// [`QuorumLock::member_timeout`](crate::QuorumLock::member_timeout).
+    /// [`QuorumLock::member_timeout`](crate::composite::QuorumLock::member_timeout).
     #[must_use]
     pub fn member_timeout(self, time: Duration) -> Self {
         self.inner.member_timeout(time).into()
@@ -50,7 +52,7 @@ impl QuorumLock {
     }
 
     /// Returns the members' combined guarantees; see
-    /// [`QuorumLock::capabilities`](crate::QuorumLock::capabilities).
+    /// [`QuorumLock::capabilities`](crate::composite::QuorumLock::capabilities).
     pub fn capabilities(&self) -> Capabilities {
         self.inner.capabilities()
     }

@@ -4,7 +4,8 @@ use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
-use leasehold_core::{Held, Updated, VersionedValue};
+use leasehold_core::Held;
+use leasehold_core::register::{Updated, VersionedValue};
 
 use super::twin;
 

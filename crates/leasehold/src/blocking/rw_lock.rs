@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use leasehold_core::{Error, Held, Stats};
+use leasehold_core::observability::Stats;
+use leasehold_core::{Error, Held};
 
 use super::twin;
 use super::wait::wait;

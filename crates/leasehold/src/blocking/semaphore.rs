@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use leasehold_core::{Held, Stats};
+use leasehold_core::Held;
+use leasehold_core::observability::Stats;
 
 use super::twin;
 

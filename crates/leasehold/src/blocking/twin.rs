@@ -173,9 +173,9 @@ macro_rules! with {
     };
 }
 
-/// Defines an iterator that wraps the core stream of the same name.
+/// Defines an iterator that wraps the stream of the same name in a module of the core.
 macro_rules! stream {
-    ($(#[$attribute:meta])* $name:ident of $item:ty) => {
+    ($(#[$attribute:meta])* $name:ident in $module:ident of $item:ty) => {
         $(#[$attribute])*
         ///
         /// The iterator blocks until the next item, and ends when the coordinator shuts down.
@@ -185,7 +185,7 @@ macro_rules! stream {
         #[derive(Debug)]
         #[must_use = "iterators do nothing unless consumed"]
         pub struct $name {
-            inner: leasehold_core::$name,
+            inner: leasehold_core::$module::$name,
         }
 
         impl $name {
@@ -215,13 +215,13 @@ macro_rules! stream {
             }
 
             /// Converts to the async type.
-            pub fn into_async(self) -> leasehold_core::$name {
+            pub fn into_async(self) -> leasehold_core::$module::$name {
                 self.inner
             }
         }
 
-        impl From<leasehold_core::$name> for $name {
-            fn from(inner: leasehold_core::$name) -> Self {
+        impl From<leasehold_core::$module::$name> for $name {
+            fn from(inner: leasehold_core::$module::$name) -> Self {
                 Self { inner }
             }
         }

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use leasehold::admin::{ContenderState, Recipe, Released};
 use leasehold::blocking::wait;
 use leasehold::memory::MemoryService;
-use leasehold::{ContenderState, ErrorKind, LossReason, Recipe, Released};
+use leasehold::{ErrorKind, LossReason};
 
 use crate::{SHORT_TIMEOUT, open, wait_until_empty};
 

@@ -4,9 +4,10 @@ use std::future::{pending, ready};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
-use leasehold::blocking::{self, wait, wait_for};
+use leasehold::admin::Recipe;
+use leasehold::blocking::{wait, wait_for};
 use leasehold::memory::MemoryService;
-use leasehold::{ErrorKind, Recipe};
+use leasehold::{ErrorKind, blocking};
 
 use crate::{TIMEOUT, open, wait_until_empty};
 

@@ -4,9 +4,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::Instant;
 
+use leasehold::ErrorKind;
+use leasehold::admin::Recipe;
 use leasehold::blocking::wait_for;
 use leasehold::memory::MemoryService;
-use leasehold::{ErrorKind, Recipe};
 
 use crate::{SHORT_TIMEOUT, TIMEOUT, open};
 

@@ -6,9 +6,10 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
+use leasehold::ErrorKind;
 use leasehold::blocking::wait;
+use leasehold::election::Candidate;
 use leasehold::memory::MemoryService;
-use leasehold::{Candidate, ErrorKind};
 use tokio::sync::oneshot;
 
 use crate::{SHORT_TIMEOUT, TIMEOUT, expire, open, wait_until_empty};

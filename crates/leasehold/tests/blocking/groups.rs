@@ -5,9 +5,10 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::Instant;
 
+use leasehold::ErrorKind;
 use leasehold::blocking::{Coordinator, wait};
+use leasehold::group::{GroupEvent, Member};
 use leasehold::memory::MemoryService;
-use leasehold::{ErrorKind, GroupEvent, Member};
 use tokio::sync::oneshot;
 
 use crate::{SHORT_TIMEOUT, TIMEOUT, expire, open, wait_until_empty};

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use leasehold::blocking::{Coordinator, MultiLock};
+use leasehold::cohort::CohortConfig;
 use leasehold::memory::MemoryService;
-use leasehold::{CohortConfig, Error, ErrorKind, LossReason};
+use leasehold::{Error, ErrorKind, LossReason};
 
 use crate::open;
 

@@ -3,8 +3,9 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
+use leasehold::ErrorKind;
+use leasehold::admin::Stored;
 use leasehold::memory::MemoryService;
-use leasehold::{ErrorKind, Stored};
 
 use crate::{SHORT_TIMEOUT, expire, open};
 

@@ -5,8 +5,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use leasehold::cohort::CohortConfig;
+use leasehold::composite::MultiLock;
 use leasehold::memory::MemoryService;
-use leasehold::{CohortConfig, Coordinator, Election, Error, Guard, Held, Hold, Lock, MultiLock};
+use leasehold::{Coordinator, Election, Error, Guard, Held, Hold, Lock};
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, Notify};
 use tokio::time::interval;

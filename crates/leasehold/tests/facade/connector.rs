@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use leasehold::memory::MemoryService;
 use leasehold::{Connector, Error, ErrorKind};
-use leasehold_core::{BackendError, BackendErrorKind, LockBackend, Scheme, ServiceUrl};
+use leasehold_core::backend::{BackendError, BackendErrorKind, LockBackend, Scheme, ServiceUrl};
 
 /// The URL parts that the scheme received.
 type RecordedOptions = Arc<Mutex<Vec<(Option<String>, Option<Duration>)>>>;

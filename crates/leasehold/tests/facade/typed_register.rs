@@ -2,7 +2,8 @@
 
 use std::error::Error;
 
-use leasehold::{ErrorKind, FencingToken, Updated, blocking};
+use leasehold::register::Updated;
+use leasehold::{ErrorKind, FencingToken, blocking};
 
 #[derive(Debug, PartialEq, serde::Serialize, serde::Deserialize)]
 struct Position {

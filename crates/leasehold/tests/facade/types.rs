@@ -2,17 +2,29 @@
 
 use std::time::Duration;
 
-use leasehold::fencing::{Fence, FencedRegister, ParseFenceError, StaleToken};
+use leasehold::admin::{
+    Admin, ContenderInfo, ContenderState, EntryDetails, EntryId, ParseEntryIdError, QueueStream, Recipe,
+    Released,
+};
+use leasehold::backend::{Capabilities, Mode, ParseModeError};
+use leasehold::barrier::{Barrier, CountDownLatch, DoubleBarrier, DoubleBarrierGuard};
+use leasehold::cohort::{CohortConfig, CohortMutex, CohortMutexGuard};
+use leasehold::composite::{CompositeGuard, CompositeHeld, CompositeMember, MultiLock, QuorumLock};
+use leasehold::config::{HolderInfo, NameError, Namespace};
+use leasehold::election::{Candidate, LeaderStream};
+use leasehold::fencing::{Fence, FencedRegister, ParseFenceError, ParseTokenError, StaleToken};
+use leasehold::group::{
+    Group, GroupEvent, Member, MemberEvents, MemberId, MemberStream, Membership, OwnedItem, Partition,
+    PersistentMembership,
+};
+use leasehold::interop::{ClientLayout, ForeignPath};
+use leasehold::observability::{Bucket, Histogram, SessionState, Stats, Status};
+use leasehold::once::Completion;
+use leasehold::register::{Counter, Updated, VersionedValue};
 use leasehold::{
-    Admin, Barrier, Bucket, Candidate, Capabilities, ClientLayout, CohortConfig, CohortMutex,
-    CohortMutexGuard, Completion, CompositeGuard, CompositeHeld, CompositeMember, ContenderInfo,
-    ContenderState, Coordinator, CoordinatorBuilder, CountDownLatch, Counter, DoubleBarrier,
-    DoubleBarrierGuard, Election, EntryDetails, EntryId, Error, ErrorKind, FencingToken, ForeignPath, Group,
-    GroupEvent, Held, Histogram, HolderInfo, LeaderStream, Leadership, LossReason, Member, MemberEvents,
-    MemberId, MemberStream, Membership, Mode, MultiLock, Mutex, MutexGuard, NameError, Namespace, Once,
-    OwnedItem, ParseEntryIdError, ParseModeError, ParseTokenError, Partition, PersistentMembership,
-    QueueStream, QuorumLock, Recipe, Register, Released, RwLock, RwLockReadGuard, RwLockWriteGuard,
-    Semaphore, SemaphorePermit, SessionState, SharedGuard, Stats, Status, Updated, VersionedValue, blocking,
+    Coordinator, CoordinatorBuilder, Election, Error, ErrorKind, FencingToken, Held, Leadership, LossReason,
+    Mutex, MutexGuard, Once, Register, RwLock, RwLockReadGuard, RwLockWriteGuard, Semaphore, SemaphorePermit,
+    SharedGuard, blocking,
 };
 
 fn plain<T: Clone + Send + Sync + 'static>() {}
@@ -148,7 +160,7 @@ fn error_types_implement_error() {
     error::<ParseTokenError>();
     error::<ParseEntryIdError>();
     error::<ParseModeError>();
-    error::<leasehold::ParseDurationError>();
+    error::<leasehold::config::ParseDurationError>();
 }
 
 #[allow(dead_code)]

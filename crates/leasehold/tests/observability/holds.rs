@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold::Recipe;
+use leasehold::admin::Recipe;
 use leasehold::memory::{Fault, Operation};
 use tracing::{Instrument, Level};
 

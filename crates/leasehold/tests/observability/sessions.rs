@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use leasehold::backend::{BackendError, Capabilities, LockBackend};
 use leasehold::memory::{Fault, MemoryBackend, Operation};
-use leasehold::{BackendError, Capabilities, Coordinator, ErrorKind, LockBackend};
-use leasehold_core::{Clock, Session, SessionOptions};
+use leasehold::{Coordinator, ErrorKind};
+use leasehold_core::backend::{Clock, Session, SessionOptions};
 use tokio::runtime::Handle;
 use tracing::Level;
 

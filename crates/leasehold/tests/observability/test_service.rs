@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use leasehold::Coordinator;
+use leasehold::config::Namespace;
 use leasehold::memory::{MemoryBackend, MemoryService};
 use leasehold::observability::Alerts;
-use leasehold::{Coordinator, Namespace};
-use leasehold_core::{KeyPath, Kind};
+use leasehold_core::backend::{KeyKind, KeyPath};
 use metrics::LocalRecorderGuard;
 use tokio::runtime::Handle;
 use tracing::subscriber::DefaultGuard;
@@ -55,7 +56,7 @@ impl TestService {
 
     /// Removes all entries of a mutex, as an administrator would.
     pub(crate) fn remove_entries(&self, mutex: &str) {
-        let path = KeyPath::new(&Namespace::default(), Kind::Lock, mutex).unwrap();
+        let path = KeyPath::new(&Namespace::default(), KeyKind::Mutex, mutex).unwrap();
         let entries = self.service.entries(&path);
         assert!(!entries.is_empty());
         assert!(entries.iter().all(|entry| self.service.remove_entry(&path, entry.attempt)));

@@ -15,11 +15,12 @@ use std::thread;
 use std::time::Duration;
 
 use application::{ALERTS, Behaviour, CURRENT, LOG, METRICS, TRACE, alerts, set_all};
+use leasehold::admin::Recipe;
+use leasehold::cohort::CohortConfig;
+use leasehold::composite::QuorumLock;
 use leasehold::memory::{Fault, MemoryService, Operation};
-use leasehold::observability::{Alert, dropped_reports};
-use leasehold::{
-    CohortConfig, Coordinator, CoordinatorBuilder, LossReason, QuorumLock, Recipe, SessionState,
-};
+use leasehold::observability::{Alert, SessionState, dropped_reports};
+use leasehold::{Coordinator, CoordinatorBuilder, LossReason};
 use tokio::runtime::Builder;
 use tokio::time::sleep;
 

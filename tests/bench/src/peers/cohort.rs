@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use leasehold::{CohortConfig, CohortMutex, Coordinator};
+use leasehold::Coordinator;
+use leasehold::cohort::{CohortConfig, CohortMutex};
 
 use super::Peer;
 use super::leasehold::builder;

@@ -13,8 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_client::{Event, EventType, WatchOptions, WatchResponse};
-use leasehold_core::sync::Mutex;
-use leasehold_core::{AttemptId, Mode};
+use leasehold_core::backend::sync::Mutex;
+use leasehold_core::backend::{AttemptId, Mode};
 use tokio::time::sleep;
 
 use super::{EventLog, ObservedEntry};

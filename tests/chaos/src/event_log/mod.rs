@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::Mode;
-use leasehold_core::sync::Mutex;
+use leasehold_core::backend::Mode;
+use leasehold_core::backend::sync::Mutex;
 use leasehold_history::{EventKind, Recorder, RemovalCause};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -134,7 +134,7 @@ impl EventLog {
             let (lock, entry) = name;
             self.recorder.record(EventKind::EntryRemoved { lock, entry, why });
         }
-        let now = self.recorder.nanos(leasehold_core::Clock::system().now());
+        let now = self.recorder.nanos(leasehold_core::backend::Clock::system().now());
         if why == RemovalCause::Expired {
             seen.expired.insert(session.to_owned(), now);
         }
@@ -200,7 +200,7 @@ mod tests {
     /// On Redis, all entries of a namespace share a key.
     #[test]
     fn forced_removal_is_tracked_per_entry_not_per_key() {
-        let recorder = Recorder::in_memory("tap", leasehold_core::Clock::system());
+        let recorder = Recorder::in_memory("tap", leasehold_core::backend::Clock::system());
         let event_log = EventLog::new("chaos", recorder.clone());
         let entry = |name: &str, order| ObservedEntry {
             lock: "chaos/locks/a".into(),

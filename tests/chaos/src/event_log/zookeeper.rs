@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use leasehold_core::{AttemptId, Mode};
+use leasehold_core::backend::{AttemptId, Mode};
 use tokio::time::sleep;
 
 use super::{EventLog, ObservedEntry};

@@ -92,7 +92,8 @@ impl LogLine {
 
 #[cfg(test)]
 mod tests {
-    use leasehold_core::{Clock, FencingToken};
+    use leasehold_core::FencingToken;
+    use leasehold_core::backend::Clock;
     use leasehold_history::Recorder;
 
     use super::*;

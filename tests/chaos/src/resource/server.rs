@@ -11,9 +11,9 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::sync::Arc;
 
-use leasehold_core::Clock;
+use leasehold_core::backend::Clock;
+use leasehold_core::backend::sync::Mutex;
 use leasehold_core::fencing::Fence;
-use leasehold_core::sync::Mutex;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 

@@ -2,7 +2,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use leasehold_core::sync::Mutex;
+use leasehold_core::backend::sync::Mutex;
 use leasehold_fixtures::servers::{ServerOptions, ZooKeeperCluster};
 use leasehold_fixtures::services::end_zookeeper_session;
 use tokio::time::timeout;

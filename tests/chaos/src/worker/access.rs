@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use leasehold_core::{Held, Mode};
+use leasehold_core::Held;
+use leasehold_core::backend::Mode;
 use leasehold_history::{Call, LockTarget, OpId, Outcome, STALE};
 use tokio::time::sleep;
 

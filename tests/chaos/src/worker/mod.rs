@@ -29,7 +29,9 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::{Clock, Coordinator, HolderInfo, LockBackend, Namespace};
+use leasehold_core::Coordinator;
+use leasehold_core::backend::{Clock, LockBackend};
+use leasehold_core::config::{HolderInfo, Namespace};
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
 use leasehold_history::{EventKind, Recorder};
 use leasehold_postgres::{PostgresBackend, PostgresConfig};

@@ -62,10 +62,10 @@ pub(super) async fn acquire_alone(
 /// Describes the first entry of a lock's queue.
 async fn blocking_entry(coordinator: &Coordinator, recipe: Recipe, name: &str) -> String {
     let recipe = match recipe {
-        Recipe::Mutex => leasehold_core::Recipe::Mutex,
-        Recipe::RwLock => leasehold_core::Recipe::RwLock,
-        Recipe::Semaphore => leasehold_core::Recipe::Semaphore,
-        Recipe::Election => leasehold_core::Recipe::Election,
+        Recipe::Mutex => leasehold_core::admin::Recipe::Mutex,
+        Recipe::RwLock => leasehold_core::admin::Recipe::RwLock,
+        Recipe::Semaphore => leasehold_core::admin::Recipe::Semaphore,
+        Recipe::Election => leasehold_core::admin::Recipe::Election,
     };
     match coordinator.admin().contenders(recipe, name).await.as_deref() {
         Ok([first, ..]) => format!("the first entry is {first}"),

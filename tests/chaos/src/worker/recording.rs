@@ -11,8 +11,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use leasehold_core::sync::Mutex;
-use leasehold_core::{BackendError, EnqueueOutcome, KeyPath, Queue, Session};
+use leasehold_core::backend::sync::Mutex;
+use leasehold_core::backend::{BackendError, EnqueueOutcome, KeyPath, Queue, Session};
 use leasehold_history::{EventKind, Recorder};
 use leasehold_testkit::hooks::{BackendHooks, after_enqueue};
 

@@ -1,6 +1,8 @@
 //! The rounds of a task.
 
-use leasehold_core::{KeyPath, Kind, Mode, Namespace, RwLockWriteGuard};
+use leasehold_core::RwLockWriteGuard;
+use leasehold_core::backend::{KeyKind, KeyPath, Mode};
+use leasehold_core::config::Namespace;
 use leasehold_history::{LockTarget, acquiring};
 use tokio::time::sleep;
 
@@ -50,12 +52,12 @@ impl Actor {
             Recipe::Mutex => {
                 let lock = self.coordinator.mutex(&name);
                 let acquire = acquiring!(lock.lock(), try_lock, try_lock_for);
-                self.use_lock(self.lock_target(Kind::Lock, &name, Mode::Exclusive), style, acquire).await
+                self.use_lock(self.lock_target(KeyKind::Mutex, &name, Mode::Exclusive), style, acquire).await
             }
             Recipe::RwLock if self.rng.chance(600) => {
                 let lock = self.coordinator.rw_lock(&name);
                 let acquire = acquiring!(lock.read(), try_read, try_read_for);
-                self.use_lock(self.lock_target(Kind::RwLock, &name, Mode::Shared), style, acquire).await
+                self.use_lock(self.lock_target(KeyKind::RwLock, &name, Mode::Shared), style, acquire).await
             }
             Recipe::RwLock => self.write_round(&name, style).await,
             Recipe::Semaphore => {
@@ -63,12 +65,13 @@ impl Actor {
                     (self.coordinator.semaphore(&name, LIMIT), 1 + u32::from(self.rng.chance(300)));
                 let mode = Mode::Permits { count, limit: LIMIT, granted: false };
                 let acquire = acquiring!(lock.acquire_many(count), try_acquire_many, try_acquire_many_for);
-                self.use_lock(self.lock_target(Kind::Semaphore, &name, mode), style, acquire).await
+                self.use_lock(self.lock_target(KeyKind::Semaphore, &name, mode), style, acquire).await
             }
             Recipe::Election => {
                 let lock = self.coordinator.election(&name);
                 let acquire = acquiring!(lock.campaign("candidate"), try_campaign, try_campaign_for);
-                self.use_lock(self.lock_target(Kind::Election, &name, Mode::Exclusive), style, acquire).await
+                self.use_lock(self.lock_target(KeyKind::Election, &name, Mode::Exclusive), style, acquire)
+                    .await
             }
         }
     }
@@ -76,7 +79,7 @@ impl Actor {
     /// Runs a writer's round, sometimes with a downgrade.
     async fn write_round(&mut self, name: &str, style: AcquireStyle) -> Io<()> {
         let (lock, mut target) =
-            (self.coordinator.rw_lock(name), self.lock_target(Kind::RwLock, name, Mode::Exclusive));
+            (self.coordinator.rw_lock(name), self.lock_target(KeyKind::RwLock, name, Mode::Exclusive));
         let acquire = acquiring!(lock.write(), try_write, try_write_for);
         let Some((op, guard)) = self.acquire::<RwLockWriteGuard>(&target, style, acquire).await else {
             return Ok(());
@@ -100,7 +103,7 @@ impl Actor {
         }
     }
 
-    fn lock_target(&self, kind: Kind, name: &str, mode: Mode) -> LockTarget {
+    fn lock_target(&self, kind: KeyKind, name: &str, mode: Mode) -> LockTarget {
         let namespace = Namespace::parse(&self.plan.namespace).expect("the namespace of a plan can be used");
         let path = KeyPath::new(&namespace, kind, name).expect("the names of the rounds can be used");
         LockTarget { path: path.to_string(), mode }

@@ -16,7 +16,7 @@ pub(super) mod versions;
 
 use std::collections::HashMap;
 
-use leasehold_core::Mode;
+use leasehold_core::backend::Mode;
 
 use super::checker::Checker;
 use super::event::RemovalCause;

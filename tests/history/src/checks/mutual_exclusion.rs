@@ -14,7 +14,7 @@
 
 use std::collections::BTreeMap;
 
-use leasehold_core::Mode;
+use leasehold_core::backend::Mode;
 
 use super::{CheckInput, exclude_each_other};
 use crate::event::RemovalCause;

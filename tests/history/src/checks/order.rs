@@ -20,7 +20,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, HashMap};
 
-use leasehold_core::Mode;
+use leasehold_core::backend::Mode;
 
 use super::{CheckInput, exclude_each_other};
 use crate::event::RemovalCause;

@@ -16,7 +16,8 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use leasehold_core::{FencingToken, Mode};
+use leasehold_core::FencingToken;
+use leasehold_core::backend::Mode;
 
 use super::CheckInput;
 use super::highest_tokens::HighestTokens;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use leasehold_core::Mode;
+use leasehold_core::backend::Mode;
 use leasehold_history::ViolationKind::{
     BornStale, GrantedWithoutEntry, LeftBehind, LossNotSignalled, Malformed, NotLinearizable, NotSeen,
     Overtaken, Panicked, Revived, Stuck, TokenNotRising, TokenReused, TryOvertook, TwoHolders,

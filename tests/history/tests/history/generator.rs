@@ -2,7 +2,7 @@
 //! stale accesses.
 
 use fastrand::Rng;
-use leasehold_core::Mode;
+use leasehold_core::backend::Mode;
 use leasehold_core::fencing::Fence;
 use leasehold_history::{Call, Event, EventKind, History, Outcome, RemovalCause};
 

@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::Command;
 
-use leasehold_core::Clock;
+use leasehold_core::backend::Clock;
 use leasehold_history::{
     Call, Checker, History, Outcome, ReadError, Recorder, ViolationKind, parse_lines, read_files,
 };

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use leasehold_core::{FencingToken, Mode};
+use leasehold_core::FencingToken;
+use leasehold_core::backend::Mode;
 use leasehold_history::{
     Call, Checker, Event, EventKind, History, OpId, Outcome, RemovalCause, ViolationKind,
 };

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_core::Mode;
+use leasehold_core::backend::Mode;
 use leasehold_history::ViolationKind::{Overtaken, TokenNotRising, TryOvertook, TwoHolders};
 use leasehold_history::{Call, Checker, EventKind, History, Outcome, RemovalCause};
 

@@ -3,7 +3,10 @@
 use std::future::pending;
 use std::time::Duration;
 
-use leasehold_core::{CohortConfig, CohortMutex, Coordinator, Error, Held, MultiLock, Recipe, Semaphore};
+use leasehold_core::admin::Recipe;
+use leasehold_core::cohort::{CohortConfig, CohortMutex};
+use leasehold_core::composite::MultiLock;
+use leasehold_core::{Coordinator, Error, Held, Semaphore};
 use tokio::time::{sleep, timeout};
 
 use super::{Action, Case, Obstacle};

@@ -20,7 +20,8 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use leasehold_core::{Coordinator, Error, RandomSource};
+use leasehold_core::backend::RandomSource;
+use leasehold_core::{Coordinator, Error};
 use leasehold_memory::{Fault, MemoryService, Operation};
 use leasehold_testkit::polls::poll_times;
 use tokio::runtime::Handle;

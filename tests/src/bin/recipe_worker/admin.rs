@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use leasehold::{ContenderState, Error, Recipe};
+use leasehold::Error;
+use leasehold::admin::{ContenderState, Recipe};
 
 use crate::actor::Actor;
 use crate::exit_with_error;

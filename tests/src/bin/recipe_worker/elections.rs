@@ -1,6 +1,7 @@
 //! Elections.
 
-use leasehold::{Candidate, Error};
+use leasehold::Error;
+use leasehold::election::Candidate;
 
 use crate::actor::Actor;
 use crate::holds::AnyGuard;

@@ -2,7 +2,8 @@
 
 use std::path::PathBuf;
 
-use leasehold::{Error, GroupEvent, OwnedItem};
+use leasehold::Error;
+use leasehold::group::{GroupEvent, OwnedItem};
 use leasehold_tests::FlockChecker;
 
 use crate::actor::{Actor, Reporter};

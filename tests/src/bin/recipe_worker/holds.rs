@@ -2,9 +2,8 @@
 
 use std::pin::pin;
 
-use leasehold::{
-    Error, Held, Leadership, Membership, MutexGuard, RwLockReadGuard, RwLockWriteGuard, SemaphorePermit,
-};
+use leasehold::group::Membership;
+use leasehold::{Error, Held, Leadership, MutexGuard, RwLockReadGuard, RwLockWriteGuard, SemaphorePermit};
 
 use crate::actor::Actor;
 

@@ -5,7 +5,8 @@ use std::path::Path;
 use std::pin::pin;
 use std::time::Duration;
 
-use leasehold::{Error, MultiLock};
+use leasehold::Error;
+use leasehold::composite::MultiLock;
 use leasehold_tests::{FileConcurrencyCounter, FlockChecker, FlockGuard};
 use tokio::time::sleep;
 

@@ -1,6 +1,7 @@
 //! The `once` commands.
 
-use leasehold::{Completion, Error};
+use leasehold::Error;
+use leasehold::once::Completion;
 
 use crate::actor::Actor;
 

@@ -1,6 +1,7 @@
 //! Registers, counters, barriers and latches.
 
-use leasehold::{Error, VersionedValue};
+use leasehold::Error;
+use leasehold::register::VersionedValue;
 
 use crate::actor::Actor;
 

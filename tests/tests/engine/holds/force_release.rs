@@ -4,8 +4,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::FutureExt;
+use leasehold::admin::{Recipe, Released};
 use leasehold::memory::{Fault, MemoryService, Operation};
-use leasehold::{Error, ErrorKind, LossReason, Recipe, Released};
+use leasehold::{Error, ErrorKind, LossReason};
 use tokio::time::sleep;
 
 use super::{node_over, timed};

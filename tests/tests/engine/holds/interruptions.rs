@@ -2,7 +2,9 @@
 
 use std::convert::Infallible;
 
-use leasehold::{Held, MultiLock, Recipe};
+use leasehold::Held;
+use leasehold::admin::Recipe;
+use leasehold::composite::MultiLock;
 use tokio::time::timeout;
 
 use super::*;

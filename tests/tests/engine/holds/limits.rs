@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use leasehold::admin::{Recipe, Released};
 use leasehold::memory::MemoryService;
-use leasehold::{Error, ErrorKind, LossReason, Recipe, Released};
+use leasehold::{Error, ErrorKind, LossReason};
 use leasehold_fixtures::spawn_lock;
 use tokio::time::{Instant, sleep};
 

@@ -5,8 +5,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Poll;
 
 use futures::FutureExt;
+use leasehold::composite::{MultiLock, QuorumLock};
 use leasehold::memory::MemoryService;
-use leasehold::{Error, LossReason, MultiLock, QuorumLock};
+use leasehold::{Error, LossReason};
 
 use crate::fixture::*;
 

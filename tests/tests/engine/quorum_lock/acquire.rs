@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use leasehold::composite::QuorumLock;
 use leasehold::memory::{Fault, MemoryService, Operation};
-use leasehold::{Coordinator, ErrorKind, QuorumLock};
-use leasehold_core::LockBackend;
+use leasehold::{Coordinator, ErrorKind};
+use leasehold_core::backend::LockBackend;
 use leasehold_testkit::hooks::HookedBackend;
 use tokio::time::Instant;
 

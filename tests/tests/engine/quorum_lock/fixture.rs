@@ -4,8 +4,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use leasehold::composite::{CompositeGuard, CompositeHeld, QuorumLock};
 use leasehold::memory::MemoryService;
-use leasehold::{CompositeGuard, CompositeHeld, Coordinator, LossReason, QuorumLock};
+use leasehold::{Coordinator, LossReason};
 pub(crate) use leasehold_testkit::soon;
 use tokio::time::{sleep, timeout};
 

@@ -2,9 +2,10 @@
 
 use std::sync::mpsc;
 
+use leasehold::composite::QuorumLock;
 use leasehold::memory::{Call, Fault, MemoryService, Operation};
-use leasehold::{ErrorKind, LossReason, QuorumLock};
-use leasehold_core::{KeyPath, Kind, local_deadline};
+use leasehold::{ErrorKind, LossReason};
+use leasehold_core::backend::{KeyKind, KeyPath, local_deadline};
 use leasehold_fixtures::until;
 use leasehold_testkit::recipes::guards::{Disturbance, GuardTrial};
 use tokio::runtime::{Builder, Runtime};
@@ -43,7 +44,7 @@ async fn the_deadline_is_that_of_the_majority() {
         let members = Members::paused(ttls.len());
         let one = with_ttls(&members, ttls).await;
         let guard = one.lock_all().await;
-        let clock = leasehold_core::Clock::tokio();
+        let clock = leasehold_core::backend::Clock::tokio();
         let until = local_deadline(clock.now(), secs(decides)).saturating_since(clock.now());
         // No renewal has been sent since the sessions were opened, a moment ago.
         let remaining = guard.remaining();
@@ -254,7 +255,7 @@ async fn a_release_that_finds_no_majority_reports_a_loss() {
         let members = Members::paused(3);
         let one = members.contender().await;
         let guard = one.lock_all().await;
-        let path = KeyPath::new(one.nodes[0].namespace(), Kind::Lock, "x").unwrap();
+        let path = KeyPath::new(one.nodes[0].namespace(), KeyKind::Mutex, "x").unwrap();
         members.0[..removed].iter().for_each(|service| service.remove_queue(&path));
         assert_eq!(guard.release().await.err().map(|error| error.loss_reason().unwrap()), expected);
     }

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use leasehold::{LossReason, Recipe, Released};
+use leasehold::LossReason;
+use leasehold::admin::{Recipe, Released};
 use leasehold_fixtures::until;
 
 use super::fixture::{Members, SLACK, TTL, held, losses, soon, wait_until_idle};

@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use leasehold::memory::{Fault, Operation};
-use leasehold::{Error, ErrorKind, Updated};
+use leasehold::register::Updated;
+use leasehold::{Error, ErrorKind};
 use tokio::time::{Instant, sleep};
 
 use super::TTL;

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 
 use leasehold::memory::MemoryService;
 use leasehold::{Coordinator, ErrorKind};
-use leasehold_core::LockBackend;
+use leasehold_core::backend::LockBackend;
 use leasehold_testkit::hooks::HookedBackend;
 
 use super::TTL;

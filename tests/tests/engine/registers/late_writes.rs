@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use leasehold::memory::{Fault, MemoryService, Operation};
 use leasehold::{ErrorKind, LossReason};
-use leasehold_core::{KeyPath, Kind};
+use leasehold_core::backend::{KeyKind, KeyPath};
 use tokio::time::sleep;
 
 use crate::fixture::session_of;
@@ -28,7 +28,7 @@ async fn a_write_reported_as_lost_is_not_applied_under_a_recreated_entry() {
         Operation::Changed => Fault::Delay(2 * SECOND),
         _ => Fault::None,
     });
-    let path = KeyPath::new(first.namespace(), Kind::Lock, "job").unwrap();
+    let path = KeyPath::new(first.namespace(), KeyKind::Mutex, "job").unwrap();
     let lost = first.mutex("job").lock().await.unwrap();
     let (attempt, queue) = (service.entries(&path)[0].attempt, path.clone());
     service.after(SECOND / 10, move |service| assert!(service.remove_entry(&queue, attempt)));

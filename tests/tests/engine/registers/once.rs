@@ -64,7 +64,11 @@ async fn completing_runner_is_identified_despite_equal_results() {
             Operation::Changed if call.session == session => Fault::Delay(Duration::from_secs(60)),
             _ => Fault::None,
         });
-        let runs = leasehold_core::KeyPath::new(mine.namespace(), leasehold_core::Kind::OnceRun, "billing/");
+        let runs = leasehold_core::backend::KeyPath::new(
+            mine.namespace(),
+            leasehold_core::backend::KeyKind::OnceRun,
+            "billing/",
+        );
         let run = async |node: &Coordinator| {
             let once = node.once("billing");
             let ran = once.run(|_held| async { Ok::<_, Infallible>("done") });

@@ -3,7 +3,8 @@
 use std::error::Error as _;
 use std::sync::Arc;
 
-use leasehold::{BackendError, Error, ErrorKind, Finding, Severity};
+use leasehold::backend::{BackendError, Finding, Severity};
+use leasehold::{Error, ErrorKind};
 
 use crate::exit::{CliError, SOFTWARE};
 

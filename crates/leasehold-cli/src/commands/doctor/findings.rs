@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold::{Finding, Severity};
+use leasehold::backend::{Finding, Severity};
 use serde_json::json;
 
 use crate::exit::CliError;

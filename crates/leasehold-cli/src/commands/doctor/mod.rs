@@ -8,8 +8,10 @@ mod trial;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use leasehold::{ClockSkew, Coordinator, ErrorKind, Finding, ServerReport, Severity, parse_duration};
-use leasehold_core::DEFAULT_TIMEOUT;
+use leasehold::backend::{ClockSkew, Finding, ServerReport, Severity};
+use leasehold::config::parse_duration;
+use leasehold::{Coordinator, ErrorKind};
+use leasehold_core::config::DEFAULT_TIMEOUT;
 
 use self::failure::{Failure, Step, cause_and_remedy};
 use self::findings::{Findings, rounded};

@@ -13,7 +13,8 @@
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
-use leasehold::{Coordinator, ErrorKind, Mutex, MutexGuard, Recipe};
+use leasehold::admin::Recipe;
+use leasehold::{Coordinator, ErrorKind, Mutex, MutexGuard};
 use tokio::time::{sleep, timeout};
 
 use super::failure::{Failure, Step, notification_remedy};

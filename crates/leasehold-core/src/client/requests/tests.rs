@@ -11,11 +11,12 @@ use tokio::sync::Notify;
 
 use super::*;
 use crate::client::coordinator::Coordinator;
-use crate::contract::backend::{
-    Capabilities, DeleteOutcome, LockBackend, OwnEntry, Queue, RegisterWrite, RegisterWriteOutcome, Session,
-    SessionOptions, VersionedValue,
+use crate::contract::backend::{Capabilities, LockBackend, SessionOptions};
+use crate::contract::key_path::KeyKind;
+use crate::contract::queue::Queue;
+use crate::contract::session::{
+    DeleteOutcome, OwnEntry, RegisterWrite, RegisterWriteOutcome, Session, VersionedValue,
 };
-use crate::contract::key_path::Kind;
 use crate::contract::session_deadline::LivenessCell;
 use crate::util::acquire_timeout::AcquireTimeout;
 use crate::util::environment::Clock;
@@ -136,7 +137,7 @@ impl Session for ScriptedSession {
         unreachable!("registers only")
     }
 
-    async fn queues(&self, _kind: Kind) -> Result<Vec<KeyPath>, BackendError> {
+    async fn queues(&self, _kind: KeyKind) -> Result<Vec<KeyPath>, BackendError> {
         unreachable!("registers only")
     }
 
@@ -163,7 +164,7 @@ impl Session for ScriptedSession {
 
     async fn registers(
         &self,
-        _kind: Kind,
+        _kind: KeyKind,
         _after: &str,
         _count: usize,
     ) -> Result<Vec<KeyPath>, BackendError> {
@@ -193,7 +194,7 @@ async fn setup(responses: impl IntoIterator<Item = ScriptedResponse>) -> Fixture
     let builder =
         Coordinator::builder(ScriptedBackend(script.clone())).ttl(TTL).request_timeout(REQUEST_TIMEOUT);
     let coordinator = builder.runtime(Handle::current()).connect().await.unwrap();
-    let resource = Resource::new(coordinator, Kind::Register, "one");
+    let resource = Resource::new(coordinator, KeyKind::Register, "one");
     let path = resource.path("test").unwrap();
     Fixture { script, resource, path }
 }

@@ -12,9 +12,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
-use crate::contract::backend::{EnqueueStatus, Entry};
 use crate::contract::contenders::{AttemptId, AttemptIds, Mode};
 use crate::contract::key_path::KeyPath;
+use crate::contract::queue::{EnqueueStatus, Entry};
 use crate::util::sync::Mutex;
 
 /// The subject of a wait.

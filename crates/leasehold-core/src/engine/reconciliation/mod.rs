@@ -48,10 +48,11 @@ use tokio_util::sync::CancellationToken;
 pub(crate) use self::beliefs::{Awaited, Beliefs, Ownership};
 use self::beliefs::{BeliefSnapshot, SeenEntry, Wait};
 pub(crate) use self::session::ReconciledSession;
-use crate::contract::backend::{EnqueueStatus, Entry, OwnEntry, Queue, Session};
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::contenders::AttemptId;
 use crate::contract::key_path::KeyPath;
+use crate::contract::queue::{EnqueueStatus, Entry, Queue};
+use crate::contract::session::{OwnEntry, Session};
 use crate::contract::session_deadline::LossReason;
 use crate::util::sync::Mutex;
 

@@ -19,14 +19,16 @@ use tokio::time::sleep;
 use super::beliefs::{Awaited, Beliefs, SeenEntry};
 use super::period;
 use super::refused_logins::RefusedLogins;
-use crate::contract::backend::{
-    DeleteOutcome, EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation, NewEntry, OwnEntry, Queue,
-    RegisterWrite, RegisterWriteOutcome, Session, UpdateEntry, UpdateEntryOutcome, VersionedValue,
-    VisitContenders, WatchTarget, WithdrawOutcome,
-};
 use crate::contract::backend_error::BackendError;
 use crate::contract::contenders::AttemptId;
-use crate::contract::key_path::{KeyPath, Kind};
+use crate::contract::key_path::{KeyKind, KeyPath};
+use crate::contract::queue::{
+    EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation, NewEntry, Queue, UpdateEntry,
+    UpdateEntryOutcome, VisitContenders, WatchTarget, WithdrawOutcome,
+};
+use crate::contract::session::{
+    DeleteOutcome, OwnEntry, RegisterWrite, RegisterWriteOutcome, Session, VersionedValue,
+};
 use crate::contract::session_deadline::LivenessCell;
 use crate::util::sync::Mutex;
 
@@ -86,7 +88,7 @@ impl Session for ReconciledSession {
         })
     }
 
-    async fn queues(&self, kind: Kind) -> Result<Vec<KeyPath>, BackendError> {
+    async fn queues(&self, kind: KeyKind) -> Result<Vec<KeyPath>, BackendError> {
         self.logins.tolerate(self.inner.queues(kind).await)
     }
 
@@ -110,7 +112,12 @@ impl Session for ReconciledSession {
         self.logins.tolerate(self.inner.delete(register, version).await)
     }
 
-    async fn registers(&self, kind: Kind, after: &str, count: usize) -> Result<Vec<KeyPath>, BackendError> {
+    async fn registers(
+        &self,
+        kind: KeyKind,
+        after: &str,
+        count: usize,
+    ) -> Result<Vec<KeyPath>, BackendError> {
         self.logins.tolerate(self.inner.registers(kind, after, count).await)
     }
 

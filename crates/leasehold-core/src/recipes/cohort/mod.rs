@@ -80,7 +80,8 @@ pub use self::guard::CohortMutexGuard;
 /// ```
 /// # extern crate leasehold_core as leasehold;
 /// use std::time::Duration;
-/// use leasehold::{CohortConfig, Coordinator, Error};
+/// use leasehold::cohort::CohortConfig;
+/// use leasehold::{Coordinator, Error};
 ///
 /// async fn example(coordinator: Coordinator) -> Result<(), Error> {
 ///     let cohort = CohortConfig::new()
@@ -134,7 +135,8 @@ impl Mutex {
     ///
     /// ```
     /// # use std::time::Duration;
-    /// # use leasehold_core::{CohortConfig, Coordinator, Error};
+    /// # use leasehold_core::cohort::CohortConfig;
+    /// # use leasehold_core::{Coordinator, Error};
     /// # async fn example(coordinator: Coordinator) -> Result<(), Error> {
     /// let config = CohortConfig::new().linger(Duration::from_secs(1));
     /// let hot = coordinator.mutex("hot").cohort(config);

@@ -12,9 +12,9 @@
 use tokio::time::sleep;
 
 use super::state::{Contention, Idle};
-use crate::contract::backend::{Queue, UpdateEntry, UpdateEntryOutcome, WatchTarget};
 use crate::contract::backend_error::BackendError;
 use crate::contract::contenders::{AttemptId, Contenders};
+use crate::contract::queue::{Queue, UpdateEntry, UpdateEntryOutcome, WatchTarget};
 use crate::engine::Engine;
 use crate::engine::held::Held;
 use crate::engine::queue_entry::transient_backoff;

@@ -21,7 +21,7 @@ pub(crate) type AcquiredMember = (Arc<str>, HeldGuard);
 /// The reply channel of a request to release all members.
 pub(crate) type ReleaseReply = oneshot::Sender<ReleaseReport>;
 
-/// A held [`MultiLock`](crate::MultiLock) or [`QuorumLock`](crate::QuorumLock). Dereferences to
+/// A held [`MultiLock`](crate::composite::MultiLock) or [`QuorumLock`](crate::composite::QuorumLock). Dereferences to
 /// [`CompositeHeld`].
 ///
 /// Dropping the guard releases all members in the background, ignores errors and needs no runtime.
@@ -29,7 +29,7 @@ pub(crate) type ReleaseReply = oneshot::Sender<ReleaseReport>;
 ///
 /// [`CompositeGuard::release`] releases all members concurrently, even after a loss. The message of
 /// an error names each failed member. A quorum lock tolerates an unconfirmed minority, and waits
-/// for a minority at most for the [member timeout](crate::QuorumLock::member_timeout).
+/// for a minority at most for the [member timeout](crate::composite::QuorumLock::member_timeout).
 #[must_use = "dropping the guard releases the lock immediately"]
 pub struct CompositeGuard {
     inner: Acquired,

@@ -14,8 +14,8 @@ use crate::contract::session_deadline::LossReason;
 use crate::engine::hold::{Hold, work_while_held};
 use crate::error::Error;
 
-/// A handle to the hold of a [`MultiLock`](crate::MultiLock) or a
-/// [`QuorumLock`](crate::QuorumLock). Owned, `'static` and cheap to clone.
+/// A handle to the hold of a [`MultiLock`](crate::composite::MultiLock) or a
+/// [`QuorumLock`](crate::composite::QuorumLock). Owned, `'static` and cheap to clone.
 ///
 /// A multi-lock needs all members, and a quorum lock needs a majority. Once too few members are
 /// held, the hold ends permanently. Only the guard keeps the members locked.
@@ -24,7 +24,7 @@ use crate::error::Error;
 /// [token](CompositeHeld::token).
 ///
 /// ```compile_fail,E0599
-/// # fn example(held: leasehold_core::CompositeHeld) {
+/// # fn example(held: leasehold_core::composite::CompositeHeld) {
 /// held.fencing_token();
 /// # }
 /// ```
@@ -37,7 +37,7 @@ impl CompositeHeld {
     /// Returns all members in lock order: by label, then namespace, then name.
     ///
     /// ```
-    /// # async fn example(held: leasehold_core::CompositeHeld) {
+    /// # async fn example(held: leasehold_core::composite::CompositeHeld) {
     /// let reason = held.lost().await;
     /// for member in held.members().iter().filter(|member| !member.is_held()) {
     ///     eprintln!("{member}");

@@ -9,10 +9,10 @@ use crate::contract::session_deadline::LossReason;
 use crate::engine::held::Held;
 use crate::recipes::mutex::Mutex;
 
-/// A member of a [`CompositeHeld`](crate::CompositeHeld), with its latest hold.
+/// A member of a [`CompositeHeld`](crate::composite::CompositeHeld), with its latest hold.
 ///
 /// The value follows this hold to its end. A quorum lock may then acquire the member again, which
-/// only a new call of [`members`](crate::CompositeHeld::members) shows.
+/// only a new call of [`members`](crate::composite::CompositeHeld::members) shows.
 #[derive(Clone)]
 pub struct CompositeMember {
     label: Arc<str>,

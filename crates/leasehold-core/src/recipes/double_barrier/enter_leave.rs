@@ -6,12 +6,11 @@ use async_trait::async_trait;
 
 use super::round::{Round, RoundPhase};
 use crate::client::requests::Condition;
-use crate::contract::backend::{
-    HeldEntry, Queue, RegisterWrite, RegisterWriteOutcome, UpdateEntry, WatchTarget,
-};
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::contenders::{AttemptId, Mode};
 use crate::contract::key_path::KeyPath;
+use crate::contract::queue::{Queue, UpdateEntry, WatchTarget};
+use crate::contract::session::{HeldEntry, RegisterWrite, RegisterWriteOutcome};
 use crate::engine::LiveSession;
 
 /// The reason why entering or leaving failed.

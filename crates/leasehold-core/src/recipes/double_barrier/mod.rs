@@ -122,7 +122,7 @@ use std::ops::Deref;
 use self::enter_leave::{BarrierFailure, Enter, Leave, PartyView, entering_mode, leaving_mode};
 use self::round::Round;
 use crate::client::coordinator::{AcquireOptions, Coordinator, HeldGuard, Resource};
-use crate::contract::key_path::Kind;
+use crate::contract::key_path::KeyKind;
 use crate::contract::session_deadline::LossReason;
 use crate::engine::held::Held;
 use crate::engine::hold_task::EntryPatch;
@@ -177,8 +177,8 @@ impl Coordinator {
     /// invalid arguments are reported by `enter`.
     pub fn double_barrier(&self, name: impl AsRef<str>, parties: u32) -> DoubleBarrier {
         let name = name.as_ref();
-        let rounds = Resource::new(self.clone(), Kind::DoubleBarrierRound, name);
-        DoubleBarrier { resource: Resource::new(self.clone(), Kind::DoubleBarrier, name), rounds, parties }
+        let rounds = Resource::new(self.clone(), KeyKind::DoubleBarrierRound, name);
+        DoubleBarrier { resource: Resource::new(self.clone(), KeyKind::DoubleBarrier, name), rounds, parties }
     }
 }
 
@@ -208,7 +208,7 @@ impl DoubleBarrier {
     /// - [`TooLarge`](ErrorKind::TooLarge) if the list of parties (33 bytes each) exceeds the
     ///   service's value limit.
     /// - [`Unsupported`](ErrorKind::Unsupported) if the service lacks
-    ///   [`Capabilities::conditional_writes`](crate::Capabilities::conditional_writes).
+    ///   [`Capabilities::conditional_writes`](crate::backend::Capabilities::conditional_writes).
     /// - Any permanent refusal by the service.
     ///
     /// While the service is unreachable, the call keeps waiting.
@@ -333,7 +333,8 @@ impl DoubleBarrierGuard {
     /// Runs `work` while this party is inside, and then [leaves](DoubleBarrierGuard::leave).
     ///
     /// ```
-    /// # use leasehold_core::{DoubleBarrier, Error};
+    /// # use leasehold_core::barrier::DoubleBarrier;
+    /// # use leasehold_core::Error;
     /// # async fn example(barrier: DoubleBarrier) -> Result<(), Error> {
     /// barrier.enter().await?.with(async |_held| println!("all parties are here")).await?;
     /// # Ok(()) }

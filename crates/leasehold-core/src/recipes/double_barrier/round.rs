@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 
-use crate::contract::backend::VersionedValue;
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::contenders::AttemptId;
+use crate::contract::session::VersionedValue;
 
 /// The newest round.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

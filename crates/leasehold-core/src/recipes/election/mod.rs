@@ -28,7 +28,7 @@ pub use watch::{Candidate, LeaderStream};
 use crate::client::coordinator::{AcquireOptions, Coordinator, Resource};
 use crate::client::foreign_path::ForeignPath;
 use crate::contract::contenders::Mode;
-use crate::contract::key_path::Kind;
+use crate::contract::key_path::KeyKind;
 use crate::contract::recipe::Recipe;
 use crate::error::Error;
 use crate::observability::stats::Stats;
@@ -65,7 +65,7 @@ use crate::util::acquire_timeout::AcquireTimeout;
 ///
 /// At any time, at most one candidate considers itself the leader by its local deadline
 /// ([`Held::is_held`](crate::Held::is_held)), subject to the backend's
-/// [capabilities](crate::Capabilities). Watchers may lag: they can see a former leader, or not yet
+/// [capabilities](crate::backend::Capabilities). Watchers may lag: they can see a former leader, or not yet
 /// see the new leader.
 ///
 /// *Code* can keep running after its leadership has ended. Send the [fencing
@@ -80,7 +80,7 @@ impl Coordinator {
     /// Returns a handle to the election `name`. Performs no I/O; an invalid name is reported on
     /// first use.
     pub fn election(&self, name: impl AsRef<str>) -> Election {
-        Election::from_resource(Resource::new(self.clone(), Kind::Election, name.as_ref()))
+        Election::from_resource(Resource::new(self.clone(), KeyKind::Election, name.as_ref()))
     }
 }
 

@@ -22,9 +22,9 @@ use futures_util::Stream;
 use super::Election;
 use crate::client::coordinator::Coordinator;
 use crate::client::queue_watcher::{QueueStates, WatchScope, watch_queue};
-use crate::contract::backend::Entry;
 use crate::contract::fencing_token::FencingToken;
 use crate::contract::holder_info::HolderInfo;
+use crate::contract::queue::Entry;
 use crate::engine::queue_entry::{EntryValue, ValueFormat};
 use crate::error::Error;
 

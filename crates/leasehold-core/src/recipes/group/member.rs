@@ -6,10 +6,10 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 
-use crate::contract::backend::Entry;
 use crate::contract::contenders::{AttemptId, Mode};
 use crate::contract::fencing_token::FencingToken;
 use crate::contract::holder_info::HolderInfo;
+use crate::contract::queue::Entry;
 use crate::engine::queue_entry::EntryValue;
 
 /// The id of a membership, equal in all processes. Every join creates a new id.

@@ -20,7 +20,7 @@ use bytes::Bytes;
 use crate::client::coordinator::{AcquireOptions, Coordinator, HeldGuard, Resource};
 use crate::client::guard::guard_methods;
 use crate::contract::contenders::Mode;
-use crate::contract::key_path::Kind;
+use crate::contract::key_path::KeyKind;
 use crate::engine::hold_task::EntryPatch;
 use crate::error::Error;
 use crate::observability::stats::Stats;
@@ -67,7 +67,7 @@ impl Coordinator {
     /// Returns a handle to the group `name`. Performs no I/O; an invalid name is reported on first
     /// use.
     pub fn group(&self, name: impl AsRef<str>) -> Group {
-        Group { resource: Resource::new(self.clone(), Kind::Group, name.as_ref()) }
+        Group { resource: Resource::new(self.clone(), KeyKind::Group, name.as_ref()) }
     }
 }
 

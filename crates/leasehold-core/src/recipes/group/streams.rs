@@ -21,7 +21,7 @@ use crate::client::coordinator::Resource;
 use crate::client::queue_watcher::{QueueStates, WatchScope, watch_queue};
 use crate::error::Error;
 
-/// A stream of a group's member lists. See [`Group::watch`](crate::Group::watch).
+/// A stream of a group's member lists. See [`Group::watch`](crate::group::Group::watch).
 ///
 /// The stream ends only when its coordinator shuts down, and pauses while the service is
 /// unreachable.
@@ -89,7 +89,7 @@ pub enum GroupEvent {
     Left(Member),
 }
 
-/// A stream of a group's changes. See [`Group::events`](crate::Group::events).
+/// A stream of a group's changes. See [`Group::events`](crate::group::Group::events).
 ///
 /// The stream ends only when its coordinator shuts down.
 #[derive(Debug)]

@@ -29,8 +29,8 @@ use self::waiter::{LatchWaitOutcome, LatchWaiter};
 use crate::client::coordinator::{Coordinator, Resource};
 use crate::client::register_record::RegisterRecord;
 use crate::client::register_write::Update;
-use crate::contract::backend::VersionedValue;
-use crate::contract::key_path::Kind;
+use crate::contract::key_path::KeyKind;
+use crate::contract::session::VersionedValue;
 use crate::error::{Error, ErrorKind};
 use crate::util::acquire_timeout::AcquireTimeout;
 
@@ -75,7 +75,7 @@ impl Coordinator {
     /// Returns a handle to the latch `name`, which counts down from `count`. Performs no I/O; an
     /// invalid name or count is reported on first use.
     pub fn latch(&self, name: impl AsRef<str>, count: u32) -> CountDownLatch {
-        CountDownLatch { resource: Resource::new(self.clone(), Kind::Latch, name.as_ref()), count }
+        CountDownLatch { resource: Resource::new(self.clone(), KeyKind::Latch, name.as_ref()), count }
     }
 }
 

@@ -25,9 +25,9 @@ use super::round::{LatchConflict, LatchRound};
 use crate::client::register_create::{Reservation, reserve_register};
 use crate::client::register_record::{RegisterRecord, WriteId, encode_first, without_placeholder};
 use crate::client::register_wait::RegisterCheck;
-use crate::contract::backend::{RegisterWrite, RegisterWriteOutcome, Session, VersionedValue};
 use crate::contract::backend_error::BackendError;
 use crate::contract::key_path::KeyPath;
+use crate::contract::session::{RegisterWrite, RegisterWriteOutcome, Session, VersionedValue};
 use crate::contract::session_deadline::LivenessCell;
 
 pub(super) enum LatchWaitOutcome {

@@ -47,7 +47,8 @@ use crate::util::acquire_timeout::{AcquireTimeout, Deadline};
 /// name. So multi-locks never deadlock each other, however their sets overlap.
 ///
 /// ```
-/// # use leasehold_core::{Coordinator, MultiLock};
+/// # use leasehold_core::composite::MultiLock;
+/// # use leasehold_core::Coordinator;
 /// # async fn example(old: Coordinator, new: Coordinator) -> Result<(), leasehold_core::Error> {
 /// let both = MultiLock::new()
 ///     .member("old", old.mutex("users"))

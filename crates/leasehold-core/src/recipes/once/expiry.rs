@@ -23,8 +23,8 @@ use futures_util::future::{join_all, try_join};
 use super::Once;
 use super::recent_times::RecentTimes;
 use super::record::Record;
-use crate::contract::backend::RegisterWrite;
-use crate::contract::key_path::{KeyPath, Kind};
+use crate::contract::key_path::{KeyKind, KeyPath};
+use crate::contract::session::RegisterWrite;
 use crate::error::{Error, ErrorKind};
 
 /// The number of records examined per completion.
@@ -51,7 +51,7 @@ impl Once {
 
     async fn sample(&self, operation: &'static str) -> Result<Vec<KeyPath>, Error> {
         let own = self.record_path(operation)?;
-        let list = |after, count| self.resource.list_registers_after(operation, Kind::Once, after, count);
+        let list = |after, count| self.resource.list_registers_after(operation, KeyKind::Once, after, count);
         let mut sample = list(own.last_segment(), SAMPLE_SIZE).await?;
         if sample.len() < SAMPLE_SIZE {
             let first = list("", SAMPLE_SIZE - sample.len()).await?;

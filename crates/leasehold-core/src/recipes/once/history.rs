@@ -19,7 +19,7 @@ use super::Once;
 use super::record::{Completion, Record};
 use crate::admin::ContenderInfo;
 use crate::client::requests::request_idempotent;
-use crate::contract::key_path::{KeyPath, Kind, join_names};
+use crate::contract::key_path::{KeyKind, KeyPath, join_names};
 use crate::contract::recipe::Recipe;
 use crate::error::{Error, ErrorKind};
 
@@ -71,17 +71,17 @@ impl Once {
     /// namespace. The list is no snapshot.
     ///
     /// # Errors
-    /// Same as [`Admin::contenders`](crate::Admin::contenders).
+    /// Same as [`Admin::contenders`](crate::admin::Admin::contenders).
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
     pub async fn history(&self) -> Result<Vec<Occurrence>, Error> {
         self.record_path(HISTORY)?;
         let mut states = BTreeMap::new();
-        for kind in [Kind::OnceRun, Kind::Once] {
+        for kind in [KeyKind::OnceRun, KeyKind::Once] {
             let reads = stream::iter(self.listed_occurrences(kind).await?).map(move |job| async move {
                 let state = match kind {
-                    Kind::OnceRun => job.running_state().await?,
+                    KeyKind::OnceRun => job.running_state().await?,
                     _ => job.recorded_state().await?,
                 };
                 Ok::<_, Error>(state.map(|state| (job.occurrence, state)))
@@ -105,7 +105,7 @@ impl Once {
     /// # Errors
     /// - [`ErrorKind::InUse`] if the occurrence is running.
     /// - [`ErrorKind::Indeterminate`] if the deletion got no reply. The call is safe to repeat.
-    /// - The errors of [`Admin::contenders`](crate::Admin::contenders).
+    /// - The errors of [`Admin::contenders`](crate::admin::Admin::contenders).
     ///
     /// # Cancel safety
     /// Once polled, the record may be deleted even if the future is dropped.
@@ -133,13 +133,13 @@ impl Once {
     }
 
     /// Returns a handle for each occurrence that may have a run lock or a record.
-    async fn listed_occurrences(&self, kind: Kind) -> Result<Vec<Once>, Error> {
+    async fn listed_occurrences(&self, kind: KeyKind) -> Result<Vec<Once>, Error> {
         if self.occurrence.is_some() {
             return Ok(vec![self.clone()]);
         }
         let prefix = join_names(self.name(), "");
         let paths = match kind {
-            Kind::OnceRun => {
+            KeyKind::OnceRun => {
                 self.resource
                     .read_with_retry(HISTORY, move |live| async move { live.session.queues(kind).await })
                     .await?

@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 ///
 /// ```
 /// # use bytes::Bytes;
-/// # use leasehold_core::JobResult;
+/// # use leasehold_core::once::JobResult;
 /// struct Rows(u64);
 ///
 /// impl JobResult for Rows {
@@ -21,7 +21,7 @@ use bytes::{Bytes, BytesMut};
 /// ```
 #[diagnostic::on_unimplemented(note = "a job returns `()`, text or bytes inside `Ok`")]
 pub trait JobResult {
-    /// Returns the bytes for [`Completion::result`](crate::Completion::result).
+    /// Returns the bytes for [`Completion::result`](crate::once::Completion::result).
     fn into_bytes(self) -> Bytes;
 }
 

@@ -44,9 +44,9 @@ pub use job_result::JobResult;
 pub use record::Completion;
 
 use crate::client::coordinator::{AcquireOptions, Coordinator, HeldGuard, Resource};
-use crate::contract::backend::VersionedValue;
 use crate::contract::contenders::Mode;
-use crate::contract::key_path::{KeyPath, Kind, join_names};
+use crate::contract::key_path::{KeyKind, KeyPath, join_names};
+use crate::contract::session::VersionedValue;
 use crate::engine::held::Held;
 use crate::error::{Error, ErrorKind};
 use crate::observability::stats::Stats;
@@ -102,7 +102,7 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// records stay while no job completes.
 ///
 /// A single node with a wrong clock does not remove the records of the rest. The record of another
-/// [host](crate::HolderInfo::host) is removed only if a second host has completed a job around or
+/// [host](crate::config::HolderInfo::host) is removed only if a second host has completed a job around or
 /// after the expiry. A clock that is more than an hour ahead of the previous completion counts only
 /// after 10 completions. The register `<namespace>/!times` keeps the times for both checks.
 /// Containers with different host names count as different hosts, even with the same clock.
@@ -157,8 +157,8 @@ impl Coordinator {
     pub fn once(&self, name: impl AsRef<str>) -> Once {
         let name = name.as_ref();
         Once {
-            resource: Resource::new(self.clone(), Kind::Once, name),
-            runs: Resource::new(self.clone(), Kind::OnceRun, &join_names(name, "")),
+            resource: Resource::new(self.clone(), KeyKind::Once, name),
+            runs: Resource::new(self.clone(), KeyKind::OnceRun, &join_names(name, "")),
             occurrence: None,
             retention: Once::DEFAULT_RETENTION,
         }
@@ -180,7 +180,7 @@ impl Once {
     pub fn occurrence(&self, occurrence: impl AsRef<str>) -> Self {
         let (coordinator, occurrence) = (self.resource.coordinator().clone(), occurrence.as_ref());
         Self {
-            runs: Resource::new(coordinator, Kind::OnceRun, &join_names(self.name(), occurrence)),
+            runs: Resource::new(coordinator, KeyKind::OnceRun, &join_names(self.name(), occurrence)),
             occurrence: Some(occurrence.into()),
             ..self.clone()
         }
@@ -414,7 +414,7 @@ impl Once {
         self.resource.path(operation)?;
         let namespace = self.resource.coordinator().namespace();
         let path_of = |name: &str, what: &str| {
-            KeyPath::new(namespace, Kind::Once, name).map_err(|error| {
+            KeyPath::new(namespace, KeyKind::Once, name).map_err(|error| {
                 let detail = format!("{what}: {error}");
                 self.resource.error(ErrorKind::InvalidName, operation, &detail).with_source(error)
             })

@@ -40,7 +40,7 @@ impl Completion {
         self.record.duration
     }
 
-    /// Returns the runner's [host](crate::HolderInfo::host).
+    /// Returns the runner's [host](crate::config::HolderInfo::host).
     pub fn host(&self) -> &str {
         &self.record.host
     }

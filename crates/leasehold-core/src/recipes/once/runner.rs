@@ -18,7 +18,7 @@ use std::future::Future;
 use super::record::{Completion, Record, stored_time, whole_millis};
 use super::{JobResult, Once};
 use crate::client::coordinator::HeldGuard;
-use crate::contract::backend::{RegisterWrite, RegisterWriteOutcome};
+use crate::contract::session::{RegisterWrite, RegisterWriteOutcome};
 use crate::engine::held::Held;
 use crate::engine::queue_entry::transient_backoff;
 use crate::error::{Error, ErrorKind};

@@ -14,7 +14,7 @@
 //!    *actual* owner. So a process's view of the group only selects the locks to wait for, and
 //!    cannot cause two owners.
 //! 2. **Ownership.** The future of [`Partition::run`] owns a
-//!    [`PersistentMembership`](crate::PersistentMembership), and a `run_item` future for each item
+//!    [`PersistentMembership`](crate::group::PersistentMembership), and a `run_item` future for each item
 //!    that is owned, awaited or being released. `active` has a token per item, cancelled to revoke
 //!    the item.
 //! 3. **Wake-ups.** `reconcile` runs when the members, the items or the run's membership change,
@@ -45,7 +45,7 @@ use tokio_util::sync::CancellationToken;
 use self::assignment::assigned;
 use crate::client::coordinator::{AcquireOptions, Resource};
 use crate::contract::contenders::Mode;
-use crate::contract::key_path::{Kind, join_names};
+use crate::contract::key_path::{KeyKind, join_names};
 use crate::engine::held::Held;
 use crate::error::Error;
 use crate::recipes::group::{Group, Member, MembershipState};
@@ -177,7 +177,8 @@ impl Partition {
     /// resolves, the call leaves the group and returns when all work has ended.
     ///
     /// ```
-    /// # use leasehold_core::{Coordinator, Error, OwnedItem};
+    /// # use leasehold_core::group::OwnedItem;
+    /// # use leasehold_core::{Coordinator, Error};
     /// # async fn example(
     /// #     coordinator: Coordinator,
     /// #     shutdown: impl Future<Output = ()>,
@@ -341,7 +342,7 @@ impl ActiveItems {
 }
 
 fn lock_of(group: &Group, item: &str) -> Resource {
-    Resource::new(group.resource().coordinator().clone(), Kind::Partition, &join_names(group.name(), item))
+    Resource::new(group.resource().coordinator().clone(), KeyKind::Partition, &join_names(group.name(), item))
 }
 
 /// Collects the items. Each must form a valid name with the group's name.

@@ -70,7 +70,8 @@ const MIN_MEMBERS: usize = 3;
 /// acquired again individually.
 ///
 /// ```
-/// # use leasehold_core::{Coordinator, Error, QuorumLock};
+/// # use leasehold_core::composite::QuorumLock;
+/// # use leasehold_core::{Coordinator, Error};
 /// # async fn example(a: Coordinator, b: Coordinator, c: Coordinator) -> Result<(), Error> {
 /// let lock = QuorumLock::new([("a", a), ("b", b), ("c", c)], "cache/users")?;
 /// lock.with(async |held| {
@@ -90,7 +91,7 @@ const MIN_MEMBERS: usize = 3;
 ///
 /// Use an odd number: a fourth member adds a request but tolerates no additional failure. On each
 /// member, the lock is the [mutex](Coordinator::mutex) of the same name, visible to an
-/// [`Admin`](crate::Admin). Locking this mutex directly makes the member busy.
+/// [`Admin`](crate::admin::Admin). Locking this mutex directly makes the member busy.
 ///
 /// # Guarantees and limits
 ///

@@ -38,10 +38,10 @@ use tokio::time::Instant;
 
 use crate::client::coordinator::{AcquireOptions, HeldGuard, Resource};
 use crate::client::requests::{AbortOnDrop, Condition};
-use crate::contract::backend::WatchTarget;
 use crate::contract::backend_error::BackendError;
 use crate::contract::contenders::Mode;
 use crate::contract::key_path::KeyPath;
+use crate::contract::queue::WatchTarget;
 use crate::contract::session_deadline::LossReason;
 use crate::engine::LiveSession;
 use crate::error::{Error, ErrorKind};

@@ -12,7 +12,7 @@ use crate::client::coordinator::{AcquireOptions, Coordinator, HeldGuard, Resourc
 use crate::client::foreign_path::ForeignPath;
 use crate::client::guard::guard_methods;
 use crate::contract::contenders::Mode;
-use crate::contract::key_path::Kind;
+use crate::contract::key_path::KeyKind;
 use crate::contract::recipe::Recipe;
 use crate::engine::held::Held;
 use crate::error::{Error, ErrorKind};
@@ -46,7 +46,7 @@ use crate::util::acquire_timeout::AcquireTimeout;
 ///
 /// The held permits of a name never exceed the `limit` of any holder. Permits count as held until
 /// their local deadlines ([`Held::is_held`]), subject to the backend's
-/// [`Capabilities`](crate::Capabilities). Free permits go to the next waiters, within about a round
+/// [`Capabilities`](crate::backend::Capabilities). Free permits go to the next waiters, within about a round
 /// trip each.
 ///
 /// No lease-based lock can enforce the limit on *code*: a process may be paused right after
@@ -95,7 +95,7 @@ impl Coordinator {
     ///
     /// A mutex or a read/write lock of the same name is a separate lock, and takes no permit.
     pub fn semaphore(&self, name: impl AsRef<str>, limit: u32) -> Semaphore {
-        Semaphore::from_resource(Resource::new(self.clone(), Kind::Semaphore, name.as_ref()), None, limit)
+        Semaphore::from_resource(Resource::new(self.clone(), KeyKind::Semaphore, name.as_ref()), None, limit)
     }
 }
 
@@ -193,7 +193,7 @@ impl Semaphore {
     ///
     /// - [`ErrorKind::InvalidArgument`] if `count` is 0 or exceeds the limit.
     /// - [`ErrorKind::Unsupported`] if `count` exceeds 1 in [another client's
-    ///   layout](crate::ForeignPath::semaphore).
+    ///   layout](crate::interop::ForeignPath::semaphore).
     ///
     /// # Cancel safety
     /// Same as [`Semaphore::acquire`].

@@ -13,10 +13,10 @@
 use async_trait::async_trait;
 
 use crate::client::requests::Condition;
-use crate::contract::backend::WatchTarget;
 use crate::contract::backend_error::BackendError;
 use crate::contract::contenders::{AttemptId, Contenders};
 use crate::contract::key_path::KeyPath;
+use crate::contract::queue::WatchTarget;
 use crate::engine::LiveSession;
 
 /// The condition that the first entry at the start of the wait is gone.

@@ -39,7 +39,7 @@ use std::future::Future;
 use std::time::Duration;
 
 use crate::client::coordinator::{Coordinator, Resource};
-use crate::contract::key_path::Kind;
+use crate::contract::key_path::KeyKind;
 use crate::engine::held::Held;
 use crate::error::{Error, ErrorKind};
 use crate::util::acquire_timeout::AcquireTimeout;
@@ -97,7 +97,7 @@ impl Coordinator {
     /// [`mutex(name)`](Coordinator::mutex). Performs no I/O; an invalid name is reported on first
     /// use.
     pub fn single_flight(&self, name: impl AsRef<str>) -> SingleFlight {
-        SingleFlight { resource: Resource::new(self.clone(), Kind::Lock, name.as_ref()) }
+        SingleFlight { resource: Resource::new(self.clone(), KeyKind::Mutex, name.as_ref()) }
     }
 }
 

@@ -2,8 +2,8 @@
 
 use std::collections::{HashMap, HashSet};
 
-use leasehold_core::replica::{Waiters, WakeList};
-use leasehold_core::{AttemptId, BackendError, Contender, Mode};
+use leasehold_core::backend::replica::{Waiters, WakeList};
+use leasehold_core::backend::{AttemptId, BackendError, Contender, Mode};
 use tokio::time::Instant;
 
 use crate::queue::head_notify::notification::{EntryRef, HeadNotification};

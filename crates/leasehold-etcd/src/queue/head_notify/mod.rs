@@ -39,7 +39,7 @@
 //! 4. A notification for a withdrawn entry is forwarded to the new head.
 //! 5. When the watch on the notification key reopens, notifications may have been missed. All
 //!    waiters then list the queue again. While no entry waits, the watch reopens only at its
-//!    [turn](leasehold_core::replica::WatchPacer).
+//!    [turn](leasehold_core::backend::replica::WatchPacer).
 //!
 //! **Races.**
 //!
@@ -61,9 +61,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use leasehold_core::replica::{Registration, WakeList};
-use leasehold_core::sync::Mutex;
-use leasehold_core::{AttemptId, BackendError, Contender, Contenders, Mode, VisitContenders};
+use leasehold_core::backend::replica::{Registration, WakeList};
+use leasehold_core::backend::sync::Mutex;
+use leasehold_core::backend::{AttemptId, BackendError, Contender, Contenders, Mode, VisitContenders};
 use tokio::sync::Notify;
 use tokio::sync::futures::OwnedNotified;
 use tokio::time::sleep;

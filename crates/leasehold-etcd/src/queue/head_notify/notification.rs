@@ -1,7 +1,7 @@
 //! The notification format: the new head of a queue and its successors.
 
 use etcd_client::{Compare, CompareOp, PutOptions, Txn, TxnOp};
-use leasehold_core::AttemptId;
+use leasehold_core::backend::AttemptId;
 
 use crate::queue::key_pool::KeySlot;
 use crate::queue::keys::{Layout, StoredEntry};
@@ -84,7 +84,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<HeadNotification> {
 
 #[cfg(test)]
 mod tests {
-    use leasehold_core::AttemptIds;
+    use leasehold_core::backend::AttemptIds;
 
     use super::*;
     use crate::queue::entry_class::EntryClass;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use etcd_client::{Compare, CompareOp, EventType, Txn, TxnOp};
 use futures_util::StreamExt;
-use leasehold_core::replica::WatchEvent;
-use leasehold_core::{AttemptId, BackendError};
+use leasehold_core::backend::replica::WatchEvent;
+use leasehold_core::backend::{AttemptId, BackendError};
 use tokio::time::{Instant, sleep_until};
 
 use super::{HeadWaiters, Predecessor, READ_QUEUE, WaiterTable};

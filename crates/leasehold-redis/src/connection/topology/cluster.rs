@@ -10,9 +10,8 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use futures::future::join_all;
-use leasehold_core::endpoints::{ATTEMPT_DELAY, Endpoint, Host};
-use leasehold_core::sync::Mutex;
-use leasehold_core::{BackendError, BackendErrorKind};
+use leasehold_core::backend::sync::Mutex;
+use leasehold_core::backend::{ATTEMPT_DELAY, BackendError, BackendErrorKind, Endpoint, Host};
 use redis::Value;
 use tokio::time::timeout;
 

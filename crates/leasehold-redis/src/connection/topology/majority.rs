@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use leasehold_core::BackendError;
+use leasehold_core::backend::BackendError;
 use tokio::time::{Instant, timeout_at};
 
 use super::unavailable;
@@ -57,7 +57,7 @@ mod tests {
     use std::future::{pending, ready};
 
     use futures::future::{BoxFuture, FutureExt};
-    use leasehold_core::BackendErrorKind;
+    use leasehold_core::backend::BackendErrorKind;
 
     use super::*;
 

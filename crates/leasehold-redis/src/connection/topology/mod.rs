@@ -18,8 +18,7 @@ mod sentinel;
 use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
-use leasehold_core::endpoints::{Endpoint, Endpoints};
-use leasehold_core::{BackendError, BackendErrorKind, Namespace};
+use leasehold_core::backend::{BackendError, BackendErrorKind, Endpoint, Endpoints, Namespace};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::config::{RedisConfig, Servers};

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_core::endpoints::{Endpoint, Host};
-use leasehold_core::{BackendError, BackendErrorKind};
+use leasehold_core::backend::{BackendError, BackendErrorKind, Endpoint, Host};
 
 use super::majority::majority_response;
 use crate::config::User;

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use leasehold_core::{EntryId, ErrorKind, MAX_NAME_BYTES, Recipe, Released, UpdateEntry, UpdateEntryOutcome};
+use leasehold_core::ErrorKind;
+use leasehold_core::admin::{EntryId, Recipe, Released};
+use leasehold_core::backend::{UpdateEntry, UpdateEntryOutcome};
+use leasehold_core::config::MAX_NAME_BYTES;
 
 use super::ids;
 use crate::fixture::{Fixture, TEST_TIMEOUT, acquire_and_release, granted, new_attempt, soon};

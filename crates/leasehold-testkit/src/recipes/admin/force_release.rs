@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use leasehold_core::{ErrorKind, LossReason, Recipe, Released};
+use leasehold_core::admin::{Recipe, Released};
+use leasehold_core::{ErrorKind, LossReason};
 
 use super::ids;
 use crate::fixture::{

@@ -3,9 +3,10 @@
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use leasehold_core::{
-    ContenderInfo, ContenderState, ErrorKind, HolderInfo, Kind, LossReason, Mode, NewEntry, Recipe, Released,
-};
+use leasehold_core::admin::{ContenderInfo, ContenderState, Recipe, Released};
+use leasehold_core::backend::{KeyKind, Mode, NewEntry};
+use leasehold_core::config::HolderInfo;
+use leasehold_core::{ErrorKind, LossReason};
 
 use crate::fixture::{
     Fixture, TEST_TIMEOUT, assert_fails, assert_fails_for, granted, new_attempt, next_matching,
@@ -60,9 +61,9 @@ pub(super) async fn admin_treats_all_granted_readers_as_holders(fixture: Fixture
     let lock = node.rw_lock("one");
     let readers = [lock.read().await.expect("locked"), lock.read().await.expect("locked")];
     let writing = spawn_write(lock.clone());
-    observer.wait_for_len_of(Kind::RwLock, "one", 3).await;
+    observer.wait_for_len_of(KeyKind::RwLock, "one", 3).await;
     let reading = spawn_read(lock.clone());
-    observer.wait_for_len_of(Kind::RwLock, "one", 4).await;
+    observer.wait_for_len_of(KeyKind::RwLock, "one", 4).await;
     let admin = node.admin();
     let listed = admin.contenders(Recipe::RwLock, "one").await.expect("listed");
     let standings: Vec<_> = listed.iter().map(|contender| (contender.mode, contender.state)).collect();

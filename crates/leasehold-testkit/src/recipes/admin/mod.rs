@@ -23,7 +23,8 @@ mod ask_to_release;
 mod force_release;
 mod listing;
 
-use leasehold_core::{Coordinator, EntryId};
+use leasehold_core::Coordinator;
+use leasehold_core::admin::EntryId;
 
 use super::table;
 

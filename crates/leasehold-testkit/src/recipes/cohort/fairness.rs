@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use leasehold_core::{CohortConfig, Kind, Mode};
+use leasehold_core::backend::{KeyKind, Mode};
+use leasehold_core::cohort::CohortConfig;
 use tokio::sync::watch;
 use tokio::task::{JoinSet, yield_now};
 use tokio::time::sleep;
@@ -41,7 +42,7 @@ pub(super) async fn other_contenders_wait_at_most_max_turns(fixture: Fixture) {
                 turn_count.mark_unchanged();
                 soon("a turn begins", turn_count.changed()).await.expect("the sender is alive");
                 let other =
-                    ForeignEntry::enqueue(observer.queue_of(Kind::Lock, "one"), Mode::Exclusive).await;
+                    ForeignEntry::enqueue(observer.queue_of(KeyKind::Mutex, "one"), Mode::Exclusive).await;
                 let before = *turn_count.borrow();
                 soon("the outside contender reaches the head", other.wait_until_first()).await;
                 let waited = *turn_count.borrow() - before;

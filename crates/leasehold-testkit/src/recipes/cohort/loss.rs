@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use futures::poll;
 use futures::stream::{FuturesUnordered, StreamExt};
-use leasehold_core::{ErrorKind, LossReason, Recipe};
+use leasehold_core::admin::Recipe;
+use leasehold_core::{ErrorKind, LossReason};
 
 use super::{spawn_turn, unlimited_cohort};
 use crate::fixture::{ExclusionChecker, Fixture, assert_fails, granted, joined, soon, spawn};

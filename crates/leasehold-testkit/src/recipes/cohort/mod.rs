@@ -19,7 +19,8 @@ mod turns;
 
 use std::time::Duration;
 
-use leasehold_core::{CohortConfig, CohortMutex, CohortMutexGuard, Error};
+use leasehold_core::Error;
+use leasehold_core::cohort::{CohortConfig, CohortMutex, CohortMutexGuard};
 use tokio::task::JoinHandle;
 
 use super::table;

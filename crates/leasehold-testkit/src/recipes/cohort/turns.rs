@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_core::CohortConfig;
+use leasehold_core::cohort::CohortConfig;
 use tokio::task::JoinSet;
 
 use super::unlimited_cohort;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use leasehold_core::{ErrorKind, Kind};
+use leasehold_core::ErrorKind;
+use leasehold_core::backend::KeyKind;
 use tokio::time::timeout;
 
 use super::{
@@ -35,7 +36,7 @@ pub(super) async fn foreign_data_and_spurious_wake_ups_let_no_party_pass(fixture
 
 pub(super) async fn foreign_round_data_is_reported_as_corrupt(fixture: Fixture) {
     let (node, foreign_client) = (fixture.node().await, fixture.direct_session().await);
-    let path = fixture.path_of(Kind::DoubleBarrierRound, "one");
+    let path = fixture.path_of(KeyKind::DoubleBarrierRound, "one");
     let write = |value: &'static str| write_raw(&foreign_client, &path, value.as_bytes());
     // The second value has a round number that cannot be incremented.
     for foreign in ["x", "round=18446744073709551615&phase=done&parties=", "round=1&phase=open&parties=me"] {

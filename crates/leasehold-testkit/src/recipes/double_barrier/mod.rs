@@ -19,7 +19,9 @@ mod foreign_data;
 mod loss;
 mod rounds;
 
-use leasehold_core::{Coordinator, DoubleBarrierGuard, Error, ErrorKind, Kind};
+use leasehold_core::backend::KeyKind;
+use leasehold_core::barrier::DoubleBarrierGuard;
+use leasehold_core::{Coordinator, Error, ErrorKind};
 use tokio::task::JoinHandle;
 
 use super::table;
@@ -40,7 +42,7 @@ table! {
     foreign_data::dropped_at_every_poll {if conditional_writes}
 }
 
-const KIND: Kind = Kind::DoubleBarrier;
+const KIND: KeyKind = KeyKind::DoubleBarrier;
 
 type Entering = JoinHandle<Result<DoubleBarrierGuard, Error>>;
 

@@ -144,7 +144,7 @@ pub(super) async fn a_leader_removed_by_hand_can_campaign_again(fixture: Fixture
     let mut before = become_leader(&node, "leader").await;
     for _ in 0..3 {
         wait_for_candidates(&fixture.observer().await, 1).await;
-        fixture.service.remove_queue(&fixture.path_of(Kind::Election, NAME)).await;
+        fixture.service.remove_queue(&fixture.path_of(KeyKind::Election, NAME)).await;
         assert_eq!(soon("the loss is reported", before.lost()).await, LossReason::EntryRemoved);
         assert!(!before.is_held());
         let error = before.set_value("x").await.expect_err("lost");

@@ -43,7 +43,7 @@ pub(super) async fn lead_campaigns_again_after_a_loss(fixture: Fixture) {
         let leader = election(&node).leader().await.expect("answered").expect("a leader exists");
         assert_eq!(leader.value(), b"leader");
         match nth {
-            0 => fixture.service.remove_queue(&fixture.path_of(Kind::Election, NAME)).await,
+            0 => fixture.service.remove_queue(&fixture.path_of(KeyKind::Election, NAME)).await,
             1 => fixture.expire(&node).await,
             2 => {
                 fixture.service.cut().await;
@@ -142,7 +142,7 @@ pub(super) async fn lead_ends_with_the_work_or_an_error(fixture: Fixture) {
     let (leading, _) = begin_endless_work(&stop).await;
     stop.cancel();
     wait_for_candidates(&observer, 1).await;
-    fixture.service.remove_queue(&fixture.path_of(Kind::Election, NAME)).await;
+    fixture.service.remove_queue(&fixture.path_of(KeyKind::Election, NAME)).await;
     let error = joined("`lead` ends", leading).await.expect_err("lost");
     assert_eq!(error.loss_reason(), Some(LossReason::EntryRemoved));
     // The future is dropped.

@@ -51,7 +51,7 @@ pub(super) async fn a_lost_guard_does_not_hide_the_next_leadership(fixture: Fixt
     let handle = election(&node);
     let lost = become_leader(&node, "lost").await;
     wait_for_candidates(&observer, 1).await;
-    fixture.service.remove_queue(&fixture.path_of(Kind::Election, NAME)).await;
+    fixture.service.remove_queue(&fixture.path_of(KeyKind::Election, NAME)).await;
     soon("the loss is noticed", lost.lost()).await;
     assert!(!handle.is_leader());
     assert_pending("a lost leadership ends no wait", handle.wait_until_leader()).await;

@@ -25,8 +25,10 @@ mod watching;
 
 use std::sync::Arc;
 
-use leasehold_core::sync::Mutex as SyncMutex;
-use leasehold_core::{Candidate, Coordinator, Election, Error, Held, Kind, LeaderStream, Leadership};
+use leasehold_core::backend::KeyKind;
+use leasehold_core::backend::sync::Mutex as SyncMutex;
+use leasehold_core::election::{Candidate, LeaderStream};
+use leasehold_core::{Coordinator, Election, Error, Held, Leadership};
 use tokio::task::JoinHandle;
 
 use super::table;
@@ -83,7 +85,7 @@ async fn wait_until_elected(standing: JoinHandle<Result<Leadership, Error>>) -> 
 }
 
 async fn wait_for_candidates(observer: &Observer, count: usize) {
-    observer.wait_for_len_of(Kind::Election, NAME, count).await;
+    observer.wait_for_len_of(KeyKind::Election, NAME, count).await;
 }
 
 /// Returns the next state. Panics if the stream has ended.

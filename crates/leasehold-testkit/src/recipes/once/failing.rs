@@ -4,7 +4,8 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use bytes::Bytes;
-use leasehold_core::{ErrorKind, Kind};
+use leasehold_core::ErrorKind;
+use leasehold_core::backend::KeyKind;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
@@ -30,7 +31,7 @@ pub(super) async fn the_next_waiter_runs_after_a_failure(fixture: Fixture) {
         let once = other.once("billing");
         async move { run(&once, async { "second" }).await }
     });
-    fixture.observer().await.wait_for_len_of(Kind::OnceRun, "billing/", 2).await;
+    fixture.observer().await.wait_for_len_of(KeyKind::OnceRun, "billing/", 2).await;
     assert_pending("the first run is in progress", node.once("billing").wait()).await;
     assert!(!second.is_finished());
     fail.send(()).expect("the work is waiting");
@@ -50,7 +51,7 @@ pub(super) async fn the_next_waiter_runs_after_a_crash(fixture: Fixture) {
         let once = other.once("billing");
         async move { once.run(|held| async move { Ok::<_, Infallible>(held.fencing_token().to_string()) }).await }
     });
-    fixture.observer().await.wait_for_len_of(Kind::OnceRun, "billing/", 2).await;
+    fixture.observer().await.wait_for_len_of(KeyKind::OnceRun, "billing/", 2).await;
     killable.kill();
     let second = joined("the second runs", second).await.expect("answered").expect("done");
     assert!(second.ran_here());
@@ -67,7 +68,7 @@ pub(super) async fn the_next_waiter_runs_after_a_dropped_run(fixture: Fixture) {
     let mut runner = Runner::start(&node);
     let held = runner.wait_until_started().await;
     let mut second = Runner::start(&other);
-    fixture.observer().await.wait_for_len_of(Kind::OnceRun, "billing/", 2).await;
+    fixture.observer().await.wait_for_len_of(KeyKind::OnceRun, "billing/", 2).await;
     runner.running.abort();
     let next = second.wait_until_started().await;
     assert!(!held.is_held() && next.is_held() && next.fencing_token() > held.fencing_token());
@@ -80,7 +81,7 @@ pub(super) async fn a_runner_that_lost_its_entry_cannot_complete(fixture: Fixtur
     let (node, other) = (fixture.node().await, fixture.direct_node().await);
     for (round, by) in ["hand", "its session's end"].into_iter().enumerate() {
         let [first, second] = [&node, &other].map(|node| node.once("billing").occurrence(round.to_string()));
-        let queue = fixture.path_of(Kind::OnceRun, &format!("billing/{round}"));
+        let queue = fixture.path_of(KeyKind::OnceRun, &format!("billing/{round}"));
         // The work ends just after the entry is deleted. The runner may not have noticed yet.
         let lost = run(&first, async {
             match by {

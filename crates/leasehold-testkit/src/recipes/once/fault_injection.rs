@@ -2,7 +2,8 @@
 
 use std::convert::Infallible;
 
-use leasehold_core::{Coordinator, ErrorKind, Kind};
+use leasehold_core::backend::KeyKind;
+use leasehold_core::{Coordinator, ErrorKind};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::sleep;
 
@@ -34,7 +35,7 @@ pub(super) async fn waits_outlast_a_restart(fixture: Fixture) {
         let once = nodes[1].once("billing");
         async move { once.wait().await }
     });
-    fixture.observer().await.wait_for_len_of(Kind::OnceRun, "billing/", 3).await;
+    fixture.observer().await.wait_for_len_of(KeyKind::OnceRun, "billing/", 3).await;
     fixture.service.restart().await;
     let first = runner.finish_with("first").await;
     let mut done = Vec::new();

@@ -26,7 +26,8 @@ mod running;
 use std::convert::Infallible;
 
 use bytes::Bytes;
-use leasehold_core::{Completion, Coordinator, JobResult, Once};
+use leasehold_core::once::{Completion, JobResult};
+use leasehold_core::{Coordinator, Once};
 use tokio::sync::oneshot;
 
 use super::table;

@@ -4,7 +4,11 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use bytes::Bytes;
-use leasehold_core::{ErrorKind, HolderInfo, Kind, OccurrenceState, Once, Stored};
+use leasehold_core::admin::Stored;
+use leasehold_core::backend::KeyKind;
+use leasehold_core::config::HolderInfo;
+use leasehold_core::once::OccurrenceState;
+use leasehold_core::{ErrorKind, Once};
 
 use super::{Runner, expect_completed, run};
 use crate::fixture::{Fixture, assert_fails_for, soon, wait_until, write_raw};
@@ -101,7 +105,7 @@ pub(super) async fn a_damaged_record_affects_only_its_occurrence(fixture: Fixtur
     let job = node.once("billing");
     let (damaged, sound) = (job.occurrence("1"), job.occurrence("2"));
     for value in [&b""[..], b"x", b"at=1&expires=1\nx"] {
-        write_raw(&editor, &fixture.path_of(Kind::Once, "billing/1"), value).await;
+        write_raw(&editor, &fixture.path_of(KeyKind::Once, "billing/1"), value).await;
         let refused = run::<Bytes>(&damaged, async { panic!("the work must not run") }).await;
         assert!(refused.as_ref().is_err_and(|error| error.to_string().contains("\"1\"")), "{refused:?}");
         assert_fails_for(refused, ErrorKind::Corrupt, "billing");

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::{Kind, Recipe};
+use leasehold_core::admin::Recipe;
+use leasehold_core::backend::KeyKind;
 use tokio::time::sleep;
 
 use super::scenario::{Scenario, run_scenarios};
@@ -76,7 +77,7 @@ async fn a_cohort_notices_the_removal_of_its_entry(scenario: &Scenario) {
 async fn a_leader_notices_the_removal_of_its_entry(scenario: &Scenario) {
     let leadership = scenario.node().await.election(NAME).campaign("leader").await.expect("elected");
     scenario.drop_notifications().await;
-    scenario.service.remove_queue(&scenario.path_of(Kind::Election, NAME)).await;
+    scenario.service.remove_queue(&scenario.path_of(KeyKind::Election, NAME)).await;
     expect_entry_removed(&leadership).await;
 }
 

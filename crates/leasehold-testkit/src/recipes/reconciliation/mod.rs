@@ -29,7 +29,10 @@ mod slow_enqueue;
 
 use std::time::Duration;
 
-use leasehold_core::{CohortConfig, Held, LeaderStream, LossReason, MemberStream};
+use leasehold_core::cohort::CohortConfig;
+use leasehold_core::election::LeaderStream;
+use leasehold_core::group::MemberStream;
+use leasehold_core::{Held, LossReason};
 
 use super::table;
 use crate::fixture::{next_matching, soon};

@@ -16,7 +16,8 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{LocalBoxFuture, join_all};
-use leasehold_core::{Coordinator, CoordinatorBuilder, Kind, Mutex};
+use leasehold_core::backend::KeyKind;
+use leasehold_core::{Coordinator, CoordinatorBuilder, Mutex};
 use tokio::sync::Barrier;
 use tokio::time::sleep;
 
@@ -109,7 +110,7 @@ impl Scenario {
 
     /// Returns a mutex in leasehold's layout, and a mutex in each supported client layout.
     pub(super) fn mutex_in_each_layout(&self, node: &Coordinator) -> Vec<Mutex> {
-        let layouts = node.capabilities().client_layouts.iter().filter(|(_, kind)| *kind == Kind::Lock);
+        let layouts = node.capabilities().client_layouts.iter().filter(|(_, kind)| *kind == KeyKind::Mutex);
         let foreign = layouts.map(|(layout, _)| {
             let path = format!("/{layout}/{}", self.namespace.as_str());
             node.at(*layout, path).mutex().expect("a supported layout")
@@ -139,7 +140,7 @@ impl Scenario {
 
     /// Returns `true` if the scenario's register exists on the server.
     pub(super) async fn is_register_stored(&self) -> bool {
-        !self.service.list_keys(self.path_of(Kind::Register, NAME).as_str()).await.is_empty()
+        !self.service.list_keys(self.path_of(KeyKind::Register, NAME).as_str()).await.is_empty()
     }
 
     pub(super) async fn back_up(&self) {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use leasehold_core::{KeyPath, Queue, Session};
+use leasehold_core::backend::{KeyPath, Queue, Session};
 use tokio_util::sync::CancellationToken;
 
 use crate::hooks::{BackendHooks, after_enqueue};

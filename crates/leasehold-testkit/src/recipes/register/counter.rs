@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use leasehold_core::{Counter, ErrorKind};
+use leasehold_core::ErrorKind;
+use leasehold_core::register::Counter;
 use tokio::time::sleep;
 
 use crate::fixture::{Fixture, assert_fails, assert_fails_for, soon};

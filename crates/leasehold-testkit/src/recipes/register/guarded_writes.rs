@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use leasehold_core::{ErrorKind, VersionedValue};
+use leasehold_core::ErrorKind;
+use leasehold_core::register::VersionedValue;
 use tokio::time::sleep;
 
 use crate::fixture::{Fixture, QUIET_PERIOD, TEST_TIMEOUT, assert_fails, granted, joined, soon, spawn};

@@ -5,11 +5,11 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use leasehold_core::sync::Mutex;
-use leasehold_core::{
-    CohortConfig, Coordinator, Held, HeldEntry, Kind, MultiLock, NewEntry, RegisterWrite,
-    RegisterWriteOutcome, Session,
-};
+use leasehold_core::backend::sync::Mutex;
+use leasehold_core::backend::{HeldEntry, KeyKind, NewEntry, RegisterWrite, RegisterWriteOutcome, Session};
+use leasehold_core::cohort::CohortConfig;
+use leasehold_core::composite::MultiLock;
+use leasehold_core::{Coordinator, Held};
 
 use crate::fixture::Fixture;
 use crate::hooks::{BackendHooks, HookedBackend};
@@ -39,7 +39,7 @@ async fn recording_node(fixture: &Fixture) -> (Coordinator, SentConditions) {
 
 async fn assert_refused(fixture: &Fixture, session: &Arc<dyn Session>, held: &HeldEntry) {
     let late = RegisterWrite { value: "late".into(), if_version: None, if_held: Some(held.clone()) };
-    let outcome = session.write(&fixture.path_of(Kind::Register, "late"), late).await;
+    let outcome = session.write(&fixture.path_of(KeyKind::Register, "late"), late).await;
     assert_eq!(outcome.expect("answered"), RegisterWriteOutcome::NotHeld, "{held:?}");
 }
 

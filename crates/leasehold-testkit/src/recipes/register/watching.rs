@@ -1,7 +1,8 @@
 //! Cases for watching a register.
 
 use futures::StreamExt;
-use leasehold_core::{ErrorKind, VersionedValue};
+use leasehold_core::ErrorKind;
+use leasehold_core::register::VersionedValue;
 
 use crate::fixture::{Fixture, TEST_TIMEOUT, assert_pending, joined, soon, spawn, write_after_outage};
 

@@ -6,7 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::join_all;
-use leasehold_core::{ErrorKind, Kind, Updated, VersionedValue};
+use leasehold_core::ErrorKind;
+use leasehold_core::backend::KeyKind;
+use leasehold_core::register::{Updated, VersionedValue};
 use tokio::time::sleep;
 
 use crate::fixture::{Fixture, SHORT_TIMEOUT, assert_fails, assert_fails_for, soon, write_raw};
@@ -188,7 +190,7 @@ pub(super) async fn bad_names_and_values_are_refused(fixture: Fixture) {
 
 pub(super) async fn foreign_data_is_reported_as_corrupt(fixture: Fixture) {
     let (node, foreign_client) = (fixture.node().await, fixture.direct_session().await);
-    let path = fixture.path_of(Kind::Register, "one");
+    let path = fixture.path_of(KeyKind::Register, "one");
     for foreign in [&b"7"[..], b"", b"\xff\n"] {
         write_raw(&foreign_client, &path, foreign).await;
         let register = node.register("one");

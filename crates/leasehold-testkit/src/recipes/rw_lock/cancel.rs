@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_core::Kind;
+use leasehold_core::backend::KeyKind;
 
 use crate::fixture::{
     Fixture, SHORT_TIMEOUT, acquire_and_release, assert_timed_out, joined, release_when_granted, spawn,
@@ -16,13 +16,13 @@ pub(super) async fn cancelled_while_waiting(fixture: Fixture) {
     let held = lock.write().await.expect("locked");
     for _ in 0..5 {
         let waiting = spawn_read(lock.clone());
-        observer.wait_for_len_of(Kind::RwLock, "one", 2).await;
+        observer.wait_for_len_of(KeyKind::RwLock, "one", 2).await;
         waiting.abort();
-        observer.wait_for_len_of(Kind::RwLock, "one", 1).await;
+        observer.wait_for_len_of(KeyKind::RwLock, "one", 1).await;
         let waiting = spawn_write(lock.clone());
-        observer.wait_for_len_of(Kind::RwLock, "one", 2).await;
+        observer.wait_for_len_of(KeyKind::RwLock, "one", 2).await;
         waiting.abort();
-        observer.wait_for_len_of(Kind::RwLock, "one", 1).await;
+        observer.wait_for_len_of(KeyKind::RwLock, "one", 1).await;
     }
     assert!(held.is_held());
     held.release().await.expect("released");
@@ -34,13 +34,13 @@ pub(super) async fn timeout_while_waiting(fixture: Fixture) {
     let held = node.rw_lock("one").write().await.expect("locked");
     let (reader, writer) = (other.rw_lock("one"), other.rw_lock("one"));
     let reader = spawn(async move { reader.try_read_for(SHORT_TIMEOUT).await });
-    observer.wait_for_len_of(Kind::RwLock, "one", 2).await;
+    observer.wait_for_len_of(KeyKind::RwLock, "one", 2).await;
     let writer = spawn(async move { writer.try_write_for(SHORT_TIMEOUT).await });
-    observer.wait_for_len_of(Kind::RwLock, "one", 3).await;
+    observer.wait_for_len_of(KeyKind::RwLock, "one", 3).await;
     let behind = spawn_read(node.rw_lock("one"));
     assert_timed_out(joined("the time runs out", reader).await);
     assert_timed_out(joined("the time runs out", writer).await);
-    observer.wait_for_len_of(Kind::RwLock, "one", 2).await;
+    observer.wait_for_len_of(KeyKind::RwLock, "one", 2).await;
     held.release().await.expect("released");
     release_when_granted("the lock is available", behind).await;
     let free = other.rw_lock("one").try_write_for(Duration::from_secs(9)).await.expect("answered");

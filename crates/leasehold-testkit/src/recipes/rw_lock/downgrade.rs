@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use leasehold_core::backend::KeyKind;
 use leasehold_core::fencing::Fence;
-use leasehold_core::{ErrorKind, Kind, LossReason};
+use leasehold_core::{ErrorKind, LossReason};
 
 use crate::fixture::{Fixture, acquire_and_release, granted, joined, release_when_granted, soon, spawn};
 use crate::recipes::common::{assert_still_waiting, spawn_read, spawn_write};
@@ -12,11 +13,11 @@ pub(super) async fn a_downgrade_keeps_the_hold(fixture: Fixture) {
     let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
     let writer = node.rw_lock("one").write().await.expect("locked");
     let reader = spawn_read(other.rw_lock("one"));
-    observer.wait_for_len_of(Kind::RwLock, "one", 2).await;
+    observer.wait_for_len_of(KeyKind::RwLock, "one", 2).await;
     let mut next_writer = spawn_write(node.rw_lock("one"));
-    observer.wait_for_len_of(Kind::RwLock, "one", 3).await;
+    observer.wait_for_len_of(KeyKind::RwLock, "one", 3).await;
     let mut last_reader = spawn_read(other.rw_lock("one"));
-    observer.wait_for_len_of(Kind::RwLock, "one", 4).await;
+    observer.wait_for_len_of(KeyKind::RwLock, "one", 4).await;
     let (held, token) = (writer.held(), writer.fencing_token());
     let downgraded = soon("the service answers", writer.downgrade()).await.expect("still held");
     assert!(held.is_held() && downgraded.fencing_token() == token, "the downgrade keeps the hold");
@@ -41,7 +42,7 @@ pub(super) async fn a_downgrade_lets_no_writer_in_between(fixture: Fixture) {
         let name = format!("round {round}");
         let writer = node.rw_lock(&name).write().await.expect("locked");
         let mut next = spawn_write(other.rw_lock(&name));
-        observer.wait_for_len_of(Kind::RwLock, &name, 2).await;
+        observer.wait_for_len_of(KeyKind::RwLock, &name, 2).await;
         let reader = writer.downgrade().await.expect("still held");
         // Give a wrongly granted writer time to finish.
         let early = tokio::time::timeout(Duration::from_millis(20), &mut next);
@@ -85,8 +86,8 @@ pub(super) async fn a_downgrade_of_a_lost_hold(fixture: Fixture) {
     assert!(error.loss_reason().is_some() && error.to_string().starts_with("downgrade"), "{error}");
     // An administrator removes the entry. Either the downgrade or the watch detects the removal.
     let writer = soon("granted", other.rw_lock("one").write()).await.expect("locked");
-    fixture.observer().await.wait_for_len_of(Kind::RwLock, "one", 1).await;
-    fixture.service.remove_queue(&fixture.path_of(Kind::RwLock, "one")).await;
+    fixture.observer().await.wait_for_len_of(KeyKind::RwLock, "one", 1).await;
+    fixture.service.remove_queue(&fixture.path_of(KeyKind::RwLock, "one")).await;
     let held = writer.held();
     let error = soon("an answer", writer.downgrade()).await.expect_err("removed");
     assert_eq!(error.loss_reason(), Some(LossReason::EntryRemoved), "{error}");
@@ -116,7 +117,7 @@ pub(super) async fn a_fence_rejects_only_stale_read_and_write_tokens(fixture: Fi
         assert!(resource.check_shared(stale).is_err(), "a later writer makes the token stale");
     }
     let behind = spawn_read(node.rw_lock("one"));
-    observer.wait_for_len_of(Kind::RwLock, "one", 2).await;
+    observer.wait_for_len_of(KeyKind::RwLock, "one", 2).await;
     let downgraded = writer.downgrade().await.expect("still held");
     let behind = granted("the reader comes in", behind).await;
     assert!(resource.check_shared(behind.fencing_token()).is_ok());

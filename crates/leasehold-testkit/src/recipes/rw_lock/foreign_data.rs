@@ -1,6 +1,7 @@
 //! Cases with foreign data and invalid names.
 
-use leasehold_core::{ErrorKind, Kind, Mode};
+use leasehold_core::ErrorKind;
+use leasehold_core::backend::{KeyKind, Mode};
 
 use crate::fixture::{Fixture, assert_fails_for, granted, release_when_granted};
 use crate::recipes::common::{ForeignEntry, assert_still_waiting, spawn_read, spawn_write};
@@ -10,27 +11,27 @@ pub(super) async fn entries_of_another_mode_are_waited_for(fixture: Fixture) {
     let lock = node.rw_lock("one");
     for announced in [false, true] {
         let mode = Mode::Permits { count: 1, limit: 9, granted: announced };
-        let foreign = ForeignEntry::enqueue(observer.queue_of(Kind::RwLock, "one"), mode).await;
+        let foreign = ForeignEntry::enqueue(observer.queue_of(KeyKind::RwLock, "one"), mode).await;
         assert!(lock.try_read().await.expect("answered").is_none());
         assert!(lock.try_write().await.expect("answered").is_none());
         let mut reader = spawn_read(lock.clone());
-        observer.wait_for_len_of(Kind::RwLock, "one", 2).await;
+        observer.wait_for_len_of(KeyKind::RwLock, "one", 2).await;
         let mut writer = spawn_write(lock.clone());
-        observer.wait_for_len_of(Kind::RwLock, "one", 3).await;
+        observer.wait_for_len_of(KeyKind::RwLock, "one", 3).await;
         assert_still_waiting("a reader was granted behind an entry of another mode", &mut reader).await;
         foreign.remove().await;
         let reader = granted("the reader is granted after the removal", reader).await;
         assert_still_waiting("a writer beside a reader", &mut writer).await;
         reader.release().await.expect("released");
         release_when_granted("the writer is granted", writer).await;
-        observer.wait_for_len_of(Kind::RwLock, "one", 0).await;
+        observer.wait_for_len_of(KeyKind::RwLock, "one", 0).await;
     }
     fixture.wait_until_empty().await;
 }
 
 pub(super) async fn foreign_data_is_ignored(fixture: Fixture) {
     let lock = fixture.node().await.rw_lock("one");
-    fixture.service.insert_foreign_data(&fixture.path_of(Kind::RwLock, "one")).await;
+    fixture.service.insert_foreign_data(&fixture.path_of(KeyKind::RwLock, "one")).await;
     let foreign = fixture.list_keys().await;
     let tried = lock.try_write().await.expect("answered").expect("foreign data holds no lock");
     let reader = tried.downgrade().await.expect("still held");

@@ -1,6 +1,7 @@
 //! Cases in which readers, writers and waiters lose their sessions.
 
-use leasehold_core::{Kind, LossReason};
+use leasehold_core::LossReason;
+use leasehold_core::backend::KeyKind;
 
 use crate::fixture::{Fixture, TEST_TIMEOUT, acquire_and_release, granted, joined, soon, spawn};
 use crate::recipes::common::{ConcurrencyCounter, spawn_read, spawn_write};
@@ -12,7 +13,7 @@ pub(super) async fn a_dead_reader_is_cleaned_up(fixture: Fixture) {
     let dead = killable.coordinator.rw_lock("one").read().await.expect("locked");
     let alive = node.rw_lock("one").read().await.expect("locked");
     let writer = spawn_write(node.rw_lock("one"));
-    observer.wait_for_len_of(Kind::RwLock, "one", 3).await;
+    observer.wait_for_len_of(KeyKind::RwLock, "one", 3).await;
     killable.kill();
     assert_eq!(soon("the loss is reported", dead.lost()).await, LossReason::DriverGone);
     alive.release().await.expect("released");
@@ -28,12 +29,12 @@ pub(super) async fn an_expired_session_is_granted_nothing(fixture: Fixture) {
     let (holder, loser, later) = (fixture.node().await, fixture.node().await, fixture.node().await);
     let held = holder.rw_lock("one").write().await.expect("locked");
     let reader = spawn_read(loser.rw_lock("one"));
-    observer.wait_for_len_of(Kind::RwLock, "one", 2).await;
+    observer.wait_for_len_of(KeyKind::RwLock, "one", 2).await;
     let writer = spawn_write(later.rw_lock("one"));
-    observer.wait_for_len_of(Kind::RwLock, "one", 3).await;
+    observer.wait_for_len_of(KeyKind::RwLock, "one", 3).await;
     // The reader enqueues again at the end of the queue, in a new session.
     fixture.expire_and_wait_for_new_session(&loser).await;
-    observer.wait_for_len_of(Kind::RwLock, "one", 3).await;
+    observer.wait_for_len_of(KeyKind::RwLock, "one", 3).await;
     assert!(!reader.is_finished() && !writer.is_finished());
     held.release().await.expect("released");
     let writer = granted("the writer behind the lost reader is next", writer).await;
@@ -51,7 +52,7 @@ pub(super) async fn a_lost_session_is_reported_and_hands_over(fixture: Fixture) 
     let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
     let reader = node.rw_lock("one").read().await.expect("locked");
     let writer = spawn_write(other.rw_lock("one"));
-    observer.wait_for_len_of(Kind::RwLock, "one", 2).await;
+    observer.wait_for_len_of(KeyKind::RwLock, "one", 2).await;
     fixture.expire(&node).await;
     let writer = granted("the writer is next", writer).await;
     soon("the loss is reported", reader.lost()).await;
@@ -60,7 +61,7 @@ pub(super) async fn a_lost_session_is_reported_and_hands_over(fixture: Fixture) 
     assert!(writer.is_held(), "the stale release does not affect the writer");
     // End the writer's session too.
     let behind = spawn_read(node.rw_lock("one"));
-    observer.wait_for_len_of(Kind::RwLock, "one", 2).await;
+    observer.wait_for_len_of(KeyKind::RwLock, "one", 2).await;
     fixture.expire(&other).await;
     let behind = granted("the reader is next", behind).await;
     soon("the loss is reported", writer.lost()).await;
@@ -93,7 +94,7 @@ pub(super) async fn waiters_outlive_a_restart(fixture: Fixture) {
             })
         })
         .collect();
-    fixture.observer().await.wait_for_len_of(Kind::RwLock, "one", 7).await;
+    fixture.observer().await.wait_for_len_of(KeyKind::RwLock, "one", 7).await;
     fixture.service.restart().await;
     let _ = held.release().await;
     for waiter in waiting {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use leasehold_core::Kind;
+use leasehold_core::backend::KeyKind;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
@@ -80,7 +80,7 @@ pub(super) async fn first_come_first_served(fixture: Fixture) {
             entered.send(place).expect("the case listens");
             drop(guard);
         });
-        observer.wait_for_len_of(Kind::RwLock, "one", place + 2).await;
+        observer.wait_for_len_of(KeyKind::RwLock, "one", place + 2).await;
     }
     held.release().await.expect("released");
     let mut places = Vec::new();
@@ -121,7 +121,7 @@ pub(super) async fn a_stream_of_readers_does_not_starve_a_writer(fixture: Fixtur
     let first = node.rw_lock("one").read().await.expect("locked");
     let writer = spawn_write(node.rw_lock("one"));
     // The queue holds this reader, the writer, and the six readers behind the writer.
-    observer.wait_for_len_of(Kind::RwLock, "one", 8).await;
+    observer.wait_for_len_of(KeyKind::RwLock, "one", 8).await;
     first.release().await.expect("released");
     let writer = granted("the writer is granted", writer).await;
     written.store(true, Ordering::SeqCst);
@@ -147,7 +147,7 @@ pub(super) async fn tries_neither_overtake_nor_wait(fixture: Fixture) {
     let beside = other.try_read().await.expect("answered").expect("free for readers");
     beside.release().await.expect("released");
     let writer = spawn_write(other.clone());
-    observer.wait_for_len_of(Kind::RwLock, "one", 2).await;
+    observer.wait_for_len_of(KeyKind::RwLock, "one", 2).await;
     // Compare only the count, because a pending grant announcement may rename a key.
     let before = fixture.list_keys().await.len();
     for lock in [&one, &other] {
@@ -184,11 +184,11 @@ pub(super) async fn a_release_wakes_only_the_granted_waiters(fixture: Fixture) {
     // The queue: a holding writer, readers, a second writer, more readers.
     let first = lock.write().await.expect("locked");
     read(READERS);
-    observer.wait_for_len_of(Kind::RwLock, "one", READERS + 1).await;
+    observer.wait_for_len_of(KeyKind::RwLock, "one", READERS + 1).await;
     let second = spawn_write(lock.clone());
-    observer.wait_for_len_of(Kind::RwLock, "one", READERS + 2).await;
+    observer.wait_for_len_of(KeyKind::RwLock, "one", READERS + 2).await;
     read(READERS);
-    observer.wait_for_len_of(Kind::RwLock, "one", 2 * READERS + 2).await;
+    observer.wait_for_len_of(KeyKind::RwLock, "one", 2 * READERS + 2).await;
     tokio::time::sleep(WATCH_SETUP_TIME).await;
     let before = counts.wake_ups();
     let woken = || counts.wake_ups() - before;
@@ -225,11 +225,11 @@ pub(super) async fn readers_do_not_wait_for_each_other(fixture: Fixture) {
     for place in 0..6 {
         let from = if place % 2 == 0 { &node } else { &other };
         waiting.push(spawn_read(from.rw_lock("one")));
-        observer.wait_for_len_of(Kind::RwLock, "one", place + 2).await;
+        observer.wait_for_len_of(KeyKind::RwLock, "one", place + 2).await;
     }
     // Cancel a reader in the middle. The later readers do not depend on it.
     waiting.remove(2).abort();
-    observer.wait_for_len_of(Kind::RwLock, "one", 6).await;
+    observer.wait_for_len_of(KeyKind::RwLock, "one", 6).await;
     writer.release().await.expect("released");
     let mut held = Vec::new();
     for reader in waiting {
@@ -246,9 +246,9 @@ pub(super) async fn a_cancelled_waiter_does_not_block_later_waiters(fixture: Fix
     // Cancel a writer between two readers. Both readers then share the lock.
     let reader = lock.read().await.expect("locked");
     let gives_up = spawn_write(other.rw_lock("one"));
-    observer.wait_for_len_of(Kind::RwLock, "one", 2).await;
+    observer.wait_for_len_of(KeyKind::RwLock, "one", 2).await;
     let behind = spawn_read(lock.clone());
-    observer.wait_for_len_of(Kind::RwLock, "one", 3).await;
+    observer.wait_for_len_of(KeyKind::RwLock, "one", 3).await;
     gives_up.abort();
     let behind = granted("the reader goes on", behind).await;
     assert!(reader.is_held());
@@ -256,19 +256,19 @@ pub(super) async fn a_cancelled_waiter_does_not_block_later_waiters(fixture: Fix
     reader.release().await.expect("released");
     // Cancel a writer behind a holding writer. The reader must now wait for the holder.
     let writer = lock.write().await.expect("locked");
-    observer.wait_for_len_of(Kind::RwLock, "one", 1).await;
+    observer.wait_for_len_of(KeyKind::RwLock, "one", 1).await;
     let gives_up = spawn_write(other.rw_lock("one"));
-    observer.wait_for_len_of(Kind::RwLock, "one", 2).await;
+    observer.wait_for_len_of(KeyKind::RwLock, "one", 2).await;
     let mut behind = spawn_read(other.rw_lock("one"));
-    observer.wait_for_len_of(Kind::RwLock, "one", 3).await;
+    observer.wait_for_len_of(KeyKind::RwLock, "one", 3).await;
     gives_up.abort();
-    observer.wait_for_len_of(Kind::RwLock, "one", 2).await;
+    observer.wait_for_len_of(KeyKind::RwLock, "one", 2).await;
     assert_still_waiting("a reader beside a writer", &mut behind).await;
     // Cancel the waiting reader. The writer behind it must keep waiting.
     let mut last = spawn_write(lock.clone());
-    observer.wait_for_len_of(Kind::RwLock, "one", 3).await;
+    observer.wait_for_len_of(KeyKind::RwLock, "one", 3).await;
     behind.abort();
-    observer.wait_for_len_of(Kind::RwLock, "one", 2).await;
+    observer.wait_for_len_of(KeyKind::RwLock, "one", 2).await;
     assert_still_waiting("two writers", &mut last).await;
     writer.release().await.expect("released");
     release_when_granted("the last writer is granted", last).await;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use leasehold_core::Kind;
+use leasehold_core::backend::KeyKind;
 use tokio::task::JoinSet;
 
 use super::sharing::{expect_granted, spawn_acquire, spawn_waiter};
@@ -22,12 +22,12 @@ pub(super) async fn cancelled_while_waiting(service: Arc<dyn TestService>) {
         let first = spawn_waiter(&observer, &semaphore, 2, 2).await;
         let second = spawn_waiter(&observer, &semaphore, 3, 3).await;
         second.abort();
-        observer.wait_for_len_of(Kind::Semaphore, "one", 2).await;
+        observer.wait_for_len_of(KeyKind::Semaphore, "one", 2).await;
         first.abort();
-        observer.wait_for_len_of(Kind::Semaphore, "one", 1).await;
+        observer.wait_for_len_of(KeyKind::Semaphore, "one", 1).await;
         let one = semaphore.try_acquire().await.expect("answered").expect("no waiter remains");
         one.release().await.expect("released");
-        observer.wait_for_len_of(Kind::Semaphore, "one", 1).await;
+        observer.wait_for_len_of(KeyKind::Semaphore, "one", 1).await;
     }
     assert!(held.is_held());
     held.release().await.expect("released");
@@ -40,12 +40,12 @@ pub(super) async fn timeout_while_waiting(service: Arc<dyn TestService>) {
     let held = node.semaphore("one", 3).acquire_many(2).await.expect("acquired");
     let semaphore = other.semaphore("one", 3);
     let waiting = spawn(async move { semaphore.try_acquire_many_for(3, SHORT_TIMEOUT).await });
-    observer.wait_for_len_of(Kind::Semaphore, "one", 2).await;
+    observer.wait_for_len_of(KeyKind::Semaphore, "one", 2).await;
     let behind = spawn_acquire(node.semaphore("one", 3), 1);
     assert_timed_out(soon("the time runs out", waiting).await.expect("no panic"));
     let behind = expect_granted("the next waiter is granted", behind).await;
     assert!(held.is_held() && behind.is_held());
-    observer.wait_for_len_of(Kind::Semaphore, "one", 2).await;
+    observer.wait_for_len_of(KeyKind::Semaphore, "one", 2).await;
     drop((held, behind));
     let free = other.semaphore("one", 3).try_acquire_for(Duration::from_secs(9)).await.expect("answered");
     free.expect("free").release().await.expect("released");

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::{ErrorKind, Kind, Mode};
+use leasehold_core::ErrorKind;
+use leasehold_core::backend::{KeyKind, Mode};
 
 use super::sharing::{expect_granted, spawn_acquire, spawn_waiter};
 use crate::contract::TestService;
@@ -42,7 +43,7 @@ pub(super) async fn a_smaller_limit_applies_from_its_first_request(service: Arc<
     assert_still_waiting("the old limit overtook the new limit", &mut behind).await;
     cancelled.abort();
     let behind = expect_granted("the limit leaves with its entry", behind).await;
-    observer.wait_for_len_of(Kind::Semaphore, "one", 3).await;
+    observer.wait_for_len_of(KeyKind::Semaphore, "one", 3).await;
     let mut waiting = spawn_waiter(&observer, &new, 1, 4).await;
     assert_still_waiting("the new limit is exceeded", &mut waiting).await;
     // This holder is not the waiter's predecessor.
@@ -95,7 +96,7 @@ pub(super) async fn entries_of_another_mode_are_waited_for(service: Arc<dyn Test
     let semaphore = node.semaphore("one", 3);
     for mode in [Mode::Exclusive, Mode::Shared] {
         // Put the foreign entry at the head of the queue.
-        let foreign = ForeignEntry::enqueue(observer.queue_of(Kind::Semaphore, "one"), mode).await;
+        let foreign = ForeignEntry::enqueue(observer.queue_of(KeyKind::Semaphore, "one"), mode).await;
         assert!(semaphore.try_acquire().await.expect("answered").is_none());
         let mut first = spawn_waiter(&observer, &semaphore, 1, 2).await;
         let mut second = spawn_waiter(&observer, &semaphore, 1, 3).await;
@@ -107,7 +108,7 @@ pub(super) async fn entries_of_another_mode_are_waited_for(service: Arc<dyn Test
             expect_granted("the entry is deleted", second).await,
         );
         // Put the foreign entry in the middle of the queue.
-        let foreign = ForeignEntry::enqueue(observer.queue_of(Kind::Semaphore, "one"), mode).await;
+        let foreign = ForeignEntry::enqueue(observer.queue_of(KeyKind::Semaphore, "one"), mode).await;
         let mut third = spawn_waiter(&observer, &semaphore, 1, 4).await;
         drop(first);
         assert_still_waiting("granted behind an entry of another mode", &mut third).await;
@@ -115,7 +116,7 @@ pub(super) async fn entries_of_another_mode_are_waited_for(service: Arc<dyn Test
         let third = expect_granted("the entry is deleted", third).await;
         assert!(second.is_held());
         drop((second, third));
-        observer.wait_for_len_of(Kind::Semaphore, "one", 0).await;
+        observer.wait_for_len_of(KeyKind::Semaphore, "one", 0).await;
     }
     fixture.wait_until_empty().await;
 }
@@ -123,7 +124,7 @@ pub(super) async fn entries_of_another_mode_are_waited_for(service: Arc<dyn Test
 pub(super) async fn foreign_data_is_ignored(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);
     let semaphore = fixture.node().await.semaphore("one", 2);
-    service.insert_foreign_data(&fixture.path_of(Kind::Semaphore, "one")).await;
+    service.insert_foreign_data(&fixture.path_of(KeyKind::Semaphore, "one")).await;
     let foreign = fixture.list_keys().await;
     let first = semaphore.try_acquire().await.expect("answered").expect("foreign data takes no permits");
     let second = semaphore.acquire().await.expect("acquired");

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use leasehold_core::{ErrorKind, Kind, LossReason};
+use leasehold_core::backend::KeyKind;
+use leasehold_core::{ErrorKind, LossReason};
 
 use super::sharing::{expect_granted, spawn_acquire, spawn_waiter};
 use crate::contract::TestService;
@@ -55,7 +56,7 @@ pub(super) async fn a_waiters_lost_session_is_no_grant(service: Arc<dyn TestServ
     soon("the next session", sessions.wait_for(|s| s.session.is_some() && s.session != lost))
         .await
         .expect("open");
-    observer.wait_for_len_of(Kind::Semaphore, "one", 3).await;
+    observer.wait_for_len_of(KeyKind::Semaphore, "one", 3).await;
     held.release().await.expect("released");
     let behind = expect_granted("the next waiter is granted", behind).await;
     assert!(!losing.is_finished(), "the waiter lost its position");
@@ -102,7 +103,7 @@ pub(super) async fn waiters_outlive_a_restart(service: Arc<dyn TestService>) {
             })
         })
         .collect();
-    fixture.observer().await.wait_for_len_of(Kind::Semaphore, "one", 7).await;
+    fixture.observer().await.wait_for_len_of(KeyKind::Semaphore, "one", 7).await;
     service.restart().await;
     let _ = held.release().await;
     for waiter in waiting {

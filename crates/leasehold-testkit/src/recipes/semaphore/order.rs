@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use leasehold_core::Kind;
+use leasehold_core::backend::KeyKind;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
@@ -28,7 +28,7 @@ pub(super) async fn first_come_first_served(service: Arc<dyn TestService>) {
             entered.send(place).expect("the case listens");
             permit.release().await.expect("released");
         });
-        observer.wait_for_len_of(Kind::Semaphore, "one", place + 2).await;
+        observer.wait_for_len_of(KeyKind::Semaphore, "one", place + 2).await;
     }
     held.release().await.expect("released");
     for place in 0..counts.len() {

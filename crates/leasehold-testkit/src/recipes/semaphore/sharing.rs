@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::sync::Mutex;
-use leasehold_core::{Kind, Semaphore, SemaphorePermit};
+use leasehold_core::backend::KeyKind;
+use leasehold_core::backend::sync::Mutex;
+use leasehold_core::{Semaphore, SemaphorePermit};
 use tokio::task::{JoinHandle, JoinSet};
 
 use crate::contract::TestService;
@@ -24,7 +25,7 @@ pub(super) async fn spawn_waiter(
     queue_len: usize,
 ) -> JoinHandle<SemaphorePermit> {
     let waiting = spawn_acquire(semaphore.clone(), count);
-    observer.wait_for_len_of(Kind::Semaphore, semaphore.name(), queue_len).await;
+    observer.wait_for_len_of(KeyKind::Semaphore, semaphore.name(), queue_len).await;
     waiting
 }
 

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::{ErrorKind, Kind, Mode};
+use leasehold_core::ErrorKind;
+use leasehold_core::backend::{KeyKind, Mode};
 use tokio::sync::mpsc;
 
 use super::sharing::{expect_granted, spawn_waiter};
@@ -29,7 +30,7 @@ pub(super) async fn a_release_wakes_two_at_most(service: Arc<dyn TestService>) {
             let _ = entered.send(semaphore.acquire().await.expect("acquired"));
         });
     }
-    fixture.observer().await.wait_for_len_of(Kind::Semaphore, "one", WAITERS + 3).await;
+    fixture.observer().await.wait_for_len_of(KeyKind::Semaphore, "one", WAITERS + 3).await;
     tokio::time::sleep(WATCH_SETUP_TIME).await;
     let before = counts.wake_ups();
     for _ in 0..HANDOFFS {
@@ -137,7 +138,7 @@ pub(super) async fn a_frozen_predecessor_only_delays_the_grant(service: Arc<dyn 
     let held = semaphore.acquire_many(2).await.expect("acquired");
     // Simulate a process that freezes at its grant and never announces the grant.
     let mode = Mode::Permits { count: 1, limit: 2, granted: false };
-    let frozen = ForeignEntry::enqueue(observer.queue_of(Kind::Semaphore, "one"), mode).await;
+    let frozen = ForeignEntry::enqueue(observer.queue_of(KeyKind::Semaphore, "one"), mode).await;
     let behind = spawn_waiter(&observer, &semaphore, 1, 3).await;
     tokio::time::sleep(WATCH_SETUP_TIME).await;
     held.release().await.expect("released");
@@ -160,7 +161,7 @@ pub(super) async fn a_dead_predecessor_only_delays_the_grant(service: Arc<dyn Te
     let held = semaphore.acquire_many(2).await.expect("acquired");
     let dying = killable.coordinator.semaphore("one", 2);
     let dead = spawn(async move { dying.acquire_many(2).await });
-    observer.wait_for_len_of(Kind::Semaphore, "one", 2).await;
+    observer.wait_for_len_of(KeyKind::Semaphore, "one", 2).await;
     let behind = spawn_waiter(&observer, &semaphore, 2, 3).await;
     killable.kill();
     let error = soon("the dead waiter's call fails", dead)

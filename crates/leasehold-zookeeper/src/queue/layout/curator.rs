@@ -7,7 +7,7 @@
 //! Curator treats every child as a contender. It sorts by the text after the recipe's marker, or by
 //! the whole name without a marker. So every node outside the recipe is foreign.
 
-use leasehold_core::{AttemptId, ForeignQueueLayout, Kind, Mode};
+use leasehold_core::backend::{AttemptId, ForeignQueueLayout, KeyKind, Mode};
 
 use super::{NodeName, Recipe, sequence, uuid};
 
@@ -30,8 +30,8 @@ fn marker(recipe: Recipe, mode: Mode) -> &'static str {
 /// Returns the queue's directory, relative to the lock's path.
 pub(super) fn subdirectory(foreign: ForeignQueueLayout) -> &'static str {
     match (foreign.kind, foreign.is_gate_lock) {
-        (Kind::Semaphore, true) => "/locks",
-        (Kind::Semaphore, false) => "/leases",
+        (KeyKind::Semaphore, true) => "/locks",
+        (KeyKind::Semaphore, false) => "/leases",
         _ => "",
     }
 }
@@ -76,7 +76,7 @@ pub(super) fn parse_name(recipe: Recipe, child: &str) -> Option<NodeName> {
 mod tests {
     use super::*;
     use crate::queue::layout::{Directory, Layout};
-    use leasehold_core::{AttemptIds, ClientLayout, KeyPath, Namespace};
+    use leasehold_core::backend::{AttemptIds, ClientLayout, KeyPath, Namespace};
 
     /// Names in the format of Curator 5.4.
     const LOCK: &str = "_c_0f8fad5b-d9cb-469f-a165-70867728950e-lock-0000000007";
@@ -122,7 +122,7 @@ mod tests {
 
     #[test]
     fn a_semaphore_is_two_directories_and_takes_one_permit_at_a_time() {
-        let semaphore = ForeignQueueLayout::new(ClientLayout::Curator, Kind::Semaphore).with_limit(5);
+        let semaphore = ForeignQueueLayout::new(ClientLayout::Curator, KeyKind::Semaphore).with_limit(5);
         let directory =
             |foreign| Directory::of(&KeyPath::verbatim(&Namespace::default(), foreign, "/a/b").unwrap());
         let (permits, entrance) = (directory(semaphore), directory(semaphore.for_gate_lock()));

@@ -7,7 +7,7 @@
 //! - readers, except in a read/write lock;
 //! - all other sequential nodes, which are contenders of another client.
 
-use leasehold_core::{AttemptId, Mode};
+use leasehold_core::backend::{AttemptId, Mode};
 
 use super::{Child, NodeName, Recipe, sequence, uuid};
 
@@ -55,7 +55,7 @@ fn is_sequential(child: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use leasehold_core::AttemptIds;
+    use leasehold_core::backend::AttemptIds;
 
     const UUID: &str = "0f8fad5bd9cb469fa16570867728950e";
 

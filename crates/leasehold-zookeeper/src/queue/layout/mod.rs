@@ -23,8 +23,8 @@ mod uuid;
 use std::iter;
 use std::sync::Arc;
 
-use leasehold_core::{
-    AttemptId, BackendError, BackendErrorKind, ClientLayout, ForeignQueueLayout, KeyPath, Kind, Mode,
+use leasehold_core::backend::{
+    AttemptId, BackendError, BackendErrorKind, ClientLayout, ForeignQueueLayout, KeyKind, KeyPath, Mode,
     Namespace, OwnEntry,
 };
 use zookeeper_client::CreateMode;
@@ -72,15 +72,15 @@ pub(crate) fn parse_node(namespace: &Namespace, path: &str) -> Option<OwnEntry> 
     candidates.flatten().find_map(in_queue)
 }
 
-/// The supported foreign layouts, for [`Capabilities`](leasehold_core::Capabilities).
-pub(crate) const SUPPORTED_LAYOUTS: &[(ClientLayout, Kind)] = &[
-    (ClientLayout::Curator, Kind::Lock),
-    (ClientLayout::Curator, Kind::RwLock),
-    (ClientLayout::Curator, Kind::Semaphore),
-    (ClientLayout::Curator, Kind::Election),
-    (ClientLayout::Kazoo, Kind::Lock),
-    (ClientLayout::Kazoo, Kind::RwLock),
-    (ClientLayout::Kazoo, Kind::Election),
+/// The supported foreign layouts, for [`Capabilities`](leasehold_core::backend::Capabilities).
+pub(crate) const SUPPORTED_LAYOUTS: &[(ClientLayout, KeyKind)] = &[
+    (ClientLayout::Curator, KeyKind::Mutex),
+    (ClientLayout::Curator, KeyKind::RwLock),
+    (ClientLayout::Curator, KeyKind::Semaphore),
+    (ClientLayout::Curator, KeyKind::Election),
+    (ClientLayout::Kazoo, KeyKind::Mutex),
+    (ClientLayout::Kazoo, KeyKind::RwLock),
+    (ClientLayout::Kazoo, KeyKind::Election),
 ];
 
 /// A convention for the names of entries.
@@ -166,16 +166,16 @@ impl Layout {
     fn of(foreign: Option<ForeignQueueLayout>) -> Self {
         let Some(foreign) = foreign else { return Layout::Native };
         let recipe = match foreign.kind {
-            Kind::Lock => Recipe::Mutex,
-            Kind::RwLock => Recipe::RwLock,
-            Kind::Semaphore if foreign.is_gate_lock => Recipe::Mutex,
-            Kind::Semaphore => Recipe::Semaphore(foreign.limit.unwrap_or(1)),
-            Kind::Election => Recipe::Election,
+            KeyKind::Mutex => Recipe::Mutex,
+            KeyKind::RwLock => Recipe::RwLock,
+            KeyKind::Semaphore if foreign.is_gate_lock => Recipe::Mutex,
+            KeyKind::Semaphore => Recipe::Semaphore(foreign.limit.unwrap_or(1)),
+            KeyKind::Election => Recipe::Election,
             _ => return Layout::Unsupported,
         };
         match foreign.client {
             ClientLayout::Curator => Layout::Curator(recipe),
-            ClientLayout::Kazoo if foreign.kind != Kind::Semaphore => Layout::Kazoo(recipe),
+            ClientLayout::Kazoo if foreign.kind != KeyKind::Semaphore => Layout::Kazoo(recipe),
             _ => Layout::Unsupported,
         }
     }

@@ -5,7 +5,7 @@
 //! replacement node keeps the sequence, and so the position, but has a new creation zxid.
 //! `<origin>` preserves the first zxid, which is the order in the fencing token.
 
-use leasehold_core::{AttemptId, Mode};
+use leasehold_core::backend::{AttemptId, Mode};
 
 use super::{NodeName, sequence};
 
@@ -44,7 +44,7 @@ fn parse_original_zxid(text: &str) -> Option<i64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use leasehold_core::AttemptIds;
+    use leasehold_core::backend::AttemptIds;
 
     #[test]
     fn names_read_back() {

@@ -7,7 +7,7 @@
 //! Foreign UUIDs have the RFC 9562 variant. Attempt IDs never do, because their second half counts
 //! from 1.
 
-use leasehold_core::AttemptId;
+use leasehold_core::backend::AttemptId;
 
 /// The two highest bits of a UUID's second half. They are `10` in the RFC 9562 variant.
 const VARIANT_MASK: u128 = 0b11 << 62;
@@ -43,7 +43,7 @@ fn xor_sequence(bits: u128, sequence: i32) -> u128 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use leasehold_core::AttemptIds;
+    use leasehold_core::backend::AttemptIds;
 
     #[test]
     fn own_ids_are_kept_and_foreign_ids_are_unique_per_node() {

@@ -1,7 +1,7 @@
 //! Local copies (replicas) of queues and registers, for backend authors.
 //!
 //! All waiters of a session share a replica, which serves
-//! [`Queue::contenders`](crate::Queue::contenders) and [`Queue::changed`](crate::Queue::changed).
+//! [`Queue::contenders`](crate::backend::Queue::contenders) and [`Queue::changed`](crate::backend::Queue::changed).
 //! So a handoff costs the service one event per process and wakes only the affected waiters,
 //! however long the queue is. If the service reports changes, by a watch or a subscription, the
 //! backend only has to implement [`ReplicaSource`].
@@ -24,11 +24,8 @@
 //! use std::sync::{Arc, Mutex};
 //!
 //! use futures_util::{Stream, StreamExt, stream};
-//! use leasehold_core::replica::{
-//!     EntryChange, ListedEntry, QueueReplica, QueueSnapshot, ReplicaSource, ReplicaTask,
-//!     WatchEvent, WatchPacer,
-//! };
-//! use leasehold_core::{AttemptIds, BackendError, Contender, Contenders, WatchTarget, Mode};
+//! use leasehold_core::backend::{AttemptIds, BackendError, Contender, Contenders, Mode, WatchTarget};
+//! use leasehold_core::backend::replica::{EntryChange, ListedEntry, QueueReplica, QueueSnapshot, ReplicaSource, ReplicaTask, WatchEvent, WatchPacer};
 //! use tokio::sync::broadcast::{self, error::RecvError};
 //! use tokio_util::sync::CancellationToken;
 //!
@@ -138,7 +135,7 @@ pub use watch_pacer::{WatchPacer, WatchTurn};
 /// ```
 /// # tokio::runtime::Runtime::new().unwrap().block_on(async {
 /// use std::sync::Mutex;
-/// use leasehold_core::replica::{Waiters, WakeList};
+/// use leasehold_core::backend::replica::{Waiters, WakeList};
 ///
 /// let state = Mutex::new((1, Waiters::default()));
 /// // A waiter checks the state and registers before unlocking.
@@ -235,7 +232,7 @@ impl<K: Ord + Clone> Waiters<K> {
     }
 }
 
-/// A weak map from paths to values, through which the [queue handles](crate::Session::queue) for a
+/// A weak map from paths to values, through which the [queue handles](crate::backend::Session::queue) for a
 /// path share state. A value stays available while it is referenced.
 pub struct PathCache<T>(Mutex<PathTable<T>>);
 
@@ -296,7 +293,7 @@ mod tests {
     use std::task::{Context, Poll, Waker};
 
     use super::*;
-    use crate::contract::key_path::{Kind, Namespace};
+    use crate::contract::key_path::{KeyKind, Namespace};
 
     /// Polls once.
     pub(super) fn poll<F: Future>(future: Pin<&mut F>) -> Poll<F::Output> {
@@ -342,7 +339,7 @@ mod tests {
     }
 
     fn path(number: usize) -> KeyPath {
-        KeyPath::new(&Namespace::default(), Kind::Lock, &number.to_string()).unwrap()
+        KeyPath::new(&Namespace::default(), KeyKind::Mutex, &number.to_string()).unwrap()
     }
 
     #[test]

@@ -5,9 +5,9 @@ use std::task::Poll;
 use tokio::task::JoinSet;
 
 use super::*;
+use crate::backend::replica::tests::poll;
 use crate::contract::backend_error::BackendErrorKind;
 use crate::contract::contenders::{AttemptIds, Mode};
-use crate::replica::tests::poll;
 
 const X: Mode = Mode::Exclusive;
 

@@ -5,8 +5,8 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::*;
+use crate::backend::replica::register::{RegisterReplica, RegisterState};
 use crate::contract::backend_error::BackendErrorKind;
-use crate::replica::register::{RegisterReplica, RegisterState};
 
 type Event = WatchEvent<Vec<RegisterState>>;
 

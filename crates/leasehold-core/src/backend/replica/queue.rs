@@ -31,15 +31,15 @@ use tokio::sync::Notify;
 use tokio::sync::futures::OwnedNotified;
 
 use super::{Registration, Replica, ReplicaSource, ReplicaTask, Waiters, WakeList};
-use crate::contract::backend::{VisitContenders, WatchTarget};
 use crate::contract::backend_error::BackendError;
 use crate::contract::contenders::{AttemptId, Contender, Contenders};
+use crate::contract::queue::{VisitContenders, WatchTarget};
 use crate::util::sync::Mutex;
 
 /// A local copy of a queue's contenders, with change notifications.
 ///
-/// It implements [`Queue::contenders`](crate::Queue::contenders) and
-/// [`Queue::changed`](crate::Queue::changed). To meet their contract, the backend must report
+/// It implements [`Queue::contenders`](crate::backend::Queue::contenders) and
+/// [`Queue::changed`](crate::backend::Queue::changed). To meet their contract, the backend must report
 /// everything the session learns outside the watch:
 ///
 /// - [`QueueReplica::require_revision`] after the session's own changes, and with the version of
@@ -57,7 +57,7 @@ pub struct QueueReplica {
 pub struct ListedEntry {
     /// The entry.
     pub contender: Contender,
-    /// The revision of the last change of mode or value: [`Entry::version`](crate::Entry::version).
+    /// The revision of the last change of mode or value: [`Entry::version`](crate::backend::Entry::version).
     pub version: u64,
 }
 
@@ -82,7 +82,7 @@ pub enum EntryChange {
         /// The revision of the removal.
         revision: u64,
     },
-    /// The predecessor of an entry, for a [partial replica](crate::Queue::predecessor). The replica
+    /// The predecessor of an entry, for a [partial replica](crate::backend::Queue::predecessor). The replica
     /// removes all entries between the two, or all entries ahead if there is no predecessor.
     Predecessor {
         /// The entry's attempt. The change is ignored if the replica lacks this entry.

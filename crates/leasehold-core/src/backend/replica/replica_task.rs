@@ -164,7 +164,7 @@ impl<S: ReplicaSource> ReplicaTask<S> {
     }
 
     /// Loads a new snapshot if the replica is in use, even if its watch is silent. Implements
-    /// [`Queue::reload`](crate::Queue::reload). Concurrent callers share a load.
+    /// [`Queue::reload`](crate::backend::Queue::reload). Concurrent callers share a load.
     ///
     /// # Cancel safety
     /// After the first poll, the load happens even if the future is dropped.

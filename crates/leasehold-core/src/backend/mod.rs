@@ -1,0 +1,105 @@
+//! The contract between the engine and a coordination service, and tools to fulfil the contract.
+//!
+//! A backend implements three traits. A [`LockBackend`] opens [`Session`]s. A session opens
+//! [`Queue`]s, and reads, writes, lists and deletes registers. Backends know no recipes, and
+//! recipes know no specific backend.
+//!
+//! This module is for the authors of backends. An application needs only [`Capabilities`]. The crate
+//! `leasehold-testkit` has a guide, and the conformance cases that every backend must pass.
+//!
+//! | Purpose | Items |
+//! |---|---|
+//! | The contract | [`LockBackend`], [`Session`], [`Queue`], [`Capabilities`], [`BackendError`] |
+//! | Keys and entries | [`KeyPath`], [`AttemptId`], [`Mode`], [`Contenders`], [`check_format`] |
+//! | Renewals | [`keep_renewed`], [`LivenessCell`], [`SessionTasks`] |
+//! | Local copies of queues | [`replica`] |
+//! | Servers and URLs | [`Endpoints`], [`Scheme`], [`ServiceUrl`], [`CredentialFile`] |
+//! | Reports for `leasehold doctor` | [`ServerReport`] |
+//! | Deterministic tests | [`ManualClock`], [`RandomSource`], [`PollHook`] |
+//!
+//! # Reconciliation
+//!
+//! A session can outlive a failover, a restore or a silent watch. So the engine compares what it
+//! believes with the state at the service, three times per TTL and after each reconnection. A
+//! backend only answers: [`Session::own_entries`], [`Queue::entry`], [`Queue::entries`] and
+//! [`Session::read`] ask the service, and never a cache. The engine replaces a doubtful cache with
+//! [`Queue::reload`] or [`Session::reload_register`].
+//!
+//! While the session lives and the service answers, the engine then gives three promises. Each is
+//! kept within one TTL, whatever happened to connections, watches or the service's data.
+//!
+//! 1. A holder is told if its entry is gone.
+//! 2. An entry of this session that no living attempt owns is removed.
+//! 3. A waiter that the rule would grant is granted. The same holds for waits on registers,
+//!    barriers and latches, and for observers.
+//!
+//! # Recipes in terms of the contract
+//!
+//! - **Mutex:** [`Mode::Exclusive`]. The first entry holds. Each waiter watches its predecessor.
+//! - **Read/write lock:** a reader waits for the nearest exclusive entry ahead. A downgrade is an
+//!   `update_entry` with a new mode.
+//! - **Semaphore:** an entry is granted if its permits, plus the permits of all entries ahead, do
+//!   not exceed the limit. The mode `p<count>of<limit>` exposes conflicting limits. The first
+//!   waiter watches the queue. Later waiters watch their predecessor, which announces its grant in
+//!   its mode.
+//! - **Election:** a mutex with values. The leader publishes a new value with `update_entry`.
+//!   Observers use `entries` and `WatchTarget::Entry` with a version.
+//! - **Barrier, latch:** a register, compare-and-set and `register_changed`.
+//! - **Once:** a mutex queue and a register per occurrence, written with `if_held`. Each completion
+//!   lists a few `registers` and calls `delete` for the expired records.
+//! - **Double barrier:** a group and a register. A party publishes `left` before withdrawing its
+//!   entry, to distinguish leaving from dying.
+//! - **Group, partitioner:** a queue without waiters: `entries` and `WatchTarget::Queue`.
+//! - **Register, counter:** `read`, and `write` with `if_version`. With `if_held`, a write succeeds
+//!   only while the granted entry exists and requests the same access.
+//! - **Multi-lock:** several queues, acquired in a fixed order. Each member has its own token.
+//! - **Administration:** `queues` and `entries`. A release request is an `update_entry` of the
+//!   holder's entry. A forced release also flags the entry, and then calls `withdraw`.
+
+pub mod replica;
+
+/// A mutex without poisoning, for short critical sections.
+pub mod sync {
+    pub use crate::util::sync::Mutex;
+}
+
+#[doc(no_inline)]
+pub use async_trait::async_trait;
+
+pub use crate::client::guard::work_and_release;
+pub use crate::contract::backend::{Capabilities, LockBackend, MAX_SESSION_TIME, SessionOptions, random_id};
+pub use crate::contract::backend_error::{BackendError, BackendErrorKind, Idempotency};
+pub use crate::contract::client_layout::ForeignQueueLayout;
+pub use crate::contract::contenders::{
+    AttemptId, AttemptIds, Contender, Contenders, Mode, ParseAttemptIdError, ParseModeError,
+};
+pub use crate::contract::format::{check_deletable, check_format};
+pub use crate::contract::key_path::{KeyKind, KeyPath, join_names, split_names};
+pub use crate::contract::queue::{
+    EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation, NewEntry, Queue, UpdateEntry,
+    UpdateEntryOutcome, VisitContenders, WatchTarget, WithdrawOutcome,
+};
+pub use crate::contract::register_scan::scan_registers;
+pub use crate::contract::renewal::{keep_renewed, renewal_timeout};
+pub use crate::contract::server_report::{ClockSkew, Finding, ServerReport, Severity};
+pub use crate::contract::session::{
+    DeleteOutcome, HeldEntry, OwnEntry, RegisterWrite, RegisterWriteOutcome, Session,
+};
+pub use crate::contract::session_deadline::{Liveness, LivenessCell, SessionTasks, local_deadline};
+pub use crate::endpoints::{ATTEMPT_DELAY, Endpoint, Endpoints};
+pub use crate::engine::driver_runtime;
+pub use crate::engine::hold::work_while_held;
+pub use crate::url::credential_file::CredentialFile;
+pub use crate::url::scheme::Scheme;
+pub use crate::url::service_url::ServiceUrl;
+pub use crate::util::environment::{Backoff, Clock, ManualClock, RandomSource, Timestamp, deadline_after};
+pub use crate::util::poll_hook::PollHook;
+
+// Applications use these types too.
+#[doc(no_inline)]
+pub use crate::{
+    LossReason,
+    config::{Host, Namespace, Resolver, Secret},
+    interop::ClientLayout,
+    register::VersionedValue,
+};

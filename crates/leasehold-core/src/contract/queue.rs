@@ -1,0 +1,247 @@
+//! The contract of a queue.
+
+use std::pin::Pin;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+
+use crate::contract::backend_error::BackendError;
+use crate::contract::contenders::{AttemptId, Contenders, Mode};
+
+/// A session's handle to the ordered contenders for a name.
+///
+/// Each acquisition attempt has a unique [`AttemptId`] and adds an *entry* to the queue. The
+/// backend stores and watches the entries. The engine decides from their order and [`Mode`]s which
+/// entries hold the lock.
+///
+/// # Contract
+///
+/// 1. `enqueue` appends an entry that belongs to the session: atomically and in a single round
+///    trip, if the service allows. It is idempotent: repeating an attempt id returns the same
+///    place. The entry's `order` is greater than 0 and greater than the order of every earlier
+///    entry of the queue. This includes removed entries, even of the same attempt.
+/// 2. With `only_if_free`, `enqueue` returns [`EnqueueOutcome::Busy`] and leaves no entry, unless
+///    the existing contenders [admit](Contenders::admits) the mode. If the service can check this
+///    in a transaction, nothing is written to a busy queue.
+/// 3. `contenders` shows a state at least as new as every completed `enqueue`, `withdraw`,
+///    `update_entry` and `changed` of this session. It sends no request if the backend keeps a
+///    [replica](crate::backend::replica) of the queue.
+/// 4. `changed` never misses a change: it registers first and then checks. It may return early. It
+///    survives disconnections, compaction and one-shot watches, and fails only if further waiting
+///    cannot succeed. A change wakes only the waiters that watch it, and costs the service O(1)
+///    events per process. `predecessor` and `predecessor_changed` give the same guarantees for the
+///    entries they show.
+/// 5. `withdraw` removes exactly the given attempt's entry, even from another session. A withdrawal
+///    is final: with [`EnqueueStatus::Unknown`], the backend also prevents an enqueue still in
+///    flight from creating the entry later. No request affects the entry of another attempt, even
+///    if the service has lost data and repeats its numbers.
+/// 6. `update_entry` changes the mode or value in place. Position and order stay the same. An
+///    entry's version starts at its order and increases with every change. Any session can update
+///    an entry's value while keeping the mode. A backend may refuse to change the mode of another
+///    session's entry (`Unsupported`).
+/// 7. Keys or nodes that are not in leasehold's format are ignored. The exception is a path in
+///    another client's [layout](crate::backend::ForeignQueueLayout):
+///    - Everything the client counts as a contender is a contender. It gets a [derived attempt
+///      id](AttemptId::for_foreign_entry) and the mode given by the client's rules.
+///    - Data the client would consider invalid is refused.
+///    - An entry stores exactly the value from [`NewEntry`].
+/// 8. Dropping an operation's future leaves at most a request with an unknown outcome.
+/// 9. `entry` and `entries` ask the service. After `reload` returns, no other read or wait uses a
+///    state that the session cached before the call. None of them needs a working watch.
+/// 10. If a failover can lose acknowledged writes, `confirm_grant` may make each grant wait until
+///     it is safe from a failover.
+///
+/// # Errors
+/// The general kinds listed for [`Session`](crate::backend::Session), unless stated otherwise.
+///
+/// # Cancel safety
+/// See clause 8. Dropping a read or a wait has no effect.
+#[async_trait]
+pub trait Queue: Send + Sync + 'static {
+    /// Creates the entry of an attempt.
+    ///
+    /// # Errors
+    /// `Withdrawn` if the attempt was withdrawn, `SessionLost` if the session has ended, and the
+    /// general kinds.
+    async fn enqueue(&self, entry: NewEntry) -> Result<EnqueueOutcome, BackendError>;
+
+    /// Passes the contenders to `visit`. On `Ok`, `visit` was called exactly once.
+    async fn contenders(&self, visit: VisitContenders<'_>) -> Result<(), BackendError>;
+
+    /// Waits until the queue or entry differs from the state in `target`.
+    async fn changed(&self, target: WatchTarget) -> Result<(), BackendError>;
+
+    /// Works like [`Queue::contenders`], but may show only part of the queue. For callers that need
+    /// only their predecessor.
+    ///
+    /// Every entry created through this handle is shown. Such an entry comes first if no entry is
+    /// ahead of it. Otherwise it directly follows an entry that is or was ahead. The remaining
+    /// entries may be missing, or may be shown after their removal.
+    ///
+    /// This lets a service notify each session only about its own entries, which is cheaper than a
+    /// full replica per session.
+    async fn predecessor(&self, visit: VisitContenders<'_>) -> Result<(), BackendError> {
+        self.contenders(visit).await
+    }
+
+    /// Works like [`Queue::changed`], for an entry shown by [`Queue::predecessor`].
+    ///
+    /// For another session's entry, returning only means that the caller should read again. This
+    /// happens at the latest when no entry is ahead any more.
+    async fn predecessor_changed(&self, target: WatchTarget) -> Result<(), BackendError> {
+        self.changed(target).await
+    }
+
+    /// Removes the entry of an attempt.
+    ///
+    /// # Errors
+    /// `SessionLost` if the session's own entry has ended with the session, and the general kinds.
+    async fn withdraw(
+        &self,
+        attempt: AttemptId,
+        enqueue_status: EnqueueStatus,
+    ) -> Result<WithdrawOutcome, BackendError>;
+
+    /// Changes an existing entry.
+    ///
+    /// # Errors
+    /// `NoEntry` if the entry does not exist, and the general kinds.
+    async fn update_entry(&self, change: UpdateEntry) -> Result<UpdateEntryOutcome, BackendError>;
+
+    /// Reads an entry with its value, or returns `None` if there is no entry. The result is at
+    /// least as new as everything this session has observed about the entry.
+    async fn entry(&self, attempt: AttemptId) -> Result<Option<Entry>, BackendError>;
+
+    /// Reads all entries with their values, in order. May cost a request per entry, so it is meant
+    /// for inspection and for recipes with values.
+    async fn entries(&self) -> Result<Vec<Entry>, BackendError>;
+
+    /// Replaces the cached state of the queue, because a notification may have been missed. Does
+    /// nothing if the session has no such state.
+    ///
+    /// May wait until the service answers. If the future is dropped after its first poll, the
+    /// reload continues. A failure is reported to the next read or wait.
+    async fn reload(&self);
+
+    /// Returns a request that must succeed before the engine reports the grant of `attempt`, or
+    /// `None` if grants need no confirmation. A wrapper of a queue must forward this method.
+    ///
+    /// The request asks the service for the attempt's entry and all entries ahead, with their
+    /// orders as positions. It returns when enough servers have this state. The engine then applies
+    /// the rule again. After a transient error the entry stays, and the engine asks again.
+    fn confirm_grant(&self, _attempt: AttemptId) -> Option<GrantConfirmation<'_>> {
+        None
+    }
+}
+
+/// The request of [`Queue::confirm_grant`].
+pub type GrantConfirmation<'a> = Pin<Box<dyn Future<Output = Result<Contenders, BackendError>> + Send + 'a>>;
+
+/// A callback that reads the contenders. It runs under a backend lock, so it must never wait and
+/// must return quickly.
+pub type VisitContenders<'a> = &'a mut (dyn FnMut(&Contenders) + Send);
+
+/// An entry to create.
+#[derive(Debug, Clone)]
+pub struct NewEntry {
+    /// The attempt that owns the entry.
+    pub attempt: AttemptId,
+    /// The requested access.
+    pub mode: Mode,
+    /// A small value visible to all clients, such as holder information or a leader's value.
+    pub value: Bytes,
+    /// `true` to enqueue only if the entry would be granted immediately.
+    pub only_if_free: bool,
+}
+
+/// The outcome of an enqueue.
+#[derive(Debug)]
+pub enum EnqueueOutcome {
+    /// The entry exists.
+    Placed {
+        /// The order of the entry, for its fencing token.
+        order: u64,
+        /// The contenders at or after the enqueue, if the reply included them.
+        contenders: Option<Contenders>,
+    },
+    /// The queue was not free, and no entry was left in it.
+    Busy,
+}
+
+/// The object to watch, with the state the caller last saw.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum WatchTarget {
+    /// An entry. The watch fires when the entry is removed, or its mode or given version differs.
+    Entry {
+        /// The attempt that owns the entry.
+        attempt: AttemptId,
+        /// The last seen mode.
+        mode: Mode,
+        /// The last seen version, or `None` to ignore changes of the value.
+        version: Option<u64>,
+    },
+    /// The queue. The watch fires when entries or modes differ from the state at this
+    /// [`Contenders::revision`].
+    Queue {
+        /// The last seen revision.
+        revision: u64,
+    },
+}
+
+/// The state of an attempt's enqueue requests, for [`Queue::withdraw`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum EnqueueStatus {
+    /// Every enqueue of the attempt got a reply.
+    Confirmed,
+    /// An enqueue of the attempt got no reply and may be applied later.
+    Unknown,
+}
+
+/// The outcome of a withdrawal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum WithdrawOutcome {
+    /// The entry existed and was removed.
+    Removed,
+    /// There was no entry.
+    NotFound,
+}
+
+/// A change of an entry.
+#[derive(Debug, Clone)]
+pub struct UpdateEntry {
+    /// The attempt that owns the entry.
+    pub attempt: AttemptId,
+    /// The new mode.
+    pub mode: Mode,
+    /// The new value.
+    pub value: Bytes,
+    /// Update only if the entry has this version.
+    pub if_version: Option<u64>,
+}
+
+/// The outcome of an entry update.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum UpdateEntryOutcome {
+    /// The entry was changed.
+    Done {
+        /// The new version.
+        version: u64,
+    },
+    /// Nothing was changed, because the version differs.
+    VersionDiffers,
+}
+
+/// An entry with its value.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Entry {
+    /// The attempt that owns the entry.
+    pub attempt: AttemptId,
+    /// The entry's order, as used in its fencing token.
+    pub order: u64,
+    /// The requested access.
+    pub mode: Mode,
+    /// The stored value.
+    pub value: Bytes,
+    /// The version of mode and value. Starts at `order` and increases with every change.
+    pub version: u64,
+}
