@@ -46,6 +46,7 @@
 //! Readers hold a read-write lock concurrently, so the resource needs two marks. A single mark
 //! would reject the valid reader 5 after an access by reader 6. See [`Fence`].
 //!
+#![doc = include_str!("links.txt")]
 #![doc = include_str!("sql.md")]
 //!
 #![doc = include_str!("object_store.md")]

@@ -11,6 +11,7 @@
 //! Fields and labels never contain entry values or credentials. Error fields contain the errors
 //! that the application gets, which may name hosts but never passwords.
 //!
+#![doc = include_str!("links.txt")]
 #![doc = include_str!("names.md")]
 //!
 //! # Delivery

@@ -1,82 +1,75 @@
-// The index links to files, for readers of a checkout. Markdown uses the first definition of a
-// link, so these definitions point rustdoc to the modules instead.
+// The pages link to files, for readers of the repository. Markdown uses the first definition of a
+// link, so `links.txt` comes before each page and points rustdoc to the items instead.
 
-//! [starting]: crate::guide::starting
-//! [locking]: crate::guide::locking
-//! [choosing]: crate::guide::choosing
-//! [leading]: crate::guide::leading
-//! [scheduling]: crate::guide::scheduling
-//! [fencing]: crate::guide::fencing
-//! [caching]: crate::guide::caching
-//! [testing]: crate::guide::testing
-//! [timeouts]: crate::guide::timeouts
-//! [shutdown]: crate::guide::shutdown
-//! [kubernetes]: crate::guide::kubernetes
-//! [security]: crate::guide::security
-//! [errors]: crate::guide::errors
-//! [migrating]: crate::guide::migrating
-//! [operating]: crate::guide::operating
-//! [upgrading]: crate::guide::upgrading
-//! [walkthrough]: crate::guide::walkthrough
-//! [recipes]: crate::guide::recipes
-//! [guarantees]: crate::guide::guarantees
-//! [servers]: crate::guide::servers
-//! [scaling]: crate::guide::scaling
-//! [forking]: crate::guide::forking
-//! [architecture]: crate::guide::architecture
-//! [evidence]: crate::guide::evidence
-//!
+#![doc = include_str!("links.txt")]
 #![doc = include_str!("README.md")]
 
 pub mod starting {
+    #![doc = include_str!("links.txt")]
     #![doc = include_str!("starting.md")]
 }
 pub mod locking {
+    #![doc = include_str!("links.txt")]
     #![doc = include_str!("locking.md")]
 }
 pub mod choosing {
+    #![doc = include_str!("links.txt")]
     #![doc = include_str!("choosing.md")]
 }
 pub mod leading {
+    #![doc = include_str!("links.txt")]
     #![doc = include_str!("leading.md")]
 }
 pub mod scheduling {
+    #![doc = include_str!("links.txt")]
     #![doc = include_str!("scheduling.md")]
 }
 pub mod fencing {
+    #![doc = include_str!("links.txt")]
     #![doc = include_str!("fencing.md")]
 }
 pub mod caching {
+    #![doc = include_str!("links.txt")]
     #![doc = include_str!("caching.md")]
 }
 pub mod testing {
+    #![doc = include_str!("links.txt")]
     #![doc = include_str!("testing.md")]
 }
 pub mod timeouts {
+    #![doc = include_str!("links.txt")]
     #![doc = include_str!("timeouts.md")]
 }
 pub mod shutdown {
+    #![doc = include_str!("links.txt")]
     #![doc = include_str!("shutdown.md")]
 }
 pub mod kubernetes {
+    #![doc = include_str!("links.txt")]
     #![doc = include_str!("kubernetes.md")]
 }
 pub mod security {
+    #![doc = include_str!("links.txt")]
     #![doc = include_str!("security.md")]
 }
 pub mod errors {
+    #![doc = include_str!("links.txt")]
     #![doc = include_str!("errors.md")]
 }
 pub mod migrating {
+    #![doc = include_str!("links.txt")]
     #![doc = include_str!("migrating.md")]
 }
 pub mod operating {
+    #![doc = include_str!("links.txt")]
     #![doc = include_str!("operating.md")]
 }
 pub mod upgrading {
+    #![doc = include_str!("links.txt")]
     #![doc = include_str!("upgrading.md")]
 }
 pub mod walkthrough {
+    #![doc = include_str!("links.txt")]
     #![doc = include_str!("walkthrough.md")]
     //!
     //! ```ignore
@@ -86,18 +79,23 @@ pub mod walkthrough {
     #![doc = include_str!("walkthrough_running.md")]
 }
 pub mod recipes {
+    #![doc = include_str!("links.txt")]
     #![doc = include_str!("recipes.md")]
 }
 pub mod guarantees {
+    #![doc = include_str!("links.txt")]
     #![doc = include_str!("guarantees.md")]
 }
 pub mod servers {
+    #![doc = include_str!("links.txt")]
     #![doc = include_str!("servers.md")]
 }
 pub mod scaling {
+    #![doc = include_str!("links.txt")]
     #![doc = include_str!("scaling.md")]
 }
 pub mod forking {
+    #![doc = include_str!("links.txt")]
     #![doc = include_str!("forking.md")]
 }
 pub mod architecture {
@@ -107,9 +105,11 @@ pub mod architecture {
     #![doc = include_str!("architecture.svg")]
     //! </div>
     //!
+    #![doc = include_str!("links.txt")]
     #![doc = include_str!("architecture.md")]
 }
 pub mod evidence {
+    #![doc = include_str!("links.txt")]
     #![doc = include_str!("evidence.md")]
     #![doc = include_str!("conformance_table.md")]
 }

@@ -89,6 +89,7 @@ use crate::util::acquire_timeout::{AcquireTimeout, Deadline};
 /// `false`, and [`MultiLock::with`] drops its work and names the member. The remaining members stay
 /// locked until the guard is released or dropped, to protect the holder's cleanup.
 ///
+#[doc = include_str!("links.txt")]
 #[doc = include_str!("migration.md")]
 #[derive(Clone, Default)]
 #[must_use = "creating a multi-lock acquires nothing"]
