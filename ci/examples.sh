@@ -38,3 +38,6 @@ for file in examples/*.rs; do
     esac
 done
 run compare --workers 4 --rounds 40
+for url in '' "${urls[@]}"; do
+    timeout "$timeout_seconds" tests/web_service.py "$target/debug/examples/web_service" ${url:+"$url"}
+done

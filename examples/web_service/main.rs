@@ -1,0 +1,58 @@
+//! An axum service in three replicas. `replica.rs` is the part to copy.
+//!
+//! ```sh
+//! cargo run --example web_service --features axum
+//! curl 127.0.0.1:3001/status                                # which replica leads?
+//! curl -X POST 127.0.0.1:3001/users/7/export &              # takes two seconds
+//! curl -X POST 127.0.0.1:3002/users/7/export --include      # 409 Conflict
+//! ```
+//!
+//! The arguments are a URL and the ports of the replicas. With a real service, start a process per
+//! port, and stop the leader with Ctrl-C: another replica leads at once.
+
+mod replica;
+
+use std::error::Error;
+
+use leasehold::CancellationToken;
+use tokio::net::TcpListener;
+use tokio::task::JoinSet;
+
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
+    let mut arguments = std::env::args().skip(1);
+    let url = arguments.next().unwrap_or("memory://".into());
+    let mut ports = arguments.map(|port| port.parse()).collect::<Result<Vec<u16>, _>>()?;
+    if ports.is_empty() {
+        ports = vec![3001, 3002, 3003];
+    }
+
+    let shutdown = CancellationToken::new();
+    let signal = stop_signal()?;
+    let mut replicas = JoinSet::new();
+    for port in ports {
+        let listener = TcpListener::bind(("127.0.0.1", port)).await?;
+        replicas.spawn(replica::run(leasehold::connect(&url).await?, listener, shutdown.clone()));
+    }
+    tokio::spawn(async move {
+        signal.await;
+        shutdown.cancel();
+    });
+    while let Some(outcome) = replicas.join_next().await {
+        outcome??;
+    }
+    Ok(())
+}
+
+/// Returns a future that completes on Ctrl-C, or on SIGTERM, with which Kubernetes stops a pod.
+fn stop_signal() -> std::io::Result<impl Future<Output = ()>> {
+    use tokio::signal::unix::{SignalKind, signal};
+
+    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    Ok(async move {
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+        }
+    })
+}

@@ -1,0 +1,103 @@
+//! A replica: a lock per user, a leader loop, a status endpoint, a nightly job and a shutdown.
+
+use std::error::Error;
+use std::io;
+use std::time::{Duration, UNIX_EPOCH};
+
+use axum::Router;
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use axum::routing::{get, post};
+use leasehold::{CancellationToken, Coordinator};
+use tokio::net::TcpListener;
+use tokio::time::{interval, sleep};
+
+/// Serves requests until `shutdown` is cancelled. Then finishes the work and hands the locks over.
+pub(crate) async fn run(
+    coordinator: Coordinator,
+    listener: TcpListener,
+    shutdown: CancellationToken,
+) -> Result<(), Box<dyn Error + Send + Sync>> {
+    let address = listener.local_addr()?.to_string();
+    println!("{address} listens");
+    let routes = Router::new()
+        .route("/users/{id}/export", post(export))
+        .route("/status", get(status))
+        .with_state(coordinator.clone());
+    let server = axum::serve(listener, routes).with_graceful_shutdown(shutdown.clone().cancelled_owned());
+
+    tokio::try_join!(
+        async { server.await.map_err(Box::<dyn Error + Send + Sync>::from) },
+        async { Ok(lead(&coordinator, address.clone(), &shutdown).await?) },
+        async {
+            run_nightly_job(&coordinator, &address, &shutdown).await;
+            Ok(())
+        },
+    )?;
+    // The coordinator stops last, because the requests in progress still need their locks.
+    coordinator.shutdown(Duration::from_secs(10)).await?;
+    println!("{address} has stopped");
+    Ok(())
+}
+
+/// Exports a user's data, unless any replica is doing so for more than another 500 ms.
+async fn export(State(coordinator): State<Coordinator>, Path(id): Path<u64>) -> Result<String, Refusal> {
+    let mutex = coordinator.mutex(format!("user/{id}"));
+    // The timeout limits only the wait. A timeout around `with` would interrupt the work.
+    let Some(guard) = mutex.try_lock_for(Duration::from_millis(500)).await.map_err(unavailable)? else {
+        return Err((StatusCode::CONFLICT, format!("user {id} is busy\n")));
+    };
+    let exported = guard.with(async |held| {
+        sleep(Duration::from_secs(2)).await; // writes to storage that checks the token
+        format!("exported user {id} with token {}\n", held.fencing_token())
+    });
+    exported.await.map_err(unavailable)
+}
+
+type Refusal = (StatusCode, String);
+
+/// Answers for an unreachable service or a lost lock.
+fn unavailable(error: leasehold::Error) -> Refusal {
+    (StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n"))
+}
+
+/// Reads the local deadline, so the answer is right even directly after a pause of the process.
+async fn status(State(coordinator): State<Coordinator>) -> &'static str {
+    if coordinator.election("web").is_leader() { "leader\n" } else { "follower\n" }
+}
+
+/// Does periodic work while this replica leads, and campaigns again after a loss.
+async fn lead(
+    coordinator: &Coordinator,
+    address: String,
+    shutdown: &CancellationToken,
+) -> Result<(), leasehold::Error> {
+    let election = coordinator.election("web").value(address.clone());
+    let leading = election.lead(shutdown.cancelled(), async move |held| {
+        println!("{address} leads with token {}", held.fencing_token());
+        let (stop, mut ticks) = (held.cancellation_token(), interval(Duration::from_secs(10)));
+        while stop.run_until_cancelled(ticks.tick()).await.is_some() {
+            println!("{address} removes old exports");
+        }
+    });
+    leading.await.map(drop)
+}
+
+/// Completes a job once per day (UTC), on any replica. Retries a failed job each minute.
+async fn run_nightly_job(coordinator: &Coordinator, address: &str, shutdown: &CancellationToken) {
+    let mut ticks = interval(Duration::from_secs(60));
+    while shutdown.run_until_cancelled(ticks.tick()).await.is_some() {
+        let day = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() / (24 * 3600);
+        let report = coordinator.once("nightly report").occurrence(day.to_string());
+        // Unlike `run`, `try_run` does not wait for another replica, which would delay a shutdown.
+        let outcome = report.try_run(async |_held| {
+            println!("{address} writes the report of day {day}");
+            io::Result::Ok(())
+        });
+        match outcome.await {
+            Ok(Some(Err(error))) => eprintln!("the report failed: {error}"),
+            Err(error) => eprintln!("leasehold failed: {error}"),
+            Ok(_) => {}
+        }
+    }
+}
