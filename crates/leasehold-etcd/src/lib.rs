@@ -21,7 +21,8 @@
 //!   an attempt, the key suffix and the create revision.
 //! - `<path>`: a register, with its value.
 //! - `<namespace>/once/<hash>!<job>%2F<occurrence>`: the register for a completed occurrence.
-//! - `<namespace>/!format`: the register for the [format version](leasehold_core::backend::check_format).
+//! - `<namespace>/!format`: the register for the [format
+//!   version](leasehold_core::backend::check_format).
 //! - `<namespace>/!sessions/<lease>`: the session key, which shows that the session exists.
 //!
 //! Other keys below a queue's path are ignored.

@@ -66,8 +66,8 @@ impl MemoryBackend {
     /// Breaks the connection until `heal` is called.
     ///
     /// Pending requests become indeterminate, and new requests fail with
-    /// [`Unavailable`](leasehold_core::backend::BackendErrorKind::Unavailable). Sessions become suspect
-    /// immediately. Waits stay pending.
+    /// [`Unavailable`](leasehold_core::backend::BackendErrorKind::Unavailable). Sessions become
+    /// suspect immediately. Waits stay pending.
     pub fn cut(&self) {
         self.network.cut();
     }
@@ -75,8 +75,8 @@ impl MemoryBackend {
     /// Drops all replies, including replies to renewals, until `heal` is called.
     ///
     /// Requests still arrive, but fail with
-    /// [`Indeterminate`](leasehold_core::backend::BackendErrorKind::Indeterminate) after the request
-    /// timeout.
+    /// [`Indeterminate`](leasehold_core::backend::BackendErrorKind::Indeterminate) after the
+    /// request timeout.
     pub fn cut_replies(&self) {
         self.network.lose_replies();
     }

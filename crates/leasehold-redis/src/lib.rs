@@ -172,7 +172,8 @@
 //! * `…:registers` (sorted set): `<kind>/<name>` of each register, for listings. Never expires. A
 //!   listing removes the names of evicted or manually deleted registers. If the set itself is lost,
 //!   a register is listed again only after its next write.
-//! * `…:register:!format`: the register for the [format version](leasehold_core::backend::check_format).
+//! * `…:register:!format`: the register for the [format
+//!   version](leasehold_core::backend::check_format).
 //!
 //! `sessions`, `entries` and `index` expire soon after the last session, so an unused lock leaves
 //! nothing behind. Changes of a queue are published on `…:queue:<kind>/<name>`. Changes of a

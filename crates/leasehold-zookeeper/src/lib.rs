@@ -14,8 +14,10 @@
 //! | register | `/<namespace>/!<kind>/<name>` | persistent |
 //! | record of `Once` | `/<namespace>/!once/<shard>/<hash>!<name>` | persistent |
 //! | marker of a register or record | `<register>/<random id>` | persistent, empty |
-//! | [format version](leasehold_core::backend::check_format) | `/<namespace>/!format` | persistent, public |
+//! | [format version] | `/<namespace>/!format` | persistent, public |
 //! | session | `/<namespace>/!sessions/<id>` | ephemeral, empty |
+//!
+//! [format version]: leasehold_core::backend::check_format
 //!
 //! Entries and registers store their value as the node's data. A shard is a container, named by the
 //! first two digits of the hash. The server deletes an empty container after some time. All further

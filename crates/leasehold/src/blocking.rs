@@ -48,8 +48,8 @@
 //! [`wait`] blocks on a future of this crate: `wait(handle.as_async().method())`. [`wait_for`] adds
 //! a timeout. These items have no blocking version:
 //!
-//! * [`Partition`](crate::group::Partition) processes many items concurrently, so its `work` must not
-//!   block. Pass each item to a thread and await the thread's signal:
+//! * [`Partition`](crate::group::Partition) processes many items concurrently, so its `work` must
+//!   not block. Pass each item to a thread and await the thread's signal:
 //!
 //!   ```
 //!   use leasehold::blocking::{self, wait};

@@ -36,13 +36,24 @@
 //!
 //! | Purpose | Recipes |
 //! |---|---|
-//! | Limit concurrent access | [`Mutex`], [`cohort::CohortMutex`], [`RwLock`], [`Semaphore`] |
-//! | Lock several names or services | [`composite::MultiLock`] (all), [`composite::QuorumLock`] (a majority) |
-//! | Elect a leader, divide work | [`Election`], [`group::Group`], [`group::Partition`] |
-//! | Wait for processes | [`barrier::Barrier`], [`barrier::DoubleBarrier`], [`barrier::CountDownLatch`] |
-//! | Run a job once, store small values | [`Once`], [`Register`], [`register::Counter`] |
+//! | Limit concurrent access | [`Mutex`], [`CohortMutex`], [`RwLock`], [`Semaphore`] |
+//! | Lock several names or services | [`MultiLock`] (all), [`QuorumLock`] (a majority) |
+//! | Elect a leader, divide work | [`Election`], [`Group`], [`Partition`] |
+//! | Wait for processes | [`Barrier`], [`DoubleBarrier`], [`CountDownLatch`] |
+//! | Run a job once, store small values | [`Once`], [`Register`], [`Counter`] |
 //! | Fill a cache with a single load | [`SingleFlight`] |
-//! | List holders, force a release | [`admin::Admin`] |
+//! | List holders, force a release | [`Admin`] |
+//!
+//! [`Admin`]: admin::Admin
+//! [`Barrier`]: barrier::Barrier
+//! [`CohortMutex`]: cohort::CohortMutex
+//! [`CountDownLatch`]: barrier::CountDownLatch
+//! [`Counter`]: register::Counter
+//! [`DoubleBarrier`]: barrier::DoubleBarrier
+//! [`Group`]: group::Group
+//! [`MultiLock`]: composite::MultiLock
+//! [`Partition`]: group::Partition
+//! [`QuorumLock`]: composite::QuorumLock
 //!
 //! # Features
 //!

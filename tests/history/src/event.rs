@@ -126,8 +126,8 @@ pub enum EventKind {
     EntryCreated {
         /// The queue.
         lock: String,
-        /// The [`AttemptId`](leasehold_core::backend::AttemptId) as text, or the service's name for the
-        /// entry.
+        /// The [`AttemptId`](leasehold_core::backend::AttemptId) as text, or the service's name for
+        /// the entry.
         entry: String,
         /// The order in its fencing token.
         order: u64,

@@ -4,8 +4,8 @@
 //! [`Queue`]s, and reads, writes, lists and deletes registers. Backends know no recipes, and
 //! recipes know no specific backend.
 //!
-//! This module is for the authors of backends. An application needs only [`Capabilities`]. The crate
-//! `leasehold-testkit` has a guide, and the conformance cases that every backend must pass.
+//! This module is for the authors of backends. An application needs only [`Capabilities`]. The
+//! crate `leasehold-testkit` has a guide, and the conformance cases that every backend must pass.
 //!
 //! | Purpose | Items |
 //! |---|---|

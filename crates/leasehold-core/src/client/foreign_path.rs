@@ -64,8 +64,8 @@ impl Coordinator {
     /// The path is used verbatim, without the namespace. This method sends no request. An invalid
     /// path or unsupported layout is reported when you create a recipe.
     ///
-    /// [`Capabilities::client_layouts`](crate::backend::Capabilities::client_layouts) lists the supported
-    /// layouts.
+    /// [`Capabilities::client_layouts`](crate::backend::Capabilities::client_layouts) lists the
+    /// supported layouts.
     ///
     /// ```
     /// # extern crate leasehold_core as leasehold;

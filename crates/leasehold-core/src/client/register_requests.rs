@@ -82,7 +82,8 @@ impl Resource {
         .await
     }
 
-    /// Lists the next registers of a kind. See [`Session::registers`](crate::backend::Session::registers).
+    /// Lists the next registers of a kind. See
+    /// [`Session::registers`](crate::backend::Session::registers).
     ///
     /// # Errors
     /// As [`Resource::read_with_retry`].

@@ -240,8 +240,9 @@ impl AttemptId {
         self.session_nonce
     }
 
-    /// Derives an id for another client's entry in a foreign [layout](crate::backend::ForeignQueueLayout).
-    /// The id is stable and unique for the entry's `key` and creation `order`.
+    /// Derives an id for another client's entry in a foreign
+    /// [layout](crate::backend::ForeignQueueLayout). The id is stable and unique for the entry's
+    /// `key` and creation `order`.
     pub fn for_foreign_entry(key: &[u8], order: u64) -> Self {
         Self { session_nonce: SipHasher24::new_with_keys(0, 0).hash(key), number: order }
     }

@@ -12,8 +12,8 @@ use std::str::FromStr;
 /// resource's side.
 ///
 /// Tokens increase unless the service loses data.
-/// [`durable_tokens`](crate::backend::Capabilities::durable_tokens) states whether they keep increasing
-/// across restarts and failovers. For the tokens of concurrent readers and permits, see
+/// [`durable_tokens`](crate::backend::Capabilities::durable_tokens) states whether they keep
+/// increasing across restarts and failovers. For the tokens of concurrent readers and permits, see
 /// [`RwLock`](crate::RwLock) and [`SemaphorePermit`](crate::SemaphorePermit).
 ///
 /// A token has 128 bits:

@@ -24,8 +24,8 @@ const THIS_BUILD: &str = concat!("leasehold ", env!("CARGO_PKG_VERSION"));
 /// Returns `session` if its namespace has the format `version`. A new namespace gets this version.
 ///
 /// A backend for a server calls this function as the last step of
-/// [`open_session`](crate::backend::LockBackend::open_session), with the rest of the connect timeout as
-/// `limit`. The backend raises `version` when older builds can no longer share its data.
+/// [`open_session`](crate::backend::LockBackend::open_session), with the rest of the connect
+/// timeout as `limit`. The backend raises `version` when older builds can no longer share its data.
 ///
 /// # Errors
 /// `Unsupported` for another format, `Corrupt` for an unreadable version, `Unavailable` after

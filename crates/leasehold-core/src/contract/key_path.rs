@@ -220,8 +220,8 @@ impl KeyPath {
         Ok(Self { text: path.to_owned(), foreign_layout: Some(layout) })
     }
 
-    /// Returns the path of the register for the [format version](crate::backend::check_format). No name has
-    /// this path, because `!` is escaped in names.
+    /// Returns the path of the register for the [format version](crate::backend::check_format). No
+    /// name has this path, because `!` is escaped in names.
     pub fn format_version(namespace: &Namespace) -> Self {
         Self { text: format!("{}/{FORMAT_SEGMENT}", namespace.as_str()), foreign_layout: None }
     }

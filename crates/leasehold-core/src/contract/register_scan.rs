@@ -9,7 +9,8 @@ const MIN_PAGE_SIZE: usize = 16;
 /// The most keys per request.
 const MAX_PAGE_SIZE: usize = 1000;
 
-/// Implements [`Session::registers`](crate::backend::Session::registers) over a sorted range of keys.
+/// Implements [`Session::registers`](crate::backend::Session::registers) over a sorted range of
+/// keys.
 ///
 /// `read_keys(after, limit)` returns the first `limit` keys above `after`, sorted by bytes, and
 /// fewer keys only at the end. All keys are relative to the kind's [prefix](KeyPath::prefix).

@@ -32,8 +32,8 @@
 //!    This is safe, because every read of the queue first checks that the entry exists.
 //! 6. **A grant has three conditions**, checked in this order:
 //!    - The rule grants the entry, in a state of the queue that contains the entry. If the backend
-//!      [confirms grants](crate::backend::Queue::confirm_grant), the rule also grants it in the confirmed
-//!      state.
+//!      [confirms grants](crate::backend::Queue::confirm_grant), the rule also grants it in the
+//!      confirmed state.
 //!    - The session is alive and its local deadline has not passed.
 //!    - The caller is still waiting. Otherwise the [`Grant`] is dropped with the reply channel,
 //!      which withdraws the entry.

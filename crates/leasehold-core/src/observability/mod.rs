@@ -2,11 +2,11 @@
 //!
 //! The `tracing` feature emits spans and events, and the `metrics` feature records metrics, through
 //! the crates of the same names. Install a subscriber or a recorder to receive them. The crate
-//! `leasehold` enables `tracing` by default. [`Alerts`], [`Stats`](crate::observability::Stats) and
-//! [`Status`](crate::observability::Status) are always available.
+//! `leasehold` enables `tracing` by default. [`Alerts`], [`Stats`] and
+//! [`Status`] are always available.
 //!
-//! [`Stats`](crate::observability::Stats) counts per handle. Metrics count the same events for the whole process.
-//! The lock name is not a label, to keep the number of series small.
+//! [`Stats`] counts per handle. Metrics count the same events for the
+//! whole process. The lock name is not a label, to keep the number of series small.
 //!
 //! Fields and labels never contain entry values or credentials. Error fields contain the errors
 //! that the application gets, which may name hosts but never passwords.
@@ -40,8 +40,8 @@
 //! - **With [`runtime`](crate::CoordinatorBuilder::runtime)**, leasehold calls the subscriber and
 //!   the recorder directly. So tests can use thread-local subscribers and paused time. But a
 //!   blocked log blocks the runtime, and can block the methods of a guard.
-//! - **The driver runs** custom backends, [poll hooks](crate::backend::PollHook), wakers, and the destructor
-//!   of a value passed to `Bytes::from_owner`. This code must not block.
+//! - **The driver runs** custom backends, [poll hooks](crate::backend::PollHook), wakers, and the
+//!   destructor of a value passed to `Bytes::from_owner`. This code must not block.
 //!
 //! # Overhead
 //!

@@ -100,7 +100,8 @@ impl StatusReceiver {
     /// may be skipped.
     ///
     /// # Errors
-    /// [`ErrorKind::Closed`] if the coordinator is gone, and its last status does not meet `condition`.
+    /// [`ErrorKind::Closed`] if the coordinator is gone, and its last status does not meet
+    /// `condition`.
     ///
     /// # Cancel safety
     /// Dropping the future has no effect, except that the checked statuses count as seen.

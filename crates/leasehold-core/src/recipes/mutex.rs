@@ -151,8 +151,8 @@ impl Mutex {
     /// Asks the current holder to release the lock, and forces the release after 10 s.
     ///
     /// # Errors
-    /// Same as [`Admin::force_release`](crate::admin::Admin::force_release), which also describes the
-    /// steps.
+    /// Same as [`Admin::force_release`](crate::admin::Admin::force_release), which also describes
+    /// the steps.
     ///
     /// # Cancel safety
     /// Once polled, the operation continues even if the future is dropped.

@@ -32,8 +32,8 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// A `Register` is a name and a [`Coordinator`]. Creating it performs no I/O. The value outlives
 /// sessions and processes, until a [deletion](Register::delete). Use a register for small data
 /// such as settings, positions and numbers. The size limit is
-/// [`Capabilities::max_value_bytes`](crate::backend::Capabilities::max_value_bytes), minus about 700 bytes
-/// for leasehold's header.
+/// [`Capabilities::max_value_bytes`](crate::backend::Capabilities::max_value_bytes), minus about
+/// 700 bytes for leasehold's header.
 ///
 /// The values are bytes by default. With the feature `serde`, `json` returns a typed register.
 ///

@@ -50,8 +50,9 @@ use crate::util::acquire_timeout::AcquireTimeout;
 ///
 /// A write guard is never held together with another guard of the name, according to the local
 /// deadlines ([`Held::is_held`]) and subject to the backend's
-/// [`Capabilities`](crate::backend::Capabilities). No lease-based lock can guarantee this for *code*: a
-/// process may be paused right after checking its lock. Only fencing tokens close this gap.
+/// [`Capabilities`](crate::backend::Capabilities). No lease-based lock can guarantee this for
+/// *code*: a process may be paused right after checking its lock. Only fencing tokens close this
+/// gap.
 ///
 /// # Fencing with two marks
 ///

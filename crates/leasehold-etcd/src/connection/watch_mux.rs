@@ -15,10 +15,10 @@
 //!    ms. So the subscriber must read the current state after each [`WatchEvent::Resync`].
 //! 3. If the stream fails or ends, or after a failover, the pending watches are queued again. The
 //!    open watches end with [`WatchEvent::Interrupted`], and their owners subscribe again,
-//!    [waiters first](leasehold_core::backend::replica::WatchPacer). A compaction interrupts only the
-//!    affected watch. The backoff grows while streams are short-lived, and is reset by a failover.
-//!    The session always watches its key, so a new stream also reports each reconnection to the
-//!    engine.
+//!    [waiters first](leasehold_core::backend::replica::WatchPacer). A compaction interrupts only
+//!    the affected watch. The backoff grows while streams are short-lived, and is reset by a
+//!    failover. The session always watches its key, so a new stream also reports each reconnection
+//!    to the engine.
 //! 4. A silent member does not break the stream. The [`Connection`] detects this and fails over.
 //! 5. The auth token is fixed in the stream's headers, and may have expired when a watch is
 //!    created. So after an auth error, the task reads the watched keys. A read needs the same

@@ -8,7 +8,8 @@
 //! - All other keys below the path are ignored.
 //! - A tombstone is `<path>!<attempt>`.
 //!
-//! In the foreign layout [`EtcdV3`](leasehold_core::interop::ClientLayout::EtcdV3) of etcd's Go client:
+//! In the foreign layout [`EtcdV3`](leasehold_core::interop::ClientLayout::EtcdV3) of etcd's Go
+//! client:
 //!
 //! - An entry is `<path>/<lease>-<attempt>`, with the lease in hexadecimal.
 //! - Its value is the caller's value.

@@ -11,9 +11,9 @@
 //!    attempt may take the key over first.
 //! 3. The acquisition's task then runs the [hold](hold_task): it renews the key, and removes it on
 //!    release.
-//! 4. Guard and task share only a channel and a [`LivenessCell`](leasehold_core::backend::LivenessCell). The
-//!    cell keeps the first reason for its end: `Released` from the guard, a loss found by a
-//!    renewal, or the deadline.
+//! 4. Guard and task share only a channel and a
+//!    [`LivenessCell`](leasehold_core::backend::LivenessCell). The cell keeps the first reason for
+//!    its end: `Released` from the guard, a loss found by a renewal, or the deadline.
 //! 5. Every script compares the token before changing an existing key, so another holder's key is
 //!    never changed.
 

@@ -22,8 +22,8 @@
 //!
 //! A skipped case never counts as passed. It is listed as ignored, with one of these reasons:
 //!
-//! * The backend does not [declare](leasehold_core::backend::Capabilities) the tested capability. Another
-//!   case then checks that the backend refuses the operation.
+//! * The backend does not [declare](leasehold_core::backend::Capabilities) the tested capability.
+//!   Another case then checks that the backend refuses the operation.
 //! * The case does not apply to a recipe that is [used as a mutex](crate::mutex::adapters).
 //! * The case is not in the sample. On a real service, each mutex case runs with the mutex and
 //!   *one* further recipe, chosen in rotation. With `LEASEHOLD_NIGHTLY=1`, and always on the memory
@@ -37,8 +37,8 @@
 //!
 //! # Other clients' layouts
 //!
-//! A backend can [support](leasehold_core::backend::Capabilities::client_layouts) the layouts of other
-//! clients. With `LEASEHOLD_NIGHTLY=1`, the mutex cases also run in each supported layout.
+//! A backend can [support](leasehold_core::backend::Capabilities::client_layouts) the layouts of
+//! other clients. With `LEASEHOLD_NIGHTLY=1`, the mutex cases also run in each supported layout.
 //! Otherwise these runs are not even listed. Each layout has its own column in the table, for
 //! example `zookeeper in curator`. Such a column need not cover all behaviours.
 //!

@@ -46,12 +46,14 @@ enum Usage {
     Release,
 }
 
+type HolderTask = JoinHandle<Result<(), Error>>;
+
 /// A test of any guards under a disturbance, for locks outside the conformance suites too.
 #[derive(Debug)]
 pub struct GuardTrial {
     disturbance: Disturbance,
     disturbed: CancellationToken,
-    holds: Vec<(&'static str, Usage, JoinHandle<Result<(), Error>>)>,
+    holds: Vec<(&'static str, Usage, HolderTask)>,
 }
 
 impl GuardTrial {

@@ -8,8 +8,8 @@ use leasehold_core::observability::Stats;
 use super::twin;
 
 twin::handle! {
-    /// The blocking version of [`CohortMutex`](crate::cohort::CohortMutex): a mutex that threads pass on
-    /// without requests.
+    /// The blocking version of [`CohortMutex`](crate::cohort::CohortMutex): a mutex that threads
+    /// pass on without requests.
     CohortMutex of leasehold_core::cohort::CohortMutex
 }
 
@@ -24,7 +24,8 @@ impl CohortMutex {
         self.inner.name()
     }
 
-    /// Returns this handle's statistics; see [`CohortMutex::stats`](crate::cohort::CohortMutex::stats).
+    /// Returns this handle's statistics; see
+    /// [`CohortMutex::stats`](crate::cohort::CohortMutex::stats).
     pub fn stats(&self) -> Stats {
         self.inner.stats()
     }

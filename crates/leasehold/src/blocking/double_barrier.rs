@@ -50,7 +50,8 @@ impl DoubleBarrier {
     }
 
     twin::waits! {
-        /// Deletes the latest round; see [`DoubleBarrier::delete`](crate::barrier::DoubleBarrier::delete).
+        /// Deletes the latest round; see
+        /// [`DoubleBarrier::delete`](crate::barrier::DoubleBarrier::delete).
         delete() => bool
     }
 }

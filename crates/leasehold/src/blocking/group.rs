@@ -103,8 +103,8 @@ impl Membership {
     }
 }
 
-/// The blocking version of [`PersistentMembership`](crate::group::PersistentMembership), which rejoins its
-/// [`Group`] in the background after each loss.
+/// The blocking version of [`PersistentMembership`](crate::group::PersistentMembership), which
+/// rejoins its [`Group`] in the background after each loss.
 ///
 /// Dropping the membership leaves the group in the background, and never blocks or panics.
 #[derive(Debug)]

@@ -36,12 +36,14 @@ impl CountDownLatch {
     }
 
     twin::waits! {
-        /// Begins a new round; see [`CountDownLatch::reset`](crate::barrier::CountDownLatch::reset).
+        /// Begins a new round; see
+        /// [`CountDownLatch::reset`](crate::barrier::CountDownLatch::reset).
         reset() => bool
     }
 
     twin::waits! {
-        /// Deletes a latch at zero; see [`CountDownLatch::delete`](crate::barrier::CountDownLatch::delete).
+        /// Deletes a latch at zero; see
+        /// [`CountDownLatch::delete`](crate::barrier::CountDownLatch::delete).
         delete() => bool
     }
 }

@@ -8,8 +8,8 @@ use leasehold_core::composite::CompositeHeld;
 use super::{Mutex, twin};
 
 twin::handle! {
-    /// The blocking version of [`MultiLock`](crate::composite::MultiLock), which acquires all of its mutexes
-    /// or none.
+    /// The blocking version of [`MultiLock`](crate::composite::MultiLock), which acquires all of
+    /// its mutexes or none.
     #[derive(Default)]
     #[must_use = "a multi-lock does nothing until it is locked"]
     MultiLock of leasehold_core::composite::MultiLock
@@ -26,7 +26,8 @@ impl MultiLock {
         Self::default()
     }
 
-    /// Adds a member. See [`MultiLock`](crate::composite::MultiLock#labels) for the meaning of the label.
+    /// Adds a member. See [`MultiLock`](crate::composite::MultiLock#labels) for the meaning of the
+    /// label.
     pub fn member(self, label: impl Into<Arc<str>>, mutex: Mutex) -> Self {
         self.inner.member(label, mutex.as_async().clone()).into()
     }

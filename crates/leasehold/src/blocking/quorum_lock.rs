@@ -10,8 +10,8 @@ use leasehold_core::composite::CompositeHeld;
 use super::{CompositeGuard, Coordinator, twin};
 
 twin::handle! {
-    /// The blocking version of [`QuorumLock`](crate::composite::QuorumLock): a lock on a majority of
-    /// independent services.
+    /// The blocking version of [`QuorumLock`](crate::composite::QuorumLock): a lock on a majority
+    /// of independent services.
     QuorumLock of leasehold_core::composite::QuorumLock
 }
 

@@ -77,7 +77,7 @@ pub(super) fn all() -> Vec<Case> {
 fn mutexes() -> Vec<Case> {
     async fn release_second_turn(cohort: CohortMutex) -> Result<(), Error> {
         drop(cohort.lock().await);
-        Ok(cohort.lock().await?.release().await?)
+        cohort.lock().await?.release().await
     }
     cases!(
         |node| [
@@ -172,7 +172,7 @@ fn groups() -> Vec<Case> {
     async fn set_value_and_leave(node: &Coordinator) -> Result<(), Error> {
         let membership = node.group("g").join("node").await?;
         membership.set_value("other").await?;
-        Ok(membership.release().await?)
+        membership.release().await
     }
     cases!(
         |node| [

@@ -1,10 +1,10 @@
 //! Local copies (replicas) of queues and registers, for backend authors.
 //!
 //! All waiters of a session share a replica, which serves
-//! [`Queue::contenders`](crate::backend::Queue::contenders) and [`Queue::changed`](crate::backend::Queue::changed).
-//! So a handoff costs the service one event per process and wakes only the affected waiters,
-//! however long the queue is. If the service reports changes, by a watch or a subscription, the
-//! backend only has to implement [`ReplicaSource`].
+//! [`Queue::contenders`](crate::backend::Queue::contenders) and
+//! [`Queue::changed`](crate::backend::Queue::changed). So a handoff costs the service one event per
+//! process and wakes only the affected waiters, however long the queue is. If the service reports
+//! changes, by a watch or a subscription, the backend only has to implement [`ReplicaSource`].
 //!
 //! - [`ReplicaSource`] opens a watch and loads snapshots.
 //! - [`QueueReplica`] and [`RegisterReplica`] store the state, its revision and the waiters.
@@ -24,8 +24,13 @@
 //! use std::sync::{Arc, Mutex};
 //!
 //! use futures_util::{Stream, StreamExt, stream};
-//! use leasehold_core::backend::{AttemptIds, BackendError, Contender, Contenders, Mode, WatchTarget};
-//! use leasehold_core::backend::replica::{EntryChange, ListedEntry, QueueReplica, QueueSnapshot, ReplicaSource, ReplicaTask, WatchEvent, WatchPacer};
+//! use leasehold_core::backend::replica::{
+//!     EntryChange, ListedEntry, QueueReplica, QueueSnapshot, ReplicaSource, ReplicaTask,
+//!     WatchEvent, WatchPacer,
+//! };
+//! use leasehold_core::backend::{
+//!     AttemptIds, BackendError, Contender, Contenders, Mode, WatchTarget,
+//! };
 //! use tokio::sync::broadcast::{self, error::RecvError};
 //! use tokio_util::sync::CancellationToken;
 //!
@@ -232,8 +237,9 @@ impl<K: Ord + Clone> Waiters<K> {
     }
 }
 
-/// A weak map from paths to values, through which the [queue handles](crate::backend::Session::queue) for a
-/// path share state. A value stays available while it is referenced.
+/// A weak map from paths to values, through which the [queue
+/// handles](crate::backend::Session::queue) for a path share state. A value stays available while
+/// it is referenced.
 pub struct PathCache<T>(Mutex<PathTable<T>>);
 
 struct PathTable<T> {

@@ -39,8 +39,8 @@ use crate::util::sync::Mutex;
 /// A local copy of a queue's contenders, with change notifications.
 ///
 /// It implements [`Queue::contenders`](crate::backend::Queue::contenders) and
-/// [`Queue::changed`](crate::backend::Queue::changed). To meet their contract, the backend must report
-/// everything the session learns outside the watch:
+/// [`Queue::changed`](crate::backend::Queue::changed). To meet their contract, the backend must
+/// report everything the session learns outside the watch:
 ///
 /// - [`QueueReplica::require_revision`] after the session's own changes, and with the version of
 ///   each entry it reads.
@@ -57,7 +57,8 @@ pub struct QueueReplica {
 pub struct ListedEntry {
     /// The entry.
     pub contender: Contender,
-    /// The revision of the last change of mode or value: [`Entry::version`](crate::backend::Entry::version).
+    /// The revision of the last change of mode or value:
+    /// [`Entry::version`](crate::backend::Entry::version).
     pub version: u64,
 }
 
@@ -82,8 +83,9 @@ pub enum EntryChange {
         /// The revision of the removal.
         revision: u64,
     },
-    /// The predecessor of an entry, for a [partial replica](crate::backend::Queue::predecessor). The replica
-    /// removes all entries between the two, or all entries ahead if there is no predecessor.
+    /// The predecessor of an entry, for a [partial replica](crate::backend::Queue::predecessor).
+    /// The replica removes all entries between the two, or all entries ahead if there is no
+    /// predecessor.
     Predecessor {
         /// The entry's attempt. The change is ignored if the replica lacks this entry.
         of: AttemptId,

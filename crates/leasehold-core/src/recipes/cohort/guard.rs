@@ -8,7 +8,8 @@ use crate::contract::session_deadline::LossReason;
 use crate::engine::held::Held;
 use crate::error::Error;
 
-/// A held [`CohortMutex`](crate::cohort::CohortMutex). The guard is owned and can move between tasks.
+/// A held [`CohortMutex`](crate::cohort::CohortMutex). The guard is owned and can move between
+/// tasks.
 ///
 /// Dropping the guard passes the lock to the cohort's next task or back to the service. The drop
 /// does not wait, ignores errors and needs no runtime. [`CohortMutexGuard::release`] also waits for

@@ -21,8 +21,8 @@ pub(crate) type AcquiredMember = (Arc<str>, HeldGuard);
 /// The reply channel of a request to release all members.
 pub(crate) type ReleaseReply = oneshot::Sender<ReleaseReport>;
 
-/// A held [`MultiLock`](crate::composite::MultiLock) or [`QuorumLock`](crate::composite::QuorumLock). Dereferences to
-/// [`CompositeHeld`].
+/// A held [`MultiLock`](crate::composite::MultiLock) or
+/// [`QuorumLock`](crate::composite::QuorumLock). Dereferences to [`CompositeHeld`].
 ///
 /// Dropping the guard releases all members in the background, ignores errors and needs no runtime.
 /// Each member's TTL is the fallback.

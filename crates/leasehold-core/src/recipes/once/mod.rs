@@ -102,10 +102,10 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// records stay while no job completes.
 ///
 /// A single node with a wrong clock does not remove the records of the rest. The record of another
-/// [host](crate::config::HolderInfo::host) is removed only if a second host has completed a job around or
-/// after the expiry. A clock that is more than an hour ahead of the previous completion counts only
-/// after 10 completions. The register `<namespace>/!times` keeps the times for both checks.
-/// Containers with different host names count as different hosts, even with the same clock.
+/// [host](crate::config::HolderInfo::host) is removed only if a second host has completed a job
+/// around or after the expiry. A clock that is more than an hour ahead of the previous completion
+/// counts only after 10 completions. The register `<namespace>/!times` keeps the times for both
+/// checks. Containers with different host names count as different hosts, even with the same clock.
 ///
 /// # Interrupted work
 ///

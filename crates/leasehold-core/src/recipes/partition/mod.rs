@@ -14,9 +14,9 @@
 //!    *actual* owner. So a process's view of the group only selects the locks to wait for, and
 //!    cannot cause two owners.
 //! 2. **Ownership.** The future of [`Partition::run`] owns a
-//!    [`PersistentMembership`](crate::group::PersistentMembership), and a `run_item` future for each item
-//!    that is owned, awaited or being released. `active` has a token per item, cancelled to revoke
-//!    the item.
+//!    [`PersistentMembership`](crate::group::PersistentMembership), and a `run_item` future for
+//!    each item that is owned, awaited or being released. `active` has a token per item, cancelled
+//!    to revoke the item.
 //! 3. **Wake-ups.** `reconcile` runs when the members, the items or the run's membership change,
 //!    and when a `run_item` ends. It revokes unassigned items and starts assigned, inactive items.
 //!    An item reassigned during its release restarts afterwards. The engine wakes the next owner of
