@@ -10,7 +10,7 @@ use std::future::Future;
 use std::ops::Deref;
 use std::sync::Arc;
 
-use crate::engine::hold::{Hold, work_while_held};
+use crate::engine::hold::{Hold, WorkFuture, work_while_held};
 use crate::error::{Error, ErrorKind};
 
 /// The guard of any lock, for generic code. Each guard also has these methods without the trait.
@@ -60,12 +60,13 @@ pub trait Guard: Deref<Target: Hold> + fmt::Debug + Sized + Send + Sync + 'stati
     ///
     /// # Cancel safety
     /// Dropping the future drops `work`, and releases in the background.
-    fn with<F, W>(self, work: F) -> impl Future<Output = Result<W::Output, Error>> + Send
+    fn with<'a, F, W, T>(self, work: F) -> WorkFuture<'a, T>
     where
-        F: FnOnce(Self::Target) -> W + Send,
-        W: Future<Output: Send> + Send,
+        F: FnOnce(Self::Target) -> W + Send + 'a,
+        W: Future<Output = T> + Send + 'a,
+        T: Send + 'a,
     {
-        work_and_release(self, work)
+        Box::pin(work_and_release(self, work))
     }
 
     /// Converts this guard into a cloneable guard. The last clone releases the hold.

@@ -4,8 +4,8 @@ use std::fmt;
 use std::future::Future;
 use std::time::Duration;
 
-use crate::client::guard::Guard;
-use crate::engine::hold::Hold;
+use crate::client::guard::{Guard, work_and_release};
+use crate::engine::hold::{Hold, WorkFuture};
 use crate::error::Error;
 
 /// Any lock with a single holder, for generic code. Each lock documents its own guarantees.
@@ -70,12 +70,13 @@ pub trait Lock: Clone + fmt::Debug + Send + Sync + 'static {
     ///
     /// # Cancel safety
     /// Dropping the future drops `work`, and ends the wait or releases in the background.
-    fn with<F, W>(&self, work: F) -> impl Future<Output = Result<W::Output, Error>> + Send
+    fn with<'a, F, W, T>(&'a self, work: F) -> WorkFuture<'a, T>
     where
-        F: FnOnce(Self::Hold) -> W + Send,
-        W: Future<Output: Send> + Send,
+        F: FnOnce(Self::Hold) -> W + Send + 'a,
+        W: Future<Output = T> + Send + 'a,
+        T: Send + 'a,
     {
-        async move { self.lock().await?.with(work).await }
+        Box::pin(async move { work_and_release(self.lock().await?, work).await })
     }
 }
 

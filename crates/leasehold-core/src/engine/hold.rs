@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::future::{Future, poll_fn};
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -10,6 +10,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::contract::session_deadline::LossReason;
 use crate::error::Error;
+
+/// The future of a trait method that runs work. With `impl Future`, a generic caller could not be
+/// spawned if its work borrows: rustc reports "one type is more general than the other".
+pub(crate) type WorkFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>>;
 
 /// A handle for observing the hold of any lock. Each [`Guard`](crate::Guard) dereferences to a
 /// `Hold`.
@@ -65,11 +69,12 @@ pub trait Hold: Clone + fmt::Debug + Send + Sync + 'static {
     ///
     /// # Cancel safety
     /// Dropping the future drops `work`.
-    fn while_held<F>(&self, work: F) -> impl Future<Output = Result<F::Output, Error>> + Send
+    fn while_held<'a, F, T>(&'a self, work: F) -> WorkFuture<'a, T>
     where
-        F: Future + Send,
+        F: Future<Output = T> + Send + 'a,
+        T: 'a,
     {
-        work_while_held(self, work)
+        Box::pin(work_while_held(self, work))
     }
 }
 

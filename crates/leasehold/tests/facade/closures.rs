@@ -139,6 +139,12 @@ async fn the_work_of_lead_in_a_task_has_several_forms() -> Result<(), Error> {
         election.lead(pending::<()>(), |held: Held| async move { held.fencing_token() }).await?;
         let state = State { name: "one", log: Arc::new(|_| {}) };
         election.lead(pending::<()>(), async move |_| state.work().await).await?;
+        let state = State { name: "two", log: Arc::new(|_| {}) };
+        let using_fields = async move |_| {
+            let state = &state;
+            (state.log)(state.name);
+        };
+        election.lead(pending::<()>(), using_fields).await?;
         let shared = Arc::new(String::new());
         let cloning = move |_| {
             let shared = shared.clone();
@@ -210,5 +216,31 @@ async fn generic_code_needs_no_further_bounds() -> Result<(), Error> {
     assert_eq!(through_lock(&node.rw_lock("e")).await?, "xx");
     assert_eq!(through_lock(&MultiLock::new().member("a", node.mutex("e"))).await?, "xx");
     assert_eq!(through_guard(node.semaphore("e", 2).acquire().await?).await?, "e");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_generic_function_with_borrowing_work_can_be_spawned() -> Result<(), Error> {
+    async fn through_lock<L: Lock>(lock: &L, log: &mut String, text: &str) -> Result<(), Error> {
+        lock.with(async |held| held.while_held(append(log, text)).await).await?
+    }
+    async fn through_guard<G: Guard>(guard: G, log: &mut String, text: &str) -> Result<(), Error> {
+        guard.with(async |_| append(log, text).await).await
+    }
+    async fn forward<L: Lock, W>(lock: &L, work: impl FnOnce(L::Hold) -> W + Send) -> Result<W::Output, Error>
+    where
+        W: Future<Output: Send> + Send,
+    {
+        lock.with(work).await
+    }
+    let mutex = leasehold::connect("memory://closures").await?.mutex("f");
+    let task = tokio::spawn(async move {
+        let (mut log, text) = (String::new(), String::from("x"));
+        through_lock(&mutex, &mut log, &text).await?;
+        through_guard(mutex.lock().await?, &mut log, &text).await?;
+        forward(&mutex, async |_| append(&mut log, &text).await).await?;
+        Ok::<_, Error>(log)
+    });
+    assert_eq!(task.await.unwrap()?, "xxx");
     Ok(())
 }
