@@ -265,7 +265,7 @@ async fn huge_durations_mean_no_limit() {
     let waiting: Vec<_> = (0..3)
         .map(|_| {
             let semaphore = semaphore.clone();
-            tokio::spawn(async move { semaphore.acquire().await?.release().await.map_err(Into::into) })
+            tokio::spawn(async move { semaphore.acquire().await?.release().await })
         })
         .collect();
     sleep(secs(100)).await;

@@ -77,7 +77,7 @@ impl Actor {
             let words: Vec<&str> = command.split_whitespace().collect();
             place = match (words.as_slice(), place) {
                 (["release"], place) => {
-                    place.release().await.map_err(Error::from)?;
+                    place.release().await?;
                     self.report("released");
                     return Ok(());
                 }

@@ -92,7 +92,7 @@ impl Actor {
                     most = most.max(exit_on_violation(gauge.enter(count)));
                     sleep(HOLD_TIME).await;
                     exit_on_violation(gauge.leave(count));
-                    permit.release().await.map_err(Error::from)?;
+                    permit.release().await?;
                 }
                 self.report(format_args!("done {most}"));
                 Ok(())
