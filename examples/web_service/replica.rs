@@ -47,11 +47,12 @@ async fn export(State(coordinator): State<Coordinator>, Path(id): Path<u64>) -> 
     let Some(guard) = mutex.try_lock_for(Duration::from_millis(500)).await.map_err(unavailable)? else {
         return Err((StatusCode::CONFLICT, format!("user {id} is busy\n")));
     };
-    let exported = guard.with(async |held| {
+    // axum drops the handler if the client disconnects. A spawned task continues.
+    let exported = tokio::spawn(guard.with(async move |held| {
         sleep(Duration::from_secs(2)).await; // writes to storage that checks the token
         format!("exported user {id} with token {}\n", held.fencing_token())
-    });
-    exported.await.map_err(unavailable)
+    }));
+    exported.await.expect("the export does not panic").map_err(unavailable)
 }
 
 type Refusal = (StatusCode, String);

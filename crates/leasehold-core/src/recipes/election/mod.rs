@@ -66,7 +66,8 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// At any time, at most one candidate considers itself the leader by its local deadline
 /// ([`Held::is_held`](crate::Held::is_held)), subject to the backend's
 /// [capabilities](crate::backend::Capabilities). Watchers may lag: they can see a former leader, or
-/// not yet see the new leader.
+/// not yet see the new leader. A [forced release](crate::admin::Admin::force_release) is an
+/// exception: a disconnected leader considers itself the leader until its deadline.
 ///
 /// *Code* can keep running after its leadership has ended. Send the [fencing
 /// token](crate::FencingToken) with each write, and make the resource reject lower tokens.
