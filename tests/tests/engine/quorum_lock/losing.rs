@@ -283,3 +283,18 @@ async fn members_offer_no_token() {
     assert!(guard.members().iter().all(|member| member.is_held() && member.held().is_none()));
     assert!(guard.member("1", "x").is_some() && guard.token("1", "x").is_none());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_loss_after_the_shutdown_of_a_member_is_not_a_release() {
+    for (shut_down, expired) in [(0, 1), (1, 0), (0, 2)] {
+        let members = Members::paused(3);
+        let contender = members.contender().await;
+        let guard = contender.lock_all().await;
+        contender.nodes[shut_down].shutdown(secs(1)).await.unwrap();
+        assert!(guard.is_held());
+        members.0[expired].expire_sessions();
+        let reason = guard.lost().await;
+        assert!(matches!(reason, LossReason::SessionEnded | LossReason::EntryRemoved), "{reason:?}");
+        assert_eq!(guard.release().await.unwrap_err().loss_reason(), Some(reason));
+    }
+}

@@ -18,6 +18,8 @@
 //! 7. A waiter watches at least m members that were held at its check. Fewer than m remain only
 //!    after a watched member has ended, so the waiter need not wake for a restored member. The same
 //!    applies to members with a distant deadline.
+//! 8. Only the guard ends the hold with `Released`, and does so before releasing the members. An
+//!    earlier release of a member served a shutdown, and is never the reason of a loss.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -164,8 +166,10 @@ impl CompositeState {
     /// Describes the loss of too many members. The first lost member gives the reason.
     fn loss(&self, members: &[CompositeMember]) -> End {
         let (first, held, reason) = (members.iter())
-            .find_map(|member| Some((member, member.hold.as_ref()?, member.loss_reason()?)))
+            .filter_map(|member| Some((member, member.hold.as_ref()?, member.loss_reason()?)))
+            .min_by_key(|(_, _, reason)| *reason == LossReason::Released)
             .expect("the hold began with enough members");
+        let reason = if reason == LossReason::Released { LossReason::ShutDown } else { reason };
         if first.is_required {
             return End { reason, error: held.state().error("hold", reason).with_member(first.label()) };
         }
