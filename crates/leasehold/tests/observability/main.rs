@@ -7,5 +7,6 @@ mod holds;
 mod names;
 mod own_process;
 mod recording;
+mod reentrancy;
 mod sessions;
 mod test_service;

@@ -20,6 +20,10 @@
 //!    applies to members with a distant deadline.
 //! 8. Only the guard ends the hold with `Released`, and does so before releasing the members. An
 //!    earlier release of a member served a shutdown, and is never the reason of a loss.
+//! 9. Asking a member for its reason can report its loss, and a tracing subscriber may then read
+//!    this hold. So the count under the mutex only reads the deadlines, and the loss is described
+//!    outside the mutex. Meanwhile every call finds too few members too, because a passed deadline
+//!    stays passed. So no member is restored, and no release is recorded.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -80,7 +84,7 @@ impl CompositeState {
 
     /// Returns the members' latest holds that pass `filter`.
     pub(super) fn holds(&self, filter: impl Fn(&Held) -> bool) -> Vec<Held> {
-        self.members.lock().members.iter().filter_map(|member| member.hold.clone()).filter(filter).collect()
+        self.members().into_iter().filter_map(|member| member.hold).filter(filter).collect()
     }
 
     /// Ends the hold if too few members are held. Returns the end, if any.
@@ -95,7 +99,9 @@ impl CompositeState {
 
     /// Adds a member's new hold. Returns `false` and adds nothing if the lock's hold has ended.
     pub(crate) fn restore_member(&self, index: usize, held: Held) -> bool {
-        self.transition(None, |members| members[index].hold = Some(held)).is_none()
+        // The swap drops the former hold outside the mutex.
+        let mut hold = Some(held);
+        self.transition(None, |members| std::mem::swap(&mut members[index].hold, &mut hold)).is_none()
     }
 
     /// Returns the token that asks the work to stop. Cancelling the token does not end the hold.
@@ -146,16 +152,20 @@ impl CompositeState {
             if locked.end.is_some() {
                 return locked.end.clone();
             }
-            let held = locked.members.iter().filter(|member| member.is_held()).count();
-            let end = if held < self.required {
-                self.loss(&locked.members)
+            let holds = locked.members.iter().filter_map(|member| member.hold.as_ref());
+            let end = if holds.filter(|held| held.state().is_held_unchecked()).count() < self.required {
+                let members = locked.members.clone();
+                drop(locked);
+                let loss = self.loss(&members);
+                locked = self.members.lock();
+                loss
             } else if let Some(reason) = end {
                 End { reason, error: self.add_context(Error::lost("hold", reason)) }
             } else {
                 update(&mut locked.members);
                 return None;
             };
-            locked.end.insert(end).clone()
+            locked.end.get_or_insert(end).clone()
         };
         // Cancel `stop` first, so a task woken by `ended` sees both tokens cancelled.
         self.stop.cancel();
