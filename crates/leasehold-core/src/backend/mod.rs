@@ -14,6 +14,7 @@
 //! | Renewals | [`keep_renewed`], [`LivenessCell`], [`SessionTasks`] |
 //! | Local copies of queues | [`replica`] |
 //! | Servers and URLs | [`Endpoints`], [`Scheme`], [`ServiceUrl`], [`CredentialFile`] |
+//! | Locks outside the contract | [`work_while_held`], [`work_and_release`], [`StopSignal`] |
 //! | Reports for `leasehold doctor` | [`ServerReport`] |
 //! | Deterministic tests | [`ManualClock`], [`RandomSource`], [`PollHook`] |
 //!
@@ -88,6 +89,7 @@ pub use crate::contract::session::{
 pub use crate::contract::session_deadline::{Liveness, LivenessCell, SessionTasks, local_deadline};
 pub use crate::endpoints::{ATTEMPT_DELAY, Endpoint, Endpoints};
 pub use crate::engine::driver_runtime;
+pub use crate::engine::held::interruption::StopSignal;
 pub use crate::engine::hold::work_while_held;
 pub use crate::url::credential_file::CredentialFile;
 pub use crate::url::scheme::Scheme;

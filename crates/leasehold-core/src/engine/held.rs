@@ -7,7 +7,7 @@
 //! 3. [`Held::is_held`] checks the session's local deadline itself. So it returns `false` in time
 //!    even if the driver is starved.
 //! 4. The cancellation token is created on demand, because few holders use it. `end` stores the
-//!    reason and then checks for a token. `stop_token` stores the token and then checks for a
+//!    reason and then checks for a token. `stop_signal` stores the token and then checks for a
 //!    reason. Both have a fence between their steps, so at least one cancels the token.
 //! 5. Several holds can take turns on the same entry ([`local_turn`]). A turn ends at the latest
 //!    with the entry's hold.
@@ -41,7 +41,7 @@ use crate::engine::{Engine, LiveSession};
 use crate::error::{Error, ErrorKind};
 use crate::observability::Reporter;
 use crate::util::sync::Mutex;
-use interruption::Interruption;
+use interruption::StopSignal;
 use local_turn::ParentHold;
 
 pub(crate) struct HoldState {
@@ -58,10 +58,9 @@ pub(crate) struct HoldState {
     /// A copy of `reason` that tasks can wait for.
     ended: SetOnce<LossReason>,
     /// Cancelled before `ended` is set, or when the coordinator drains.
-    stop: OnceLock<CancellationToken>,
+    stop: OnceLock<StopSignal>,
     /// The requester of the first release request.
     release_requested_by: SetOnce<Arc<str>>,
-    interruption: Interruption,
     /// `true` once the application has received the guard.
     delivered: AtomicBool,
     since: Instant,
@@ -97,7 +96,6 @@ impl HoldState {
             ended: SetOnce::new(),
             stop: OnceLock::new(),
             release_requested_by: SetOnce::new(),
-            interruption: Interruption::default(),
             delivered: AtomicBool::new(false),
             since: Instant::now(),
             parent: None,
@@ -167,7 +165,6 @@ impl HoldState {
         let mut held = None;
         let reason = *self.reason.get_or_init(|| {
             held = Some(self.since.elapsed());
-            self.interruption.note_end(self.stop.get());
             reason
         });
         // Report outside `get_or_init`, because a report in place may call back into this hold.
@@ -177,7 +174,7 @@ impl HoldState {
         // Cancel the token first, so tasks woken by `ended` see it cancelled.
         fence(Ordering::SeqCst);
         if let Some(stop) = self.stop.get() {
-            stop.cancel();
+            stop.end(reason);
         }
         let _ = self.ended.set(reason);
         reason
@@ -185,15 +182,21 @@ impl HoldState {
 
     /// See [`Held::cancellation_token`].
     pub(crate) fn stop_token(&self) -> &CancellationToken {
-        let stop = self.stop.get_or_init(|| match (&self.parent, self.engine.upgrade()) {
-            (Some(parent), _) => parent.entry().stop_token().child_token(),
-            (None, Some(engine)) => engine.draining.child_token(),
-            // The hold has ended with the engine.
-            (None, None) => CancellationToken::new(),
+        self.stop_signal().token()
+    }
+
+    fn stop_signal(&self) -> &StopSignal {
+        let stop = self.stop.get_or_init(|| {
+            StopSignal::new(match (self.reason.get(), &self.parent, self.engine.upgrade()) {
+                (None, Some(parent), _) => parent.entry().stop_token().child_token(),
+                (None, None, Some(engine)) => engine.draining.child_token(),
+                // The hold has ended, at the latest with the engine.
+                _ => CancellationToken::new(),
+            })
         });
         fence(Ordering::SeqCst);
-        if self.reason.get().is_some() {
-            stop.cancel();
+        if let Some(reason) = self.reason.get() {
+            stop.end(*reason);
         }
         stop
     }
@@ -391,9 +394,7 @@ impl Held {
         let state = self.state.clone();
         async move {
             state.wait_expiring(margin).await;
-            if state.end_reason() != Some(LossReason::Released) {
-                state.interruption.note_asked_to_stop();
-            }
+            state.stop_signal().record_warning();
         }
     }
 
@@ -401,7 +402,7 @@ impl Held {
     pub fn is_asked_to_release(&self) -> bool {
         let is_asked = self.state.is_release_requested();
         if is_asked {
-            self.state.interruption.note_asked_to_stop();
+            self.state.stop_signal().record_request();
         }
         is_asked
     }
@@ -417,7 +418,7 @@ impl Held {
         let state = self.state.clone();
         async move {
             let requester = state.entry_hold().release_requested_by.wait().await.to_string();
-            state.interruption.note_asked_to_stop();
+            state.stop_signal().record_request();
             requester
         }
     }
@@ -428,8 +429,7 @@ impl Held {
     /// [`Election::lead`](crate::Election::lead) shuts down and waits for the work. Then
     /// [`Held::is_held`] stays `true`, so the work can finish cleanly.
     pub fn cancellation_token(&self) -> CancellationToken {
-        self.note_token_taken();
-        self.state.stop_token().clone()
+        self.state.stop_signal().cancellation_token()
     }
 
     /// Calls `work` and runs its future while the hold lasts. Skips the call if the hold has ended.

@@ -5,7 +5,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::backend::{Liveness, LivenessCell, LossReason, work_while_held};
+use leasehold_core::backend::{Liveness, LivenessCell, LossReason, StopSignal, work_while_held};
 use leasehold_core::{Error, Hold};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
@@ -21,12 +21,14 @@ use super::lock::BACKEND;
 pub struct SingleKeyHeld {
     key: Arc<str>,
     pub(super) liveness: Arc<LivenessCell>,
+    pub(super) stop: StopSignal,
     driver: Handle,
 }
 
 impl SingleKeyHeld {
     pub(super) fn new(key: Arc<str>, liveness: Arc<LivenessCell>, driver: Handle) -> Self {
-        Self { key, liveness, driver }
+        let stop = StopSignal::new(liveness.cancellation_token());
+        Self { key, liveness, stop, driver }
     }
 
     /// Returns the key.
@@ -67,17 +69,18 @@ impl SingleKeyHeld {
     /// # Cancel safety
     /// Dropping the future has no effect.
     pub fn expiring(&self, margin: Duration) -> impl Future<Output = ()> + Send + 'static {
-        let (liveness, driver) = (self.liveness.clone(), self.driver.clone());
+        let Self { liveness, stop, driver, .. } = self.clone();
         async move {
             // A join error means that the driver is gone, which also ends the hold.
             let _ =
                 AbortOnDropHandle::new(driver.spawn(async move { liveness.expiring(margin).await })).await;
+            stop.record_warning();
         }
     }
 
     /// Returns a token that is cancelled when the hold ends.
     pub fn cancellation_token(&self) -> CancellationToken {
-        self.liveness.cancellation_token()
+        self.stop.cancellation_token().child_token()
     }
 
     /// Runs `work` for as long as the hold lasts.

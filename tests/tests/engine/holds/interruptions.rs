@@ -2,9 +2,10 @@
 
 use std::convert::Infallible;
 
-use leasehold::Held;
 use leasehold::admin::Recipe;
-use leasehold::composite::MultiLock;
+use leasehold::composite::{MultiLock, QuorumLock};
+use leasehold::memory::MemoryService;
+use leasehold::{Held, Hold, Lock};
 use tokio::time::timeout;
 
 use super::*;
@@ -163,4 +164,81 @@ async fn work_that_was_warned_is_not_recorded_even_if_renewals_recover() {
     };
     assert!(!is_recorded(&node, &other, warned).await);
     assert!(!is_recorded(&node, &other, async |_| node.mutex("a").with(warned).await.unwrap()).await);
+}
+
+/// Returns three services, and a coordinator for each service.
+async fn separate_nodes() -> (Vec<MemoryService>, Vec<Coordinator>) {
+    let (mut services, mut nodes) = (Vec::new(), Vec::new());
+    for _ in 0..3 {
+        let (service, [node]) = service_with_nodes().await;
+        services.push(service);
+        nodes.push(node);
+    }
+    (services, nodes)
+}
+
+/// Checks the token and the early warning of a lock on coordinators that the job does not use.
+async fn only_requests_to_stop_count<L: Lock>(lock_over: impl Fn(&[Coordinator]) -> L) {
+    let (_service, [node, reader]) = service_with_nodes().await;
+    let (services, nodes) = separate_nodes().await;
+    let lock = lock_over(&nodes);
+    let released = async |_| {
+        let guard = lock.lock().await.unwrap();
+        let (stop, warning) = (guard.cancellation_token(), guard.expiring(secs(1)));
+        drop(guard);
+        tokio::join!(stop.cancelled(), warning);
+    };
+    assert!(is_recorded(&node, &reader, released).await);
+    let lost = async |_| {
+        let guard = lock.lock().await.unwrap();
+        services.iter().for_each(MemoryService::expire_sessions);
+        guard.cancellation_token().cancelled().await;
+    };
+    assert!(!is_recorded(&node, &reader, lost).await);
+    let warned = async |_| {
+        let guard = lock.lock().await.unwrap();
+        services.iter().for_each(MemoryService::pause);
+        guard.expiring(secs(2)).await;
+        services.iter().for_each(MemoryService::resume);
+    };
+    assert!(!is_recorded(&node, &reader, warned).await);
+    let shut_down = async |_| {
+        let guard = lock.lock().await.unwrap();
+        let stops = async move { guard.cancellation_token().cancelled().await };
+        tokio::join!(stops, futures::future::join_all(nodes.iter().map(|node| node.shutdown(secs(5)))));
+    };
+    assert!(!is_recorded(&node, &reader, shut_down).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_kind_of_lock_interrupts_a_run_but_not_by_its_release() {
+    let labelled = |nodes: &[Coordinator]| ["a", "b", "c"].into_iter().zip(nodes.to_vec());
+    only_requests_to_stop_count(|nodes| nodes[0].mutex("x")).await;
+    only_requests_to_stop_count(|nodes| QuorumLock::new(labelled(nodes), "x").unwrap()).await;
+    only_requests_to_stop_count(|nodes| {
+        labelled(nodes).fold(MultiLock::new(), |lock, (label, node)| lock.member(label, node.mutex("x")))
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shutdown_after_the_release_of_an_inner_lock_does_not_count() {
+    let work = async |node: &Coordinator, _| {
+        node.mutex("a").with(async |held| drop(held.cancellation_token())).await.unwrap();
+        sleep(secs(2)).await;
+    };
+    assert!(is_recorded_in_shutdown(work).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_token_of_a_revoked_item_counts() {
+    let (_service, [node, reader]) = service_with_nodes().await;
+    let (node, reader, runs) = (&node, &reader, &std::cell::Cell::new(0));
+    let partition = node.group("workers").partition(["a"]).unwrap();
+    let run = partition.run(sleep(secs(5)), async move |item| {
+        assert!(!is_recorded(node, reader, async |_| item.cancellation_token().cancelled().await).await);
+        runs.set(runs.get() + 1);
+    });
+    run.await.unwrap();
+    assert_eq!(runs.get(), 1);
 }

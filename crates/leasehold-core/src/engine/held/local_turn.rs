@@ -21,7 +21,6 @@ use std::sync::{Arc, OnceLock};
 use tokio::sync::SetOnce;
 use tokio::time::Instant;
 
-use super::interruption::Interruption;
 use super::{Held, HoldState};
 use crate::contract::fencing_token::FencingToken;
 use crate::observability::stats::StatsRecorder;
@@ -73,7 +72,6 @@ impl Held {
             ended: SetOnce::new(),
             stop: OnceLock::new(),
             release_requested_by: SetOnce::new(),
-            interruption: Interruption::default(),
             delivered: AtomicBool::new(true),
             since: Instant::now(),
             parent: Some(ParentHold { entry: entry.clone(), pending_writes: AtomicU32::new(0) }),

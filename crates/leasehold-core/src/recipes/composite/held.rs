@@ -101,18 +101,14 @@ impl CompositeHeld {
         let state = self.state.clone();
         async move {
             state.wait_expiring(margin).await;
-            if state.check_members().is_none_or(|end| end.reason != LossReason::Released) {
-                state.interruption.note_asked_to_stop();
-            }
+            state.stop.record_warning();
         }
     }
 
     /// Returns a token that is cancelled when the hold ends, or when coordinator shutdowns would
     /// leave too few members. See [`Held::cancellation_token`](crate::Held::cancellation_token).
     pub fn cancellation_token(&self) -> CancellationToken {
-        self.state.interruption.note_token_taken();
-        self.members().iter().filter_map(CompositeMember::held).for_each(|held| held.note_token_taken());
-        self.state.stop_token().clone()
+        self.state.stop.cancellation_token()
     }
 
     /// Runs `work` while enough members are held. See

@@ -33,7 +33,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::member::CompositeMember;
 use crate::contract::session_deadline::LossReason;
-use crate::engine::held::interruption::Interruption;
+use crate::engine::held::interruption::StopSignal;
 use crate::engine::held::{Held, any_lost};
 use crate::error::Error;
 use crate::util::sync::Mutex;
@@ -60,8 +60,7 @@ pub(crate) struct CompositeState {
     members: Mutex<Members>,
     ended: CancellationToken,
     /// Cancelled with `ended`, and when shutdowns would leave too few members.
-    stop: CancellationToken,
-    pub(super) interruption: Interruption,
+    pub(super) stop: StopSignal,
 }
 
 impl CompositeState {
@@ -74,8 +73,8 @@ impl CompositeState {
         let needs_all = required == members.len();
         members.iter_mut().for_each(|member| member.is_required = needs_all);
         let members = Mutex::new(Members { members, end: None });
-        let (ended, stop) = (CancellationToken::new(), CancellationToken::new());
-        Arc::new(Self { name, required, members, ended, stop, interruption: Interruption::default() })
+        let (ended, stop) = (CancellationToken::new(), StopSignal::new(CancellationToken::new()));
+        Arc::new(Self { name, required, members, ended, stop })
     }
 
     pub(super) fn members(&self) -> Vec<CompositeMember> {
@@ -106,7 +105,7 @@ impl CompositeState {
 
     /// Returns the token that asks the work to stop. Cancelling the token does not end the hold.
     pub(crate) fn stop_token(&self) -> &CancellationToken {
-        &self.stop
+        self.stop.token()
     }
 
     /// Waits until the hold has ended, and returns the reason.
@@ -160,6 +159,9 @@ impl CompositeState {
                 locked = self.members.lock();
                 loss
             } else if let Some(reason) = end {
+                if reason == LossReason::Released {
+                    self.stop.record_release();
+                }
                 End { reason, error: self.add_context(Error::lost("hold", reason)) }
             } else {
                 update(&mut locked.members);
@@ -168,7 +170,7 @@ impl CompositeState {
             locked.end.get_or_insert(end).clone()
         };
         // Cancel `stop` first, so a task woken by `ended` sees both tokens cancelled.
-        self.stop.cancel();
+        self.stop_token().cancel();
         self.ended.cancel();
         Some(end)
     }

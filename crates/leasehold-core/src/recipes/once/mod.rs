@@ -119,6 +119,7 @@ use crate::util::acquire_timeout::AcquireTimeout;
 ///   [early warning](Held::expiring).
 ///
 /// Both count for the job's own `Held` in any task, and for any further lock in the work's task.
+/// A further lock can be of any kind, or an item of a partition. Its release does not count.
 ///
 /// Work that has finished nevertheless calls [`Held::mark_finished`]. Work that stops for any
 /// further reason, such as a token of the application, must return an error.

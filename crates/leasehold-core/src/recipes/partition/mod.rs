@@ -47,6 +47,7 @@ use crate::client::coordinator::{AcquireOptions, Resource};
 use crate::contract::contenders::Mode;
 use crate::contract::key_path::{KeyKind, join_names};
 use crate::engine::held::Held;
+use crate::engine::held::interruption::StopSignal;
 use crate::error::Error;
 use crate::recipes::group::{Group, Member, MembershipState};
 use crate::rules::FifoRule;
@@ -84,7 +85,7 @@ type Items = Arc<BTreeSet<Arc<str>>>;
 pub struct OwnedItem {
     item: Arc<str>,
     held: Held,
-    stop: CancellationToken,
+    stop: StopSignal,
 }
 
 impl OwnedItem {
@@ -103,7 +104,7 @@ impl OwnedItem {
     /// This happens when the item is reassigned, removed or lost, when the run ends, or when the
     /// coordinator shuts down. Unless lost, the item stays held until the work ends.
     pub fn cancellation_token(&self) -> CancellationToken {
-        self.stop.clone()
+        self.stop.cancellation_token()
     }
 }
 
@@ -289,10 +290,10 @@ impl Partition {
                 Ok(guard) => guard,
                 Err(error) => return (item, Err(error)),
             };
-            let owned =
-                OwnedItem { item: item.clone(), held: guard.held().clone(), stop: revoked.child_token() };
+            let stop = StopSignal::new(revoked.child_token());
+            let owned = OwnedItem { item: item.clone(), held: guard.held().clone(), stop };
             // Notify tasks spawned by the work, on every exit path.
-            let _stop = owned.stop.clone().drop_guard();
+            let _stop = owned.stop.token().clone().drop_guard();
             let work = work.clone();
             let worked = async {
                 work(owned).await;
