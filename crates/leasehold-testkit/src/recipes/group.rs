@@ -7,6 +7,7 @@
 //! * Replaying the events gives the member list, even after many concurrent changes.
 //! * Foreign data and entries with foreign values are not members.
 //! * A persistent member rejoins with its newest value, until it leaves or is dropped.
+//!   Its work continues across a loss, and stops at the permanent end.
 //! * Streams are silent during cuts and restarts, and then deliver the newest state.
 //! * Invalid names, oversized values and calls after a shutdown fail.
 //! * A cancelled join leaves no entry. A cancelled change or release continues.
@@ -32,6 +33,7 @@ table! {
     foreign_entries_are_not_members [13]
     a_lost_membership_is_reported_and_stays_lost
     a_persistent_member_rejoins_after_session_loss
+    work_of_a_persistent_member_ends_only_with_the_membership
     streams_continue_across_cuts_and_restarts [61]
     bad_names_large_values_and_calls_after_shutdown_fail
     dropped_at_every_poll
@@ -309,6 +311,32 @@ async fn a_persistent_member_rejoins_after_session_loss(fixture: Fixture) {
     last.release().await.expect("there is nothing to leave");
     wait_for_members(&mut watch, &[]).await;
     fixture.wait_until_empty().await;
+}
+
+async fn work_of_a_persistent_member_ends_only_with_the_membership(fixture: Fixture) {
+    let fixture = fixture.with_session_kills();
+    let (node, observer) = (fixture.node().await, fixture.node().await);
+    let mut watch = observer.group("one").watch().expect("a valid name");
+    let join = async || node.group("one").join_persistent("a").await.expect("joined");
+    let work = join().await.with(async |membership| {
+        let first = membership.id();
+        fixture.expire(&node).await;
+        membership.set_value("b");
+        let has_rejoined = |members: &Vec<Member>| values(members) == ["b"] && Some(members[0].id) != first;
+        next_matching(&mut watch, "the member rejoins", has_rejoined).await;
+        "done"
+    });
+    assert_eq!(work.await.expect("a loss is no error"), "done");
+    wait_for_members(&mut watch, &[]).await;
+    let (working, late) = (join().await, join().await);
+    wait_for_members(&mut watch, &["a", "a"]).await;
+    let work = soon("the work stops", working.with(async |_| std::future::pending::<()>().await));
+    let (worked, shutdown) = tokio::join!(work, node.shutdown(TEST_TIMEOUT));
+    shutdown.expect("the members do not block the shutdown");
+    assert_fails(worked, ErrorKind::Closed);
+    soon("the end is reported", late.ended()).await;
+    assert_fails(late.with(async |_| panic!("the work was called")).await, ErrorKind::Closed);
+    wait_for_members(&mut watch, &[]).await;
 }
 
 async fn streams_continue_across_cuts_and_restarts(fixture: Fixture) {

@@ -134,6 +134,23 @@ impl PersistentMembership {
         self.inner.ended()
     }
 
+    /// Runs `work`, and then leaves the group; see
+    /// [`PersistentMembership::with`](crate::group::PersistentMembership::with). The end of the
+    /// membership does not interrupt `work`.
+    ///
+    /// # Errors
+    /// Same as the async method.
+    ///
+    /// # Panics
+    /// Panics in async code; see [the module](crate::blocking#panics). The member still leaves.
+    #[track_caller]
+    pub fn with<T>(
+        self,
+        work: impl FnOnce(&leasehold_core::group::PersistentMembership) -> T,
+    ) -> Result<T, Error> {
+        wait(self.inner.with(async |membership| work(membership)))
+    }
+
     /// Leaves the group and waits for the service to confirm. Also succeeds while rejoining.
     ///
     /// # Errors

@@ -104,6 +104,19 @@ fn persistent_membership_rejoins_after_a_loss() {
     wait_until_empty(&service);
 }
 
+#[test]
+fn work_under_a_persistent_membership_reports_its_end() {
+    let coordinator = open(&MemoryService::new());
+    let group = coordinator.group("one");
+    assert!(group.join_persistent("a").unwrap().with(|membership| membership.id().is_some()).unwrap());
+    assert_eq!(group.members().unwrap(), []);
+    let ended = group.join_persistent("a").unwrap().with(|membership| {
+        coordinator.shutdown(TIMEOUT).unwrap();
+        wait(membership.ended());
+    });
+    assert_eq!(ended.unwrap_err().kind(), ErrorKind::Closed);
+}
+
 /// The complete version of the partition example in the `blocking` documentation.
 #[test]
 fn items_are_divided_among_threads() {

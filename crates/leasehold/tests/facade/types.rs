@@ -306,6 +306,10 @@ fn futures_of_groups_are_send(
 ) {
     send(&group.join("x"));
     send(&group.join_persistent("x"));
+    send(&async {
+        let membership = group.join_persistent("x").await?;
+        membership.with(async |membership| (membership.id(), group.members().await)).await
+    });
     send(&group.members());
     send(&membership.set_value("x"));
     independent(membership.release());

@@ -109,6 +109,53 @@ impl PersistentMembership {
         }
     }
 
+    /// Runs `work` until the membership [ends](PersistentMembership::ended) permanently, and then
+    /// leaves the group.
+    ///
+    /// Unlike under a [`Guard`](crate::Guard), `work` continues after a loss, while the member
+    /// rejoins. So there is no hold, and `work` gets the membership itself.
+    ///
+    /// ```
+    /// # async fn serve() {}
+    /// # use leasehold_core::group::Group;
+    /// # async fn example(group: Group) -> Result<(), leasehold_core::Error> {
+    /// group.join_persistent("starting").await?.with(async |membership| {
+    ///     membership.set_value("ready");
+    ///     serve().await;
+    /// }).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// The cause from [`PersistentMembership::ended`] if the membership ends before `work` returns.
+    /// `work` is then dropped at its current await point, or not called. A release that is not
+    /// confirmed in time, or finds the membership lost, is not an error.
+    ///
+    /// # Cancel safety
+    /// Dropping the future drops `work`, and leaves the group in the background.
+    pub async fn with<T>(self, work: impl AsyncFnOnce(&Self) -> T) -> Result<T, Error> {
+        self.check()?;
+        let output = tokio::select! {
+            biased;
+            cause = self.ended() => return Err(cause),
+            output = work(&self) => output,
+        };
+        // The membership may have ended during the last poll of the work.
+        self.check()?;
+        let _left = self.release().await;
+        Ok(output)
+    }
+
+    /// Returns the cause if the membership has ended permanently.
+    fn check(&self) -> Result<(), Error> {
+        let is_task_gone = self.state.has_changed().is_err();
+        match &*self.state.borrow() {
+            MembershipState::Ended(cause) => Err(cause.clone()),
+            _ if is_task_gone => Err(driver_gone_error(&self.group)),
+            _ => Ok(()),
+        }
+    }
+
     /// Leaves the group and waits for the service to confirm. Also succeeds during a rejoin.
     ///
     /// # Errors
