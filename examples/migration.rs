@@ -22,7 +22,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     // Step 2: lock both services, and send the old token.
     let both = MultiLock::new().member("old", old.mutex("orders")).member("new", new.mutex("orders"));
     let guard = both.lock().await?;
-    let token = |label| guard.token(label, "orders").ok_or("unknown member");
+    let token = |label| guard.member_fencing_token(label, "orders").ok_or("unknown member");
     add_order(token("old")?)?;
     // Step 3: send the token that the fence expects.
     add_order(token(if store.fence().exclusive().epoch() == 1 { "new" } else { "old" })?)?;

@@ -13,7 +13,10 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         // The members are locked in a fixed order, regardless of the order here.
         let accounts =
             MultiLock::new().member("bank", coordinator.mutex(from)).member("bank", coordinator.mutex(to));
-        accounts.with(async |held| println!("{from} pays {to}, with {:?}", held.token("bank", from))).await
+        let pay = accounts.with(async |held| {
+            println!("{from} pays {to}, with {:?}", held.member_fencing_token("bank", from));
+        });
+        pay.await
     };
     tokio::try_join!(transfer("alice", "bob"), transfer("bob", "alice"))?;
     Ok(coordinator.shutdown(Duration::from_secs(5)).await?)

@@ -21,7 +21,8 @@ async fn a_fence_moves_from_zookeeper_to_etcd() {
     let (old, new, store) = (old.mutex("x"), new.mutex("x"), FencedRegister::new(()));
     let both = MultiLock::new().member("1 old", old.clone()).member("2 new", new.clone());
 
-    let tokens = |held: &CompositeHeld| ["1 old", "2 new"].map(|label| held.token(label, "x").unwrap());
+    let tokens =
+        |held: &CompositeHeld| ["1 old", "2 new"].map(|label| held.member_fencing_token(label, "x").unwrap());
     let earlier = both.with(async |held| tokens(&held)).await.unwrap();
     let guard = both.lock().await.unwrap();
     assert!(old.try_lock().await.unwrap().is_none() && new.try_lock().await.unwrap().is_none());

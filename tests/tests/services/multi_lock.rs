@@ -210,7 +210,7 @@ async fn a_migration_loses_no_update_and_accepts_nothing_stale() {
                 }
                 let guard = locks.lock().await.unwrap();
                 let [token_of_old, token_of_new] =
-                    ["old", "new"].map(|label| guard.token(label, "the number"));
+                    ["old", "new"].map(|label| guard.member_fencing_token(label, "the number"));
                 let tenure = HoldTokens { step, old: token_of_old, new: token_of_new };
                 let Some(read) = tenure.accepted(&store, |token| store.read(token)) else {
                     panic!("{step:?}: a holder is not rejected, {tenure:?} {:?}", store.fence());
@@ -253,7 +253,8 @@ async fn a_migration_loses_no_update_and_accepts_nothing_stale() {
                 .member("old", old.mutex("the number"))
                 .member("new", new.mutex("the number"));
             let guard = both.lock().await.unwrap();
-            let [from, to] = ["old", "new"].map(|label| guard.token(label, "the number").unwrap());
+            let [from, to] =
+                ["old", "new"].map(|label| guard.member_fencing_token(label, "the number").unwrap());
             store.hand_over(from, to).unwrap();
             guard.release().await.unwrap();
             progress(60).await;

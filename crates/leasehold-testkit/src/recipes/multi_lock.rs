@@ -126,9 +126,9 @@ async fn members_are_identified_by_label_namespace_and_name(fixture: Fixture) {
         order,
         [("a", here, "y"), ("a", here, "z"), ("a", there, "y"), ("b", here, "w"), ("b", here, "x")]
     );
-    assert_eq!(guard.token("b", "x"), members[4].fencing_token());
+    assert_eq!(guard.member_fencing_token("b", "x"), members[4].fencing_token());
     for (label, name) in [("a", "x"), ("c", "x"), ("a", "y")] {
-        assert_eq!(guard.token(label, name), None, "{label} {name} is unknown or ambiguous");
+        assert_eq!(guard.member_fencing_token(label, name), None, "{label} {name} is unknown or ambiguous");
     }
     guard.release().await.expect("released");
     let again = multi.try_lock().await.expect("answered").expect("free");
@@ -348,7 +348,10 @@ async fn a_member_lost_while_waiting_is_locked_anew(fixture: Fixture) {
     between.release().await.expect("released");
     let guard = granted("all are held", waiting).await;
     assert!(guard.is_held());
-    assert!(guard.token("service", "b") > Some(between_token), "the lost member was acquired again");
+    assert!(
+        guard.member_fencing_token("service", "b") > Some(between_token),
+        "the lost member was acquired again"
+    );
     guard.release().await.expect("released");
     fixture.wait_until_empty().await;
 }

@@ -207,7 +207,9 @@ fn a_multi_lock_of_two_services() {
     let services = [MemoryService::new(), MemoryService::new()];
     let [old, new] = [open(&services[0]), open(&services[1])];
     let both = MultiLock::new().member("old", old.mutex("x")).member("new", new.mutex("x"));
-    let tokens = both.with(|held| (held.token("old", "x"), held.token("new", "x"))).unwrap();
+    let tokens = both
+        .with(|held| (held.member_fencing_token("old", "x"), held.member_fencing_token("new", "x")))
+        .unwrap();
     assert!(tokens.0.is_some() && tokens.1.is_some());
     let guard = both.lock().unwrap();
     assert!(old.mutex("x").try_lock().unwrap().is_none() && new.mutex("x").try_lock().unwrap().is_none());

@@ -281,7 +281,7 @@ async fn members_offer_no_token() {
     let members = Members::paused(3);
     let guard = members.contender().await.lock_all().await;
     assert!(guard.members().iter().all(|member| member.is_held() && member.held().is_none()));
-    assert!(guard.member("1", "x").is_some() && guard.token("1", "x").is_none());
+    assert!(guard.member("1", "x").is_some() && guard.member_fencing_token("1", "x").is_none());
 }
 
 #[tokio::test(start_paused = true)]

@@ -21,7 +21,7 @@ use crate::error::Error;
 /// held, the hold ends permanently. Only the guard keeps the members locked.
 ///
 /// The hold has no fencing token. Each member of a multi-lock has its own
-/// [token](CompositeHeld::token).
+/// [token](CompositeHeld::member_fencing_token).
 ///
 /// ```compile_fail,E0599
 /// # fn example(held: leasehold_core::composite::CompositeHeld) {
@@ -58,7 +58,7 @@ impl CompositeHeld {
 
     /// Returns the fencing token of a multi-lock's [member](CompositeHeld::member). Returns `None`
     /// for a quorum lock; see [`CompositeMember::held`].
-    pub fn token(&self, label: &str, name: &str) -> Option<FencingToken> {
+    pub fn member_fencing_token(&self, label: &str, name: &str) -> Option<FencingToken> {
         self.member(label, name)?.fencing_token()
     }
 

@@ -54,7 +54,7 @@ use crate::util::acquire_timeout::{AcquireTimeout, Deadline};
 ///     .member("old", old.mutex("users"))
 ///     .member("new", new.mutex("users"));
 /// both.with(async |held| {
-///     println!("fenced by {:?}", held.token("old", "users"));
+///     println!("fenced by {:?}", held.member_fencing_token("old", "users"));
 /// }).await?;
 /// # Ok(()) }
 /// ```
