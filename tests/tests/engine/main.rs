@@ -15,5 +15,6 @@ mod races;
 mod reconciliation;
 mod registers;
 mod single_flight;
+mod single_flight_random;
 mod stats;
 mod timing;

@@ -1,5 +1,6 @@
 //! Attacks on the argument of `SingleFlight`: races, drops, outages and timeouts.
 
+use std::future::pending;
 use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
@@ -132,14 +133,6 @@ async fn a_slow_process_does_not_starve_without_a_stored_value() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_process_loads_once_into_its_own_cache() {
-    let (_service, nodes) = service_with_nodes::<6>().await;
-    let caches = nodes.each_ref().map(|_| Cache::new(millis(1), millis(50)));
-    let values = join_all((0..60).map(|at| caches[at % 6].get(&nodes[at % 6]))).await;
-    assert!(values.into_iter().all(|value| value.unwrap() == 1));
-}
-
-#[tokio::test(start_paused = true)]
 async fn panics_count_as_failed_loads() {
     let (_service, [node]) = service_with_nodes().await;
     let cache = Arc::new(Cache::new(millis(1), millis(50)));
@@ -212,4 +205,106 @@ async fn a_load_can_use_a_different_name_but_not_its_own() {
         let outer = node.single_flight(name).get_or_load(async || Ok(None), load).await;
         assert_eq!(outer.unwrap().unwrap(), expected);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiter_with_a_timeout_takes_over_under_steady_traffic() {
+    // The failed load is local or remote, and the callers wait or only try.
+    for (at, limit) in [(0, 500), (1, 500), (0, 0), (1, 0)] {
+        let (_service, nodes) = service_with_nodes::<2>().await;
+        let (cache, flight) = (Cache::new(millis(5), millis(20)), nodes[at].single_flight("one"));
+        let failing = flight.get_or_load(|| cache.lookup(), |_| after(secs(1), async { Err(()) }));
+        let traffic = (50..600).map(|at| after(millis(2 * at), cache.get_within(&nodes[0], millis(limit))));
+        let (failed, outcomes) = tokio::join!(failing, join_all(traffic));
+        assert_eq!(failed.unwrap(), Err(()));
+        assert!(outcomes.into_iter().map(Result::unwrap).skip(480).all(|value| value == Some(1)));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lookup_slower_than_the_timeout_is_no_outage() {
+    let (_service, [node]) = service_with_nodes().await;
+    for limit in [0, 50] {
+        let cache = Cache::new(millis(60), millis(1));
+        assert_eq!(cache.get_within(&node, millis(limit)).await.unwrap(), Some(1));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn staggered_misses_share_a_try_and_few_reads() {
+    for limit in [0, 500, 60_000] {
+        let (service, [first, second]) = service_with_nodes().await;
+        let calls = disturb(&service, &second, |_| Fault::None);
+        let cache = Cache::new(millis(15), secs(4));
+        let misses = (5..305).map(|at| after(millis(10 * at), cache.get_within(&second, millis(limit))));
+        let (loaded, outcomes) = tokio::join!(cache.get(&first), join_all(misses));
+        assert!(loaded.unwrap() == 1 && outcomes.iter().all(Result::is_ok));
+        // The misses arrive for three seconds.
+        assert!(calls.load(SeqCst) <= 30 + 10, "{calls:?} calls with a timeout of {limit} ms");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hanging_lookup_outside_the_lock_blocks_only_its_own_caller() {
+    for (at, first_load) in [(0, Ok(())), (1, Ok(())), (0, Err(())), (1, Err(()))] {
+        let (_service, nodes) = service_with_nodes::<2>().await;
+        let (cache, lookups) = (Cache::new(millis(1), millis(100)), AtomicU32::new(0));
+        let (flight, loading) = (nodes[0].single_flight("one"), nodes[at].single_flight("one"));
+        let load = async |_| {
+            after(millis(50), async { first_load }).await?;
+            cache.load().await
+        };
+        let lookup = async || if lookups.fetch_add(1, SeqCst) == 0 { Ok(None) } else { pending().await };
+        let hanging = after(millis(10), flight.get_or_load(lookup, |_| cache.load()));
+        let waiters = after(millis(20), join_all((0..100).map(|_| cache.get(&nodes[0]))));
+        let rest = async { tokio::join!(loading.get_or_load(|| cache.lookup(), load), waiters).1 };
+        tokio::select! {
+            _ = hanging => unreachable!(),
+            values = timeout(secs(1), rest) => assert!(values.unwrap().into_iter().all(|value| value.unwrap() == 1)),
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_lookup_does_not_starve_without_a_stored_value() {
+    let (_service, [node]) = service_with_nodes().await;
+    let (cache, flight) = (Cache::new(millis(0), millis(10)), node.single_flight("one"));
+    let get = async |lookup_time| {
+        let lookup = || after(lookup_time, async { Ok(None) });
+        flight.get_or_load(lookup, |_| cache.load()).await.unwrap().unwrap()
+    };
+    let traffic = join_all((0..100).map(|at| after(millis(8 * at), get(millis(0)))));
+    let (_, slow) = tokio::join!(traffic, get(millis(35)));
+    assert!(slow <= 25, "{slow}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_miss_beside_an_earlier_waiter_notices_an_outage() {
+    for (at, limit) in [(0, 0), (0, 500), (0, 60_000), (1, 0), (1, 500), (1, 60_000)] {
+        let (service, nodes) = service_with_nodes::<2>().await;
+        let cache = Cache::new(millis(0), secs(3600));
+        let new_miss = after(secs(1), async {
+            service.pause();
+            let expected = if limit == 500 { millis(limit) } else { REQUEST_TIMEOUT };
+            timeout(expected + millis(10), cache.get_within(&nodes[at], millis(limit))).await.unwrap()
+        });
+        let earlier = after(millis(100), cache.get(&nodes[at]));
+        let (_, earlier, new_miss) = tokio::join!(cache.get(&nodes[0]), earlier, new_miss);
+        assert_eq!(new_miss.unwrap_err().kind(), ErrorKind::Unavailable);
+        assert_eq!(earlier.unwrap_err().kind(), ErrorKind::Unavailable);
+    }
+}
+
+#[test]
+fn a_stopped_driver_ends_the_waits() {
+    let runtime = || tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+    let (driver, cache) = (runtime(), Cache::default());
+    let (_service, [node]) = driver.block_on(service_with_nodes());
+    let _guard = driver.block_on(node.mutex("one").lock()).unwrap();
+    let flight = node.single_flight("one");
+    let mut call = std::pin::pin!(flight.get_or_load(async || Ok(None), |_| cache.load()));
+    assert!(driver.block_on(async { timeout(millis(10), &mut call).await }).is_err());
+    drop(driver);
+    let outcome = runtime().block_on(async { timeout(secs(60), call).await });
+    assert_eq!(outcome.unwrap().unwrap_err().kind(), ErrorKind::DriverGone);
 }

@@ -5,46 +5,69 @@
 //! 1. A single lock protects the table, and is never held across an await.
 //! 2. Each [`Seat`] counts in the row of its name, and the last seat removes the row. So concurrent
 //!    callers share a [`Flight`], and an unused name takes no memory.
+//! 3. Only seats have receivers, and a seat drops its receiver after leaving the row. So the
+//!    channel of a flight closes with the last seat, and never opens again.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::ops::Deref;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tokio::sync::watch;
+use tokio::time::Instant;
 
+use crate::client::coordinator::HeldGuard;
 use crate::contract::key_path::KeyPath;
 use crate::error::Error;
 use crate::util::sync::Mutex;
 
 /// The flights of a coordinator, each with its number of seats.
 #[derive(Default)]
-pub(crate) struct Flights(Mutex<BTreeMap<KeyPath, (usize, Arc<Flight>)>>);
+pub(crate) struct Flights(Mutex<BTreeMap<KeyPath, (usize, watch::Sender<Flight>)>>);
 
 /// The shared state of the callers that have missed the same name.
 #[derive(Default)]
 pub(crate) struct Flight {
-    /// The right to use the service for all callers, granted in FIFO order.
-    pub(crate) turn: Arc<tokio::sync::Mutex<()>>,
-    /// Written only with the turn. A notification makes the callers read the cache again.
-    pub(crate) progress: watch::Sender<Progress>,
+    pub(crate) phase: Phase,
+    pub(crate) is_probing: bool,
+    /// The lock, between its grant and its delivery to the first of `waiters`.
+    pub(crate) grant: Option<HeldGuard>,
+    /// The tickets of the callers that are ready for a grant. Excludes the callers in a lookup.
+    pub(crate) waiters: BTreeSet<u64>,
+    pub(crate) next_ticket: u64,
+    /// The number of busy tries since the last grant or hit.
+    pub(crate) busy_tries: u32,
+    pub(crate) events: Events,
+    pub(crate) last_reply: Option<Instant>,
+    pub(crate) last_error: Option<Error>,
 }
 
-/// The results of the turns so far.
-#[derive(Clone, Default)]
-pub(crate) struct Progress {
-    pub(crate) failed_loads: u64,
+/// The progress of a flight's current round.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Phase {
+    /// No round is running.
+    #[default]
+    Idle,
+    /// The try has no reply yet.
+    Trying,
+    /// The lock is held, by this coordinator or by a different coordinator.
+    Held,
+}
+
+/// The numbers of a flight's events so far.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Events {
+    pub(crate) replies: u64,
     pub(crate) errors: u64,
-    pub(crate) last_error: Option<Error>,
-    /// `true` if the service has replied since the last error.
-    pub(crate) has_reply: bool,
+    pub(crate) ended_holds: u64,
+    pub(crate) failed_loads: u64,
+    pub(crate) hits: u64,
 }
 
 /// A caller's share of a [`Flight`].
 pub(crate) struct Seat<'a> {
     flights: &'a Flights,
-    path: KeyPath,
-    flight: Arc<Flight>,
+    pub(crate) path: KeyPath,
+    pub(crate) flight: watch::Sender<Flight>,
+    pub(crate) changes: watch::Receiver<Flight>,
 }
 
 impl Flights {
@@ -52,21 +75,7 @@ impl Flights {
         let mut table = self.0.lock();
         let (seats, flight) = table.entry(path.clone()).or_default();
         *seats += 1;
-        Seat { flights: self, path, flight: flight.clone() }
-    }
-}
-
-impl Seat<'_> {
-    pub(crate) fn path(&self) -> &KeyPath {
-        &self.path
-    }
-}
-
-impl Deref for Seat<'_> {
-    type Target = Flight;
-
-    fn deref(&self) -> &Flight {
-        &self.flight
+        Seat { flights: self, path, flight: flight.clone(), changes: flight.subscribe() }
     }
 }
 
@@ -91,9 +100,9 @@ mod tests {
         let flights = Flights::default();
         let join = |name| flights.join(KeyPath::new(&Namespace::default(), KeyKind::Mutex, name).unwrap());
         let (first, second, stranger) = (join("a"), join("a"), join("b"));
-        assert!(!Arc::ptr_eq(&first.flight, &stranger.flight));
+        assert!(!first.flight.same_channel(&stranger.flight));
         drop((first, stranger));
-        assert!(Arc::ptr_eq(&second.flight, &join("a").flight));
+        assert!(second.flight.same_channel(&join("a").flight));
         assert_eq!(flights.0.lock().len(), 1);
         drop(second);
         assert!(flights.0.lock().is_empty());

@@ -5,10 +5,12 @@
 //! * A hit needs no service.
 //! * Concurrent misses cause a single load, and a single try per coordinator. Waiters do not poll.
 //! * A single waiter takes over from a load that fails, panics, is dropped or loses its lock.
+//! * The wait of a coordinator depends on no single caller or lookup.
 //! * Each coordinator runs at most two failing loads for its waiters.
-//! * Every call ends even if no value is ever stored.
+//! * Every call ends even if no value is ever stored, or if each process has its own cache.
 //! * A timeout ends only the wait, and the name is the name of a mutex.
 
+use std::future::ready;
 use std::panic::resume_unwind;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, OnceLock};
@@ -30,12 +32,15 @@ table! {
     a_hit_needs_no_service
     concurrent_misses_cause_a_single_load
     processes_do_not_take_the_lock_in_turn
+    a_wait_outlasts_its_first_caller
     a_waiter_takes_over_after_a_failure
     a_waiter_takes_over_after_a_panic
     a_waiter_takes_over_after_a_drop
     a_waiter_takes_over_after_a_lost_session
     a_waiter_takes_over_after_a_crash
+    a_failed_lookup_ends_only_its_own_call
     failing_loads_end_the_waits
+    each_process_loads_into_its_own_cache
     every_call_ends_without_a_stored_value
     a_holder_of_the_mutex_delays_the_load
 }
@@ -156,6 +161,25 @@ async fn processes_do_not_take_the_lock_in_turn(fixture: Fixture) {
     fixture.wait_until_empty().await;
 }
 
+async fn a_wait_outlasts_its_first_caller(fixture: Fixture) {
+    let ((node, calls), cache) = (fixture.counting_node().await, Cache::default());
+    let guard = soon("granted", fixture.node().await.mutex("page").lock()).await.expect("granted");
+    let mut caller = Box::pin(cache.get(&node, ready(Ok(1))));
+    tokio::select! {
+        _ = &mut caller => panic!("the mutex is held"),
+        () = wait_until("the coordinator waits", async || calls.waiting() == 1) => {}
+    }
+    for _ in 0..2 {
+        let mut next = Box::pin(cache.get(&node, ready(Ok(1))));
+        assert_pending("the mutex is held", &mut next).await;
+        caller = next;
+    }
+    assert_eq!(calls.enqueues(), 1);
+    guard.expect_released().await;
+    assert_eq!(soon("the last caller loads", caller).await.expect("answered"), Ok(1));
+    fixture.wait_until_empty().await;
+}
+
 async fn assert_taken_over(fixture: &Fixture, cache: &Cache, waiters: JoinHandle<Vec<Outcome>>) {
     assert_all_get(2, waiters).await;
     assert_eq!(cache.loads.load(SeqCst), 2);
@@ -201,6 +225,31 @@ async fn a_waiter_takes_over_after_a_crash(fixture: Fixture) {
         assert_eq!(outcome.expect("answered"), Ok(2));
     }
     assert_eq!(crowd.cache.loads.load(SeqCst), 2);
+}
+
+async fn a_failed_lookup_ends_only_its_own_call(fixture: Fixture) {
+    let (node, cache) = (fixture.node().await, Cache::default());
+    let flight = node.single_flight("page");
+    // The oldest caller gets the lock, and its second lookup fails.
+    let broken = (0..3).map(|_| {
+        let mut results = [Ok(None)].into_iter();
+        flight.get_or_load(move || ready(results.next().unwrap_or(Err("no cache"))), async |_| Ok(2))
+    });
+    let all = async { tokio::join!(biased; join_all(broken), cache.get(&node, async { Ok(1) })) };
+    let (broken, healthy) = soon("all end", all).await;
+    broken.into_iter().for_each(|outcome| assert_eq!(outcome.expect("answered"), Err("no cache")));
+    assert_eq!(healthy.expect("answered"), Ok(1));
+    fixture.wait_until_empty().await;
+}
+
+async fn each_process_loads_into_its_own_cache(fixture: Fixture) {
+    let nodes = join_all((0..5).map(async |_| (fixture.node().await, Cache::default()))).await;
+    let calls = nodes.iter().cycle().take(50).map(|(node, cache)| cache.get(node, async { Ok(1) }));
+    for outcome in soon("all are served", join_all(calls)).await {
+        assert_eq!(outcome.expect("answered"), Ok(1));
+    }
+    assert!(nodes.iter().all(|(_, cache)| cache.loads.load(SeqCst) == 1));
+    fixture.wait_until_empty().await;
 }
 
 async fn failing_loads_end_the_waits(fixture: Fixture) {

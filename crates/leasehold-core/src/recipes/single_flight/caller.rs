@@ -1,25 +1,24 @@
 //! The waits of a caller between its lookups. The [parent module](super) has the argument.
 
 use std::future::pending;
-use std::pin::Pin;
+use std::pin::pin;
+use std::time::Duration;
 
-use tokio::sync::{OwnedMutexGuard, watch};
-use tokio::task::coop::unconstrained;
-
-use super::hold_end::HoldEnd;
-use crate::client::coordinator::{AcquireOptions, HeldGuard, Resource};
-use crate::client::flights::{Progress, Seat};
-use crate::contract::contenders::Mode;
+use super::requests::{Requests, Task};
+use crate::client::coordinator::{HeldGuard, Resource};
+use crate::client::flights::{Events, Flight, Phase, Seat};
 use crate::contract::key_path::KeyPath;
 use crate::error::{Error, ErrorKind};
-use crate::rules::FifoRule;
 use crate::util::acquire_timeout::{AcquireTimeout, Deadline};
 
 /// The number of failed loads after which a waiter gives up.
 const MAX_FAILED_LOADS: u64 = 2;
 
-/// The number of tries before a caller joins the queue.
-const MAX_TRIES: u32 = 3;
+/// The number of lookups after which a caller ignores the ends of holds.
+const MAX_LOOKUPS: u64 = 3;
+
+/// The age until which a reply counts for a new caller. Limits the rate of probes.
+const MAX_REPLY_AGE: Duration = Duration::from_millis(100);
 
 /// The next action of a caller.
 pub(super) enum Step {
@@ -31,22 +30,18 @@ pub(super) enum Step {
     GiveUp,
 }
 
-enum Turn {
-    Awaited(Pin<Box<dyn Future<Output = OwnedMutexGuard<()>> + Send + Sync>>),
-    Taken { _guard: OwnedMutexGuard<()> },
-}
-
 /// A call that has missed the cache.
 pub(super) struct Caller<'a> {
     resource: &'a Resource,
     operation: &'static str,
     deadline: Deadline,
-    turn: Turn,
-    tries: u32,
-    progress: watch::Receiver<Progress>,
-    at_start: Progress,
-    /// Dropped after `turn`, so a name never has two turns.
     seat: Seat<'a>,
+    ticket: u64,
+    has_recent_reply: bool,
+    at_start: Events,
+    at_last_lookup: Events,
+    lookups: u64,
+    is_loader: bool,
 }
 
 impl<'a> Caller<'a> {
@@ -57,130 +52,149 @@ impl<'a> Caller<'a> {
         timeout: AcquireTimeout,
     ) -> Self {
         let seat = resource.coordinator().flights().join(path);
-        let mut progress = seat.progress.subscribe();
-        let at_start = progress.borrow_and_update().clone();
-        // A free turn must not look taken because the task's budget is spent.
-        let turn = Turn::Awaited(Box::pin(unconstrained(seat.turn.clone().lock_owned())));
+        let (mut ticket, mut at_start, mut last_reply) = Default::default();
+        seat.flight.send_if_modified(|flight| {
+            (ticket, at_start, last_reply) = (flight.next_ticket, flight.events, flight.last_reply);
+            flight.next_ticket += 1;
+            false
+        });
         Self {
             resource,
             operation,
             deadline: Deadline::new(timeout),
-            turn,
-            tries: 0,
-            progress,
-            at_start,
             seat,
+            ticket,
+            has_recent_reply: last_reply.is_some_and(|reply| reply.elapsed() < MAX_REPLY_AGE),
+            at_start,
+            at_last_lookup: at_start,
+            lookups: 0,
+            is_loader: false,
         }
     }
 
     /// Waits until the caller has something to do.
     pub(super) async fn next_step(&mut self) -> Result<Step, Error> {
-        let Turn::Awaited(turn) = &mut self.turn else { return self.contend().await };
-        tokio::select! {
-            biased;
-            () = self.resource.coordinator().engine().draining.cancelled() => {
-                return Err(self.error(ErrorKind::Closed, "the coordinator is shut down"));
-            }
-            _guard = turn => self.turn = Turn::Taken { _guard },
-            _ = self.progress.changed() => {}
-            () = expired(self.resource, self.deadline) => return self.timed_out(),
+        let step = self.wait().await;
+        self.stop_waiting();
+        self.lookups += 1;
+        if let Ok(Step::Load(guard)) = &step {
+            guard.mark_delivered();
+            self.is_loader = true;
         }
-        let progress = self.progress.borrow_and_update().clone();
-        match progress.last_error {
-            Some(error) if progress.errors > self.at_start.errors => {
-                Err(error.with_operation(self.operation))
+        step
+    }
+
+    async fn wait(&mut self) -> Result<Step, Error> {
+        let engine = self.resource.coordinator().engine();
+        let mut sessions = engine.current_session.clone();
+        let mut timer = pin!(expired(self.resource, self.deadline));
+        let mut is_expired = self.deadline.remaining().is_none();
+        while !engine.draining.is_cancelled() {
+            let (mut step, mut task, mut events) = (None, None, Events::default());
+            self.seat.changes.mark_unchanged();
+            self.seat.flight.send_if_modified(|flight| {
+                (step, events) = (self.decide(flight, is_expired), flight.events);
+                if step.is_none() {
+                    flight.waiters.insert(self.ticket);
+                    task = self.claim_task(flight);
+                }
+                false
+            });
+            if let Some(step) = step {
+                self.at_last_lookup = events;
+                return step;
             }
-            _ if progress.failed_loads - self.at_start.failed_loads >= MAX_FAILED_LOADS => {
-                let detail = "two loads have failed during the wait; their callers got the errors";
-                Err(self.error(ErrorKind::LoadFailed, detail))
+            if let Some(task) = task {
+                let (resource, operation) = (self.resource.clone(), self.operation);
+                let (path, flight) = (self.seat.path.clone(), self.seat.flight.clone());
+                Requests { resource, operation, path, flight }.spawn(task);
             }
-            _ => Ok(Step::LookUp),
+            tokio::select! {
+                biased;
+                () = engine.draining.cancelled() => {}
+                // A stopped driver has dropped the flight's tasks, and closed this channel.
+                changed = sessions.changed() => if changed.is_err() { break },
+                () = &mut timer => is_expired = true,
+                _ = self.seat.changes.changed() => {}
+            }
+        }
+        Err(self.resource.closed_error(self.operation))
+    }
+
+    /// Returns the next step, or `None` if the caller must wait.
+    fn decide(&self, flight: &mut Flight, is_expired: bool) -> Option<Result<Step, Error>> {
+        let error = |kind, detail| Some(Err(self.resource.error(kind, self.operation, detail)));
+        let events = flight.events;
+        if events.errors > self.at_start.errors {
+            return flight.last_error.clone().map(|error| Err(error.with_operation(self.operation)));
+        }
+        if events.failed_loads - self.at_start.failed_loads >= MAX_FAILED_LOADS {
+            let detail = "two loads have failed during the wait; their callers got the errors";
+            return error(ErrorKind::LoadFailed, detail);
+        }
+        let is_oldest = flight.waiters.first().is_none_or(|first| self.ticket <= *first);
+        if let Some(guard) = flight.grant.take_if(|_| is_oldest) {
+            return Some(Ok(Step::Load(guard)));
+        }
+        let is_try = self.deadline.remaining() == Some(AcquireTimeout::Immediate);
+        if self.has_reply(flight) && (is_expired || is_try && flight.phase == Phase::Held) {
+            return Some(Ok(Step::GiveUp));
+        }
+        if is_expired {
+            return error(ErrorKind::Unavailable, "the service did not answer in time");
+        }
+        let has_ended = events.ended_holds > self.at_last_lookup.ended_holds;
+        let has_hit = events.hits > self.at_last_lookup.hits;
+        (has_hit || has_ended && self.lookups < MAX_LOOKUPS).then_some(Ok(Step::LookUp))
+    }
+
+    /// Returns the task that the caller must start before waiting.
+    fn claim_task(&self, flight: &mut Flight) -> Option<Task> {
+        match flight.phase {
+            Phase::Idle => {
+                flight.phase = Phase::Trying;
+                Some(Task::Round)
+            }
+            Phase::Held if !flight.is_probing && !self.has_reply(flight) => {
+                flight.is_probing = true;
+                Some(Task::Probe)
+            }
+            Phase::Held | Phase::Trying => None,
         }
     }
 
-    /// Makes the waiters read the cache, if this caller has the turn.
-    pub(super) fn wake_waiters(&self) {
-        self.publish(|_| {});
+    fn has_reply(&self, flight: &Flight) -> bool {
+        self.has_recent_reply || flight.events.replies > self.at_start.replies
+    }
+
+    /// Leaves an offered grant to the next waiter, or releases the grant.
+    fn stop_waiting(&self) {
+        let mut unwanted_grant = None;
+        self.seat.flight.send_if_modified(|flight| {
+            flight.waiters.remove(&self.ticket);
+            unwanted_grant = flight.grant.take_if(|_| flight.waiters.is_empty());
+            flight.grant.is_some()
+        });
+    }
+
+    /// Makes the waiters read the cache.
+    pub(super) fn record_hit(&self) {
+        self.seat.flight.send_if_modified(|flight| {
+            flight.events.hits += 1;
+            flight.busy_tries = 0;
+            !flight.waiters.is_empty()
+        });
     }
 
     pub(super) fn record_failed_load(&self) {
-        self.publish(|progress| progress.failed_loads += 1);
-    }
-
-    fn publish(&self, change: impl FnOnce(&mut Progress)) {
-        if matches!(self.turn, Turn::Taken { .. }) {
-            self.seat.progress.send_modify(change);
-        }
-    }
-
-    /// Acquires the lock, or waits for the end of the current hold. Requires the turn.
-    async fn contend(&mut self) -> Result<Step, Error> {
-        self.tries += 1;
-        let is_try = self.deadline.remaining() == Some(AcquireTimeout::Immediate);
-        let step = tokio::select! {
-            biased;
-            () = expired(self.resource, self.deadline), if !is_try => return self.timed_out(),
-            step = self.acquire_or_wait(is_try) => step,
-        };
-        step.inspect_err(|error| {
-            self.publish(|progress| {
-                progress.errors += 1;
-                progress.last_error = Some(error.clone());
-                progress.has_reply = false;
-            });
-        })
-    }
-
-    async fn acquire_or_wait(&self, is_try: bool) -> Result<Step, Error> {
-        let options = |timeout| AcquireOptions::new(self.operation, &FifoRule, Mode::Exclusive, timeout);
-        if self.tries > MAX_TRIES {
-            let queued = self.resource.acquire_without_timeout(options(AcquireTimeout::Never));
-            return self.unless_unreachable(queued).await.map(Step::Load);
-        }
-        let guard = self.resource.acquire_within(options(AcquireTimeout::Immediate)).await?;
-        self.seat.progress.send_if_modified(|progress| {
-            progress.has_reply = true;
-            false
-        });
-        match guard {
-            Some(guard) => Ok(Step::Load(guard)),
-            None if is_try => Ok(Step::GiveUp),
-            None => {
-                let ended = self.resource.wait_for(self.operation, HoldEnd::new(self.seat.path().clone()));
-                self.unless_unreachable(ended).await.map(|()| Step::LookUp)
-            }
-        }
-    }
-
-    /// Runs `wait` until the coordinator has lost its session and fails to open a new session.
-    async fn unless_unreachable<T>(&self, wait: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-        let mut sessions = self.resource.coordinator().engine().current_session.clone();
-        let refusal =
-            async { sessions.wait_for(|session| session.error.is_some()).await.ok()?.error.clone() };
-        tokio::select! {
-            biased;
-            output = wait => output,
-            Some(error) = refusal => Err(self.resource.add_context(Error::from_backend(self.operation, error))),
-        }
-    }
-
-    /// Tells a running load from a silent service. A caller with a zero timeout has given the
-    /// service no time to reply.
-    fn timed_out(&self) -> Result<Step, Error> {
-        if self.progress.borrow().has_reply || self.deadline.remaining() == Some(AcquireTimeout::Immediate) {
-            return Ok(Step::GiveUp);
-        }
-        Err(self.error(ErrorKind::Unavailable, "the service did not answer in time"))
-    }
-
-    fn error(&self, kind: ErrorKind, detail: &str) -> Error {
-        self.resource.error(kind, self.operation, detail)
+        self.seat.flight.send_modify(|flight| flight.events.failed_loads += 1);
     }
 }
 
 impl Drop for Caller<'_> {
     fn drop(&mut self) {
-        if std::thread::panicking() {
+        self.stop_waiting();
+        if self.is_loader && std::thread::panicking() {
             self.record_failed_load();
         }
     }
@@ -188,8 +202,8 @@ impl Drop for Caller<'_> {
 
 async fn expired(resource: &Resource, deadline: Deadline) {
     match deadline.remaining() {
-        Some(AcquireTimeout::Never) => pending().await,
+        Some(AcquireTimeout::Never | AcquireTimeout::Immediate) => pending().await,
         Some(AcquireTimeout::After(time)) => resource.sleep(time).await,
-        Some(AcquireTimeout::Immediate) | None => {}
+        None => {}
     }
 }

@@ -3,36 +3,47 @@
 //! # Implementation
 //!
 //! A load runs under the mutex of the same name. The callers of a coordinator share a
-//! [flight](crate::client::flights), and only the caller with its *turn* uses the service.
+//! [flight](crate::client::flights). Only the flight uses the service, in [`requests`] on the
+//! driver. A *round* is a try and the hold that the try finds or starts.
 //!
 //! ```text
-//! look up → wait for the turn → look up → try the lock ─ granted → look up → load → release
-//!             ↓ woken  ↑           ↑          └─ busy → wait for the end of the hold ─┐
-//!             look up ─┘           └──────────────────────────────────────────────────┘
+//! caller: look up → wait ─ oldest waiter at a grant → look up → load → release
+//!            ↑        └─ a hold has ended, or a caller had a hit ─┐
+//!            └────────────────────────────────────────────────────┘
+//! round:  try ─ granted → offer the grant ─┬→ wait for the end of the hold → wake the waiters
+//!             └─ busy ─────────────────────┘
 //! ```
 //!
 //! 1. **A single load.** A loader stores the value before its release, and every holder looks up
 //!    before loading. So a miss that races with the end of a load causes no second load.
-//! 2. **No grants in turn.** A waiter has no entry. A try follows only a miss after the end of the
-//!    awaited hold, so a stored value ends all waits without a write.
-//! 3. **No missed wake-up between processes.** See [`hold_end`]. A hold that has ended before the
-//!    wait ends the wait immediately.
-//! 4. **No missed wake-up within a process.** The turn passes on when its [`Caller`] is dropped,
-//!    for any reason, and the next caller looks up. So no caller depends on a notification. A
-//!    lookup that ends the call with the turn also wakes all waiters, which look up concurrently.
-//! 5. **Progress.** A call loads at most once, and then returns. Turns are granted in FIFO order.
-//!    After three busy tries, a caller joins the FIFO queue of the mutex. So every call ends, even
-//!    if no lookup ever finds a value.
-//! 6. **Failures do not add up.** A caller publishes a failed load or an error of the service
-//!    before the turn passes on. A waiter reads these counts after every wake-up, also with the
-//!    turn. So a waiter outlasts at most two failed loads, or a single error, of its coordinator.
-//! 7. **Cancellation.** Everything runs in the caller's future. A drop in a lookup or a wait gives
-//!    up the seat and the turn. A drop in an acquisition or under the lock also withdraws the
-//!    entry, as in the mutex, which wakes the remaining processes. The timeout applies only to the
-//!    waits.
+//! 2. **No grants in turn.** A waiter has no entry. After the end of a hold, a waiter looks up
+//!    before starting a round. So a stored value ends all waits without a write. Only a new caller
+//!    with an outdated miss causes a needless try.
+//! 3. **No caller delays the flight, except under the lock.** Any waiter starts a round if none is
+//!    running. The round has no deadline, and lasts while the flight has a caller. A caller in a
+//!    lookup is not a waiter. The oldest waiter takes a grant even after its deadline, and a grant
+//!    without a waiter is released.
+//! 4. **No missed wake-up.** A single lock protects the flight. A caller reads the counts of events
+//!    before each lookup, and compares them afterwards. A new caller starts a round, or waits for
+//!    the end of the running round. Between processes, see [`hold_end`].
+//! 5. **Progress.** A call loads at most once, and then returns. After three further misses, a
+//!    caller ignores the ends of holds, and so remains a waiter until a hit or its grant. After
+//!    three busy tries, the flight joins the FIFO queue of the mutex. So every call ends, even if
+//!    no lookup ever finds a value.
+//! 6. **Failures do not add up.** A loader counts its failure before the release, and a request
+//!    counts its error as the request ends. A caller reads both counts before taking a grant or
+//!    starting a round. So a caller outlasts at most two failed loads, or a single error, of its
+//!    coordinator.
+//! 7. **A new caller notices an outage.** A wait at the service is silent in an outage. So a caller
+//!    without a recent reply starts a *probe*, which is a single read for the whole flight. A
+//!    timeout without any such reply is an error.
+//! 8. **Cancellation.** A dropped waiter leaves an offered grant to the next waiter. A dropped
+//!    loader releases the lock, which ends the round. The last caller's drop ends the requests, and
+//!    withdraws their entry as in the mutex. The timeout applies only to the waits.
 
 mod caller;
 mod hold_end;
+mod requests;
 
 use std::fmt;
 use std::future::Future;
@@ -73,6 +84,8 @@ use caller::{Caller, Step};
 /// - A load holds the [`Mutex`](crate::Mutex) of the same name, with the same guarantees. The
 ///   remaining callers do not queue for the lock. They wait for the end of the load, and read the
 ///   cache again. All handles of a coordinator share a single wait at the service.
+/// - The loading caller runs a last lookup under the lock. If this lookup or the load hangs, the
+///   remaining callers wait. Any earlier lookup delays only its own caller.
 /// - Callers get values only through the cache. If a value is not stored, or expires immediately,
 ///   the callers load in turn. With a cache per process, the processes load in turn.
 /// - A load can use a single flight with a different name. With its own name, or in a cycle of
@@ -122,7 +135,8 @@ impl SingleFlight {
     /// - [`ErrorKind::InvalidName`], even if the value is cached.
     /// - [`ErrorKind::LoadFailed`] after [two failed loads](SingleFlight#failed-loads).
     /// - [`ErrorKind::Unavailable`] if the service did not reply within the request timeout. A call
-    ///   that is already waiting fails when the session has ended and no new session can be opened.
+    ///   that is already waiting fails with the next new call, or when the session has ended and no
+    ///   new session can be opened.
     /// - [`ErrorKind::Closed`] if the coordinator is shut down, even during the wait. A running
     ///   load has the grace period to finish.
     /// - [`ErrorKind::PermissionDenied`], … if the service refuses.
@@ -145,7 +159,7 @@ impl SingleFlight {
     }
 
     /// Works like [`SingleFlight::get_or_load`], but waits at most `timeout` after the first miss.
-    /// Returns `Ok(None)` if a different caller is still loading.
+    /// Returns `Ok(None)` if the load of a different caller has given no value by then.
     ///
     /// The timeout never interrupts this call's `lookup` or `load`. With a zero timeout, the call
     /// waits for no load, and for the service at most for the request timeout.
@@ -164,7 +178,7 @@ impl SingleFlight {
     ///
     /// # Errors
     /// Same as [`SingleFlight::get_or_load`], and [`ErrorKind::Unavailable`] if the service did not
-    /// reply within `timeout`.
+    /// reply within `timeout`. A reply in the 100 ms before the miss also counts.
     ///
     /// # Cancel safety
     /// Same as [`SingleFlight::get_or_load`].
@@ -209,18 +223,16 @@ impl SingleFlight {
                 Err(error) => Some(Err(error)),
             };
             if let Some(found) = lookup().await.transpose() {
-                caller.wake_waiters();
-                return Ok(Some(found));
+                return Ok(Some(found.inspect(|_| caller.record_hit())));
             }
             if let Some(end) = end {
                 return end.map(|()| None);
             }
         };
-        // The work owns the caller, so the local waiters need not wait for the release.
+        // The work owns the caller, so a panic is counted before the release.
         let work = move |held| async move {
             if let Some(found) = lookup().await.transpose() {
-                caller.wake_waiters();
-                return found;
+                return found.inspect(|_| caller.record_hit());
             }
             load(held).await.inspect_err(|_| caller.record_failed_load())
         };

@@ -1,0 +1,169 @@
+//! Seeded random traffic on a `SingleFlight` of three coordinators.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use futures::future::join_all;
+use leasehold::memory::{Fault, MemoryService, Operation};
+use leasehold::{Coordinator, ErrorKind};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::fixture::*;
+
+const SEEDS: u64 = 60;
+
+/// The time for a few requests, each with a delay of up to 3 ms.
+const SLACK: Duration = Duration::from_millis(40);
+
+type Counter = Cell<u32>;
+
+fn count(counter: &Counter) {
+    counter.set(counter.get() + 1);
+}
+
+/// A share of a counter, which ends with a drop.
+struct Active<'a>(&'a Counter);
+
+impl<'a> Active<'a> {
+    fn new(counter: &'a Counter) -> Self {
+        count(counter);
+        Self(counter)
+    }
+}
+
+impl Drop for Active<'_> {
+    fn drop(&mut self) {
+        self.0.set(self.0.get() - 1);
+    }
+}
+
+#[derive(Default)]
+struct Process {
+    has_value: Cell<bool>,
+    /// The running calls that have missed.
+    missed: Counter,
+    failed_loads: Counter,
+}
+
+#[derive(Default)]
+struct Run {
+    seed: u64,
+    /// The number of processes that see a stored value: none, the loader's, or all.
+    reach: usize,
+    failure_permille: u64,
+    processes: [Process; 3],
+    calls: Counter,
+    lookups: Counter,
+    loads: Counter,
+    /// The misses that found no earlier caller in their process.
+    flights: Counter,
+    /// The events that explain a hold: loads, outdated misses, failed lookups and drops.
+    causes: Counter,
+}
+
+impl Run {
+    async fn call(&self, node: &Coordinator, process: &Process, rng: SeededRng) {
+        let (seed, start, in_closures) = (self.seed, Instant::now(), Cell::new(Duration::ZERO));
+        let (_call, missed) = (Active::new(&self.calls), Cell::new(None));
+        let spend = async |time: Duration| {
+            in_closures.set(in_closures.get() + time + millis(1));
+            sleep(time).await;
+        };
+        let max_lookup = if rng.chance(50) { 700 } else { 6 };
+        let lookup = async || {
+            let (_lookup, is_hit) = (Active::new(&self.lookups), process.has_value.get());
+            spend(rng.millis(max_lookup)).await;
+            if rng.chance(self.failure_permille / 50) {
+                count(&self.causes);
+                return Err(());
+            }
+            if !is_hit {
+                missed.set(missed.take().or_else(|| Some(self.first_miss(process))));
+            }
+            Ok(is_hit.then_some(()))
+        };
+        let load = async |_| {
+            let _load = Active::new(&self.loads);
+            assert!(self.loads.get() == 1 && !process.has_value.get(), "seed {seed}: a second load");
+            count(&self.causes);
+            spend(rng.millis(if self.reach == 0 { 30 } else { 600 })).await;
+            if rng.chance(self.failure_permille) {
+                count(&process.failed_loads);
+                return Err(());
+            }
+            process.has_value.set(self.reach > 0);
+            self.processes.iter().filter(|_| self.reach > 1).for_each(|each| each.has_value.set(true));
+            Ok(())
+        };
+        let limit = rng.pick(&[None, Some(Duration::ZERO), Some(SLACK + rng.millis(300))]);
+        let (flight, failed_before) = (node.single_flight("one"), process.failed_loads.get());
+        let outcome = match limit {
+            Some(limit) => flight.try_get_or_load_for(limit, &lookup, load).await.map(|_| ()),
+            None => flight.get_or_load(&lookup, load).await.map(|_| ()),
+        };
+        if let Err(error) = outcome {
+            assert_eq!(error.kind(), ErrorKind::LoadFailed, "seed {seed}");
+            assert!(process.failed_loads.get() >= failed_before + 2, "seed {seed}");
+        }
+        let waited = start.elapsed().saturating_sub(in_closures.get());
+        assert!(limit.is_none_or(|limit| waited <= limit + SLACK), "seed {seed}: {waited:?} for {limit:?}");
+    }
+
+    fn first_miss<'a>(&self, process: &'a Process) -> Active<'a> {
+        if process.missed.get() == 0 {
+            count(&self.flights);
+        }
+        if process.has_value.get() {
+            count(&self.causes);
+        }
+        Active::new(&process.missed)
+    }
+
+    /// Panics if a caller waits although the lock is free, or although no closure runs.
+    async fn check_progress(&self, service: &MemoryService) {
+        let mut since = Instant::now();
+        loop {
+            sleep(millis(1)).await;
+            let closures = self.lookups.get() + self.loads.get();
+            if self.calls.get() == closures || closures > 0 && entries(service) > 0 {
+                since = Instant::now();
+            }
+            assert!(since.elapsed() <= SLACK, "seed {}: the waiters are stuck", self.seed);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn random_traffic_makes_progress_with_a_single_load_and_few_enqueues() {
+    for seed in 0..SEEDS {
+        let (rng, (service, nodes)) = (SeededRng::new(seed), service_with_nodes::<3>().await);
+        let (reach, failure_permille) = (rng.pick(&[0, 1, 3, 3]), rng.pick(&[0, 300, 800]));
+        let run = Run { seed, reach, failure_permille, ..Run::default() };
+        let (enqueued, enqueues) = std::sync::mpsc::channel();
+        let delays = SeededRng::for_actor(seed, "service");
+        service.on_call(move |call| {
+            if call.operation == Operation::Enqueue {
+                enqueued.send(()).unwrap();
+            }
+            delays.pick(&[Fault::None, Fault::Delay(delays.millis(4)), Fault::DelayReply(delays.millis(4))])
+        });
+        let period = rng.pick(&[1, 100, 1500]);
+        let calls = (0..rng.between(2, 120)).map(async |number| {
+            let rng = SeededRng::for_purpose(seed, number);
+            sleep(rng.millis(period)).await;
+            let (at, lifetime) = (rng.index(3), if rng.chance(150) { rng.millis(300) } else { secs(3600) });
+            if timeout(lifetime, run.call(&nodes[at], &run.processes[at], rng)).await.is_err() {
+                count(&run.causes);
+            }
+        });
+        tokio::select! {
+            calls = timeout(secs(60), join_all(calls)) => assert!(calls.is_ok(), "seed {seed}: a call hangs"),
+            () = run.check_progress(&service) => {}
+        }
+        sleep(SLACK).await;
+        assert_eq!(entries(&service), 0, "seed {seed}");
+        // A hold costs each process a try, and at worst an entry in the queue.
+        let (enqueues, limit) = (enqueues.try_iter().count(), run.flights.get() + 6 * run.causes.get() + 6);
+        assert!(enqueues <= limit as usize, "seed {seed}: {enqueues} enqueues, at most {limit}");
+    }
+}
