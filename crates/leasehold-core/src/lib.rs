@@ -44,7 +44,7 @@ mod url;
 mod util;
 
 #[doc(no_inline)]
-pub use {bytes::Bytes, futures_util::Stream, tokio_util::sync::CancellationToken};
+pub use {bytes::Bytes, futures_util::Stream, tokio, tokio_util::sync::CancellationToken};
 
 pub use client::builder::CoordinatorBuilder;
 pub use client::coordinator::Coordinator;
@@ -84,9 +84,6 @@ pub mod composite {
 
 /// Values for configuring a [`CoordinatorBuilder`] or a backend in code.
 pub mod config {
-    #[doc(no_inline)]
-    pub use tokio::runtime::Handle;
-
     pub use crate::client::builder::{DEFAULT_TIMEOUT, DEFAULT_TTL};
     pub use crate::contract::holder_info::HolderInfo;
     pub use crate::contract::key_path::{MAX_NAME_BYTES, NameError, Namespace};

@@ -80,7 +80,7 @@ pub mod guide;
 pub use connect::{builder, connect, connect_lazy};
 pub use connector::Connector;
 #[doc(no_inline)]
-pub use leasehold_core::{Bytes, CancellationToken, Stream};
+pub use leasehold_core::{Bytes, CancellationToken, Stream, tokio};
 pub use leasehold_core::{
     Coordinator, CoordinatorBuilder, Election, Error, ErrorKind, FencingToken, Guard, Held, Hold, Leadership,
     Lock, LossReason, Mutex, MutexGuard, Once, Register, RwLock, RwLockReadGuard, RwLockWriteGuard,
