@@ -202,7 +202,7 @@ async fn a_loss_interrupts_a_job_but_a_release_does_not() {
     let server = server().await;
     let (lock, jobs) = (lock(&server.endpoint()).await, leasehold::connect("memory://").await.unwrap());
     for (is_lost, by_token) in [(true, true), (true, false), (false, true), (false, false)] {
-        let job = jobs.once(&format!("{is_lost}-{by_token}"));
+        let job = jobs.once(format!("{is_lost}-{by_token}"));
         let run = job.run(async |_| {
             let guard = lock.lock().await?;
             let held = guard.held();
