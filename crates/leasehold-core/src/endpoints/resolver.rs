@@ -16,7 +16,7 @@ type LookUp = dyn Fn(Host) -> BoxFuture<'static, io::Result<Vec<SocketAddr>>> + 
 /// Set another resolver in a backend's configuration for service discovery, or in tests:
 ///
 /// ```
-/// # mod leasehold { pub use leasehold_core::endpoints::*; }
+/// # extern crate leasehold_core as leasehold;
 /// use leasehold::config::Resolver;
 ///
 /// let resolver = Resolver::new(|host| async move {
