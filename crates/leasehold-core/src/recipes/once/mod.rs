@@ -391,7 +391,7 @@ impl Once {
     fn decode(&self, operation: &'static str, value: &Bytes) -> Result<Record, Error> {
         Record::decode(value).ok_or_else(|| {
             let detail = format!(
-                "the record of {} is damaged; delete the record to run the work again",
+                "the record of {} is damaged; delete the record (`leasehold forget`) to run the work again",
                 self.subject()
             );
             self.resource.error(ErrorKind::Corrupt, operation, &detail)
