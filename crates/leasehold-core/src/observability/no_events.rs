@@ -12,7 +12,7 @@ use crate::error::Error;
 use crate::observability::stats::AcquireOutcome;
 
 #[derive(Clone, Default)]
-pub(crate) struct Scope;
+pub(crate) struct Scope(());
 
 pub(crate) struct Span;
 
@@ -26,7 +26,7 @@ impl Span {
     }
 
     pub(super) fn scope(&self) -> Scope {
-        Scope
+        Scope(())
     }
 }
 
