@@ -278,6 +278,38 @@ async fn a_slow_lookup_does_not_starve_without_a_stored_value() {
     assert!(slow <= 25, "{slow}");
 }
 
+/// Returns the duration of a call that rejects every value, among calls that accept the next value.
+async fn time_among_hits(lookup_time: Duration, request_delay: Option<Duration>) -> Duration {
+    let (service, nodes) = service_with_nodes::<2>().await;
+    disturb(&service, &nodes[1], move |_| request_delay.map_or(Fault::None, Fault::Delay));
+    let (cache, start) = (&Cache::new(millis(0), millis(50)), Instant::now());
+    let get_next = async |node: &Coordinator| {
+        let old = cache.value.load(SeqCst);
+        let lookup = async || Ok(Some(cache.value.load(SeqCst)).filter(|value| *value > old));
+        node.single_flight("one").get_or_load(lookup, |_| cache.load()).await.unwrap().unwrap()
+    };
+    let first = usize::from(request_delay.is_none());
+    let traffic = (0..1500).map(|at| after(millis(2 * at), join_all(nodes[first..].iter().map(get_next))));
+    let rejecting = after(millis(10), async {
+        let lookup = || after(lookup_time, async { Ok(None) });
+        nodes[1].single_flight("one").get_or_load(lookup, |_| cache.load()).await.unwrap().unwrap();
+        start.elapsed()
+    });
+    tokio::join!(join_all(traffic), rejecting).1
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_lookup_does_not_starve_among_hits() {
+    let time = time_among_hits(millis(70), None).await;
+    assert!(time < secs(1), "{time:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_process_does_not_starve_among_hits() {
+    let time = time_among_hits(millis(0), Some(millis(5))).await;
+    assert!(time < secs(1), "{time:?}");
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_new_miss_beside_an_earlier_waiter_notices_an_outage() {
     for (at, limit) in [(0, 0), (0, 500), (0, 60_000), (1, 0), (1, 500), (1, 60_000)] {

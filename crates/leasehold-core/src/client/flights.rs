@@ -32,8 +32,10 @@ pub(crate) struct Flight {
     pub(crate) grant: Option<HeldGuard>,
     /// The tickets of the callers that are ready for a grant. Excludes the callers in a lookup.
     pub(crate) waiters: BTreeSet<u64>,
+    /// The tickets of the waiters that ignore hits, and so need a grant.
+    pub(crate) overdue: BTreeSet<u64>,
     pub(crate) next_ticket: u64,
-    /// The number of busy tries since the last grant or hit.
+    /// The number of busy tries since the last grant, or the last hit without an overdue waiter.
     pub(crate) busy_tries: u32,
     pub(crate) events: Events,
     pub(crate) last_reply: Option<Instant>,

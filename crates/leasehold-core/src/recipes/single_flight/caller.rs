@@ -14,8 +14,11 @@ use crate::util::acquire_timeout::{AcquireTimeout, Deadline};
 /// The number of failed loads after which a waiter gives up.
 const MAX_FAILED_LOADS: u64 = 2;
 
-/// The number of lookups after which a caller ignores the ends of holds.
-const MAX_LOOKUPS: u64 = 3;
+/// The number of retries after which a caller ignores the ends of holds.
+const MAX_RETRIES: u64 = 3;
+
+/// The number of retries after which a caller is overdue, and ignores the hits too.
+const MAX_RETRIES_AMONG_HITS: u64 = 6;
 
 /// The age until which a reply counts for a new caller. Limits the rate of probes.
 const MAX_REPLY_AGE: Duration = Duration::from_millis(100);
@@ -40,7 +43,8 @@ pub(super) struct Caller<'a> {
     has_recent_reply: bool,
     at_start: Events,
     at_last_lookup: Events,
-    lookups: u64,
+    /// The number of lookups with the end of a hold since the previous lookup.
+    retries: u64,
     is_loader: bool,
 }
 
@@ -67,7 +71,7 @@ impl<'a> Caller<'a> {
             has_recent_reply: last_reply.is_some_and(|reply| reply.elapsed() < MAX_REPLY_AGE),
             at_start,
             at_last_lookup: at_start,
-            lookups: 0,
+            retries: 0,
             is_loader: false,
         }
     }
@@ -76,7 +80,6 @@ impl<'a> Caller<'a> {
     pub(super) async fn next_step(&mut self) -> Result<Step, Error> {
         let step = self.wait().await;
         self.stop_waiting();
-        self.lookups += 1;
         if let Ok(Step::Load(guard)) = &step {
             guard.mark_delivered();
             self.is_loader = true;
@@ -96,11 +99,15 @@ impl<'a> Caller<'a> {
                 (step, events) = (self.decide(flight, is_expired), flight.events);
                 if step.is_none() {
                     flight.waiters.insert(self.ticket);
+                    if self.is_overdue() {
+                        flight.overdue.insert(self.ticket);
+                    }
                     task = self.claim_task(flight);
                 }
                 false
             });
             if let Some(step) = step {
+                self.retries += u64::from(events.ended_holds > self.at_last_lookup.ended_holds);
                 self.at_last_lookup = events;
                 return step;
             }
@@ -145,7 +152,11 @@ impl<'a> Caller<'a> {
         }
         let has_ended = events.ended_holds > self.at_last_lookup.ended_holds;
         let has_hit = events.hits > self.at_last_lookup.hits;
-        (has_hit || has_ended && self.lookups < MAX_LOOKUPS).then_some(Ok(Step::LookUp))
+        (has_hit && !self.is_overdue() || has_ended && self.retries < MAX_RETRIES).then_some(Ok(Step::LookUp))
+    }
+
+    fn is_overdue(&self) -> bool {
+        self.retries >= MAX_RETRIES_AMONG_HITS
     }
 
     /// Returns the task that the caller must start before waiting.
@@ -172,6 +183,7 @@ impl<'a> Caller<'a> {
         let mut unwanted_grant = None;
         self.seat.flight.send_if_modified(|flight| {
             flight.waiters.remove(&self.ticket);
+            flight.overdue.remove(&self.ticket);
             unwanted_grant = flight.grant.take_if(|_| flight.waiters.is_empty());
             flight.grant.is_some()
         });
@@ -181,7 +193,9 @@ impl<'a> Caller<'a> {
     pub(super) fn record_hit(&self) {
         self.seat.flight.send_if_modified(|flight| {
             flight.events.hits += 1;
-            flight.busy_tries = 0;
+            if flight.overdue.is_empty() {
+                flight.busy_tries = 0;
+            }
             !flight.waiters.is_empty()
         });
     }

@@ -18,7 +18,7 @@
 //!    before loading. So a miss that races with the end of a load causes no second load.
 //! 2. **No grants in turn.** A waiter has no entry. After the end of a hold, a waiter looks up
 //!    before starting a round. So a stored value ends all waits without a write. Only a new caller
-//!    with an outdated miss causes a needless try.
+//!    with an outdated miss, or a caller after its retries (step 5), causes a needless try.
 //! 3. **No caller delays the flight, except under the lock.** Any waiter starts a round if none is
 //!    running. The round has no deadline, and lasts while the flight has a caller. A caller in a
 //!    lookup is not a waiter. The oldest waiter takes a grant even after its deadline, and a grant
@@ -26,10 +26,12 @@
 //! 4. **No missed wake-up.** A single lock protects the flight. A caller reads the counts of events
 //!    before each lookup, and compares them afterwards. A new caller starts a round, or waits for
 //!    the end of the running round. Between processes, see [`hold_end`].
-//! 5. **Progress.** A call loads at most once, and then returns. After three further misses, a
-//!    caller ignores the ends of holds, and so remains a waiter until a hit or its grant. After
-//!    three busy tries, the flight joins the FIFO queue of the mutex. So every call ends, even if
-//!    no lookup ever finds a value.
+//! 5. **Progress.** A call loads at most once, and then returns. A *retry* is a lookup with the end
+//!    of a hold since the previous lookup. After three retries, a caller ignores the ends of holds.
+//!    After six retries, the caller is *overdue*: the caller ignores hits too, and so remains a
+//!    waiter until its grant. After three busy tries, the flight joins the FIFO queue of the mutex.
+//!    A hit restarts this count, unless a waiter is overdue. So every call ends, even if its lookup
+//!    never finds a value while the remaining callers have hits.
 //! 6. **Failures do not add up.** A loader counts its failure before the release, and a request
 //!    counts its error as the request ends. A caller reads both counts before taking a grant or
 //!    starting a round. So a caller outlasts at most two failed loads, or a single error, of its
