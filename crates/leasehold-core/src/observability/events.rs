@@ -9,7 +9,7 @@ use tracing::{debug, debug_span, info, warn};
 
 use super::report_queue::EVENTS;
 use super::span::is_debug_enabled;
-pub(crate) use super::span::{Scope, Span};
+pub(crate) use super::span::{CallerSpan, Scope, Span};
 use super::{Origin, Reporter, error_name, reason_name};
 use crate::contract::backend_error::BackendError;
 use crate::contract::contenders::AttemptId;

@@ -30,6 +30,23 @@ impl Span {
     }
 }
 
+pub(crate) struct CallerSpan;
+
+impl CallerSpan {
+    pub(crate) fn current(_: Origin) -> Self {
+        Self
+    }
+
+    pub(crate) fn apply<F: Future>(&self, future: F) -> impl Future<Output = F::Output> {
+        future
+    }
+}
+
+// Without this implementation, clippy rejects an explicit drop.
+impl Drop for CallerSpan {
+    fn drop(&mut self) {}
+}
+
 pub(super) fn acquisition_ended(
     _: &Reporter,
     _: Option<AttemptId>,

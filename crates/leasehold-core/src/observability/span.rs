@@ -10,7 +10,9 @@
 //! 3. **The closing report runs after the opening report.** If the opening report was queued, so is
 //!    the closing report.
 //! 4. **The caller's span is the only exception to step 1.** The application's own thread finds
-//!    this span, inside the application's call. The opening report drops the span.
+//!    this span, inside the application's call. The opening report drops the span. If a task on
+//!    the driver acquires for the call, a [`CallerSpan`] keeps the span in a scope. The closing
+//!    report of this scope follows the opening reports of the task's acquisitions.
 //! 5. **No destructor calls the subscriber while a panic unwinds**, because a second panic would
 //!    abort the process. [`within`] contains each call separately.
 
@@ -19,9 +21,14 @@ use std::sync::Arc;
 use tracing::Level;
 use tracing::level_filters::{LevelFilter, STATIC_MAX_LEVEL};
 
-use super::delivery::{Delivery, is_driver_thread};
+use super::delivery::{Delivery, Origin, is_driver_thread};
 use super::report_queue::{EVENTS, contain_panic};
 use crate::util::sync::Mutex;
+
+tokio::task_local! {
+    /// The scope of the [`CallerSpan`] that applies to the running future.
+    static CALLER: Scope;
+}
 
 /// Returns `false` if no subscriber wants debug events and spans. Calls no application code.
 pub(super) fn is_debug_enabled() -> bool {
@@ -68,12 +75,14 @@ impl Span {
         if !is_debug_enabled() || (is_queued && !EVENTS.admit()) {
             return Self { scope: Scope::default(), delivery };
         }
+        let inherited = || CALLER.try_with(Scope::clone).unwrap_or_default();
+        let parent = if parent.0.is_some() { parent.clone() } else { inherited() };
         let mut caller = None;
         if is_queued && parent.0.is_none() && !is_driver_thread() {
             contain_panic(|| caller = Some(tracing::Span::current()));
         }
         let scope = Scope(Some(Arc::default()));
-        let (opened, parent, create) = (scope.clone(), parent.clone(), prepare());
+        let (opened, create) = (scope.clone(), prepare());
         delivery.deliver_always(&EVENTS, move || {
             within(parent.get().as_deref().or(caller.as_ref()), || opened.set(Some(create())));
         });
@@ -91,6 +100,26 @@ impl Drop for Span {
         if scope.0.is_some() {
             self.delivery.deliver_always(&EVENTS, move || scope.set(None));
         }
+    }
+}
+
+/// The span of an application's call, for a task that acquires on the driver. Keeps the span open.
+pub(crate) struct CallerSpan(Span);
+
+impl CallerSpan {
+    /// Returns the current span. Call this function inside the application's call.
+    pub(crate) fn current(origin: Origin) -> Self {
+        let (mut scope, delivery) = (Scope::default(), origin.delivery);
+        if is_debug_enabled() && !is_driver_thread() && (delivery == Delivery::InPlace || EVENTS.admit()) {
+            scope = Scope(Some(Arc::default()));
+            contain_panic(|| scope.set(Some(tracing::Span::current())));
+        }
+        Self(Span { scope, delivery })
+    }
+
+    /// Runs `future`, and makes its acquisitions children of the span.
+    pub(crate) fn apply<F: Future>(&self, future: F) -> impl Future<Output = F::Output> {
+        CALLER.scope(self.0.scope(), future)
     }
 }
 

@@ -6,6 +6,7 @@ mod alerts;
 mod holds;
 mod names;
 mod own_process;
+mod parents;
 mod recording;
 mod reentrancy;
 mod sessions;

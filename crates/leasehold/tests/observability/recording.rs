@@ -14,6 +14,7 @@ use metrics::{
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Level, Subscriber};
+use tracing_core::span::Current;
 
 /// Fields by name, each as text.
 pub(crate) type Fields = BTreeMap<&'static str, String>;
@@ -32,6 +33,7 @@ pub(crate) struct RecordedSpan {
     pub(crate) parent: Option<&'static str>,
     pub(crate) closed: bool,
     references: u32,
+    metadata: &'static tracing::Metadata<'static>,
 }
 
 /// The recorded spans and events.
@@ -105,9 +107,10 @@ impl Subscriber for Trace {
             None => None,
         };
         let parent = parent.and_then(|parent| self.spans.lock().get(&parent).map(|span| span.name));
-        let name = attributes.metadata().name();
+        let (name, metadata) = (attributes.metadata().name(), attributes.metadata());
         let id = self.last.fetch_add(1, Ordering::Relaxed) + 1;
-        self.spans.lock().insert(id, RecordedSpan { name, fields, parent, closed: false, references: 1 });
+        let span = RecordedSpan { name, fields, parent, closed: false, references: 1, metadata };
+        self.spans.lock().insert(id, span);
         Id::from_u64(id)
     }
 
@@ -127,6 +130,11 @@ impl Subscriber for Trace {
 
     fn exit(&self, id: &Id) {
         assert_eq!(self.with_entered(Vec::pop), Some(id.into_u64()), "spans are left in order");
+    }
+
+    fn current_span(&self) -> Current {
+        let id = self.with_entered(|entered| entered.last().copied());
+        id.map_or_else(Current::none, |id| Current::new(Id::from_u64(id), self.spans.lock()[&id].metadata))
     }
 
     fn clone_span(&self, id: &Id) -> Id {

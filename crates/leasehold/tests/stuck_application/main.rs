@@ -216,6 +216,20 @@ fn drops_are_counted_and_leave_gauges_counters_and_spans_consistent() {
 }
 
 #[test]
+fn the_queued_acquisition_of_a_single_flight_keeps_its_parent_span() {
+    run(async || {
+        let node = connect(&MemoryService::new()).await;
+        CURRENT.set(Some(tracing::info_span!(target: "application", "request")));
+        let flight = node.single_flight("loaded");
+        flight.get_or_load(async || Ok(None), async |_| Ok::<_, ()>(())).await.unwrap().unwrap();
+        CURRENT.take();
+        until(|| TRACE.spans("request")[0].closed).await;
+        let ours = TRACE.spans("acquisition").into_iter().find(|span| span.fields["lock"] == "loaded");
+        assert_eq!(ours.unwrap().parent, Some("request"));
+    });
+}
+
+#[test]
 fn shutdown_waits_for_the_reports_which_keep_their_parent_spans() {
     run(async || {
         let node = connect(&MemoryService::new()).await;

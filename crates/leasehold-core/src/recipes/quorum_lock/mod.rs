@@ -51,6 +51,7 @@ use crate::client::lock::impl_lock;
 use crate::contract::backend::Capabilities;
 use crate::contract::session_deadline::LossReason;
 use crate::error::{Error, ErrorKind};
+use crate::observability::CallerSpan;
 use crate::observability::status::SessionState;
 use crate::recipes::composite::{CompositeGuard, CompositeHeld};
 use crate::recipes::mutex::Mutex;
@@ -324,8 +325,11 @@ impl QuorumLock {
     ) -> Result<Option<CompositeGuard>, Error> {
         for member in &*self.members {
             let (reply, answer) = oneshot::channel();
-            let driver = &member.coordinator().engine().driver;
-            driver.handle().spawn(acquire::acquire_and_reply(self.clone(), operation, timeout, reply));
+            let (lock, engine) = (self.clone(), member.coordinator().engine());
+            let parent = CallerSpan::current(engine.origin());
+            engine.driver.handle().spawn(async move {
+                parent.apply(acquire::acquire_and_reply(lock, operation, timeout, reply)).await;
+            });
             if let Ok(answer) = answer.await {
                 return answer;
             }

@@ -45,8 +45,8 @@ use crate::contract::queue::WatchTarget;
 use crate::contract::session_deadline::LossReason;
 use crate::engine::LiveSession;
 use crate::error::{Error, ErrorKind};
-use crate::observability::Reporter;
 use crate::observability::stats::AcquireOutcome;
+use crate::observability::{CallerSpan, Reporter};
 use crate::rules::{FifoRule, GrantRule};
 use crate::util::acquire_timeout::{AcquireTimeout, Deadline};
 use crate::util::environment::sleep_until_deadline;
@@ -77,7 +77,9 @@ pub(crate) async fn acquire(
         deadline,
         recorder,
     };
-    match AbortOnDrop(permits.coordinator().engine().spawn(gated.run())).await {
+    let engine = permits.coordinator().engine();
+    let parent = CallerSpan::current(engine.origin());
+    match AbortOnDrop(engine.spawn(async move { parent.apply(gated.run()).await })).await {
         Some(acquired) => acquired.map(|permit| permit.inspect(HeldGuard::mark_delivered)),
         None => Err(permits.error(ErrorKind::DriverGone, operation, &LossReason::DriverGone.to_string())),
     }

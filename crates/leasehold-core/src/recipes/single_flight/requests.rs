@@ -9,6 +9,7 @@ use crate::client::flights::{Flight, Phase};
 use crate::contract::contenders::Mode;
 use crate::contract::key_path::KeyPath;
 use crate::error::Error;
+use crate::observability::CallerSpan;
 use crate::rules::FifoRule;
 use crate::util::acquire_timeout::AcquireTimeout;
 
@@ -36,18 +37,19 @@ impl Requests {
     /// Runs `task` on the driver, as long as the flight has a caller.
     pub(super) fn spawn(self, task: Task) {
         let engine = self.resource.coordinator().engine().clone();
+        let parent = CallerSpan::current(engine.origin());
         engine.driver.spawn(async move {
             tokio::select! {
                 biased;
                 () = self.flight.closed() => {}
-                () = self.run(task) => {}
+                () = self.run(task, parent) => {}
             }
         });
     }
 
-    async fn run(&self, task: Task) {
+    async fn run(&self, task: Task, parent: CallerSpan) {
         let result = match task {
-            Task::Round => self.round().await,
+            Task::Round => self.round(parent).await,
             Task::Probe => self.probe().await,
         };
         let mut lost_grant = None;
@@ -67,8 +69,8 @@ impl Requests {
         });
     }
 
-    async fn round(&self) -> Result<(), Error> {
-        let mut grant = self.acquire(AcquireTimeout::Immediate).await?;
+    async fn round(&self, parent: CallerSpan) -> Result<(), Error> {
+        let mut grant = parent.apply(self.acquire(AcquireTimeout::Immediate)).await?;
         if grant.is_none() {
             let mut busy_tries = 0;
             self.flight.send_modify(|flight| {
@@ -78,10 +80,12 @@ impl Requests {
                 busy_tries = flight.busy_tries;
             });
             if busy_tries < MAX_BUSY_TRIES {
+                // The wait can outlast the starting caller, and must not keep its span open.
+                drop(parent);
                 let ended = self.resource.wait_for(self.operation, HoldEnd::new(self.path.clone()));
                 return self.unless_unreachable(ended).await;
             }
-            grant = self.unless_unreachable(self.acquire(AcquireTimeout::Never)).await?;
+            grant = self.unless_unreachable(parent.apply(self.acquire(AcquireTimeout::Never))).await?;
         }
         let Some(ended) = grant.as_ref().map(|grant| grant.held().lost()) else { return Ok(()) };
         self.flight.send_modify(|flight| {
