@@ -94,6 +94,9 @@ impl OwnershipTracker {
     /// 1. The new member has an item, so the first member knows about the new member.
     /// 2. The first member cancels the work on all moving items before releasing any item.
     async fn wait_until_divided(&self, items: usize, among: &[&'static str]) {
+        // Members have random ids, so a member may rightly get none of a few items.
+        let chance = (1.0 - 1.0 / among.len() as f64).powf(items as f64);
+        assert!(chance < 1e-7, "{items} items are too few for {among:?}");
         self.wait_for_state(&format!("{items} items are divided among {among:?}"), |owners| {
             let now = &owners.current;
             now.len() == items
@@ -185,7 +188,7 @@ fn run_until(
 }
 
 async fn every_item_has_one_owner(fixture: Fixture) {
-    const ITEMS: usize = 24;
+    const ITEMS: usize = 40;
     let fixture = fixture.with_session_kills();
     let (first, second, third) = (fixture.node().await, fixture.node().await, fixture.node().await);
     let tracker = OwnershipTracker::default();
@@ -213,7 +216,7 @@ async fn every_item_has_one_owner(fixture: Fixture) {
 }
 
 async fn only_the_share_of_the_newcomer_moves(fixture: Fixture) {
-    const ITEMS: usize = 60;
+    const ITEMS: usize = 90;
     let nodes = [fixture.node().await, fixture.node().await, fixture.node().await];
     let tracker = OwnershipTracker::default();
     let _a = run(&nodes[0], "a", ITEMS, &tracker);
@@ -222,8 +225,8 @@ async fn only_the_share_of_the_newcomer_moves(fixture: Fixture) {
     tracker.wait_until_divided(ITEMS, &["a", "b"]).await;
     let (before, taken) = (tracker.current_owners(), tracker.acquisitions());
     let c = run(&nodes[2], "c", ITEMS, &tracker);
-    // Once c has an item from both a and b, both know about c. The probability that a member with
-    // half of the items has none for c is (2/3)^30.
+    // Once c has an item from both a and b, both know about c. The probability that a member has
+    // no item for c is (5/6)^90.
     let gave = |now: &BTreeMap<_, _>, one| {
         before.iter().any(|(item, owner)| *owner == one && now.get(item) == Some(&"c"))
     };
@@ -233,15 +236,15 @@ async fn only_the_share_of_the_newcomer_moves(fixture: Fixture) {
     let moved: Vec<_> = before.iter().filter(|(item, owner)| settled[*item] != **owner).collect();
     assert!(moved.iter().all(|(item, _)| settled[*item] == "c"), "between a and b nothing moves");
     assert_eq!(tracker.acquisitions() - taken, moved.len(), "items that stay are not acquired again");
-    // A third of 60 is 20, its standard deviation 3.7.
-    assert!((4..=36).contains(&moved.len()), "{} of {ITEMS} moved", moved.len());
+    // A third of 90 is 30, its standard deviation 4.5.
+    assert!((6..=54).contains(&moved.len()), "{} of {ITEMS} moved", moved.len());
     c.stop().await.expect("stopped");
     tracker.wait_until_divided(ITEMS, &["a", "b"]).await;
     tracker.wait_for_owners("the items return to their previous owners", |now| *now == before).await;
 }
 
 async fn a_handover_waits_for_the_work(fixture: Fixture) {
-    const ITEMS: usize = 12;
+    const ITEMS: usize = 24;
     let fixture = fixture.with_session_kills();
     let (node, other) = (fixture.node().await, fixture.node().await);
     let (tracker, (allow, allowed)) = (OwnershipTracker::default(), watch::channel(false));
