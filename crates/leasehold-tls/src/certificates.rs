@@ -4,7 +4,6 @@ use std::fmt;
 use std::sync::Arc;
 
 use leasehold_core::backend::{BackendError, BackendErrorKind};
-use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -12,11 +11,12 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 use crate::pem;
 use crate::tls::Contents;
+use crate::verification::{Verification, Verifier};
 
 /// The validated authorities and client identity, for client crates with their own TLS support.
 pub struct Certificates {
     pub(crate) contents: Contents,
-    pub(crate) connector: TlsConnector,
+    pub(crate) config: Arc<ClientConfig>,
     authorities_pem: String,
 }
 
@@ -26,6 +26,7 @@ impl Certificates {
         contents: Contents,
         system: &[CertificateDer<'static>],
         protocols: &[Vec<u8>],
+        verification: Option<Verification>,
     ) -> Result<Self, BackendError> {
         let authorities = match &contents.authorities {
             Some(pem) => certificates("the authorities' certificates", pem)?,
@@ -33,16 +34,23 @@ impl Certificates {
         };
         let authorities_pem = pem::encode_certificates(&authorities);
         let mut trusted = RootCertStore::empty();
-        trusted.add_parsable_certificates(authorities);
-        if trusted.is_empty() {
+        trusted.add_parsable_certificates(authorities.iter().cloned());
+        if trusted.is_empty() && verification != Some(Verification::None) {
             let message = "there is no authority to trust: the system has none, and none were given";
             return Err(BackendError::new(BackendErrorKind::InvalidConfig, message));
         }
         let provider = Arc::new(ring::default_provider());
+        let (trusted, algorithms) = (Arc::new(trusted), provider.signature_verification_algorithms);
         let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
-            .map_err(|error| invalid("TLS cannot be used", error))?
-            .with_root_certificates(trusted);
+            .map_err(|error| invalid("TLS cannot be used", error))?;
+        let builder = match verification {
+            None => builder.with_root_certificates(trusted),
+            Some(verification) => {
+                let verifier = Verifier { verification, authorities, trusted, algorithms };
+                builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
+            }
+        };
         let mut config = match &contents.identity {
             Some([_, key]) if pem::is_encrypted(key) => {
                 let message = "the client key has a passphrase; write an unencrypted copy with `openssl pkey -in KEY -out COPY`";
@@ -58,7 +66,12 @@ impl Certificates {
             None => builder.with_no_client_auth(),
         };
         config.alpn_protocols = protocols.to_vec();
-        Ok(Self { contents, connector: TlsConnector::from(Arc::new(config)), authorities_pem })
+        Ok(Self { contents, config: Arc::new(config), authorities_pem })
+    }
+
+    /// Returns the settings of rustls with these certificates.
+    pub fn client_config(&self) -> ClientConfig {
+        ClientConfig::clone(&self.config)
     }
 
     /// Returns the certificates of the trusted authorities, in PEM.

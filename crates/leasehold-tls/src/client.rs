@@ -23,12 +23,14 @@ use leasehold_core::backend::{BackendError, BackendErrorKind, Endpoint};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 
 use crate::certificates::{Certificates, invalid};
 use crate::error::TlsErrorKind;
 use crate::tls::Tls;
+use crate::verification::Verification;
 
 /// The maximum duration of a diagnosis.
 const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -40,6 +42,8 @@ pub struct TlsClient {
     /// The system's authorities, if they are used. Loaded once.
     system: Arc<[CertificateDer<'static>]>,
     protocols: Arc<[Vec<u8>]>,
+    /// `None` for the checks of rustls.
+    verification: Option<Verification>,
     current: Arc<Mutex<Arc<Certificates>>>,
     server_name: Option<ServerName<'static>>,
 }
@@ -52,18 +56,56 @@ impl TlsClient {
     /// `InvalidConfig` if a setting is invalid. The error names the setting, and never contains the
     /// key.
     pub fn new(tls: &Tls, protocols: &[&str]) -> Result<Self, BackendError> {
-        let system: Arc<[_]> = match &tls.authorities {
-            Some(_) => Arc::default(),
-            None => rustls_native_certs::load_native_certs().certs.into(),
+        Self::create(tls, protocols, None)
+    }
+
+    /// Creates a client like [`new`](Self::new), with a grade of checks for the servers.
+    ///
+    /// ```
+    /// use leasehold_tls::{Tls, TlsClient, Verification};
+    ///
+    /// let client = TlsClient::with_verification(&Tls::new(), &[], Verification::None)?;
+    /// # Ok::<(), leasehold_core::backend::BackendError>(())
+    /// ```
+    ///
+    /// # Errors
+    /// As [`new`](Self::new).
+    pub fn with_verification(
+        tls: &Tls,
+        protocols: &[&str],
+        verification: Verification,
+    ) -> Result<Self, BackendError> {
+        Self::create(tls, protocols, Some(verification))
+    }
+
+    fn create(
+        tls: &Tls,
+        protocols: &[&str],
+        verification: Option<Verification>,
+    ) -> Result<Self, BackendError> {
+        let system: Arc<[_]> = match (&tls.authorities, verification) {
+            (Some(_), _) | (_, Some(Verification::None)) => Arc::default(),
+            (None, _) => rustls_native_certs::load_native_certs().certs.into(),
         };
         let protocols: Arc<[_]> = protocols.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
-        let current =
-            Arc::new(Mutex::new(Arc::new(Certificates::parse(tls.contents(), &system, &protocols)?)));
+        let current = Arc::new(Mutex::new(Arc::new(Certificates::parse(
+            tls.contents(),
+            &system,
+            &protocols,
+            verification,
+        )?)));
         let server_name = tls.server_name.clone().map(|name| {
             let message = format!("invalid TLS server name {name:?}");
             ServerName::try_from(name).map_err(|error| invalid(message, error))
         });
-        Ok(Self { tls: tls.clone(), system, protocols, current, server_name: server_name.transpose()? })
+        Ok(Self {
+            tls: tls.clone(),
+            system,
+            protocols,
+            verification,
+            current,
+            server_name: server_name.transpose()?,
+        })
     }
 
     /// Reads the files again, and returns the last usable certificates.
@@ -75,7 +117,8 @@ impl TlsClient {
         let mut current = self.current.lock();
         let contents = self.tls.contents();
         if contents != current.contents
-            && let Ok(changed) = Certificates::parse(contents, &self.system, &self.protocols)
+            && let Ok(changed) =
+                Certificates::parse(contents, &self.system, &self.protocols, self.verification)
         {
             *current = Arc::new(changed);
         }
@@ -113,7 +156,7 @@ impl TlsClient {
                 invalid(format!("{server}: the host is not a valid TLS server name"), error)
             })?,
         };
-        let connector = self.certificates().await.connector.clone();
+        let connector = TlsConnector::from(self.certificates().await.config.clone());
         connector.connect(name, socket).await.map_err(|error| self.handshake_error(server, &error))
     }
 

@@ -20,6 +20,7 @@ mod client;
 mod error;
 mod pem;
 mod tls;
+mod verification;
 
 pub use certificates::Certificates;
 pub use client::TlsClient;
@@ -27,3 +28,4 @@ pub use error::TlsErrorKind;
 pub use tls::Tls;
 #[doc(no_inline)]
 pub use tokio_rustls::{client::TlsStream, rustls};
+pub use verification::Verification;

@@ -12,8 +12,8 @@ const MAX_FILE_BYTES: u64 = 16 << 20;
 /// The settings for TLS 1.2 or 1.3 connections.
 ///
 /// By default, the client trusts the system's certificate authorities and sends no certificate. A
-/// server's certificate must match the host name or IP address of its endpoint. Verification cannot
-/// be disabled.
+/// server's certificate must match the host name or IP address of its endpoint. Only the `sslmode`
+/// in a URL of PostgreSQL can weaken this check.
 ///
 /// Files are read again for each new connection, so renewed certificates need no restart. While a
 /// file is missing or half written, or the key does not match the certificate, connections use the

@@ -1,0 +1,109 @@
+//! Graded checks of a server's certificate, as in PostgreSQL's `sslmode`.
+
+use std::sync::Arc;
+
+use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use tokio_rustls::rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use tokio_rustls::rustls::crypto::{
+    WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature_with_raw_key,
+};
+use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
+use tokio_rustls::rustls::server::ParsedCertificate;
+use tokio_rustls::rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+
+/// The checks of a server's certificate. At each grade, the server must own the certificate's key.
+///
+/// A server may present a trusted authority's own certificate, as with a self-signed certificate.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Verification {
+    /// Any certificate is accepted. Stops eavesdroppers, but not a false server.
+    None,
+    /// The certificate must be valid now, and from a trusted authority.
+    Issuer,
+    /// The certificate must also name the host.
+    IssuerAndHost,
+}
+
+#[derive(Debug)]
+pub(crate) struct Verifier {
+    pub(crate) verification: Verification,
+    pub(crate) authorities: Vec<CertificateDer<'static>>,
+    pub(crate) trusted: Arc<RootCertStore>,
+    pub(crate) algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        chain: &[CertificateDer<'_>],
+        host: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        if self.verification == Verification::None {
+            return Ok(ServerCertVerified::assertion());
+        }
+        let parsed = ParsedCertificate::try_from(certificate)?;
+        match verify_server_cert_signed_by_trust_anchor(
+            &parsed,
+            &self.trusted,
+            chain,
+            now,
+            self.algorithms.all,
+        ) {
+            Err(error) if is_authority(&error) && self.authorities.contains(certificate) => {}
+            verified => verified?,
+        }
+        if self.verification == Verification::IssuerAndHost {
+            verify_server_name(&parsed, host)?;
+        }
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls12_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature_with_raw_key(message, &public_key(certificate)?, signature, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
+
+/// Returns `true` if the certificate was refused for being an authority's. rustls has checked the
+/// dates by then, and has no variant for this error.
+fn is_authority(error: &Error) -> bool {
+    matches!(error, Error::InvalidCertificate(CertificateError::Other(cause))
+        if format!("{:?}", cause.0) == "CaUsedAsEndEntity")
+}
+
+/// Returns the key of a certificate. `openssl x509 -req` long wrote X.509 version 1, which rustls
+/// parses only for authorities.
+fn public_key(certificate: &CertificateDer<'_>) -> Result<SubjectPublicKeyInfoDer<'static>, Error> {
+    const SEQUENCE: u8 = 0x30;
+    let mut store = RootCertStore::empty();
+    store.add(certificate.clone())?;
+    // The store drops the tag and the length.
+    let content = &*store.roots[0].subject_public_key_info;
+    let header = match u16::try_from(content.len()).map_err(|_| CertificateError::BadEncoding)?.to_be_bytes()
+    {
+        [0, length @ ..0x80] => vec![SEQUENCE, length],
+        [0, length] => vec![SEQUENCE, 0x81, length],
+        [high, low] => vec![SEQUENCE, 0x82, high, low],
+    };
+    Ok([&header, content].concat().into())
+}
