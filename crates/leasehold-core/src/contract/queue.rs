@@ -50,6 +50,12 @@ use crate::contract::contenders::{AttemptId, Contenders, Mode};
 ///    state that the session cached before the call. None of them needs a working watch.
 /// 10. If a failover can lose acknowledged writes, `confirm_grant` may make each grant wait until
 ///     it is safe from a failover.
+/// 11. A session's withdrawal of its own entry may be acknowledged before the withdrawal is
+///     durable. A crash or failover can then bring the entry back. Such an entry grants nothing,
+///     because its attempt has ended, and delays later entries until the
+///     [reconciliation](crate::backend#reconciliation) or the end of the session removes the entry.
+///     Enqueues, updates, tombstones and withdrawals by another session are as durable as
+///     [`durable_tokens`](crate::backend::Capabilities::durable_tokens) says.
 ///
 /// # Errors
 /// The general kinds listed for [`Session`](crate::backend::Session), unless stated otherwise.
@@ -71,8 +77,8 @@ pub trait Queue: Send + Sync + 'static {
     /// Waits until the queue or entry differs from the state in `target`.
     async fn changed(&self, target: WatchTarget) -> Result<(), BackendError>;
 
-    /// Works like [`Queue::contenders`], but may show only part of the queue. For callers that need
-    /// only their predecessor.
+    /// Works like [`Queue::contenders`], but may show only part of the queue. For callers with an
+    /// exclusive entry that need only their predecessor.
     ///
     /// Every entry created through this handle is shown. Such an entry comes first if no entry is
     /// ahead of it. Otherwise it directly follows an entry that is or was ahead. The remaining
