@@ -24,6 +24,9 @@ need default-jre-headless command -v "${LEASEHOLD_JAVA_BIN:-java}"
 if [ -z "${LEASEHOLD_ZOOKEEPER_CLASSPATH:-}" ]; then
     need zookeeper test -e /usr/share/java/zookeeper.jar
 fi
+if [ -z "${LEASEHOLD_POSTGRES_BIN:-}" ]; then
+    need postgresql compgen -G '/usr/lib/postgresql/*/bin/postgres'
+fi
 if [ "${1:-}" != gate ]; then
     need etcd-client command -v etcdctl
     need golang-go command -v "${LEASEHOLD_GO_BIN:-go}"
@@ -31,6 +34,7 @@ if [ "${1:-}" != gate ]; then
     need curl command -v curl
     need g++ command -v c++
     need openssl command -v openssl
+    need pgbouncer command -v "${LEASEHOLD_PGBOUNCER_BIN:-/usr/sbin/pgbouncer}"
     need libssl-dev test -e /usr/include/openssl/ssl.h
     need pkg-config command -v pkg-config
     need ca-certificates test -e /etc/ssl/certs/ca-certificates.crt
@@ -43,14 +47,12 @@ if [ "${1:-}" != gate ]; then
     need patch command -v patch
     need groff-base command -v groff
     need sqlite3 command -v sqlite3
+    need openssl command -v openssl
     need python3-venv "${LEASEHOLD_PYTHON_BIN:-python3}" -c "import ensurepip, venv"
     need default-jdk-headless command -v "${LEASEHOLD_JAVAC_BIN:-javac}"
     need prometheus command -v promtool
     need maven command -v mvn
     need libcurator-recipes-java test -e /usr/share/java/curator-recipes.jar
-    if [ -z "${LEASEHOLD_POSTGRES_BIN:-}" ]; then
-        need postgresql compgen -G '/usr/lib/postgresql/*/bin/postgres'
-    fi
 fi
 
 if [ ${#missing[@]} -eq 0 ]; then
@@ -99,7 +101,8 @@ echo "installing ${missing[*]}"
     apt-get install -q -y --no-install-recommends "${missing[@]}"
 
 # The policy covers only the installation, so also disable the servers for the next boot.
-for service in etcd-server:etcd redis-server:redis-server postgresql:postgresql prometheus:prometheus; do
+for service in etcd-server:etcd redis-server:redis-server postgresql:postgresql pgbouncer:pgbouncer \
+    prometheus:prometheus; do
     if [[ " ${missing[*]} " == *" ${service%:*} "* ]] && command -v systemctl >/dev/null; then
         "${as_root[@]}" systemctl --quiet disable "${service#*:}.service" ||
             echo "note: ${service#*:}.service may start at the next boot" >&2

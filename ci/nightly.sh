@@ -59,6 +59,10 @@ programs() {
     cargo test "${workspace[@]}" --no-fail-fast "${@/#/--test=}" -- --test-threads=8
 }
 
+behind_a_session_pool() {
+    LEASEHOLD_POOL_MODE=session programs conformance_postgres_pooled
+}
+
 # The tools of the tests: servers, proxy, history checker, chaos harness, benchmark.
 tools() {
     cargo test "${workspace[@]}" --no-fail-fast --lib --bin leasehold-bench --test fixtures --test proxy --test history --test run
@@ -72,7 +76,7 @@ tables() {
     local built=${CARGO_TARGET_DIR:-target}/debug
     "$built/leasehold-interop-table" "$LEASEHOLD_RECORD" crates/leasehold/src/guide/evidence.md
     "$built/leasehold-conformance-table" "$LEASEHOLD_RECORD" memory etcd zookeeper redis postgres
-    "$built/leasehold-conformance-table" --document memory etcd zookeeper redis |
+    "$built/leasehold-conformance-table" --document memory etcd zookeeper postgres redis |
         diff - crates/leasehold/src/guide/conformance_table.md
     echo 'the tables of the guide agree with the record'
 }
@@ -129,13 +133,14 @@ nightly memory 'core memory testkit' programs conformance_memory
 nightly etcd 'core etcd tls testkit fixtures' programs conformance_etcd etcd_backend
 nightly zookeeper 'core zookeeper tls testkit fixtures' programs conformance_zookeeper zookeeper_backend
 nightly redis 'core redis tls testkit fixtures' programs conformance_redis conformance_redis_cluster redis_backend
-nightly postgres 'core postgres testkit fixtures' programs conformance_postgres postgres_backend
+nightly postgres 'core postgres testkit fixtures' programs conformance_postgres conformance_postgres_pooled postgres_backend
+nightly postgres-session 'core postgres testkit fixtures' behind_a_session_pool
 nightly clients 'core etcd zookeeper redis' programs interop_etcd interop_zookeeper redis_py
 nightly processes 'leasehold core memory etcd zookeeper redis postgres' programs processes services many_waiters recovery cut_from_quorum
 nightly tables '' tables
 nightly cli 'leasehold core postgres cli' programs cli
 nightly tools 'testkit fixtures history bench chaos' tools
-nightly examples 'leasehold core memory examples' ci/examples.sh
+nightly examples 'leasehold core memory postgres examples' ci/examples.sh
 nightly monitoring 'core examples' ci/monitoring.sh
 nightly byte-sweep 'core etcd zookeeper redis' byte_sweep
 nightly simulation 'core memory history testkit simulation' ci/simulation.sh 200000
@@ -155,9 +160,10 @@ done
 # served them (compare ZOOKEEPER-4712). The checker then sees entries that never existed.
 nightly member-etcd 'core etcd chaos' member_etcd 3.6.17
 nightly member-zookeeper 'core zookeeper chaos' member zookeeper 3.9.6
-nightly versions 'etcd zookeeper redis' ci/versions.sh
+nightly versions 'etcd zookeeper redis postgres' ci/versions.sh
 nightly features 'leasehold core etcd zookeeper redis' \
-    ci/features.sh '' memory tracing metrics serde etcd etcd-tls zookeeper zookeeper-sasl zookeeper-tls redis redis-tls
+    ci/features.sh '' memory tracing metrics serde etcd etcd-tls zookeeper zookeeper-sasl zookeeper-tls redis redis-tls \
+    postgres postgres-tls
 nightly packages 'leasehold core memory tls etcd zookeeper redis testkit postgres cli' ci/release.sh --build
 nightly platforms 'leasehold core memory tls etcd zookeeper redis testkit postgres' ci/platforms.sh
 nightly lower-bounds 'leasehold core memory tls etcd zookeeper redis testkit postgres cli' ci/lower-bounds.sh

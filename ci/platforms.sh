@@ -7,7 +7,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 . ci/published.sh
 
 # All features but `zookeeper-tls`, which needs a C compiler for the target even for a check.
-features=etcd-tls,zookeeper-sasl,redis-tls,metrics,serde,tracing
+features=etcd-tls,zookeeper-sasl,redis-tls,postgres-tls,metrics,serde,tracing
 arguments=()
 for crate in $published; do
     [ "$crate" = leasehold-cli ] || arguments+=(--package "$crate")

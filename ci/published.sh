@@ -2,5 +2,5 @@
 # The published crates, in publishing order. Source this file.
 
 # shellcheck disable=SC2034 # for the scripts that source this
-readonly published='leasehold-core leasehold-memory leasehold-tls leasehold-etcd leasehold-zookeeper leasehold-redis leasehold
-    leasehold-testkit leasehold-postgres leasehold-cli'
+readonly published='leasehold-core leasehold-memory leasehold-tls leasehold-etcd leasehold-zookeeper leasehold-redis
+    leasehold-postgres leasehold leasehold-testkit leasehold-cli'

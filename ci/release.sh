@@ -78,8 +78,7 @@ consumer() (
     cargo init --quiet --vcs none --name consumer "$dir"
     awk '/^```/ { inside = /rust/; next } inside' README.md >"$dir/src/main.rs"
     cat >>"$dir/Cargo.toml" <<MANIFEST
-leasehold = { version = "$version", features = ["etcd", "zookeeper", "redis"] }
-leasehold-postgres = "$version"
+leasehold = { version = "$version", features = ["etcd", "zookeeper", "redis", "postgres"] }
 tokio = { version = "1", features = ["macros", "rt-multi-thread"] }
 [profile.dev]
 debug = false

@@ -11,7 +11,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 chosen=("$@")
 
 # The crates of the services' clients. Only the feature of a service may add them to an application.
-readonly client_crates='^(etcd-client|zookeeper-client|redis|tonic|prost|rustls|ring|aws-lc|rsasl)([ -]|$)'
+readonly client_crates='^(etcd-client|zookeeper-client|redis|tokio-postgres|tonic|prost|rustls|ring|aws-lc|rsasl)([ -]|$)'
 readonly most_quickstart_crates=35
 
 scripts() {
@@ -56,8 +56,8 @@ no_client_by_default() {
         fi
     done
     # Tests the check itself: the features of the services must add their clients.
-    list=$(crates --package leasehold --features etcd,zookeeper,redis)
-    if [ "$(grep -cE '^(etcd-client|zookeeper-client|redis) ' <<<"$list")" -ne 3 ]; then
+    list=$(crates --package leasehold --features etcd,zookeeper,redis,postgres)
+    if [ "$(grep -cE '^(etcd-client|zookeeper-client|redis|tokio-postgres) ' <<<"$list")" -ne 4 ]; then
         printf 'the features of the services do not add the expected clients:\n%s\n' "$list" >&2
         return 1
     fi
@@ -105,7 +105,7 @@ documentation() {
 }
 
 # The gate's test programs that need servers. Plain `cargo test` leaves them out.
-readonly with_servers=(conformance_etcd conformance_redis conformance_zookeeper security)
+readonly with_servers=(conformance_etcd conformance_postgres conformance_redis conformance_zookeeper security)
 
 build() {
     cargo test "${workspace[@]}" --tests --no-run
@@ -148,6 +148,7 @@ trap 'kill -- "-$!" 2>/dev/null || true; rm -rf "$results"' EXIT
 step unit cargo test "${workspace[@]}" --no-fail-fast --tests
 step doc-tests cargo test "${workspace[@]}" --no-fail-fast --doc
 step redis with_server conformance_redis
+step postgres with_server conformance_postgres
 wait
 step examples run_examples
 

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Runs a command with temporary etcd, Redis and ZooKeeper servers on free ports:
+# Runs a command with temporary etcd, PostgreSQL, Redis and ZooKeeper servers on free ports:
 #
 #     ci/with-servers.sh [--tmpfs|--disk] COMMAND [ARGUMENT...]
 #
-# The command gets LEASEHOLD_ETCD_URL, LEASEHOLD_REDIS_URL and LEASEHOLD_ZOOKEEPER_URL. The script
-# returns the command's exit status.
+# The command gets LEASEHOLD_ETCD_URL, LEASEHOLD_POSTGRES_URL, LEASEHOLD_REDIS_URL and
+# LEASEHOLD_ZOOKEEPER_URL. The script returns the command's exit status.
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)

@@ -2,7 +2,8 @@
 //!
 //! ```sh
 //! cargo run --release --example compare   # memory only, no server
-//! ci/with-servers.sh cargo run --release --example compare --features etcd,zookeeper,redis
+//! ci/with-servers.sh cargo run --release --example compare \
+//!     --features etcd,zookeeper,redis,postgres
 //! cargo run --release --example compare --features etcd -- \
 //!     --etcd etcd://host:2379 --workers 16
 //! ```

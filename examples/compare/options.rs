@@ -3,10 +3,11 @@
 use std::error::Error;
 
 const HELP: &str = "\
-compare [--etcd URL] [--zookeeper URL] [--redis URL] [--workers N] [--rounds N]
+compare [--etcd URL] [--zookeeper URL] [--redis URL] [--postgres URL] [--workers N] [--rounds N]
 
-Measures memory and every service given by an option or by the variables
-LEASEHOLD_ETCD_URL, LEASEHOLD_ZOOKEEPER_URL and LEASEHOLD_REDIS_URL (ci/with-servers.sh sets them).
+Measures memory and every service given by an option or by the variables LEASEHOLD_ETCD_URL,
+LEASEHOLD_ZOOKEEPER_URL, LEASEHOLD_REDIS_URL and LEASEHOLD_POSTGRES_URL
+(ci/with-servers.sh sets them).
 
   --workers N   number of contending nodes (default 8)
   --rounds N    total rounds of each measurement (default 400)";
@@ -21,8 +22,8 @@ pub(crate) struct Options {
 impl Options {
     /// Parses the command line. Returns `None` after printing the help.
     pub(crate) fn read() -> Result<Option<Self>, Box<dyn Error>> {
-        let [mut etcd, mut zookeeper, mut redis] =
-            ["ETCD", "ZOOKEEPER", "REDIS"].map(|name| std::env::var(format!("LEASEHOLD_{name}_URL")).ok());
+        let [mut etcd, mut zookeeper, mut redis, mut postgres] = ["ETCD", "ZOOKEEPER", "REDIS", "POSTGRES"]
+            .map(|name| std::env::var(format!("LEASEHOLD_{name}_URL")).ok());
         let (mut workers, mut rounds) = (8, 400);
         let mut arguments = std::env::args().skip(1);
         while let Some(argument) = arguments.next() {
@@ -31,6 +32,7 @@ impl Options {
                 "--etcd" => etcd = Some(value()?),
                 "--zookeeper" => zookeeper = Some(value()?),
                 "--redis" => redis = Some(value()?),
+                "--postgres" => postgres = Some(value()?),
                 "--workers" => workers = value()?.parse()?,
                 "--rounds" => rounds = value()?.parse()?,
                 "--help" | "-h" => {
@@ -44,7 +46,13 @@ impl Options {
             return Err("--workers and --rounds must be at least 1".into());
         }
         let memory = Some("memory://compare".to_owned());
-        let services = [("memory", memory), ("etcd", etcd), ("zookeeper", zookeeper), ("redis", redis)];
+        let services = [
+            ("memory", memory),
+            ("etcd", etcd),
+            ("zookeeper", zookeeper),
+            ("redis", redis),
+            ("postgres", postgres),
+        ];
         let services = services.into_iter().filter_map(|(name, url)| url.map(|url| (name, url))).collect();
         Ok(Some(Self { services, workers, rounds }))
     }

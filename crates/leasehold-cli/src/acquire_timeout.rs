@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use leasehold::{Coordinator, Error};
-use leasehold_core::config::DEFAULT_TIMEOUT;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::connection::{ConnectionArgs, retry_backoff};
@@ -46,21 +45,21 @@ impl AcquireTimeout {
     ) -> Result<Coordinator, CliError> {
         let builder = connection.builder(ttl, Some(purpose))?;
         let connect = |limit| builder.clone().connect_timeout(limit).connect();
-        self.connect(connection, connect).await.inspect(shortened_ttl::warn)
+        let (hosts, connect_timeout) = (builder.endpoint(), builder.configured_connect_timeout());
+        self.connect(&hosts, connect_timeout, connect).await.inspect(shortened_ttl::warn)
     }
 
     /// Calls `connect` with a connect timeout. With a time limit, retries while the service is
     /// unavailable. All attempts must use the same backend, which keeps a running login.
     pub(crate) async fn connect<T>(
         self,
-        connection: &ConnectionArgs,
+        hosts: &str,
+        connect_timeout: Duration,
         connect: impl AsyncFn(Duration) -> Result<T, Error>,
     ) -> Result<T, CliError> {
-        let url = connection.parsed_url()?;
-        let connect_timeout = url.connect_timeout().unwrap_or(DEFAULT_TIMEOUT);
         let connect = async |limit| Ok(connect(limit).await?);
         match self {
-            Self::After(wait) => wait.retry(&url.hosts().join(","), connect_timeout, connect).await,
+            Self::After(wait) => wait.retry(hosts, connect_timeout, connect).await,
             Self::Immediate | Self::Never => connect(connect_timeout).await,
         }
     }

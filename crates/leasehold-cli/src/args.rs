@@ -41,6 +41,8 @@ pub(crate) enum Command {
     Watch(watch::Arguments),
     Doctor(doctor::Arguments),
     Bench(bench::Arguments),
+    #[cfg(feature = "postgres")]
+    Schema(crate::commands::schema::Arguments),
     Completions(completions::Arguments),
     /// Print the manual page, for man -l or a file in man1
     Man,

@@ -17,8 +17,8 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ConnectionArgs {
     /// The service, as etcd://HOST:PORT/NAMESPACE, zookeeper://…, redis://…,
-    /// redis+sentinel://…, redis+cluster://… or postgres://…?database=NAME; over TLS etcds://…,
-    /// zookeepers://…, rediss://…
+    /// redis+sentinel://…, redis+cluster://… or postgres://HOST/DATABASE/NAMESPACE; over TLS
+    /// etcds://…, zookeepers://…, rediss://…
     ///
     /// A password on the command line is visible in the process list. Set LEASEHOLD_URL, or use
     /// ?password_file=PATH or ?password_env=NAME.
@@ -64,10 +64,7 @@ impl ConnectionArgs {
         ttl: Option<Duration>,
         purpose: Option<&str>,
     ) -> Result<CoordinatorBuilder, CliError> {
-        let connector = leasehold::Connector::new();
-        #[cfg(feature = "postgres")]
-        let connector = connector.scheme(leasehold_postgres::PostgresScheme)?;
-        let mut builder = connector.builder(self.url()?)?;
+        let mut builder = leasehold::builder(self.url()?)?;
         if let Some(ttl) = ttl {
             builder = builder.ttl(ttl);
         }
@@ -77,9 +74,23 @@ impl ConnectionArgs {
         Ok(builder)
     }
 
-    /// Connects with the URL's options.
+    /// Returns the same service, but with a URL that creates no schema in PostgreSQL. A new table
+    /// can stop the logical replication of the application.
+    pub(crate) fn without_schema_creation(&self) -> Result<Self, CliError> {
+        let url = self.url()?;
+        if !url.to_ascii_lowercase().starts_with("postgres") {
+            return Ok(self.clone());
+        }
+        let (address, options) = url.split_once('?').unwrap_or((url, ""));
+        let mut options: Vec<_> = options.split_terminator('&').collect();
+        options.retain(|option| option.split('=').next() != Some("create_schema"));
+        options.push("create_schema=false");
+        Ok(Self { url: Some(format!("{address}?{}", options.join("&"))) })
+    }
+
+    /// Connects with the URL's options, for a command that acts only on existing data.
     pub(crate) async fn connect(&self) -> Result<Coordinator, CliError> {
-        Ok(self.builder(None, None)?.connect().await?)
+        Ok(self.without_schema_creation()?.builder(None, None)?.connect().await?)
     }
 }
 

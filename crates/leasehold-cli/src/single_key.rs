@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use leasehold::redis::{SingleKeyClient, SingleKeyHolder, SingleKeyLock};
+use leasehold_core::config::DEFAULT_TIMEOUT;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
@@ -26,7 +27,9 @@ pub(crate) async fn connect(
         builder = builder.ttl(ttl);
     }
     let connect = |limit| builder.clone().connect_timeout(limit).connect();
-    Ok(timeout.connect(connection, connect).await?.lock(lock_target.name_or_path()))
+    let url = connection.parsed_url()?;
+    let (hosts, connect_timeout) = (url.hosts().join(","), url.connect_timeout().unwrap_or(DEFAULT_TIMEOUT));
+    Ok(timeout.connect(&hosts, connect_timeout, connect).await?.lock(lock_target.name_or_path()))
 }
 
 /// Shows progress on a terminal until dropped. Polls the key, which sends no notifications.

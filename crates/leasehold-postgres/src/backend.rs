@@ -6,22 +6,21 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use leasehold_core::backend::{
-    BackendError, BackendErrorKind, Capabilities, LivenessCell, LockBackend, MAX_SESSION_TIME, Session,
-    SessionOptions, check_format, random_id,
+    BackendError, Capabilities, LockBackend, ServerReport, Session, SessionOptions, store,
 };
-use tokio::time::{Instant, timeout};
-use tokio_postgres::Config;
 
 use crate::config::PostgresConfig;
-use crate::connection::{self, Call, Connection, Destination, text};
-use crate::error::Idempotency;
-use crate::layout;
-use crate::session::{MAX_VALUE_BYTES, PostgresSession, SessionContext};
+use crate::connection::dialer::Dialer;
+use crate::diagnostics;
+use crate::store::PostgresStore;
+
+/// The largest value of an entry or a register.
+const MAX_VALUE_BYTES: usize = 1 << 20;
 
 /// A commit on a busy server can outlast a shorter TTL.
 const MIN_TTL: Duration = Duration::from_millis(100);
 
-/// The version of the stored data. See [`check_format`].
+/// The version of the stored data. See [`check_format`](leasehold_core::backend::check_format).
 const FORMAT: u32 = 2;
 
 /// The PostgreSQL backend. Cheap to clone.
@@ -40,52 +39,23 @@ const FORMAT: u32 = 2;
 /// ```
 #[derive(Clone)]
 pub struct PostgresBackend {
-    config: PostgresConfig,
-    client_config: Arc<Config>,
+    dialer: Arc<Dialer>,
 }
 
 impl PostgresBackend {
     /// Creates a backend without connecting. Each session opens two connections of its own.
     ///
     /// # Errors
-    /// [`InvalidConfig`](BackendErrorKind::InvalidConfig) if a host is malformed or none is given.
+    /// [`InvalidConfig`](leasehold_core::backend::BackendErrorKind::InvalidConfig) if a host is
+    /// malformed or none is given, or if a certificate or key is unusable.
     pub fn new(config: PostgresConfig) -> Result<Self, BackendError> {
-        let client = Arc::new(config.client_config()?);
-        Ok(Self { config, client_config: client })
+        Ok(Self { dialer: Arc::new(Dialer::new(config)?) })
     }
-
-    async fn open(
-        &self,
-        connection: Connection,
-        options: &SessionOptions,
-    ) -> Result<SessionContext, BackendError> {
-        layout::ensure_layout(&connection, self.config.has_synchronous_replicas()).await?;
-        let sent_at = options.clock.now();
-        let (id, ttl) = open(&connection, options).await?;
-        let liveness = Arc::new(LivenessCell::new(options.clock.clone(), sent_at, ttl));
-        Ok(SessionContext { connection, id, ttl, liveness })
-    }
-}
-
-/// Opens a session and returns its id and TTL. The request counts as read-only: if the reply is
-/// lost, the session is empty and expires.
-async fn open(connection: &Connection, options: &SessionOptions) -> Result<(String, Duration), BackendError> {
-    // The SQL functions use whole milliseconds, so round down for the local deadline too.
-    let (id, millis) = (random_id()?, options.ttl.as_millis() as i64);
-    let (what, statement) = ("opening of a session", "SELECT leasehold.open_session($1, $2)");
-    let args = &[text(&id), connection::int(&millis)];
-    connection
-        .run_within(
-            options.connect_timeout,
-            &Call { what, idempotency: Idempotency::ReadOnly, statement, args },
-        )
-        .await?;
-    Ok((id, Duration::from_millis(millis.unsigned_abs())))
 }
 
 impl fmt::Debug for PostgresBackend {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PostgresBackend").field("config", &self.config).finish()
+        f.debug_struct("PostgresBackend").field("config", self.dialer.config()).finish()
     }
 }
 
@@ -96,38 +66,24 @@ impl LockBackend for PostgresBackend {
     }
 
     fn endpoint(&self) -> String {
-        self.config.endpoint()
+        self.dialer.endpoint().to_owned()
     }
 
     /// Tokens are as durable as the database: a promoted asynchronous standby may lack the newest.
     /// The deadline is not safe: sessions expire by a clock that can jump.
     fn capabilities(&self) -> Capabilities {
         let mut capabilities = Capabilities::full(MIN_TTL, MAX_VALUE_BYTES);
-        capabilities.durable_tokens = self.config.has_synchronous_replicas();
+        capabilities.durable_tokens = self.dialer.config().has_synchronous_replicas();
         capabilities.safe_deadline = false;
         capabilities
     }
 
+    async fn server_reports(&self, limit: Duration) -> Result<Vec<ServerReport>, BackendError> {
+        Ok(diagnostics::server_reports(&self.dialer, limit).await)
+    }
+
     async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
-        if !(MIN_TTL..=MAX_SESSION_TIME).contains(&options.ttl) {
-            let message = format!("a TTL of {:?} is not between {MIN_TTL:?} and a year", options.ttl);
-            return Err(BackendError::new(BackendErrorKind::InvalidConfig, message));
-        }
-        let limit = options.connect_timeout;
-        let begun = Instant::now();
-        let to = Destination {
-            config: self.client_config.clone(),
-            password: self.config.password(),
-            name: self.endpoint().into(),
-            connect_timeout: limit,
-            request_timeout: options.request_timeout,
-        };
-        let opened = timeout(limit, self.open(Connection::new(to, None), &options)).await;
-        let context = opened.unwrap_or_else(|_| {
-            let message = format!("PostgreSQL at {} did not answer within {limit:?}", self.endpoint());
-            Err(BackendError::new(BackendErrorKind::Unavailable, message))
-        })?;
-        let session = Arc::new(PostgresSession::start(context, options.namespace.clone()));
-        check_format(session, &options.namespace, FORMAT, limit.saturating_sub(begun.elapsed())).await
+        let connect = |session| PostgresStore::connect(self.dialer.clone(), &options, session);
+        store::open_session(self, &options, FORMAT, connect).await
     }
 }

@@ -4,9 +4,14 @@
 //! This module does not retry. [`ErrorClass::breaks_connection`] decides whether a connection is
 //! reused.
 
+use std::fmt::Display;
+use std::io;
+
 pub(crate) use leasehold_core::backend::Idempotency;
 use leasehold_core::backend::{BackendError, BackendErrorKind};
 use tokio_postgres::Error;
+
+const NOT_POSTGRES: &str = "check that PostgreSQL runs at this port, and accepts more connections";
 
 /// The state of a request after an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,41 +80,80 @@ pub(crate) fn backend_error(
     idempotency: Idempotency,
 ) -> BackendError {
     let kind = ErrorClass::of(&error).kind(idempotency);
-    let hint = match kind {
-        BackendErrorKind::InvalidConfig => "; create the database, and the layout in it (layout.sql)",
-        BackendErrorKind::Unsupported => "; check for a connection pooler in transaction mode",
+    let remedy = error.code().map_or("", |state| remedy(state.code()));
+    described(kind, what, endpoint, error).with_remedy(kind, remedy)
+}
+
+fn remedy(state: &str) -> &'static str {
+    match state {
+        "3D000" | "57P04" => {
+            "create the database with `createdb`, or correct the first segment of the URL's path"
+        }
+        "3F000" | "42P01" | "42883" => "run the SQL that `leasehold schema` prints in this database",
+        "42501" => "run the SQL that `leasehold schema --grant ROLE` prints as the database's owner",
+        "25006" => "name the primary in the URL, and leave default_transaction_read_only off",
+        "53100" => "free space on the server's disk",
+        "53300" => "raise max_connections or the CONNECTION LIMIT, or close connections of other programs",
         _ => "",
+    }
+}
+
+/// Converts an error of the login. No request was sent.
+pub(crate) fn dial_error(what: &str, server: impl Display, error: Error) -> BackendError {
+    use BackendErrorKind as Kind;
+    let description = detail(&error);
+    let says = |words: &[&str]| words.iter().any(|words| description.contains(words));
+    // Only the text tells the client's own errors apart. PgBouncer reports all refusals as 08P01.
+    let (kind, remedy) = match error.code().map(|state| state.code()) {
+        Some("42501") => (Kind::PermissionDenied, "run GRANT CONNECT ON DATABASE for this user"),
+        Some(state) if state != "08P01" => {
+            (ErrorClass::of(&error).kind(Idempotency::ReadOnly), remedy(state))
+        }
+        _ if says(&["no such database"]) => (
+            Kind::InvalidConfig,
+            "add the database to the pooler, or correct the first segment of the URL's path",
+        ),
+        _ if says(&["no more connections"]) => (Kind::Unavailable, "raise the pooler's max_client_conn"),
+        _ if says(&["channel binding"]) => {
+            (Kind::Unauthenticated, "channel_binding=require needs TLS and the method scram-sha-256")
+        }
+        _ if says(&["password missing"]) => (
+            Kind::Unauthenticated,
+            "set the password in the URL, in PGPASSWORD, or with the option password_file",
+        ),
+        _ if says(&["SSL required"]) => (Kind::Unauthenticated, "connect with TLS: set sslmode"),
+        _ if says(&["password", "authentication", "no such user", "login rejected"]) => {
+            (Kind::Unauthenticated, "")
+        }
+        _ if says(&["invalid configuration", "error encoding"]) => (Kind::InvalidConfig, ""),
+        None => (Kind::Unavailable, NOT_POSTGRES),
+        Some(_) => (Kind::Unavailable, ""),
     };
-    let message = format!("{what}: PostgreSQL at {endpoint}: {}{hint}", detail(&error));
-    let remedy = match error.code().map(|state| state.code()) {
-        Some("53100") => "free space on the server's disk",
-        Some("53300") => {
-            "raise max_connections or the CONNECTION LIMIT, or close connections of other programs"
+    described(kind, what, server, error).with_remedy(kind, remedy)
+}
+
+/// Converts an error of the socket before the login.
+pub(crate) fn socket_error(what: &str, server: impl Display, error: io::Error) -> BackendError {
+    let kind = BackendErrorKind::Unavailable;
+    let remedy = match error.kind() {
+        io::ErrorKind::NotFound => {
+            "check that the server runs, and has this unix_socket_directories and port"
+        }
+        io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => {
+            NOT_POSTGRES
         }
         _ => "",
     };
+    let message = format!("{what}: PostgreSQL at {server}: {error}");
     BackendError::new(kind, message).with_remedy(kind, remedy).with_source(error)
 }
 
-/// Converts an error while connecting. No request was sent.
-pub(crate) fn dial_error(what: &str, endpoint: &str, error: Error) -> BackendError {
-    if error.as_db_error().is_some() {
-        return backend_error(what, endpoint, error, Idempotency::ReadOnly);
-    }
-    let description = detail(&error);
-    let kind = if description.contains("password") || description.contains("authentication") {
-        BackendErrorKind::Unauthenticated
-    } else if description.contains("invalid configuration") {
-        BackendErrorKind::InvalidConfig
-    } else {
-        BackendErrorKind::Unavailable
-    };
-    let remedy = match description.contains("does not allow writes") {
-        true => "name the primary in the URL, and leave default_transaction_read_only off",
-        false => "",
-    };
-    let message = format!("{what}: PostgreSQL at {endpoint}: {description}");
-    BackendError::new(kind, message).with_remedy(kind, remedy).with_source(error)
+pub(crate) fn invalid_config(message: impl Into<String>) -> BackendError {
+    BackendError::new(BackendErrorKind::InvalidConfig, message)
+}
+
+fn described(kind: BackendErrorKind, what: &str, server: impl Display, error: Error) -> BackendError {
+    BackendError::new(kind, format!("{what}: PostgreSQL at {server}: {}", detail(&error))).with_source(error)
 }
 
 /// Returns the server's or client's message.

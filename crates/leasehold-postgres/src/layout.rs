@@ -1,88 +1,74 @@
-//! Checks the server's settings and layout, and creates a missing layout.
+//! Checks the server's settings and layout, and creates a missing schema.
 
 use leasehold_core::backend::{BackendError, BackendErrorKind};
+use tokio::time::Instant;
 
 use crate::connection::{Call, Connection};
-use crate::error::{Idempotency, corrupt};
-use crate::queue::codec::column;
+use crate::error::{corrupt, invalid_config};
+use crate::schema;
 
 /// The supported layout version.
-const VERSION: i32 = 4;
+const VERSION: &str = "5";
 
-const LAYOUT: &str = include_str!("layout.sql");
+/// Reads the catalogs directly, which needs no right on the schema.
+const SERVER_QUERY: &str = "SELECT current_setting('fsync'), current_setting('full_page_writes'),
+    current_setting('synchronous_standby_names'),
+    EXISTS (SELECT FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+        WHERE nspname = 'leasehold' AND relname = 'layout'),
+    (SELECT min(pubname::text) FROM pg_publication WHERE puballtables)";
 
-const LAYOUT_EXISTS_QUERY: &str = "SELECT FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace \
-     WHERE n.nspname = 'leasehold' AND c.relname = 'layout'";
-
-const SETTINGS_QUERY: &str = "SELECT current_setting('fsync'), current_setting('full_page_writes'), \
-     current_setting('synchronous_standby_names')";
-
-/// Rejects a server that cannot give the guarantees, and creates a missing layout.
-pub(crate) async fn ensure_layout(
-    connection: &Connection,
-    synchronous_replicas: bool,
-) -> Result<(), BackendError> {
-    check_durability(connection, synchronous_replicas).await?;
-    let exists_query = Call {
-        what: "check for the layout",
-        idempotency: Idempotency::ReadOnly,
-        statement: LAYOUT_EXISTS_QUERY,
-        args: &[],
-    };
-    if connection.run(&exists_query).await?.is_empty() {
-        connection
-            .run_setup("creation of the layout", &create_layout_sql())
-            .await
-            .map_err(add_permission_remedy)?;
+/// Rejects a server that cannot give the guarantees, and creates a missing schema.
+pub(crate) async fn ensure_layout(connection: &Connection, deadline: Instant) -> Result<(), BackendError> {
+    const WHAT: &str = "check of the server";
+    let (config, endpoint) =
+        (connection.destination.dialer.config(), connection.destination.dialer.endpoint());
+    let run =
+        async |what, statements: String| connection.run_until(deadline, &Call::read(what, statements)).await;
+    let server = run(WHAT, SERVER_QUERY.to_owned()).await?.pop().ok_or_else(|| corrupt(WHAT))?;
+    for (at, setting) in ["fsync", "full_page_writes"].into_iter().enumerate() {
+        if server.get(at) != Some("on") {
+            let problem =
+                format!("PostgreSQL at {endpoint} can lose committed data in a crash: {setting} is not on");
+            return Err(invalid_config(problem));
+        }
     }
-    const WHAT: &str = "check of the layout's version";
-    let statement = "SELECT version FROM leasehold.layout";
-    let rows = connection
-        .run(&Call { what: WHAT, idempotency: Idempotency::ReadOnly, statement, args: &[] })
-        .await?;
-    let version: i32 = column(rows.first().ok_or_else(|| corrupt(WHAT))?, 0, WHAT)?;
+    if config.has_synchronous_replicas() && server.get(2) == Some("") {
+        let problem =
+            format!("PostgreSQL at {endpoint} waits for no replica: synchronous_standby_names is empty");
+        return Err(invalid_config(problem));
+    }
+    if server.get(3) != Some("t") {
+        let missing = |reason: &str, remedy: &str| {
+            invalid_config(format!("PostgreSQL at {endpoint} has no tables of leasehold{reason}"))
+                .with_remedy(BackendErrorKind::InvalidConfig, remedy)
+        };
+        if !config.creates_schema() {
+            return Err(missing(
+                "",
+                "check the database's name, or run the output of `leasehold schema` in the database",
+            ));
+        }
+        if let Some(publication) = server.get(4) {
+            return Err(missing(
+                &format!(", and new tables would stop the subscribers of the publication {publication}"),
+                "run the output of `leasehold schema` on the subscribers, then in this database, \
+                 and then refresh the subscriptions",
+            ));
+        }
+        let remedy = "have the database's owner run the output of `leasehold schema --grant ROLE`";
+        let created = run("creation of the schema", schema::creation_sql()).await;
+        created.map_err(|error| error.with_remedy(BackendErrorKind::PermissionDenied, remedy))?;
+    }
+    let versions = run("check of the layout", "SELECT version FROM leasehold.layout".to_owned()).await?;
+    let version = versions.first().and_then(|row| row.get(0)).unwrap_or("none");
     if version == VERSION {
         return Ok(());
     }
-    let message = format!("{WHAT}: the database has version {version}, this client knows {VERSION}");
-    Err(BackendError::new(BackendErrorKind::Unsupported, message))
-}
-
-async fn check_durability(connection: &Connection, synchronous_replicas: bool) -> Result<(), BackendError> {
-    const WHAT: &str = "check of the server's settings";
-    let rows = connection
-        .run(&Call { what: WHAT, idempotency: Idempotency::ReadOnly, statement: SETTINGS_QUERY, args: &[] })
-        .await?;
-    let row = rows.first().ok_or_else(|| corrupt(WHAT))?;
-    let refused = |message: String| Err(BackendError::new(BackendErrorKind::InvalidConfig, message));
-    for (at, setting) in ["fsync", "full_page_writes"].into_iter().enumerate() {
-        if column::<&str>(row, at, WHAT)? != "on" {
-            let name = &connection.destination().name;
-            return refused(format!(
-                "PostgreSQL at {name} can lose committed data in a crash: {setting} is not on"
-            ));
-        }
-    }
-    if synchronous_replicas && column::<&str>(row, 2, WHAT)?.is_empty() {
-        let name = &connection.destination().name;
-        return refused(format!(
-            "PostgreSQL at {name} waits for no replica: synchronous_standby_names is empty"
-        ));
-    }
-    Ok(())
-}
-
-/// Returns a transaction that creates the layout. Concurrent callers wait, then check again.
-fn create_layout_sql() -> String {
-    format!(
-        "DO $making$ BEGIN PERFORM pg_advisory_xact_lock(7235139570); \
-         IF NOT EXISTS ({LAYOUT_EXISTS_QUERY}) THEN EXECUTE $layout${LAYOUT}$layout$; END IF; END $making$"
-    )
-}
-
-fn add_permission_remedy(error: BackendError) -> BackendError {
-    let remedy = "have the database's owner run leasehold-postgres/src/layout.sql";
-    error.with_remedy(BackendErrorKind::PermissionDenied, remedy)
+    let message =
+        format!("PostgreSQL at {endpoint} has layout version {version}, but this client knows {VERSION}");
+    let remedy = "use the same version of leasehold in all processes of this database";
+    Err(BackendError::new(BackendErrorKind::Unsupported, message)
+        .with_remedy(BackendErrorKind::Unsupported, remedy))
 }
 
 #[cfg(test)]
@@ -90,8 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_layout_can_be_quoted() {
-        assert!(!LAYOUT.contains("$layout$") && !LAYOUT.contains("$making$"));
-        assert!(LAYOUT.contains(&format!("INSERT INTO leasehold.layout VALUES ({VERSION});")));
+    fn the_layout_has_the_supported_version() {
+        assert!(schema::creation_sql().contains(&format!("INSERT INTO leasehold.layout VALUES ({VERSION},")));
     }
 }

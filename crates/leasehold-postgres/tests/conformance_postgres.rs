@@ -4,5 +4,5 @@ mod service;
 
 fn main() -> std::process::ExitCode {
     // This backend only supplies the capabilities and never connects.
-    leasehold_testkit::conformance::main(&service::connect("127.0.0.1:1"), service::postgres)
+    leasehold_testkit::conformance::main(&service::connect("127.0.0.1:1"), || service::postgres(None))
 }

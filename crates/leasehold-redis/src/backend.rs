@@ -5,26 +5,25 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
+use leasehold_core::backend::store::open_session;
 use leasehold_core::backend::{
-    BackendError, BackendErrorKind, Capabilities, LivenessCell, LockBackend, MAX_SESSION_TIME, Namespace,
-    ServerReport, Session, SessionOptions, check_format, random_id,
+    BackendError, BackendErrorKind, Capabilities, LockBackend, MAX_SESSION_TIME, Namespace, ServerReport,
+    Session, SessionOptions,
 };
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use crate::config::RedisConfig;
 use crate::connection::dialer::Dialer;
 use crate::connection::topology::Topology;
-use crate::connection::{Call, Connection};
-use crate::error::{Idempotency, corrupt};
-use crate::queue::keys::{Keyspace, MAX_VALUE_BYTES};
+use crate::diagnostics;
+use crate::queue::keys::MAX_VALUE_BYTES;
 use crate::server_settings::ServerSettings;
-use crate::session::{RedisSession, SessionContext};
-use crate::{diagnostics, scripts};
+use crate::store::RedisStore;
 
 /// A shorter TTL leaves too little time after the deadline's margin and a round trip.
 pub(crate) const MIN_TTL: Duration = Duration::from_millis(100);
 
-/// The version of the stored data. See [`check_format`].
+/// The version of the stored data. See [`check_format`](leasehold_core::backend::check_format).
 const FORMAT: u32 = 3;
 
 /// The Redis backend, for a single server, Sentinel or Cluster. Cheap to clone.
@@ -79,7 +78,10 @@ impl RedisBackend {
         let limit = limit.min(MAX_SESSION_TIME);
         let topology = Topology::of(self.dialer.config(), &Namespace::default());
         let asking = topology.inspect(&self.dialer, "opening of a session", limit);
-        timeout(limit, asking).await.unwrap_or_else(|_| Err(self.timeout_error(limit)))
+        timeout(limit, asking).await.unwrap_or_else(|_| {
+            let message = format!("Redis at {} did not answer within {limit:?}", self.endpoint());
+            Err(BackendError::new(BackendErrorKind::Unavailable, message))
+        })
     }
 }
 
@@ -120,57 +122,7 @@ impl LockBackend for RedisBackend {
     }
 
     async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
-        if !(MIN_TTL..=MAX_SESSION_TIME).contains(&options.ttl) {
-            let message = format!("a TTL of {:?} is not between {MIN_TTL:?} and a year", options.ttl);
-            return Err(BackendError::new(BackendErrorKind::InvalidConfig, message));
-        }
-        let limit = options.connect_timeout;
-        let begun = Instant::now();
-        let opening = async {
-            let connection =
-                Connection::new(self.dialer.clone(), &options.namespace, limit, options.request_timeout);
-            connection.check_server().await?;
-            self.open(connection, &options).await
-        };
-        let context = timeout(limit, opening).await.unwrap_or_else(|_| Err(self.timeout_error(limit)))?;
-        let session = Arc::new(RedisSession::start(context, options.namespace.clone()));
-        check_format(session, &options.namespace, FORMAT, limit.saturating_sub(begun.elapsed())).await
-    }
-}
-
-impl RedisBackend {
-    fn timeout_error(&self, limit: Duration) -> BackendError {
-        let message = format!("Redis at {} did not answer within {limit:?}", self.endpoint());
-        BackendError::new(BackendErrorKind::Unavailable, message)
-    }
-
-    async fn open(
-        &self,
-        connection: Connection,
-        options: &SessionOptions,
-    ) -> Result<SessionContext, BackendError> {
-        let id = random_id()?;
-        // The scripts use whole milliseconds, so round down for the local deadline too.
-        let ttl = Duration::from_millis(u64::try_from(options.ttl.as_millis()).unwrap_or(u64::MAX));
-        let keyspace = Keyspace::new(&options.namespace, self.dialer.config().database_number(), &id);
-        let millis = ttl.as_millis().to_string();
-        let (what, script) = ("opening of a session", &scripts::OPEN);
-        let args = [id.as_bytes(), millis.as_bytes()];
-        // If the reply is lost, the session is empty and expires.
-        let (keys, idempotency) = (keyspace.script_keys(), Idempotency::ReadOnly);
-        let sent_at = options.clock.now();
-        let call = Call { what, idempotency, script, keys: &keys, args: &args };
-        let answer = connection.run_within(options.connect_timeout, &call).await.map_err(|error| {
-            let remedy = format!(
-                "the user needs +@read +@write +@scripting +@pubsub +@connection -@dangerous +time +info ~{0}:* &{0}:*",
-                keyspace.key_prefix()
-            );
-            error.with_remedy(BackendErrorKind::PermissionDenied, &remedy)
-        });
-        if answer?.first().is_none_or(|word| word != b"ok") {
-            return Err(corrupt(what));
-        }
-        let liveness = Arc::new(LivenessCell::new(options.clock.clone(), sent_at, ttl));
-        Ok(SessionContext { connection: Arc::new(connection), keyspace, id, ttl, liveness })
+        let connect = |session| RedisStore::connect(self.dialer.clone(), &options, session);
+        open_session(self, &options, FORMAT, connect).await
     }
 }

@@ -19,14 +19,7 @@ pub(crate) fn server_report(
         None => report.version.clone(),
     });
     diagnosis.role = Some(if report.primary { "primary" } else { "replica" }.to_owned());
-    diagnosis.clock_skew = report.time.map(|time| {
-        // Only a server time outside the round trip proves a skew.
-        match (time.duration_since(received_at), sent_at.duration_since(time)) {
-            (Ok(ahead), _) if !ahead.is_zero() => ClockSkew::Ahead(ahead),
-            (_, Ok(behind)) if !behind.is_zero() => ClockSkew::Behind(behind),
-            _ => ClockSkew::InSync,
-        }
-    });
+    diagnosis.clock_skew = report.time.map(|time| ClockSkew::measure(time, sent_at, received_at));
     let mut find = |severity, what: &str, remedy: &str| {
         diagnosis.findings.push(Finding::new(severity, what, remedy));
     };

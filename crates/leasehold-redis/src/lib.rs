@@ -224,8 +224,8 @@ mod register;
 mod scheme;
 mod scripts;
 mod server_settings;
-mod session;
 mod single_key;
+mod store;
 
 pub use backend::RedisBackend;
 pub use config::RedisConfig;

@@ -15,37 +15,37 @@
 //!    The deletion waits for the Redis replicas, and so does each read or deletion that finds a
 //!    tombstone. They return only after they have removed the tombstone.
 
+use leasehold_core::backend::replica::RegisterState;
 use leasehold_core::backend::{
     BackendError, BackendErrorKind, DeleteOutcome, KeyKind, KeyPath, RegisterWrite, RegisterWriteOutcome,
-    VersionedValue, check_deletable,
+    VersionedValue,
 };
 use tokio::time::{Instant, timeout_at};
 
 use crate::connection::Call;
 use crate::connection::replication::Receipt;
 use crate::error::{Idempotency, corrupt};
-use crate::queue::keys::MAX_VALUE_BYTES;
-use crate::queue::{codec, flag};
+use crate::queue::codec::{self, flag};
 use crate::scripts;
-use crate::session::SessionContext;
+use crate::store::RedisStore;
 
 /// The stored name of the format version's register.
 const FORMAT_NAME: &str = "!format";
 
 pub(crate) async fn read(
-    context: &SessionContext,
+    store: &RedisStore,
     register: &KeyPath,
 ) -> Result<Option<VersionedValue>, BackendError> {
     const WHAT: &str = "read of a register";
-    let name = context.keyspace.name(register);
-    let key = context.keyspace.register_key(&name);
-    let (connection, begun) = (&context.connection, Instant::now());
+    let name = store.keyspace.name(register);
+    let key = store.keyspace.register_key(name);
+    let (connection, begun) = (&store.connection, Instant::now());
     let fields = connection.read_hash_fields(WHAT, &key, &["version", "value", "unconfirmed"]).await?;
     let [mut version, mut value, unconfirmed] = <[_; 3]>::try_from(fields).map_err(|_| corrupt(WHAT))?;
     let is_tombstone = version.is_none() && value.is_none();
     let is_current = connection.needs_replicas() && value.is_some() && unconfirmed == version;
     if unconfirmed.is_some() && (is_tombstone || is_current) {
-        let (mut keys, args) = (context.keyspace.script_keys(), context.args(&[]));
+        let (mut keys, args) = (store.keyspace.script_keys(), store.args(&[]));
         keys.push(&key);
         let call = Call {
             what: WHAT,
@@ -60,9 +60,9 @@ pub(crate) async fn read(
         (version, value) = (fields.next(), fields.next());
         let kind = BackendErrorKind::Unavailable;
         if let Some(number) = version.take_if(|_| value.is_none()) {
-            confirm_deletion(context, WHAT, kind, &receipt, &name, &number).await?;
+            confirm_deletion(store, WHAT, kind, &receipt, name, &number).await?;
         } else if let Some(version) = &version {
-            confirm_write(context, WHAT, kind, &receipt, &name, version).await?;
+            confirm_write(store, WHAT, kind, &receipt, name, version).await?;
         }
     }
     match (version, value) {
@@ -80,7 +80,7 @@ pub(crate) async fn read(
 
 /// Waits until the Redis replicas have `version`, and records this for later reads.
 async fn confirm_write(
-    context: &SessionContext,
+    store: &RedisStore,
     what: &'static str,
     kind: BackendErrorKind,
     receipt: &Receipt,
@@ -88,13 +88,13 @@ async fn confirm_write(
     version: &[u8],
 ) -> Result<(), BackendError> {
     receipt.wait(what, kind).await?;
-    mark_confirmed(context, what, receipt, name, version).await;
+    mark_confirmed(store, what, receipt, name, version).await;
     Ok(())
 }
 
 /// Waits until the Redis replicas have the deletion with `number`, and removes its tombstone.
 async fn confirm_deletion(
-    context: &SessionContext,
+    store: &RedisStore,
     what: &'static str,
     kind: BackendErrorKind,
     receipt: &Receipt,
@@ -102,7 +102,7 @@ async fn confirm_deletion(
     number: &[u8],
 ) -> Result<(), BackendError> {
     receipt.wait(what, kind).await?;
-    if mark_confirmed(context, what, receipt, name, number).await {
+    if mark_confirmed(store, what, receipt, name, number).await {
         return Ok(());
     }
     Err(BackendError::new(kind, format!("{what}: Redis did not remove the tombstone of {name} in time")))
@@ -110,16 +110,16 @@ async fn confirm_deletion(
 
 /// Returns `true` if the server has recorded the confirmation of the change with `number`.
 async fn mark_confirmed(
-    context: &SessionContext,
+    store: &RedisStore,
     what: &'static str,
     receipt: &Receipt,
     name: &str,
     number: &[u8],
 ) -> bool {
-    let (key, index) = (context.keyspace.register_key(name), context.keyspace.register_index());
+    let (key, index) = (store.keyspace.register_key(name), store.keyspace.register_index());
     let (script, args) = (&scripts::MARK_CONFIRMED, &[name.as_bytes(), number]);
     let call = Call { what, idempotency: Idempotency::Idempotent, script, keys: &[&key, &index], args };
-    matches!(timeout_at(receipt.deadline, context.connection.run(&call)).await, Ok(Ok(_)))
+    matches!(timeout_at(receipt.deadline, store.connection.run(&call)).await, Ok(Ok(_)))
 }
 
 fn foreign_key_error(what: &str, key: &str) -> BackendError {
@@ -129,15 +129,14 @@ fn foreign_key_error(what: &str, key: &str) -> BackendError {
 }
 
 pub(crate) async fn write(
-    context: &SessionContext,
+    store: &RedisStore,
     register: &KeyPath,
     write: RegisterWrite,
 ) -> Result<RegisterWriteOutcome, BackendError> {
     const WHAT: &str = "write of a register";
-    BackendError::check_size(WHAT, &write.value, MAX_VALUE_BYTES)?;
-    let keyspace = &context.keyspace;
+    let keyspace = &store.keyspace;
     let name = keyspace.name(register);
-    let (key, index) = (keyspace.register_key(&name), keyspace.register_index());
+    let (key, index) = (keyspace.register_key(name), keyspace.register_index());
     let mut keys = keyspace.script_keys();
     keys.push(&key);
     if name != FORMAT_NAME {
@@ -145,11 +144,11 @@ pub(crate) async fn write(
     }
     let held = write.if_held.map(|held| {
         let (order, mode) = (codec::encode_version(held.order), held.mode.without_hint().to_string());
-        [keyspace.name(&held.queue), held.attempt.to_string(), order, mode]
+        [keyspace.name(&held.queue).to_owned(), held.attempt.to_string(), order, mode]
     });
     let if_version = write.if_version.map(codec::encode_version).unwrap_or_default();
-    let is_confirmed = context.connection.needs_replicas() && name != FORMAT_NAME;
-    let mut args = context.args(&[name.as_bytes(), &write.value, if_version.as_bytes(), flag(is_confirmed)]);
+    let is_confirmed = store.connection.needs_replicas() && name != FORMAT_NAME;
+    let mut args = store.args(&[name.as_bytes(), &write.value, if_version.as_bytes(), flag(is_confirmed)]);
     args.extend(held.iter().flatten().map(String::as_bytes));
     let call = Call {
         what: WHAT,
@@ -158,13 +157,13 @@ pub(crate) async fn write(
         keys: &keys,
         args: &args,
     };
-    let (reply, receipt) = context.run_with_receipt(&call).await?;
+    let (reply, receipt) = store.run_with_receipt(&call).await?;
     match reply.first().map(Vec::as_slice) {
         Some(b"written") => {
             let text = reply.get(1).ok_or_else(|| corrupt(WHAT))?;
             let version = codec::parse_number(text).ok_or_else(|| corrupt(WHAT))?;
             if is_confirmed {
-                confirm_write(context, WHAT, BackendErrorKind::Indeterminate, &receipt, &name, text).await?;
+                confirm_write(store, WHAT, BackendErrorKind::Indeterminate, &receipt, name, text).await?;
             }
             Ok(RegisterWriteOutcome::Written { version })
         }
@@ -175,24 +174,22 @@ pub(crate) async fn write(
 }
 
 pub(crate) async fn delete(
-    context: &SessionContext,
+    store: &RedisStore,
     register: &KeyPath,
     version: u64,
 ) -> Result<DeleteOutcome, BackendError> {
     const WHAT: &str = "deletion of a register";
-    check_deletable(register)?;
-    context.liveness.check_alive(WHAT)?;
-    let keyspace = &context.keyspace;
+    let keyspace = &store.keyspace;
     let (name, version) = (keyspace.name(register), codec::encode_version(version));
-    let (key, index) = (keyspace.register_key(&name), keyspace.register_index());
+    let (key, index) = (keyspace.register_key(name), keyspace.register_index());
     let keys = [keyspace.script_keys(), vec![&key, &index]].concat();
-    let is_confirmed = context.connection.needs_replicas();
+    let is_confirmed = store.connection.needs_replicas();
     let (script, args) =
-        (&scripts::DELETE, context.args(&[name.as_bytes(), version.as_bytes(), flag(is_confirmed)]));
+        (&scripts::DELETE, store.args(&[name.as_bytes(), version.as_bytes(), flag(is_confirmed)]));
     let call = Call { what: WHAT, idempotency: Idempotency::AtMostOnce, script, keys: &keys, args: &args };
-    let (reply, receipt) = context.run_with_receipt(&call).await?;
+    let (reply, receipt) = store.run_with_receipt(&call).await?;
     if let Some(number) = reply.get(1) {
-        confirm_deletion(context, WHAT, BackendErrorKind::Indeterminate, &receipt, &name, number).await?;
+        confirm_deletion(store, WHAT, BackendErrorKind::Indeterminate, &receipt, name, number).await?;
     }
     match reply.first().map(Vec::as_slice) {
         Some(b"deleted") => Ok(DeleteOutcome::Deleted),
@@ -201,20 +198,34 @@ pub(crate) async fn delete(
     }
 }
 
+/// Loads the version for a replica.
+pub(crate) async fn load(store: &RedisStore, register: &KeyPath) -> Result<RegisterState, BackendError> {
+    const WHAT: &str = "wait for a register";
+    let key = store.keyspace.register_key(store.keyspace.name(register));
+    let keys = &[store.keyspace.script_keys(), vec![&key]].concat();
+    let (script, args) = (&scripts::VERSION, &store.args(&[]));
+    let call = Call { what: WHAT, idempotency: Idempotency::ReadOnly, script, keys, args };
+    let state = match store.connection.run(&call).await?.as_slice() {
+        [revision, version] => codec::parse_number(revision).zip(codec::parse_number(version)),
+        _ => None,
+    };
+    state.map(|(revision, version)| RegisterState { version, revision }).ok_or_else(|| corrupt(WHAT))
+}
+
 /// Reads a page for [`scan_registers`](leasehold_core::backend::scan_registers).
 pub(crate) async fn read_keys(
-    context: &SessionContext,
+    store: &RedisStore,
     kind: KeyKind,
     after: Vec<u8>,
     limit: usize,
 ) -> Result<Vec<Vec<u8>>, BackendError> {
     const WHAT: &str = "listing of registers";
-    let (index, prefix) = (context.keyspace.register_index(), context.keyspace.register_key(""));
+    let (index, prefix) = (store.keyspace.register_index(), store.keyspace.register_key(""));
     let (script, limit) = (&scripts::REGISTERS, limit.to_string());
     let args = &[prefix.as_bytes(), kind.segment().as_bytes(), &after, limit.as_bytes()];
     let call = Call { what: WHAT, idempotency: Idempotency::ReadOnly, script, keys: &[&index], args };
     loop {
-        match context.connection.run(&call).await?.as_slice() {
+        match store.connection.run(&call).await?.as_slice() {
             [word, keys @ ..] if word == b"ok" => return Ok(keys.to_vec()),
             [word, ..] if word == b"again" => {}
             _ => return Err(corrupt(WHAT)),

@@ -15,10 +15,12 @@ use crate::connector::Connector;
 /// | `redis://HOST:PORT/3/NAMESPACE` | database 3 of a Redis server |
 /// | `redis+sentinel://HOST:PORT,HOST:PORT/MASTER/NAMESPACE` | `MASTER`, through these sentinels |
 /// | `redis+cluster://HOST:PORT,HOST:PORT/NAMESPACE` | a Redis cluster, through these nodes |
+/// | `postgres://USER@HOST:PORT/DATABASE/NAMESPACE` | a PostgreSQL database, as for `psql` |
 ///
-/// Each service needs its Cargo feature: `memory`, `etcd`, `zookeeper` or `redis`. The TLS schemes
-/// are `etcds` (feature `etcd-tls`), `zookeepers` (`zookeeper-tls`), and `rediss`,
-/// `rediss+sentinel` and `rediss+cluster` (`redis-tls`).
+/// Each service needs its Cargo feature: `memory`, `etcd`, `zookeeper`, `redis` or `postgres`. The
+/// TLS schemes are `etcds` (feature `etcd-tls`), `zookeepers` (`zookeeper-tls`), and `rediss`,
+/// `rediss+sentinel` and `rediss+cluster` (`redis-tls`). PostgreSQL has the option `sslmode`
+/// instead (`postgres-tls`).
 ///
 /// Options follow a `?` and are separated by `&`. The defaults are:
 ///
@@ -27,6 +29,8 @@ use crate::connector::Connector;
 /// * Redis: `accept_eviction=false`. Set `true` to accept a server that may evict lock keys.
 /// * Redis: `replicas=0`. With `replicas=N`, a grant or a register write is reported only when N
 ///   Redis replicas have it.
+/// * PostgreSQL: `synchronous_replicas=false`, `create_schema=true`, and the options and `PG…`
+///   variables of `psql`; see the module [`postgres`](crate::postgres).
 ///
 /// # Users, passwords and certificates
 ///
@@ -53,6 +57,8 @@ use crate::connector::Connector;
 /// * Redis: the user is an ACL user. `redis://:password@host` uses the default user. Sentinels have
 ///   separate credentials: `sentinel_user`, and `sentinel_password`, `sentinel_password_file` or
 ///   `sentinel_password_env`.
+/// * PostgreSQL: the user is a role. `sslrootcert`, `sslcert` and `sslkey` replace the `tls_`
+///   options.
 ///
 /// For third-party backends, use a [`Connector`].
 ///

@@ -30,6 +30,10 @@ const DISABLED_SCHEMES: &[(&str, &str)] = &[
     ("rediss+sentinel", "redis-tls"),
     #[cfg(not(feature = "redis-tls"))]
     ("rediss+cluster", "redis-tls"),
+    #[cfg(not(feature = "postgres"))]
+    ("postgres", "postgres"),
+    #[cfg(not(feature = "postgres"))]
+    ("postgresql", "postgres"),
 ];
 
 /// A registry of URL schemes, for connecting to built-in and third-party backends.
@@ -41,16 +45,16 @@ const DISABLED_SCHEMES: &[(&str, &str)] = &[
 /// # use std::sync::Arc;
 /// # use leasehold_core::backend::{BackendError, LockBackend, Scheme, ServiceUrl};
 /// # #[derive(Debug)]
-/// # struct PostgresScheme;
-/// # impl Scheme for PostgresScheme {
-/// #     fn names(&self) -> &'static [&'static str] { &["postgres", "postgresql"] }
+/// # struct ConsulScheme;
+/// # impl Scheme for ConsulScheme {
+/// #     fn names(&self) -> &'static [&'static str] { &["consul"] }
 /// #     fn backend(&self, _: &mut ServiceUrl) -> Result<Arc<dyn LockBackend>, BackendError> {
 /// #         Ok(Arc::new(leasehold::memory::MemoryService::new().backend()))
 /// #     }
 /// # }
 /// # async fn example() -> Result<(), leasehold::Error> {
-/// let connector = leasehold::Connector::new().scheme(PostgresScheme)?;
-/// let coordinator = connector.connect("postgres://me:secret@db/prod?ttl=15s").await?;
+/// let connector = leasehold::Connector::new().scheme(ConsulScheme)?;
+/// let coordinator = connector.connect("consul://me:secret@host/prod?ttl=15s").await?;
 /// let other = connector.connect("memory://").await?; // built-in schemes still work
 /// # Ok(()) }
 /// # tokio::runtime::Runtime::new().unwrap().block_on(example()).unwrap();
@@ -72,6 +76,8 @@ impl Connector {
             Arc::new(leasehold_zookeeper::ZooKeeperScheme),
             #[cfg(feature = "redis")]
             Arc::new(leasehold_redis::RedisScheme),
+            #[cfg(feature = "postgres")]
+            Arc::new(leasehold_postgres::PostgresScheme),
         ];
         let named = |scheme: &Arc<dyn Scheme>| {
             scheme.names().iter().map(|name| (*name, scheme.clone())).collect::<Vec<_>>()

@@ -1,8 +1,9 @@
-//! Distributed locks and leader election for Tokio, on etcd, ZooKeeper, Redis or in memory.
+//! Distributed locks and leader election for Tokio, on etcd, ZooKeeper, Redis, PostgreSQL or in
+//! memory.
 //!
 //! ```
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-//! // Or etcd://host:2379, zookeeper://host:2181, redis://host:6379.
+//! // Or etcd://host:2379, zookeeper://host:2181, redis://host:6379, postgres://host/database.
 //! let coordinator = leasehold::connect("memory://").await?;
 //! coordinator.mutex("cache/users").with(async |held| {
 //!     // The lock is held here. Pass the token to the protected resource.
@@ -67,6 +68,8 @@
 //! | `zookeeper-tls` | also `zookeepers://` | a C compiler |
 //! | `redis` | `redis://`, [`redis`] | none |
 //! | `redis-tls` | also `rediss://` | a C compiler |
+//! | `postgres` | `postgres://`, [`postgres`] | none |
+//! | `postgres-tls` | also the `sslmode`s with TLS | a C compiler |
 //! | `tracing` (default), `metrics` | spans, events and metrics; see [`observability`] | none |
 //! | `serde` | a serializable [`FencingToken`], a typed [`Register`] | none |
 
@@ -93,7 +96,7 @@ pub use leasehold_core::{
 };
 
 /// TLS settings for all services. See [`connect`] for the URL options.
-#[cfg(any(feature = "etcd-tls", feature = "redis-tls", feature = "zookeeper-tls"))]
+#[cfg(any(feature = "etcd-tls", feature = "postgres-tls", feature = "redis-tls", feature = "zookeeper-tls"))]
 pub mod tls {
     pub use leasehold_tls::{Tls, TlsErrorKind};
 }
@@ -120,6 +123,12 @@ pub mod zookeeper {
     #[doc(no_inline)]
     pub use leasehold_zookeeper::zookeeper_client;
     pub use leasehold_zookeeper::{ZooKeeperBackend, ZooKeeperConfig};
+}
+
+/// The PostgreSQL backend, for configuration in code. [`leasehold_postgres`] describes the URLs.
+#[cfg(feature = "postgres")]
+pub mod postgres {
+    pub use leasehold_postgres::{PostgresBackend, PostgresConfig, schema};
 }
 
 /// The Redis backend, for configuration in code, checks of server settings, and

@@ -13,5 +13,7 @@ pub(crate) mod ls;
 pub(crate) mod man;
 pub(crate) mod once;
 pub(crate) mod run;
+#[cfg(feature = "postgres")]
+pub(crate) mod schema;
 pub(crate) mod watch;
 pub(crate) mod who;

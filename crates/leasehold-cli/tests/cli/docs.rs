@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use crate::support::{TEST_TIMEOUT, output, text};
 
-const SUBCOMMANDS: [&str; 15] = [
+const SUBCOMMANDS: [&str; 16] = [
     "run",
     "once",
     "history",
@@ -22,6 +22,7 @@ const SUBCOMMANDS: [&str; 15] = [
     "watch",
     "doctor",
     "bench",
+    "schema",
     "completions",
     "man",
 ];

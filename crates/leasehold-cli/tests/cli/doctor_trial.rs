@@ -101,7 +101,7 @@ async fn a_handoff_needs_a_notification_and_leaves_nothing_on_redis() {
     check_trial::<RedisFraming>(&format!("redis://{at}/doctor?epoch=0"), &at, stored).await;
 }
 
-async fn query(server: &PostgresServer, sql: &str) -> Vec<String> {
+pub(crate) async fn query(server: &PostgresServer, sql: &str) -> Vec<String> {
     let database = format!("postgres://leasehold@{}/postgres", server.endpoint());
     let ended = Command::new("psql").args(["-XAtq", "-c", sql, &database]).output().await;
     let ended = ended.expect("psql, from the package postgresql");
@@ -188,13 +188,14 @@ async fn a_read_only_zookeeper_is_named() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_postgres_that_refuses_writes_is_named() {
     let server = PostgresServer::start(ServerOptions::default()).await;
-    run_doctor(&server.url("doctor"), &[]).await;
+    query(&server, &leasehold::postgres::schema::creation_sql()).await;
     let role = "CREATE ROLE app LOGIN; GRANT USAGE ON SCHEMA leasehold TO app;
         GRANT ALL ON ALL SEQUENCES IN SCHEMA leasehold TO app;
         GRANT SELECT, INSERT, UPDATE ON ALL TABLES IN SCHEMA leasehold TO app";
     query(&server, role).await;
     let url = &(server.url("doctor").replace("//leasehold:", "//app:") + "&request_timeout=2s");
-    assert_fails(url, 77, ["release", "permission denied for table entries", "delete"]).await;
+    assert_fails(url, 77, ["release", "permission denied for table entries", "leasehold schema --grant"])
+        .await;
     query(&server, "ALTER ROLE app SET default_transaction_read_only = on").await;
-    assert_fails(url, 69, ["reach", "does not allow writes", "name the primary"]).await;
+    assert_fails(url, 69, ["reach", "is read-only", "name the primary"]).await;
 }

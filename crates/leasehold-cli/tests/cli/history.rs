@@ -117,6 +117,7 @@ async fn records_over_redis() {
 #[tokio::test(flavor = "multi_thread")]
 async fn records_over_postgres() {
     let server = PostgresServer::start(ServerOptions::default()).await;
+    check(&server.url("cron"), "run creates-the-schema -- true", 0).await;
     check_records(&server.url("cron")).await;
 }
 

@@ -10,6 +10,7 @@
 //! | Purpose | Items |
 //! |---|---|
 //! | The contract | [`LockBackend`], [`Session`], [`Queue`], [`Capabilities`], [`BackendError`] |
+//! | The contract over a store with transactions | [`store`] |
 //! | Keys and entries | [`KeyPath`], [`AttemptId`], [`Mode`], [`Contenders`], [`check_format`] |
 //! | Renewals | [`keep_renewed`], [`LivenessCell`], [`SessionTasks`] |
 //! | Local copies of queues | [`replica`] |
@@ -58,6 +59,7 @@
 //!   holder's entry. A forced release also flags the entry, and then calls `withdraw`.
 
 pub mod replica;
+pub mod store;
 
 /// A mutex without poisoning, for short critical sections.
 pub mod sync {

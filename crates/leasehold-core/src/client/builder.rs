@@ -249,6 +249,16 @@ impl CoordinatorBuilder {
         self.backend.name()
     }
 
+    /// Returns the backend's servers, without secrets.
+    pub fn endpoint(&self) -> String {
+        self.backend.endpoint()
+    }
+
+    /// Returns the [connect timeout](Self::connect_timeout), which a URL may have set.
+    pub fn configured_connect_timeout(&self) -> Duration {
+        self.connect_timeout
+    }
+
     /// Queries the servers for diagnostic reports, without opening a session.
     ///
     /// # Errors

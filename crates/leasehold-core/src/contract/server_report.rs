@@ -1,7 +1,7 @@
 //! Diagnostic reports about the servers of a service.
 
 use std::fmt;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 
@@ -37,6 +37,27 @@ pub enum ClockSkew {
     Ahead(Duration),
     /// The server's clock is behind by at least this duration.
     Behind(Duration),
+}
+
+impl ClockSkew {
+    /// Compares a server's `time` with the local times at which the request was sent and answered.
+    ///
+    /// ```
+    /// use std::time::{Duration, SystemTime};
+    /// use leasehold_core::backend::ClockSkew;
+    ///
+    /// let at = |seconds| SystemTime::UNIX_EPOCH + Duration::from_secs(seconds);
+    /// let skew = ClockSkew::measure(at(5), at(1), at(2));
+    /// assert_eq!(skew, ClockSkew::Ahead(Duration::from_secs(3)));
+    /// ```
+    pub fn measure(time: SystemTime, sent_at: SystemTime, received_at: SystemTime) -> Self {
+        // Only a server time outside the round trip proves a skew.
+        match (time.duration_since(received_at), sent_at.duration_since(time)) {
+            (Ok(ahead), _) if !ahead.is_zero() => Self::Ahead(ahead),
+            (_, Ok(behind)) if !behind.is_zero() => Self::Behind(behind),
+            _ => Self::InSync,
+        }
+    }
 }
 
 /// An issue found on a server, with its remedy.

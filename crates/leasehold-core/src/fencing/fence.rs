@@ -178,5 +178,36 @@ pub struct StaleToken {
     pub highest: FencingToken,
 }
 
+impl StaleToken {
+    /// The SQLSTATE with which the [fence in PostgreSQL](crate::fencing#in-postgresql) rejects a
+    /// stale token.
+    pub const SQLSTATE: &'static str = "LH001";
+
+    /// Converts an error of the [fence in PostgreSQL](crate::fencing#in-postgresql). Returns `None`
+    /// unless the error reports a stale token.
+    ///
+    /// Every driver provides the two arguments. With `tokio-postgres`, pass `code().code()` and
+    /// `message()` of the `DbError`. With `sqlx`, pass `code()` and `message()` of the
+    /// `DatabaseError`.
+    ///
+    /// ```
+    /// # extern crate leasehold_core as leasehold;
+    /// use leasehold::fencing::StaleToken;
+    ///
+    /// let message = "stale fencing token: 00000000000000000000002100000000 is lower than \
+    ///     00000000000000000000002200000000, which the fence 'report' has seen";
+    /// let stale = StaleToken::from_sql_error("LH001", message).unwrap();
+    /// assert_eq!((stale.token.order(), stale.highest.order()), (33, 34));
+    /// assert_eq!(StaleToken::from_sql_error("40001", "could not serialize access"), None);
+    /// ```
+    pub fn from_sql_error(sqlstate: &str, message: &str) -> Option<Self> {
+        if sqlstate != Self::SQLSTATE {
+            return None;
+        }
+        let mut tokens = message.split([' ', ',']).filter_map(|word| word.parse().ok());
+        Some(Self { token: tokens.next()?, highest: tokens.next()? })
+    }
+}
+
 #[cfg(test)]
 mod tests;

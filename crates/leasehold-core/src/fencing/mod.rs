@@ -47,6 +47,8 @@
 //! would reject the valid reader 5 after an access by reader 6. See [`Fence`].
 //!
 #![doc = include_str!("links.txt")]
+#![doc = include_str!("postgres.md")]
+//!
 #![doc = include_str!("sql.md")]
 //!
 #![doc = include_str!("object_store.md")]

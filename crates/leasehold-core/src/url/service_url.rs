@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use percent_encoding::percent_decode_str;
 
+use crate::contract::backend::MAX_SESSION_TIME;
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::key_path::Namespace;
 use crate::url::duration::parse_duration;
@@ -84,7 +85,7 @@ impl ServiceUrl {
             user,
             password: password.map(Secret::from),
             hosts: hosts.split(',').filter(|host| !host.is_empty()).map(str::to_owned).collect(),
-            path: path.trim_matches('/').to_owned(),
+            path: path.trim_end_matches('/').to_owned(),
             ttl: None,
             connect_timeout: None,
             request_timeout: None,
@@ -98,10 +99,22 @@ impl ServiceUrl {
         Ok(url)
     }
 
-    fn set_option(&mut self, name: &str, value: String) -> Result<(), BackendError> {
+    /// Adds an option, as if the URL ended with `name=value`. A scheme can thus take defaults
+    /// from the environment.
+    ///
+    /// # Errors
+    /// `InvalidConfig` if `value` is invalid for an option of the coordinator, such as `ttl`.
+    pub fn set_option(&mut self, name: &str, value: String) -> Result<(), BackendError> {
         match name {
             "ttl" => self.ttl = Some(duration(name, &value)?),
-            "connect_timeout" => self.connect_timeout = Some(duration(name, &value)?),
+            "connect_timeout" => {
+                // PostgreSQL's URLs have this option in whole seconds, and zero means no limit.
+                self.connect_timeout = Some(match value.parse::<i32>() {
+                    Ok(..=0) => MAX_SESSION_TIME,
+                    Ok(seconds) => Duration::from_secs(seconds.unsigned_abs().into()),
+                    Err(_) => duration(name, &value)?,
+                });
+            }
             "request_timeout" => self.request_timeout = Some(duration(name, &value)?),
             "epoch" => {
                 let epoch =
@@ -216,15 +229,17 @@ impl ServiceUrl {
     /// # Errors
     /// `InvalidConfig` if the path is not a valid namespace.
     pub fn namespace(&self) -> Result<Option<Namespace>, BackendError> {
-        let Some(path) = decode_non_empty("namespace", &self.path)? else { return Ok(None) };
+        let Some(path) = decode_non_empty("namespace", self.path.trim_start_matches('/'))? else {
+            return Ok(None);
+        };
         let namespace = Namespace::parse(&path);
         namespace
             .map(Some)
             .map_err(|error| invalid(format!("the URL's namespace {path:?} cannot be used: {error}")))
     }
 
-    /// Takes the first segment off the path, or returns an empty string if there is none. `part`
-    /// names the segment in errors.
+    /// Takes the first segment off the path, or returns an empty string if there is none, as in
+    /// `scheme://host//namespace`. `part` names the segment in errors.
     ///
     /// # Errors
     /// `InvalidConfig` if the segment is not UTF-8 after percent-decoding.
@@ -237,7 +252,8 @@ impl ServiceUrl {
 
     /// Takes the first segment off the path if it is a number.
     pub fn take_number(&mut self) -> Option<u32> {
-        let (first, rest) = self.path.split_once('/').unwrap_or((&self.path, ""));
+        let path = self.path.trim_start_matches('/');
+        let (first, rest) = path.split_once('/').unwrap_or((path, ""));
         let number = first.parse().ok()?;
         self.path = rest.to_owned();
         Some(number)

@@ -11,291 +11,266 @@
 //!    the connection's task raises it.
 //! 3. Requests in flight keep the old connection. After the last request, the task is aborted and
 //!    the socket closes.
-//! 4. The `current` lock is never held across an await.
+//! 4. A new connection is closed again while earlier commits are
+//!    [stalled](settings::stalled_commit_sql). This bounds the server processes left behind.
+//! 5. If the wait for the standby is cancelled, a commit succeeds with a warning. The task counts
+//!    these warnings before it passes on the end of the reply. A request that overlaps with such a
+//!    warning counts as unanswered.
+//! 6. The `current` lock is never held across an await.
 //!
 //! A request ends within its timeout. If it was not sent by then, it was not applied. A request is
 //! a single message, so it arrives completely or not at all. A dropped request may have been sent,
 //! and the client still reads its reply.
 
+pub(crate) mod dialer;
+#[cfg(feature = "tls")]
+pub(crate) mod encryption;
+mod handshake_pid;
+pub(crate) mod inbox;
+pub(crate) mod route;
+mod settings;
 pub(crate) mod subscriber;
 
-use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use futures_util::TryFutureExt;
 use leasehold_core::backend::sync::Mutex as SyncMutex;
-use leasehold_core::backend::{BackendError, BackendErrorKind, Secret, renewal_timeout};
-use tokio::sync::{Mutex, Notify, mpsc, watch};
-use tokio::time::timeout;
-use tokio_postgres::types::{ToSql, Type};
-use tokio_postgres::{AsyncMessage, Client, Config, Error, NoTls, Row};
+use leasehold_core::backend::{BackendError, BackendErrorKind, renewal_timeout};
+use tokio::sync::{Mutex, Notify, watch};
+use tokio::time::{Instant, timeout, timeout_at};
+use tokio_postgres::{AsyncMessage, Client, SimpleQueryMessage, SimpleQueryRow};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::error::{ErrorClass, Idempotency, backend_error, dial_error};
+use self::dialer::{Dialed, Dialer};
+use self::inbox::Inbox;
+use crate::error::{ErrorClass, Idempotency, backend_error};
+use crate::reply::Reply;
 
-/// A value and its type. With explicit types, a statement is parsed and run in one round trip.
-pub(crate) type Arg<'a> = (&'a (dyn ToSql + Sync), Type);
-
-pub(crate) fn text<T: ToSql + Sync>(value: &T) -> Arg<'_> {
-    (value, Type::TEXT)
-}
-
-pub(crate) fn bytes<T: ToSql + Sync>(value: &T) -> Arg<'_> {
-    (value, Type::BYTEA)
-}
-
-pub(crate) fn int<T: ToSql + Sync>(value: &T) -> Arg<'_> {
-    (value, Type::INT8)
-}
-
-pub(crate) fn flag(value: &bool) -> Arg<'_> {
-    (value, Type::BOOL)
-}
-
-pub(crate) fn texts<T: ToSql + Sync>(value: &T) -> Arg<'_> {
-    (value, Type::TEXT_ARRAY)
-}
-
-/// A statement with its arguments.
-pub(crate) struct Call<'a> {
+/// A request: statements that run in a single transaction.
+pub(crate) struct Call {
     /// The operation's name for error messages.
     pub(crate) what: &'static str,
-    pub(crate) idempotency: Idempotency,
-    pub(crate) statement: &'static str,
-    pub(crate) args: &'a [Arg<'a>],
+    idempotency: Idempotency,
+    statements: String,
 }
 
-/// A notification, with the generation of its connection.
-pub(crate) struct ChannelMessage {
-    pub(crate) generation: u64,
-    pub(crate) channel: String,
-    pub(crate) payload: String,
-}
+impl Call {
+    /// Creates a request with effects that do not matter if the reply is lost.
+    pub(crate) fn read(what: &'static str, statements: String) -> Self {
+        Self { what, idempotency: Idempotency::ReadOnly, statements }
+    }
 
-pub(crate) struct ServerConnection {
-    generation: u64,
-    client: Client,
-    _driver: AbortOnDropHandle<()>,
-}
-
-impl ServerConnection {
-    pub(crate) fn generation(&self) -> u64 {
-        self.generation
+    pub(crate) fn write(what: &'static str, statements: String) -> Self {
+        Self { what, idempotency: Idempotency::AtMostOnce, statements }
     }
 }
 
-/// The target and timeouts of a `Connection`.
-#[derive(Clone)]
+pub(crate) type Rows = Vec<SimpleQueryRow>;
+
+pub(crate) struct ServerConnection {
+    pub(crate) generation: u64,
+    pub(crate) is_pooled: bool,
+    client: Client,
+    /// The statements that precede each request.
+    prefix: String,
+    cancelled_standby_waits: Arc<AtomicU64>,
+    _task: AbortOnDropHandle<()>,
+}
+
+/// The target and timeouts of a session's connections.
 pub(crate) struct Destination {
-    pub(crate) config: Arc<Config>,
-    pub(crate) password: Secret,
-    pub(crate) name: Arc<str>,
+    pub(crate) dialer: Arc<Dialer>,
+    pub(crate) inbox: Arc<Inbox>,
+    /// Notified when a connection replaces an earlier connection.
+    pub(crate) reconnected: Notify,
+    pub(crate) ttl: Duration,
     pub(crate) connect_timeout: Duration,
     pub(crate) request_timeout: Duration,
 }
 
+impl Destination {
+    /// Returns the time after which a renewal gives up its connection. This is shortly before the
+    /// next renewal, which must use a new connection.
+    fn renewal_limit(&self) -> Duration {
+        renewal_timeout(self.ttl).mul_f32(0.9)
+    }
+
+    /// Returns the time after which a commit counts as stalled. This is shortly before a renewal or
+    /// a request gives up its connection, so the replacement finds the stalled commit.
+    fn stall_limit(&self) -> Duration {
+        self.renewal_limit().min(self.request_timeout).mul_f32(0.8)
+    }
+
+    /// Returns the error of a request that has timed out.
+    pub(crate) fn timeout_error(&self, what: &str, kind: BackendErrorKind) -> BackendError {
+        BackendError::new(
+            kind,
+            format!("{what}: PostgreSQL at {} did not answer in time", self.dialer.endpoint()),
+        )
+    }
+}
+
 pub(crate) struct Connection {
-    destination: Destination,
-    /// The channel for notifications, if this `Connection` listens.
-    notifications: Option<mpsc::UnboundedSender<ChannelMessage>>,
+    pub(crate) destination: Arc<Destination>,
     current: SyncMutex<Option<Arc<ServerConnection>>>,
     /// The number of connection attempts so far.
     connect_count: Mutex<u64>,
     discarded_up_to: watch::Sender<u64>,
-    reconnected: Notify,
-}
-
-#[derive(Default)]
-struct RequestProgress {
-    /// The generation of the request's connection; 0 while there is none.
-    generation: AtomicU64,
-    /// `true` if the server may have received the request.
-    sent: AtomicBool,
 }
 
 impl Connection {
     /// Creates a lazy connection.
-    pub(crate) fn new(
-        destination: Destination,
-        notifications: Option<mpsc::UnboundedSender<ChannelMessage>>,
-    ) -> Self {
-        Self {
-            destination,
-            notifications,
-            current: SyncMutex::default(),
-            connect_count: Mutex::default(),
-            discarded_up_to: watch::Sender::default(),
-            reconnected: Notify::new(),
-        }
+    pub(crate) fn new(destination: Arc<Destination>) -> Self {
+        let (current, connect_count, discarded_up_to) = Default::default();
+        Self { destination, current, connect_count, discarded_up_to }
     }
 
-    pub(crate) fn destination(&self) -> &Destination {
-        &self.destination
+    /// Returns the deadline of a request that starts now.
+    pub(crate) fn deadline(&self) -> Instant {
+        Instant::now() + self.destination.request_timeout
     }
 
-    pub(crate) fn request_timeout(&self) -> Duration {
-        self.destination.request_timeout
+    /// Runs a request within the request timeout.
+    pub(crate) async fn run(&self, call: &Call) -> Result<Rows, BackendError> {
+        self.run_until(self.deadline(), call).await
     }
 
-    /// Runs a statement within the request timeout.
-    pub(crate) async fn run(&self, call: &Call<'_>) -> Result<Vec<Row>, BackendError> {
-        self.run_within(self.destination.request_timeout, call).await
+    /// Runs a request that calls a single function.
+    pub(crate) async fn call(&self, call: &Call) -> Result<Reply, BackendError> {
+        Reply::new(call.what, self.run(call).await?.first(), 0)
     }
 
-    /// Runs a statement like [`Connection::run`], within `limit`.
-    pub(crate) async fn run_within(
-        &self,
-        limit: Duration,
-        call: &Call<'_>,
-    ) -> Result<Vec<Row>, BackendError> {
-        let progress = RequestProgress::default();
-        let running = async {
-            let server = self.get_or_connect(call.what).await?;
-            self.exchange(&server, call, &progress).await
-        };
-        timeout(limit, running).await.unwrap_or_else(|_| Err(self.on_timeout(call, limit, &progress)))
+    pub(crate) async fn run_until(&self, deadline: Instant, call: &Call) -> Result<Rows, BackendError> {
+        let server = self.server(deadline, call.what).await?;
+        self.run_on(&server, deadline, call).await
     }
 
-    /// Runs a renewal and waits up to `ttl` for the reply. After the [renewal
+    /// Returns the connection for a renewal.
+    pub(crate) async fn server_for_renewal(&self, what: &str) -> Result<Arc<ServerConnection>, BackendError> {
+        self.server(Instant::now() + self.destination.renewal_limit(), what).await
+    }
+
+    /// Runs a renewal and waits up to a TTL for the reply. After the [renewal
     /// timeout](renewal_timeout), later requests use a new connection.
-    pub(crate) async fn renew(&self, ttl: Duration, call: &Call<'_>) -> Result<Vec<Row>, BackendError> {
-        // Discard shortly before the next renewal, which must use a new connection.
-        let renewal_limit = renewal_timeout(ttl).mul_f32(0.9);
-        let connected = timeout(renewal_limit, self.get_or_connect(call.what)).await;
-        let server = connected.unwrap_or_else(|_| Err(self.not_connected_error(call.what)))?;
-        let mut answer = pin!(self.run_within(ttl, call));
-        if let Ok(answer) = timeout(renewal_limit, &mut answer).await {
+    pub(crate) async fn renew_on(
+        &self,
+        server: &ServerConnection,
+        call: &Call,
+    ) -> Result<Rows, BackendError> {
+        let mut answer = pin!(self.run_on(server, Instant::now() + self.destination.ttl, call));
+        if let Ok(answer) = timeout(self.destination.renewal_limit(), &mut answer).await {
             return answer;
         }
         self.discard(server.generation);
         answer.await
     }
 
-    /// Runs a statement on `server`, without reconnecting.
+    /// Runs a request on `server`, without reconnecting.
     pub(crate) async fn run_on(
         &self,
         server: &ServerConnection,
-        call: &Call<'_>,
-    ) -> Result<Vec<Row>, BackendError> {
-        let (progress, limit) = (RequestProgress::default(), self.destination.request_timeout);
-        let running = self.exchange(server, call, &progress);
-        timeout(limit, running).await.unwrap_or_else(|_| Err(self.on_timeout(call, limit, &progress)))
+        deadline: Instant,
+        call: &Call,
+    ) -> Result<Rows, BackendError> {
+        if Instant::now() >= deadline {
+            return Err(self.destination.timeout_error(call.what, BackendErrorKind::Unavailable));
+        }
+        timeout_at(deadline, self.exchange(server, call)).await.unwrap_or_else(|_| {
+            self.discard(server.generation);
+            Err(self.destination.timeout_error(call.what, call.idempotency.no_response_kind()))
+        })
     }
 
-    /// Runs setup statements without arguments.
-    pub(crate) async fn run_setup(&self, what: &'static str, statements: &str) -> Result<(), BackendError> {
-        let server = self.get_or_connect(what).await?;
-        let made = server.client.batch_execute(statements).await;
-        made.map_err(|error| self.on_error(&server, what, Idempotency::ReadOnly, error))
-    }
-
-    pub(crate) async fn get_or_connect(&self, what: &str) -> Result<Arc<ServerConnection>, BackendError> {
+    /// Returns the current connection, and connects if needed.
+    pub(crate) async fn server(
+        &self,
+        deadline: Instant,
+        what: &str,
+    ) -> Result<Arc<ServerConnection>, BackendError> {
         if let Some(current) = self.usable_server() {
             return Ok(current);
         }
-        let mut made = self.connect_count.lock().await;
-        if let Some(current) = self.usable_server() {
-            return Ok(current);
-        }
-        *made += 1;
-        let Destination { password, name, connect_timeout, .. } = &self.destination;
-        let generation = *made;
-        let connected = password.log_in(|password| {
-            self.connect(generation, password).map_err(|error| dial_error(what, name, error))
-        });
-        let connected = timeout(*connect_timeout, connected).await;
-        let server = Arc::new(connected.map_err(|_| self.not_connected_error(what))??);
-        *self.current.lock() = Some(server.clone());
-        if *made > 1 {
-            self.reconnected.notify_one();
-        }
-        Ok(server)
-    }
-
-    /// Waits for a reconnection since the previous wait ended. For a single task.
-    pub(crate) async fn wait_reconnected(&self) {
-        self.reconnected.notified().await;
+        let connected = async {
+            let mut count = self.connect_count.lock().await;
+            if let Some(current) = self.usable_server() {
+                return Some(Ok(current));
+            }
+            *count += 1;
+            let connected =
+                timeout(self.destination.connect_timeout, self.connect(what, *count)).await.ok()?;
+            Some(connected.map(Arc::new).inspect(|server| {
+                *self.current.lock() = Some(server.clone());
+                if *count > 1 {
+                    self.destination.reconnected.notify_one();
+                }
+            }))
+        };
+        timeout_at(deadline, Box::pin(connected)).await.ok().flatten().unwrap_or_else(|| {
+            let endpoint = self.destination.dialer.endpoint();
+            let message = format!("{what}: no connection to PostgreSQL at {endpoint} in time");
+            Err(BackendError::new(BackendErrorKind::Unavailable, message))
+        })
     }
 
     /// Waits until the connection of this generation is discarded.
     pub(crate) async fn wait_broken(&self, generation: u64) {
         // The sender lives as long as the `Connection`.
-        let _ = self
-            .discarded_up_to
-            .subscribe()
-            .wait_for(|discarded_up_to| *discarded_up_to >= generation)
-            .await
-            .map(drop);
+        let _ =
+            self.discarded_up_to.subscribe().wait_for(|discarded| *discarded >= generation).await.map(drop);
     }
 
-    async fn connect(&self, generation: u64, password: String) -> Result<ServerConnection, Error> {
-        let mut config = (*self.destination.config).clone();
-        if !password.is_empty() {
-            config.password(password);
-        }
-        let (client, mut server) = config.connect(NoTls).await?;
-        let (notifications, discarded_up_to) = (self.notifications.clone(), self.discarded_up_to.clone());
-        let driver = AbortOnDropHandle::new(tokio::spawn(async move {
-            while let Some(Ok(message)) = poll_fn(|cx| server.poll_message(cx)).await {
-                if let (AsyncMessage::Notification(message), Some(notifications)) = (message, &notifications)
-                {
-                    let (channel, payload) = (message.channel().to_owned(), message.payload().to_owned());
-                    // The subscriber may have been dropped.
-                    let _ = notifications.send(ChannelMessage { generation, channel, payload });
-                }
+    async fn connect(&self, what: &str, generation: u64) -> Result<ServerConnection, BackendError> {
+        let Destination { dialer, inbox, request_timeout, .. } = &*self.destination;
+        let (inbox, cancelled_standby_waits) = (inbox.clone(), Arc::new(AtomicU64::new(0)));
+        let cancelled = cancelled_standby_waits.clone();
+        let on_message = move |message| match message {
+            AsyncMessage::Notification(notification) => inbox.deliver(generation, notification.payload()),
+            // The text of the warning depends on the server's language.
+            AsyncMessage::Notice(notice) if notice.file() == Some("syncrep.c") => {
+                cancelled.fetch_add(1, Ordering::SeqCst);
             }
+            _ => {}
+        };
+        let Dialed { client, is_pooled, task } = dialer.dial(what, on_message).await?;
+        let discarded_up_to = self.discarded_up_to.clone();
+        let _task = AbortOnDropHandle::new(tokio::spawn(async move {
+            let _ = task.await;
             raise_to(&discarded_up_to, generation);
         }));
-        // The SQL functions need `read committed`, and durability needs `synchronous_commit`.
-        // `lock_timeout` stops a statement from waiting after its client has timed out.
-        let settings = format!(
-            "SET default_transaction_isolation = 'read committed'; SET synchronous_commit = on; SET lock_timeout = {}",
-            self.destination.request_timeout.as_millis().clamp(1, i32::MAX as u128)
-        );
-        client.batch_execute(&settings).await?;
-        Ok(ServerConnection { generation, client, _driver: driver })
-    }
-
-    async fn exchange(
-        &self,
-        server: &ServerConnection,
-        call: &Call<'_>,
-        progress: &RequestProgress,
-    ) -> Result<Vec<Row>, BackendError> {
-        progress.generation.store(server.generation, Ordering::Relaxed);
-        progress.sent.store(true, Ordering::Relaxed);
-        let rows = server.client.query_typed(call.statement, call.args).await;
-        rows.map_err(|error| self.on_error(server, call.what, call.idempotency, error))
-    }
-
-    fn on_error(
-        &self,
-        server: &ServerConnection,
-        what: &str,
-        idempotency: Idempotency,
-        error: Error,
-    ) -> BackendError {
-        if ErrorClass::of(&error).breaks_connection() {
-            self.discard(server.generation);
+        let settings = settings::settings_sql(is_pooled, *request_timeout);
+        let setup = format!("{settings} {}", settings::stalled_commit_sql(self.destination.stall_limit()));
+        let messages = client.simple_query(&setup).await;
+        let messages =
+            messages.map_err(|error| backend_error(what, dialer.endpoint(), error, Idempotency::ReadOnly))?;
+        if let Some(wait_event) = rows(messages).first().and_then(|row| row.get(0)) {
+            return Err(settings::stalled_commit_error(what, dialer.endpoint(), wait_event));
         }
-        backend_error(what, &self.destination.name, error, idempotency)
+        let prefix = if is_pooled { settings } else { String::new() };
+        Ok(ServerConnection { generation, is_pooled, client, prefix, cancelled_standby_waits, _task })
     }
 
-    /// Discards the request's connection and returns the timeout error.
-    fn on_timeout(&self, call: &Call<'_>, limit: Duration, progress: &RequestProgress) -> BackendError {
-        let Call { what, idempotency, .. } = call;
-        self.discard(progress.generation.load(Ordering::Relaxed));
-        let sent = progress.sent.load(Ordering::Relaxed);
-        let kind = if sent { idempotency.no_response_kind() } else { BackendErrorKind::Unavailable };
-        let message =
-            format!("{what}: PostgreSQL at {} did not answer within {limit:?}", self.destination.name);
-        BackendError::new(kind, message)
+    async fn exchange(&self, server: &ServerConnection, call: &Call) -> Result<Rows, BackendError> {
+        let (Call { what, idempotency, statements }, endpoint) = (call, self.destination.dialer.endpoint());
+        let cancelled_before = server.cancelled_standby_waits.load(Ordering::SeqCst);
+        let messages = server.client.simple_query(&[&server.prefix[..], statements].concat()).await;
+        let messages = messages.map_err(|error| {
+            if ErrorClass::of(&error).breaks_connection() {
+                self.discard(server.generation);
+            }
+            backend_error(what, endpoint, error, *idempotency)
+        })?;
+        if server.cancelled_standby_waits.load(Ordering::SeqCst) != cancelled_before {
+            let message =
+                format!("{what}: PostgreSQL at {endpoint} stopped waiting for its synchronous standby");
+            return Err(BackendError::new(idempotency.no_response_kind(), message));
+        }
+        Ok(rows(messages))
     }
 
-    fn usable_server(&self) -> Option<Arc<ServerConnection>> {
+    /// Returns the current connection, without connecting.
+    pub(crate) fn usable_server(&self) -> Option<Arc<ServerConnection>> {
         let current = self.current.lock();
         let discarded_up_to = *self.discarded_up_to.borrow();
         current
@@ -313,11 +288,12 @@ impl Connection {
         };
         drop(gone);
     }
+}
 
-    fn not_connected_error(&self, what: &str) -> BackendError {
-        let message = format!("{what}: no connection to PostgreSQL at {} in time", self.destination.name);
-        BackendError::new(BackendErrorKind::Unavailable, message)
-    }
+/// Returns the rows of all statements of a request.
+fn rows(messages: Vec<SimpleQueryMessage>) -> Rows {
+    let row = |message| if let SimpleQueryMessage::Row(row) = message { Some(row) } else { None };
+    messages.into_iter().filter_map(row).collect()
 }
 
 fn raise_to(discarded_up_to: &watch::Sender<u64>, generation: u64) {

@@ -1,87 +1,116 @@
 //! A session's subscriptions, which share a connection with its renewals.
 //!
-//! A channel name has at most 63 bytes, and a path can be longer. So `leasehold.listen` derives the
-//! channel from the path and returns it. All notifications arrive in a single queue, tagged with
-//! their connection's generation. Notifications of earlier connections are dropped.
+//! The session listens on a single channel of the server, named after the session, and only while
+//! it has subscriptions. A row in `leasehold.watchers` subscribes it to all changes of a path.
+//!
+//! Behind a pooler, `LISTEN` would succeed, hear nothing, and stay on a connection of the pool. So
+//! a subscription sends no request there, and the replicas poll.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
 use leasehold_core::backend::BackendError;
-use leasehold_core::backend::replica::{Subscriber, SubscriberEvent};
+use leasehold_core::backend::replica::{Subscriber, SubscriberEvent, WatchEvent};
 use tokio::sync::mpsc;
-use tokio_postgres::Row;
 
-use crate::connection::{Call, ChannelMessage, Connection, ServerConnection, texts};
-use crate::error::Idempotency;
-use crate::queue::codec::column;
+use super::inbox::{Message, watched_path};
+use super::{Call, Connection, ServerConnection};
+use crate::sql::sql;
 
 const WHAT: &str = "subscription";
 
+/// Parses the lines of a message. A line that is not a change causes a load.
+pub(crate) fn parse_event<T>(event: WatchEvent<String>, parse: fn(&str) -> Option<T>) -> WatchEvent<Vec<T>> {
+    match event {
+        WatchEvent::Changed(lines) => {
+            lines.lines().map(parse).collect::<Option<_>>().map_or(WatchEvent::Resync, WatchEvent::Changed)
+        }
+        event => event.map(|_| Vec::new()),
+    }
+}
+
 pub(crate) struct PostgresSubscriber {
     connection: Arc<Connection>,
-    notifications: mpsc::UnboundedReceiver<ChannelMessage>,
+    session_id: String,
     /// Stays open without subscriptions, because renewals use the connection too.
-    server: Option<Arc<ServerConnection>>,
-    /// The path of each channel.
-    paths: HashMap<String, String>,
+    server: Option<(Arc<ServerConnection>, mpsc::UnboundedReceiver<Message>)>,
+    is_listening: bool,
 }
 
 impl PostgresSubscriber {
-    /// Creates a subscriber. `notifications` must come from `connection`.
-    pub(crate) fn new(
-        connection: Arc<Connection>,
-        notifications: mpsc::UnboundedReceiver<ChannelMessage>,
-    ) -> Self {
-        Self { connection, notifications, server: None, paths: HashMap::new() }
+    pub(crate) fn new(connection: Arc<Connection>, session_id: String) -> Self {
+        Self { connection, session_id, server: None, is_listening: false }
     }
 
-    /// Runs a statement with the array `paths` as its argument.
-    async fn run(&self, statement: &'static str, paths: &[String]) -> Result<Vec<Row>, BackendError> {
-        let Some(server) = &self.server else { return Ok(Vec::new()) };
-        let call = Call { what: WHAT, idempotency: Idempotency::ReadOnly, statement, args: &[texts(&paths)] };
-        self.connection.run_on(server, &call).await
+    fn direct_server(&self) -> Option<&ServerConnection> {
+        self.server.as_ref().map(|(server, _)| &**server).filter(|server| !server.is_pooled)
     }
+
+    /// Runs statements, unless a pooler is in the way. A crash ends all subscriptions, so the
+    /// commit need not be durable.
+    async fn run(&self, statements: String) -> Result<(), BackendError> {
+        let Some(server) = self.direct_server().filter(|_| !statements.is_empty()) else { return Ok(()) };
+        let call = Call::read(WHAT, format!("SET LOCAL synchronous_commit = off; {statements}"));
+        self.connection.run_on(server, self.connection.deadline(), &call).await.map(drop)
+    }
+}
+
+fn watched_paths(channels: &[String]) -> Option<Vec<&str>> {
+    let paths: Vec<_> = channels.iter().filter_map(|channel| watched_path(channel)).collect();
+    (!paths.is_empty()).then_some(paths)
 }
 
 impl Subscriber for PostgresSubscriber {
     type Message = String;
 
     async fn connect(&mut self) -> Result<(), BackendError> {
-        self.paths.clear();
-        self.server = Some(self.connection.get_or_connect(WHAT).await?);
+        let server = self.connection.server(self.connection.deadline(), WHAT).await?;
+        let messages = self.connection.destination.inbox.reset(server.generation);
+        (self.server, self.is_listening) = (Some((server, messages)), false);
         Ok(())
     }
 
-    async fn subscribe(&mut self, paths: &[String]) -> Result<(), BackendError> {
-        for row in self.run("SELECT leasehold.listen(path), path FROM unnest($1) AS path", paths).await? {
-            self.paths.insert(column(&row, 0, WHAT)?, column(&row, 1, WHAT)?);
+    fn disconnect(&mut self) {
+        self.server = None;
+    }
+
+    async fn subscribe(&mut self, channels: &[String]) -> Result<(), BackendError> {
+        let mut statements = String::new();
+        if !self.is_listening {
+            // The id has only hexadecimal digits. The rows are from before a reconnection.
+            statements += &format!("LISTEN leasehold_{};", self.session_id);
+            statements += &sql!("DELETE FROM leasehold.watchers WHERE session = {};", self.session_id);
         }
+        if let Some(paths) = watched_paths(channels) {
+            statements += &sql!("SELECT leasehold.watch({}, {})", self.session_id, paths);
+        }
+        self.run(statements).await?;
+        self.is_listening = true;
+        self.connection.destination.inbox.subscribe(channels);
         Ok(())
     }
 
-    async fn unsubscribe(&mut self, paths: &[String]) -> Result<(), BackendError> {
-        let statement = "SELECT leasehold.channel(path), leasehold.unlisten(path) FROM unnest($1) AS path";
-        for row in self.run(statement, paths).await? {
-            self.paths.remove(&column::<String>(&row, 0, WHAT)?);
+    async fn unsubscribe(&mut self, channels: &[String]) -> Result<(), BackendError> {
+        let mut statements = String::new();
+        if let Some(paths) = watched_paths(channels) {
+            statements += &sql!(
+                "DELETE FROM leasehold.watchers WHERE session = {} AND path = ANY ({});",
+                self.session_id,
+                paths
+            );
         }
-        Ok(())
+        // Every NOTIFY in the database wakes every listener.
+        if !self.connection.destination.inbox.unsubscribe(channels) {
+            self.is_listening = false;
+            statements += "UNLISTEN *";
+        }
+        self.run(statements).await
     }
 
     async fn next(&mut self) -> SubscriberEvent<String> {
-        let Some(server) = &self.server else { return SubscriberEvent::Disconnected };
-        loop {
-            let notification = tokio::select! {
-                () = self.connection.wait_broken(server.generation()) => return SubscriberEvent::Disconnected,
-                notification = self.notifications.recv() => notification,
-            };
-            // The `Connection` owns the sender.
-            let Some(notification) = notification else { return SubscriberEvent::Disconnected };
-            if notification.generation == server.generation()
-                && let Some(path) = self.paths.get(&notification.channel)
-            {
-                return SubscriberEvent::Message { channel: path.clone(), message: notification.payload };
-            }
+        let Some((server, messages)) = &mut self.server else { return SubscriberEvent::Disconnected };
+        tokio::select! {
+            () = self.connection.wait_broken(server.generation) => SubscriberEvent::Disconnected,
+            Some((channel, message)) = messages.recv() => SubscriberEvent::Message { channel, message },
         }
     }
 }

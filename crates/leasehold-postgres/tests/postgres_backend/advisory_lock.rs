@@ -1,57 +1,35 @@
 //! The effect of an administrator's open transaction on sweeps and renewals.
 
-use std::sync::Arc;
-use std::time::Duration;
+use leasehold_core::backend::{AttemptIds, WithdrawOutcome};
+use leasehold_fixtures::contract::{enqueue, lock, session_options, withdraw};
+use leasehold_fixtures::until;
+use leasehold_testkit::TEST_TIMEOUT;
 
-use crate::service::{client, connect};
-use leasehold_core::backend::{
-    AttemptIds, EnqueueOutcome, EnqueueStatus, KeyKind, KeyPath, LockBackend, Mode, NewEntry, Session,
-    SessionOptions, WithdrawOutcome,
-};
-use leasehold_core::config::Namespace;
-use leasehold_fixtures::servers::{PostgresServer, ServerOptions};
-use tokio::time::sleep;
-
-const TTL: Duration = Duration::from_secs(1);
-
-async fn session(backend: &Arc<dyn LockBackend>) -> Arc<dyn Session> {
-    let options = SessionOptions {
-        namespace: Namespace::default(),
-        ttl: TTL,
-        connect_timeout: Duration::from_secs(30),
-        request_timeout: TTL * 10,
-        clock: backend.clock(),
-    };
-    backend.open_session(options).await.unwrap()
-}
+use crate::service::connect;
+use crate::support::{Admin, LONG_TTL, SHORT_TTL, server_with};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_advisory_lock_of_a_queue_does_not_block_renewals() {
-    let server = PostgresServer::start(ServerOptions::default()).await;
+    let server = server_with(&[]).await;
     let backend = connect(&server.endpoint());
-    let (dead, alive) = (session(&backend).await, session(&backend).await);
-    let path = KeyPath::new(&Namespace::default(), KeyKind::Mutex, "locked").unwrap();
-    let attempt = AttemptIds::new().unwrap().next();
-    let entry = NewEntry { attempt, mode: Mode::Exclusive, value: "".into(), only_if_free: false };
-    assert!(matches!(dead.queue(&path).enqueue(entry).await, Ok(EnqueueOutcome::Placed { .. })));
+    // A request may wait for a queue's lock for longer than the TTL.
+    let open = async |ttl| backend.open_session(session_options(ttl, 4 * TEST_TIMEOUT)).await.unwrap();
+    let (dead, alive) = (open(LONG_TTL).await, open(SHORT_TTL).await);
+    let path = lock("locked");
+    let attempt = enqueue(&*dead.queue(&path), &AttemptIds::new().unwrap()).await;
 
-    // The removal of the dead session waits for this transaction.
-    let mut admin = client(&server.endpoint()).await.unwrap();
-    let open = admin.transaction().await.unwrap();
-    open.execute("SELECT leasehold.lock_exclusive($1)", &[&path.as_str()]).await.unwrap();
-    let (other, id) = (client(&server.endpoint()).await.unwrap(), dead.id());
-    drop(dead);
-    other
-        .execute("UPDATE leasehold.sessions SET expires_at = clock_timestamp() WHERE id = $1", &[&id])
-        .await
-        .unwrap();
-    sleep(TTL * 3).await;
-    let waiting = "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND NOT granted";
-    let waiting: i64 = other.query_one(waiting, &[]).await.unwrap().get(0);
-    assert!(waiting > 0, "a sweep waits");
+    let (admin, culprit) = (Admin::of(&server).await, Admin::of(&server).await);
+    culprit.run(&format!("BEGIN; SELECT pg_advisory_xact_lock(leasehold.path_key('{path}'))")).await;
+    admin.run(&format!("UPDATE leasehold.sessions SET expires_at = now() WHERE id = '{}'", dead.id())).await;
+    until(async || server.log().contains("cannot remove the expired session")).await;
+
+    let queue = alive.queue(&path);
+    let blocker = async {
+        admin.until_outlives_ttl(&alive.id()).await;
+        assert_eq!(admin.count("pg_locks WHERE locktype = 'advisory' AND NOT granted").await, 1);
+        culprit.run("COMMIT").await;
+    };
+    assert_eq!(tokio::join!(withdraw(&*queue, attempt), blocker).0, WithdrawOutcome::Removed);
     assert!(alive.liveness().is_alive(), "{:?}", alive.liveness().current());
-
-    open.commit().await.unwrap();
-    let withdrawn = alive.queue(&path).withdraw(attempt, EnqueueStatus::Confirmed).await.unwrap();
-    assert_eq!(withdrawn, WithdrawOutcome::NotFound, "the sweep came first");
+    admin.until_count("leasehold.sessions", 1).await;
 }

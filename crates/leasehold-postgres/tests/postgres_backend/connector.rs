@@ -2,21 +2,19 @@
 
 use std::time::Duration;
 
-use leasehold::{Connector, ErrorKind};
+use leasehold::{ErrorKind, connect};
 use leasehold_fixtures::servers::{PostgresServer, ServerOptions};
-use leasehold_postgres::PostgresScheme;
 use leasehold_testkit::proxy::Proxy;
 use tokio::time::timeout;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lock_is_taken_by_url_on_a_server_without_a_layout() {
     let server = PostgresServer::start(ServerOptions::default()).await;
-    let connector = Connector::new().scheme(PostgresScheme).unwrap();
     let url =
-        |rest: &str| format!("postgres://leasehold@{}/team/prod?ttl=5s&database={rest}", server.endpoint());
+        |database: &str| format!("postgres://leasehold@{}/{database}/team/prod?ttl=5s", server.endpoint());
     // Concurrent clients create the layout only once.
-    let (one, other) = (url("postgres"), url("postgres&sslmode=disable"));
-    let (one, other) = tokio::join!(connector.connect(&one), connector.connect(&other));
+    let (one, other) = (url("postgres"), url("postgres") + "&sslmode=disable");
+    let (one, other) = tokio::join!(connect(&one), connect(&other));
     let (one, other) = (one.unwrap(), other.unwrap());
     let held = one.mutex("job").lock().await.unwrap();
     assert!(other.mutex("job").try_lock().await.unwrap().is_none(), "the lock is held");
@@ -26,9 +24,9 @@ async fn a_lock_is_taken_by_url_on_a_server_without_a_layout() {
     assert!(held.fencing_token() > before);
     held.release().await.unwrap();
 
-    let refused = connector.connect(&url("absent")).await.unwrap_err();
+    let refused = connect(&url("absent")).await.unwrap_err();
     assert_eq!(refused.kind(), ErrorKind::InvalidConfig, "{refused}");
-    let refused = connector.connect(&url("postgres&sslmode=require")).await.unwrap_err();
+    let refused = connect(&(url("postgres") + "&sslmode=require")).await.unwrap_err();
     assert_eq!(refused.kind(), ErrorKind::InvalidConfig, "{refused}");
 }
 
@@ -37,10 +35,8 @@ async fn a_lock_is_taken_by_url_on_a_server_without_a_layout() {
 async fn a_slow_server_ends_no_session() {
     let server = PostgresServer::start(ServerOptions::default()).await;
     let proxy = Proxy::start(&server.endpoint()).await;
-    let connector = Connector::new().scheme(PostgresScheme).unwrap();
-    let url =
-        format!("postgres://leasehold@{}/team?ttl=9s&request_timeout=1s&database=postgres", proxy.endpoint());
-    let coordinator = connector.connect(&url).await.unwrap();
+    let url = format!("postgres://leasehold@{}/postgres/team?ttl=9s&request_timeout=1s", proxy.endpoint());
+    let coordinator = connect(&url).await.unwrap();
     let guard = coordinator.mutex("one").lock().await.unwrap();
     // The delay applies in each direction.
     proxy.delay(Duration::from_millis(600));

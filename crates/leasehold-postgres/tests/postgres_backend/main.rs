@@ -6,7 +6,18 @@
 mod service;
 
 mod advisory_lock;
+mod cleanup;
+mod connection_limit;
 mod connector;
+mod contention;
+mod costs;
+mod crashes;
 mod failover;
+mod fence;
+mod logical_replication;
 mod manual_edits;
 mod permissions;
+mod pooler;
+mod schema;
+mod standby;
+mod support;

@@ -39,7 +39,7 @@ async fn a_role_without_privileges_is_denied_and_leaves_no_rows() {
         .unwrap();
     let refused = open(&endpoint, "stranger").await.err().unwrap();
     assert_eq!(refused.kind(), BackendErrorKind::PermissionDenied, "{refused:?}");
-    assert!(refused.to_string().contains("layout.sql"), "the remedy is named: {refused}");
+    assert!(refused.to_string().contains("leasehold schema --grant"), "the remedy is named: {refused}");
 
     open(&endpoint, "leasehold").await.unwrap().close().await;
     let grants = "GRANT USAGE ON SCHEMA leasehold TO locker, visitor; \

@@ -1,12 +1,14 @@
 //! PostgreSQL as a [`TestService`]: a dedicated server behind a proxy, with administrator access.
+//! A pooler may stand between the proxy and the server.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use leasehold_core::backend::{KeyPath, LockBackend};
 use leasehold_core::config::Namespace;
-use leasehold_fixtures::servers::{PostgresServer, ServerOptions};
+use leasehold_fixtures::servers::{PgBouncerServer, PoolMode, PostgresServer, ServerOptions};
 use leasehold_fixtures::services::{PooledServer, PostgresFraming, ServerPool};
 use leasehold_postgres::{PostgresBackend, PostgresConfig};
 use leasehold_testkit::contract::{Access, TestService};
@@ -14,11 +16,21 @@ use leasehold_testkit::proxy::Proxy;
 use tokio_postgres::{Client, Error, NoTls, types::ToSql};
 
 pub(crate) async fn client(endpoint: &str) -> Result<Client, Error> {
+    client_of(endpoint, "postgres").await
+}
+
+pub(crate) async fn client_of(endpoint: &str, database: &str) -> Result<Client, Error> {
     let (host, port) = endpoint.split_once(':').expect("host:port");
-    let config = format!("host={host} port={port} user=leasehold dbname=postgres");
+    let config = format!("host={host} port={port} user=leasehold dbname={database}");
     let (client, connection) = tokio_postgres::connect(&config, NoTls).await?;
     tokio::spawn(connection);
     Ok(client)
+}
+
+/// Sends a command to the console of a pooler.
+pub(crate) async fn command_pooler(pooler: &PgBouncerServer, command: &str) {
+    let console = client_of(&pooler.endpoint(), "pgbouncer").await.expect("the pooler serves");
+    console.batch_execute(command).await.unwrap_or_else(|error| panic!("{command}: {error}"));
 }
 
 /// Returns a backend for a single server, which need not be running yet.
@@ -47,17 +59,30 @@ static SERVER_POOL: ServerPool<PostgresServer> = ServerPool::new();
 
 struct PostgresTestService {
     server: PooledServer<PostgresServer>,
+    pooler: Option<PgBouncerServer>,
     proxy: Proxy,
+    has_users: AtomicBool,
 }
 
-pub(crate) async fn postgres() -> Arc<dyn TestService> {
+/// Starts the service. Behind a pooler, the default isolation level is REPEATABLE READ, where a
+/// statement that has waited for a lock still reads the older rows.
+pub(crate) async fn postgres(pool_mode: Option<PoolMode>) -> Arc<dyn TestService> {
     let server =
         SERVER_POOL.reuse_or_start(reset_server, PostgresServer::start(ServerOptions::default())).await;
-    let proxy = Proxy::start_with_framing::<PostgresFraming>(&server.endpoint()).await;
     // Administrator queries need the tables before the first session opens.
     let admin = client(&server.endpoint()).await.expect("it serves");
-    admin.batch_execute(include_str!("../../src/layout.sql")).await.expect("the layout is made");
-    Arc::new(PostgresTestService { server, proxy })
+    admin.batch_execute(&leasehold_postgres::schema::creation_sql()).await.expect("the layout is made");
+    let mut pooler = None;
+    if let Some(mode) = pool_mode {
+        let level = "ALTER DATABASE postgres SET default_transaction_isolation = 'repeatable read'";
+        admin.batch_execute(level).await.expect("the level is set");
+        // Some cases open hundreds of sessions.
+        let size = if mode == PoolMode::Session { 450 } else { 20 };
+        pooler = Some(PgBouncerServer::in_front_of(&server.endpoint(), mode, size).await);
+    }
+    let entrance = pooler.as_ref().map_or_else(|| server.endpoint(), PgBouncerServer::endpoint);
+    let proxy = Proxy::start_with_framing::<PostgresFraming>(&entrance).await;
+    Arc::new(PostgresTestService { server, pooler, proxy, has_users: AtomicBool::default() })
 }
 
 /// Disconnects all clients and drops the tables.
@@ -80,6 +105,8 @@ impl PostgresTestService {
     /// Runs a statement as the administrator, bypassing the backend.
     async fn admin_query(&self, statement: &str, with: &[&(dyn ToSql + Sync)]) -> Vec<tokio_postgres::Row> {
         let admin = client(&self.server.endpoint()).await.expect("the server serves");
+        let level = "SET default_transaction_isolation = 'read committed'";
+        admin.batch_execute(level).await.expect("the level is set");
         admin.query(statement, with).await.unwrap_or_else(|error| panic!("{statement}: {error}"))
     }
 }
@@ -95,7 +122,7 @@ impl TestService for PostgresTestService {
     }
 
     fn direct_backend(&self) -> Arc<dyn LockBackend> {
-        connect(&self.server.endpoint())
+        connect(&self.pooler.as_ref().map_or_else(|| self.server.endpoint(), PgBouncerServer::endpoint))
     }
 
     /// A request may take half the TTL. With a seventh of a core, the first requests after a
@@ -114,14 +141,14 @@ impl TestService for PostgresTestService {
     }
 
     async fn remove_queue(&self, path: &KeyPath) {
-        for table in ["entries", "tombstones"] {
-            self.admin_query(&format!("DELETE FROM leasehold.{table} WHERE queue = $1"), &[&path.as_str()])
-                .await;
+        let entries = "SELECT leasehold.remove_entry(queue, attempt) FROM leasehold.entries WHERE queue = $1";
+        for statement in [entries, "DELETE FROM leasehold.tombstones WHERE queue = $1"] {
+            self.admin_query(statement, &[&path.as_str()]).await;
         }
     }
 
-    /// The tables reject malformed rows. So this adds a foreign queue *below* the path, and sends
-    /// malformed notifications.
+    /// No other program writes to the tables. So this adds a foreign queue *below* the path, and
+    /// sends malformed notifications.
     async fn insert_foreign_data(&self, path: &KeyPath) {
         self.admin_query(
             "INSERT INTO leasehold.sessions VALUES ('stranger', '1 s', now() + '1 day') ON CONFLICT DO NOTHING",
@@ -130,15 +157,17 @@ impl TestService for PostgresTestService {
         .await;
         let below = format!("{}/below", path.as_str());
         self.admin_query(
-            "INSERT INTO leasehold.entries VALUES ($1, repeat('e', 32), 1, 1, 'stranger', 'x', '') ON CONFLICT DO NOTHING",
+            "INSERT INTO leasehold.entries VALUES ($1, 1, repeat('e', 32), 1, 'stranger', 'x', '') ON CONFLICT DO NOTHING",
             &[&below],
         )
         .await;
         for payload in
             ["", "hello", "- 1 2", "+ x", "- 99999999999999999999 00000000000000000000000000000001", "\u{7f}"]
         {
-            self.admin_query("SELECT pg_notify(leasehold.channel($1), $2)", &[&path.as_str(), &payload])
-                .await;
+            let notify = "SELECT pg_notify('leasehold_' || id, $1) FROM leasehold.sessions";
+            for payload in [payload.to_owned(), format!("w{path} {payload}"), format!("o{path} {payload}")] {
+                self.admin_query(notify, &[&payload]).await;
+            }
         }
     }
 
@@ -200,14 +229,17 @@ impl TestService for PostgresTestService {
 
     /// Without a login, only the password is missing, because every connection names a user.
     fn backend_with(&self, access: Access) -> Arc<dyn LockBackend> {
-        let (user, password) = access.login.unwrap_or_else(|| (Access::USER.to_owned(), "".into()));
+        let default = if self.has_users.load(Ordering::Relaxed) { Access::USER } else { "leasehold" };
+        let (user, password) = access.login.unwrap_or_else(|| (default.to_owned(), "".into()));
         let config = PostgresConfig::new(access.hosts).user(user, password).database("postgres");
+        let config = config.resolver(access.resolver);
         Arc::new(PostgresBackend::new(config).expect("a sound configuration"))
     }
 
     /// Grants the rights for all namespaces, because they share the tables.
     async fn require_password(&self, _namespace: &Namespace, password: &str) {
         self.server.retire();
+        self.has_users.store(true, Ordering::Relaxed);
         let (user, guest) = (Access::USER, Access::GUEST);
         self.admin_execute(&[
             &format!("CREATE ROLE {user} LOGIN PASSWORD '{password}'"),
@@ -217,6 +249,9 @@ impl TestService for PostgresTestService {
             &format!("GRANT ALL ON ALL SEQUENCES IN SCHEMA leasehold TO {user}"),
         ])
         .await;
+        if let Some(pooler) = &self.pooler {
+            return pooler.require_passwords().await;
+        }
         let file = self.server.dir().join("data/pg_hba.conf");
         std::fs::write(file, CLIENT_AUTHENTICATION).expect("the file is written");
         // A reload would not tell when the file applies.
@@ -232,6 +267,10 @@ impl TestService for PostgresTestService {
     }
 
     async fn set_connections_full(&self, full: bool) {
+        if let Some(pooler) = &self.pooler {
+            let limit = if full { 0 } else { 1000 };
+            return command_pooler(pooler, &format!("SET max_client_conn = {limit}")).await;
+        }
         let limit = if full { 0 } else { -1 };
         self.admin_execute(&[&format!("ALTER ROLE {} CONNECTION LIMIT {limit}", Access::USER)]).await;
     }

@@ -156,6 +156,10 @@ impl Connection {
         }
     }
 
+    pub(crate) fn connect_timeout(&self) -> Duration {
+        self.connect_timeout
+    }
+
     pub(crate) fn request_timeout(&self) -> Duration {
         self.request_timeout
     }

@@ -18,6 +18,11 @@ pub(crate) fn encode_version(version: u64) -> String {
     format!("{version:016}")
 }
 
+/// Encodes a boolean argument of a script.
+pub(crate) fn flag(flag: bool) -> &'static [u8] {
+    if flag { b"1" } else { b"0" }
+}
+
 /// Parses milliseconds. Returns `None` for a negative value.
 pub(crate) fn parse_delay(millis: &[u8]) -> Option<Duration> {
     parse_number(millis).map(Duration::from_millis)

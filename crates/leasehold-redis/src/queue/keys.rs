@@ -15,8 +15,7 @@ pub(crate) const MAX_VALUE_BYTES: usize = 1024 * 1024;
 /// The keys that a session uses.
 #[derive(Debug)]
 pub(crate) struct Keyspace {
-    /// The common prefix of the namespace's paths.
-    path_prefix: String,
+    namespace: Namespace,
     key_prefix: String,
     session: String,
     /// In the order of `KEYS` in the scripts.
@@ -32,12 +31,7 @@ impl Keyspace {
         }
         let keys = ["seq", "index", "entries", "sessions", &format!("session:{session}")]
             .map(|key| format!("{start}:{key}"));
-        Self {
-            path_prefix: format!("{}/", namespace.as_str()),
-            key_prefix: start,
-            session: session.to_owned(),
-            keys,
-        }
+        Self { namespace: namespace.clone(), key_prefix: start, session: session.to_owned(), keys }
     }
 
     /// Returns the prefix of all keys and channels.
@@ -46,8 +40,14 @@ impl Keyspace {
     }
 
     /// Returns the stored name of a queue or register: `<kind>/<escaped name>`.
-    pub(crate) fn name(&self, path: &KeyPath) -> String {
-        path.as_str().strip_prefix(&self.path_prefix).unwrap_or(path.as_str()).to_owned()
+    pub(crate) fn name<'a>(&self, path: &'a KeyPath) -> &'a str {
+        let path = path.as_str();
+        path.strip_prefix(self.namespace.as_str()).and_then(|rest| rest.strip_prefix('/')).unwrap_or(path)
+    }
+
+    /// Returns the path of the queue with a stored name, or `None` for a foreign name.
+    pub(crate) fn parse_queue(&self, name: &str) -> Option<KeyPath> {
+        KeyPath::parse_queue(&self.namespace, &format!("{}/{name}", self.namespace.as_str()))
     }
 
     /// Returns the keys passed to every script.
@@ -90,14 +90,15 @@ mod tests {
     fn a_namespace_has_one_hash_tag() {
         let namespace = Namespace::parse("team/prod").unwrap();
         let keyspace = Keyspace::new(&namespace, 0, "5e55");
-        let name = keyspace.name(&KeyPath::new(&namespace, KeyKind::Mutex, "a/b").unwrap());
+        let path = KeyPath::new(&namespace, KeyKind::Mutex, "a/b").unwrap();
+        let name = keyspace.name(&path);
         assert_eq!(name, "locks/a%2Fb");
         let mut all = keyspace.script_keys();
         let more = [
-            keyspace.register_key(&name),
+            keyspace.register_key(name),
             keyspace.register_index(),
-            keyspace.queue_channel(&name),
-            keyspace.predecessor_channel(&name),
+            keyspace.queue_channel(name),
+            keyspace.predecessor_channel(name),
         ];
         all.extend(more.iter().map(String::as_str));
         assert!(all.iter().all(|key| key.starts_with("{team/prod}:")), "{all:?}");

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::{StreamExt, TryStreamExt, stream};
-use leasehold::{Connector, Coordinator, CoordinatorBuilder, Mutex, MutexGuard};
-use leasehold_postgres::PostgresScheme;
+use leasehold::{Coordinator, CoordinatorBuilder, Mutex, MutexGuard};
 use tokio::runtime::Handle;
 
 use super::Peer;
@@ -18,12 +17,9 @@ const BATCH_SIZE: usize = 100;
 /// A ZooKeeper session can watch about this many held locks, so more locks get more sessions.
 const LOCKS_PER_ZOOKEEPER_SESSION: usize = 900;
 
-/// A PostgreSQL session runs its requests in order. In a larger burst, the last requests time out.
-const MAX_POSTGRES_BURST: usize = 1_000;
-
 /// Returns the builder for a URL of any measured service.
 pub(super) fn builder(url: &str) -> Result<CoordinatorBuilder, Failure> {
-    Ok(Connector::new().scheme(PostgresScheme)?.builder(url)?)
+    Ok(leasehold::builder(url)?)
 }
 
 pub(crate) struct Leasehold {
@@ -33,7 +29,6 @@ pub(crate) struct Leasehold {
     coordinators: Vec<Coordinator>,
     shared: bool,
     locks_per_session: usize,
-    max_burst: usize,
 }
 
 impl Leasehold {
@@ -46,8 +41,6 @@ impl Leasehold {
         let mut peer = Self::of("leasehold, one process", builder(url)?, true).await?;
         if url.starts_with("zookeeper") {
             peer.locks_per_session = LOCKS_PER_ZOOKEEPER_SESSION;
-        } else if url.starts_with("postgres") {
-            peer.max_burst = MAX_POSTGRES_BURST;
         }
         Ok(peer)
     }
@@ -60,14 +53,7 @@ impl Leasehold {
 
     async fn of(name: &'static str, builder: CoordinatorBuilder, shared: bool) -> Result<Self, Failure> {
         let alone = builder.clone().connect().await?;
-        Ok(Self {
-            name,
-            builder,
-            coordinators: vec![alone],
-            shared,
-            locks_per_session: usize::MAX,
-            max_burst: usize::MAX,
-        })
+        Ok(Self { name, builder, coordinators: vec![alone], shared, locks_per_session: usize::MAX })
     }
 
     async fn connect_up_to(&mut self, sessions: usize) -> Result<(), Failure> {
@@ -101,7 +87,7 @@ impl Peer for Leasehold {
     }
 
     async fn at_once(&mut self, locks: usize) -> Result<Option<Cost>, Failure> {
-        if !self.shared || locks > self.max_burst {
+        if !self.shared {
             return Ok(None);
         }
         self.connect_up_to(locks.div_ceil(self.locks_per_session)).await?;

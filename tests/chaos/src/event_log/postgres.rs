@@ -3,6 +3,12 @@
 //! 1. A queue's advisory lock serialises its changes, so their IDs are in commit order.
 //! 2. Changes of different queues can commit out of order. So the reader deletes the rows that it
 //!    has read, instead of continuing from the highest ID.
+//! 3. A crash loses the latest asynchronous commits, together with their rows in this table. The
+//!    reader marks the rows in a durable commit, which also flushes all earlier commits. So a crash
+//!    never undoes a recorded change.
+//! 4. After a lost release, the entry is recorded as removed when its owner repeats the release, or
+//!    its session ends. The checker allows this delay only in runs with faults of the server.
+//! 5. A session ends when `expires_at` becomes `NULL`. Its entries and its row are deleted later.
 
 use std::time::Duration;
 
@@ -12,8 +18,6 @@ use tokio_postgres::{Error, Row};
 use super::{EventLog, ObservedEntry};
 use crate::service::postgres_connect;
 
-/// Triggers run in the order of their names. `notify_change`, which locks the queue, precedes
-/// `write_log`.
 pub(crate) const TRIGGERS: &str = "
 CREATE TABLE public.changes (id bigserial, action text, session text, queue text, attempt text, entry_order bigint, mode text);
 CREATE FUNCTION public.log_entry() RETURNS trigger LANGUAGE plpgsql AS $$
@@ -29,9 +33,13 @@ CREATE FUNCTION public.log_session() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN
     INSERT INTO public.changes
         VALUES (DEFAULT, CASE WHEN OLD.expires_at > clock_timestamp() THEN 'CLOSE' ELSE 'EXPIRE' END, OLD.id);
-    RETURN OLD;
+    RETURN NULL;
 END $$;
-CREATE TRIGGER write_log BEFORE DELETE ON leasehold.sessions FOR EACH ROW EXECUTE FUNCTION public.log_session();";
+CREATE TRIGGER write_log AFTER UPDATE ON leasehold.sessions FOR EACH ROW
+    WHEN (OLD.expires_at IS NOT NULL AND NEW.expires_at IS NULL) EXECUTE FUNCTION public.log_session();";
+
+const READ_DURABLY: &str =
+    "WITH marked AS (UPDATE public.changes SET id = id RETURNING *) SELECT * FROM marked ORDER BY id";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -50,7 +58,7 @@ async fn follow(endpoint: &str, log: &EventLog, recorded: &mut Vec<i64>) -> Resu
     let client = postgres_connect(endpoint).await?;
     loop {
         client.execute("DELETE FROM public.changes WHERE id = ANY($1)", &[recorded]).await?;
-        let rows = client.query("SELECT * FROM public.changes ORDER BY id", &[]).await?;
+        let rows = client.query(READ_DURABLY, &[]).await?;
         rows.iter().for_each(|row| record(row, log));
         *recorded = rows.iter().map(|row| row.get("id")).collect();
         sleep(POLL_INTERVAL).await;
@@ -59,7 +67,7 @@ async fn follow(endpoint: &str, log: &EventLog, recorded: &mut Vec<i64>) -> Resu
 
 fn record(row: &Row, log: &EventLog) {
     let text = |column: &str| row.get::<_, &str>(column);
-    let mode = || text("mode").parse().expect("the table checks the mode");
+    let mode = || text("mode").parse().expect("only the backend writes modes");
     let order = || row.get::<_, i64>("entry_order").unsigned_abs();
     match text("action") {
         "INSERT" => log.created(ObservedEntry {

@@ -2,15 +2,14 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use leasehold_fixtures::servers::{PostgresServer, ServerOptions};
+use leasehold_postgres::schema;
 use tokio_postgres::{Client, NoTls};
 
 use super::{Servers, Service, ServiceKind};
 use crate::event_log::{self, EventLog, ObservedEntry};
 
-const LAYOUT: &str = include_str!("../../../../crates/leasehold-postgres/src/layout.sql");
-
-/// Lists the sessions, entries and tombstones.
-const ROWS: &str = "SELECT id FROM leasehold.sessions
+/// Lists the sessions, watchers, entries and tombstones.
+const ROWS: &str = "SELECT id FROM leasehold.sessions UNION ALL SELECT path FROM leasehold.watchers
     UNION ALL SELECT attempt FROM leasehold.entries UNION ALL SELECT attempt FROM leasehold.tombstones";
 
 /// One PostgreSQL server.
@@ -31,7 +30,10 @@ impl PostgresService {
     pub async fn start(options: ServerOptions) -> Self {
         let server = PostgresServer::start(options).await;
         let client = connect(&server.endpoint()).await.expect("the server is ready");
-        client.batch_execute(&[LAYOUT, event_log::postgres::TRIGGERS].concat()).await.expect("valid SQL");
+        client
+            .batch_execute(&(schema::creation_sql() + event_log::postgres::TRIGGERS))
+            .await
+            .expect("valid SQL");
         Self { server }
     }
 
@@ -41,6 +43,12 @@ impl PostgresService {
         let rows = tokio::time::timeout(Duration::from_secs(3), rows).await;
         let rows = rows.map_err(|_| "PostgreSQL does not answer")?.map_err(|error| format!("{error:?}"))?;
         Ok(rows.iter().map(|row| row.get(0)).collect())
+    }
+
+    /// Calls a function that removes a batch of rows, until no work remains.
+    async fn repeat(&self, call: &str) -> Result<(), String> {
+        while self.query(&format!("SELECT {call}::text")).await? == ["true"] {}
+        Ok(())
     }
 }
 
@@ -55,13 +63,12 @@ impl Service for PostgresService {
     }
 
     async fn end_session(&self, session: &str) -> Result<(), String> {
-        self.query(&format!("SELECT leasehold.close_session('{session}')::text")).await.map(drop)
+        self.repeat(&format!("leasehold.close_session('{session}')")).await
     }
 
     async fn delete_entry(&self, entry: &ObservedEntry) -> Result<(), String> {
-        self.query(&format!("DELETE FROM leasehold.entries WHERE attempt = '{}'", entry.entry))
-            .await
-            .map(drop)
+        let remove = format!("SELECT leasehold.remove_entry('{}', '{}') || ''", entry.lock, entry.entry);
+        self.query(&remove).await.map(drop)
     }
 
     async fn serves(&self) -> bool {
@@ -74,7 +81,7 @@ impl Service for PostgresService {
 
     /// Sweeps first, because only clients remove expired sessions.
     async fn leftovers(&self, _namespace: &str) -> Result<Vec<String>, String> {
-        self.query("SELECT leasehold.sweep()::text").await?;
+        self.repeat("leasehold.sweep()").await?;
         self.query(ROWS).await
     }
 

@@ -73,8 +73,7 @@ use crate::actor::Actor;
 async fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let [url] = arguments.as_slice() else { exit_with_error("usage: leasehold-test-recipe-worker URL") };
-    let connector = leasehold::Connector::new().scheme(leasehold_postgres::PostgresScheme);
-    let coordinator = match connector.expect("the scheme is new").connect(url).await {
+    let coordinator = match leasehold::connect(url).await {
         Ok(coordinator) => coordinator,
         Err(error) => exit_with_error(&format!("{error:?}")),
     };

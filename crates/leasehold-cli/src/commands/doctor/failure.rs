@@ -133,7 +133,7 @@ pub(super) fn notification_remedy(backend: &str) -> &'static str {
             "let PUBLISH and SUBSCRIBE work: check rename-command, the user's channels, and any proxy before the server"
         }
         "postgres" => {
-            "let LISTEN and NOTIFY work: connect directly, or through a pooler in session mode instead of transaction mode"
+            "let LISTEN and NOTIFY work: connect directly, or make the proxy forward notifications at once"
         }
         _ => {
             "let watches work: connect to the servers directly, or make the proxy forward their events at once"

@@ -33,7 +33,8 @@ const CLOCK_SKEW_THRESHOLD: Duration = Duration::from_secs(1);
 /// hands the lock to a second session, which a notification must wake.
 ///
 /// The lock and the sessions are removed, also after a failure or Ctrl-C. A new namespace is set up
-/// as by any first session, and stays. Use the application's URL, to check its user's rights.
+/// as by any first session, and stays. A missing schema in PostgreSQL is reported, and not created.
+/// Use the application's URL, to check its user's rights.
 ///
 /// The exit status is 0 if there are only notes and warnings. A failed request gives its usual
 /// status, such as 69 or 77. Any other problem gives 70.
@@ -70,7 +71,7 @@ async fn run_checks(
     sessions: &mut Sessions,
     findings: &mut Findings,
 ) -> CliResult {
-    let builder = connection.builder(ttl, Some("leasehold doctor"))?;
+    let builder = connection.without_schema_creation()?.builder(ttl, Some("leasehold doctor"))?;
     // The server reports matter most when no session can be opened.
     let servers = builder.clone().server_reports().await;
     for server in servers.iter().flatten() {

@@ -12,7 +12,6 @@
 //! - [`WatchPacer`] opens the watches of waiters before the watches of holders.
 //! - [`PathCache`] shares state between the handles for a path.
 //! - [`Subscriptions`] serves all watches of a session over one publish/subscribe connection.
-//! - [`ExpirySweeper`] schedules sweeps for a service that does not report expired sessions.
 //! - [`Waiters`] is the waiter table alone, for custom state.
 //!
 //! # Example
@@ -108,7 +107,7 @@
 //! # Ok(()) }
 //! ```
 
-mod expiry_sweeper;
+mod poll_schedule;
 mod queue;
 mod register;
 mod replica_task;
@@ -127,7 +126,6 @@ use tokio::sync::futures::OwnedNotified;
 use crate::contract::key_path::KeyPath;
 use crate::util::sync::Mutex;
 
-pub use expiry_sweeper::ExpirySweeper;
 pub use queue::{EntryChange, ListedEntry, QueueReplica, QueueSnapshot};
 pub use register::{RegisterReplica, RegisterState};
 pub use replica_task::{ReplicaHandle, ReplicaTask};
@@ -287,7 +285,7 @@ impl<T> PathCache<T> {
     }
 
     /// Returns all referenced values.
-    pub fn all(&self) -> Vec<Arc<T>> {
+    pub(super) fn all(&self) -> Vec<Arc<T>> {
         let table = self.0.lock();
         table.entries.values().filter_map(Weak::upgrade).collect()
     }

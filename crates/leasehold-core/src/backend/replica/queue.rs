@@ -400,7 +400,9 @@ impl QueueReplicaState {
         }
         self.contenders.set_revision(before.revision());
         let is_first = !matches!(self.phase, SyncPhase::Synced);
-        if is_first || !before.iter().eq(self.contenders.iter()) {
+        // An entry that came and went since the last load counts as a change, as with events.
+        let has_missed_changes = self.revision < known && known <= revision;
+        if is_first || has_missed_changes || !before.iter().eq(self.contenders.iter()) {
             self.advance_revision(revision, wake_list);
         }
         self.phase = SyncPhase::Synced;

@@ -20,6 +20,10 @@
 //! 8. The task waits for its [turn](WatchPacer) before it opens the watch, also after an
 //!    interruption. The watch is urgent while there is an urgent handle or a caller of `reload`.
 //!    Both notify `urgent_signal`, which the task awaits from before its check.
+//! 9. If the source needs polling, the task also loads on a [schedule](PollSchedule). Each new
+//!    urgent handle restarts the schedule, so a read soon sees the session's own changes. An own
+//!    change restarts the schedule for the current waiters too. Events and finished reads do not
+//!    interrupt the wait for the pacer, so they cannot postpone a load.
 
 use std::ops::Deref;
 use std::pin::pin;
@@ -27,10 +31,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use futures_util::future::OptionFuture;
 use tokio::sync::{Notify, oneshot};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
 
+use super::poll_schedule::{BACKGROUND_DELAY, MAX_DELAY, PollSchedule};
 use super::{Replica, ReplicaSource, WatchEvent, WatchPacer};
 use crate::contract::backend_error::BackendError;
 use crate::util::environment::Backoff;
@@ -55,6 +61,8 @@ pub struct ReplicaTask<S: ReplicaSource> {
 struct Usage {
     users: usize,
     urgent_users: usize,
+    /// The last restart of the polling schedule.
+    urgent_since: Instant,
     last_used: Instant,
     running: bool,
     /// `true` if no handle was created since `stop_if_unused`.
@@ -101,6 +109,7 @@ impl<S: ReplicaSource> ReplicaTask<S> {
         let usage = Usage {
             users: 0,
             urgent_users: 0,
+            urgent_since: Instant::now(),
             last_used: Instant::now(),
             running: false,
             stop_requested: false,
@@ -140,7 +149,10 @@ impl<S: ReplicaSource> ReplicaTask<S> {
     pub(super) fn handle_with_urgency(self: &Arc<Self>, is_urgent: bool) -> ReplicaHandle<'_, S> {
         let mut usage = self.usage.lock();
         usage.users += 1;
-        usage.urgent_users += usize::from(is_urgent);
+        if is_urgent {
+            usage.urgent_users += 1;
+            usage.urgent_since = Instant::now();
+        }
         usage.stop_requested = false;
         if !usage.running {
             usage.running = true;
@@ -152,6 +164,16 @@ impl<S: ReplicaSource> ReplicaTask<S> {
             self.urgent_signal.notify_waiters();
         }
         ReplicaHandle { task: self, is_urgent }
+    }
+
+    /// Makes a polling replica load soon if a caller waits, because the session has made a change.
+    pub(in crate::backend) fn poll_soon(&self) {
+        let mut usage = self.usage.lock();
+        if usage.urgent_users > 0 {
+            usage.urgent_since = Instant::now();
+            drop(usage);
+            self.urgent_signal.notify_waiters();
+        }
     }
 
     /// Stops the task without the usual delay, unless a handle exists or is created first.
@@ -223,31 +245,73 @@ impl<S: ReplicaSource> ReplicaTask<S> {
         }
     }
 
+    async fn wait_until_poll_is_due(&self, schedule: &mut PollSchedule) {
+        let urgent_since = || {
+            let usage = self.usage.lock();
+            (usage.urgent_users > 0).then_some(usage.urgent_since)
+        };
+        loop {
+            let mut signal = pin!(self.urgent_signal.notified());
+            let since = urgent_since();
+            let delay =
+                since.map_or(BACKGROUND_DELAY, |since| schedule.delay(since, self.source.entries_ahead()));
+            let due = async {
+                sleep_until(schedule.loaded_at + delay).await;
+                if delay >= MAX_DELAY {
+                    self.pacer.wait_for_poll(since.is_some()).await;
+                }
+            };
+            let restarted = async {
+                while urgent_since() == since {
+                    signal.as_mut().await;
+                    signal.set(self.urgent_signal.notified());
+                }
+            };
+            tokio::select! {
+                biased;
+                () = due => return,
+                () = restarted => {}
+            }
+        }
+    }
+
     /// Opens a watch, and updates the replica until the watch is interrupted.
     async fn follow_watch(&self) -> Result<(), BackendError> {
         let mut turn = Some(self.pacer.turn(self.wait_until_urgent()).await);
         let mut events = pin!(self.source.watch());
+        let mut schedule = PollSchedule::new();
         loop {
-            let event = tokio::select! {
-                biased;
-                () = self.reload_signal.notified() => match self.usage.lock().reloads.is_empty() {
-                    // A load has already served the callers.
-                    true => continue,
-                    false => Some(WatchEvent::Resync),
-                },
-                () = self.replica.wait_incomplete() => Some(WatchEvent::Resync),
-                event = events.next() => event,
-            };
-            match event {
-                Some(WatchEvent::Resync) => {
-                    self.load().await?;
-                    drop(turn.take());
+            // The block ends the wait for the pacer before the load starts.
+            {
+                let needs_polling = self.source.needs_polling();
+                // Boxed, because most replicas never poll, and a session can have many.
+                let mut poll_is_due = OptionFuture::from(
+                    needs_polling.then(|| Box::pin(self.wait_until_poll_is_due(&mut schedule))),
+                );
+                loop {
+                    let event = tokio::select! {
+                        biased;
+                        () = self.reload_signal.notified() => match self.usage.lock().reloads.is_empty() {
+                            // A load has already served the callers.
+                            true => continue,
+                            false => break,
+                        },
+                        () = self.replica.wait_incomplete() => break,
+                        event = events.next() => event,
+                        Some(()) = &mut poll_is_due => break,
+                    };
+                    match event {
+                        Some(WatchEvent::Resync) => break,
+                        Some(WatchEvent::Changed(change)) => self.replica.apply(change),
+                        Some(WatchEvent::Interrupted) => return Ok(()),
+                        Some(WatchEvent::Denied(error)) => return Err(error),
+                        None => return Err(BackendError::session_ended("watch")),
+                    }
                 }
-                Some(WatchEvent::Changed(change)) => self.replica.apply(change),
-                Some(WatchEvent::Interrupted) => return Ok(()),
-                Some(WatchEvent::Denied(error)) => return Err(error),
-                None => return Err(BackendError::session_ended("watch")),
             }
+            schedule.loaded_at = Instant::now();
+            self.load().await?;
+            drop(turn.take());
         }
     }
 

@@ -1,4 +1,5 @@
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures_util::{Stream, stream};
 use tokio::sync::mpsc;
@@ -6,7 +7,10 @@ use tokio::time::timeout;
 
 use super::*;
 use crate::backend::replica::register::{RegisterReplica, RegisterState};
+use crate::backend::replica::{EntryChange, ListedEntry, QueueReplica, QueueSnapshot};
 use crate::contract::backend_error::BackendErrorKind;
+use crate::contract::contenders::{AttemptIds, Contender, Contenders, Mode};
+use crate::contract::queue::WatchTarget;
 
 type Event = WatchEvent<Vec<RegisterState>>;
 
@@ -254,5 +258,177 @@ async fn urgent_watches_open_before_the_watches_of_holders() {
         }
         assert_eq!(round_trips, HOLDERS.div_ceil(64));
         holders.iter().chain([&waiter]).for_each(|task| task.source().send_event(WatchEvent::Interrupted));
+    }
+}
+
+/// The time that a polled service needs for a load.
+const LOAD_TIME: Duration = Duration::from_millis(1);
+
+/// The longest time from an own change to its load.
+const SOON: Duration = Duration::from_millis(5);
+
+/// A session at a service without notifications. A single connection serves the loads in order.
+#[derive(Default)]
+struct PolledSession {
+    pacer: WatchPacer,
+    connection: tokio::sync::Mutex<()>,
+    loads: AtomicUsize,
+}
+
+/// A queue with a single entry, until the test removes the entry.
+struct PolledQueue {
+    session: Arc<PolledSession>,
+    entry: Contender,
+    snapshot: Mutex<QueueSnapshot>,
+    /// The time between events without changes.
+    event_interval: Duration,
+}
+
+type PolledTask = Arc<ReplicaTask<PolledQueue>>;
+
+impl ReplicaSource for PolledQueue {
+    type Replica = QueueReplica;
+
+    fn watch(&self) -> impl Stream<Item = WatchEvent<Vec<EntryChange>>> + Send {
+        let events =
+            stream::repeat(self.event_interval).then(sleep).map(|()| WatchEvent::Changed(Vec::new()));
+        stream::iter([WatchEvent::Resync]).chain(events)
+    }
+
+    fn needs_polling(&self) -> bool {
+        true
+    }
+
+    async fn load(&self) -> Result<QueueSnapshot, BackendError> {
+        let _connection = self.session.connection.lock().await;
+        self.session.loads.fetch_add(1, Ordering::Relaxed);
+        let snapshot = self.snapshot.lock().clone();
+        sleep(LOAD_TIME).await;
+        Ok(snapshot)
+    }
+}
+
+impl PolledQueue {
+    /// Removes the entry and returns the new revision.
+    fn remove_entry(&self) -> u64 {
+        *self.snapshot.lock() = QueueSnapshot { revision: 2, entries: Vec::new() };
+        2
+    }
+}
+
+impl PolledSession {
+    fn queue(self: &Arc<Self>) -> PolledTask {
+        self.queue_with_events(Duration::MAX)
+    }
+
+    fn queue_with_events(self: &Arc<Self>, event_interval: Duration) -> PolledTask {
+        let entry =
+            Contender { attempt: AttemptIds::new().unwrap().next(), position: 1, mode: Mode::Exclusive };
+        let entries = vec![ListedEntry { contender: entry, version: 1 }];
+        let snapshot = Mutex::new(QueueSnapshot { revision: 1, entries });
+        let source = PolledQueue { session: self.clone(), entry, snapshot, event_interval };
+        Arc::new(ReplicaTask::new(source, CancellationToken::new(), self.pacer.clone()))
+    }
+
+    async fn count_loads(&self, time: Duration) -> usize {
+        let before = self.loads.load(Ordering::Relaxed);
+        sleep(time).await;
+        self.loads.load(Ordering::Relaxed) - before
+    }
+}
+
+/// Lets a waiter wait for `waited`, calls `remove`, and returns the time until the waiter wakes.
+async fn wake_delay(task: &PolledTask, waited: Duration, remove: impl FnOnce()) -> Duration {
+    let Contender { attempt, mode, .. } = task.source().entry;
+    let mut waiting = pin!(task.changed(WatchTarget::Entry { attempt, mode, version: None }));
+    assert!(timeout(waited, &mut waiting).await.is_err(), "the entry still exists");
+    remove();
+    let removed_at = Instant::now();
+    timeout(Duration::from_secs(10), waiting).await.expect("the waiter wakes").unwrap();
+    removed_at.elapsed()
+}
+
+async fn read_len(task: &PolledTask) -> usize {
+    let mut len = 0;
+    task.handle().visit_contenders(&mut |contenders: &Contenders| len = contenders.len()).await.unwrap();
+    len
+}
+
+#[tokio::test(start_paused = true)]
+async fn polling_waiter_sees_a_change_within_a_quarter_of_its_wait() {
+    for waited in [2, 40, 300, 1_000, 60_000].map(Duration::from_millis) {
+        let task = Arc::<PolledSession>::default().queue();
+        let delay = wake_delay(&task, waited, || _ = task.source().remove_entry()).await;
+        assert!(delay <= (waited / 4).min(MAX_DELAY) + SOON, "{delay:?} after a wait of {waited:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn polling_replica_shows_an_own_change_within_milliseconds() {
+    // Some of the changes come just after a periodic load.
+    for waited in (2_000..2_600).step_by(30).map(Duration::from_millis) {
+        let session = Arc::<PolledSession>::default();
+        let (held, awaited) = (session.queue(), session.queue());
+        let _holder = held.handle_with_urgency(false);
+        sleep(waited).await;
+        held.replica().require_revision(held.source().remove_entry());
+        assert_eq!(timeout(SOON, read_len(&held)).await, Ok(0), "after {waited:?}");
+
+        let remove = || {
+            awaited.source().remove_entry();
+            awaited.poll_soon();
+        };
+        let delay = wake_delay(&awaited, waited, remove).await;
+        assert!(delay <= SOON, "{delay:?} after a wait of {waited:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn long_wait_polls_ten_times_a_second_and_a_holder_twice() {
+    let (session, minute) = (Arc::<PolledSession>::default(), Duration::from_secs(60));
+    let task = session.queue();
+    let waiter = task.handle();
+    let loads = session.count_loads(minute).await;
+    assert!((570..=630).contains(&loads), "{loads} loads for a waiter");
+    let holder = task.handle_with_urgency(false);
+    drop(waiter);
+    let loads = session.count_loads(minute).await;
+    assert!((110..=121).contains(&loads), "{loads} loads for a holder");
+    drop(holder);
+    sleep(LINGER * 2).await;
+    assert_eq!(session.count_loads(minute).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn many_holders_poll_at_a_bounded_rate_and_delay_no_waiter() {
+    const HOLDERS: u32 = 10_000;
+    let session = Arc::<PolledSession>::default();
+    let holders: Vec<_> = (0..HOLDERS).map(|_| session.queue()).collect();
+    let _held: Vec<_> = holders.iter().map(|task| task.handle_with_urgency(false)).collect();
+    // The first loads are not periodic.
+    sleep(LOAD_TIME * HOLDERS * 2).await;
+    let loads = session.count_loads(Duration::from_secs(10)).await;
+    assert!((900..=1_001).contains(&loads), "{loads} loads");
+    for waited in [40, 2_000].map(Duration::from_millis) {
+        let task = session.queue();
+        let delay = wake_delay(&task, waited, || _ = task.source().remove_entry()).await;
+        assert!(delay <= (waited / 4).min(MAX_DELAY) + SOON, "{delay:?} after a wait of {waited:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn frequent_reads_and_events_do_not_postpone_a_poll() {
+    let interval = Duration::from_millis(3);
+    for event_interval in [Duration::MAX, interval] {
+        let task = Arc::<PolledSession>::default().queue_with_events(event_interval);
+        assert_eq!(read_len(&task).await, 1);
+        sleep(MAX_DELAY).await;
+        task.source().remove_entry();
+        let reading = async {
+            while read_len(&task).await > 0 {
+                sleep(interval).await;
+            }
+        };
+        assert!(timeout(BACKGROUND_DELAY * 2, reading).await.is_ok(), "events every {event_interval:?}");
     }
 }

@@ -19,6 +19,7 @@ use crate::contract::backend_error::BackendError;
 ///    queue or register. A snapshot has a lower revision than already known only if the service
 ///    lost data.
 /// 4. Snapshots and changes omit data that is not in the backend's format.
+/// 5. While the source [needs polling](ReplicaSource::needs_polling), the stream may omit changes.
 pub trait ReplicaSource: Send + Sync + 'static {
     /// The replica type: [`QueueReplica`](super::QueueReplica) or
     /// [`RegisterReplica`](super::RegisterReplica).
@@ -36,6 +37,21 @@ pub trait ReplicaSource: Send + Sync + 'static {
     /// # Cancel safety
     /// The future may be dropped at any await when the replica is no longer needed.
     fn load(&self) -> impl Future<Output = Result<Snapshot<Self>, BackendError>> + Send;
+
+    /// Returns `true` if the watch omits changes, so snapshots must be loaded repeatedly. The
+    /// result may change only together with a `Resync` or the end of the watch.
+    ///
+    /// A [`ReplicaTask`](super::ReplicaTask) then loads every 1 to 100 ms while a caller waits, and
+    /// twice a second for holders and observers. The delays grow if a session polls many paths.
+    fn needs_polling(&self) -> bool {
+        false
+    }
+
+    /// Returns the number of entries ahead of this session's first entry at the last load, or 0 if
+    /// unknown. A polling replica estimates the wait from this number.
+    fn entries_ahead(&self) -> usize {
+        0
+    }
 }
 
 /// The change type of a source.

@@ -11,17 +11,28 @@
 //! 3. A holder tolerates the delay. Its read shows all earlier changes, and its deadline and the
 //!    session's reconciliation need no watch.
 //! 4. Turns are given in order of arrival. A dropped wait gives up its place.
+//! 5. The periodic loads of polling replicas keep a minimum distance, so their total rate does not
+//!    grow with the number of paths. Only a waiter that expects its turn soon is exempt. Urgent
+//!    loads never queue behind the loads for holders.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
+use tokio::time::sleep;
 
 /// The number of watches that open at the same time, apart from urgent watches.
 const MAX_TURNS: usize = 64;
 
+/// The minimum time between a session's periodic loads for holders, and between its urgent loads.
+const POLL_DISTANCES: [Duration; 2] = [Duration::from_millis(10), Duration::from_millis(1)];
+
 /// A session's limit on watches that are being opened. Clones share the limit.
 #[derive(Debug, Clone)]
-pub struct WatchPacer(Arc<Semaphore>);
+pub struct WatchPacer {
+    turns: Arc<Semaphore>,
+    polls: Arc<[Mutex<()>; 2]>,
+}
 
 /// The permission to open a watch and to read its state. Drop it after the read.
 #[derive(Debug)]
@@ -32,7 +43,7 @@ pub struct WatchTurn<'a> {
 
 impl Default for WatchPacer {
     fn default() -> Self {
-        Self(Arc::new(Semaphore::new(MAX_TURNS)))
+        Self { turns: Arc::new(Semaphore::new(MAX_TURNS)), polls: Arc::default() }
     }
 }
 
@@ -46,7 +57,13 @@ impl WatchPacer {
             biased;
             () = urgent => WatchTurn { _permit: None },
             // The semaphore is never closed.
-            permit = self.0.acquire() => WatchTurn { _permit: permit.ok() },
+            permit = self.turns.acquire() => WatchTurn { _permit: permit.ok() },
         }
+    }
+
+    /// Waits until a periodic load may start.
+    pub(super) async fn wait_for_poll(&self, is_urgent: bool) {
+        let _first = self.polls[usize::from(is_urgent)].lock().await;
+        sleep(POLL_DISTANCES[usize::from(is_urgent)]).await;
     }
 }

@@ -14,7 +14,6 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
-use super::{PathCache, ReplicaSource, ReplicaTask};
 use crate::contract::backend_error::BackendError;
 use crate::util::environment::{Backoff, deadline_after};
 use crate::util::sync::Mutex;
@@ -27,7 +26,7 @@ const MIN_SWEEP_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A scheduler for a backend's sweeps, for services that do not report expired sessions.
 #[derive(Debug)]
-pub struct ExpirySweeper {
+pub(super) struct ExpirySweeper {
     due: Mutex<Instant>,
     rescheduled: Notify,
 }
@@ -40,7 +39,7 @@ impl Default for ExpirySweeper {
 
 impl ExpirySweeper {
     /// Schedules a sweep for a session that may expire after `time`. `None` has no effect.
-    pub fn sweep_within(&self, time: Option<Duration>) {
+    pub(super) fn sweep_within(&self, time: Option<Duration>) {
         // For a distant expiry, the periodic sweep is enough.
         let Some(at) = time.and_then(|time| deadline_after(Instant::now() + MARGIN, time)) else { return };
         let mut due = self.due.lock();
@@ -55,7 +54,7 @@ impl ExpirySweeper {
     ///
     /// # Cancel safety
     /// Dropping the future drops the running sweep.
-    pub async fn run<S>(&self, ttl: Duration, sweep: impl Fn() -> S)
+    pub(super) async fn run<S>(&self, ttl: Duration, sweep: impl Fn() -> S)
     where
         S: Future<Output = Result<Option<Duration>, BackendError>>,
     {
@@ -93,13 +92,6 @@ impl ExpirySweeper {
                 () = rescheduled => {}
             }
         }
-    }
-}
-
-impl<S: ReplicaSource> PathCache<ReplicaTask<S>> {
-    /// Returns `true` if a replica is being updated, so a caller may wait for an expiry.
-    pub fn is_any_running(&self) -> bool {
-        self.all().iter().any(|task| task.is_running())
     }
 }
 

@@ -1,0 +1,111 @@
+//! The findings of `leasehold doctor` on PostgreSQL, and the refusals of a server.
+
+use std::process::Stdio;
+
+use leasehold_fixtures::servers::{PgBouncerServer, PoolMode, PostgresServer, ServerOptions};
+use leasehold_fixtures::until;
+use tokio::process::Command;
+
+use crate::doctor::{count, run_doctor};
+use crate::doctor_trial::query;
+use crate::support::{output, status, text};
+
+const LOCK: [&str; 4] = ["run", "x", "--", "true"];
+
+/// Returns the number of the servers' findings with `severity` and `words`.
+async fn found(url: &str, severity: &str, words: &str) -> usize {
+    count(&run_doctor(url, &[]).await.0, "server", severity, words)
+}
+
+async fn assert_refused(url: &str, words: [&str; 2]) {
+    let ended = output(url, &LOCK).await;
+    let has_words = words.iter().all(|words| text(&ended.stderr).contains(words));
+    assert!(!ended.status.success() && has_words, "{ended:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_healthy_server_has_no_finding() {
+    let server = PostgresServer::start(ServerOptions::default()).await;
+    assert_eq!(status(&server.url("doctor"), &LOCK).await, Some(0));
+    let (findings, status) = run_doctor(&server.url("doctor"), &[]).await;
+    let about_server = findings.iter().filter(|finding| finding["check"] == "server").count();
+    assert_eq!((status, about_server), (Some(0), 1), "{findings:?}");
+    assert_eq!(count(&findings, "server", "ok", ", primary"), 1, "{findings:?}");
+    assert_eq!(count(&findings, "clock", "ok", "agrees"), 1, "{findings:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn settings_that_lose_commits_are_problems() {
+    let options = ServerOptions::default().arg("--fsync=off").arg("--full_page_writes=off");
+    let server = PostgresServer::start(options).await;
+    let (findings, _) = run_doctor(&(server.url("doctor") + "&synchronous_replicas=true"), &[]).await;
+    for words in ["fsync is off", "full_page_writes is off", "waits for no standby"] {
+        assert_eq!(count(&findings, "server", "problem", words), 1, "{findings:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_standby_is_skipped_and_named() {
+    let start = || PostgresServer::start(ServerOptions::default());
+    let (primary, standby) = tokio::join!(start(), start());
+    standby.follow(&primary.endpoint()).await;
+    until(async || query(&primary, "SELECT state FROM pg_stat_replication").await == ["streaming"]).await;
+    let both = format!("postgres://leasehold@{},{}/postgres", standby.endpoint(), primary.endpoint());
+    assert_eq!(status(&both, &LOCK).await, Some(0));
+    let (findings, _) = run_doctor(&both, &[]).await;
+    assert_eq!(count(&findings, "server", "ok", ", standby"), 1, "{findings:?}");
+    assert_eq!(count(&findings, "server", "warning", "asynchronous"), 1, "{findings:?}");
+
+    primary.kill().await;
+    assert_refused(&both, ["is a standby", "promote"]).await;
+    query(&standby, "SELECT pg_promote()").await;
+    assert_eq!(status(&both, &LOCK).await, Some(0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn few_and_no_free_connections_are_named() {
+    let server = PostgresServer::start(ServerOptions::default()).await;
+    query(&server, "CREATE ROLE app LOGIN CONNECTION LIMIT 0").await;
+    query(&server, "CREATE DATABASE app OWNER app").await;
+    let url = format!("postgres://app@{}", server.endpoint());
+    assert_refused(&url, ["too many connections", "CONNECTION LIMIT"]).await;
+    query(&server, "ALTER ROLE app CONNECTION LIMIT 8").await;
+    assert_eq!(status(&url, &LOCK).await, Some(0));
+    assert_eq!(found(&url, "warning", "free connections").await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_old_transaction_is_named() {
+    let server = PostgresServer::start(ServerOptions::default()).await;
+    let mut sleeper = Command::new("psql");
+    sleeper.arg(format!("postgres://leasehold@{}/postgres", server.endpoint()));
+    let _sleeper =
+        sleeper.args(["-Xc", "SELECT pg_sleep(600)"]).stderr(Stdio::null()).kill_on_drop(true).spawn();
+    let sleeping = "SELECT pid FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
+    until(async || !query(&server, sleeping).await.is_empty()).await;
+    query(&server, "DO $$ BEGIN FOR i IN 1..10000 LOOP PERFORM txid_current(); COMMIT; END LOOP; END $$")
+        .await;
+    let process = format!("old transaction of process {}", query(&server, sleeping).await[0]);
+    assert_eq!(found(&server.url("doctor"), "warning", &process).await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sequence_behind_its_rows_is_a_problem() {
+    let server = PostgresServer::start(ServerOptions::default()).await;
+    let url = server.url("doctor");
+    assert_eq!(status(&url, &LOCK).await, Some(0));
+    query(&server, "UPDATE leasehold.registers SET version = version + 1000").await;
+    assert_eq!(found(&url, "problem", "is behind").await, 1);
+    query(&server, "SELECT leasehold.advance_revision()").await;
+    assert_eq!(run_doctor(&url, &[]).await.1, Some(0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pooler_is_noted_and_passes_the_trial() {
+    let server = PostgresServer::start(ServerOptions::default()).await;
+    let pooler = PgBouncerServer::in_front_of(&server.endpoint(), PoolMode::Transaction, 5).await;
+    let url = server.url("doctor").replace(&server.endpoint(), &pooler.endpoint());
+    assert_eq!(status(&url, &LOCK).await, Some(0));
+    let (findings, status) = run_doctor(&url, &[]).await;
+    assert_eq!((status, count(&findings, "server", "note", "pooler")), (Some(0), 1), "{findings:?}");
+}

@@ -1,0 +1,163 @@
+//! A queue in a store.
+//!
+//! # Implementation
+//!
+//! 1. Changes and reads with values go to the store. Reads of contenders and waits use a replica.
+//! 2. Each reply raises the revision that later reads of the replicas wait for. The replica of
+//!    predecessors is raised only for changes of own entries, because it receives no others.
+//! 3. An entry that the store lacks is removed only from the replica of the whole queue. The
+//!    replica of predecessors must learn the new predecessor in the same step.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use futures_util::future::join_all;
+use tokio::time::timeout;
+
+use super::session::SessionState;
+use super::{EnqueueReply, EntryRevision, QueueScope, Store, UpdateReply};
+use crate::contract::backend_error::{BackendError, BackendErrorKind};
+use crate::contract::contenders::AttemptId;
+use crate::contract::key_path::KeyPath;
+use crate::contract::queue::{
+    EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation, NewEntry, Queue, UpdateEntry,
+    UpdateEntryOutcome, VisitContenders, WatchTarget, WithdrawOutcome,
+};
+
+pub(super) struct StoreQueue<S: Store> {
+    pub(super) session: Arc<SessionState<S>>,
+    pub(super) path: KeyPath,
+}
+
+impl<S: Store> StoreQueue<S> {
+    fn mark_changed(&self, EntryRevision { revision, is_own }: EntryRevision) {
+        let scopes = [QueueScope::Queue].into_iter().chain(is_own.then_some(QueueScope::Predecessors));
+        for task in scopes.filter_map(|scope| self.session.replicas.find_queue(&self.path, scope)) {
+            task.replica().require_revision(revision);
+            task.poll_soon();
+        }
+    }
+
+    fn mark_read(&self, entry: &Entry) {
+        if let Some(task) = self.session.replicas.find_queue(&self.path, QueueScope::Queue) {
+            task.replica().require_revision(entry.version);
+        }
+    }
+
+    fn mark_missing(&self, attempt: AttemptId) {
+        if let Some(task) = self.session.replicas.find_queue(&self.path, QueueScope::Queue) {
+            task.replica().remove_entry(attempt);
+        }
+    }
+
+    async fn visit(&self, scope: QueueScope, visit: VisitContenders<'_>) -> Result<(), BackendError> {
+        let (task, limit) = (self.session.replicas.queue(&self.path, scope), self.session.request_timeout);
+        timeout(limit, task.handle().visit_contenders(visit)).await.unwrap_or_else(|_| {
+            let server = &self.session.server;
+            let message = format!("read of a queue: {server} did not return the queue within {limit:?}");
+            Err(BackendError::new(BackendErrorKind::Unavailable, message))
+        })
+    }
+}
+
+#[async_trait]
+impl<S: Store> Queue for StoreQueue<S> {
+    async fn enqueue(&self, entry: NewEntry) -> Result<EnqueueOutcome, BackendError> {
+        const WHAT: &str = "creation of an entry";
+        self.session.check_change(WHAT, &entry.value)?;
+        match self.session.note_end(self.session.store.enqueue(&self.path, &entry).await)? {
+            EnqueueReply::Placed { order, version, len, contenders } => {
+                self.mark_changed(EntryRevision { revision: version, is_own: true });
+                if let Some(len) = len
+                    && let Some(task) = self.session.replicas.find_queue(&self.path, QueueScope::Queue)
+                {
+                    task.require_len(order, len);
+                }
+                Ok(EnqueueOutcome::Placed { order, contenders })
+            }
+            EnqueueReply::Busy => Ok(EnqueueOutcome::Busy),
+            EnqueueReply::Withdrawn => {
+                let message = format!("{WHAT}: attempt {} was withdrawn", entry.attempt);
+                Err(BackendError::new(BackendErrorKind::Withdrawn, message))
+            }
+        }
+    }
+
+    async fn contenders(&self, visit: VisitContenders<'_>) -> Result<(), BackendError> {
+        self.visit(QueueScope::Queue, visit).await
+    }
+
+    async fn changed(&self, target: WatchTarget) -> Result<(), BackendError> {
+        self.session.replicas.queue(&self.path, QueueScope::Queue).changed(target).await
+    }
+
+    async fn predecessor(&self, visit: VisitContenders<'_>) -> Result<(), BackendError> {
+        self.visit(QueueScope::Predecessors, visit).await
+    }
+
+    async fn predecessor_changed(&self, target: WatchTarget) -> Result<(), BackendError> {
+        self.session.replicas.queue(&self.path, QueueScope::Predecessors).changed(target).await
+    }
+
+    async fn withdraw(
+        &self,
+        attempt: AttemptId,
+        enqueue_status: EnqueueStatus,
+    ) -> Result<WithdrawOutcome, BackendError> {
+        let removed = self.session.store.withdraw(&self.path, attempt, enqueue_status).await;
+        match self.session.note_end(removed)? {
+            Some(removal) => {
+                self.mark_changed(removal);
+                Ok(WithdrawOutcome::Removed)
+            }
+            None => {
+                self.mark_missing(attempt);
+                Ok(WithdrawOutcome::NotFound)
+            }
+        }
+    }
+
+    async fn update_entry(&self, change: UpdateEntry) -> Result<UpdateEntryOutcome, BackendError> {
+        const WHAT: &str = "change of an entry";
+        self.session.check_change(WHAT, &change.value)?;
+        match self.session.note_end(self.session.store.update_entry(&self.path, &change).await)? {
+            UpdateReply::Done(update) => {
+                self.mark_changed(update);
+                Ok(UpdateEntryOutcome::Done { version: update.revision })
+            }
+            UpdateReply::VersionDiffers => Ok(UpdateEntryOutcome::VersionDiffers),
+            UpdateReply::NoEntry => {
+                self.mark_missing(change.attempt);
+                Err(BackendError::new(BackendErrorKind::NoEntry, format!("{WHAT}: the entry does not exist")))
+            }
+        }
+    }
+
+    async fn entry(&self, attempt: AttemptId) -> Result<Option<Entry>, BackendError> {
+        let entry = self.session.note_end(self.session.store.entry(&self.path, attempt).await)?;
+        match &entry {
+            Some(entry) => self.mark_read(entry),
+            None => self.mark_missing(attempt),
+        }
+        Ok(entry)
+    }
+
+    async fn entries(&self) -> Result<Vec<Entry>, BackendError> {
+        let entries = self.session.note_end(self.session.store.entries(&self.path).await)?;
+        if let Some(newest) = entries.iter().max_by_key(|entry| entry.version) {
+            self.mark_read(newest);
+        }
+        Ok(entries)
+    }
+
+    async fn reload(&self) {
+        let scopes = [QueueScope::Queue, QueueScope::Predecessors];
+        let tasks = scopes.map(|scope| self.session.replicas.find_queue(&self.path, scope));
+        join_all(tasks.iter().flatten().map(|task| task.reload())).await;
+    }
+
+    fn confirm_grant(&self, attempt: AttemptId) -> Option<GrantConfirmation<'_>> {
+        let confirmation = self.session.store.confirm_grant(&self.path, attempt)?;
+        Some(Box::pin(async { self.session.note_end(confirmation.await) }))
+    }
+}

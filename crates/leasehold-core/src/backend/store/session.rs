@@ -1,0 +1,253 @@
+//! A session in a store: an expiring record, and the entries tied to the record.
+//!
+//! # Implementation
+//!
+//! 1. The store keeps a session's entries until the session expires, which is a TTL after the last
+//!    acknowledged renewal *arrived*. The local deadline counts from before the renewal was sent,
+//!    so the deadline comes first, unless the store's clock jumps.
+//! 2. [`StoreSession`] owns four [tasks](SessionTasks): renewals, sweeps, the report of
+//!    reconnections, and the backend's task. They end when the session is closed, dropped or lost,
+//!    and each waiter then gets an error. Queues keep only a [`SessionState`], so their handles do
+//!    not keep the session or its tasks alive.
+//! 3. `close` ends the liveness first, so no guard considers a lock held when the store releases
+//!    the lock. If `close` is cancelled, the session expires and a sweep removes its data.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::queue::StoreQueue;
+use super::replicas::Replicas;
+use super::{Request, Store};
+use crate::contract::backend::{LockBackend, MAX_SESSION_TIME, SessionOptions, random_id};
+use crate::contract::backend_error::{BackendError, BackendErrorKind};
+use crate::contract::format::{check_deletable, check_format};
+use crate::contract::key_path::{KeyKind, KeyPath, Namespace};
+use crate::contract::queue::Queue;
+use crate::contract::register_scan::scan_registers;
+use crate::contract::renewal::{keep_renewed, renewal_timeout};
+use crate::contract::session::{
+    DeleteOutcome, OwnEntry, RegisterWrite, RegisterWriteOutcome, Session, VersionedValue,
+};
+use crate::contract::session_deadline::{LivenessCell, LossReason, SessionTasks};
+use crate::util::environment::Backoff;
+
+/// The properties of a session that is about to be opened.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct NewSession {
+    /// The session's id: 32 random hexadecimal digits.
+    pub id: String,
+    /// The TTL, in whole milliseconds.
+    pub ttl: Duration,
+    /// The signal to renew immediately, for example after a connection breaks.
+    pub renew_now: Arc<Notify>,
+}
+
+/// Implements [`LockBackend::open_session`] for a [`Store`] with data of the version `format`.
+///
+/// `connect` connects to the store and checks its settings. It returns the [`Store`], and a task
+/// that runs as long as the session. The task starts after [`Store::open`] has returned. The end of
+/// the task also ends the renewals.
+///
+/// # Errors
+/// `InvalidConfig` for a TTL below the backend's minimum or above a year, `Unavailable` after the
+/// connect timeout, and the errors of `connect`, [`Store::open`] and [`check_format`].
+///
+/// # Cancel safety
+/// Dropping the future leaves at most an empty session, which expires.
+pub async fn open_session<S, T, F>(
+    backend: &dyn LockBackend,
+    options: &SessionOptions,
+    format: u32,
+    connect: impl FnOnce(NewSession) -> F,
+) -> Result<Arc<dyn Session>, BackendError>
+where
+    S: Store,
+    T: Future<Output = ()> + Send + 'static,
+    F: Request<(S, T)>,
+{
+    let capabilities = backend.capabilities();
+    if !(capabilities.min_ttl..=MAX_SESSION_TIME).contains(&options.ttl) {
+        let message =
+            format!("a TTL of {:?} is not between {:?} and a year", options.ttl, capabilities.min_ttl);
+        return Err(BackendError::new(BackendErrorKind::InvalidConfig, message));
+    }
+    // Stores count whole milliseconds, so round down for the local deadline too.
+    let ttl = Duration::new(options.ttl.as_secs(), options.ttl.subsec_millis() * 1_000_000);
+    let new = NewSession { id: random_id()?, ttl, renew_now: Arc::default() };
+    let (begun, limit) = (Instant::now(), options.connect_timeout);
+    let server = format!("{} at {}", S::NAME, backend.endpoint());
+    let connecting = connect(new.clone());
+    let opening = async {
+        let (store, task) = connecting.await?;
+        let sent_at = options.clock.now();
+        store.open().await?;
+        Ok((Arc::new(store), task, sent_at))
+    };
+    let (store, task, sent_at) = timeout(limit, opening).await.unwrap_or_else(|_| {
+        let message = format!("{server} did not answer within {limit:?}");
+        Err(BackendError::new(BackendErrorKind::Unavailable, message))
+    })?;
+    let liveness = Arc::new(LivenessCell::new(options.clock.clone(), sent_at, ttl));
+    let tasks = SessionTasks::new(&liveness);
+    let state = Arc::new(SessionState {
+        replicas: Replicas::new(store.clone(), tasks.closing().clone()),
+        store,
+        server,
+        request_timeout: options.request_timeout,
+        max_value_bytes: capabilities.max_value_bytes,
+        liveness,
+    });
+    tasks.spawn(task);
+    tasks.spawn(state.clone().renew(ttl, new.renew_now));
+    tasks.spawn(state.clone().sweep(ttl));
+    tasks.spawn(state.clone().report_reconnections());
+    let session = StoreSession { state, id: new.id, ttl, namespace: options.namespace.clone(), tasks };
+    check_format(Arc::new(session), &options.namespace, format, limit.saturating_sub(begun.elapsed())).await
+}
+
+/// The state that a session shares with its queues and tasks.
+pub(super) struct SessionState<S: Store> {
+    pub(super) store: Arc<S>,
+    pub(super) replicas: Replicas<S>,
+    /// The store's name and address, for error messages.
+    pub(super) server: String,
+    pub(super) request_timeout: Duration,
+    max_value_bytes: usize,
+    liveness: Arc<LivenessCell>,
+}
+
+impl<S: Store> SessionState<S> {
+    /// Checks that the session may send a change with `value`.
+    pub(super) fn check_change(&self, what: &str, value: &[u8]) -> Result<(), BackendError> {
+        self.liveness.check_alive(what)?;
+        BackendError::check_size(what, value, self.max_value_bytes)
+    }
+
+    /// Returns `reply`, and ends the liveness if the store no longer knows the session.
+    pub(super) fn note_end<T>(&self, reply: Result<T, BackendError>) -> Result<T, BackendError> {
+        if reply.as_ref().is_err_and(|error| error.kind() == BackendErrorKind::SessionLost) {
+            self.liveness.end(LossReason::SessionEnded);
+        }
+        reply
+    }
+
+    async fn renew(self: Arc<Self>, ttl: Duration, renew_now: Arc<Notify>) {
+        // The loop decides whether a reported end is stale, so this does not use `note_end`.
+        let renew = || async {
+            match self.store.renew().await {
+                Err(error) if error.kind() == BackendErrorKind::SessionLost => {
+                    Ok(Some(LossReason::SessionEnded))
+                }
+                renewed => renewed.map(|()| None),
+            }
+        };
+        keep_renewed(&self.liveness, ttl, renewal_timeout(ttl), &renew_now, renew).await;
+    }
+
+    async fn sweep(self: Arc<Self>, ttl: Duration) {
+        self.replicas.sweeper().run(ttl, || self.store.sweep(self.replicas.is_any_queue_watched())).await;
+    }
+
+    async fn report_reconnections(self: Arc<Self>) {
+        loop {
+            self.store.wait_reconnected().await;
+            self.liveness.mark_reconnected();
+        }
+    }
+}
+
+struct StoreSession<S: Store> {
+    state: Arc<SessionState<S>>,
+    id: String,
+    ttl: Duration,
+    namespace: Namespace,
+    tasks: SessionTasks,
+}
+
+#[async_trait]
+impl<S: Store> Session for StoreSession<S> {
+    fn id(&self) -> String {
+        self.id.clone()
+    }
+
+    fn ttl(&self) -> Duration {
+        self.ttl
+    }
+
+    fn liveness(&self) -> &Arc<LivenessCell> {
+        &self.state.liveness
+    }
+
+    fn queue(&self, path: &KeyPath) -> Arc<dyn Queue> {
+        Arc::new(StoreQueue { session: self.state.clone(), path: path.clone() })
+    }
+
+    async fn queues(&self, kind: KeyKind) -> Result<Vec<KeyPath>, BackendError> {
+        let segments = self.state.note_end(self.state.store.queues(kind).await)?;
+        let parse = |segment: &String| KeyPath::from_listing(&self.namespace, kind, segment);
+        let mut paths: Vec<_> = segments.iter().filter_map(parse).collect();
+        paths.sort();
+        Ok(paths)
+    }
+
+    async fn own_entries(&self) -> Result<Vec<OwnEntry>, BackendError> {
+        self.state.note_end(self.state.store.own_entries().await)
+    }
+
+    async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
+        self.state.note_end(self.state.store.read(register).await)
+    }
+
+    async fn write(
+        &self,
+        register: &KeyPath,
+        write: RegisterWrite,
+    ) -> Result<RegisterWriteOutcome, BackendError> {
+        self.state.check_change("write of a register", &write.value)?;
+        self.state.note_end(self.state.store.write(register, write).await)
+    }
+
+    async fn delete(&self, register: &KeyPath, version: u64) -> Result<DeleteOutcome, BackendError> {
+        check_deletable(register)?;
+        self.state.liveness.check_alive("deletion of a register")?;
+        self.state.note_end(self.state.store.delete(register, version).await)
+    }
+
+    async fn registers(
+        &self,
+        kind: KeyKind,
+        after: &str,
+        count: usize,
+    ) -> Result<Vec<KeyPath>, BackendError> {
+        let read_keys = |after, limit| self.state.store.register_keys(kind, after, limit);
+        self.state.note_end(scan_registers(&self.namespace, kind, after, count, read_keys).await)
+    }
+
+    async fn register_changed(&self, register: &KeyPath, seen: u64) -> Result<(), BackendError> {
+        self.state.replicas.register(register).handle().changed(seen).await.map(drop)
+    }
+
+    async fn reload_register(&self, register: &KeyPath) {
+        if let Some(task) = self.state.replicas.find_register(register) {
+            task.reload().await;
+        }
+    }
+
+    async fn close(&self) {
+        self.state.liveness.end(LossReason::ShutDown);
+        self.tasks.closing().cancel();
+        let mut backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
+        let closing = async {
+            while self.state.store.close().await.is_err_and(|error| error.is_transient()) {
+                sleep(backoff.next_delay()).await;
+            }
+        };
+        // After a timeout or a permanent error, the session expires by itself.
+        let _ = timeout(self.state.request_timeout, closing).await;
+    }
+}

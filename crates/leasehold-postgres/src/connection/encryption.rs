@@ -1,0 +1,145 @@
+//! Logins over TLS, with libpq's fallbacks for `sslmode=allow` and `sslmode=prefer`.
+//!
+//! This module asks the server for TLS, and leaves only the handshake to `tokio-postgres`. So the
+//! caller knows whether a refused login was encrypted.
+
+use std::error::Error as _;
+use std::io;
+
+use leasehold_core::backend::{BackendError, BackendErrorKind};
+use leasehold_tls::{Tls, TlsClient, TlsErrorKind, Verification, rustls};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio_postgres::config::{SslMode, SslNegotiation};
+use tokio_postgres::tls::MakeTlsConnect;
+use tokio_postgres::{Config, Error, NoTls};
+use tokio_postgres_rustls::MakeRustlsConnect;
+
+use crate::connection::dialer::{OnMessage, Started, log_in_unencrypted, start};
+use crate::connection::route::{Server, Socket};
+use crate::error::{dial_error, invalid_config, socket_error};
+
+/// The protocol's `SSLRequest`: a length of 8, and the code 80877103.
+const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
+
+/// The strength of the wish for TLS.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Demand {
+    /// TLS follows a refused login without TLS.
+    Allowed,
+    /// A login without TLS follows a failed handshake or a refused login.
+    Preferred,
+    Required,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct TlsSettings {
+    pub(crate) tls: Tls,
+    pub(crate) demand: Demand,
+    pub(crate) verification: Verification,
+}
+
+/// Validated TLS settings.
+pub(super) struct Encryption {
+    settings: TlsSettings,
+    client: TlsClient,
+}
+
+impl Encryption {
+    pub(super) fn new(settings: &TlsSettings) -> Result<Self, BackendError> {
+        let client = TlsClient::with_verification(&settings.tls, &["postgresql"], settings.verification)?;
+        Ok(Self { settings: settings.clone(), client })
+    }
+
+    /// Logs in at `server`. `host` is the name that the certificate must match.
+    pub(super) async fn log_in(
+        &self,
+        what: &str,
+        (server, host): (&Server, &str),
+        login: &Config,
+        on_message: &impl OnMessage,
+    ) -> Result<Started, BackendError> {
+        let demand = self.settings.demand;
+        let unencrypted = || log_in_unencrypted(what, server, login, on_message);
+        let refusal = match demand {
+            Demand::Allowed => match unencrypted().await {
+                Err(refusal) if refusal.kind() == BackendErrorKind::Unauthenticated => Some(refusal),
+                result => return result,
+            },
+            Demand::Preferred | Demand::Required => None,
+        };
+        let (socket, has_tls) =
+            ask_for_tls(server).await.map_err(|error| socket_error(what, server, error))?;
+        if !has_tls {
+            if demand == Demand::Preferred {
+                return start(login, socket, NoTls, on_message)
+                    .await
+                    .map_err(|e| dial_error(what, server, e));
+            }
+            return Err(refusal.unwrap_or_else(|| {
+                invalid_config(format!("{what}: PostgreSQL at {server} has no TLS")).with_remedy(
+                    BackendErrorKind::InvalidConfig,
+                    "set ssl = on at the server, or lower sslmode",
+                )
+            }));
+        }
+        let started = self.start(socket, host, login.clone(), on_message).await;
+        match started.map_err(|error| self.error(what, server, error)) {
+            Err(first) if demand == Demand::Preferred && is_refusal(&first) => {
+                // A server that insists on TLS refuses again, and the first error says more.
+                unencrypted().await.map_err(|second| if is_refusal(&second) { first } else { second })
+            }
+            result => result,
+        }
+    }
+
+    async fn start(
+        &self,
+        socket: Socket,
+        host: &str,
+        mut login: Config,
+        on_message: &impl OnMessage,
+    ) -> Result<Started, Error> {
+        let name = self.settings.tls.expected_server_name().unwrap_or(host);
+        let mut connector = MakeRustlsConnect::new(self.client.certificates().await.client_config());
+        let Ok(tls) = MakeTlsConnect::<Socket>::make_tls_connect(&mut connector, name);
+        login.ssl_mode(SslMode::Require).ssl_negotiation(SslNegotiation::Direct);
+        start(&login, socket, tls, on_message).await
+    }
+
+    /// Converts an error of the handshake or the login. With TLS 1.3, the rejection of a client
+    /// certificate arrives during the login.
+    fn error(&self, what: &str, server: &Server, error: Error) -> BackendError {
+        use BackendErrorKind::{Unauthenticated, Untrusted};
+        let cause = error.source().and_then(|source| source.downcast_ref::<io::Error>());
+        let Some(cause) =
+            cause.filter(|cause| cause.get_ref().is_some_and(|inner| inner.is::<rustls::Error>()))
+        else {
+            return dial_error(what, server, error);
+        };
+        self.client
+            .handshake_error(&format!("{what}: PostgreSQL at {server}"), cause)
+            .with_remedy(Unauthenticated, "set sslcert and sslkey to a certificate that the server trusts")
+            .with_remedy(
+                Untrusted,
+                "check sslrootcert, and the dates and the subjectAltName of the server's certificate",
+            )
+    }
+}
+
+/// Returns a new socket, and `true` if the server now expects the handshake.
+async fn ask_for_tls(server: &Server) -> io::Result<(Socket, bool)> {
+    let mut socket = server.open().await?;
+    socket.write_all(&SSL_REQUEST).await?;
+    // Read a single byte, so no unencrypted data can pass as part of the encrypted stream.
+    match socket.read_u8().await? {
+        b'S' => Ok((socket, true)),
+        b'N' => Ok((socket, false)),
+        _ => Err(io::ErrorKind::InvalidData.into()),
+    }
+}
+
+/// Returns `true` for a failed handshake or a refused login.
+fn is_refusal(error: &BackendError) -> bool {
+    error.kind() == BackendErrorKind::Unauthenticated
+        || error.source().is_some_and(|source| source.is::<TlsErrorKind>())
+}

@@ -1,0 +1,64 @@
+//! The process ID that the server announced in the handshake.
+//!
+//! `tokio-postgres` reveals the ID only in a cancel request. So the request is written to memory.
+
+use std::convert::Infallible;
+use std::future::{Ready, ready};
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use futures_util::FutureExt;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio_postgres::Client;
+use tokio_postgres::tls::{ChannelBinding, TlsConnect, TlsStream};
+
+/// Returns the ID. Sends nothing.
+pub(crate) fn handshake_pid(client: &Client) -> Option<i32> {
+    let mut request = Vec::new();
+    client.cancel_token().cancel_query_raw(Recorder(&mut request), Unencrypted).now_or_never()?.ok()?;
+    // The ID follows the length and the request code.
+    Some(i32::from_be_bytes(request.get(8..12)?.try_into().ok()?))
+}
+
+/// A stand-in for TLS, on which the client of an encrypted connection insists.
+struct Unencrypted;
+
+impl<'a> TlsConnect<Recorder<'a>> for Unencrypted {
+    type Stream = Recorder<'a>;
+    type Error = Infallible;
+    type Future = Ready<Result<Recorder<'a>, Infallible>>;
+
+    fn connect(self, stream: Recorder<'a>) -> Self::Future {
+        ready(Ok(stream))
+    }
+}
+
+/// A stream that stores the written bytes, and has nothing to read.
+struct Recorder<'a>(&'a mut Vec<u8>);
+
+impl TlsStream for Recorder<'_> {
+    fn channel_binding(&self) -> ChannelBinding {
+        ChannelBinding::none()
+    }
+}
+
+impl AsyncRead for Recorder<'_> {
+    fn poll_read(self: Pin<&mut Self>, _: &mut Context<'_>, _: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for Recorder<'_> {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.0).poll_write(cx, bytes)
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+}

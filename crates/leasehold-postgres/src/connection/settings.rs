@@ -1,0 +1,65 @@
+//! The server settings that requests need, and the check for a server that cannot commit.
+
+use std::time::Duration;
+
+use leasehold_core::backend::{BackendError, BackendErrorKind};
+
+use crate::sql::sql;
+
+const FIXED: [&str; 7] = [
+    "synchronous_commit = on",
+    // A cancelled wait for a standby is reported only as a warning.
+    "client_min_messages = warning",
+    "search_path = pg_catalog",
+    // The tables are often empty when they are analysed. Plans must not depend on that.
+    "enable_seqscan = off",
+    "enable_bitmapscan = off",
+    "plan_cache_mode = force_generic_plan",
+    "jit = off",
+];
+
+/// Returns the statements that apply the settings. Behind a pooler they must precede each request,
+/// and last only for its transaction. Otherwise they last for the connection.
+pub(super) fn settings_sql(is_pooled: bool, request_timeout: Duration) -> String {
+    let millis = |time: Duration| time.as_millis().clamp(1, i32::MAX as u128);
+    let timeouts = [
+        // A statement gives up well before its client, so a locked row does not cost a connection.
+        format!("lock_timeout = {}", millis(request_timeout / 4)),
+        // A paused client can leave a long reply unread, while the statement holds a lock.
+        format!("tcp_user_timeout = {}", millis(request_timeout)),
+    ];
+    let (first, set) = match is_pooled {
+        true => ("SET TRANSACTION ISOLATION LEVEL READ COMMITTED;", "SET LOCAL"),
+        // The probes end the server processes of a machine that has vanished.
+        false => {
+            ("SET default_transaction_isolation = 'read committed'; SET tcp_keepalives_idle = 60;", "SET")
+        }
+    };
+    let settings = FIXED.into_iter().chain(timeouts.iter().map(String::as_str));
+    settings.fold(first.to_owned(), |all, setting| format!("{all} {set} {setting};"))
+}
+
+/// Returns a query for the wait of a statement of leasehold that has not committed within `limit`.
+///
+/// A server process that waits for a standby or a disk ignores the end of its connection. A client
+/// that kept reconnecting and writing would leave a process behind each time.
+pub(super) fn stalled_commit_sql(limit: Duration) -> String {
+    // On a busy machine, a process can rest this long within an ordinary flush.
+    let millis = limit.max(Duration::from_secs(2)).as_millis() as u64;
+    sql!(
+        "SELECT wait_event FROM pg_stat_activity WHERE lower(wait_event) IN ('syncrep', 'walsync', 'walwrite') \
+         AND query LIKE '%leasehold.%' AND query_start < clock_timestamp() - {} * interval '1 ms' LIMIT 1",
+        millis
+    )
+}
+
+/// Returns the error for a result of [`stalled_commit_sql`].
+pub(super) fn stalled_commit_error(what: &str, endpoint: &str, wait_event: &str) -> BackendError {
+    let (cause, remedy) = match wait_event {
+        "SyncRep" => ("a synchronous standby", "start the standby, or change synchronous_standby_names"),
+        _ => ("the disk", "check the disk of the server's write-ahead log"),
+    };
+    let message = format!("{what}: PostgreSQL at {endpoint} cannot commit: earlier commits wait for {cause}");
+    BackendError::new(BackendErrorKind::Unavailable, message)
+        .with_remedy(BackendErrorKind::Unavailable, remedy)
+}

@@ -1,0 +1,182 @@
+//! The server reports that `leasehold doctor` prints. Every query only reads.
+
+use std::str::FromStr;
+use std::time::{Duration, SystemTime};
+
+use futures_util::future::join_all;
+use leasehold_core::backend::{BackendError, BackendErrorKind, ClockSkew, Finding, ServerReport, Severity};
+use tokio::time::timeout;
+use tokio_postgres::{Client, SimpleQueryRow};
+
+use crate::connection::dialer::{Dialer, Role, first_row};
+use crate::connection::route::{Route, Server};
+use crate::error::{Idempotency, backend_error, corrupt};
+
+const WHAT: &str = "diagnosis";
+
+/// The number of free connections below which a few more sessions would lock out the application.
+const FEW_CONNECTIONS: i64 = 10;
+
+/// The server's state. An ordinary role sees neither `sync_state` nor the times of foreign
+/// transactions, but sees their `backend_xmin`. A physical standby is connected to no database.
+const STATE: &str = "
+WITH clients AS (SELECT * FROM pg_stat_activity WHERE datid IS NOT NULL AND usesysid IS NOT NULL),
+     standbys AS (SELECT sync_state FROM pg_stat_replication JOIN pg_stat_activity USING (pid) WHERE datid IS NULL)
+SELECT split_part(current_setting('server_version'), ' ', 1) AS version,
+    (extract(epoch FROM clock_timestamp()) * 1e6)::bigint AS micros,
+    current_setting('fsync') AS fsync,
+    current_setting('full_page_writes') AS full_page_writes,
+    current_setting('synchronous_standby_names') AS synchronous_standby_names,
+    (SELECT count(*) FROM standbys) AS standbys,
+    (SELECT count(*) FROM standbys WHERE sync_state = 'async') AS asynchronous_standbys,
+    least(
+        current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int
+            - (SELECT count(*) FROM clients),
+        (SELECT rolconnlimit - (SELECT count(*) FROM clients WHERE usename = rolname)
+            FROM pg_roles WHERE rolname = session_user AND rolconnlimit >= 0 AND NOT rolsuper),
+        (SELECT datconnlimit - (SELECT count(*) FROM clients WHERE datid = d.oid)
+            FROM pg_database d WHERE datname = current_database() AND datconnlimit >= 0)
+    ) AS free_connections,
+    (SELECT pid FROM clients
+        WHERE datname = current_database() AND coalesce(backend_xmin, backend_xid) IS NOT NULL
+            AND (greatest(age(backend_xmin), age(backend_xid)) >= 10000 OR xact_start < now() - interval '1 minute')
+        ORDER BY greatest(age(backend_xmin), age(backend_xid)) DESC LIMIT 1) AS old_transaction,
+    (SELECT count(*) FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+        WHERE nspname = 'leasehold' AND relname = 'revision') AS sequences";
+
+/// Returns a row if the sequence is behind. The statement reads the sequence after taking its
+/// snapshot, so a concurrent write causes no row.
+const SEQUENCE_BEHIND: &str = "SELECT FROM leasehold.revision WHERE last_value < greatest(
+    (SELECT max(version) FROM leasehold.registers), (SELECT max(version) FROM leasehold.entries))";
+
+/// Returns a report for each server. Each server has `limit` to answer.
+pub(crate) async fn server_reports(dialer: &Dialer, limit: Duration) -> Vec<ServerReport> {
+    let report = |server: Server| async move {
+        let mut report = ServerReport::new(server.to_string());
+        let inspected = timeout(limit, inspect(dialer, &server, &mut report)).await.unwrap_or_else(|_| {
+            let message = format!("{WHAT}: PostgreSQL at {server} did not answer within {limit:?}");
+            Err(BackendError::new(BackendErrorKind::Unavailable, message))
+        });
+        report.findings.extend(inspected.err().map(Finding::from_error));
+        report.findings.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
+        report
+    };
+    let mut routes = Vec::new();
+    for route in dialer.routes() {
+        routes.push(async move {
+            match route {
+                Route::Tcp(endpoints) => endpoints.reports(limit, |at| report(Server::Tcp(at))).await,
+                Route::Unix(path) => vec![report(Server::Unix(path.clone())).await],
+            }
+        });
+    }
+    join_all(routes).await.concat()
+}
+
+async fn inspect(dialer: &Dialer, server: &Server, report: &mut ServerReport) -> Result<(), BackendError> {
+    let (dialed, role) = dialer.dial_server(WHAT, server, &drop).await?;
+    let sent_at = SystemTime::now();
+    let state = first_row(&dialed.client, STATE).await;
+    let state = state.map_err(|error| backend_error(WHAT, &report.endpoint, error, Idempotency::ReadOnly))?;
+    let state = State(state.ok_or_else(|| corrupt(WHAT))?);
+    let time = SystemTime::UNIX_EPOCH + Duration::from_micros(state.get("micros")?);
+    report.clock_skew = Some(ClockSkew::measure(time, sent_at, SystemTime::now()));
+    report.version = Some(state.get("version")?);
+    let name = match role {
+        Role::Primary => "primary",
+        Role::ReadOnly => "read-only",
+        Role::Standby => "standby",
+    };
+    report.role = Some(name.to_owned());
+
+    if dialed.is_pooled {
+        report.findings.push(Finding::new(
+            Severity::Note,
+            "a connection pooler is in front of the server, so waiters poll instead of being notified",
+            "for faster handoffs, connect directly",
+        ));
+    }
+    report.findings.extend(load_findings(&state)?);
+    if role != Role::Standby {
+        report.findings.extend(durability_findings(&state, dialer.config().has_synchronous_replicas())?);
+        if state.get::<u32>("sequences")? > 0 {
+            report.findings.extend(sequence_finding(&dialed.client).await);
+        }
+    }
+    Ok(())
+}
+
+/// The row of [`STATE`].
+struct State(SimpleQueryRow);
+
+impl State {
+    /// Returns an error for a missing column, and for NULL.
+    fn get<T: FromStr>(&self, column: &str) -> Result<T, BackendError> {
+        let text = self.0.try_get(column).ok().flatten();
+        text.and_then(|text| text.parse().ok()).ok_or_else(|| corrupt(WHAT))
+    }
+}
+
+fn durability_findings(state: &State, is_promised: bool) -> Result<Vec<Finding>, BackendError> {
+    let mut findings = Vec::new();
+    for setting in ["fsync", "full_page_writes"] {
+        if state.get::<String>(setting)? != "on" {
+            let what =
+                format!("{setting} is off: a crash can lose locks and tokens, so sessions are refused");
+            findings.push(Finding::new(Severity::Problem, what, format!("set {setting} = on")));
+        }
+    }
+    let waits = !state.get::<String>("synchronous_standby_names")?.is_empty();
+    let standbys: u32 = state.get("standbys")?;
+    let asynchronous = if waits { state.get("asynchronous_standbys")? } else { standbys };
+    if is_promised && !waits {
+        findings.push(Finding::new(
+            Severity::Problem,
+            "synchronous_replicas=true, but the server waits for no standby",
+            "set synchronous_standby_names, or remove the option",
+        ));
+    } else if waits && standbys == 0 {
+        findings.push(Finding::new(
+            Severity::Warning,
+            "commits wait for a synchronous standby, but no standby is connected",
+            "start the standby, or clear synchronous_standby_names",
+        ));
+    } else if asynchronous > 0 {
+        findings.push(Finding::new(
+            Severity::Warning,
+            "a standby is asynchronous: its promotion can give a lock two holders, and repeat tokens",
+            "list the standby in synchronous_standby_names, or raise the epoch after a failover",
+        ));
+    }
+    Ok(findings)
+}
+
+fn load_findings(state: &State) -> Result<Vec<Finding>, BackendError> {
+    let mut findings = Vec::new();
+    let free = state.get::<i64>("free_connections")?.max(0);
+    if free < FEW_CONNECTIONS {
+        findings.push(Finding::new(
+            Severity::Warning,
+            format!("free connections for this user: {free}; each session needs two"),
+            "raise max_connections or the CONNECTION LIMIT, or connect through a pooler",
+        ));
+    }
+    if let Ok(pid) = state.get::<u32>("old_transaction") {
+        findings.push(Finding::new(
+            Severity::Warning,
+            format!("an old transaction of process {pid} keeps dead rows, so the tables of the locks grow"),
+            format!("end the transaction, if necessary with SELECT pg_terminate_backend({pid})"),
+        ));
+    }
+    Ok(findings)
+}
+
+/// Ignores errors, because opening a session names a missing right or table.
+async fn sequence_finding(client: &Client) -> Option<Finding> {
+    first_row(client, SEQUENCE_BEHIND).await.ok()??;
+    Some(Finding::new(
+        Severity::Problem,
+        "the sequence leasehold.revision is behind the stored versions, as after logical replication",
+        "run SELECT leasehold.advance_revision()",
+    ))
+}

@@ -1,0 +1,107 @@
+//! The SQL of the schema `leasehold`, for teams that run migrations.
+//!
+//! The schema has two independent parts. The *layout* stores the locks of this backend. The
+//! [*fence*](leasehold_core::fencing#in-postgresql) rejects stale tokens of any service. The
+//! command `leasehold schema` prints the same SQL.
+//!
+//! ```
+//! use leasehold_postgres::schema;
+//!
+//! let migration = schema::creation_sql() + &schema::grant_sql("app")?;
+//! assert!(migration.contains(r#"GRANT USAGE ON SCHEMA leasehold TO "app";"#));
+//! # Ok::<(), leasehold_core::backend::BackendError>(())
+//! ```
+//!
+//! # Implementation
+//!
+//! Many sessions can run the creation at once, at any isolation level:
+//!
+//! 1. The creation is a single statement, and so is atomic.
+//! 2. An advisory lock lets the sessions take turns until their commits.
+//! 3. After the wait, a session looks for each part through the catalog cache, because the
+//!    transaction's snapshot can be older than the wait. Locking a catalog refreshes this cache.
+
+use leasehold_core::backend::{BackendError, BackendErrorKind};
+
+/// A file of SQL, and the table that shows its presence.
+struct Part {
+    table: &'static str,
+    sql: &'static str,
+}
+
+const LAYOUT: Part = Part { table: "leasehold.layout", sql: include_str!("layout.sql") };
+const FENCE: Part = Part { table: "leasehold.fences", sql: include_str!("fence.sql") };
+
+/// PostgreSQL truncates a longer name, and could then grant the rights to a different role.
+const MAX_ROLE_BYTES: usize = 63;
+
+/// Returns a statement that creates the missing parts of the schema: the layout and the fence.
+///
+/// The statement changes no existing part, and also works inside a transaction. The role needs
+/// `CREATE` on the schema `leasehold`, or on the database if the schema is missing.
+pub fn creation_sql() -> String {
+    create(&[LAYOUT, FENCE])
+}
+
+/// Returns a statement like [`creation_sql`], but for the fence alone.
+///
+/// ```
+/// # async fn example(client: tokio_postgres::Client) -> Result<(), tokio_postgres::Error> {
+/// client.batch_execute(&leasehold_postgres::schema::fence_creation_sql()).await?;
+/// # Ok(()) }
+/// ```
+pub fn fence_creation_sql() -> String {
+    create(&[FENCE])
+}
+
+/// Returns the statements that let `role` use the locks and the fence. The name is case-sensitive.
+///
+/// # Errors
+/// `InvalidConfig` if `role` is empty, has more than 63 bytes, or contains a control character.
+pub fn grant_sql(role: &str) -> Result<String, BackendError> {
+    let tables = "SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA leasehold";
+    grant(role, &[tables, "USAGE, SELECT ON ALL SEQUENCES IN SCHEMA leasehold"])
+}
+
+/// Returns the statements that let `role` use the fence alone. The name is case-sensitive.
+///
+/// # Errors
+/// As for [`grant_sql`].
+pub fn fence_grant_sql(role: &str) -> Result<String, BackendError> {
+    grant(role, &["SELECT, INSERT, UPDATE ON leasehold.fences"])
+}
+
+fn create(parts: &[Part]) -> String {
+    let parts = parts.iter().map(|Part { table, sql }| {
+        format!("IF to_regclass('{table}') IS NULL THEN EXECUTE $part$\n{sql}$part$; END IF;\n\n")
+    });
+    let parts: String = parts.collect();
+    // `CREATE SCHEMA IF NOT EXISTS` would need CREATE on the database even for an existing schema.
+    format!(
+        "-- Creates the missing parts of the schema leasehold.
+DO $schema$
+DECLARE
+    callers_path pg_catalog.text := pg_catalog.current_setting('search_path');
+BEGIN
+SET LOCAL search_path = pg_catalog, pg_temp;
+PERFORM pg_advisory_xact_lock(7235139570);
+PERFORM FROM pg_namespace LIMIT 1; -- refreshes the catalog cache after the wait
+IF to_regnamespace('leasehold') IS NULL THEN CREATE SCHEMA leasehold; END IF;
+
+{parts}PERFORM set_config('search_path', callers_path, true);
+END $schema$;
+"
+    )
+}
+
+fn grant(role: &str, rights: &[&str]) -> Result<String, BackendError> {
+    if role.is_empty() || role.len() > MAX_ROLE_BYTES || role.contains(char::is_control) {
+        let message =
+            format!("{role:?} is not a role; give 1 to {MAX_ROLE_BYTES} bytes without control characters");
+        return Err(BackendError::new(BackendErrorKind::InvalidConfig, message));
+    }
+    let role = role.replace('"', "\"\"");
+    // A database may have revoked the default right to execute functions.
+    let common = ["USAGE ON SCHEMA leasehold", "EXECUTE ON ALL ROUTINES IN SCHEMA leasehold"];
+    Ok(common.iter().chain(rights).map(|right| format!("GRANT {right} TO \"{role}\";\n")).collect())
+}

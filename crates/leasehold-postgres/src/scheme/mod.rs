@@ -1,0 +1,129 @@
+//! The URLs of the backend, which follow the rules of libpq.
+
+mod parameters;
+mod security;
+#[cfg(test)]
+mod tests;
+
+use std::path::Path;
+use std::sync::Arc;
+
+use leasehold_core::backend::{BackendError, LockBackend, Scheme, Secret, ServiceUrl};
+use percent_encoding::percent_decode_str;
+
+use self::parameters::{Environment, Parameters};
+use crate::backend::PostgresBackend;
+use crate::config::PostgresConfig;
+use crate::connection::route::{DEFAULT_PORT, is_socket};
+use crate::error::invalid_config;
+
+/// The schemes `postgres://` and `postgresql://`. See [URLs](crate#urls).
+///
+/// ```text
+/// postgres://USER:PASSWORD@HOST:PORT,HOST:PORT/DATABASE/NAMESPACE?sslmode=verify-full
+/// ```
+#[derive(Debug, Clone, Copy, Default)]
+pub struct PostgresScheme;
+
+impl Scheme for PostgresScheme {
+    fn names(&self) -> &'static [&'static str] {
+        &["postgres", "postgresql"]
+    }
+
+    fn backend(&self, url: &mut ServiceUrl) -> Result<Arc<dyn LockBackend>, BackendError> {
+        Ok(Arc::new(PostgresBackend::new(config(url, &|name| std::env::var_os(name))?)?))
+    }
+}
+
+fn config(url: &mut ServiceUrl, environment: Environment<'_>) -> Result<PostgresConfig, BackendError> {
+    let non_empty = |text: String| Some(text).filter(|text| !text.is_empty());
+    let (hosts, ports) = hosts_and_ports(url)?;
+    let (user, database) = (url.user().map(str::to_owned), url.take_segment("database")?);
+    let mut parameters = Parameters::new(url, environment)?;
+
+    let hosts = parameters.take_or("host", non_empty(hosts), "PGHOST")?.unwrap_or_default();
+    let ports = parameters.take_or("port", non_empty(ports), "PGPORT")?.unwrap_or_default();
+    let mut config = PostgresConfig::new(pair(&hosts, &ports)?);
+    config.user = parameters.take_or("user", user, "PGUSER")?.and_then(non_empty);
+    config.database = parameters.take_or("dbname", non_empty(database), "PGDATABASE")?.and_then(non_empty);
+    config.password = password(&mut parameters)?;
+    if let Some(name) = parameters.take("application_name", "PGAPPNAME")? {
+        config = config.application_name(name);
+    }
+    // The backend always selects the primary.
+    let includes_primary = ["any", "read-write", "primary", "prefer-standby"].map(|name| (name, ()));
+    parameters.take_choice("target_session_attrs", "PGTARGETSESSIONATTRS", &includes_primary)?;
+    parameters.default_connect_timeout()?;
+    let config = security::configure(config, &mut parameters)?;
+
+    let synchronous = url.take_flag("synchronous_replicas")?.unwrap_or(false);
+    Ok(config
+        .synchronous_replicas(synchronous)
+        .create_schema(url.take_flag("create_schema")?.unwrap_or(true)))
+}
+
+fn password(parameters: &mut Parameters<'_>) -> Result<Secret, BackendError> {
+    let given =
+        parameters.option("password").map(Secret::from).or_else(|| parameters.url.password().cloned());
+    match given {
+        Some(password) => Ok(password),
+        None => match parameters.variable("PGPASSWORD")?.filter(|password| !password.is_empty()) {
+            None if parameters.variable("PGPASSFILE")?.is_some() => Err(invalid_config(
+                "leasehold does not read PGPASSFILE; unset the variable, or use the URL's option password_file",
+            )),
+            password => Ok(password.unwrap_or_default().into()),
+        },
+    }
+}
+
+/// Returns the URL's hosts and their ports as the lists of the options `host` and `port`.
+fn hosts_and_ports(url: &ServiceUrl) -> Result<(String, String), BackendError> {
+    let split = url.hosts().iter().map(|host| match host.rsplit_once(':') {
+        Some(name_and_port) if !host.ends_with(']') => name_and_port,
+        _ => (host.as_str(), ""),
+    });
+    let (names, ports): (Vec<_>, Vec<_>) = split.unzip();
+    if names.iter().any(|name| name.contains(':') && !name.starts_with('[')) {
+        return Err(invalid_config("a host in the URL has several colons; put an IPv6 address in brackets"));
+    }
+    let names = names.join(",");
+    let names = percent_decode_str(&names).decode_utf8();
+    let names = names.map_err(|_| invalid_config("the URL's host is not UTF-8 after percent-decoding"))?;
+    Ok((names.into_owned(), ports.join(",")))
+}
+
+/// Gives each host its port. A single port applies to all hosts, and an empty item is the default.
+fn pair(hosts: &str, ports: &str) -> Result<Vec<String>, BackendError> {
+    let (hosts, ports): (Vec<_>, Vec<_>) = (hosts.split(',').collect(), ports.split(',').collect());
+    if ports.len() != 1 && ports.len() != hosts.len() {
+        let (hosts, ports) = (hosts.len(), ports.len());
+        return Err(invalid_config(format!(
+            "{ports} ports do not match {hosts} hosts; give a port per host"
+        )));
+    }
+    let with_port = |(host, port): (&str, &&str)| {
+        let port =
+            if port.is_empty() { Some(DEFAULT_PORT) } else { port.parse().ok().filter(|port| *port > 0) };
+        // A password with a `/` ends up in the port, so the message quotes nothing.
+        let port =
+            port.ok_or_else(|| invalid_config("a port in the URL or PGPORT is not from 1 to 65535"))?;
+        Ok(match host {
+            "" => format!("{}:{port}", default_host()),
+            _ if host.contains(':') && !host.starts_with('[') && !is_socket(host) => {
+                format!("[{host}]:{port}")
+            }
+            _ => format!("{host}:{port}"),
+        })
+    };
+    hosts.into_iter().zip(ports.iter().cycle()).map(with_port).collect()
+}
+
+/// libpq's default is set at build time. Linux distributions change the original `/tmp`.
+fn default_host() -> &'static str {
+    const PACKAGED: &str = "/var/run/postgresql";
+    match () {
+        () if cfg!(not(unix)) => "localhost",
+        () if cfg!(target_os = "linux") || Path::new(PACKAGED).is_dir() => PACKAGED,
+        () => "/tmp",
+    }
+}

@@ -1,0 +1,113 @@
+//! libpq's connection parameters, from the URL or else from the `PG…` variables.
+
+use std::ffi::OsString;
+
+use leasehold_core::backend::{BackendError, ServiceUrl};
+
+use crate::error::invalid_config;
+
+/// The lookup of an environment variable.
+pub(super) type Environment<'a> = &'a dyn Fn(&str) -> Option<OsString>;
+
+/// The unsupported variables that change the server or the security of a connection. Each has the
+/// values that match this backend's behaviour.
+const UNSUPPORTED_VARIABLES: &[(&str, &[&str])] = &[
+    ("PGCLUSTER", &[]),
+    ("PGGSSENCMODE", &["disable", "prefer"]),
+    ("PGHOSTADDR", &[]),
+    ("PGLOADBALANCEHOSTS", &["disable"]),
+    ("PGREQUIREAUTH", &[]),
+    ("PGREQUIREPEER", &[]),
+    ("PGSERVICE", &[]),
+    ("PGSSLCERTMODE", &["allow"]),
+    ("PGSSLCRL", &[]),
+    ("PGSSLCRLDIR", &[]),
+    ("PGSSLMAXPROTOCOLVERSION", &["TLSv1.3"]),
+    ("PGSSLMINPROTOCOLVERSION", &["TLSv1", "TLSv1.1", "TLSv1.2"]),
+    ("PGSSLNEGOTIATION", &["postgres"]),
+    ("PGSSLSNI", &["1"]),
+];
+
+/// The options of leasehold's remaining services, each with its name in libpq.
+const FOREIGN_OPTIONS: [(&str, &str); 4] =
+    [("database", "dbname"), ("tls_ca", "sslrootcert"), ("tls_cert", "sslcert"), ("tls_key", "sslkey")];
+
+/// A URL with the environment behind its options.
+pub(super) struct Parameters<'a> {
+    pub(super) url: &'a mut ServiceUrl,
+    environment: Environment<'a>,
+}
+
+impl<'a> Parameters<'a> {
+    /// Refuses the variables that the backend cannot follow.
+    pub(super) fn new(url: &'a mut ServiceUrl, environment: Environment<'a>) -> Result<Self, BackendError> {
+        let mut parameters = Self { url, environment };
+        for (name, harmless) in UNSUPPORTED_VARIABLES {
+            if parameters
+                .variable(name)?
+                .is_some_and(|value| !value.is_empty() && !harmless.contains(&&*value))
+            {
+                return Err(invalid_config(format!(
+                    "leasehold cannot follow the variable {name}; unset the variable, and describe the connection in the URL"
+                )));
+            }
+        }
+        for (foreign, own) in FOREIGN_OPTIONS {
+            if parameters.option(foreign).is_some() {
+                return Err(invalid_config(format!("postgres:// has no option {foreign:?}; use {own}")));
+            }
+        }
+        Ok(parameters)
+    }
+
+    /// Takes an option out of the URL. The last occurrence counts.
+    pub(super) fn option(&mut self, name: &str) -> Option<String> {
+        std::iter::from_fn(|| self.url.take_option(name)).last()
+    }
+
+    pub(super) fn variable(&self, name: &str) -> Result<Option<String>, BackendError> {
+        let value = (self.environment)(name).map(OsString::into_string).transpose();
+        value.map_err(|_| invalid_config(format!("the variable {name} is not UTF-8")))
+    }
+
+    /// Returns the option, or else the variable. An empty option also hides the variable.
+    pub(super) fn take(&mut self, option: &str, variable: &str) -> Result<Option<String>, BackendError> {
+        self.take_or(option, None, variable)
+    }
+
+    /// Returns the option, or else the URL's `part`, or else the variable.
+    pub(super) fn take_or(
+        &mut self,
+        option: &str,
+        part: Option<String>,
+        variable: &str,
+    ) -> Result<Option<String>, BackendError> {
+        self.option(option).or(part).map_or_else(|| self.variable(variable), |value| Ok(Some(value)))
+    }
+
+    /// Takes a parameter that must be among the names of `choices`.
+    pub(super) fn take_choice<T: Copy>(
+        &mut self,
+        option: &str,
+        variable: &str,
+        choices: &[(&str, T)],
+    ) -> Result<Option<T>, BackendError> {
+        let Some(value) = self.take(option, variable)? else { return Ok(None) };
+        let chosen = choices.iter().find(|(name, _)| *name == value).ok_or_else(|| {
+            let names = choices.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ");
+            invalid_config(format!("{option} (or {variable}) is {value:?}, but leasehold takes only {names}"))
+        })?;
+        Ok(Some(chosen.1))
+    }
+
+    /// Passes `PGCONNECT_TIMEOUT` to the coordinator, unless the URL has the option.
+    pub(super) fn default_connect_timeout(&mut self) -> Result<(), BackendError> {
+        match self.variable("PGCONNECT_TIMEOUT")? {
+            Some(seconds) if self.url.connect_timeout().is_none() => {
+                let set = self.url.set_option("connect_timeout", seconds);
+                set.map_err(|_| invalid_config("the variable PGCONNECT_TIMEOUT is not a number of seconds"))
+            }
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! libpq's parameters for TLS and channel binding.
+
+use leasehold_core::backend::BackendError;
+use tokio_postgres::config::ChannelBinding;
+
+use super::parameters::Parameters;
+use crate::config::PostgresConfig;
+use crate::error::invalid_config;
+
+/// The values of `sslmode`, in rising order of security.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum SslMode {
+    Disable,
+    Allow,
+    Prefer,
+    Require,
+    VerifyCa,
+    VerifyFull,
+}
+
+const SSL_MODES: [(&str, SslMode); 6] = [
+    ("disable", SslMode::Disable),
+    ("allow", SslMode::Allow),
+    ("prefer", SslMode::Prefer),
+    ("require", SslMode::Require),
+    ("verify-ca", SslMode::VerifyCa),
+    ("verify-full", SslMode::VerifyFull),
+];
+
+const CHANNEL_BINDINGS: [(&str, ChannelBinding); 3] = [
+    ("disable", ChannelBinding::Disable),
+    ("prefer", ChannelBinding::Prefer),
+    ("require", ChannelBinding::Require),
+];
+
+/// The value of `sslrootcert` for the operating system's authorities.
+const SYSTEM: &str = "system";
+
+/// The paths in `sslrootcert`, `sslcert` and `sslkey`.
+struct Files {
+    root: Option<String>,
+    certificate: Option<String>,
+    key: Option<String>,
+}
+
+/// Takes the parameters, and applies them to `config`.
+pub(super) fn configure(
+    mut config: PostgresConfig,
+    parameters: &mut Parameters<'_>,
+) -> Result<PostgresConfig, BackendError> {
+    let binding = parameters.take_choice("channel_binding", "PGCHANNELBINDING", &CHANNEL_BINDINGS)?;
+    config.channel_binding = binding.unwrap_or(ChannelBinding::Prefer);
+    let mut path =
+        |option, variable| parameters.take(option, variable).map(|path| path.filter(|path| !path.is_empty()));
+    let files = Files {
+        root: path("sslrootcert", "PGSSLROOTCERT")?,
+        certificate: path("sslcert", "PGSSLCERT")?,
+        key: path("sslkey", "PGSSLKEY")?,
+    };
+    let trusts_system = files.root.as_deref() == Some(SYSTEM);
+    let mode = match parameters.take_choice("sslmode", "PGSSLMODE", &SSL_MODES)? {
+        Some(mode) => mode,
+        None if parameters.variable("PGREQUIRESSL")?.is_some_and(|value| value.starts_with('1')) => {
+            SslMode::Require
+        }
+        None if trusts_system => SslMode::VerifyFull,
+        None => SslMode::Prefer,
+    };
+    // A public authority signs a certificate for any owner of a domain.
+    if trusts_system && mode != SslMode::VerifyFull {
+        return Err(invalid_config("sslrootcert=system is safe only with sslmode=verify-full"));
+    }
+    if mode == SslMode::Disable { Ok(config) } else { encrypt(config, mode, files, parameters) }
+}
+
+#[cfg(not(feature = "tls"))]
+fn encrypt(
+    config: PostgresConfig,
+    mode: SslMode,
+    Files { root, certificate, key }: Files,
+    _: &Parameters<'_>,
+) -> Result<PostgresConfig, BackendError> {
+    let has_file = root.or(certificate).or(key).is_some();
+    if mode >= SslMode::Require || has_file || config.channel_binding == ChannelBinding::Require {
+        return Err(invalid_config(
+            "the URL or a PG… variable asks for TLS, which needs the feature \"postgres-tls\" of the crate leasehold",
+        ));
+    }
+    Ok(config)
+}
+
+#[cfg(feature = "tls")]
+fn encrypt(
+    mut config: PostgresConfig,
+    mode: SslMode,
+    files: Files,
+    parameters: &Parameters<'_>,
+) -> Result<PostgresConfig, BackendError> {
+    use std::path::PathBuf;
+
+    use leasehold_tls::{Tls, Verification};
+
+    use crate::connection::encryption::{Demand, TlsSettings};
+    use crate::connection::route::is_socket;
+
+    if config.hosts.iter().all(|host| is_socket(host)) {
+        return Ok(config);
+    }
+    let (variable, directory) =
+        if cfg!(windows) { ("APPDATA", "postgresql") } else { ("HOME", ".postgresql") };
+    let home = parameters.variable(variable)?.filter(|home| !home.is_empty());
+    let home = home.map(PathBuf::from).or_else(std::env::home_dir);
+    let default = |name| Some(home.as_ref()?.join(directory).join(name)).filter(|path| path.exists());
+    let file = |given: Option<String>, name| given.map(PathBuf::from).or_else(|| default(name));
+
+    let root = file(files.root, "root.crt");
+    let verification = match (&root, mode) {
+        (None, SslMode::VerifyCa | SslMode::VerifyFull) => {
+            return Err(invalid_config(
+                "sslmode asks to verify the server, but there is no root certificate; set sslrootcert to a file, or to system",
+            ));
+        }
+        (None, _) => Verification::None,
+        (Some(_), SslMode::VerifyFull) => Verification::IssuerAndHost,
+        (Some(_), _) => Verification::Issuer,
+    };
+    if let (Some(_), Some(revoked)) = (&root, default("root.crl")) {
+        let message =
+            format!("leasehold cannot check the revocation list {}; remove the file", revoked.display());
+        return Err(invalid_config(message));
+    }
+    let mut tls = Tls::new();
+    if let Some(root) = root.filter(|root| root.as_os_str() != SYSTEM) {
+        tls = tls.authorities_file(root)?;
+    }
+    let is_key_given = files.key.is_some();
+    match (file(files.certificate, "postgresql.crt"), file(files.key, "postgresql.key")) {
+        (Some(certificate), Some(key)) => tls = tls.identity_files(certificate, key)?,
+        (None, _) if !is_key_given => {}
+        _ => return Err(invalid_config("a client certificate needs both sslcert and sslkey")),
+    }
+    let demand = match mode {
+        SslMode::Allow => Demand::Allowed,
+        SslMode::Prefer => Demand::Preferred,
+        _ => Demand::Required,
+    };
+    config.tls = Some(TlsSettings { tls, demand, verification });
+    Ok(config)
+}

@@ -1,0 +1,119 @@
+//! The rules that need no server. The command's tests compare connections with `psql`.
+
+use std::time::Duration;
+
+use leasehold_core::backend::{BackendErrorKind, MAX_SESSION_TIME, Namespace};
+
+use super::*;
+
+fn read(text: &str, variables: &[(&str, &str)]) -> Result<(PostgresConfig, ServiceUrl), BackendError> {
+    let environment = |name: &str| {
+        let all = variables.iter().chain(&[("HOME", "/nowhere")]);
+        all.into_iter().find(|(set, _)| *set == name).map(|(_, value)| value.into())
+    };
+    let mut url = ServiceUrl::parse(text)?;
+    let config = config(&mut url, &environment)?;
+    url.finish()?;
+    PostgresBackend::new(config.clone())?;
+    Ok((config, url))
+}
+
+fn refusal(text: &str, variables: &[(&str, &str)]) -> String {
+    let error = read(text, variables).expect_err(text);
+    assert_eq!(error.kind(), BackendErrorKind::InvalidConfig, "{text}");
+    assert!(!format!("{error:?}").contains("hush"), "{error:?}");
+    error.to_string()
+}
+
+#[test]
+fn the_first_segment_is_the_database_and_the_rest_is_the_namespace() {
+    for (rest, database, namespace) in [
+        ("", None, None),
+        ("/app", Some("app"), None),
+        ("/a%2Fb/team/prod", Some("a/b"), Some("team/prod")),
+        ("//team", None, Some("team")),
+        ("/app/team?dbname=shop", Some("shop"), Some("team")),
+    ] {
+        let (config, url) = read(&format!("postgres://db{rest}"), &[]).unwrap();
+        assert_eq!(config.database.as_deref(), database, "{rest}");
+        assert_eq!(url.namespace().unwrap(), namespace.map(|path| Namespace::parse(path).unwrap()));
+    }
+}
+
+#[test]
+fn hosts_get_their_ports() {
+    let hosts = |text| read(text, &[("PGPORT", "9")]).unwrap().0.hosts;
+    assert_eq!(hosts("postgres://a"), ["a:9"]);
+    assert_eq!(hosts("postgres://a,[::1]:7,%2Frun"), ["a:5432", "[::1]:7", "/run:5432"]);
+    assert_eq!(hosts("postgres://a:7?host=::1,/a:b"), ["[::1]:7", "/a:b:7"]);
+    assert_eq!(hosts("postgres://:7"), [format!("{}:7", default_host())]);
+}
+
+#[test]
+fn the_own_options_are_read() {
+    let (config, _) =
+        read("postgres://me:hush@a/b?synchronous_replicas=true&create_schema=false", &[]).unwrap();
+    assert!(config.has_synchronous_replicas() && !config.creates_schema());
+    assert!(!format!("{config:?}").contains("hush"));
+}
+
+#[test]
+fn the_connect_timeout_is_in_seconds_or_has_a_unit() {
+    let limit = |text| read(text, &[("PGCONNECT_TIMEOUT", "7")]).unwrap().1.connect_timeout().unwrap();
+    assert_eq!(limit("postgres://a"), Duration::from_secs(7));
+    assert_eq!(limit("postgres://a?connect_timeout=10"), Duration::from_secs(10));
+    assert_eq!(limit("postgres://a?connect_timeout=800ms"), Duration::from_millis(800));
+    assert_eq!(limit("postgres://a?connect_timeout=0"), MAX_SESSION_TIME);
+}
+
+#[test]
+fn invalid_parts_and_unknown_options_are_named() {
+    for (rest, words) in [
+        ("a?options=-c%20role%3Dx", "options"),
+        ("a?hostaddr=10.0.0.1", "hostaddr"),
+        ("a?database=app", "dbname"),
+        ("a?tls_ca=ca.pem", "sslrootcert"),
+        ("a?synchronous_replicas=1", "synchronous_replicas"),
+        ("a?sslmode=", "verify-full"),
+        ("a?sslmode=require&sslrootcert=system", "verify-full"),
+        ("a?target_session_attrs=standby", "read-write"),
+        ("a?target_session_attrs=read-only", "read-write"),
+        ("a,b?port=1,2,3", "3 ports"),
+        ("a:0", "port"),
+        ("::1", "brackets"),
+    ] {
+        let message = refusal(&format!("postgres://me:hush@{rest}"), &[]);
+        assert!(message.contains(words), "{rest}: {message}");
+    }
+}
+
+#[test]
+fn a_variable_that_cannot_be_followed_is_refused() {
+    for name in ["PGSERVICE", "PGHOSTADDR", "PGSSLCRL", "PGGSSENCMODE", "PGPASSFILE", "PGCONNECT_TIMEOUT"] {
+        assert!(refusal("postgres://a", &[(name, "require")]).contains(name));
+    }
+    read("postgres://me:hush@a", &[("PGGSSENCMODE", "disable"), ("PGPASSFILE", "/unused")])
+        .map(drop)
+        .unwrap();
+}
+
+#[cfg(not(feature = "tls"))]
+#[test]
+fn a_demand_for_tls_names_the_missing_feature() {
+    for option in ["sslmode=require", "sslmode=verify-full", "sslcert=me.pem", "channel_binding=require"] {
+        assert!(refusal(&format!("postgres://a?{option}"), &[]).contains("postgres-tls"));
+    }
+    assert!(refusal("postgres://a", &[("PGSSLMODE", "verify-ca")]).contains("postgres-tls"));
+}
+
+#[cfg(feature = "tls")]
+#[test]
+fn a_missing_file_is_refused() {
+    for (options, words) in [
+        ("sslmode=verify-ca", "sslrootcert"),
+        ("sslmode=require&sslrootcert=/nowhere/ca.pem", "ca.pem"),
+        ("sslkey=key.pem", "sslcert"),
+    ] {
+        assert!(refusal(&format!("postgres://a?{options}"), &[]).contains(words), "{options}");
+    }
+}

@@ -1,0 +1,95 @@
+//! Statements with their arguments as literals.
+//!
+//! Each request is a simple query. Such a query is a single message, so the server never waits for
+//! the rest of a request while it holds a lock. It also needs no named statement, which a pooler
+//! would not keep.
+
+use std::fmt::Write;
+
+use bytes::Bytes;
+use leasehold_core::backend::{AttemptId, KeyPath, Mode};
+
+/// Formats like `format!`, but converts each argument to a [`Literal`].
+macro_rules! sql {
+    ($template:literal $(, $argument:expr)* $(,)?) => {
+        format!($template $(, $crate::sql::Literal::literal(&$argument))*)
+    };
+}
+pub(crate) use sql;
+
+/// A value that can be an argument in a statement.
+pub(crate) trait Literal {
+    fn literal(&self) -> String;
+}
+
+impl<T: Literal + ?Sized> Literal for &T {
+    fn literal(&self) -> String {
+        (**self).literal()
+    }
+}
+
+/// An escape string has the same meaning with any `standard_conforming_strings`.
+impl Literal for str {
+    fn literal(&self) -> String {
+        format!("E'{}'", self.replace('\\', r"\\").replace('\'', "''"))
+    }
+}
+
+macro_rules! literal_as_text {
+    ($($type:ty),*) => {$(
+        impl Literal for $type {
+            fn literal(&self) -> String {
+                self.to_string().as_str().literal()
+            }
+        }
+    )*};
+}
+literal_as_text!(String, KeyPath, AttemptId, Mode);
+
+impl Literal for bool {
+    fn literal(&self) -> String {
+        self.to_string()
+    }
+}
+
+/// A number beyond `bigint` becomes -1, which matches no version.
+impl Literal for u64 {
+    fn literal(&self) -> String {
+        i64::try_from(*self).unwrap_or(-1).to_string()
+    }
+}
+
+impl Literal for Bytes {
+    fn literal(&self) -> String {
+        let mut literal = String::with_capacity(2 * self.len() + 6) + r"E'\\x";
+        for byte in self {
+            // Writing to a `String` cannot fail.
+            let _ = write!(literal, "{byte:02x}");
+        }
+        literal + "'"
+    }
+}
+
+impl<T: Literal> Literal for Option<T> {
+    fn literal(&self) -> String {
+        self.as_ref().map_or_else(|| "NULL".to_owned(), T::literal)
+    }
+}
+
+/// An array of text, which must not be empty.
+impl Literal for Vec<&str> {
+    fn literal(&self) -> String {
+        format!("ARRAY[{}]", self.iter().map(Literal::literal).collect::<Vec<_>>().join(","))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn arguments_cannot_end_their_literals() {
+        let statement = sql!("f({}, {}, {}, {})", r"a'\", Bytes::from_static(b"\0'"), None::<u64>, u64::MAX);
+        assert_eq!(statement, r"f(E'a''\\', E'\\x0027', NULL, -1)");
+    }
+}

@@ -1,0 +1,202 @@
+//! A session's enqueues and withdrawals, sent in batches that share a commit.
+//!
+//! # Implementation
+//!
+//! 1. A single task sends the batches, one at a time. A batch has the requests that arrived during
+//!    the previous batch, so a lone request is sent at once.
+//! 2. A batch has only withdrawals or only enqueues, because only withdrawals may commit without a
+//!    flush. Withdrawals go first. So a `try_lock` follows the release that was requested before.
+//! 3. The requests of a batch run in the order of their paths, so batches cannot deadlock.
+//! 4. A refused batch has no effect. Its requests are then sent separately, so a locked or damaged
+//!    queue fails only its own requests.
+//! 5. The task sets `is_sent`, and then checks that the caller still waits. A caller that gives up
+//!    closes its channel, and then reads `is_sent`. So if the caller reads `false`, the request is
+//!    never sent. A dropped caller only closes the channel.
+//! 6. The task passes each reply to the [`Inbox`](crate::connection::inbox::Inbox) before the
+//!    caller, and also if the caller is gone. An unanswered batch makes the replicas load.
+//! 7. The task ends with the session. Each caller then gets `SessionLost`.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use leasehold_core::backend::sync::Mutex;
+use leasehold_core::backend::{BackendError, BackendErrorKind, KeyPath};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, timeout_at};
+
+use crate::connection::inbox::{RELOAD, owner_channel};
+use crate::connection::{Call, Connection};
+use crate::reply::Reply;
+
+/// The size of its calls after which a batch takes no further request.
+const MAX_BATCH_BYTES: usize = 1 << 20;
+
+/// The number of hints after which all hints are forgotten.
+const MAX_HINTS: usize = 4096;
+
+#[derive(Clone, Copy)]
+pub(crate) enum Operation {
+    Withdraw,
+    Enqueue,
+}
+
+impl Operation {
+    /// A batch takes at most 64 locks of queues, which use the server's shared memory.
+    fn max_batch_size(self) -> usize {
+        match self {
+            Operation::Withdraw => 32,
+            Operation::Enqueue => 64,
+        }
+    }
+
+    fn what(self) -> &'static str {
+        match self {
+            Operation::Withdraw => "withdrawal of an entry",
+            Operation::Enqueue => "creation of an entry",
+        }
+    }
+}
+
+struct Request {
+    queue: KeyPath,
+    /// The call of the function, as an expression.
+    expression: String,
+    is_sent: Arc<AtomicBool>,
+    reply: oneshot::Sender<Result<Reply, BackendError>>,
+}
+
+/// The server's latest hint for each queue. See `leasehold.hint_prefix`.
+type Hints = Mutex<HashMap<KeyPath, String>>;
+
+pub(crate) struct Batcher {
+    connection: Arc<Connection>,
+    /// Indexed by [`Operation`].
+    requests: [mpsc::UnboundedSender<Request>; 2],
+    hints: Arc<Hints>,
+}
+
+impl Batcher {
+    /// Returns the handle and its task.
+    pub(crate) fn new(connection: Arc<Connection>) -> (Self, impl Future<Output = ()> + Send) {
+        let (withdraw, mut withdrawals) = mpsc::unbounded_channel();
+        let (enqueue, mut enqueues) = mpsc::unbounded_channel();
+        let task = BatchTask { connection: connection.clone(), hints: Arc::default() };
+        let batcher = Self { connection, requests: [withdraw, enqueue], hints: task.hints.clone() };
+        let run = async move {
+            loop {
+                let (operation, first, rest) = tokio::select! {
+                    biased;
+                    Some(first) = withdrawals.recv() => (Operation::Withdraw, first, &mut withdrawals),
+                    Some(first) = enqueues.recv() => (Operation::Enqueue, first, &mut enqueues),
+                    else => return,
+                };
+                let (mut bytes, mut batch) = (first.expression.len(), vec![first]);
+                while batch.len() < operation.max_batch_size()
+                    && bytes < MAX_BATCH_BYTES
+                    && let Ok(request) = rest.try_recv()
+                {
+                    bytes += request.expression.len();
+                    batch.push(request);
+                }
+                for refused in task.send(operation, batch).await {
+                    task.send(operation, vec![refused]).await;
+                }
+            }
+        };
+        (batcher, run)
+    }
+
+    pub(crate) fn hint(&self, queue: &KeyPath) -> Option<String> {
+        self.hints.lock().get(queue).cloned()
+    }
+
+    /// Evaluates `expression` in the next batch.
+    pub(crate) async fn run(
+        &self,
+        operation: Operation,
+        queue: &KeyPath,
+        expression: String,
+        deadline: Instant,
+    ) -> Result<Reply, BackendError> {
+        let ((reply, mut answer), is_sent) = (oneshot::channel(), Arc::new(AtomicBool::new(false)));
+        let request = Request { queue: queue.clone(), expression, is_sent: is_sent.clone(), reply };
+        // Without the task, the request is dropped, which closes its channel.
+        let _ = self.requests[operation as usize].send(request);
+        if let Ok(answer) = timeout_at(deadline, &mut answer).await {
+            return answer.unwrap_or_else(|_| Err(BackendError::session_ended(operation.what())));
+        }
+        answer.close();
+        // Both sides use `swap`, so the later side sees all previous steps of the earlier side.
+        let kind = match is_sent.swap(true, Ordering::AcqRel) {
+            true => BackendErrorKind::Indeterminate,
+            false => BackendErrorKind::Unavailable,
+        };
+        Err(self.connection.destination.timeout_error(operation.what(), kind))
+    }
+}
+
+struct BatchTask {
+    connection: Arc<Connection>,
+    hints: Arc<Hints>,
+}
+
+impl BatchTask {
+    /// Sends a batch and answers its callers. Returns the requests that must be sent separately.
+    async fn send(&self, operation: Operation, mut batch: Vec<Request>) -> Vec<Request> {
+        let (what, deadline) = (operation.what(), self.connection.deadline());
+        let server = match self.connection.server(deadline, what).await {
+            Ok(server) => server,
+            Err(error) => return fail(batch, &error),
+        };
+        batch.retain(|request| {
+            request.is_sent.swap(true, Ordering::AcqRel);
+            !request.reply.is_closed()
+        });
+        if batch.is_empty() {
+            return batch;
+        }
+        batch.sort_by(|a, b| a.queue.as_str().cmp(b.queue.as_str()));
+        // The server evaluates the columns from left to right. A withdrawal that must be durable
+        // turns the setting on again.
+        let mut statement = match operation {
+            Operation::Withdraw => "SELECT set_config('synchronous_commit', 'off', true)",
+            Operation::Enqueue => "SELECT NULL",
+        }
+        .to_owned();
+        batch.iter().for_each(|request| statement.extend([", ", &request.expression]));
+        let inbox = &self.connection.destination.inbox;
+        inbox.hold(batch.iter().map(|request| owner_channel(&request.queue)).collect());
+        let deadline = self.connection.deadline();
+        let rows = match self.connection.run_on(&server, deadline, &Call::write(what, statement)).await {
+            Ok(rows) => rows,
+            Err(error) => {
+                inbox.release(|_| RELOAD.to_owned());
+                let is_refused = error.kind() != BackendErrorKind::Indeterminate;
+                return if is_refused && batch.len() > 1 { batch } else { fail(batch, &error) };
+            }
+        };
+        let replies: Vec<_> = (1..=batch.len()).map(|at| Reply::new(what, rows.first(), at)).collect();
+        inbox.release(|at| replies[at].iter().flat_map(Reply::changes).collect::<Vec<_>>().join("\n"));
+        for (request, reply) in batch.into_iter().zip(replies) {
+            if let Some(hint) = reply.as_ref().ok().and_then(Reply::hint) {
+                let mut hints = self.hints.lock();
+                if hints.len() == MAX_HINTS {
+                    hints.clear();
+                }
+                hints.insert(request.queue, hint.to_owned());
+            }
+            // The caller may be gone.
+            let _ = request.reply.send(reply);
+        }
+        Vec::new()
+    }
+}
+
+/// Answers all callers with `error`, and returns no requests.
+fn fail(batch: Vec<Request>, error: &BackendError) -> Vec<Request> {
+    for request in batch {
+        let _ = request.reply.send(Err(error.duplicate()));
+    }
+    Vec::new()
+}

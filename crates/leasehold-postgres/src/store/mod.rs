@@ -1,0 +1,419 @@
+//! The requests of a session, as calls of the functions in `layout.sql`.
+//!
+//! # Implementation
+//!
+//! 1. A session has two connections, both open before the session is. Requests run in order on the
+//!    first, and may wait for a queue's lock. Renewals and notifications use the second, which
+//!    never waits for such a lock.
+//! 2. Behind a pooler there are no notifications, and a second connection could wait forever for a
+//!    place in the pool. So the session has a single connection.
+//! 3. If the server refuses the second connection later, renewals use the first. So a session that
+//!    can be granted a lock can also renew.
+//! 4. Reads hide the entries of expired sessions, and a load removes them. So a waiter needs no
+//!    sweep of the whole database to succeed.
+
+pub(crate) mod batcher;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{Stream, StreamExt};
+use leasehold_core::backend::replica::{
+    EntryChange, QueueSnapshot, RegisterState, Subscriptions, WatchEvent,
+};
+use leasehold_core::backend::store::{
+    EnqueueReply, EntryRevision, LoadedQueue, NewSession, QueueScope, Store, UpdateReply,
+};
+use leasehold_core::backend::{
+    AttemptId, BackendError, BackendErrorKind, Contenders, DeleteOutcome, EnqueueStatus, Entry, KeyKind,
+    KeyPath, Namespace, NewEntry, OwnEntry, RegisterWrite, RegisterWriteOutcome, SessionOptions, UpdateEntry,
+    VersionedValue, random_id,
+};
+use tokio::time::Instant;
+
+use self::batcher::{Batcher, Operation};
+use crate::connection::dialer::Dialer;
+use crate::connection::inbox::{RELOAD, owner_channel, watch_channel};
+use crate::connection::subscriber::{PostgresSubscriber, parse_event};
+use crate::connection::{Call, Connection, Destination};
+use crate::error::corrupt;
+use crate::layout::ensure_layout;
+use crate::reply::{self, Reply};
+use crate::sql::sql;
+
+/// Selects entries for [`reply::parse_entry`], and continues with more conditions. A session that
+/// had expired before the statement's snapshot cannot have been renewed in time.
+const SELECT_ENTRIES: &str = "SELECT concat_ws(' ', attempt, entry_order, version, mode), encode(value, 'hex') \
+    FROM leasehold.entries e \
+    WHERE (SELECT expires_at FROM leasehold.sessions WHERE id = e.session) > statement_timestamp()";
+
+pub(crate) struct PostgresStore {
+    id: String,
+    namespace: Namespace,
+    requests: Arc<Connection>,
+    renewals: Arc<Connection>,
+    batcher: Batcher,
+    subscriptions: Subscriptions<String>,
+}
+
+impl PostgresStore {
+    /// Opens the connections and checks the server. Returns the store and its task.
+    pub(crate) async fn connect(
+        dialer: Arc<Dialer>,
+        options: &SessionOptions,
+        session: NewSession,
+    ) -> Result<(Self, impl Future<Output = ()> + Send + use<>), BackendError> {
+        const WHAT: &str = "opening of a session";
+        let SessionOptions { connect_timeout, request_timeout, .. } = *options;
+        let (inbox, reconnected, ttl) = (Arc::default(), Default::default(), session.ttl);
+        let destination =
+            Arc::new(Destination { dialer, inbox, reconnected, ttl, connect_timeout, request_timeout });
+        let (requests, deadline) =
+            (Arc::new(Connection::new(destination.clone())), Instant::now() + connect_timeout);
+        let renewals = match requests.server(deadline, WHAT).await?.is_pooled {
+            true => requests.clone(),
+            false => Arc::new(Connection::new(destination)),
+        };
+        tokio::try_join!(ensure_layout(&requests, deadline), renewals.server(deadline, WHAT))?;
+        let (batcher, batches) = Batcher::new(requests.clone());
+        let subscriber = PostgresSubscriber::new(renewals.clone(), session.id.clone());
+        let (subscriptions, subscribed) = Subscriptions::new(subscriber, session.renew_now);
+        let namespace = options.namespace.clone();
+        let task = async {
+            tokio::join!(batches, subscribed);
+        };
+        Ok((Self { id: session.id, namespace, requests, renewals, batcher, subscriptions }, task))
+    }
+
+    /// Removes a batch of the queue's expired entries. Returns `true` if there were any.
+    async fn sweep_queue(&self, queue: &KeyPath, deadline: Instant) -> Result<bool, BackendError> {
+        let statement = sql!("SELECT leasehold.sweep_queue({}, {})", queue, self.batcher.hint(queue));
+        let call = Call::read("removal of expired entries", statement);
+        Ok(Reply::new(call.what, self.requests.run_until(deadline, &call).await?.first(), 0)?.outcome()
+            == "t")
+    }
+
+    async fn select_entries(
+        &self,
+        what: &'static str,
+        conditions: String,
+    ) -> Result<Vec<Entry>, BackendError> {
+        let rows = self.requests.run(&Call::read(what, format!("{SELECT_ENTRIES} {conditions}"))).await?;
+        rows.iter().map(|row| reply::parse_entry(row).ok_or_else(|| corrupt(what))).collect()
+    }
+
+    /// Runs a query for paths of this kind, and returns the paths without their prefix.
+    async fn select_keys(
+        &self,
+        what: &'static str,
+        kind: KeyKind,
+        query: impl FnOnce(&str, &str) -> String,
+    ) -> Result<Vec<String>, BackendError> {
+        let prefix = KeyPath::prefix(&self.namespace, kind);
+        // `0` follows `/` in ASCII.
+        let end = format!("{}0", prefix.trim_end_matches('/'));
+        let rows = self.requests.run(&Call::read(what, query(&prefix, &end))).await?;
+        Ok(rows.iter().filter_map(|row| Some(row.get(0)?.strip_prefix(&prefix)?.to_owned())).collect())
+    }
+
+    /// Returns the version that a write has created, if the write is still the register's latest.
+    async fn find_write(&self, register: &KeyPath, write_id: &str, deadline: Instant) -> Option<u64> {
+        // The row lock is a write, so the reply waits until the register's write is durable.
+        let statement = sql!(
+            "SELECT version FROM leasehold.registers WHERE path = {} AND last_write = {} FOR KEY SHARE",
+            register,
+            write_id
+        );
+        let rows =
+            self.requests.run_until(deadline, &Call::read("check of a write", statement)).await.ok()?;
+        rows.first()?.get(0)?.parse().ok()
+    }
+}
+
+fn entry_revision(reply: &Reply) -> Result<EntryRevision, BackendError> {
+    Ok(EntryRevision { revision: reply.number(1)?, is_own: reply.number::<u8>(2)? == 1 })
+}
+
+impl Store for PostgresStore {
+    const NAME: &'static str = "PostgreSQL";
+
+    async fn open(&self) -> Result<(), BackendError> {
+        let Destination { ttl, connect_timeout, .. } = *self.requests.destination;
+        let statement = sql!("SELECT leasehold.open_session({}, {})", self.id, ttl.as_millis() as u64);
+        let call = Call::read("opening of a session", statement);
+        let rows = self.requests.run_until(Instant::now() + connect_timeout, &call).await?;
+        Reply::new(call.what, rows.first(), 0).map(drop)
+    }
+
+    async fn renew(&self) -> Result<(), BackendError> {
+        let call = Call::read("renewal of the session", sql!("SELECT leasehold.renew_session({})", self.id));
+        let (connection, server) = match self.renewals.server_for_renewal(call.what).await {
+            Ok(server) => (&self.renewals, server),
+            Err(error) => (&self.requests, self.requests.usable_server().ok_or(error)?),
+        };
+        Reply::new(call.what, connection.renew_on(&server, &call).await?.first(), 0).map(drop)
+    }
+
+    async fn close(&self) -> Result<(), BackendError> {
+        let call = Call::write("end of the session", sql!("SELECT leasehold.close_session({})", self.id));
+        while self.requests.call(&call).await?.outcome() == "t" {}
+        Ok(())
+    }
+
+    /// Also sweeps without waiters, because the server removes nothing by itself.
+    async fn sweep(&self, is_awaited: bool) -> Result<Option<Duration>, BackendError> {
+        let statement = sql!(
+            "SELECT concat_ws(' ', leasehold.sweep(), (SELECT ceil(1000 * (date_part('epoch', min(expires_at)) \
+             - date_part('epoch', statement_timestamp())))::bigint \
+             FROM leasehold.sessions WHERE {} AND expires_at > statement_timestamp() AND id <> {}))",
+            is_awaited,
+            self.id
+        );
+        let call = Call::read("removal of expired sessions", statement);
+        loop {
+            let reply = self.requests.call(&call).await?;
+            if reply.outcome() != "t" {
+                return Ok(reply.number(1).ok().map(Duration::from_millis));
+            }
+        }
+    }
+
+    async fn wait_reconnected(&self) {
+        self.requests.destination.reconnected.notified().await;
+    }
+
+    fn needs_polling(&self) -> bool {
+        // Without a connection, the watches end.
+        self.renewals.usable_server().is_some_and(|server| server.is_pooled)
+    }
+
+    async fn enqueue(&self, queue: &KeyPath, entry: &NewEntry) -> Result<EnqueueReply, BackendError> {
+        let (NewEntry { attempt, mode, value, only_if_free }, deadline) = (entry, self.requests.deadline());
+        loop {
+            let expression = sql!(
+                "leasehold.enqueue({}, {}, {}, {}, {}, {}, {})",
+                self.id,
+                queue,
+                attempt,
+                mode,
+                value,
+                only_if_free,
+                self.batcher.hint(queue)
+            );
+            let reply = self.batcher.run(Operation::Enqueue, queue, expression, deadline).await?;
+            return Ok(match reply.outcome() {
+                "placed" => {
+                    let (order, len) = (reply.number(1)?, reply.number(2).ok());
+                    // The entry exists, so a damaged listing must not look like a refusal.
+                    let contenders =
+                        reply.listing().ok().filter(|listing| !listing.is_empty()).map(|listing| {
+                            let mut contenders: Contenders =
+                                listing.iter().map(|listed| listed.contender).collect();
+                            contenders.set_revision(order);
+                            contenders
+                        });
+                    EnqueueReply::Placed { order, version: order, len, contenders }
+                }
+                "exists" => EnqueueReply::Placed {
+                    order: reply.number(1)?,
+                    version: reply.number(2)?,
+                    len: None,
+                    contenders: None,
+                },
+                "busy" => EnqueueReply::Busy,
+                "withdrawn" => EnqueueReply::Withdrawn,
+                "stale" => {
+                    self.sweep_queue(queue, deadline).await?;
+                    continue;
+                }
+                _ => return Err(reply.corrupt()),
+            });
+        }
+    }
+
+    async fn withdraw(
+        &self,
+        queue: &KeyPath,
+        attempt: AttemptId,
+        enqueue_status: EnqueueStatus,
+    ) -> Result<Option<EntryRevision>, BackendError> {
+        let (needs_tombstone, hint) = (enqueue_status == EnqueueStatus::Unknown, self.batcher.hint(queue));
+        let expression =
+            sql!("leasehold.withdraw({}, {}, {}, {}, {})", self.id, queue, attempt, needs_tombstone, hint);
+        let reply =
+            self.batcher.run(Operation::Withdraw, queue, expression, self.requests.deadline()).await?;
+        match reply.outcome() {
+            "removed" => entry_revision(&reply).map(Some),
+            "gone" => Ok(None),
+            _ => Err(reply.corrupt()),
+        }
+    }
+
+    async fn update_entry(&self, queue: &KeyPath, change: &UpdateEntry) -> Result<UpdateReply, BackendError> {
+        let UpdateEntry { attempt, mode, value, if_version } = change;
+        let statement = sql!(
+            "SELECT leasehold.update_entry({}, {}, {}, {}, {}, {})",
+            self.id,
+            queue,
+            attempt,
+            mode,
+            value,
+            if_version
+        );
+        let reply = self.requests.call(&Call::write("change of an entry", statement)).await;
+        // The server does not notify a session of its own changes.
+        self.requests.destination.inbox.send(owner_channel(queue), RELOAD);
+        let reply = reply?;
+        match reply.outcome() {
+            "done" => entry_revision(&reply).map(UpdateReply::Done),
+            "differs" => Ok(UpdateReply::VersionDiffers),
+            "gone" => Ok(UpdateReply::NoEntry),
+            _ => Err(reply.corrupt()),
+        }
+    }
+
+    async fn entry(&self, queue: &KeyPath, attempt: AttemptId) -> Result<Option<Entry>, BackendError> {
+        let conditions = sql!("AND attempt = {} AND queue IS NOT DISTINCT FROM {}", attempt, queue);
+        Ok(self.select_entries("read of an entry", conditions).await?.pop())
+    }
+
+    async fn entries(&self, queue: &KeyPath) -> Result<Vec<Entry>, BackendError> {
+        let conditions = sql!(
+            "AND queue = {} AND entry_order > leasehold.empty_up_to({}) ORDER BY entry_order",
+            queue,
+            self.batcher.hint(queue)
+        );
+        self.select_entries("listing of entries", conditions).await
+    }
+
+    async fn load_queue(&self, queue: &KeyPath, scope: QueueScope) -> Result<LoadedQueue, BackendError> {
+        let (only_own, hint) = (scope == QueueScope::Predecessors, self.batcher.hint(queue));
+        let statement = sql!("SELECT leasehold.load_queue({}, {}, {}, {})", self.id, queue, only_own, hint);
+        let call = Call::read("listing of a queue", statement);
+        loop {
+            let reply = self.requests.call(&call).await?;
+            let next_expiry = reply.number(3).ok().map(Duration::from_millis);
+            // If the removal fails, the listing is still right.
+            if next_expiry == Some(Duration::ZERO)
+                && matches!(self.sweep_queue(queue, self.requests.deadline()).await, Ok(true))
+            {
+                continue;
+            }
+            let snapshot = QueueSnapshot { revision: reply.number(1)?, entries: reply.listing()? };
+            return Ok(LoadedQueue { snapshot, next_expiry, entries_ahead: reply.number(2)? });
+        }
+    }
+
+    fn watch_queue(
+        &self,
+        queue: &KeyPath,
+        scope: QueueScope,
+    ) -> impl Stream<Item = WatchEvent<Vec<EntryChange>>> + Send {
+        let channel = match scope {
+            QueueScope::Queue => watch_channel(queue),
+            QueueScope::Predecessors => owner_channel(queue),
+        };
+        self.subscriptions.subscribe(channel).map(|event| parse_event(event, reply::parse_change))
+    }
+
+    async fn queues(&self, kind: KeyKind) -> Result<Vec<String>, BackendError> {
+        let query = |start: &str, end: &str| {
+            sql!("SELECT DISTINCT queue FROM leasehold.entries WHERE queue >= {} AND queue < {}", start, end)
+        };
+        self.select_keys("listing of queues", kind, query).await
+    }
+
+    async fn own_entries(&self) -> Result<Vec<OwnEntry>, BackendError> {
+        let statement = sql!("SELECT queue, attempt FROM leasehold.entries WHERE session = {}", self.id);
+        let rows = self.requests.run(&Call::read("listing of the session's entries", statement)).await?;
+        let entries = rows.iter().filter_map(|row| {
+            let queue = KeyPath::parse_queue(&self.namespace, row.get(0)?)?;
+            Some(OwnEntry { queue, attempt: row.get(1)?.parse().ok()? })
+        });
+        Ok(entries.collect())
+    }
+
+    async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
+        const WHAT: &str = "read of a register";
+        let statement =
+            sql!("SELECT version, encode(value, 'hex') FROM leasehold.registers WHERE path = {}", register);
+        let rows = self.requests.run(&Call::read(WHAT, statement)).await?;
+        rows.first().map(|row| reply::parse_register(row).ok_or_else(|| corrupt(WHAT))).transpose()
+    }
+
+    async fn write(
+        &self,
+        register: &KeyPath,
+        write: RegisterWrite,
+    ) -> Result<RegisterWriteOutcome, BackendError> {
+        let (write_id, held, deadline) = (random_id()?, write.if_held.as_ref(), self.requests.deadline());
+        let statement = sql!(
+            "SELECT leasehold.write_register({}, {}, {}, {}, {}, {}, {}, {}, {})",
+            self.id,
+            register,
+            write.value,
+            write_id,
+            write.if_version,
+            held.map(|held| &held.queue),
+            held.map(|held| held.attempt),
+            held.map(|held| held.order),
+            held.map(|held| held.mode.without_hint())
+        );
+        let reply = match self.requests.call(&Call::write("write of a register", statement)).await {
+            // Never repeat the write, but check whether it was applied.
+            Err(error) if error.kind() == BackendErrorKind::Indeterminate => {
+                let version = self.find_write(register, &write_id, deadline).await.ok_or(error)?;
+                return Ok(RegisterWriteOutcome::Written { version });
+            }
+            reply => reply?,
+        };
+        match reply.outcome() {
+            "written" => Ok(RegisterWriteOutcome::Written { version: reply.number(1)? }),
+            "differs" => Ok(RegisterWriteOutcome::VersionDiffers),
+            "not-held" => Ok(RegisterWriteOutcome::NotHeld),
+            _ => Err(reply.corrupt()),
+        }
+    }
+
+    async fn delete(&self, register: &KeyPath, version: u64) -> Result<DeleteOutcome, BackendError> {
+        let statement = sql!("SELECT leasehold.delete_register({}, {}, {})", self.id, register, version);
+        let reply = self.requests.call(&Call::write("deletion of a register", statement)).await?;
+        match reply.outcome() {
+            "deleted" => Ok(DeleteOutcome::Deleted),
+            "differs" => Ok(DeleteOutcome::VersionDiffers),
+            _ => Err(reply.corrupt()),
+        }
+    }
+
+    async fn register_keys(
+        &self,
+        kind: KeyKind,
+        after: Vec<u8>,
+        limit: usize,
+    ) -> Result<Vec<Vec<u8>>, BackendError> {
+        let query = |prefix: &str, end: &str| {
+            let after = String::from_utf8_lossy(&after);
+            sql!(
+                "SELECT path FROM leasehold.registers WHERE path > {} AND path < {} ORDER BY path LIMIT {}",
+                format!("{prefix}{after}"),
+                end,
+                limit as u64
+            )
+        };
+        Ok(self.select_keys("listing of registers", kind, query).await?.into_iter().map(Vec::from).collect())
+    }
+
+    async fn load_register(&self, register: &KeyPath) -> Result<RegisterState, BackendError> {
+        let call = Call::read("wait for a register", sql!("SELECT leasehold.load_register({})", register));
+        let reply = self.requests.call(&call).await?;
+        Ok(RegisterState { version: reply.number(1)?, revision: reply.number(2)? })
+    }
+
+    fn watch_register(
+        &self,
+        register: &KeyPath,
+    ) -> impl Stream<Item = WatchEvent<Vec<RegisterState>>> + Send {
+        let events = self.subscriptions.subscribe(watch_channel(register));
+        events.map(|event| parse_event(event, reply::parse_register_state))
+    }
+}

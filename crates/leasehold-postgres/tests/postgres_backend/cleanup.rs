@@ -1,0 +1,131 @@
+//! The removal of large sessions, and of sessions with rows that cannot be removed.
+
+use futures_util::{StreamExt, stream};
+use leasehold_core::backend::AttemptIds;
+use leasehold_core::{Coordinator, MutexGuard};
+use leasehold_fixtures::contract::{enqueue, lock, session_options};
+use leasehold_fixtures::servers::PostgresServer;
+use leasehold_testkit::proxy::Proxy;
+use leasehold_testkit::{TEST_TIMEOUT, soon};
+
+use crate::service::connect;
+use crate::support::{Admin, LONG_TTL, SHORT_TTL, coordinator, cycle, server_with, session_of};
+
+const MANY: usize = 20_000;
+
+/// With this setting, the server's lock table has room for far fewer than [`MANY`] locks.
+const SMALL_LOCK_TABLE: &str = "max_connections=20";
+
+async fn lock_all(node: &Coordinator, prefix: &str, count: usize) -> Vec<MutexGuard> {
+    let lock = async |index| node.mutex(format!("{prefix}{index}")).lock().await.unwrap();
+    stream::iter(0..count).map(lock).buffer_unordered(500).collect().await
+}
+
+/// A session with locks, which has lost its connections for good.
+struct Dead {
+    id: String,
+    _parts: (Vec<MutexGuard>, Coordinator, Proxy),
+}
+
+impl Dead {
+    async fn with_locks(server: &PostgresServer, prefix: &str, count: usize) -> Self {
+        let proxy = Proxy::start(&server.endpoint()).await;
+        let node = coordinator(proxy.endpoint(), LONG_TTL).await;
+        let (guards, id) = (lock_all(&node, prefix, count).await, session_of(&node));
+        proxy.cut();
+        Self { id, _parts: (guards, node, proxy) }
+    }
+}
+
+/// Lets the sessions expire at the same moment, with expiry times in the given order.
+async fn expire(admin: &Admin, sessions: [&Dead; 2]) {
+    let [first, second] = sessions.map(|session| &session.id);
+    let update = format!(
+        "UPDATE leasehold.sessions SET expires_at = now() - (id = '{first}')::int * interval '1 s'
+            WHERE id IN ('{first}', '{second}')"
+    );
+    admin.run(&update).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_closed_session_with_20_000_locks_leaves_no_rows() {
+    let server = server_with(&[SMALL_LOCK_TABLE]).await;
+    let options = session_options(LONG_TTL, TEST_TIMEOUT);
+    let session = connect(&server.endpoint()).open_session(options).await.unwrap();
+    let ids = AttemptIds::new().unwrap();
+    let place = async |index: usize| enqueue(&*session.queue(&lock(&index.to_string())), &ids).await;
+    stream::iter(0..MANY).map(place).buffer_unordered(500).count().await;
+    session.close().await;
+    let admin = Admin::of(&server).await;
+    assert_eq!(admin.count("leasehold.entries").await, 0);
+    assert_eq!(admin.count("leasehold.sessions").await, 0);
+    assert!(!server.log().contains("out of shared memory"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dead_session_with_20_000_locks_is_removed_and_blocks_no_later_expiry() {
+    let server = server_with(&[SMALL_LOCK_TABLE]).await;
+    let (big, small) =
+        (Dead::with_locks(&server, "big", MANY).await, Dead::with_locks(&server, "small", 1).await);
+    let admin = Admin::of(&server).await;
+    expire(&admin, [&big, &small]).await;
+
+    let node = coordinator(server.endpoint(), SHORT_TTL).await;
+    for name in ["small0".to_owned(), format!("big{}", MANY - 1)] {
+        let guard = soon(node.mutex(&name).try_lock()).await.unwrap();
+        guard.unwrap_or_else(|| panic!("{name} is still held")).release().await.unwrap();
+    }
+    admin.until_count("leasehold.entries", 0).await;
+    admin.until_count("leasehold.sessions", 1).await;
+    assert!(!server.log().contains("out of shared memory"));
+}
+
+/// Runs `obstacle` against the older of two dead sessions, which is `$stuck` in the statements. The
+/// newer session must be removed meanwhile, and the older session after `repair`.
+async fn an_obstacle_blocks_only_its_own_session(obstacle: &str, repair: &str) {
+    let server = server_with(&[]).await;
+    let (stuck, later) =
+        (Dead::with_locks(&server, "stuck", 1).await, Dead::with_locks(&server, "later", 2).await);
+    let (admin, culprit) = (Admin::of(&server).await, Admin::of(&server).await);
+    expire(&admin, [&stuck, &later]).await;
+    culprit.run(&obstacle.replace("$stuck", &format!("'{}'", stuck.id))).await;
+
+    let node = coordinator(server.endpoint(), SHORT_TTL).await;
+    let session = session_of(&node);
+    let (kept, blocked) = (node.mutex("kept").lock().await.unwrap(), node.mutex("stuck0"));
+    let unrelated = async {
+        soon(cycle(&node.mutex("later0"), 1)).await;
+        // No contender asks for the second lock.
+        admin.until_count(&format!("leasehold.sessions WHERE id = '{}'", later.id), 0).await;
+        admin.until_outlives_ttl(&session).await;
+        soon(cycle(&node.mutex("free"), 10)).await;
+        culprit.run(repair).await;
+    };
+    // The obstacle may also fail the acquisitions of its own lock.
+    tokio::join!(unrelated, soon(async { while blocked.lock().await.is_err() {} }));
+    admin.until_count("leasehold.sessions", 1).await;
+    kept.release().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_locked_entry_blocks_only_its_own_session() {
+    let lock = "BEGIN; SELECT FROM leasehold.entries WHERE session = $stuck FOR UPDATE";
+    an_obstacle_blocks_only_its_own_session(lock, "COMMIT").await;
+}
+
+#[tokio::test]
+async fn a_locked_session_blocks_no_further_session() {
+    let lock = "BEGIN; SELECT FROM leasehold.sessions WHERE id = $stuck FOR UPDATE";
+    an_obstacle_blocks_only_its_own_session(lock, "COMMIT").await;
+}
+
+#[tokio::test]
+async fn a_damaged_entry_blocks_only_its_own_session() {
+    let damage = "CREATE FUNCTION damaged() RETURNS trigger LANGUAGE plpgsql
+            AS 'BEGIN RAISE data_corrupted; END';
+        CREATE TRIGGER damaged BEFORE DELETE ON leasehold.entries
+            FOR EACH ROW WHEN (OLD.session = $stuck) EXECUTE FUNCTION damaged()";
+    let repair = "CREATE OR REPLACE FUNCTION damaged() RETURNS trigger LANGUAGE plpgsql
+        AS 'BEGIN RETURN OLD; END'";
+    an_obstacle_blocks_only_its_own_session(damage, repair).await;
+}

@@ -1,0 +1,61 @@
+//! Sessions near the limit of the server's connections, or of a pool.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use leasehold_core::{Coordinator, ErrorKind};
+use leasehold_fixtures::servers::{PgBouncerServer, PoolMode};
+use leasehold_fixtures::{spawn_lock, until_queued};
+use leasehold_testkit::soon;
+use tokio_postgres::NoTls;
+
+use crate::support::{Admin, SHORT_TTL, builder, config, coordinator, server_with, session_of};
+
+/// The time to try in vain.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Holds a lock for longer than the TTL, and then passes the lock to a waiter.
+async fn hold_beyond_the_ttl(admin: &Admin, node: &Coordinator) {
+    let session = session_of(node);
+    let mutex = node.mutex(&session);
+    let guard = soon(mutex.lock()).await.unwrap();
+    let waiter = spawn_lock(mutex.clone());
+    until_queued(&mutex, 2).await;
+    guard.while_held(admin.until_outlives_ttl(&session)).await.unwrap();
+    guard.release().await.unwrap();
+    soon(waiter).await.unwrap().unwrap().release().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_session_is_refused_with_one_free_connection_and_works_with_two() {
+    let server = server_with(&["max_connections=8", "superuser_reserved_connections=0"]).await;
+    let admin = Admin::of(&server).await;
+    admin.run("CREATE ROLE app LOGIN").await;
+    admin.run("GRANT CREATE ON DATABASE postgres TO app").await;
+    let mut application = Vec::new();
+    for _ in 0..6 {
+        let url = format!("postgres://app@{}/postgres", server.endpoint());
+        application.push(tokio_postgres::connect(&url, NoTls).await.unwrap());
+    }
+    let node = || builder(config(&[server.endpoint()]).user("app", "")).ttl(SHORT_TTL);
+
+    let refused = node().connect_timeout(CONNECT_TIMEOUT).connect().await.unwrap_err();
+    assert_eq!(refused.kind(), ErrorKind::Unavailable, "{refused}");
+    assert!(refused.to_string().contains("max_connections"), "{refused}");
+
+    application.pop();
+    hold_beyond_the_ttl(&admin, &node().connect().await.unwrap()).await;
+}
+
+#[tokio::test]
+async fn each_connection_of_a_session_pool_serves_a_whole_session() {
+    let server = server_with(&[]).await;
+    let pooler = PgBouncerServer::in_front_of(&server.endpoint(), PoolMode::Session, 4).await;
+    let admin = Admin::of(&server).await;
+    let nodes = soon(join_all((0..4).map(|_| coordinator(pooler.endpoint(), SHORT_TTL)))).await;
+
+    let surplus = builder(config(&[pooler.endpoint()])).connect_timeout(CONNECT_TIMEOUT).connect();
+    let (refused, _) =
+        tokio::join!(surplus, join_all(nodes.iter().map(|node| hold_beyond_the_ttl(&admin, node))));
+    assert_eq!(refused.unwrap_err().kind(), ErrorKind::Unavailable);
+}

@@ -1,0 +1,144 @@
+//! The work that locks cause on the server: notifications, commits and pages.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use leasehold_fixtures::{spawn_lock, until_queued};
+use leasehold_testkit::proxy::Proxy;
+use leasehold_testkit::soon;
+
+use crate::support::{Admin, CONNECTIONS, LONG_TTL, coordinator, cycle, server_with};
+
+/// Counts the accesses to the server's queue of notifications. Each commit with a `NOTIFY` adds at
+/// least one, also without a listener.
+const NOTIFY_ACCESSES: &str =
+    "SELECT blks_zeroed + blks_hit + blks_read FROM pg_stat_slru WHERE lower(name) = 'notify'";
+
+/// Returns the next transaction ID. Only transactions that write get an ID.
+const NEXT_TRANSACTION: &str = "SELECT pg_snapshot_xmax(pg_current_snapshot())";
+
+const PAGES: &str =
+    "SELECT sum(heap_blks_hit + heap_blks_read + idx_blks_hit + idx_blks_read) FROM pg_statio_user_tables";
+
+const BURST: usize = 1000;
+
+#[tokio::test]
+async fn no_notification_is_sent_without_a_waiter_or_a_watcher() {
+    let server = server_with(&[]).await;
+    let admin = Admin::of(&server).await;
+    let node = coordinator(server.endpoint(), LONG_TTL).await;
+    cycle(&node.mutex("job"), 20).await;
+    node.mutex("job").try_lock().await.unwrap().unwrap().release().await.unwrap();
+    node.election("leader").campaign("value").await.unwrap().release().await.unwrap();
+    node.counter("count").add(1).await.unwrap();
+    node.barrier("gate").set().await.unwrap();
+    node.barrier("gate").lift().await.unwrap();
+    admin.disconnect([node]).await;
+    assert_eq!(admin.number(NOTIFY_ACCESSES).await, 0);
+}
+
+#[tokio::test]
+async fn notifications_end_when_the_waiter_and_the_watcher_have_left() {
+    const CYCLES: usize = 300;
+    let server = server_with(&[]).await;
+    let admin = Admin::of(&server).await;
+    let (node, rival) =
+        (coordinator(server.endpoint(), LONG_TTL).await, coordinator(server.endpoint(), LONG_TTL).await);
+    let guard = node.mutex("job").lock().await.unwrap();
+    let waiter = spawn_lock(rival.mutex("job"));
+    until_queued(&node.mutex("job"), 2).await;
+    guard.release().await.unwrap();
+    soon(waiter).await.unwrap().unwrap().release().await.unwrap();
+    let mut leaders = rival.election("leader").watch().unwrap();
+    assert!(soon(leaders.next()).await.unwrap().is_none());
+    let leadership = node.election("leader").campaign("value").await.unwrap();
+    assert!(soon(leaders.next()).await.unwrap().is_some());
+    drop(leaders);
+    leadership.release().await.unwrap();
+    admin.until_count("leasehold.watchers", 0).await;
+
+    for _ in 0..CYCLES {
+        cycle(&node.mutex("job"), 1).await;
+        node.election("leader").campaign("value").await.unwrap().release().await.unwrap();
+    }
+    admin.disconnect([node, rival]).await;
+    let accesses = admin.number(NOTIFY_ACCESSES).await;
+    assert!((1..CYCLES as u64 / 3).contains(&accesses), "{accesses} accesses");
+}
+
+#[tokio::test]
+async fn a_burst_of_locks_needs_few_commits_and_two_connections() {
+    let server = server_with(&[]).await;
+    let (admin, proxy) = (Admin::of(&server).await, Proxy::start(&server.endpoint()).await);
+    let node = coordinator(proxy.endpoint(), LONG_TTL).await;
+    let mutexes: Vec<_> = (0..BURST).map(|index| node.mutex(index.to_string())).collect();
+    // The calls arrive faster than the replies, on any machine.
+    proxy.delay(Duration::from_millis(50));
+    let before = admin.number(NEXT_TRANSACTION).await;
+    let guards = soon(join_all(mutexes.iter().map(async |mutex| mutex.lock().await.unwrap()))).await;
+    soon(join_all(guards.into_iter().map(async |guard| guard.release().await.unwrap()))).await;
+    let commits = admin.number(NEXT_TRANSACTION).await - before;
+    assert!(commits < BURST as u64 / 5, "{commits} commits");
+    assert_eq!(admin.count(CONNECTIONS).await, 2);
+}
+
+#[tokio::test]
+async fn a_burst_of_locks_that_time_out_needs_few_commits() {
+    let server = server_with(&[]).await;
+    let (admin, proxy) = (Admin::of(&server).await, Proxy::start(&server.endpoint()).await);
+    let node = coordinator(proxy.endpoint(), LONG_TTL).await;
+    proxy.delay(Duration::from_millis(50));
+    let before = admin.number(NEXT_TRANSACTION).await;
+    let give_up = async |index: usize| {
+        let mutex = node.mutex(index.to_string());
+        assert!(tokio::time::timeout(Duration::from_millis(500), mutex.lock()).await.is_err());
+    };
+    proxy.hold_requests();
+    join_all((0..BURST).map(give_up)).await;
+    proxy.heal();
+    soon(cycle(&node.mutex("last"), 1)).await;
+    admin.until_count("leasehold.entries", 0).await;
+    admin.disconnect([node]).await;
+    let commits = admin.number(NEXT_TRANSACTION).await - before;
+    assert!(commits < BURST as u64 / 5, "{commits} commits");
+}
+
+/// The server keeps every deleted entry for the old snapshot.
+#[tokio::test]
+async fn the_cost_of_a_lock_stays_flat_under_an_old_snapshot() {
+    const CYCLES: usize = 1000;
+    let server = server_with(&[]).await;
+    let (admin, application) = (Admin::of(&server).await, Admin::of(&server).await);
+    admin.disconnect([coordinator(server.endpoint(), LONG_TTL).await]).await;
+    application.run("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1").await;
+    let mut pages = Vec::new();
+    for _ in 0..4 {
+        let before = admin.number(PAGES).await;
+        let node = coordinator(server.endpoint(), LONG_TTL).await;
+        cycle(&node.mutex("job"), CYCLES).await;
+        admin.disconnect([node]).await;
+        pages.push((admin.number(PAGES).await - before) / CYCLES as u64);
+    }
+    assert!(pages[3] <= pages[0] * 3 / 2, "pages per cycle: {pages:?}");
+}
+
+/// For an empty table, the planner would prefer a sequential scan, and keep this plan.
+#[tokio::test]
+async fn statistics_of_empty_tables_cause_no_scans() {
+    let server = server_with(&["autovacuum=off"]).await;
+    let admin = Admin::of(&server).await;
+    let node = coordinator(server.endpoint(), LONG_TTL).await;
+    admin.run("VACUUM ANALYZE").await;
+    cycle(&node.mutex("job"), 20).await;
+    let mut guards = Vec::new();
+    for index in 0..BURST {
+        guards.push(node.mutex(index.to_string()).lock().await.unwrap());
+    }
+    for guard in guards {
+        guard.release().await.unwrap();
+    }
+    admin.disconnect([node]).await;
+    let read = "SELECT seq_tup_read + idx_tup_fetch FROM pg_stat_user_tables WHERE relname = 'entries'";
+    let rows = admin.number(read).await / BURST as u64;
+    assert!(rows < 20, "{rows} rows per lock");
+}

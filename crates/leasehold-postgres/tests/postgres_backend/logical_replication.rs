@@ -1,0 +1,134 @@
+//! Logical replication, which copies rows but neither new tables nor sequences.
+
+use leasehold_core::ErrorKind;
+use leasehold_fixtures::servers::PostgresServer;
+use leasehold_fixtures::until;
+use leasehold_postgres::schema::creation_sql;
+use leasehold_testkit::proxy::Proxy;
+use leasehold_testkit::{TEST_TIMEOUT, soon};
+
+use crate::support::{Admin, LONG_TTL, builder, config, coordinator, cycle, server_with};
+
+const REMEDY: &str = "SELECT leasehold.advance_revision()";
+
+/// A publisher of all its tables, and a subscriber. Both have the application's table `orders`.
+struct Replication {
+    old: PostgresServer,
+    new: PostgresServer,
+    publisher: Admin,
+    subscriber: Admin,
+}
+
+impl Replication {
+    async fn start() -> Self {
+        let (old, new) = tokio::join!(server_with(&["wal_level=logical"]), server_with(&[]));
+        let (publisher, subscriber) = (Admin::of(&old).await, Admin::of(&new).await);
+        for admin in [&publisher, &subscriber] {
+            admin.run("CREATE TABLE orders (id serial PRIMARY KEY)").await;
+        }
+        publisher.run("CREATE PUBLICATION everything FOR ALL TABLES").await;
+        let source = format!("postgres://leasehold@{}/postgres", old.endpoint());
+        subscriber
+            .run(&format!("CREATE SUBSCRIPTION copy CONNECTION '{source}' PUBLICATION everything"))
+            .await;
+        Self { old, new, publisher, subscriber }
+    }
+
+    /// Installs the schema at the subscriber first, as a migration would.
+    async fn install_schema(&self) {
+        for admin in [&self.subscriber, &self.publisher] {
+            admin.run(&creation_sql()).await;
+        }
+        self.subscriber.run("ALTER SUBSCRIPTION copy REFRESH PUBLICATION").await;
+    }
+
+    /// Waits until the subscriber has all earlier changes.
+    async fn catch_up(&self) {
+        self.subscriber.until_count("pg_subscription_rel WHERE srsubstate <> 'r'", 0).await;
+        let id = self.publisher.number("INSERT INTO orders DEFAULT VALUES RETURNING id").await;
+        self.subscriber.until_count(&format!("orders WHERE id = {id}"), 1).await;
+    }
+}
+
+#[tokio::test]
+async fn the_schema_is_not_created_under_a_publication_of_all_tables() {
+    let replication = Replication::start().await;
+    let refused = builder(config(&[replication.old.endpoint()])).connect().await.unwrap_err();
+    assert_eq!(refused.kind(), ErrorKind::InvalidConfig, "{refused}");
+    assert!(refused.remedy().unwrap().contains("leasehold schema"), "{refused}");
+    assert_eq!(replication.publisher.count("pg_namespace WHERE nspname = 'leasehold'").await, 0);
+    replication.catch_up().await;
+
+    replication.install_schema().await;
+    let node = coordinator(replication.old.endpoint(), LONG_TTL).await;
+    soon(cycle(&node.mutex("job"), 3)).await;
+    node.counter("count").add(1).await.unwrap();
+    node.shutdown(TEST_TIMEOUT).await.unwrap();
+    replication.catch_up().await;
+}
+
+/// Moves to the subscriber after all locks were released, so no entry shows the last token.
+async fn tokens_rise_across_a_cutover(shuts_down: bool) {
+    let replication = Replication::start().await;
+    replication.install_schema().await;
+    let proxy = Proxy::start(&replication.old.endpoint()).await;
+    let node = coordinator(proxy.endpoint(), LONG_TTL).await;
+    soon(cycle(&node.mutex("job"), 200)).await;
+    let guard = node.mutex("job").lock().await.unwrap();
+    let old_token = guard.fencing_token();
+    guard.release().await.unwrap();
+    if shuts_down {
+        node.shutdown(TEST_TIMEOUT).await.unwrap();
+    }
+    proxy.cut();
+    replication.catch_up().await;
+    replication.subscriber.run("DROP SUBSCRIPTION copy").await;
+
+    // A failed attempt must not hide the problem from the next attempt.
+    for _ in 0..3 {
+        let refused = builder(config(&[replication.new.endpoint()])).connect().await.unwrap_err();
+        assert_eq!(refused.kind(), ErrorKind::Corrupt, "{refused}");
+        assert!(refused.remedy().unwrap().contains(REMEDY), "{refused}");
+    }
+    replication.subscriber.run(REMEDY).await;
+    let node = coordinator(replication.new.endpoint(), LONG_TTL).await;
+    let new_token = soon(node.mutex("job").lock()).await.unwrap().fencing_token();
+    assert!(new_token > old_token, "{new_token} follows {old_token}");
+}
+
+#[tokio::test]
+async fn a_sequence_behind_a_closed_session_is_refused_until_the_remedy_raises_the_tokens() {
+    tokens_rise_across_a_cutover(true).await;
+}
+
+#[tokio::test]
+async fn a_sequence_behind_a_dead_session_is_refused_until_the_remedy_raises_the_tokens() {
+    tokens_rise_across_a_cutover(false).await;
+}
+
+/// The session never opens again, so its requests must find the problem. A refused request must
+/// not advance the sequence, which would then pass the recorded values and hide the problem.
+#[tokio::test]
+async fn a_session_that_survives_a_cutover_is_refused_until_the_remedy_raises_the_tokens() {
+    let replication = Replication::start().await;
+    replication.install_schema().await;
+    let proxy = Proxy::start(&replication.new.endpoint()).await;
+    proxy.cut();
+    let hosts = [replication.old.endpoint(), proxy.endpoint()];
+    let node = builder(config(&hosts)).ttl(LONG_TTL).connect().await.unwrap();
+    let mutex = node.mutex("job");
+    soon(cycle(&mutex, 100)).await;
+    let old_token = mutex.with(async |held| held.fencing_token()).await.unwrap();
+    replication.catch_up().await;
+    replication.subscriber.run("DROP SUBSCRIPTION copy").await;
+    replication.old.kill().await;
+    proxy.heal();
+
+    until(async || mutex.try_lock().await.unwrap_err().kind() == ErrorKind::Corrupt).await;
+    for _ in 0..20 {
+        assert_eq!(mutex.lock().await.unwrap_err().kind(), ErrorKind::Corrupt);
+        assert_eq!(node.counter("count").add(1).await.unwrap_err().kind(), ErrorKind::Corrupt);
+    }
+    replication.subscriber.run(REMEDY).await;
+    assert!(soon(mutex.lock()).await.unwrap().fencing_token() > old_token);
+}

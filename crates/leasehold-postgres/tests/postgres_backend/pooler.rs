@@ -1,0 +1,82 @@
+//! The backend behind PgBouncer, beyond `conformance_postgres_pooled`.
+
+use futures_util::future::join_all;
+use leasehold_fixtures::servers::{PgBouncerServer, PoolMode};
+use leasehold_fixtures::{spawn_lock, until_queued};
+use leasehold_testkit::{TEST_TIMEOUT, soon};
+
+use crate::contention::Contended;
+use crate::service::command_pooler;
+use crate::support::{Admin, LONG_TTL, coordinator, server_with};
+
+/// Describes the connection's process and its state. The pooler itself sets the name and the
+/// encoding for each client, and the server sets the isolation level for each transaction.
+const STATE: &str = "SELECT concat_ws(' | ', pg_backend_pid(), current_setting('transaction_isolation'),
+    array(SELECT name || '=' || setting FROM pg_settings
+        WHERE source = 'session'
+            AND name NOT IN ('application_name', 'client_encoding', 'transaction_isolation')),
+    array(SELECT pg_listening_channels()),
+    array(SELECT statement FROM pg_prepared_statements),
+    array(SELECT name FROM pg_cursors),
+    array(SELECT objid FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid()))";
+
+async fn holds_never_overlap(mode: PoolMode) {
+    let server = server_with(&[]).await;
+    let pooler = PgBouncerServer::in_front_of(&server.endpoint(), mode, 20).await;
+    let admin = Admin::of(&server).await;
+    for level in ["repeatable read", "serializable", "read committed"] {
+        admin.run(&format!("ALTER DATABASE postgres SET default_transaction_isolation = '{level}'")).await;
+        command_pooler(&pooler, "RECONNECT").await;
+        let nodes = join_all((0..6).map(|_| coordinator(pooler.endpoint(), LONG_TTL))).await;
+        let mutex = Contended::new(&level.replace(' ', "-"));
+        let test = async {
+            mutex.until_held(50).await;
+            // The pooler replaces its connections, as after `server_lifetime`.
+            command_pooler(&pooler, "RECONNECT").await;
+            mutex.until_held(150).await;
+        };
+        tokio::select! { () = mutex.load(&nodes) => {} () = test => {} }
+        for node in nodes {
+            node.shutdown(TEST_TIMEOUT).await.unwrap();
+        }
+    }
+    assert!(!server.log().contains("could not serialize"), "{}", server.log());
+}
+
+#[tokio::test]
+async fn holds_never_overlap_in_transaction_mode_at_any_default_isolation_level() {
+    holds_never_overlap(PoolMode::Transaction).await;
+}
+
+#[tokio::test]
+async fn holds_never_overlap_in_session_mode_at_any_default_isolation_level() {
+    holds_never_overlap(PoolMode::Session).await;
+}
+
+/// The pool has a single connection, and the pooler does not reset the connection between clients.
+#[tokio::test]
+async fn no_state_is_left_on_a_pooled_connection() {
+    for mode in [PoolMode::Transaction, PoolMode::Session] {
+        let server = server_with(&["default_transaction_isolation=serializable"]).await;
+        let pooler = PgBouncerServer::in_front_of(&server.endpoint(), mode, 1).await;
+        command_pooler(&pooler, "SET server_reset_query = ''").await;
+        let state = async || soon(async { Admin::at(&pooler.endpoint()).await.text(STATE).await }).await;
+        let before = state().await;
+
+        let node = coordinator(pooler.endpoint(), LONG_TTL).await;
+        let mut leaders = node.election("watched").watch().unwrap();
+        assert!(soon(leaders.next()).await.unwrap().is_none());
+        node.counter("count").add(1).await.unwrap();
+        let guard = node.mutex("job").lock().await.unwrap();
+        let waiter = spawn_lock(node.mutex("job"));
+        until_queued(&node.mutex("job"), 2).await;
+        if mode == PoolMode::Transaction {
+            assert_eq!(state().await, before, "while the session lives");
+        }
+        guard.release().await.unwrap();
+        soon(waiter).await.unwrap().unwrap().release().await.unwrap();
+        node.shutdown(TEST_TIMEOUT).await.unwrap();
+        drop((leaders, node));
+        assert_eq!(state().await, before, "{mode:?}");
+    }
+}

@@ -1,0 +1,114 @@
+//! A primary without its synchronous standby. Each durable commit then waits without a limit.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use leasehold_core::{Coordinator, ErrorKind};
+use leasehold_fixtures::{spawn_lock, until};
+use leasehold_testkit::proxy::Proxy;
+use leasehold_testkit::soon;
+
+use crate::support::{
+    Admin, CONNECTIONS, LONG_TTL, SHORT_TTL, builder, config, coordinator, synchronous_pair,
+};
+
+const WAITING: &str = "pg_stat_activity WHERE wait_event = 'SyncRep'";
+
+#[tokio::test]
+async fn connections_stay_bounded_and_no_lock_is_granted_until_the_standby_returns() {
+    const NODES: u64 = 3;
+    let (primary, standby) = synchronous_pair().await;
+    let (admin, proxy) = (Admin::of(&primary).await, Proxy::start(&primary.endpoint()).await);
+    let node = || {
+        let config = config(&[proxy.endpoint()]).synchronous_replicas(true);
+        builder(config).ttl(SHORT_TTL).request_timeout(Duration::from_secs(3))
+    };
+    let nodes = join_all((0..NODES).map(async |_| node().connect().await.unwrap())).await;
+    standby.kill().await;
+
+    let lock = |(index, node): (usize, &Coordinator)| spawn_lock(node.mutex(index.to_string()));
+    let waiters: Vec<_> = nodes.iter().enumerate().map(lock).collect();
+    // Each node gives up its connections and its session, and then tries again and again.
+    let attempts = proxy.counts().accepted + 20 * NODES as usize;
+    let blocked = format!("{CONNECTIONS} AND (wait_event = 'SyncRep' OR wait_event_type = 'Lock')");
+    until(async || {
+        let abandoned = admin.count(&blocked).await;
+        assert!(abandoned <= 4 * NODES, "{abandoned} connections wait");
+        assert!(waiters.iter().all(|waiter| !waiter.is_finished()), "a call has ended without the standby");
+        proxy.counts().accepted >= attempts
+    })
+    .await;
+    let refused = node().connect_timeout(Duration::from_secs(5)).connect().await.unwrap_err();
+    assert_eq!(refused.kind(), ErrorKind::Unavailable, "{refused}");
+    assert!(refused.to_string().contains("standby"), "{refused}");
+
+    standby.restart().await;
+    for waiter in waiters {
+        drop(soon(waiter).await.unwrap().unwrap());
+    }
+    admin.disconnect(nodes).await;
+}
+
+/// The session outlasts the outage, and each timeout of a request costs a connection.
+#[tokio::test]
+async fn connections_stay_bounded_with_a_long_ttl() {
+    let (primary, standby) = synchronous_pair().await;
+    let node = builder(config(&[primary.endpoint()])).ttl(LONG_TTL).request_timeout(Duration::from_secs(3));
+    let (admin, node) = (Admin::of(&primary).await, node.connect().await.unwrap());
+    standby.kill().await;
+    for index in 0..8 {
+        node.counter(index.to_string()).add(1).await.unwrap_err();
+    }
+    let abandoned = admin.count(WAITING).await;
+    assert!(abandoned <= 3, "{abandoned} connections wait");
+}
+
+/// After an interruption, the entry is visible on the primary alone. The repeated request finds the
+/// entry, and must still wait for the standby.
+async fn an_interrupted_wait_gives_no_grant(interrupt: &str, has_predecessor: bool) {
+    let (primary, standby) = synchronous_pair().await;
+    let admin = Admin::of(&primary).await;
+    let (holder, node) =
+        (coordinator(primary.endpoint(), LONG_TTL).await, coordinator(primary.endpoint(), LONG_TTL).await);
+    let mut predecessor = None;
+    if has_predecessor {
+        predecessor = Some(holder.mutex("job").lock().await.unwrap());
+    }
+    standby.kill().await;
+
+    let waiter = spawn_lock(node.mutex("job"));
+    let mut last = String::new();
+    for _ in 0..4 {
+        until(async || {
+            assert!(!waiter.is_finished(), "the call has ended without the standby");
+            let statement = admin.text(&format!("SELECT max(query_start) FROM {WAITING}")).await;
+            !statement.is_empty() && std::mem::replace(&mut last, statement) != last
+        })
+        .await;
+        drop(predecessor.take());
+        admin.run(&format!("SELECT {interrupt}(pid) FROM {WAITING}")).await;
+    }
+    admin
+        .until_count(&format!("(SELECT FROM {WAITING} AND query_start > '{last}' LIMIT 1) AS next"), 1)
+        .await;
+    assert!(!waiter.is_finished(), "the call has ended without the standby");
+
+    standby.restart().await;
+    let _guard = soon(waiter).await.unwrap().unwrap();
+    Admin::of(&standby).await.until_count("leasehold.entries", 1).await;
+}
+
+#[tokio::test]
+async fn a_cancelled_wait_for_the_standby_gives_no_grant() {
+    an_interrupted_wait_gives_no_grant("pg_cancel_backend", false).await;
+}
+
+#[tokio::test]
+async fn a_cancelled_wait_for_the_standby_gives_no_grant_to_a_successor() {
+    an_interrupted_wait_gives_no_grant("pg_cancel_backend", true).await;
+}
+
+#[tokio::test]
+async fn a_terminated_wait_for_the_standby_gives_no_grant() {
+    an_interrupted_wait_gives_no_grant("pg_terminate_backend", false).await;
+}

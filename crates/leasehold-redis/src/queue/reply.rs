@@ -1,0 +1,48 @@
+//! Parsers for the replies of the scripts for queues. Each returns `None` for a malformed reply.
+
+use leasehold_core::backend::replica::QueueSnapshot;
+use leasehold_core::backend::store::{EnqueueReply, EntryRevision, LoadedQueue};
+use leasehold_core::backend::{Contenders, NewEntry};
+
+use super::codec::{self, parse_delay, parse_listing, parse_number};
+
+/// Parses the reply to the enqueue of `entry`.
+pub(crate) fn parse_enqueue(reply: &[Vec<u8>], entry: &NewEntry) -> Option<EnqueueReply> {
+    let (word, fields) = reply.split_first()?;
+    match (word.as_slice(), fields) {
+        (b"alone", [order]) => {
+            let order = parse_number(order)?;
+            let contenders = Some(Contenders::single(entry.attempt, order, entry.mode));
+            Some(EnqueueReply::Placed { order, version: order, len: None, contenders })
+        }
+        (b"placed", [order, version, len, listing @ ..]) => Some(EnqueueReply::Placed {
+            order: parse_number(order)?,
+            version: parse_number(version)?,
+            len: parse_number(len).and_then(|len| usize::try_from(len).ok()),
+            contenders: match listing {
+                [_all, rows @ ..] => Some(codec::contenders(&parse_listing(rows)?)),
+                [] => None,
+            },
+        }),
+        (b"busy", _) => Some(EnqueueReply::Busy),
+        (b"withdrawn", _) => Some(EnqueueReply::Withdrawn),
+        _ => None,
+    }
+}
+
+/// Parses `status`, the revision of a change, and the flag for an entry of this session.
+pub(crate) fn parse_revision(reply: &[Vec<u8>], status: &[u8]) -> Option<EntryRevision> {
+    match reply {
+        [word, revision, is_own] if word == status => {
+            Some(EntryRevision { revision: parse_number(revision)?, is_own: is_own == b"1" })
+        }
+        _ => None,
+    }
+}
+
+/// Parses a revision, the time until the next expiry, and a listing.
+pub(crate) fn parse_load(reply: &[Vec<u8>]) -> Option<LoadedQueue> {
+    let [revision, next_expiry, rows @ ..] = reply else { return None };
+    let snapshot = QueueSnapshot { revision: parse_number(revision)?, entries: parse_listing(rows)? };
+    Some(LoadedQueue { snapshot, next_expiry: parse_delay(next_expiry), entries_ahead: 0 })
+}

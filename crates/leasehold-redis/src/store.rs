@@ -1,0 +1,333 @@
+//! The requests of a session, each encoded as a script. The core's
+//! [`store`](leasehold_core::backend::store) builds sessions and queues from the requests.
+//!
+//! # Implementation
+//!
+//! **Liveness.**
+//!
+//! 1. An entry counts only while its session's key exists. The key is created before the session is
+//!    returned, and expires at least a TTL after the last acknowledged renewal arrived.
+//! 2. No script recreates the key, so an ended session never returns.
+//! 3. Redis does not report expired keys. So every session that watches a queue sweeps. The first
+//!    sweep removes an expired session, and publishes the removal of its entries.
+//!
+//! Eviction, a jump of the server's wall clock, and data loss in a crash or failover break this
+//! argument. The crate documentation lists the remedies.
+//!
+//! **Watches.** Each change of an entry is published with a new sequence number, and the messages
+//! of a channel arrive in order. A queue's channel has all changes. A session's channel has only
+//! the session's entries and their predecessors. So a release notifies a single waiting session.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use futures::{Stream, StreamExt};
+use leasehold_core::backend::replica::{EntryChange, RegisterState, Subscriptions, WatchEvent};
+use leasehold_core::backend::store::{
+    EnqueueReply, EntryRevision, LoadedQueue, NewSession, QueueScope, Store, UpdateReply,
+};
+use leasehold_core::backend::{
+    AttemptId, BackendError, BackendErrorKind, DeleteOutcome, EnqueueStatus, Entry, GrantConfirmation,
+    KeyKind, KeyPath, NewEntry, OwnEntry, RegisterWrite, RegisterWriteOutcome, SessionOptions, UpdateEntry,
+    VersionedValue, renewal_timeout,
+};
+use redis::Script;
+
+use crate::connection::dialer::Dialer;
+use crate::connection::replication::Receipt;
+use crate::connection::subscriber::RedisSubscriber;
+use crate::connection::{Call, Connection, Reply};
+use crate::error::Idempotency::{self, AtMostOnce, ReadOnly};
+use crate::error::corrupt;
+use crate::queue::codec::{self, flag};
+use crate::queue::keys::Keyspace;
+use crate::queue::reply;
+use crate::{register, scripts};
+
+/// The entries per script when listing the session's entries. A script blocks the server.
+const OWN_ENTRIES_PAGE_SIZE: &[u8] = b"500";
+
+/// The entries per script when listing a queue with values.
+const ENTRIES_PAGE_SIZE: &[u8] = b"64";
+
+pub(crate) struct RedisStore {
+    pub(crate) connection: Arc<Connection>,
+    pub(crate) keyspace: Keyspace,
+    subscriptions: Subscriptions<Vec<u8>>,
+    id: String,
+    ttl: Duration,
+    /// The newest generation of the connection that the core knows.
+    reported_generation: AtomicU64,
+}
+
+impl RedisStore {
+    /// Connects and checks the server. Also returns the task that serves the subscriptions.
+    pub(crate) async fn connect(
+        dialer: Dialer,
+        options: &SessionOptions,
+        NewSession { id, ttl, renew_now, .. }: NewSession,
+    ) -> Result<(Self, impl Future<Output = ()> + Send + use<>), BackendError> {
+        let SessionOptions { ref namespace, connect_timeout, request_timeout, .. } = *options;
+        let keyspace = Keyspace::new(namespace, dialer.config().database_number(), &id);
+        let connection = Arc::new(Connection::new(dialer, namespace, connect_timeout, request_timeout));
+        connection.check_server().await?;
+        let subscriber = RedisSubscriber::new(connection.clone(), renewal_timeout(ttl).min(request_timeout));
+        let (subscriptions, task) = Subscriptions::new(subscriber, renew_now);
+        let reported_generation = AtomicU64::new(0);
+        Ok((Self { connection, keyspace, subscriptions, id, ttl, reported_generation }, task))
+    }
+
+    /// Returns the arguments of a script: the session's id, and `more`.
+    pub(crate) fn args<'a>(&'a self, more: &[&'a [u8]]) -> Vec<&'a [u8]> {
+        [&[self.id.as_bytes()], more].concat()
+    }
+
+    /// Runs a script with the keys of the session, and with `more` after the session's id.
+    async fn run(
+        &self,
+        what: &'static str,
+        idempotency: Idempotency,
+        script: &Script,
+        more: &[&[u8]],
+    ) -> Result<Reply, BackendError> {
+        let (keys, args) = (&self.keyspace.script_keys(), &self.args(more));
+        check_alive(what, self.connection.run(&Call { what, idempotency, script, keys, args }).await?)
+    }
+
+    /// Runs a script, and returns a receipt for its writes.
+    pub(crate) async fn run_with_receipt(&self, call: &Call<'_>) -> Result<(Reply, Receipt), BackendError> {
+        let (reply, receipt) =
+            self.connection.run_with_receipt(self.connection.request_timeout(), call).await?;
+        Ok((check_alive(call.what, reply)?, receipt))
+    }
+
+    fn name<'a>(&self, path: &'a KeyPath) -> &'a [u8] {
+        self.keyspace.name(path).as_bytes()
+    }
+}
+
+/// Fails if the script has found that the session has ended.
+fn check_alive(what: &str, reply: Reply) -> Result<Reply, BackendError> {
+    match reply.first() {
+        Some(word) if word == b"lost" => Err(BackendError::session_ended(what)),
+        _ => Ok(reply),
+    }
+}
+
+fn is_ok(reply: &Reply) -> bool {
+    reply.first().is_some_and(|word| word == b"ok")
+}
+
+impl Store for RedisStore {
+    const NAME: &'static str = "Redis";
+
+    async fn open(&self) -> Result<(), BackendError> {
+        let (what, ttl) = ("opening of a session", self.ttl.as_millis().to_string());
+        let (keys, args) = (&self.keyspace.script_keys(), &self.args(&[ttl.as_bytes()]));
+        // If the reply is lost, the session is empty and expires.
+        let call = Call { what, idempotency: ReadOnly, script: &scripts::OPEN, keys, args };
+        let reply = self.connection.run_within(self.connection.connect_timeout(), &call).await.map_err(|error| {
+            let remedy = format!(
+                "the user needs +@read +@write +@scripting +@pubsub +@connection -@dangerous +time +info ~{0}:* &{0}:*",
+                self.keyspace.key_prefix()
+            );
+            error.with_remedy(BackendErrorKind::PermissionDenied, &remedy)
+        })?;
+        self.reported_generation.store(self.connection.generation(), Ordering::Relaxed);
+        if is_ok(&reply) { Ok(()) } else { Err(corrupt(what)) }
+    }
+
+    async fn renew(&self) -> Result<(), BackendError> {
+        let (what, ttl) = ("renewal of the session", self.ttl.as_millis().to_string());
+        let (keys, args) = (&self.keyspace.script_keys(), &self.args(&[ttl.as_bytes()]));
+        let call = Call { what, idempotency: ReadOnly, script: &scripts::RENEW, keys, args };
+        let reply = self.connection.renew(self.ttl, &call).await?;
+        if is_ok(&reply) { Ok(()) } else { Err(BackendError::session_ended(what)) }
+    }
+
+    async fn close(&self) -> Result<(), BackendError> {
+        self.run("end of the session", AtMostOnce, &scripts::CLOSE, &[]).await.map(drop)
+    }
+
+    async fn sweep(&self, is_awaited: bool) -> Result<Option<Duration>, BackendError> {
+        const WHAT: &str = "removal of expired sessions";
+        // Each renewal sweeps too, which is enough while no caller waits.
+        if !is_awaited {
+            return Ok(None);
+        }
+        let reply = self.run(WHAT, ReadOnly, &scripts::SWEEP, &[]).await?;
+        Ok(codec::parse_delay(reply.first().ok_or_else(|| corrupt(WHAT))?))
+    }
+
+    async fn wait_reconnected(&self) {
+        let before = self.reported_generation.load(Ordering::Relaxed);
+        self.reported_generation.store(self.connection.wait_reconnected(before).await, Ordering::Relaxed);
+    }
+
+    async fn enqueue(&self, queue: &KeyPath, entry: &NewEntry) -> Result<EnqueueReply, BackendError> {
+        const WHAT: &str = "creation of an entry";
+        let (attempt, mode) = (entry.attempt.to_string(), entry.mode.to_string());
+        let more =
+            [self.name(queue), attempt.as_bytes(), mode.as_bytes(), &entry.value, flag(entry.only_if_free)];
+        let reply = self.run(WHAT, AtMostOnce, &scripts::ENQUEUE, &more).await?;
+        reply::parse_enqueue(&reply, entry).ok_or_else(|| corrupt(WHAT))
+    }
+
+    async fn withdraw(
+        &self,
+        queue: &KeyPath,
+        attempt: AttemptId,
+        enqueue_status: EnqueueStatus,
+    ) -> Result<Option<EntryRevision>, BackendError> {
+        const WHAT: &str = "withdrawal of an entry";
+        let attempt = attempt.to_string();
+        let more = [self.name(queue), attempt.as_bytes(), flag(enqueue_status == EnqueueStatus::Unknown)];
+        match self.run(WHAT, AtMostOnce, &scripts::WITHDRAW, &more).await?.as_slice() {
+            [word, ..] if word == b"gone" => Ok(None),
+            reply => reply::parse_revision(reply, b"removed").map(Some).ok_or_else(|| corrupt(WHAT)),
+        }
+    }
+
+    async fn update_entry(&self, queue: &KeyPath, change: &UpdateEntry) -> Result<UpdateReply, BackendError> {
+        const WHAT: &str = "change of an entry";
+        let (attempt, mode) = (change.attempt.to_string(), change.mode.to_string());
+        let version = change.if_version.map(codec::encode_version).unwrap_or_default();
+        let more = [self.name(queue), attempt.as_bytes(), mode.as_bytes(), &change.value, version.as_bytes()];
+        match self.run(WHAT, AtMostOnce, &scripts::UPDATE_ENTRY, &more).await?.as_slice() {
+            [word, ..] if word == b"differs" => Ok(UpdateReply::VersionDiffers),
+            [word, ..] if word == b"none" => Ok(UpdateReply::NoEntry),
+            reply => {
+                reply::parse_revision(reply, b"done").map(UpdateReply::Done).ok_or_else(|| corrupt(WHAT))
+            }
+        }
+    }
+
+    async fn entry(&self, queue: &KeyPath, attempt: AttemptId) -> Result<Option<Entry>, BackendError> {
+        const WHAT: &str = "read of an entry";
+        let attempt = attempt.to_string();
+        let reply =
+            self.run(WHAT, ReadOnly, &scripts::ENTRY, &[self.name(queue), attempt.as_bytes()]).await?;
+        Ok(codec::parse_entries(&reply).ok_or_else(|| corrupt(WHAT))?.pop())
+    }
+
+    async fn entries(&self, queue: &KeyPath) -> Result<Vec<Entry>, BackendError> {
+        const WHAT: &str = "listing of entries";
+        let (mut entries, mut after) = (Vec::new(), Vec::new());
+        loop {
+            let more = [self.name(queue), &after, ENTRIES_PAGE_SIZE];
+            let reply = self.run(WHAT, ReadOnly, &scripts::ENTRIES, &more).await?;
+            let [last, page @ ..] = reply.as_slice() else { return Err(corrupt(WHAT)) };
+            entries.extend(codec::parse_entries(page).ok_or_else(|| corrupt(WHAT))?);
+            if last.is_empty() {
+                return Ok(entries);
+            }
+            after.clone_from(last);
+        }
+    }
+
+    async fn load_queue(&self, queue: &KeyPath, scope: QueueScope) -> Result<LoadedQueue, BackendError> {
+        const WHAT: &str = "listing of a queue";
+        let script = match scope {
+            QueueScope::Queue => &scripts::LOAD,
+            QueueScope::Predecessors => &scripts::PREDECESSOR,
+        };
+        let reply = self.run(WHAT, ReadOnly, script, &[self.name(queue)]).await?;
+        reply::parse_load(&reply).ok_or_else(|| corrupt(WHAT))
+    }
+
+    fn watch_queue(
+        &self,
+        queue: &KeyPath,
+        scope: QueueScope,
+    ) -> impl Stream<Item = WatchEvent<Vec<EntryChange>>> + Send {
+        let channel = match scope {
+            QueueScope::Queue => self.keyspace.queue_channel(self.keyspace.name(queue)),
+            QueueScope::Predecessors => self.keyspace.predecessor_channel(self.keyspace.name(queue)),
+        };
+        self.subscriptions.subscribe(channel).map(|event| event.map(|message| codec::parse_changes(&message)))
+    }
+
+    /// Reads the queue again, because the cache may come from a primary that has been replaced.
+    fn confirm_grant<'a>(&'a self, queue: &'a KeyPath, attempt: AttemptId) -> Option<GrantConfirmation<'a>> {
+        if !self.connection.needs_replicas() {
+            return None;
+        }
+        Some(Box::pin(async move {
+            let (what, attempt) = ("confirmation of the grant", attempt.to_string());
+            let (keys, args) =
+                (&self.keyspace.script_keys(), &self.args(&[self.name(queue), attempt.as_bytes()]));
+            let call = Call { what, idempotency: ReadOnly, script: &scripts::CONFIRM_GRANT, keys, args };
+            let (reply, receipt) = self.run_with_receipt(&call).await?;
+            let rows = codec::parse_listing(&reply).ok_or_else(|| corrupt(what))?;
+            receipt.wait(what, BackendErrorKind::Unavailable).await?;
+            Ok(codec::contenders(&rows))
+        }))
+    }
+
+    async fn queues(&self, kind: KeyKind) -> Result<Vec<String>, BackendError> {
+        let (keys, args) = (&self.keyspace.script_keys(), &self.args(&[kind.segment().as_bytes()]));
+        let call =
+            Call { what: "listing of queues", idempotency: ReadOnly, script: &scripts::QUEUES, keys, args };
+        // The reply has no status word, and the first queue may have the name `lost`.
+        let names = self.connection.run(&call).await?;
+        Ok(names.into_iter().filter_map(|name| String::from_utf8(name).ok()).collect())
+    }
+
+    async fn own_entries(&self) -> Result<Vec<OwnEntry>, BackendError> {
+        const WHAT: &str = "listing of the session's entries";
+        let parse = |member: &Vec<u8>| {
+            let (name, attempt) = std::str::from_utf8(member).ok()?.rsplit_once('/')?;
+            Some(OwnEntry { queue: self.keyspace.parse_queue(name)?, attempt: attempt.parse().ok()? })
+        };
+        let (mut entries, mut cursor) = (Vec::new(), Vec::new());
+        loop {
+            let reply =
+                self.run(WHAT, ReadOnly, &scripts::OWN_ENTRIES, &[&cursor, OWN_ENTRIES_PAGE_SIZE]).await?;
+            let [next, members @ ..] = reply.as_slice() else { return Err(corrupt(WHAT)) };
+            entries.extend(members.iter().filter_map(parse));
+            match next.strip_prefix(b":") {
+                Some(next) if *next > *cursor => cursor = next.to_vec(),
+                _ => return Ok(entries),
+            }
+        }
+    }
+
+    async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
+        register::read(self, register).await
+    }
+
+    async fn write(
+        &self,
+        register: &KeyPath,
+        write: RegisterWrite,
+    ) -> Result<RegisterWriteOutcome, BackendError> {
+        register::write(self, register, write).await
+    }
+
+    async fn delete(&self, register: &KeyPath, version: u64) -> Result<DeleteOutcome, BackendError> {
+        register::delete(self, register, version).await
+    }
+
+    async fn register_keys(
+        &self,
+        kind: KeyKind,
+        after: Vec<u8>,
+        limit: usize,
+    ) -> Result<Vec<Vec<u8>>, BackendError> {
+        register::read_keys(self, kind, after, limit).await
+    }
+
+    async fn load_register(&self, register: &KeyPath) -> Result<RegisterState, BackendError> {
+        register::load(self, register).await
+    }
+
+    fn watch_register(
+        &self,
+        register: &KeyPath,
+    ) -> impl Stream<Item = WatchEvent<Vec<RegisterState>>> + Send {
+        let channel = self.keyspace.register_channel(self.keyspace.name(register));
+        let changes = |message: Vec<u8>| codec::parse_register_state(&message).into_iter().collect();
+        self.subscriptions.subscribe(channel).map(move |event| event.map(changes))
+    }
+}
