@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Runs every example without a server, and the workspace's examples also on etcd, ZooKeeper and
-# Redis. Then tests the guide's walkthrough.
+# Runs every example without a server, and the workspace's examples also on each service. Runs the
+# example for sqlx on PostgreSQL. Then tests the guide's walkthrough.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -15,16 +15,18 @@ run() {
 
 if [ "${1:-}" != with-servers ]; then
     # Use all features, to reuse the build of the tests.
-    cargo build --quiet --locked --workspace --all-features --examples
-    # The gate does not see this workspace.
-    cargo fmt --check --manifest-path examples/schedulers/Cargo.toml
-    RUSTC_WORKSPACE_WRAPPER=$PWD/ci/linted.sh \
-        cargo build --quiet --examples --manifest-path examples/schedulers/Cargo.toml --target-dir "$target"
+    cargo build --quiet --locked --workspace --all-features --examples --bin leasehold
+    # The gate does not see these workspaces.
+    for manifest in examples/{schedulers,sqlx}/Cargo.toml; do
+        cargo fmt --check --manifest-path "$manifest"
+        RUSTC_WORKSPACE_WRAPPER=$PWD/ci/linted.sh \
+            cargo build --quiet --examples --manifest-path "$manifest" --target-dir "$target"
+    done
     ci/with-servers.sh ci/examples.sh with-servers
     exec timeout "$timeout_seconds" tests/walkthrough.sh "$target/debug/examples/fenced_job"
 fi
 
-urls=("$LEASEHOLD_ZOOKEEPER_URL" "$LEASEHOLD_ETCD_URL" "$LEASEHOLD_REDIS_URL")
+urls=("$LEASEHOLD_ZOOKEEPER_URL" "$LEASEHOLD_ETCD_URL" "$LEASEHOLD_REDIS_URL" "$LEASEHOLD_POSTGRES_URL")
 for file in examples/*.rs; do
     [ "$(wc -l <"$file")" -le "$max_lines" ] || { echo "$file has more than $max_lines lines" >&2; exit 1; }
     name=$(basename "$file" .rs)
@@ -33,10 +35,12 @@ for file in examples/*.rs; do
     case $name in
         # A scheduler exits successfully even if its jobs fail.
         apalis | cron_scheduler) grep -q 'ran here: true' <<<"$output" || { echo 'no job completed' >&2; exit 1; } ;;
-        migration | quorum_lock) run "$name" "${urls[@]}" ;;
+        migration | quorum_lock) run "$name" "${urls[@]:0:3}" ;;
         *) for url in "${urls[@]}"; do run "$name" "$url"; done ;;
     esac
 done
+"$target/debug/leasehold" schema --fence-only | psql -Xq -v ON_ERROR_STOP=1 "$LEASEHOLD_POSTGRES_URL"
+DATABASE_URL=$LEASEHOLD_POSTGRES_URL run sqlx
 run compare --workers 4 --rounds 40
 for url in '' "${urls[@]}"; do
     timeout "$timeout_seconds" tests/web_service.py "$target/debug/examples/web_service" ${url:+"$url"}
