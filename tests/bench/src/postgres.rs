@@ -7,7 +7,7 @@ use leasehold_fixtures::servers::{PostgresServer, ServerOptions, Storage};
 use tokio_postgres::{Client, NoTls};
 
 use crate::Failure;
-use crate::peers::{Peer, SqlLock};
+use crate::peers::{Peer, SqlLock, SqlTransaction};
 use crate::run::{Counts, Setup, Target};
 
 const SETTINGS: [&str; 5] = [
@@ -42,6 +42,8 @@ pub(crate) async fn set_up(storage: Storage) -> Result<Setup, Failure> {
     setup.peers.push(Box::new(SqlLock::floor(&endpoint).await?));
     setup.add_leasehold(&url).await?;
     setup.peers.push(Box::new(SqlLock::advisory(&endpoint).await?));
+    setup.peers.push(Box::new(SqlTransaction::unfenced(&endpoint).await?));
+    setup.peers.push(Box::new(SqlTransaction::fenced(&endpoint).await?));
     setup.rest = LISTENING;
     Ok(setup)
 }

@@ -105,10 +105,10 @@ pub(crate) async fn run(options: &Options, service: Service, storage: Storage) -
         }
     }
     if !options.only.is_empty() {
-        let mut is_floor = true;
-        peers.retain(|peer| {
-            std::mem::take(&mut is_floor) || options.only.iter().any(|name| *name == peer.name())
-        });
+        let chosen = peers.iter().filter(|peer| options.only.contains(&peer.name()));
+        let mut kept: Vec<_> = chosen.filter_map(|peer| peer.own_floor().map(str::to_owned)).collect();
+        kept.push(peers[0].name());
+        peers.retain(|peer| kept.contains(&peer.name()) || options.only.contains(&peer.name()));
     }
     let storage = match storage {
         Storage::Disk => "disk",
@@ -175,8 +175,12 @@ impl Runner<'_> {
             if repetition == 0 {
                 continue;
             }
-            let floor = turn[0].0;
-            for (peer, (micros, mut values)) in peers.iter().zip(turn) {
+            let floors = peers.iter().map(|peer| {
+                let own = peer.own_floor().and_then(|name| peers.iter().position(|peer| peer.name() == name));
+                turn[own.unwrap_or(0)].0
+            });
+            let floors: Vec<f64> = floors.collect();
+            for ((peer, floor), (micros, mut values)) in peers.iter().zip(floors).zip(turn) {
                 values.insert(0, ("µs".into(), micros));
                 values.insert(1, ("of the floor's speed".into(), floor / micros));
                 self.record_sample(Work::Alone, &peer.name(), values);

@@ -117,6 +117,8 @@ fn postgres_run_measures_every_peer() {
         let counts = [&row[3], &row[4]].map(|count| count.parse::<f64>().unwrap().floor());
         assert_eq!(counts, [2.0, commits], "{}", written.page);
     }
+    assert!(written.row(&["unfenced transaction"]).unwrap()[2].starts_with("1.00"), "{}", written.page);
+    assert!(written.row(&["fenced transaction"]).is_some(), "{}", written.page);
 }
 
 #[test]

@@ -6,6 +6,7 @@ mod leasehold;
 mod program;
 mod rslock;
 mod sql_lock;
+mod sql_transaction;
 mod zookeeper_client;
 
 use std::time::Duration;
@@ -18,6 +19,7 @@ pub(crate) use self::leasehold::{HeldLocks, Leasehold};
 pub(crate) use self::program::Program;
 pub(crate) use self::rslock::Rslock;
 pub(crate) use self::sql_lock::SqlLock;
+pub(crate) use self::sql_transaction::SqlTransaction;
 pub(crate) use self::zookeeper_client::{Release, ZooKeeperClient};
 use crate::Failure;
 use crate::measure::{ContentionResult, Cost};
@@ -26,6 +28,11 @@ use crate::measure::{ContentionResult, Cost};
 #[async_trait]
 pub(crate) trait Peer: Send + Sync {
     fn name(&self) -> String;
+
+    /// Returns the name of the peer to compare with, if not the service's floor.
+    fn own_floor(&self) -> Option<&'static str> {
+        None
+    }
 
     /// Returns the Redis commands sent to lock and release, excluding commands inside scripts.
     fn commands(&self) -> &'static [&'static str] {
