@@ -5,10 +5,11 @@
 #     export "$(ci/servers.sh zookeeper 3.9.6)"     from Maven Central, with mvn
 #     export "$(ci/servers.sh redis 8.8.0)"         from conda-forge, with micromamba
 #     export "$(ci/servers.sh valkey 9.1.0)"        from conda-forge, with micromamba
+#     export "$(ci/servers.sh postgres 18.6)"       from conda-forge, with micromamba
 set -euo pipefail
 
 usage() {
-    sed -n '4,7s/^# \{5\}//p' "${BASH_SOURCE[0]}" >&2
+    sed -n '4,8s/^# \{5\}//p' "${BASH_SOURCE[0]}" >&2
     exit 2
 }
 
@@ -54,11 +55,14 @@ redis() { conda_forge redis-server; }
 
 valkey() { conda_forge valkey-server; }
 
+postgres() { conda_forge postgresql; }
+
 case $1 in
     etcd) assignment=LEASEHOLD_ETCD_BIN=$dir/etcd ;;
     zookeeper) assignment="LEASEHOLD_ZOOKEEPER_CLASSPATH=$dir/lib/*" ;;
     redis) assignment=LEASEHOLD_REDIS_BIN=$dir/bin/redis-server ;;
     valkey) assignment=LEASEHOLD_REDIS_BIN=$dir/bin/valkey-server ;;
+    postgres) assignment=LEASEHOLD_POSTGRES_BIN=$dir/bin/postgres ;;
     *) usage ;;
 esac
 

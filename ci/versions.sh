@@ -7,14 +7,15 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-# etcd and ZooKeeper: the newest release of each supported series. Redis and Valkey: the versions in
-# conda-forge.
+# etcd and ZooKeeper: the newest release of each supported series. Redis, Valkey and PostgreSQL:
+# the versions in conda-forge.
 readonly versions='etcd 3.5.36
 etcd 3.6.17
 etcd 3.7.4
 zookeeper 3.9.6
 redis 8.8.0
-valkey 9.1.0'
+valkey 9.1.0
+postgres 18.6'
 
 # The file with the table. The table follows the marker and ends with an empty line.
 readonly document=crates/leasehold/src/guide/servers.md
@@ -47,6 +48,7 @@ write_table() {
         row ZooKeeper zookeeper
         row Redis redis
         row Valkey valkey
+        row PostgreSQL postgres
     )
     grep -qFx -- "$marker" "$document" || { echo "$document has no line $marker" >&2; return 1; }
     awk -v marker="$marker" -v table="$table" '
