@@ -10,6 +10,9 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 . ci/steps.sh
 chosen=("$@")
 
+# A CI job builds only once, so the data for incremental builds would be wasted.
+[ -z "${CI:-}" ] || export CARGO_INCREMENTAL=0
+
 # The crates of the services' clients. Only the feature of a service may add them to an application.
 readonly client_crates='^(etcd-client|zookeeper-client|redis|tokio-postgres|tonic|prost|rustls|ring|aws-lc|rsasl)([ -]|$)'
 readonly most_quickstart_crates=35
@@ -146,7 +149,8 @@ set -m
 set +m
 trap 'kill -- "-$!" 2>/dev/null || true; rm -rf "$results"' EXIT
 step unit cargo test "${workspace[@]}" --no-fail-fast --tests
-step doc-tests cargo test "${workspace[@]}" --no-fail-fast --doc
+# `--doc` ignores `doctest = false`, and would build these two large crates for no test.
+step doc-tests cargo test "${workspace[@]}" --no-fail-fast --doc --exclude leasehold-chaos --exclude leasehold-simulation
 step redis with_server conformance_redis
 step postgres with_server conformance_postgres
 wait
