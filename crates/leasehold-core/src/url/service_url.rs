@@ -93,7 +93,9 @@ impl ServiceUrl {
             backend_options: Vec::new(),
         };
         for pair in options.split('&').filter(|pair| !pair.is_empty()) {
-            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+            let (name, value) = pair
+                .split_once('=')
+                .ok_or_else(|| invalid("an option of the URL has no value; write it as NAME=VALUE"))?;
             url.set_option(&decode("option", name)?, decode("option", value)?)?;
         }
         Ok(url)
@@ -175,7 +177,7 @@ impl ServiceUrl {
     /// The errors of [`Secret`], or `InvalidConfig` if more than one password is given.
     pub fn read_password(&mut self) -> Result<(), BackendError> {
         let Some(secret) = self.take_external_secret("password")? else { return Ok(()) };
-        if self.password.is_some() {
+        if self.password.is_some() || self.take_option("password").is_some() {
             return Err(invalid("the URL has both a password and password_file or password_env"));
         }
         self.password = Some(secret);

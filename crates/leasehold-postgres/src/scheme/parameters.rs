@@ -28,9 +28,13 @@ const UNSUPPORTED_VARIABLES: &[(&str, &[&str])] = &[
     ("PGSSLSNI", &["1"]),
 ];
 
-/// The options of leasehold's remaining services, each with its name in libpq.
-const FOREIGN_OPTIONS: [(&str, &str); 4] =
-    [("database", "dbname"), ("tls_ca", "sslrootcert"), ("tls_cert", "sslcert"), ("tls_key", "sslkey")];
+/// The options of leasehold's remaining services, each with its replacement.
+const FOREIGN_OPTIONS: [(&str, &str); 4] = [
+    ("database", "the path /DATABASE/NAMESPACE"),
+    ("tls_ca", "sslrootcert"),
+    ("tls_cert", "sslcert"),
+    ("tls_key", "sslkey"),
+];
 
 /// A URL with the environment behind its options.
 pub(super) struct Parameters<'a> {

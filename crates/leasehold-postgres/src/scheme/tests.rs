@@ -71,7 +71,8 @@ fn invalid_parts_and_unknown_options_are_named() {
     for (rest, words) in [
         ("a?options=-c%20role%3Dx", "options"),
         ("a?hostaddr=10.0.0.1", "hostaddr"),
-        ("a?database=app", "dbname"),
+        ("a?database=app", "/DATABASE/NAMESPACE"),
+        ("a/shop?dbname", "NAME=VALUE"),
         ("a?tls_ca=ca.pem", "sslrootcert"),
         ("a?synchronous_replicas=1", "synchronous_replicas"),
         ("a?sslmode=", "verify-full"),

@@ -116,6 +116,7 @@ fn password_can_come_from_outside_the_url() {
         "etcd://me@a?password_env=PATH&password_file=/x",
         "etcd://me@a?password_file=/nowhere/secret",
         "etcd://me@a?password_env=",
+        "postgres://me@a?password=secret&password_env=PATH",
     ] {
         let error = read(bad).unwrap_err();
         assert_eq!(error.kind(), BackendErrorKind::InvalidConfig, "{bad}");
