@@ -39,6 +39,7 @@ impl Certificates {
             let message = "there is no authority to trust: the system has none, and none were given";
             return Err(BackendError::new(BackendErrorKind::InvalidConfig, message));
         }
+        #[allow(deprecated, reason = "newer rustls prefers aws-lc, which takes minutes to build")]
         let provider = Arc::new(ring::default_provider());
         let (trusted, algorithms) = (Arc::new(trusted), provider.signature_verification_algorithms);
         let builder = ClientConfig::builder_with_provider(provider)

@@ -31,6 +31,7 @@ impl SessionCertificates {
     pub(crate) fn options(&self) -> TlsOptions {
         if CryptoProvider::get_default().is_none() {
             // Another thread may have installed a provider first.
+            #[allow(deprecated, reason = "the same provider as in leasehold-tls")]
             let _ = ring::default_provider().install_default();
         }
         TlsOptions::new().with_certs(self.current.clone())
