@@ -17,8 +17,8 @@
 -- 4. Only a READ COMMITTED transaction raises a mark. Its later statements see all commits that the
 --    raise has waited for. At a higher level, the snapshot must contain the raise, and so contains
 --    these commits too.
--- 5. A raise is flushed before its commit returns, so a crash lowers no mark that a holder relies
---    on.
+-- 5. A raise is flushed before its commit returns, also on the synchronous standbys. So neither a
+--    crash nor their promotion lowers a mark that a holder relies on.
 --
 -- A paused holder does not block a newer token, and an older token never ends a newer token:
 --
@@ -88,12 +88,13 @@ EXCEPTION WHEN lock_not_available THEN
 END $$;
 
 -- Lists the processes inside the gates of a raise, except for newer raises and fellow readers.
+-- NULL stands for a prepared transaction.
 CREATE FUNCTION leasehold.fence_blockers(gate bigint, token text, is_shared boolean) RETURNS int[]
 LANGUAGE sql AS $$
     WITH locks AS MATERIALIZED (
         SELECT pid, classid::bigint AS high, objid::bigint AS low, objsubid = 2 AS has_two_keys
         FROM pg_locks
-        WHERE locktype = 'advisory' AND granted AND pid <> pg_backend_pid()
+        WHERE locktype = 'advisory' AND granted AND pid IS DISTINCT FROM pg_backend_pid()
             AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
     ), raises AS (
         SELECT pid, string_agg(lpad(to_hex(low), 8, '0'), '' ORDER BY high) AS words
@@ -128,6 +129,10 @@ BEGIN
         EXIT WHEN is_closed;
         -- A downgraded hold waits for its own transactions.
         CONTINUE WHEN EXISTS (SELECT FROM leasehold.fences WHERE name = fence_name AND exclusive = token);
+        IF array_position(blockers, NULL) IS NOT NULL THEN
+            RAISE 'a prepared transaction has passed the fence %', quote_literal(fence_name)
+                USING ERRCODE = 'LH003', HINT = 'Find it in pg_prepared_xacts, and commit it or roll it back.';
+        END IF;
         BEGIN
             PERFORM pg_terminate_backend(pid) FROM unnest(blockers) AS pid;
         EXCEPTION WHEN insufficient_privilege THEN
@@ -135,7 +140,8 @@ BEGIN
                 quote_literal(fence_name), quote_ident(current_user)
                 USING ERRCODE = 'LH003', DETAIL = SQLERRM, HINT = format(
                     'Have an administrator call pg_terminate_backend for the processes %s. '
-                    'Use the same role for all holders, or GRANT pg_signal_backend TO %I.',
+                    'Let all holders log in with the same role and not use SET ROLE. '
+                    'Or, if no holder is a superuser, GRANT pg_signal_backend TO %I.',
                     blockers, current_user);
         END;
     END LOOP;
@@ -146,7 +152,7 @@ BEGIN
     ELSE
         UPDATE leasehold.fences SET exclusive = token WHERE name = fence_name;
     END IF;
-    IF current_setting('synchronous_commit') = 'off' THEN
+    IF current_setting('synchronous_commit') IN ('off', 'local') THEN
         SET LOCAL synchronous_commit = on;
     END IF;
 END $$;

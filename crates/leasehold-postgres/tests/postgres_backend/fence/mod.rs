@@ -21,7 +21,11 @@ struct Database {
 
 impl Database {
     async fn start() -> Self {
-        let server = PostgresServer::start(ServerOptions::default()).await;
+        Self::start_with(ServerOptions::default()).await
+    }
+
+    async fn start_with(options: ServerOptions) -> Self {
+        let server = PostgresServer::start(options).await;
         let admin = connect(&server.endpoint(), "leasehold").await;
         // By default, the administrator's tables would go to the schema of the same name.
         run(&admin, "SET search_path = public").await;

@@ -113,3 +113,13 @@ async fn a_successor_without_the_right_gets_a_remedy_that_works() {
     soon(run(&new, &claim("a", token(2), false))).await;
     assert!(old.batch_execute("COMMIT").await.is_err());
 }
+
+#[tokio::test]
+async fn a_prepared_transaction_is_named() {
+    let database = Database::start_with(ServerOptions::default().arg("--max_prepared_transactions=1")).await;
+    let client = database.connect().await;
+    run(&client, &(begin(LEVELS[0], "a", token(1), false) + WRITE + "; PREPARE TRANSACTION 'old'")).await;
+    assert_eq!(soon(failure(&client, &claim("a", token(2), false))).await, "LH003");
+    run(&client, "ROLLBACK PREPARED 'old'").await;
+    run(&client, &claim("a", token(2), false)).await;
+}
