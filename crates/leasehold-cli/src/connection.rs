@@ -18,7 +18,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) struct ConnectionArgs {
     /// The service, as etcd://HOST:PORT/NAMESPACE, zookeeper://…, redis://…,
     /// redis+sentinel://…, redis+cluster://… or postgres://HOST/DATABASE/NAMESPACE; over TLS
-    /// etcds://…, zookeepers://…, rediss://…
+    /// etcds://…, zookeepers://…, rediss://… or postgres://…?sslmode=verify-full
     ///
     /// A password on the command line is visible in the process list. Set LEASEHOLD_URL, or use
     /// ?password_file=PATH or ?password_env=NAME.

@@ -19,6 +19,7 @@ const FEW_CONNECTIONS: i64 = 10;
 
 /// The server's state. An ordinary role sees neither `sync_state` nor the times of foreign
 /// transactions, but sees their `backend_xmin`. A physical standby is connected to no database.
+/// The connection of this query counts as free.
 const STATE: &str = "
 WITH clients AS (SELECT * FROM pg_stat_activity WHERE datid IS NOT NULL AND usesysid IS NOT NULL),
      standbys AS (SELECT sync_state FROM pg_stat_replication JOIN pg_stat_activity USING (pid) WHERE datid IS NULL)
@@ -36,7 +37,7 @@ SELECT split_part(current_setting('server_version'), ' ', 1) AS version,
             FROM pg_roles WHERE rolname = session_user AND rolconnlimit >= 0 AND NOT rolsuper),
         (SELECT datconnlimit - (SELECT count(*) FROM clients WHERE datid = d.oid)
             FROM pg_database d WHERE datname = current_database() AND datconnlimit >= 0)
-    ) AS free_connections,
+    ) + 1 AS free_connections,
     (SELECT pid FROM clients
         WHERE datname = current_database() AND coalesce(backend_xmin, backend_xid) IS NOT NULL
             AND (greatest(age(backend_xmin), age(backend_xid)) >= 10000 OR xact_start < now() - interval '1 minute')

@@ -110,7 +110,7 @@ async fn run_checks(
     }
     match trial.hand_over(sessions).await {
         Ok(took) => {
-            let what = format!("a notification hands the lock to a second session in {:?}", rounded(took));
+            let what = format!("a release hands the lock to a second session in {:?}", rounded(took));
             findings.report_ok("handoff", &what)?;
         }
         Err(failure) => return report_failure(failure, findings),
@@ -158,11 +158,15 @@ fn report_capabilities(coordinator: &Coordinator, findings: &mut Findings) -> Re
     );
     if !promises.safe_deadline {
         let what =
-            "a jump of the servers' clock, a failover or an eviction can give a lock away while it is held";
+            "a jump of the servers' clock or a loss of their data can give a lock away while it is held";
         findings.report("promises", &Finding::new(Severity::Note, what, remedy))?;
     }
     if !promises.durable_tokens {
         let what = "a failover may lose the newest fencing tokens";
+        let remedy = match coordinator.status().borrow().backend {
+            "postgres" => "promote only synchronous standbys, and set synchronous_replicas=true",
+            _ => remedy,
+        };
         findings.report("promises", &Finding::new(Severity::Note, what, remedy))?;
     }
     Ok(())
