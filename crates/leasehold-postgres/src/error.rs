@@ -90,7 +90,7 @@ fn remedy(state: &str) -> &'static str {
             "create the database with `createdb`, or correct the first segment of the URL's path"
         }
         "3F000" | "42P01" | "42883" => "run the SQL that `leasehold schema` prints in this database",
-        "42501" => "run the SQL that `leasehold schema --grant ROLE` prints as the database's owner",
+        "42501" => "have the schema's owner run the output of `leasehold schema --grant ROLE`",
         "25006" => "name the primary in the URL, and leave default_transaction_read_only off",
         "53100" => "free space on the server's disk",
         "53300" => "raise max_connections or the CONNECTION LIMIT, or close connections of other programs",

@@ -17,8 +17,9 @@ const SERVER_QUERY: &str = "SELECT current_setting('fsync'), current_setting('fu
         WHERE nspname = 'leasehold' AND relname = 'layout'),
     (SELECT min(pubname::text) FROM pg_publication WHERE puballtables)";
 
-/// Rejects a server that cannot give the guarantees, and creates a missing schema.
-pub(crate) async fn ensure_layout(connection: &Connection, deadline: Instant) -> Result<(), BackendError> {
+/// Rejects a server that cannot give the guarantees, and creates a missing schema. Returns `true`
+/// if commits wait for a synchronous standby.
+pub(crate) async fn ensure_layout(connection: &Connection, deadline: Instant) -> Result<bool, BackendError> {
     const WHAT: &str = "check of the server";
     let (config, endpoint) =
         (connection.destination.dialer.config(), connection.destination.dialer.endpoint());
@@ -32,7 +33,8 @@ pub(crate) async fn ensure_layout(connection: &Connection, deadline: Instant) ->
             return Err(invalid_config(problem));
         }
     }
-    if config.has_synchronous_replicas() && server.get(2) == Some("") {
+    let has_synchronous_standby = server.get(2) != Some("");
+    if config.has_synchronous_replicas() && !has_synchronous_standby {
         let problem =
             format!("PostgreSQL at {endpoint} waits for no replica: synchronous_standby_names is empty");
         return Err(invalid_config(problem));
@@ -45,7 +47,7 @@ pub(crate) async fn ensure_layout(connection: &Connection, deadline: Instant) ->
         if !config.creates_schema() {
             return Err(missing(
                 "",
-                "check the database's name, or run the output of `leasehold schema` in the database",
+                "check the database's name, or have its owner run the output of `leasehold schema --grant ROLE`",
             ));
         }
         if let Some(publication) = server.get(4) {
@@ -59,10 +61,14 @@ pub(crate) async fn ensure_layout(connection: &Connection, deadline: Instant) ->
         let created = run("creation of the schema", schema::creation_sql()).await;
         created.map_err(|error| error.with_remedy(BackendErrorKind::PermissionDenied, remedy))?;
     }
-    let versions = run("check of the layout", "SELECT version FROM leasehold.layout".to_owned()).await?;
+    let mut versions = run("check of the layout", "SELECT version FROM leasehold.layout".to_owned()).await?;
+    if versions.is_empty() {
+        let insert = "INSERT INTO leasehold.layout DEFAULT VALUES RETURNING version";
+        versions = run("completion of the layout", insert.to_owned()).await?;
+    }
     let version = versions.first().and_then(|row| row.get(0)).unwrap_or("none");
     if version == VERSION {
-        return Ok(());
+        return Ok(has_synchronous_standby);
     }
     let message =
         format!("PostgreSQL at {endpoint} has layout version {version}, but this client knows {VERSION}");
@@ -77,6 +83,6 @@ mod tests {
 
     #[test]
     fn the_layout_has_the_supported_version() {
-        assert!(schema::creation_sql().contains(&format!("INSERT INTO leasehold.layout VALUES ({VERSION},")));
+        assert!(schema::creation_sql().contains(&format!("NOT NULL DEFAULT {VERSION},")));
     }
 }

@@ -13,7 +13,7 @@
 --    about 64 locks at most, because advisory locks use the server's shared memory.
 -- 4. Each statement must see all earlier commits, so the functions require READ COMMITTED.
 -- 5. Only a session's withdrawal of its own entries may commit asynchronously, and only if no
---    session watches the path. A crash can bring such an entry back, but the entry grants nothing.
+--    session is notified as a watcher. A crash can bring such an entry back, but it grants nothing.
 -- 6. A commit with NOTIFY locks out all other such commits of the server, and wakes every listener
 --    of the database. So only these sessions are notified: the watchers of the path, the owner of
 --    an exclusive entry that has become first, and the owner of an entry that another session
@@ -29,20 +29,20 @@
 --     * ENTRY                     an entry of a listing
 --     ~ HINT                      the argument `hint` for the next call on this queue
 
--- A client rejects an unknown version. `reached` is a value that the sequence has had. Logical
--- replication copies the row, but not the sequence. A subscriber may have a row of its own, so the
--- key differs between installations.
-CREATE TABLE leasehold.layout (
-    version   int         NOT NULL,
-    reached   bigint      NOT NULL,
-    installed timestamptz PRIMARY KEY DEFAULT clock_timestamp()
-);
-
 -- Orders, versions and revisions. Cached numbers could be older than another connection's.
 CREATE SEQUENCE leasehold.revision AS bigint CACHE 1;
 
+-- A client rejects an unknown version. `reached` is a value that the sequence has had. Logical
+-- replication copies the row, but not the sequence. A subscriber may have a row of its own, so the
+-- key differs between installations. The defaults restore the row after a dump without data.
+CREATE TABLE leasehold.layout (
+    version   int         NOT NULL DEFAULT 5,
+    reached   bigint      NOT NULL DEFAULT nextval('leasehold.revision'),
+    installed timestamptz PRIMARY KEY DEFAULT clock_timestamp()
+);
+
 -- Until a sequence is first used, its last value is the next number.
-INSERT INTO leasehold.layout VALUES (5, nextval('leasehold.revision'));
+INSERT INTO leasehold.layout DEFAULT VALUES;
 
 -- `expires_at` is NULL once the session has ended. The column has no index, so a renewal changes
 -- only the row. `revision` is the sequence's value at the last renewal.
@@ -208,6 +208,10 @@ BEGIN
             WHERE session = session_id AND (only_queue IS NULL OR queue = only_queue) LIMIT 32) AS batch
         ORDER BY queue
     LOOP
+        -- Only a stalled or foreign transaction can have the row locked now, perhaps for hours.
+        unused := pg_advisory_xact_lock(leasehold.removal_key(entry.queue));
+        PERFORM FROM leasehold.entries
+            WHERE attempt = entry.attempt AND queue IS NOT DISTINCT FROM entry.queue FOR UPDATE NOWAIT;
         unused := leasehold.remove_entry(entry.queue, entry.attempt, session_id);
         removed := removed + 1;
     END LOOP;
@@ -229,8 +233,8 @@ END $$;
 CREATE FUNCTION leasehold.close_if_expired(session_id text, only_queue text) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
     PERFORM pg_advisory_xact_lock(leasehold.session_key(session_id));
-    -- The row lock waits for a renewal in progress, and shows its result.
-    IF (SELECT expires_at FROM leasehold.sessions WHERE id = session_id FOR UPDATE) > clock_timestamp() THEN
+    -- Fails during a renewal. A wait for a foreign transaction would occupy a place in the pool.
+    IF (SELECT expires_at FROM leasehold.sessions WHERE id = session_id FOR UPDATE NOWAIT) > clock_timestamp() THEN
         RETURN false;
     END IF;
     PERFORM leasehold.close_session(session_id, only_queue);
@@ -484,6 +488,17 @@ BEGIN
                     FROM leasehold.sessions WHERE id = e.session))::bigint AS expires_in_ms
             FROM leasehold.entries e WHERE queue = path AND entry_order > leasehold.empty_up_to(hint)
             WINDOW in_order AS (ORDER BY entry_order)) AS listing);
+END $$;
+
+-- Lists an entry and all entries ahead. The row lock is a write, so the reply waits until the
+-- synchronous standbys have this state.
+CREATE FUNCTION leasehold.confirm_grant(path text, attempt_id text, hint text) RETURNS text LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN (
+        SELECT concat_ws(E'\n', 'listed', string_agg(concat_ws(' ', '*', attempt, entry_order, version, mode), E'\n'))
+        FROM leasehold.entries WHERE queue = path AND entry_order > leasehold.empty_up_to(hint)
+            AND entry_order <= (SELECT entry_order FROM leasehold.entries
+                WHERE attempt = attempt_id AND queue IS NOT DISTINCT FROM path FOR KEY SHARE));
 END $$;
 
 -- Registers

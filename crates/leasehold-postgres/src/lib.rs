@@ -19,6 +19,9 @@
 //! overrides the same part of the URL, and the URL overrides the variable. Among several hosts, the
 //! backend selects the server that accepts writes.
 //!
+//! `psql` knows neither namespaces nor leasehold's own options. If you use them, keep this URL
+//! apart from the application's `DATABASE_URL`.
+//!
 //! | Option | Variable | Default |
 //! |---|---|---|
 //! | `host` | `PGHOST` | the Unix socket in `/var/run/postgresql`; on macOS, in `/tmp` |
@@ -63,15 +66,19 @@
 //! * A file that the URL or a variable names must exist.
 //! * A verified certificate and a client certificate must have X.509 version 3.
 //! * `verify-full` needs the host in the `subjectAltName`, not only in the common name.
+//! * A key on the curve P-521 does not work. Channel binding does not work with a certificate that
+//!   is signed with RSA-PSS, or with ECDSA and SHA-512.
 //!
 //! # Guarantees and limits
 //!
-//! Three events can give a lock two holders:
+//! Four events can give a lock two holders:
 //!
 //! * **A failover to an asynchronous standby.** The standby may lack the newest sessions, entries
 //!   and tokens. Promote only [synchronous standbys](#synchronous-standbys), or raise the
 //!   coordinator's epoch after a failover.
 //! * **A restored backup.** The effect is the same. Raise the epoch.
+//! * **Two primaries.** Stop the old primary before you promote a standby. A new session refuses a
+//!   URL with two primaries, but only if the second answers within 1.5 seconds.
 //! * **A clock jump.** Sessions expire by the server's wall clock. A forward jump can end a session
 //!   before the holder's own deadline. Slew the server's clock and never step it.
 //!
@@ -89,8 +96,11 @@
 //! a schema, let the database's owner run the SQL of the module [`schema`]:
 //!
 //! ```sh
-//! leasehold schema --grant app | psql -v ON_ERROR_STOP=1 "$DATABASE_URL"
+//! leasehold schema --grant app | psql -v ON_ERROR_STOP=1 "$OWNER_URL"
 //! ```
+//!
+//! `?create_schema=false` in the URL turns the automatic creation off. If a session has created the
+//! schema, its role owns the schema, and must run the grants for further roles.
 //!
 //! The functions run with the caller's rights. The rights cover all namespaces of the database.
 //!
@@ -118,12 +128,14 @@
 //!
 //! A grant waits for the standbys in `synchronous_standby_names`, whatever the default of
 //! `synchronous_commit` is. If only these standbys are promoted, a failover keeps all locks and
-//! tokens. Declare this with [`PostgresConfig::synchronous_replicas`].
+//! tokens. Declare this with [`PostgresConfig::synchronous_replicas`]. A handoff costs a further
+//! commit on such a server, so a replaced primary grants nothing.
 //!
 //! While the required standbys are down, nothing is granted and no renewal is confirmed. Holders
 //! lose their locks at the deadline, `lock` waits, and connecting fails with `Unavailable`. Clients
 //! send no request on a new connection while earlier commits wait, so blocked server processes do
-//! not pile up. Cancelling a blocked commit causes no grant.
+//! not pile up. This needs `track_activities`, which is on by default.
+//! Cancelling a blocked commit causes no grant.
 //!
 //! # Logical replication
 //!

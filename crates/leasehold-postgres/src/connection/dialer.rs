@@ -3,18 +3,22 @@
 //! # Implementation
 //!
 //! 1. [`Dialer::dial`] starts a route every [`ATTEMPT_DELAY`]. Within a TCP route, the core's
-//!    `Endpoints` give each address a turn. The first writable server wins.
+//!    `Endpoints` give each address a turn. The first server that can commit wins. So a replaced
+//!    primary is skipped once its commits are [stalled](Settings::setup_sql).
 //! 2. An attempt owns its socket, and after the login the connection's task. So dropping the future
 //!    closes every connection that was not returned.
-//! 3. An attempt leaves no state on the server, because the server may be a pooler: no setting and
-//!    no named statement.
+//! 3. Behind a pooler, an attempt leaves no setting and no named statement on the server.
+//! 4. With two primaries, the race could send clients to different servers. So a new session
+//!    [asks the remaining servers](Dialer::check_single_primary) too.
 
 use std::future::poll_fn;
+use std::time::Duration;
 
+use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use leasehold_core::backend::sync::Mutex;
 use leasehold_core::backend::{ATTEMPT_DELAY, BackendError, BackendErrorKind};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tokio_postgres::config::SslMode;
 use tokio_postgres::tls::{TlsConnect, TlsStream};
 use tokio_postgres::{AsyncMessage, Client, Config, Error, NoTls, SimpleQueryMessage, SimpleQueryRow};
@@ -25,10 +29,12 @@ use crate::config::PostgresConfig;
 use crate::connection::encryption::Encryption;
 use crate::connection::handshake_pid::handshake_pid;
 use crate::connection::route::{Route, Server, Socket};
+use crate::connection::settings::{Settings, stalled_commit_error};
 use crate::error::{corrupt, dial_error, socket_error};
 
 const GREETING: &str = "SELECT pg_catalog.pg_backend_pid(), pg_catalog.pg_is_in_recovery(),
-    pg_catalog.current_setting('transaction_read_only')";
+    pg_catalog.current_setting('transaction_read_only'),
+    pg_catalog.encode(pg_catalog.timestamptz_send(pg_catalog.pg_postmaster_start_time()), 'hex')";
 
 /// A receiver of a connection's notices and notifications.
 pub(crate) trait OnMessage: Fn(AsyncMessage) + Clone + Send + Sync + 'static {}
@@ -49,7 +55,16 @@ pub(crate) struct Dialed {
     pub(crate) client: Client,
     /// `true` if a pooler is between the client and the server.
     pub(crate) is_pooled: bool,
+    pub(crate) instance: Instance,
     pub(crate) task: AbortOnDropHandle<()>,
+}
+
+/// A running server, which may have several addresses.
+pub(crate) struct Instance {
+    /// The time of the server's start, as opaque text.
+    pub(crate) id: String,
+    /// The address that a connection has used.
+    address: String,
 }
 
 /// A server's ability to write.
@@ -92,17 +107,18 @@ impl Dialer {
         &self.endpoint
     }
 
-    /// Connects to a server that accepts writes, logs in, and spawns the connection's task.
+    /// Connects to a server that can commit, applies `settings`, and spawns the connection's task.
     ///
     /// The task calls `on_message` for each notice and notification, and drops `on_message` when
     /// the connection ends. The caller sets the timeout.
     pub(crate) async fn dial(
         &self,
         what: &str,
+        settings: Settings,
         on_message: impl Fn(AsyncMessage) + Clone + Send + Sync + 'static,
     ) -> Result<Dialed, BackendError> {
         let failures = Failures::default();
-        let attempt = |server| self.dial_primary(what, server, &on_message, &failures);
+        let attempt = |server| self.dial_primary(what, server, settings, &on_message, &failures);
         let mut routes = FuturesUnordered::new();
         for (route, turn) in self.routes.iter().zip(0..) {
             routes.push(async move {
@@ -124,21 +140,60 @@ impl Dialer {
         }
     }
 
+    /// Fails if a further server answers within `limit` as a primary beside `chosen`.
+    pub(crate) async fn check_single_primary(
+        &self,
+        what: &str,
+        chosen: &Instance,
+        settings: Settings,
+        limit: Duration,
+    ) -> Result<(), BackendError> {
+        let ignored = Failures::default();
+        let mut attempts = Vec::new();
+        for server in self.routes.iter().flat_map(Route::known_servers) {
+            if server.to_string() != chosen.address {
+                let attempt = timeout(limit, self.dial_primary(what, server, settings, &drop, &ignored));
+                attempts.push(async { Some(attempt.await.ok()?.ok()?.instance) });
+            }
+        }
+        let Some(rival) = join_all(attempts).await.into_iter().flatten().find(|found| found.id != chosen.id)
+        else {
+            return Ok(());
+        };
+        // Transient: a failover may be under way.
+        let (kind, first, second) = (BackendErrorKind::Unavailable, &chosen.address, rival.address);
+        let message = format!("{what}: PostgreSQL at {first} and at {second} are both primaries");
+        Err(BackendError::new(kind, message).with_remedy(kind, "stop the old primary, or make it a standby"))
+    }
+
     async fn dial_primary(
         &self,
         what: &str,
         server: Server,
+        settings: Settings,
         on_message: &impl OnMessage,
         failures: &Failures,
     ) -> Result<Dialed, BackendError> {
         let greeted = self.dial_server(what, &server, on_message).await;
         let (dialed, role) = greeted.inspect_err(|error| failures.note(Failures::rank(error), error))?;
         let (problem, remedy) = match role {
-            Role::Primary => return Ok(dialed),
+            Role::Primary => {
+                let stalled = first_row(&dialed.client, &settings.setup_sql(dialed.is_pooled)).await;
+                let Some(wait) = stalled.map_err(|error| dial_error(what, &server, error))? else {
+                    return Ok(dialed);
+                };
+                let error =
+                    stalled_commit_error(what, &dialed.instance.address, wait.get(0).unwrap_or_default());
+                failures.note(Rank::Busy, &error);
+                return Err(error);
+            }
             Role::ReadOnly => {
                 ("is read-only", "name the primary in the URL, and turn default_transaction_read_only off")
             }
-            Role::Standby => ("is a standby", "name the primary in the URL, or promote the standby"),
+            Role::Standby => (
+                "is a standby",
+                "name the primary in the URL; promote the standby only if the primary is gone",
+            ),
         };
         let kind = BackendErrorKind::Unavailable;
         let message = format!("{what}: PostgreSQL at {server} {problem}, and no host accepts writes");
@@ -158,7 +213,7 @@ impl Dialer {
             self.config.password.log_in(|password| self.log_in(what, server, password, on_message));
         let (client, task) = logged_in.await?;
         let row = first_row(&client, GREETING).await.map_err(|error| dial_error(what, server, error))?;
-        let row = row.filter(|row| row.len() == 3).ok_or_else(|| corrupt(what))?;
+        let row = row.filter(|row| row.len() == 4).ok_or_else(|| corrupt(what))?;
         let role = match (row.get(1), row.get(2)) {
             (Some("f"), Some("off")) => Role::Primary,
             (Some("f"), _) => Role::ReadOnly,
@@ -166,7 +221,9 @@ impl Dialer {
         };
         // A pooler invents the ID of the handshake, because the pooler routes cancel requests.
         let is_pooled = row.get(0).and_then(|pid| pid.parse().ok()) != handshake_pid(&client);
-        Ok((Dialed { client, is_pooled, task }, role))
+        let instance =
+            Instance { id: row.get(3).unwrap_or_default().to_owned(), address: server.to_string() };
+        Ok((Dialed { client, is_pooled, instance, task }, role))
     }
 
     async fn log_in(

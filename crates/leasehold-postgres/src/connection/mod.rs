@@ -7,16 +7,20 @@
 //! 1. A caller that finds no usable connection connects under the `connect_count` lock, so
 //!    concurrent callers share the result.
 //! 2. Each connection has a generation. `discarded_up_to` is the highest discarded generation, so a
-//!    late failure does not affect a newer connection. A connection error, a timeout or the end of
-//!    the connection's task raises it.
+//!    late failure does not affect a newer connection. A connection error, a replacement or the end
+//!    of the connection's task raises it.
 //! 3. Requests in flight keep the old connection. After the last request, the task is aborted and
 //!    the socket closes.
 //! 4. A new connection is closed again while earlier commits are
-//!    [stalled](settings::stalled_commit_sql). This bounds the server processes left behind.
+//!    [stalled](Settings::setup_sql). This bounds the server processes left behind.
 //! 5. If the wait for the standby is cancelled, a commit succeeds with a warning. The task counts
 //!    these warnings before it passes on the end of the reply. A request that overlaps with such a
 //!    warning counts as unanswered.
-//! 6. The `current` lock is never held across an await.
+//! 6. A timeout only makes a connection *slow*. Callers then open a replacement, but a reply makes
+//!    the connection usable again. A full pool would give the place of a closed connection away.
+//! 7. A replaced primary may still answer reads. So a connection's task ends when a newer
+//!    connection of the session reaches a different server.
+//! 8. The `current` lock is never held across an await.
 //!
 //! A request ends within its timeout. If it was not sent by then, it was not applied. A request is
 //! a single message, so it arrives completely or not at all. A dropped request may have been sent,
@@ -33,7 +37,7 @@ pub(crate) mod subscriber;
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use leasehold_core::backend::sync::Mutex as SyncMutex;
@@ -43,8 +47,9 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tokio_postgres::{AsyncMessage, Client, SimpleQueryMessage, SimpleQueryRow};
 use tokio_util::task::AbortOnDropHandle;
 
-use self::dialer::{Dialed, Dialer};
+use self::dialer::{Dialed, Dialer, Instance};
 use self::inbox::Inbox;
+use self::settings::Settings;
 use crate::error::{ErrorClass, Idempotency, backend_error};
 use crate::reply::Reply;
 
@@ -72,8 +77,10 @@ pub(crate) type Rows = Vec<SimpleQueryRow>;
 pub(crate) struct ServerConnection {
     pub(crate) generation: u64,
     pub(crate) is_pooled: bool,
+    pub(crate) instance: Instance,
+    is_slow: AtomicBool,
     client: Client,
-    /// The statements that precede each request.
+    /// The text that precedes each request.
     prefix: String,
     cancelled_standby_waits: Arc<AtomicU64>,
     _task: AbortOnDropHandle<()>,
@@ -85,6 +92,8 @@ pub(crate) struct Destination {
     pub(crate) inbox: Arc<Inbox>,
     /// Notified when a connection replaces an earlier connection.
     pub(crate) reconnected: Notify,
+    /// The [id](Instance::id) of the server of the newest connection.
+    pub(crate) instance_id: watch::Sender<String>,
     pub(crate) ttl: Duration,
     pub(crate) connect_timeout: Duration,
     pub(crate) request_timeout: Duration,
@@ -97,10 +106,11 @@ impl Destination {
         renewal_timeout(self.ttl).mul_f32(0.9)
     }
 
-    /// Returns the time after which a commit counts as stalled. This is shortly before a renewal or
-    /// a request gives up its connection, so the replacement finds the stalled commit.
-    fn stall_limit(&self) -> Duration {
-        self.renewal_limit().min(self.request_timeout).mul_f32(0.8)
+    /// Returns the settings. A commit counts as stalled shortly before a renewal or a request gives
+    /// up its connection, so the replacement finds the stalled commit.
+    pub(crate) fn settings(&self) -> Settings {
+        let stall_limit = self.renewal_limit().min(self.request_timeout).mul_f32(0.8);
+        Settings { request_timeout: self.request_timeout, stall_limit }
     }
 
     /// Returns the error of a request that has timed out.
@@ -163,7 +173,7 @@ impl Connection {
         if let Ok(answer) = timeout(self.destination.renewal_limit(), &mut answer).await {
             return answer;
         }
-        self.discard(server.generation);
+        server.is_slow.store(true, Ordering::Relaxed);
         answer.await
     }
 
@@ -178,7 +188,7 @@ impl Connection {
             return Err(self.destination.timeout_error(call.what, BackendErrorKind::Unavailable));
         }
         timeout_at(deadline, self.exchange(server, call)).await.unwrap_or_else(|_| {
-            self.discard(server.generation);
+            server.is_slow.store(true, Ordering::Relaxed);
             Err(self.destination.timeout_error(call.what, call.idempotency.no_response_kind()))
         })
     }
@@ -202,6 +212,7 @@ impl Connection {
                 timeout(self.destination.connect_timeout, self.connect(what, *count)).await.ok()?;
             Some(connected.map(Arc::new).inspect(|server| {
                 *self.current.lock() = Some(server.clone());
+                self.discard(server.generation - 1);
                 if *count > 1 {
                     self.destination.reconnected.notify_one();
                 }
@@ -222,7 +233,7 @@ impl Connection {
     }
 
     async fn connect(&self, what: &str, generation: u64) -> Result<ServerConnection, BackendError> {
-        let Destination { dialer, inbox, request_timeout, .. } = &*self.destination;
+        let Destination { dialer, inbox, instance_id, .. } = &*self.destination;
         let (inbox, cancelled_standby_waits) = (inbox.clone(), Arc::new(AtomicU64::new(0)));
         let cancelled = cancelled_standby_waits.clone();
         let on_message = move |message| match message {
@@ -233,22 +244,29 @@ impl Connection {
             }
             _ => {}
         };
-        let Dialed { client, is_pooled, task } = dialer.dial(what, on_message).await?;
+        let settings = self.destination.settings();
+        let Dialed { client, is_pooled, instance, task } = dialer.dial(what, settings, on_message).await?;
+        instance_id.send_replace(instance.id.clone());
+        let (own_id, mut newest_id) = (instance.id.clone(), instance_id.subscribe());
         let discarded_up_to = self.discarded_up_to.clone();
         let _task = AbortOnDropHandle::new(tokio::spawn(async move {
-            let _ = task.await;
+            tokio::select! {
+                _ = task => {}
+                _ = newest_id.wait_for(|id| *id != own_id) => {}
+            }
             raise_to(&discarded_up_to, generation);
         }));
-        let settings = settings::settings_sql(is_pooled, *request_timeout);
-        let setup = format!("{settings} {}", settings::stalled_commit_sql(self.destination.stall_limit()));
-        let messages = client.simple_query(&setup).await;
-        let messages =
-            messages.map_err(|error| backend_error(what, dialer.endpoint(), error, Idempotency::ReadOnly))?;
-        if let Some(wait_event) = rows(messages).first().and_then(|row| row.get(0)) {
-            return Err(settings::stalled_commit_error(what, dialer.endpoint(), wait_event));
-        }
-        let prefix = if is_pooled { settings } else { String::new() };
-        Ok(ServerConnection { generation, is_pooled, client, prefix, cancelled_standby_waits, _task })
+        let (prefix, is_slow) = (settings.request_prefix(is_pooled), AtomicBool::new(false));
+        Ok(ServerConnection {
+            generation,
+            is_pooled,
+            instance,
+            is_slow,
+            client,
+            prefix,
+            cancelled_standby_waits,
+            _task,
+        })
     }
 
     async fn exchange(&self, server: &ServerConnection, call: &Call) -> Result<Rows, BackendError> {
@@ -266,11 +284,16 @@ impl Connection {
                 format!("{what}: PostgreSQL at {endpoint} stopped waiting for its synchronous standby");
             return Err(BackendError::new(idempotency.no_response_kind(), message));
         }
+        server.is_slow.store(false, Ordering::Relaxed);
         Ok(rows(messages))
     }
 
-    /// Returns the current connection, without connecting.
-    pub(crate) fn usable_server(&self) -> Option<Arc<ServerConnection>> {
+    fn usable_server(&self) -> Option<Arc<ServerConnection>> {
+        self.current_server().filter(|server| !server.is_slow.load(Ordering::Relaxed))
+    }
+
+    /// Returns the current connection, even a slow connection. Does not connect.
+    pub(crate) fn current_server(&self) -> Option<Arc<ServerConnection>> {
         let current = self.current.lock();
         let discarded_up_to = *self.discarded_up_to.borrow();
         current

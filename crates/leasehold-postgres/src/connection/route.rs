@@ -33,6 +33,14 @@ impl Route {
         };
         config.hosts.chunk_by(|host, next| !is_socket(host) && !is_socket(next)).map(route).collect()
     }
+
+    /// Returns the servers that the last lookup has found.
+    pub(crate) fn known_servers(&self) -> Vec<Server> {
+        match self {
+            Self::Tcp(endpoints) => endpoints.known().into_iter().map(Server::Tcp).collect(),
+            Self::Unix(path) => vec![Server::Unix(path.clone())],
+        }
+    }
 }
 
 impl fmt::Display for Route {

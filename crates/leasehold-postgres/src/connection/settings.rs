@@ -6,6 +6,9 @@ use leasehold_core::backend::{BackendError, BackendErrorKind};
 
 use crate::sql::sql;
 
+/// The start of each request, which tells the request from the application's statements.
+const MARKER: &str = "/* leasehold */";
+
 const FIXED: [&str; 7] = [
     "synchronous_commit = on",
     // A cancelled wait for a standby is reported only as a warning.
@@ -18,9 +21,32 @@ const FIXED: [&str; 7] = [
     "jit = off",
 ];
 
+/// The times that a session needs on each of its connections.
+#[derive(Clone, Copy)]
+pub(crate) struct Settings {
+    pub(super) request_timeout: Duration,
+    /// The time after which a commit counts as stalled.
+    pub(super) stall_limit: Duration,
+}
+
+impl Settings {
+    /// Returns the statements that prepare a connection. They return a row if commits are stalled.
+    pub(super) fn setup_sql(self, is_pooled: bool) -> String {
+        settings_sql(is_pooled, self.request_timeout) + &stalled_commit_sql(self.stall_limit)
+    }
+
+    /// Returns the text that precedes each request.
+    pub(super) fn request_prefix(self, is_pooled: bool) -> String {
+        match is_pooled {
+            true => format!("{MARKER} {} ", settings_sql(true, self.request_timeout)),
+            false => format!("{MARKER} "),
+        }
+    }
+}
+
 /// Returns the statements that apply the settings. Behind a pooler they must precede each request,
 /// and last only for its transaction. Otherwise they last for the connection.
-pub(super) fn settings_sql(is_pooled: bool, request_timeout: Duration) -> String {
+fn settings_sql(is_pooled: bool, request_timeout: Duration) -> String {
     let millis = |time: Duration| time.as_millis().clamp(1, i32::MAX as u128);
     let timeouts = [
         // A statement gives up well before its client, so a locked row does not cost a connection.
@@ -43,12 +69,15 @@ pub(super) fn settings_sql(is_pooled: bool, request_timeout: Duration) -> String
 ///
 /// A server process that waits for a standby or a disk ignores the end of its connection. A client
 /// that kept reconnecting and writing would leave a process behind each time.
-pub(super) fn stalled_commit_sql(limit: Duration) -> String {
+fn stalled_commit_sql(limit: Duration) -> String {
     // On a busy machine, a process can rest this long within an ordinary flush.
     let millis = limit.max(Duration::from_secs(2)).as_millis() as u64;
+    // A role from `ALTER ROLE … SET role` cannot see the statements of the login role.
     sql!(
-        "SELECT wait_event FROM pg_stat_activity WHERE lower(wait_event) IN ('syncrep', 'walsync', 'walwrite') \
-         AND query LIKE '%leasehold.%' AND query_start < clock_timestamp() - {} * interval '1 ms' LIMIT 1",
+        "SET LOCAL ROLE NONE; \
+         SELECT wait_event FROM pg_stat_activity WHERE lower(wait_event) IN ('syncrep', 'walsync', 'walwrite') \
+         AND starts_with(query, {}) AND query_start < clock_timestamp() - {} * interval '1 ms' LIMIT 1",
+        MARKER,
         millis
     )
 }

@@ -10,10 +10,15 @@
 //! 3. If the server refuses the second connection later, renewals use the first. So a session that
 //!    can be granted a lock can also renew.
 //! 4. Reads hide the entries of expired sessions, and a load removes them. So a waiter needs no
-//!    sweep of the whole database to succeed.
+//!    sweep of the whole database to succeed. After a failed removal, the loads of this queue do
+//!    not try again for a while.
+//! 5. A replaced primary can show a removal that its synchronous standby never got. So a grant
+//!    there needs a commit after the rule was met: the enqueue into an empty queue, or else the
+//!    [confirmation](Store::confirm_grant). The standby then has all earlier commits too.
 
 pub(crate) mod batcher;
 
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,10 +29,11 @@ use leasehold_core::backend::replica::{
 use leasehold_core::backend::store::{
     EnqueueReply, EntryRevision, LoadedQueue, NewSession, QueueScope, Store, UpdateReply,
 };
+use leasehold_core::backend::sync::Mutex;
 use leasehold_core::backend::{
-    AttemptId, BackendError, BackendErrorKind, Contenders, DeleteOutcome, EnqueueStatus, Entry, KeyKind,
-    KeyPath, Namespace, NewEntry, OwnEntry, RegisterWrite, RegisterWriteOutcome, SessionOptions, UpdateEntry,
-    VersionedValue, random_id,
+    AttemptId, BackendError, BackendErrorKind, Contenders, DeleteOutcome, EnqueueStatus, Entry,
+    GrantConfirmation, KeyKind, KeyPath, Namespace, NewEntry, OwnEntry, RegisterWrite, RegisterWriteOutcome,
+    SessionOptions, UpdateEntry, VersionedValue, random_id,
 };
 use tokio::time::Instant;
 
@@ -47,6 +53,12 @@ const SELECT_ENTRIES: &str = "SELECT concat_ws(' ', attempt, entry_order, versio
     FROM leasehold.entries e \
     WHERE (SELECT expires_at FROM leasehold.sessions WHERE id = e.session) > statement_timestamp()";
 
+/// The longest wait for a second primary. Each new session waits this long for a silent server.
+const RIVAL_TIMEOUT: Duration = Duration::from_millis(1500);
+
+/// The pause after a failed removal of a queue's expired entries.
+const SWEEP_PAUSE: Duration = Duration::from_secs(1);
+
 pub(crate) struct PostgresStore {
     id: String,
     namespace: Namespace,
@@ -54,6 +66,10 @@ pub(crate) struct PostgresStore {
     renewals: Arc<Connection>,
     batcher: Batcher,
     subscriptions: Subscriptions<String>,
+    has_synchronous_standby: bool,
+    /// The attempts that need no confirmation, until their grant or withdrawal.
+    placed_first: Mutex<HashSet<AttemptId>>,
+    failed_sweeps: Mutex<HashMap<KeyPath, Instant>>,
 }
 
 impl PostgresStore {
@@ -65,16 +81,30 @@ impl PostgresStore {
     ) -> Result<(Self, impl Future<Output = ()> + Send + use<>), BackendError> {
         const WHAT: &str = "opening of a session";
         let SessionOptions { connect_timeout, request_timeout, .. } = *options;
-        let (inbox, reconnected, ttl) = (Arc::default(), Default::default(), session.ttl);
-        let destination =
-            Arc::new(Destination { dialer, inbox, reconnected, ttl, connect_timeout, request_timeout });
+        let ((inbox, reconnected, instance_id), ttl) = (Default::default(), session.ttl);
+        let destination = Arc::new(Destination {
+            dialer,
+            inbox,
+            reconnected,
+            instance_id,
+            ttl,
+            connect_timeout,
+            request_timeout,
+        });
         let (requests, deadline) =
             (Arc::new(Connection::new(destination.clone())), Instant::now() + connect_timeout);
-        let renewals = match requests.server(deadline, WHAT).await?.is_pooled {
+        let server = requests.server(deadline, WHAT).await?;
+        let renewals = match server.is_pooled {
             true => requests.clone(),
-            false => Arc::new(Connection::new(destination)),
+            false => Arc::new(Connection::new(destination.clone())),
         };
-        tokio::try_join!(ensure_layout(&requests, deadline), renewals.server(deadline, WHAT))?;
+        let (has_synchronous_standby, _) =
+            tokio::try_join!(ensure_layout(&requests, deadline), renewals.server(deadline, WHAT))?;
+        let limit = RIVAL_TIMEOUT.min(deadline.saturating_duration_since(Instant::now()) / 3);
+        destination
+            .dialer
+            .check_single_primary(WHAT, &server.instance, destination.settings(), limit)
+            .await?;
         let (batcher, batches) = Batcher::new(requests.clone());
         let subscriber = PostgresSubscriber::new(renewals.clone(), session.id.clone());
         let (subscriptions, subscribed) = Subscriptions::new(subscriber, session.renew_now);
@@ -82,7 +112,18 @@ impl PostgresStore {
         let task = async {
             tokio::join!(batches, subscribed);
         };
-        Ok((Self { id: session.id, namespace, requests, renewals, batcher, subscriptions }, task))
+        let store = Self {
+            id: session.id,
+            namespace,
+            requests,
+            renewals,
+            batcher,
+            subscriptions,
+            has_synchronous_standby,
+            placed_first: Mutex::default(),
+            failed_sweeps: Mutex::default(),
+        };
+        Ok((store, task))
     }
 
     /// Removes a batch of the queue's expired entries. Returns `true` if there were any.
@@ -91,6 +132,19 @@ impl PostgresStore {
         let call = Call::read("removal of expired entries", statement);
         Ok(Reply::new(call.what, self.requests.run_until(deadline, &call).await?.first(), 0)?.outcome()
             == "t")
+    }
+
+    /// Works like [`Self::sweep_queue`], but returns `None` if the sweep fails or has just failed.
+    async fn sweep_queue_unless_failing(&self, queue: &KeyPath) -> Option<bool> {
+        self.failed_sweeps.lock().retain(|_, failed_at| failed_at.elapsed() < SWEEP_PAUSE);
+        if self.failed_sweeps.lock().contains_key(queue) {
+            return None;
+        }
+        let swept = self.sweep_queue(queue, self.requests.deadline()).await.ok();
+        if swept.is_none() {
+            self.failed_sweeps.lock().insert(queue.clone(), Instant::now());
+        }
+        swept
     }
 
     async fn select_entries(
@@ -149,7 +203,7 @@ impl Store for PostgresStore {
         let call = Call::read("renewal of the session", sql!("SELECT leasehold.renew_session({})", self.id));
         let (connection, server) = match self.renewals.server_for_renewal(call.what).await {
             Ok(server) => (&self.renewals, server),
-            Err(error) => (&self.requests, self.requests.usable_server().ok_or(error)?),
+            Err(error) => (&self.requests, self.requests.current_server().ok_or(error)?),
         };
         Reply::new(call.what, connection.renew_on(&server, &call).await?.first(), 0).map(drop)
     }
@@ -184,7 +238,7 @@ impl Store for PostgresStore {
 
     fn needs_polling(&self) -> bool {
         // Without a connection, the watches end.
-        self.renewals.usable_server().is_some_and(|server| server.is_pooled)
+        self.renewals.current_server().is_some_and(|server| server.is_pooled)
     }
 
     async fn enqueue(&self, queue: &KeyPath, entry: &NewEntry) -> Result<EnqueueReply, BackendError> {
@@ -212,6 +266,9 @@ impl Store for PostgresStore {
                             contenders.set_revision(order);
                             contenders
                         });
+                    if self.has_synchronous_standby && contenders.as_ref().is_some_and(|all| all.len() == 1) {
+                        self.placed_first.lock().insert(*attempt);
+                    }
                     EnqueueReply::Placed { order, version: order, len, contenders }
                 }
                 "exists" => EnqueueReply::Placed {
@@ -237,6 +294,7 @@ impl Store for PostgresStore {
         attempt: AttemptId,
         enqueue_status: EnqueueStatus,
     ) -> Result<Option<EntryRevision>, BackendError> {
+        self.placed_first.lock().remove(&attempt);
         let (needs_tombstone, hint) = (enqueue_status == EnqueueStatus::Unknown, self.batcher.hint(queue));
         let expression =
             sql!("leasehold.withdraw({}, {}, {}, {}, {})", self.id, queue, attempt, needs_tombstone, hint);
@@ -292,12 +350,14 @@ impl Store for PostgresStore {
         let call = Call::read("listing of a queue", statement);
         loop {
             let reply = self.requests.call(&call).await?;
-            let next_expiry = reply.number(3).ok().map(Duration::from_millis);
-            // If the removal fails, the listing is still right.
-            if next_expiry == Some(Duration::ZERO)
-                && matches!(self.sweep_queue(queue, self.requests.deadline()).await, Ok(true))
-            {
-                continue;
+            let mut next_expiry = reply.number(3).ok().map(Duration::from_millis);
+            if next_expiry == Some(Duration::ZERO) {
+                match self.sweep_queue_unless_failing(queue).await {
+                    Some(true) => continue,
+                    Some(false) => {}
+                    // The listing is still right.
+                    None => next_expiry = Some(SWEEP_PAUSE),
+                }
             }
             let snapshot = QueueSnapshot { revision: reply.number(1)?, entries: reply.listing()? };
             return Ok(LoadedQueue { snapshot, next_expiry, entries_ahead: reply.number(2)? });
@@ -314,6 +374,18 @@ impl Store for PostgresStore {
             QueueScope::Predecessors => owner_channel(queue),
         };
         self.subscriptions.subscribe(channel).map(|event| parse_event(event, reply::parse_change))
+    }
+
+    fn confirm_grant<'a>(&'a self, queue: &'a KeyPath, attempt: AttemptId) -> Option<GrantConfirmation<'a>> {
+        if !self.has_synchronous_standby || self.placed_first.lock().remove(&attempt) {
+            return None;
+        }
+        let statement =
+            sql!("SELECT leasehold.confirm_grant({}, {}, {})", queue, attempt, self.batcher.hint(queue));
+        Some(Box::pin(async move {
+            let reply = self.requests.call(&Call::read("confirmation of a grant", statement)).await?;
+            Ok(reply.listing()?.iter().map(|listed| listed.contender).collect())
+        }))
     }
 
     async fn queues(&self, kind: KeyKind) -> Result<Vec<String>, BackendError> {

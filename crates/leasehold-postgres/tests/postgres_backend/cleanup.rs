@@ -83,7 +83,7 @@ async fn a_dead_session_with_20_000_locks_is_removed_and_blocks_no_later_expiry(
 /// Runs `obstacle` against the older of two dead sessions, which is `$stuck` in the statements. The
 /// newer session must be removed meanwhile, and the older session after `repair`.
 async fn an_obstacle_blocks_only_its_own_session(obstacle: &str, repair: &str) {
-    let server = server_with(&[]).await;
+    let server = server_with(&["log_lock_waits=on", "deadlock_timeout=50ms"]).await;
     let (stuck, later) =
         (Dead::with_locks(&server, "stuck", 1).await, Dead::with_locks(&server, "later", 2).await);
     let (admin, culprit) = (Admin::of(&server).await, Admin::of(&server).await);
@@ -105,6 +105,8 @@ async fn an_obstacle_blocks_only_its_own_session(obstacle: &str, repair: &str) {
     tokio::join!(unrelated, soon(async { while blocked.lock().await.is_err() {} }));
     admin.until_count("leasehold.sessions", 1).await;
     kept.release().await.unwrap();
+    // Behind a pooler, such a wait would occupy a connection that the application needs.
+    assert!(!server.log().contains("waiting for ShareLock on transaction"), "{}", server.log());
 }
 
 #[tokio::test]

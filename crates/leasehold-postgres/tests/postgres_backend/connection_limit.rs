@@ -6,6 +6,7 @@ use futures_util::future::join_all;
 use leasehold_core::{Coordinator, ErrorKind};
 use leasehold_fixtures::servers::{PgBouncerServer, PoolMode};
 use leasehold_fixtures::{spawn_lock, until_queued};
+use leasehold_testkit::proxy::Proxy;
 use leasehold_testkit::soon;
 use tokio_postgres::NoTls;
 
@@ -58,4 +59,23 @@ async fn each_connection_of_a_session_pool_serves_a_whole_session() {
     let (refused, _) =
         tokio::join!(surplus, join_all(nodes.iter().map(|node| hold_beyond_the_ttl(&admin, node))));
     assert_eq!(refused.unwrap_err().kind(), ErrorKind::Unavailable);
+}
+
+#[tokio::test]
+async fn a_slow_reply_does_not_cost_the_place_in_a_full_pool() {
+    let server = server_with(&[]).await;
+    let behind = Proxy::start(&server.endpoint()).await;
+    let pooler = PgBouncerServer::in_front_of(&behind.endpoint(), PoolMode::Session, 1).await;
+    let (admin, in_front) = (Admin::of(&server).await, Proxy::start(&pooler.endpoint()).await);
+    let node = coordinator(in_front.endpoint(), 2 * SHORT_TTL).await;
+    let guard = node.mutex("job").lock().await.unwrap();
+    let application = async { Admin::at(&pooler.endpoint()).await.run("SELECT").await };
+    let holder = async {
+        let accepted = in_front.counts().accepted;
+        behind.hold_replies();
+        soon(in_front.wait_until(|counts| counts.accepted > accepted)).await;
+        behind.heal();
+        guard.while_held(admin.until_outlives_ttl(&session_of(&node))).await.unwrap();
+    };
+    tokio::select! { () = application => panic!("the session has lost its place"), () = holder => {} }
 }

@@ -18,6 +18,7 @@ mod logical_replication;
 mod manual_edits;
 mod permissions;
 mod pooler;
+mod replaced_primary;
 mod schema;
 mod standby;
 mod support;

@@ -45,8 +45,8 @@ async fn a_role_without_privileges_is_denied_and_leaves_no_rows() {
     let grants = "GRANT USAGE ON SCHEMA leasehold TO locker, visitor; \
         GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA leasehold TO locker; \
         GRANT SELECT, USAGE ON ALL SEQUENCES IN SCHEMA leasehold TO locker, visitor; \
-        GRANT SELECT ON leasehold.layout, leasehold.entries, leasehold.registers TO visitor; \
-        GRANT ALL ON leasehold.sessions TO visitor";
+        GRANT SELECT ON leasehold.entries, leasehold.registers TO visitor; \
+        GRANT ALL ON leasehold.layout, leasehold.sessions, leasehold.tombstones, leasehold.watchers TO visitor";
     admin.batch_execute("CREATE ROLE locker LOGIN; CREATE ROLE visitor LOGIN").await.unwrap();
     admin.batch_execute(grants).await.unwrap();
     let refused = open(&endpoint, "stranger").await.err().unwrap();

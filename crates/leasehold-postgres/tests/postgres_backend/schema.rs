@@ -7,6 +7,7 @@ use leasehold_postgres::schema;
 use tokio_postgres::Client;
 
 use crate::service::client;
+use crate::support::{Admin, builder, config, cycle};
 
 async fn value(client: &Client, expression: &str) -> String {
     client.query_one(&format!("SELECT ({expression})::text"), &[]).await.unwrap().get(0)
@@ -45,4 +46,14 @@ async fn a_migration_keeps_its_search_path_and_can_roll_back() {
     assert_eq!(value(&admin, "current_setting('search_path')").await, "shop");
     admin.batch_execute("ROLLBACK").await.unwrap();
     assert_eq!(value(&admin, "to_regnamespace('leasehold') IS NULL").await, "true");
+}
+
+/// A dump without data leaves this state, and so does a test suite that empties all tables.
+#[tokio::test]
+async fn a_schema_without_rows_works() {
+    let server = PostgresServer::start(ServerOptions::default()).await;
+    let emptying = "TRUNCATE leasehold.layout; ALTER SEQUENCE leasehold.revision RESTART";
+    Admin::of(&server).await.run(&(schema::creation_sql() + emptying)).await;
+    let node = builder(config(&[server.endpoint()]).create_schema(false)).connect().await.unwrap();
+    cycle(&node.mutex("job"), 1).await;
 }

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use leasehold_core::{Coordinator, ErrorKind};
+use leasehold_fixtures::contract::session_options;
 use leasehold_fixtures::{spawn_lock, until};
 use leasehold_testkit::proxy::Proxy;
-use leasehold_testkit::soon;
+use leasehold_testkit::{TEST_TIMEOUT, soon};
 
 use crate::support::{
     Admin, CONNECTIONS, LONG_TTL, SHORT_TTL, builder, config, coordinator, synchronous_pair,
@@ -50,17 +51,55 @@ async fn connections_stay_bounded_and_no_lock_is_granted_until_the_standby_retur
 }
 
 /// The session outlasts the outage, and each timeout of a request costs a connection.
-#[tokio::test]
-async fn connections_stay_bounded_with_a_long_ttl() {
+async fn connections_stay_bounded_with_a_long_ttl_after(setting: &str) {
     let (primary, standby) = synchronous_pair().await;
-    let node = builder(config(&[primary.endpoint()])).ttl(LONG_TTL).request_timeout(Duration::from_secs(3));
-    let (admin, node) = (Admin::of(&primary).await, node.connect().await.unwrap());
+    let admin = Admin::of(&primary).await;
+    admin.run("CREATE ROLE shop; GRANT CREATE ON DATABASE postgres TO shop").await;
+    admin.run(&format!("CREATE ROLE app LOGIN IN ROLE shop; ALTER ROLE app {setting}")).await;
+    let node = builder(config(&[primary.endpoint()]).user("app", "")).ttl(LONG_TTL);
+    let node = node.request_timeout(Duration::from_secs(3)).connect().await.unwrap();
     standby.kill().await;
     for index in 0..8 {
         node.counter(index.to_string()).add(1).await.unwrap_err();
     }
     let abandoned = admin.count(WAITING).await;
     assert!(abandoned <= 3, "{abandoned} connections wait");
+}
+
+#[tokio::test]
+async fn connections_stay_bounded_with_a_long_ttl() {
+    connections_stay_bounded_with_a_long_ttl_after("RESET role").await;
+}
+
+#[tokio::test]
+async fn connections_stay_bounded_for_a_login_that_changes_its_role() {
+    connections_stay_bounded_with_a_long_ttl_after("SET role = shop").await;
+}
+
+/// Such a statement is old, and waits for the standby most of the time.
+#[tokio::test]
+async fn a_fenced_batch_job_is_no_stalled_commit() {
+    let (primary, _standby) = synchronous_pair().await;
+    let (admin, application) = (Admin::of(&primary).await, Admin::of(&primary).await);
+    admin.run(&(leasehold_postgres::schema::creation_sql() + "CREATE TABLE batch ()")).await;
+    let job = application.run(
+        "DO $$ BEGIN LOOP
+            PERFORM leasehold.fence('job', repeat('1', 32)); INSERT INTO batch DEFAULT VALUES; COMMIT;
+        END LOOP; END $$",
+    );
+    let sessions = async {
+        admin
+            .until_count(
+                "pg_stat_activity WHERE query LIKE 'DO%' AND query_start < now() - interval '3 s'",
+                1,
+            )
+            .await;
+        let backend = crate::service::connect(&primary.endpoint());
+        for _ in 0..10 {
+            backend.open_session(session_options(SHORT_TTL, TEST_TIMEOUT)).await.unwrap().close().await;
+        }
+    };
+    tokio::select! { () = job => unreachable!("the job has no end"), () = sessions => {} }
 }
 
 /// After an interruption, the entry is visible on the primary alone. The repeated request finds the
@@ -111,4 +150,17 @@ async fn a_cancelled_wait_for_the_standby_gives_no_grant_to_a_successor() {
 #[tokio::test]
 async fn a_terminated_wait_for_the_standby_gives_no_grant() {
     an_interrupted_wait_gives_no_grant("pg_terminate_backend", false).await;
+}
+
+#[tokio::test]
+async fn a_claim_waits_for_the_standby_despite_local_commits() {
+    let (primary, standby) = synchronous_pair().await;
+    let (admin, holder) = (Admin::of(&primary).await, Admin::of(&primary).await);
+    admin.run(&leasehold_postgres::schema::fence_creation_sql()).await;
+    holder.run("SET synchronous_commit = local").await;
+    standby.kill().await;
+    tokio::select! {
+        () = holder.run("CALL leasehold.claim('job', repeat('1', 32))") => panic!("the standby lacks the claim"),
+        () = admin.until_count(WAITING, 1) => {}
+    }
 }

@@ -1,0 +1,80 @@
+//! A primary that keeps running after its synchronous standby was promoted.
+
+use std::time::Duration;
+
+use leasehold_core::ErrorKind;
+use leasehold_fixtures::{spawn_lock, until, until_queued};
+use leasehold_testkit::soon;
+
+use crate::support::{
+    Admin, CONNECTIONS, LONG_TTL, SHORT_TTL, builder, config, coordinator, session_of, synchronous_pair,
+};
+
+/// A restart or a cancelled wait makes a sweep visible on the old primary alone. The holder may
+/// still renew its session on the new primary.
+#[tokio::test]
+async fn a_removal_that_the_standby_lacks_gives_no_grant() {
+    let (primary, standby) = synchronous_pair().await;
+    let (admin, holder) = (Admin::of(&primary).await, coordinator(primary.endpoint(), LONG_TTL).await);
+    let _guard = holder.mutex("job").lock().await.unwrap();
+    let mutex = coordinator(primary.endpoint(), LONG_TTL).await.mutex("job");
+    let waiter = spawn_lock(mutex.clone());
+    until_queued(&mutex, 2).await;
+    Admin::of(&standby).await.run("SELECT pg_promote()").await;
+
+    let close = format!("SELECT leasehold.close_session('{}')", session_of(&holder));
+    admin.run(&format!("{close}; SET LOCAL synchronous_commit = local")).await;
+    let confirming = format!("{CONNECTIONS} AND wait_event = 'SyncRep' AND query LIKE '%confirm_grant%'");
+    // The second round shows that a cancelled confirmation is repeated.
+    let mut cancelled_at = "epoch".to_owned();
+    for _ in 0..2 {
+        until(async || {
+            assert!(!waiter.is_finished(), "the old primary has granted the lock");
+            admin.count(&format!("{confirming} AND query_start > '{cancelled_at}'")).await > 0
+        })
+        .await;
+        cancelled_at =
+            admin.text(&format!("SELECT now(), count(pg_cancel_backend(pid)) FROM {confirming}")).await;
+    }
+}
+
+#[tokio::test]
+async fn a_holder_and_a_waiter_move_to_the_new_primary_with_all_connections() {
+    let (primary, standby) = synchronous_pair().await;
+    let connect = || builder(config(&[primary.endpoint(), standby.endpoint()])).ttl(2 * SHORT_TTL).connect();
+    let (holder, reader) = (connect().await.unwrap(), connect().await.unwrap());
+    let (guard, lock) = (holder.rw_lock("job").write().await.unwrap(), reader.rw_lock("job"));
+    let waiter = tokio::spawn(async move { lock.read().await });
+    let promoted = Admin::of(&standby).await;
+    promoted.until_count("leasehold.entries", 2).await;
+    promoted.run("SELECT pg_promote()").await;
+
+    guard.while_held(promoted.until_outlives_ttl(&session_of(&holder))).await.unwrap();
+    assert!(!waiter.is_finished());
+    guard.release().await.unwrap();
+    soon(waiter).await.unwrap().unwrap().release().await.unwrap();
+    // The old primary has stalled commits, so it is no rival.
+    connect().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_new_session_refuses_two_primaries_until_one_stops() {
+    let (primary, standby) = synchronous_pair().await;
+    drop(coordinator(primary.endpoint(), LONG_TTL).await);
+    let admin = Admin::of(&primary).await;
+    admin.run("ALTER SYSTEM RESET synchronous_standby_names").await;
+    admin.run("SELECT pg_reload_conf()").await;
+    Admin::of(&standby).await.run("SELECT pg_promote()").await;
+
+    let node = || builder(config(&[primary.endpoint(), standby.endpoint()]));
+    // A busy machine can hide the second primary from an attempt.
+    until(async || {
+        let connected = node().connect_timeout(Duration::from_secs(5)).connect().await;
+        connected.is_err_and(|error| {
+            error.kind() == ErrorKind::Unavailable && error.to_string().contains("both primaries")
+        })
+    })
+    .await;
+    primary.kill().await;
+    node().connect().await.unwrap();
+}
