@@ -1,6 +1,7 @@
--- A fenced transaction in a script. The lock may be on any service.
+-- A fenced transaction in a script. The lock may be on any service. The role creates a table, and
+-- so needs CREATE on its schema.
 --
---     leasehold schema --fence-only | psql "$DATABASE_URL"
+--     leasehold schema --fence-only --grant ROLE | psql "$OWNER_URL"
 --     leasehold run invoices -- psql "$DATABASE_URL" -f examples/psql.sql
 
 \set ON_ERROR_STOP on
