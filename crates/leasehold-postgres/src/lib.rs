@@ -129,7 +129,8 @@
 //! A grant waits for the standbys in `synchronous_standby_names`, whatever the default of
 //! `synchronous_commit` is. If only these standbys are promoted, a failover keeps all locks and
 //! tokens. Declare this with [`PostgresConfig::synchronous_replicas`]. A handoff costs a further
-//! commit on such a server, so a replaced primary grants nothing.
+//! commit on such a server, so a replaced primary grants nothing. Without the declaration, a
+//! session that is older than `synchronous_standby_names` lacks this protection.
 //!
 //! While the required standbys are down, nothing is granted and no renewal is confirmed. Holders
 //! lose their locks at the deadline, `lock` waits, and connecting fails with `Unavailable`. Clients

@@ -16,8 +16,9 @@
 //! 5. If the wait for the standby is cancelled, a commit succeeds with a warning. The task counts
 //!    these warnings before it passes on the end of the reply. A request that overlaps with such a
 //!    warning counts as unanswered.
-//! 6. A timeout only makes a connection *slow*. Callers then open a replacement, but a reply makes
-//!    the connection usable again. A full pool would give the place of a closed connection away.
+//! 6. A timeout only makes a connection *slow*, because a full pool or server would give its place
+//!    away. The next caller opens a replacement, and also sends a probe behind the unanswered
+//!    request. The first success decides.
 //! 7. A replaced primary may still answer reads. So a connection's task ends when a newer
 //!    connection of the session reaches a different server.
 //! 8. The `current` lock is never held across an await.
@@ -171,6 +172,10 @@ impl Connection {
     ) -> Result<Rows, BackendError> {
         let mut answer = pin!(self.run_on(server, Instant::now() + self.destination.ttl, call));
         if let Ok(answer) = timeout(self.destination.renewal_limit(), &mut answer).await {
+            // The session's row may be locked by a stalled renewal, which a new connection detects.
+            if answer.is_err() && !server.is_pooled {
+                self.discard(server.generation);
+            }
             return answer;
         }
         server.is_slow.store(true, Ordering::Relaxed);
@@ -208,8 +213,12 @@ impl Connection {
                 return Some(Ok(current));
             }
             *count += 1;
-            let connected =
-                timeout(self.destination.connect_timeout, self.connect(what, *count)).await.ok()?;
+            let connecting = timeout(self.destination.connect_timeout, self.connect(what, *count));
+            let connected = tokio::select! {
+                biased;
+                Some(recovered) = self.wait_recovered() => return Some(Ok(recovered)),
+                connected = connecting => connected.ok()?,
+            };
             Some(connected.map(Arc::new).inspect(|server| {
                 *self.current.lock() = Some(server.clone());
                 self.discard(server.generation - 1);
@@ -223,6 +232,13 @@ impl Connection {
             let message = format!("{what}: no connection to PostgreSQL at {endpoint} in time");
             Err(BackendError::new(BackendErrorKind::Unavailable, message))
         })
+    }
+
+    /// Returns the current connection when it has answered all earlier requests.
+    async fn wait_recovered(&self) -> Option<Arc<ServerConnection>> {
+        let server = self.current_server()?;
+        self.exchange(&server, &Call::read("probe", "SELECT".to_owned())).await.ok()?;
+        Some(server)
     }
 
     /// Waits until the connection of this generation is discarded.

@@ -10,7 +10,9 @@ use leasehold_testkit::proxy::Proxy;
 use leasehold_testkit::soon;
 use tokio_postgres::NoTls;
 
-use crate::support::{Admin, SHORT_TTL, builder, config, coordinator, server_with, session_of};
+use crate::support::{
+    Admin, LONG_TTL, SHORT_TTL, builder, config, coordinator, cycle, server_with, session_of,
+};
 
 /// The time to try in vain.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -78,4 +80,16 @@ async fn a_slow_reply_does_not_cost_the_place_in_a_full_pool() {
         guard.while_held(admin.until_outlives_ttl(&session_of(&node))).await.unwrap();
     };
     tokio::select! { () = application => panic!("the session has lost its place"), () = holder => {} }
+}
+
+#[tokio::test]
+async fn a_session_at_its_connection_limit_recovers_from_a_timeout() {
+    let server = server_with(&[]).await;
+    let (admin, proxy) = (Admin::of(&server).await, Proxy::start(&server.endpoint()).await);
+    admin.run("CREATE ROLE app LOGIN CONNECTION LIMIT 2; GRANT CREATE ON DATABASE postgres TO app").await;
+    let node = builder(config(&[proxy.endpoint()]).user("app", "")).ttl(LONG_TTL).connect().await.unwrap();
+    proxy.hold_replies();
+    node.counter("visits").add(1).await.unwrap_err();
+    proxy.heal();
+    soon(cycle(&node.mutex("job"), 1)).await;
 }

@@ -38,10 +38,9 @@ async fn a_removal_that_the_standby_lacks_gives_no_grant() {
     }
 }
 
-#[tokio::test]
-async fn a_holder_and_a_waiter_move_to_the_new_primary_with_all_connections() {
+async fn a_holder_and_a_waiter_move_to_the_new_primary(ttl: Duration) {
     let (primary, standby) = synchronous_pair().await;
-    let connect = || builder(config(&[primary.endpoint(), standby.endpoint()])).ttl(2 * SHORT_TTL).connect();
+    let connect = || builder(config(&[primary.endpoint(), standby.endpoint()])).ttl(ttl).connect();
     let (holder, reader) = (connect().await.unwrap(), connect().await.unwrap());
     let (guard, lock) = (holder.rw_lock("job").write().await.unwrap(), reader.rw_lock("job"));
     let waiter = tokio::spawn(async move { lock.read().await });
@@ -55,6 +54,17 @@ async fn a_holder_and_a_waiter_move_to_the_new_primary_with_all_connections() {
     soon(waiter).await.unwrap().unwrap().release().await.unwrap();
     // The old primary has stalled commits, so it is no rival.
     connect().await.unwrap();
+}
+
+#[tokio::test]
+async fn sessions_move_to_the_new_primary_with_all_connections() {
+    a_holder_and_a_waiter_move_to_the_new_primary(2 * SHORT_TTL).await;
+}
+
+/// With this TTL, the first reconnection is too early to find the stalled renewal.
+#[tokio::test]
+async fn sessions_move_to_the_new_primary_after_a_refused_renewal() {
+    a_holder_and_a_waiter_move_to_the_new_primary(Duration::from_secs(11)).await;
 }
 
 #[tokio::test]
