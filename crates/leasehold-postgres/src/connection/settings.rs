@@ -73,10 +73,13 @@ fn stalled_commit_sql(limit: Duration) -> String {
     // On a busy machine, a process can rest this long within an ordinary flush.
     let millis = limit.max(Duration::from_secs(2)).as_millis() as u64;
     // A role from `ALTER ROLE … SET role` cannot see the statements of the login role.
+    // The view reads `wait_event` later than the other columns. So an idle process can show its old
+    // statement with the wait of its next statement.
     sql!(
         "SET LOCAL ROLE NONE; \
          SELECT wait_event FROM pg_stat_activity WHERE lower(wait_event) IN ('syncrep', 'walsync', 'walwrite') \
-         AND starts_with(query, {}) AND query_start < clock_timestamp() - {} * interval '1 ms' LIMIT 1",
+         AND state = 'active' AND starts_with(query, {}) \
+         AND query_start < statement_timestamp() - {} * interval '1 ms' LIMIT 1",
         MARKER,
         millis
     )
