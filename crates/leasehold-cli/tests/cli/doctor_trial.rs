@@ -31,7 +31,11 @@ async fn check_trial<F: Framing + Default>(url: &str, endpoint: &str, stored: im
     assert!(!before.is_empty());
 
     for (findings, status) in join_all((0..3).map(|_| run_doctor(url, &[]))).await {
-        assert_eq!((status, count(&findings, "handoff", "ok", "hands the lock")), (Some(0), 1), "{findings:?}");
+        assert_eq!(
+            (status, count(&findings, "handoff", "ok", "hands the lock")),
+            (Some(0), 1),
+            "{findings:?}"
+        );
     }
     assert_eq!(stored().await, before, "after concurrent trials");
 
