@@ -93,9 +93,9 @@ impl ServiceUrl {
             backend_options: Vec::new(),
         };
         for pair in options.split('&').filter(|pair| !pair.is_empty()) {
-            let (name, value) = pair
-                .split_once('=')
-                .ok_or_else(|| invalid("an option of the URL has no value; write it as NAME=VALUE"))?;
+            let (name, value) = pair.split_once('=').ok_or_else(|| {
+                invalid(format!("the URL's option {pair:?} has no value; write NAME=VALUE"))
+            })?;
             url.set_option(&decode("option", name)?, decode("option", value)?)?;
         }
         Ok(url)
