@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use async_trait::async_trait;
 use futures::future::BoxFuture;
-use leasehold_core::backend::{BackendError, Contenders, KeyPath, Queue, Session, WatchTarget};
+use leasehold_core::backend::{Contenders, KeyPath, Queue, Session, WatchTarget};
 
 use crate::hooks::BackendHooks;
 use crate::queue_hooks::{HookedQueue, QueueHooks};
@@ -99,7 +99,7 @@ impl QueueHooks for Arc<CallCounter> {
         }
     }
 
-    async fn wait(&self, change: BoxFuture<'_, Result<(), BackendError>>) -> Result<(), BackendError> {
+    async fn wait<T: Send>(&self, change: BoxFuture<'_, T>) -> T {
         self.waiting.fetch_add(1, Ordering::SeqCst);
         let waiting = WaiterGuard(self);
         let changed = change.await;

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use futures::future::BoxFuture;
 use leasehold_core::backend::{
     AttemptId, BackendError, Contenders, EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation, NewEntry,
-    Queue, UpdateEntry, UpdateEntryOutcome, VisitContenders, WatchTarget, WithdrawOutcome,
+    Queue, UpdateEntry, UpdateEntryOutcome, VisitContenders, WaitOutcome, WatchTarget, WithdrawOutcome,
 };
 
 /// Hooks into the calls to a queue. The default methods change nothing.
@@ -25,8 +25,8 @@ pub(crate) trait QueueHooks: Send + Sync + 'static {
     /// Called before `changed`.
     fn on_watch(&self, _target: &WatchTarget) {}
 
-    /// Runs a call of `changed` or `predecessor_changed`.
-    async fn wait(&self, change: BoxFuture<'_, Result<(), BackendError>>) -> Result<(), BackendError> {
+    /// Runs a call of `changed`, `predecessor_changed` or `wait_until_first`.
+    async fn wait<T: Send>(&self, change: BoxFuture<'_, T>) -> T {
         change.await
     }
 
@@ -73,6 +73,14 @@ impl<H: QueueHooks> Queue for HookedQueue<H> {
 
     async fn predecessor_changed(&self, target: WatchTarget) -> Result<(), BackendError> {
         self.hooks.wait(self.inner.predecessor_changed(target)).await
+    }
+
+    async fn wait_until_first(
+        &self,
+        attempt: AttemptId,
+        target: WatchTarget,
+    ) -> Result<WaitOutcome, BackendError> {
+        self.hooks.wait(self.inner.wait_until_first(attempt, target)).await
     }
 
     async fn withdraw(

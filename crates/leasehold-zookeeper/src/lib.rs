@@ -140,7 +140,11 @@
 //! * A release is one deletion.
 //! * A waiter sets a one-shot watch on its predecessor. A session's waiters share watches on the
 //!   same entry.
-//! * A handoff is the deletion and its event. A listing from the last 50 ms can be reused.
+//! * A handoff of a mutex or an election is the deletion and its event: a single round trip. For
+//!   this, the waiter also watches its own entry and the entry two ahead, and lists the queue while
+//!   its predecessor holds. So a contended acquisition costs up to 7 requests and 3 events.
+//! * Every other handoff adds a listing: for read/write locks and semaphores, in a foreign layout,
+//!   after a reconnection, and in a session that watches more than about 300 nodes.
 //! * A register read is a `sync` and two pipelined reads, for the value and for the marker.
 //! * A register write or deletion is one transaction. With an expected version, a `sync` and a read
 //!   come first, unless the session has recently read or conditionally written this version.

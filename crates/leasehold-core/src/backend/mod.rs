@@ -80,7 +80,7 @@ pub use crate::contract::format::{check_deletable, check_format};
 pub use crate::contract::key_path::{KeyKind, KeyPath, join_names, split_names};
 pub use crate::contract::queue::{
     EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation, NewEntry, Queue, UpdateEntry,
-    UpdateEntryOutcome, VisitContenders, WatchTarget, WithdrawOutcome,
+    UpdateEntryOutcome, VisitContenders, WaitOutcome, WatchTarget, WithdrawOutcome,
 };
 pub use crate::contract::register_scan::scan_registers;
 pub use crate::contract::renewal::{keep_renewed, renewal_timeout};

@@ -24,7 +24,7 @@ use crate::util::environment::{Clock, RandomSource};
 ///    the format version, and state that the service removes within a TTL.
 /// 3. Every operation ends within the request timeout. The result is done, certainly not applied,
 ///    or [`Indeterminate`](crate::backend::BackendErrorKind::Indeterminate). Only `changed`,
-///    `predecessor_changed`, `register_changed` and the reloads wait longer.
+///    `predecessor_changed`, `wait_until_first`, `register_changed` and the reloads wait longer.
 /// 4. `Debug` output and errors never contain a secret.
 /// 5. If different builds can reach the service, `open_session` ends with
 ///    [`check_format`](crate::backend::check_format).

@@ -25,12 +25,14 @@ use crate::contract::contenders::{AttemptId, Contenders, Mode};
 ///    in a transaction, nothing is written to a busy queue.
 /// 3. `contenders` shows a state at least as new as every completed `enqueue`, `withdraw`,
 ///    `update_entry` and `changed` of this session. It sends no request if the backend keeps a
-///    [replica](crate::backend::replica) of the queue.
+///    [replica](crate::backend::replica) of the queue. A state that shows a removal also shows
+///    every earlier removal of this session's entries.
 /// 4. `changed` never misses a change: it registers first and then checks. It may return early. It
 ///    survives disconnections, compaction and one-shot watches, and fails only if further waiting
 ///    cannot succeed. A change wakes only the waiters that watch it, and costs the service O(1)
 ///    events per process. `predecessor` and `predecessor_changed` give the same guarantees for the
-///    entries they show.
+///    entries they show. `wait_until_first` may also watch the entry two ahead, so a release may
+///    cost the second waiter an event and a read.
 /// 5. `withdraw` removes exactly the given attempt's entry, even from another session. A withdrawal
 ///    is final: with [`EnqueueStatus::Unknown`], the backend also prevents an enqueue still in
 ///    flight from creating the entry later. No request affects the entry of another attempt, even
@@ -96,6 +98,21 @@ pub trait Queue: Send + Sync + 'static {
     /// happens at the latest when no entry is ahead any more.
     async fn predecessor_changed(&self, target: WatchTarget) -> Result<(), BackendError> {
         self.changed(target).await
+    }
+
+    /// Works like [`Queue::predecessor_changed`], for the `predecessor` of this session's exclusive
+    /// entry `attempt`. If reads cost a request, a backend overrides this method to save the
+    /// read before the grant.
+    ///
+    /// [`WaitOutcome::First`] replaces that read, so the backend must know that the entry has
+    /// outlived all entries ahead. A cached state without the predecessor is no such proof: another
+    /// client may have removed the entry first.
+    async fn wait_until_first(
+        &self,
+        _attempt: AttemptId,
+        predecessor: WatchTarget,
+    ) -> Result<WaitOutcome, BackendError> {
+        self.predecessor_changed(predecessor).await.map(|()| WaitOutcome::ReadAgain)
     }
 
     /// Removes the entry of an attempt.
@@ -192,6 +209,16 @@ pub enum WatchTarget {
         /// The last seen revision.
         revision: u64,
     },
+}
+
+/// The outcome of [`Queue::wait_until_first`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum WaitOutcome {
+    /// The entry still existed, with its mode, when no entry was ahead any more.
+    First,
+    /// The queue may have changed.
+    #[default]
+    ReadAgain,
 }
 
 /// The state of an attempt's enqueue requests, for [`Queue::withdraw`].

@@ -18,8 +18,8 @@
 //!    sees the closed channel and withdraws the entry. The task starts before it creates the entry,
 //!    so it can clean up after a cancellation at any time. Dropping needs no runtime and never
 //!    blocks.
-//! 3. **A wake-up proves nothing.** The task reads the queue again and asks the rule. It wakes
-//!    when:
+//! 3. **A wake-up proves nothing.** The task reads the queue again and asks the rule, unless the
+//!    backend [proves](WaitOutcome::First) that the entry is first. The task wakes when:
 //!    - the target named by the rule changes (for a mutex, the predecessor);
 //!    - its own entry changes, for example because an administrator removed it;
 //!    - a recheck is due. For [`Decision::WaitOrPoll`], the expected change may never come, so the
@@ -29,7 +29,8 @@
 //!    stops when its future is dropped, its timeout expires, or the coordinator drains (begins to
 //!    shut down).
 //! 5. **The task watches its own entry only after a second**, which saves a watch for short waits.
-//!    This is safe, because every read of the queue first checks that the entry exists.
+//!    This is safe, because a read or a proof never shows a removal ahead without an earlier
+//!    removal of the task's own entry.
 //! 6. **A grant has three conditions**, checked in this order:
 //!    - The rule grants the entry, in a state of the queue that contains the entry. If the backend
 //!      [confirms grants](crate::backend::Queue::confirm_grant), the rule also grants it in the
@@ -66,7 +67,7 @@ use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::contenders::{AttemptId, Contenders, Mode};
 use crate::contract::fencing_token::FencingToken;
 use crate::contract::key_path::KeyPath;
-use crate::contract::queue::{EnqueueOutcome, NewEntry};
+use crate::contract::queue::{EnqueueOutcome, NewEntry, WaitOutcome};
 use crate::contract::session_deadline::LossReason;
 use crate::engine::held::HoldState;
 use crate::engine::hold_task::{Grant, HoldLimits, HoldTask, value_of_new_entry};
@@ -404,7 +405,7 @@ impl Acquisition {
                         tokio::select! {
                             changed = own.wait_target_or_own_changed(target) => changed,
                             never = self.warn_of_local_holder(&mut unchecked_since) => match never {},
-                            () = self.wait_for_recheck(own, &mut first_recheck_at), if polls => Ok(()),
+                            () = self.wait_for_recheck(own, &mut first_recheck_at), if polls => Ok(WaitOutcome::ReadAgain),
                         }
                     });
                     self.unless_stopped(own, caller, changed).await?
@@ -412,7 +413,10 @@ impl Acquisition {
                 Err(error) => Err(error),
             };
             match changed {
-                Ok(()) => backoff = transient_backoff(&self.engine.random_source),
+                Ok(WaitOutcome::First) => {
+                    contenders = Some(Contenders::single(own.attempt, own.order, own.mode))
+                }
+                Ok(WaitOutcome::ReadAgain) => backoff = transient_backoff(&self.engine.random_source),
                 Err(error) => self.handle_error(own, error, &mut backoff, caller).await?,
             }
         }

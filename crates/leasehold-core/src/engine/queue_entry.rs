@@ -31,7 +31,9 @@ use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::contenders::{AttemptId, Contenders, Mode};
 use crate::contract::holder_info::HolderInfo;
 use crate::contract::key_path::KeyPath;
-use crate::contract::queue::{EnqueueStatus, Entry, GrantConfirmation, Queue, WatchTarget, WithdrawOutcome};
+use crate::contract::queue::{
+    EnqueueStatus, Entry, GrantConfirmation, Queue, WaitOutcome, WatchTarget, WithdrawOutcome,
+};
 use crate::contract::session_deadline::{Liveness, LossReason};
 use crate::engine::reconciliation::{Awaited, Ownership};
 use crate::engine::{Engine, LiveSession};
@@ -182,10 +184,21 @@ impl QueueEntry {
     }
 
     /// Waits until the rule's target or this entry changes.
-    pub(crate) async fn wait_target_or_own_changed(&self, target: WatchTarget) -> Result<(), BackendError> {
+    pub(crate) async fn wait_target_or_own_changed(
+        &self,
+        target: WatchTarget,
+    ) -> Result<WaitOutcome, BackendError> {
+        let target_changed = async {
+            // An entry that may have been recreated needs the read of `evaluate`.
+            if self.needs_only_predecessor && self.enqueue_status == EnqueueStatus::Confirmed {
+                self.queue.wait_until_first(self.attempt, target).await
+            } else {
+                self.wait_changed(target).await.map(|()| WaitOutcome::ReadAgain)
+            }
+        };
         tokio::select! {
-            changed = self.wait_changed(target) => changed,
-            changed = self.wait_own_changed() => changed,
+            outcome = target_changed => outcome,
+            changed = self.wait_own_changed() => changed.map(|()| WaitOutcome::ReadAgain),
         }
     }
 

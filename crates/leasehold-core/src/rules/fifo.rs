@@ -18,7 +18,8 @@
 //! 2. A removal changes the predecessor of at most one waiter, which was watching the removed
 //!    entry.
 //! 3. So a release wakes one waiter. A withdrawal from the middle wakes the successor, which then
-//!    watches its new predecessor.
+//!    watches its new predecessor. A backend may also let the second waiter
+//!    [prepare its grant](crate::backend::Queue::wait_until_first).
 
 use super::{Decision, GrantRule};
 use crate::contract::contenders::{AttemptId, Contenders};

@@ -223,6 +223,6 @@ pub(super) async fn a_release_wakes_one_waiter(fixture: MutexFixture) {
     // No waiters remain, so the counts are final. A thundering herd would raise the counts, even if
     // some waiters slept through several releases.
     assert_eq!(counts.wake_ups() - before.0, WAITERS, "one wake-up per release");
-    assert_eq!(counts.reads() - before.1, WAITERS, "one read per wake-up");
+    assert!(counts.reads() - before.1 <= WAITERS, "at most one read per wake-up");
     fixture.wait_until_empty().await;
 }

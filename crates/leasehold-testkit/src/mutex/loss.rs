@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use leasehold_core::backend::EnqueueStatus;
 use leasehold_core::{ErrorKind, LossReason};
 use tokio::time::sleep;
 
@@ -102,6 +103,35 @@ pub(super) async fn a_waiters_lost_session_is_no_grant(fixture: MutexFixture) {
     let last = granted("the wait went on", losing).await;
     assert!(last.is_held());
     last.release().await.expect("released");
+    fixture.wait_until_empty().await;
+}
+
+/// Another client removes a new waiter's entry, and the holder releases directly afterwards.
+pub(super) async fn a_removed_waiter_is_not_granted(fixture: MutexFixture) {
+    let observer = fixture.observer().await;
+    let (holder, waiter) = (fixture.node().await, fixture.node().await);
+    for round in 0..10 {
+        let name = format!("round-{round}");
+        let queue = observer.queue(&name);
+        let held = holder.mutex(&name).lock().await.expect("locked");
+        let waiting = spawn(waiter.mutex(&name).lock());
+        let second_entry = async {
+            loop {
+                if let Some(entry) = queue.entries().await.expect("read").into_iter().nth(1) {
+                    return entry;
+                }
+                sleep(Duration::from_millis(1)).await;
+            }
+        };
+        let removed = soon("the waiter enqueues", second_entry).await;
+        // The removal meets the waiter before, while and after it sets its watches.
+        sleep(Duration::from_millis(round)).await;
+        queue.withdraw(removed.attempt, EnqueueStatus::Confirmed).await.expect("removed");
+        held.release().await.expect("released");
+        let guard = granted("the waiter enqueues again", waiting).await;
+        assert!(guard.fencing_token().order() > removed.order, "the removed entry was granted");
+        guard.release().await.expect("released");
+    }
     fixture.wait_until_empty().await;
 }
 

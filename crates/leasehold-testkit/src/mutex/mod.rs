@@ -8,7 +8,8 @@
 //!
 //! The table in [`conformance`](crate::conformance#behaviours) lists the proven behaviours. Further
 //! cases are `a_holder_outlives_its_ttl`, `a_release_wakes_one_waiter`,
-//! `a_blocked_application_keeps_its_locks`, and the group `lifecycle`, which tests the coordinator.
+//! `a_removed_waiter_is_not_granted`, `a_blocked_application_keeps_its_locks`, and the group
+//! `lifecycle`, which tests the coordinator.
 
 pub mod adapters;
 mod cancel;
@@ -95,6 +96,7 @@ table! {
     loss::a_stale_release_does_not_affect_the_next_holder [5]
     loss::an_entry_removed_by_hand_is_reported_as_lost [23]
     loss::a_waiters_lost_session_is_no_grant [3]
+    loss::a_removed_waiter_is_not_granted
     loss::a_cut_holder_is_notified_before_its_entry_expires [32]
     loss::a_dead_holder_frees_its_lock [22]
     loss::a_dead_waiter_does_not_stall_the_queue [33]

@@ -29,6 +29,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures::FutureExt;
 use leasehold_core::backend::sync::Mutex;
 use leasehold_core::backend::{BackendError, BackendErrorKind, LivenessCell, LossReason};
 use tokio_util::sync::CancellationToken;
@@ -183,6 +184,21 @@ impl Connection {
         {
             *unfinished() = None;
         }
+    }
+}
+
+/// Tells whether a client has kept its connection since a moment.
+#[derive(Debug, Clone)]
+pub(crate) struct Continuity(StateWatcher);
+
+impl Continuity {
+    pub(crate) fn from_now(client: &Client) -> Self {
+        Self(client.state_watcher())
+    }
+
+    /// The client reports a disconnection before any reply or event of the next connection.
+    pub(crate) fn is_unbroken(&self) -> bool {
+        self.0.clone().changed().now_or_never().is_none()
     }
 }
 

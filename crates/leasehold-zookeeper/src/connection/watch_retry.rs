@@ -93,6 +93,6 @@ pub(crate) async fn wait_before_retry(
 /// A waiter's reference to a registered watch.
 pub(crate) struct WatchHandle {
     pub(crate) initial: crate::connection::watches::InitialState,
-    registered: RegisteredWatch,
+    pub(crate) registered: RegisteredWatch,
     _watch: std::sync::Arc<crate::connection::watches::Watch>,
 }

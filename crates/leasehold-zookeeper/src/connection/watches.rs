@@ -12,6 +12,8 @@
 //!    registration is still pending.
 //! 5. The client restores one-shot watches after a reconnect, and fires them when the session ends.
 //!    Persistent watches are not restored, so they are not used.
+//! 6. A shared future looks pending while another thread polls it. So `fired` is polled under a
+//!    mutex, and [`RegisteredWatch::is_pending`] sees every event that the client has delivered.
 //!
 //! **Path budget.** On a reconnect, the client sends all watched paths to the server. Above 128 KiB
 //! this takes several requests. `zookeeper-client` 0.11.2 treats the second reply as an error, and
@@ -20,6 +22,7 @@
 //! not shared, because its initial state becomes stale.
 
 use std::collections::HashMap;
+use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -27,8 +30,9 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use leasehold_core::backend::sync::Mutex;
-use zookeeper_client::{Client, Error, EventType, OneshotWatcher, Stat, StateWatcher};
+use zookeeper_client::{Client, Error, EventType, OneshotWatcher, Stat};
 
+use crate::connection::Continuity;
 use crate::queue::layout::Layout;
 use crate::queue::listing::{Children, as_unsigned};
 
@@ -38,6 +42,9 @@ const MAX_PATH_BYTES: usize = 96 * 1024;
 /// The budget for held or observed entries. The rest is reserved for waiters, which need events
 /// sooner.
 const MAX_HOLDER_PATH_BYTES: usize = 64 * 1024;
+
+/// The length of the watched paths from which a session adds no watches that only save time.
+const MAX_OPTIONAL_PATH_BYTES: usize = 32 * 1024;
 
 /// The polling interval for watches over the budget.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -59,9 +66,11 @@ pub(crate) enum WatchKind {
 pub(crate) enum InitialState {
     /// There is no such node.
     Absent,
-    /// The zxid of the node's last change.
     Node {
+        /// The zxid of the node's last change.
         changed: u64,
+        /// The session of an ephemeral node.
+        owner: i64,
     },
     Children(Arc<Children>),
 }
@@ -85,16 +94,24 @@ pub(crate) struct RegisteredWatch {
     pub(crate) initial: InitialState,
     is_watched: bool,
     fired: Option<Shared<BoxFuture<'static, NodeEvent>>>,
+    poll_lock: Arc<Mutex<()>>,
 }
 
 impl RegisteredWatch {
     /// Waits for the first change after the registration. Returns at once if there was no node to
     /// watch.
     pub(crate) async fn wait_fired(self) -> NodeEvent {
-        match self.fired {
-            Some(fired) => fired.await,
-            None => NodeEvent::Changed,
-        }
+        let Some(mut fired) = self.fired else { return NodeEvent::Changed };
+        poll_fn(|context| {
+            let _polling = self.poll_lock.lock();
+            fired.poll_unpin(context)
+        })
+        .await
+    }
+
+    /// Returns `true` if the server has set the watch, and the client has received no event for it.
+    pub(crate) fn is_pending(&self) -> bool {
+        self.is_watched && self.clone().wait_fired().now_or_never().is_none()
     }
 
     fn is_spent(&self) -> bool {
@@ -127,6 +144,11 @@ pub(crate) struct Watch {
 }
 
 impl Watches {
+    /// Returns `true` if the session can afford watches that only save time.
+    pub(crate) fn has_spare_budget(&self) -> bool {
+        self.table.lock().bytes < MAX_OPTIONAL_PATH_BYTES
+    }
+
     /// Returns the existing watch for `kind` and `path` if not known to have fired, or a new watch.
     pub(crate) fn watch(self: &Arc<Self>, client: &Arc<Client>, kind: WatchKind, path: &str) -> Arc<Watch> {
         let key = (kind, path.to_owned());
@@ -187,12 +209,13 @@ async fn register_watch(
     is_watched: bool,
 ) -> Result<RegisteredWatch, Error> {
     // Subscribe before sending, to see every later disconnection.
-    let states = client.state_watcher();
+    let continuity = Continuity::from_now(&client);
     let registered = |initial, watcher: Option<OneshotWatcher>| {
-        let fired = watcher.map(|watcher| wait_event(watcher, states).boxed().shared());
-        Ok(RegisteredWatch { initial, is_watched, fired })
+        let fired = watcher.map(|watcher| wait_event(watcher, continuity).boxed().shared());
+        Ok(RegisteredWatch { initial, is_watched, fired, poll_lock: Arc::default() })
     };
-    let node = |stat: &Stat| InitialState::Node { changed: as_unsigned(stat.mzxid) };
+    let node =
+        |stat: &Stat| InitialState::Node { changed: as_unsigned(stat.mzxid), owner: stat.ephemeral_owner };
     let children = |layout, children: &[String], stat: &Stat| {
         InitialState::Children(Arc::new(Children::new(layout, children, stat.pzxid)))
     };
@@ -211,7 +234,8 @@ async fn register_watch(
             tokio::time::sleep(POLL_INTERVAL).await;
             NodeEvent::Changed
         };
-        return Ok(RegisteredWatch { initial, is_watched, fired: Some(later.boxed().shared()) });
+        let fired = Some(later.boxed().shared());
+        return Ok(RegisteredWatch { initial, is_watched, fired, poll_lock: Arc::default() });
     }
     match kind {
         WatchKind::Data | WatchKind::KnownEntry => match client.get_and_watch_data(&path).await {
@@ -232,12 +256,12 @@ async fn register_watch(
     }
 }
 
-async fn wait_event(watcher: OneshotWatcher, mut states: StateWatcher) -> NodeEvent {
+async fn wait_event(watcher: OneshotWatcher, continuity: Continuity) -> NodeEvent {
     // The watcher panics if the client's task is dropped while the session is open. This happens
     // when the client's runtime shuts down.
     match AssertUnwindSafe(watcher.changed()).catch_unwind().await {
         Ok(event) => match event.event_type {
-            EventType::NodeDeleted if states.changed().now_or_never().is_none() => NodeEvent::Deleted,
+            EventType::NodeDeleted if continuity.is_unbroken() => NodeEvent::Deleted,
             EventType::NodeDeleted => NodeEvent::DeletedAfterReconnect,
             EventType::Session => NodeEvent::SessionEnded,
             EventType::NodeCreated | EventType::NodeDataChanged | EventType::NodeChildrenChanged => {

@@ -31,6 +31,7 @@ use std::sync::Arc;
 use leasehold_core::backend::sync::Mutex;
 use leasehold_core::backend::{AttemptId, BackendError, BackendErrorKind};
 
+use crate::connection::watch_retry::WatchHandle;
 use crate::queue::layout::{Directory, NodeName};
 
 /// The number of remembered withdrawals. Bounds the memory use, and far exceeds the possible number
@@ -61,14 +62,15 @@ pub(crate) enum CreateStatus {
 /// Serialises the enqueues of an attempt, so they cannot create two entries.
 pub(crate) type AttemptLock = Arc<tokio::sync::Mutex<()>>;
 
-#[derive(Debug)]
 struct AttemptRecord {
     directory: Directory,
     attempt_lock: AttemptLock,
     status: Option<CreateStatus>,
+    /// The watch that a [handoff](crate::queue::handoff) has set on the entry.
+    watch: Option<WatchHandle>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Default)]
 struct AttemptTableState {
     records: HashMap<AttemptId, AttemptRecord>,
     /// The total path length of all records.
@@ -111,7 +113,7 @@ impl AttemptTableState {
 }
 
 /// The attempts of one session.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct AttemptTable {
     state: Mutex<AttemptTableState>,
 }
@@ -132,6 +134,7 @@ impl AttemptTable {
             directory: directory.clone(),
             attempt_lock: AttemptLock::default(),
             status: None,
+            watch: None,
         };
         if state.bytes + record.bytes() > MAX_PATH_BYTES {
             let message = format!(
@@ -191,6 +194,18 @@ impl AttemptTable {
         if let Some(record) = state.records.get_mut(&name.attempt) {
             record.status = Some(CreateStatus::Created { name, order });
         }
+    }
+
+    /// Replaces the watch that lives as long as the attempt's record, if there is a record.
+    pub(crate) fn set_watch(&self, attempt: AttemptId, watch: Option<WatchHandle>) {
+        if let Some(record) = self.state.lock().records.get_mut(&attempt) {
+            record.watch = watch;
+        }
+    }
+
+    /// Returns `true` if this session has begun to withdraw the attempt.
+    pub(crate) fn is_withdrawn(&self, attempt: AttemptId) -> bool {
+        self.state.lock().withdrawn.contains(&attempt)
     }
 
     /// Removes the record. The entry must not exist, now or later.

@@ -17,6 +17,7 @@ use std::collections::HashMap;
 
 use leasehold_core::backend::{AttemptId, BackendError, BackendErrorKind, Contender, Contenders};
 
+use crate::connection::Continuity;
 use crate::queue::layout::{Child, Directory, Layout, NodeName};
 
 /// The parsed children of a queue's directory.
@@ -52,7 +53,7 @@ impl Children {
 
     /// Returns the queue's revision. The children must not be saturated.
     pub(crate) fn revision(&self) -> u64 {
-        revision_at(self.pzxid)
+        as_unsigned(self.pzxid)
     }
 
     /// Sorts by sequence. The children must not be saturated.
@@ -63,11 +64,11 @@ impl Children {
         Listing { foreign_node: self.foreign_node, ..Listing::new(placed, revision, HashMap::new()) }
     }
 
-    /// Sorts by creation zxid. Skips entries missing from `created`, which were deleted meanwhile.
+    /// Sorts by creation zxid. `created` must contain all entries.
     pub(crate) fn by_creation(self, created: HashMap<NodeName, i64>) -> Listing {
         // Creations no longer update `pzxid`, so include the newest creation.
         let newest = created.values().copied().max().unwrap_or(0);
-        let revision = revision_at(self.pzxid.max(newest));
+        let revision = as_unsigned(self.pzxid.max(newest));
         let placed: Vec<_> = self
             .names
             .into_iter()
@@ -82,13 +83,7 @@ pub(crate) fn order(name: &NodeName, czxid: i64) -> u64 {
     as_unsigned(name.original_zxid.unwrap_or(czxid))
 }
 
-/// Returns the revision of a queue last changed at `zxid`. The revision is even, which leaves the
-/// odd numbers for [`Listing::remove`].
-fn revision_at(zxid: i64) -> u64 {
-    as_unsigned(zxid) * 2
-}
-
-/// Converts a zxid, which is positive, to an order or a version.
+/// Converts a zxid, which is positive, to an order, a version or a revision.
 pub(crate) fn as_unsigned(zxid: i64) -> u64 {
     u64::try_from(zxid).unwrap_or(0)
 }
@@ -101,11 +96,13 @@ fn sort_key((name, position): &(NodeName, u64)) -> (u64, AttemptId) {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Listing {
     pub(crate) contenders: Contenders,
-    /// The names and positions in queue order, including removed contenders.
+    /// The names and positions in queue order.
     names: Vec<(NodeName, u64)>,
     created: HashMap<NodeName, i64>,
     /// A child that makes locking in this directory unsafe.
     foreign_node: Option<String>,
+    /// Set before the request, unless the listing came with an enqueue.
+    pub(crate) continuity: Option<Continuity>,
 }
 
 impl Listing {
@@ -125,24 +122,7 @@ impl Listing {
         };
         let mut contenders: Contenders = names.iter().rev().map(contender).collect();
         contenders.set_revision(revision);
-        Self { contenders, names, created, foreign_node: None }
-    }
-
-    /// Removes a deleted entry. Returns `false` if the listing changed but its revision did not:
-    /// only the first removal gets a new revision.
-    pub(crate) fn remove(&mut self, attempt: AttemptId) -> bool {
-        if !self.contenders.remove(attempt) {
-            return true;
-        }
-        let revision = self.revision();
-        self.contenders.set_revision(revision | 1);
-        revision.is_multiple_of(2)
-    }
-
-    /// Returns `true` if the attempt's entry exists and is not the head.
-    pub(crate) fn has_predecessor(&self, attempt: AttemptId) -> bool {
-        self.contenders.iter().next().is_some_and(|first| first.attempt != attempt)
-            && self.contenders.get(attempt).is_some()
+        Self { contenders, names, created, foreign_node: None, continuity: None }
     }
 
     /// Checks that all clients of the directory agree on the contenders.
@@ -211,7 +191,7 @@ mod tests {
         assert!(!children.is_saturated());
         let listing = children.by_sequence();
         assert_eq!(order_of(&listing), [b, a, c]);
-        assert_eq!(listing.revision(), 154);
+        assert_eq!(listing.revision(), 77);
         assert_eq!(listing.name_of(a), Some(names[0]));
         assert_eq!(listing.ahead_of(c).len(), 2);
         let twice = self::children(&[name(a, 3), name(b, 2), name(a, 1)], 77).by_sequence();
@@ -249,7 +229,7 @@ mod tests {
                 if listed.is_saturated() { listed.by_creation(created) } else { listed.by_sequence() };
             assert_eq!(order_of(&listing), expected[gone..]);
             if gone > 8 {
-                assert_eq!(listing.revision(), 2_030, "the revision advances without pzxid");
+                assert_eq!(listing.revision(), 1_015, "the revision advances without pzxid");
             }
         }
     }
@@ -264,28 +244,6 @@ mod tests {
         let listing = listed.by_creation([(replaced, 30), (name(b, i32::MAX), 20)].into());
         assert_eq!(order_of(&listing), [a, b]);
         assert_eq!((order(&replaced, 30), order(&name(b, i32::MAX), 20)), (10, 20));
-        assert_eq!(listing.revision(), 60);
-    }
-
-    #[test]
-    fn only_the_first_removal_gets_a_new_revision() {
-        let ids = AttemptIds::new().unwrap();
-        let [a, b, c] = [ids.next(), ids.next(), ids.next()];
-        let mut listing = children(&[name(a, 0), name(b, 1), name(c, 2)], 5).by_sequence();
-        assert!(listing.remove(ids.next()), "nothing has changed");
-        assert_eq!(listing.revision(), 10);
-        assert!(listing.remove(a));
-        assert_eq!((listing.revision(), listing.name_of(a)), (11, None));
-        assert!(!listing.remove(b), "the server's next revision is 12 at least");
-        assert_eq!(order_of(&listing), [c]);
-    }
-
-    #[test]
-    fn an_entry_deleted_before_its_zxid_is_read_is_skipped() {
-        let ids = AttemptIds::new().unwrap();
-        let [a, b] = [ids.next(), ids.next()];
-        let listed = children(&[name(a, i32::MAX), name(b, -5)], 1);
-        let listing = listed.by_creation([(name(b, -5), 7)].into());
-        assert_eq!(order_of(&listing), [b]);
+        assert_eq!(listing.revision(), 30);
     }
 }

@@ -8,9 +8,9 @@
 
 pub(crate) mod attempts;
 pub(crate) mod enqueue;
+pub(crate) mod handoff;
 pub(crate) mod layout;
 pub(crate) mod listing;
-mod listing_cache;
 mod reader;
 mod update_entry;
 mod wait;
@@ -23,12 +23,13 @@ use futures::future::OptionFuture;
 use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, join, stream};
 use leasehold_core::backend::{
     AttemptId, BackendError, BackendErrorKind, EnqueueOutcome, EnqueueStatus, Entry, KeyPath, NewEntry,
-    Queue, UpdateEntry, UpdateEntryOutcome, VisitContenders, WatchTarget, WithdrawOutcome,
+    Queue, UpdateEntry, UpdateEntryOutcome, VisitContenders, WaitOutcome, WatchTarget, WithdrawOutcome,
 };
 use zookeeper_client::{CreateMode, Error};
 
 use self::attempts::CreateStatus;
 use self::enqueue::CreatedEntry;
+use self::handoff::Handoff;
 use self::layout::{Directory, Layout, NodeName};
 use self::listing::{Listing, as_unsigned, order};
 use self::reader::QueueReader;
@@ -90,10 +91,12 @@ impl ZooKeeperQueue {
             None => {
                 request.set_indeterminate(false);
                 if entry.only_if_free || self.is_foreign() {
-                    // A cached listing without foreign nodes is enough, because the check is
-                    // repeated after the creation. A cached foreign node may be deleted by now, so
-                    // list again in this case.
-                    let known = self.valid_cached_listing().filter(|_| !entry.only_if_free);
+                    // An old listing without foreign nodes is enough, because the check is repeated
+                    // after the creation. A foreign node may be deleted by now, so list again in
+                    // this case.
+                    let known = self.reader.last_listing().filter(|listing| {
+                        !entry.only_if_free && listing.check_no_foreign_node(&self.directory).is_ok()
+                    });
                     let listing = match known {
                         Some(listing) => listing,
                         None => self.list(request).await?,
@@ -127,11 +130,6 @@ impl ZooKeeperQueue {
         self.directory.layout != Layout::Native
     }
 
-    /// Returns the cached listing if it is fresh and has no foreign node.
-    fn valid_cached_listing(&self) -> Option<Arc<Listing>> {
-        self.reader.cache.get_fresh().filter(|listing| listing.check_no_foreign_node(&self.directory).is_ok())
-    }
-
     /// Checks that all clients of the directory see this node as a contender at the same position.
     fn check_entry(&self, name: &NodeName, listing: &Listing) -> Result<(), BackendError> {
         if self.is_foreign() && !name.has_sequence_headroom() {
@@ -149,7 +147,6 @@ impl ZooKeeperQueue {
         let removed = request.write(cleanup::delete(request.client(), &self.directory, name)).await;
         removed.map_err(|error| request.write_error(error))?;
         self.connection.attempts.clear_status(name.attempt);
-        self.reader.mark_deleted(name.attempt);
         Ok(())
     }
 
@@ -205,19 +202,17 @@ impl ZooKeeperQueue {
         loop {
             let counts = self.reader.can_count();
             // The client gets all requests here, before they are polled.
-            let (sent, created, listed) = attempts.send_create(entry.attempt, || {
+            let (created, listed) = attempts.send_create(entry.attempt, || {
                 request.set_indeterminate(true);
                 let (path, value) = (&self.directory.path, &entry.value);
-                let (sent, created) = self.reader.cache.stamp_request(|| {
-                    if counts {
-                        CreatedEntry::create_and_count(client, path, layout, &prefix, value, &options)
-                            .left_future()
-                    } else {
-                        let created = CreatedEntry::create(client, layout, &prefix, value, &options);
-                        created.map_err(|error| (None, error)).right_future()
-                    }
-                });
-                (sent, created, OptionFuture::from((!counts).then(|| self.reader.list(client))))
+                let created = if counts {
+                    CreatedEntry::create_and_count(client, path, layout, &prefix, value, &options)
+                        .left_future()
+                } else {
+                    let created = CreatedEntry::create(client, layout, &prefix, value, &options);
+                    created.map_err(|error| (None, error)).right_future()
+                };
+                (created, OptionFuture::from((!counts).then(|| self.reader.list(client))))
             })?;
             match join!(created, listed) {
                 // The request stays indeterminate: after a timeout, the caller must still find the
@@ -227,13 +222,10 @@ impl ZooKeeperQueue {
                     attempts.set_created(created.name, order)?;
                     let listing = match (listed, created.listing_if_only_entry()) {
                         (Some(listed), _) => listed,
-                        (None, Some(alone)) => Ok(self.reader.cache.insert(sent, alone)),
+                        (None, Some(alone)) => Ok(Arc::new(alone)),
                         // Concurrent enqueues share this listing.
                         (None, None) => self.reader.list_shared().await,
                     };
-                    if listing.is_err() {
-                        self.reader.cache.invalidate();
-                    }
                     return Ok(PlacedEntry { name: created.name, order, listing: listing.ok() });
                 }
                 // The directory was never created, or the server deleted the empty container.
@@ -279,7 +271,6 @@ impl ZooKeeperQueue {
         };
         let removed = request.write(removal).await.map_err(|error| request.write_error(error))?;
         self.connection.attempts.remove(attempt);
-        self.reader.mark_deleted(attempt);
         Ok(removed)
     }
 
@@ -309,9 +300,9 @@ impl ZooKeeperQueue {
         request: &Request<'_>,
         attempt: AttemptId,
     ) -> Result<Option<Entry>, BackendError> {
-        let mut found = match self.reader.cache.newest().name_of(attempt) {
-            Some(name) if self.connection.attempts.status(attempt).is_none() => Some(name),
-            _ => self.locate_entry(request, attempt).await?,
+        let mut found = match self.reader.known_name(attempt) {
+            None => self.list(request).await?.name_of(attempt),
+            known => known,
         };
         loop {
             let Some(name) = found else { return Ok(None) };
@@ -365,14 +356,8 @@ impl Queue for ZooKeeperQueue {
 
     async fn contenders(&self, visit: VisitContenders<'_>) -> Result<(), BackendError> {
         let request = self.connection.request("checking the queue")?;
-        let listing = match self.valid_cached_listing() {
-            Some(listing) => listing,
-            None => {
-                let listing = request.run(request.read(self.reader.list_shared())).await?;
-                listing.check_no_foreign_node(&self.directory)?;
-                listing
-            }
-        };
+        let listing = request.run(request.read(self.reader.list_shared())).await?;
+        listing.check_no_foreign_node(&self.directory)?;
         visit(&listing.contenders);
         Ok(())
     }
@@ -380,11 +365,22 @@ impl Queue for ZooKeeperQueue {
     async fn changed(&self, target: WatchTarget) -> Result<(), BackendError> {
         match target {
             WatchTarget::Entry { attempt, mode, version } => {
-                wait::entry_changed(&self.connection, &self.reader, attempt, mode, version).await
+                wait::entry_changed(&self.connection, &self.reader, attempt, mode, version).await.map(drop)
             }
             WatchTarget::Queue { revision } => {
                 wait::queue_changed(&self.connection, &self.reader, revision).await
             }
+        }
+    }
+
+    async fn wait_until_first(
+        &self,
+        attempt: AttemptId,
+        target: WatchTarget,
+    ) -> Result<WaitOutcome, BackendError> {
+        match Handoff::begin(self, attempt, target) {
+            Some(handoff) => handoff.wait().await,
+            None => self.changed(target).await.map(|()| WaitOutcome::ReadAgain),
         }
     }
 
@@ -404,9 +400,7 @@ impl Queue for ZooKeeperQueue {
         const WHAT: &str = "changing an entry";
         BackendError::check_size(WHAT, &change.value, MAX_VALUE_BYTES)?;
         let request = self.connection.request(WHAT)?;
-        let outcome = request.run(update_entry::update_entry(self, &request, &change)).await;
-        self.reader.cache.invalidate();
-        outcome
+        request.run(update_entry::update_entry(self, &request, &change)).await
     }
 
     async fn entry(&self, attempt: AttemptId) -> Result<Option<Entry>, BackendError> {
@@ -419,7 +413,6 @@ impl Queue for ZooKeeperQueue {
         request.run(self.entries_within(&request)).await
     }
 
-    async fn reload(&self) {
-        self.reader.cache.invalidate();
-    }
+    // Every read asks the server, and so does every wait for a node from an old listing.
+    async fn reload(&self) {}
 }

@@ -7,6 +7,8 @@
 //!    the caller has seen.
 //! 3. A separate task runs the listings while callers wait. If the first caller did so, cancelling
 //!    or not polling this caller would block the rest.
+//! 4. The last listing is kept, to look up node names and to begin a
+//!    [handoff](crate::queue::handoff). It never answers a read.
 
 use std::collections::HashMap;
 use std::future::Future;
@@ -19,10 +21,10 @@ use leasehold_core::backend::sync::Mutex;
 use tokio::sync::oneshot;
 use zookeeper_client::{Client, Error};
 
-use crate::connection::Connection;
+use crate::connection::{Connection, Continuity};
+use crate::queue::attempts::CreateStatus;
 use crate::queue::layout::{Directory, Layout, NodeName};
 use crate::queue::listing::{Children, Listing};
-use crate::queue::listing_cache::ListingCache;
 use crate::session::MAX_IN_FLIGHT;
 
 type ListResult = Result<Arc<Listing>, Error>;
@@ -31,7 +33,7 @@ type ListResult = Result<Arc<Listing>, Error>;
 pub(crate) struct QueueReader {
     connection: Arc<Connection>,
     directory: Directory,
-    pub(crate) cache: ListingCache,
+    last: Mutex<Option<Arc<Listing>>>,
     pending: Mutex<PendingReaders>,
     /// `true` for a native directory, until a write to the directory is denied.
     can_count: AtomicBool,
@@ -48,13 +50,7 @@ struct PendingReaders {
 impl QueueReader {
     pub(crate) fn new(connection: Arc<Connection>, directory: Directory) -> Self {
         let counts = AtomicBool::new(directory.layout == Layout::Native);
-        Self {
-            connection,
-            directory,
-            cache: ListingCache::default(),
-            pending: Mutex::default(),
-            can_count: counts,
-        }
+        Self { connection, directory, last: Mutex::default(), pending: Mutex::default(), can_count: counts }
     }
 
     /// Returns `true` if a creation can also count the entries.
@@ -75,44 +71,66 @@ impl QueueReader {
         self.directory.path_of(name)
     }
 
-    /// Records the permanent deletion of an attempt's entry.
-    pub(crate) fn mark_deleted(&self, attempt: AttemptId) {
-        if self.directory.layout.can_insert_ahead() {
-            self.cache.invalidate();
-        } else {
-            self.cache.remove(attempt);
+    /// Returns the last listing, however old.
+    pub(crate) fn last_listing(&self) -> Option<Arc<Listing>> {
+        self.last.lock().clone()
+    }
+
+    /// Returns the last known name of an attempt's node, without a request.
+    pub(crate) fn known_name(&self, attempt: AttemptId) -> Option<NodeName> {
+        match self.connection.attempts.status(attempt) {
+            Some(CreateStatus::Created { name, .. }) => Some(name),
+            Some(CreateStatus::Unknown) => None,
+            None => self.last_listing()?.name_of(attempt),
         }
     }
 
     /// Lists the queue. Passes the request to the client before the future is polled.
     pub(crate) fn list<'a>(&'a self, client: &'a Client) -> impl Future<Output = ListResult> + Send + 'a {
-        let (sent, reply) = self.cache.stamp_request(|| client.get_children(&self.directory.path));
+        let continuity = Continuity::from_now(client);
+        let mut reply = client.get_children(&self.directory.path);
         async move {
-            let (children, stat) = match reply.await {
-                Err(Error::NoNode) => return Ok(self.cache.insert(sent, Listing::default())),
-                reply => reply?,
+            let mut created = HashMap::new();
+            let mut listing = loop {
+                let children = match reply.await {
+                    Ok((names, stat)) => Children::new(self.directory.layout, &names, stat.pzxid),
+                    Err(Error::NoNode) => Children::default(),
+                    Err(error) => return Err(error),
+                };
+                if !children.is_saturated() {
+                    break children.by_sequence();
+                }
+                created = self.creation_zxids(client, &children, &created).await?;
+                if children.names.iter().all(|name| created.contains_key(name)) {
+                    break children.by_creation(created);
+                }
+                // Skipping the deleted node would hide earlier changes, such as its replacement.
+                reply = client.get_children(&self.directory.path);
             };
-            let children = Children::new(self.directory.layout, &children, stat.pzxid);
-            Ok(self.cache.insert(sent, self.sort_children(client, children).await?))
+            listing.continuity = Some(continuity);
+            Ok(self.last.lock().insert(Arc::new(listing)).clone())
         }
     }
 
-    async fn sort_children(&self, client: &Client, children: Children) -> Result<Listing, Error> {
-        if !children.is_saturated() {
-            return Ok(children.by_sequence());
-        }
-        let newest = self.cache.newest();
+    /// Returns the creation zxids of the children. Leaves out the nodes that a read finds deleted.
+    async fn creation_zxids(
+        &self,
+        client: &Client,
+        children: &Children,
+        known: &HashMap<NodeName, i64>,
+    ) -> Result<HashMap<NodeName, i64>, Error> {
+        let last = self.last_listing().unwrap_or_default();
         let mut created = HashMap::with_capacity(children.names.len());
         let mut unknown = Vec::new();
         for name in &children.names {
-            match newest.creation_zxid(name) {
+            match known.get(name).copied().or_else(|| last.creation_zxid(name)) {
                 Some(zxid) => drop(created.insert(*name, zxid)),
                 None => unknown.push(self.read_creation_zxid(client, *name)),
             }
         }
         let asked: Vec<_> = stream::iter(unknown).buffer_unordered(MAX_IN_FLIGHT).try_collect().await?;
         created.extend(asked.into_iter().flatten());
-        Ok(children.by_creation(created))
+        Ok(created)
     }
 
     /// Returns `None` if the node no longer exists.

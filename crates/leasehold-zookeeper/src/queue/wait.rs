@@ -7,8 +7,18 @@ use zookeeper_client::SessionState;
 
 use crate::connection::watches::{InitialState, NodeEvent, WatchKind};
 use crate::connection::{Connection, session_lost, watch_retry};
+use crate::queue::layout::NodeName;
 use crate::queue::listing::Listing;
 use crate::queue::reader::QueueReader;
+
+/// The reason why a wait for an entry has ended.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum EntryChange {
+    /// An event has reported that the entry left the queue. `owner` is the entry's session.
+    Deleted { owner: i64 },
+    /// The entry was changed, replaced or deleted.
+    Unknown,
+}
 
 /// Waits until an entry is deleted, or its mode or version differs.
 pub(crate) async fn entry_changed(
@@ -17,30 +27,29 @@ pub(crate) async fn entry_changed(
     attempt: AttemptId,
     mode: Mode,
     version: Option<u64>,
-) -> Result<(), BackendError> {
+) -> Result<EntryChange, BackendError> {
+    let has_mode = |name: &NodeName| name.mode == mode;
+    let name = match reader.known_name(attempt).filter(has_mode) {
+        None => list_with_retry(connection, reader).await?.name_of(attempt).filter(has_mode),
+        known => known,
+    };
+    let Some(name) = name else { return Ok(EntryChange::Unknown) };
+    let kind = if version.is_some() { WatchKind::KnownEntry } else { WatchKind::Data };
     loop {
-        let name = match reader.cache.newest().name_of(attempt) {
-            Some(name) => name,
-            None => match list_with_retry(connection, reader).await?.name_of(attempt) {
-                Some(name) => name,
-                None => return Ok(()),
-            },
-        };
-        if name.mode != mode {
-            return Ok(());
-        }
-        let kind = if version.is_some() { WatchKind::KnownEntry } else { WatchKind::Data };
         let watch = watch_retry::register_watch(connection, kind, &reader.path_of(&name)).await?;
-        match watch.initial {
-            InitialState::Node { changed } if version.is_none_or(|version| version == changed) => {}
-            _ => return invalidate_cache(reader),
+        if kind == WatchKind::KnownEntry {
+            // The holder's watch replaces that of the handoff, in the budget too.
+            connection.attempts.set_watch(attempt, None);
         }
-        match watch_retry::wait_fired(connection, watch).await? {
-            NodeEvent::Deleted => {
-                reader.mark_deleted(attempt);
-                return Ok(());
+        let owner = match watch.initial {
+            InitialState::Node { changed, owner } if version.is_none_or(|version| version == changed) => {
+                owner
             }
-            NodeEvent::DeletedAfterReconnect => return invalidate_cache(reader),
+            _ => return Ok(EntryChange::Unknown),
+        };
+        match watch_retry::wait_fired(connection, watch).await? {
+            NodeEvent::Deleted => return Ok(EntryChange::Deleted { owner }),
+            NodeEvent::DeletedAfterReconnect => return Ok(EntryChange::Unknown),
             // The node was replaced or its value changed. A new value matters only if `version` is
             // set. The next iteration decides.
             NodeEvent::Changed | NodeEvent::SessionEnded => {}
@@ -66,7 +75,7 @@ pub(crate) async fn queue_changed(
                 watch_retry::wait_fired(connection, watch).await?;
             }
         }
-        return invalidate_cache(reader);
+        return Ok(());
     };
     let saturated = children.is_saturated();
     let now =
@@ -79,12 +88,6 @@ pub(crate) async fn queue_changed(
             () = wait_reconnected(connection), if saturated => {}
         }
     }
-    invalidate_cache(reader)
-}
-
-/// Makes the caller's next read bypass the cache.
-fn invalidate_cache(reader: &QueueReader) -> Result<(), BackendError> {
-    reader.cache.invalidate();
     Ok(())
 }
 
@@ -96,7 +99,7 @@ async fn wait_reconnected(connection: &Connection) {
 }
 
 /// Lists the queue, and retries without a timeout.
-async fn list_with_retry(
+pub(crate) async fn list_with_retry(
     connection: &Connection,
     reader: &Arc<QueueReader>,
 ) -> Result<Arc<Listing>, BackendError> {

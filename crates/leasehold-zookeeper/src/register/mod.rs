@@ -122,7 +122,7 @@ impl Registers {
                 watch = watch_retry::register_watch(connection, WatchKind::Creation, &path).await?;
             }
             let now = match watch.initial {
-                InitialState::Node { changed } => changed,
+                InitialState::Node { changed, .. } => changed,
                 InitialState::Absent | InitialState::Children(_) => 0,
             };
             if now != seen {

@@ -8,7 +8,7 @@ use crate::fixture::*;
 
 const ROUNDS: u64 = 200;
 
-/// The allowance for renewals, pings, and refreshes of listings older than 50 ms.
+/// The allowance for renewals and pings.
 const OTHERS: u64 = ROUNDS;
 
 /// Returns the number of packets that the server has received.

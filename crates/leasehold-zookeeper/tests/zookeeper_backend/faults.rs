@@ -16,9 +16,9 @@ use tokio::time::timeout;
 use crate::fixture::*;
 
 /// Waits until a write's reply is dropped. It contains a stat, so it is far longer than a renewal's
-/// reply. `before` is the number of bytes that were dropped earlier.
-async fn wait_for_lost_reply(proxy: &Proxy, before: usize) {
-    soon(proxy.wait_until(|counts| counts.swallowed_bytes > before + 80)).await;
+/// reply.
+async fn wait_for_lost_reply(proxy: &Proxy) {
+    soon(proxy.wait_until(|counts| counts.swallowed_bytes > 80)).await;
 }
 
 /// The retry finds the existing node and creates no duplicate.
@@ -31,26 +31,15 @@ async fn node_is_adopted_after_a_lost_creation_reply() {
         let a = open(&proxy.endpoint(), &ns).await;
         let (qa, qb) = (a.queue(&path), b.queue(&path));
         create_directory(&*qa, &ids).await;
-        let mut tries = 0;
-        let x = loop {
-            let x = ids.next();
-            // Cache a listing, so that the enqueue is a single request. The cache lasts 50 ms. A
-            // slower machine lists again and loses the listing's reply instead, hence the loop.
-            read_queue(&*qa).await;
-            let before = proxy.counts().swallowed_bytes;
-            proxy.drop_replies();
-            let (outcome, ()) = futures::join!(qa.enqueue(entry(x)), async {
-                wait_for_lost_reply(&proxy, before).await;
-                proxy.heal();
-            });
-            match outcome {
-                Err(error) if error.kind() == BackendErrorKind::Indeterminate => break x,
-                Err(error) => assert_eq!(error.kind(), BackendErrorKind::Unavailable, "{error}"),
-                Ok(_) => drop(withdraw(&*qa, x).await),
-            }
-            tries += 1;
-            assert!(tries < 20, "the test never dropped the creation's reply");
-        };
+        let x = ids.next();
+        // After a listing, the enqueue is a single request in every layout.
+        read_queue(&*qa).await;
+        proxy.drop_replies();
+        let (outcome, ()) = futures::join!(qa.enqueue(entry(x)), async {
+            wait_for_lost_reply(&proxy).await;
+            proxy.heal();
+        });
+        assert_eq!(kind(outcome), BackendErrorKind::Indeterminate);
         let y = ids.next();
         let behind = enqueue_exclusive(&*qb, y).await;
         let order = enqueue_exclusive(&*qa, x).await;
@@ -134,7 +123,7 @@ async fn register_write_with_lost_reply_is_not_repeated() {
     proxy.drop_replies();
     let (outcome, _) = futures::join!(a.write(&register, write("2")), async {
         soon(b.register_changed(&register, first)).await.unwrap();
-        wait_for_lost_reply(&proxy, 0).await;
+        wait_for_lost_reply(&proxy).await;
         proxy.heal();
     });
     assert_eq!(kind(outcome), BackendErrorKind::Indeterminate);
@@ -224,7 +213,7 @@ async fn try_with_lost_reply_is_decided_by_the_retry() {
     proxy.drop_replies();
     let (outcome, _) = futures::join!(qa.enqueue(entry(x)), async {
         soon(qb.changed(WatchTarget::Queue { revision })).await.unwrap();
-        wait_for_lost_reply(&proxy, 0).await;
+        wait_for_lost_reply(&proxy).await;
         proxy.heal();
     });
     assert_eq!(kind(outcome), BackendErrorKind::Indeterminate);

@@ -111,9 +111,6 @@ pub(crate) async fn create_directory(queue: &dyn Queue, ids: &AttemptIds) {
 
 /// Returns the server's current contenders, in order, and the queue's revision.
 pub(crate) async fn read_queue(queue: &dyn Queue) -> (Vec<Contender>, u64) {
-    // Force a fresh read: no queue has this revision, so a change is reported, and later reads
-    // cannot be older.
-    queue.changed(leasehold_core::backend::WatchTarget::Queue { revision: u64::MAX }).await.unwrap();
     let mut seen = None;
     queue.contenders(&mut |all| seen = Some((all.iter().collect(), all.revision()))).await.unwrap();
     seen.unwrap()

@@ -8,6 +8,7 @@ mod costs;
 mod entries;
 mod faults;
 mod fixture;
+mod handoff;
 mod liveness;
 mod names;
 mod operators;

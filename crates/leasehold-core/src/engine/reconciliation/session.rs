@@ -24,7 +24,7 @@ use crate::contract::contenders::AttemptId;
 use crate::contract::key_path::{KeyKind, KeyPath};
 use crate::contract::queue::{
     EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation, NewEntry, Queue, UpdateEntry,
-    UpdateEntryOutcome, VisitContenders, WatchTarget, WithdrawOutcome,
+    UpdateEntryOutcome, VisitContenders, WaitOutcome, WatchTarget, WithdrawOutcome,
 };
 use crate::contract::session::{
     DeleteOutcome, OwnEntry, RegisterWrite, RegisterWriteOutcome, Session, VersionedValue,
@@ -50,16 +50,16 @@ impl ReconciledSession {
 }
 
 /// Waits for the backend's notification, or until a round ends the wait.
-async fn notified_or_outdated(
-    notified: impl Future<Output = Result<(), BackendError>>,
+async fn notified_or_outdated<T: Default>(
+    notified: impl Future<Output = Result<T, BackendError>>,
     beliefs: &Beliefs,
     path: Arc<KeyPath>,
     awaited: Awaited,
-) -> Result<(), BackendError> {
+) -> Result<T, BackendError> {
     tokio::select! {
         biased;
         notified = notified => notified,
-        () = beliefs.wait_outdated(path, awaited) => Ok(()),
+        () = beliefs.wait_outdated(path, awaited) => Ok(T::default()),
     }
 }
 
@@ -193,6 +193,17 @@ impl Queue for ReconciledQueue {
 
     async fn predecessor_changed(&self, target: WatchTarget) -> Result<(), BackendError> {
         let notified = self.inner.predecessor_changed(target);
+        self.logins.tolerate(
+            notified_or_outdated(notified, &self.beliefs, self.path.clone(), self.awaited(target)).await,
+        )
+    }
+
+    async fn wait_until_first(
+        &self,
+        attempt: AttemptId,
+        target: WatchTarget,
+    ) -> Result<WaitOutcome, BackendError> {
+        let notified = self.inner.wait_until_first(attempt, target);
         self.logins.tolerate(
             notified_or_outdated(notified, &self.beliefs, self.path.clone(), self.awaited(target)).await,
         )

@@ -241,13 +241,6 @@ impl Layout {
         self != Layout::Curator(Recipe::Election)
     }
 
-    /// Returns `true` if a new entry can take the position of a deleted entry. In newer Curator
-    /// versions, a writer can acquire the read lock with the same sequence, then release the write
-    /// lock.
-    pub(crate) fn can_insert_ahead(self) -> bool {
-        self == Layout::Curator(Recipe::RwLock)
-    }
-
     pub(crate) fn display_name(self) -> &'static str {
         match self {
             Layout::Native => "the layout of leasehold",

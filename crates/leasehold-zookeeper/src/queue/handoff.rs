@@ -1,0 +1,125 @@
+//! The grant of an exclusive entry without a read after its predecessor's deletion.
+//!
+//! ZooKeeper's usual recipe lists the queue after each wake-up, which adds a round trip to every
+//! handoff. Here the waiter lists earlier, while its predecessor holds the lock.
+//!
+//! # Implementation
+//!
+//! 1. The waiter watches three nodes: its own, its predecessor's, and that of the entry two ahead.
+//!    When the entry two ahead goes, the waiter lists the queue.
+//! 2. **No entry is ahead.** Entries are only appended. So once a listing shows the predecessor as
+//!    the only entry ahead, this stays true, however old the listing is. A mode change replaces a
+//!    node, but [reports a change first](super::update_entry). So a deletion as a watch's first
+//!    event means that the predecessor has left.
+//! 3. **The waiter's entry still exists.** A connection delivers events in commit order ("ZooKeeper
+//!    Watches" in the Programmer's Guide). The waiter checks its own watch *after* it has seen the
+//!    deletion. A watch that is set and has not fired proves that the entry has outlived the
+//!    predecessor.
+//! 4. **Steps 2 and 3 need a single connection**, from before the listing until that check. The
+//!    next server may have been restored, and fires the missed events in any order.
+//! 5. **The end of a session deletes its nodes in any order.** So the deletion of a predecessor of
+//!    the same session counts only if the session has withdrawn that entry.
+//! 6. In every other case the engine reads the queue, as after any wake-up. This includes a session
+//!    that is short of [watches](crate::connection::watches), and the layouts of other clients.
+//!    There, each grant must check for foreign nodes, and Curator can insert a reader ahead.
+//! 7. The waiter's future owns the watches, and dropping it removes them. After the wait, the
+//!    attempt's record keeps the own watch. Removing that watch would cost a request, behind which
+//!    Nagle's algorithm could delay the release.
+//!
+//! An operator's transaction that deletes first the holder and then the waiter acts like these two
+//! deletions in turn: the waiter may be granted, and is then told of its loss.
+
+use std::pin::pin;
+use std::sync::Arc;
+
+use futures::try_join;
+use leasehold_core::backend::{AttemptId, BackendError, Contender, Mode, WaitOutcome, WatchTarget};
+
+use crate::connection::watches::WatchKind;
+use crate::connection::{Continuity, watch_retry};
+use crate::queue::ZooKeeperQueue;
+use crate::queue::layout::NodeName;
+use crate::queue::listing::Listing;
+use crate::queue::wait::{EntryChange, entry_changed, list_with_retry};
+
+/// A waiter's wait for its predecessor.
+pub(super) struct Handoff<'a> {
+    queue: &'a ZooKeeperQueue,
+    own: NodeName,
+    predecessor: Contender,
+    place: Place,
+}
+
+/// The part of a listing that a waiter keeps. Whole listings would take quadratic memory.
+struct Place {
+    predecessor: Option<Contender>,
+    two_ahead: Option<Contender>,
+    continuity: Continuity,
+}
+
+impl Place {
+    /// Returns `None` if the listing does not contain the node.
+    fn of(own: NodeName, listing: Arc<Listing>) -> Option<Self> {
+        listing.name_of(own.attempt).filter(|name| *name == own)?;
+        let mut ahead = listing.contenders.ahead_of(own.attempt);
+        Some(Self {
+            predecessor: ahead.next(),
+            two_ahead: ahead.next(),
+            continuity: listing.continuity.clone()?,
+        })
+    }
+}
+
+impl<'a> Handoff<'a> {
+    /// Returns `None` if the grant will need a read.
+    pub(super) fn begin(queue: &'a ZooKeeperQueue, attempt: AttemptId, target: WatchTarget) -> Option<Self> {
+        if queue.is_foreign() || !queue.connection.watches.has_spare_budget() {
+            return None;
+        }
+        let own = queue.reader.known_name(attempt).filter(|name| name.mode == Mode::Exclusive)?;
+        let place = Place::of(own, queue.reader.last_listing()?)?;
+        let predecessor = place.predecessor?;
+        let expected =
+            WatchTarget::Entry { attempt: predecessor.attempt, mode: predecessor.mode, version: None };
+        (target == expected).then_some(Self { queue, own, predecessor, place })
+    }
+
+    pub(super) async fn wait(mut self) -> Result<WaitOutcome, BackendError> {
+        let (connection, path) = (&self.queue.connection, self.queue.path_of(&self.own));
+        let (own_watch, is_none_ahead) = try_join!(
+            watch_retry::register_watch(connection, WatchKind::Data, &path),
+            self.wait_for_entries_ahead()
+        )?;
+        let is_first =
+            is_none_ahead && own_watch.registered.is_pending() && self.place.continuity.is_unbroken();
+        connection.attempts.set_watch(self.own.attempt, Some(own_watch));
+        Ok(if is_first { WaitOutcome::First } else { WaitOutcome::ReadAgain })
+    }
+
+    /// Waits until the predecessor has changed. Returns `true` if no entry is ahead any more.
+    async fn wait_for_entries_ahead(&mut self) -> Result<bool, BackendError> {
+        let ZooKeeperQueue { connection, reader, .. } = self.queue;
+        let changed = |entry: Contender| entry_changed(connection, reader, entry.attempt, entry.mode, None);
+        let mut predecessor_changed = pin!(changed(self.predecessor));
+        while let Some(two_ahead) = self.place.two_ahead {
+            tokio::select! {
+                biased;
+                change = &mut predecessor_changed => return change.map(|_| false),
+                change = changed(two_ahead) => change?,
+            };
+            match Place::of(self.own, list_with_retry(connection, reader).await?) {
+                Some(place) => self.place = place,
+                None => return Ok(false),
+            }
+            if self.place.predecessor != Some(self.predecessor) {
+                return Ok(self.place.predecessor.is_none());
+            }
+        }
+        Ok(match predecessor_changed.await? {
+            EntryChange::Deleted { owner } => {
+                owner != connection.session_id() || connection.attempts.is_withdrawn(self.predecessor.attempt)
+            }
+            EntryChange::Unknown => false,
+        })
+    }
+}

@@ -1,0 +1,278 @@
+//! Attacks on the grant without a read. The steps are those of `src/queue/handoff.rs`.
+
+use std::collections::HashSet;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures::future::{BoxFuture, join_all};
+use futures::{FutureExt, join};
+use leasehold_core::backend::{
+    AttemptId, AttemptIds, EnqueueStatus, KeyPath, Mode, Queue, Session, UpdateEntry, WaitOutcome,
+};
+use leasehold_core::config::Namespace;
+use leasehold_core::{Coordinator, Held};
+use leasehold_fixtures::servers::{ServerOptions, ZooKeeperCluster};
+use leasehold_testkit::proxy::Proxy;
+use leasehold_zookeeper::{ZooKeeperBackend, ZooKeeperConfig};
+use tokio::time::sleep;
+
+use crate::fixture::*;
+
+async fn coordinator(endpoints: impl IntoIterator<Item = String>, ns: &Namespace) -> Coordinator {
+    let backend = ZooKeeperBackend::new(ZooKeeperConfig::new(endpoints).tick(TICK)).unwrap();
+    Coordinator::builder(backend).namespace(ns.clone()).ttl(TTL).connect_timeout(TTL).connect().await.unwrap()
+}
+
+/// Waits until the shared server has this many watches of `session`.
+async fn wait_for_watches(session: &str, count: usize) {
+    let server = server().await;
+    soon(async {
+        while server.four_letter("wchp").await.lines().filter(|line| line.trim() == session).count() != count
+        {
+            sleep(Duration::from_millis(5)).await;
+        }
+    })
+    .await;
+}
+
+/// A waiter behind a proxy, with `AHEAD` entries of another session ahead.
+struct Scenario<const AHEAD: usize> {
+    proxy: Proxy,
+    other: Arc<dyn Queue>,
+    ahead: [AttemptId; AHEAD],
+    waiter: AttemptId,
+    outcome: BoxFuture<'static, WaitOutcome>,
+    _sessions: [Arc<dyn Session>; 2],
+}
+
+impl<const AHEAD: usize> Scenario<AHEAD> {
+    async fn start() -> Self {
+        let ns = namespace();
+        Self::start_at(&ns, &lock(&ns, "a"), AHEAD.min(2) + 1).await
+    }
+
+    async fn start_at(ns: &Namespace, path: &KeyPath, watches: usize) -> Self {
+        let (endpoint, ids) = (server().await.endpoint(), AttemptIds::new().unwrap());
+        let proxy = Proxy::start(&endpoint).await;
+        let sessions = [open(&proxy.endpoint(), ns).await, open(&endpoint, ns).await];
+        let (own, other) = (sessions[0].queue(path), sessions[1].queue(path));
+        let ahead = [(); AHEAD].map(|()| ids.next());
+        for attempt in ahead {
+            enqueue_exclusive(&*other, attempt).await;
+        }
+        let waiter = enqueue(&*own, &ids).await;
+        let wait =
+            tokio::spawn(async move { own.wait_until_first(waiter, entry_target(ahead[AHEAD - 1])).await });
+        wait_for_watches(&sessions[0].id(), watches).await;
+        Self {
+            proxy,
+            other,
+            ahead,
+            waiter,
+            outcome: wait.map(|ended| ended.unwrap().unwrap()).boxed(),
+            _sessions: sessions,
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_mutex_and_an_election_are_granted_without_a_request() {
+    let (endpoint, ns) = (server().await.endpoint(), namespace());
+    let proxy = Proxy::start(&endpoint).await;
+    let (holder, waiter) = join!(coordinator([endpoint], &ns), coordinator([proxy.endpoint()], &ns));
+    let held = (holder.mutex("a").lock().await.unwrap(), holder.election("a").campaign("old").await.unwrap());
+    let (mutex, election) = (waiter.mutex("a"), waiter.election("a"));
+    let (guard, leadership, ()) = join!(soon(mutex.lock()), soon(election.campaign("new")), async {
+        let session = waiter.status().borrow().session.clone().unwrap();
+        wait_for_watches(&session, 4).await;
+        proxy.hold_requests();
+        drop(held);
+    });
+    assert!(guard.unwrap().is_held() && leadership.unwrap().is_held());
+}
+
+/// Step 1.
+#[tokio::test]
+async fn the_second_waiter_lists_early() {
+    let mut scenario = Scenario::<3>::start().await;
+    // The entry two ahead goes first, so the waiter must find the next one.
+    for gone in [1, 0] {
+        withdraw(&*scenario.other, scenario.ahead[gone]).await;
+        assert!(stays_pending(&mut scenario.outcome).await);
+    }
+    scenario.proxy.hold_requests();
+    withdraw(&*scenario.other, scenario.ahead[2]).await;
+    assert_eq!(soon(scenario.outcome).await, WaitOutcome::First);
+}
+
+/// Step 2.
+#[tokio::test]
+async fn a_predecessor_that_gives_up_or_changes_its_mode_grants_nothing() {
+    let scenario = Scenario::<2>::start().await;
+    withdraw(&*scenario.other, scenario.ahead[1]).await;
+    assert_eq!(soon(scenario.outcome).await, WaitOutcome::ReadAgain);
+
+    let scenario = Scenario::<1>::start().await;
+    let change =
+        UpdateEntry { attempt: scenario.ahead[0], mode: Mode::Shared, value: "".into(), if_version: None };
+    scenario.other.update_entry(change).await.unwrap();
+    assert_eq!(soon(scenario.outcome).await, WaitOutcome::ReadAgain);
+}
+
+/// Step 3. A change of the waiter's value consumes its watch, so the removal sends no event.
+#[tokio::test]
+async fn a_changed_and_then_removed_waiter_is_not_first() {
+    let scenario = Scenario::<1>::start().await;
+    let change =
+        UpdateEntry { attempt: scenario.waiter, mode: Mode::Exclusive, value: "".into(), if_version: None };
+    scenario.other.update_entry(change).await.unwrap();
+    withdraw(&*scenario.other, scenario.waiter).await;
+    withdraw(&*scenario.other, scenario.ahead[0]).await;
+    assert_eq!(soon(scenario.outcome).await, WaitOutcome::ReadAgain);
+}
+
+/// Step 3. The waiter is removed, a third client enqueues, and the holder releases.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_removed_waiter_gets_no_guard_in_a_thousand_tries() {
+    let (endpoint, ns, ids) = (server().await.endpoint(), namespace(), AttemptIds::new().unwrap());
+    let (session, waiter) = (open(&endpoint, &ns).await, coordinator([endpoint], &ns).await);
+    let (queue, mutex) = (session.queue(&lock(&ns, "a")), waiter.mutex("a"));
+    for round in 0..1_000 {
+        let holder = enqueue(&*queue, &ids).await;
+        let (guard, removed) = join!(soon(mutex.lock()), async {
+            let removed = loop {
+                if let Some(entry) = queue.entries().await.unwrap().into_iter().nth(1) {
+                    break entry;
+                }
+            };
+            sleep(Duration::from_millis(round % 3)).await;
+            withdraw(&*queue, removed.attempt).await;
+            let third = enqueue(&*queue, &ids).await;
+            withdraw(&*queue, holder).await;
+            withdraw(&*queue, third).await;
+            removed
+        });
+        let guard = guard.unwrap();
+        assert!(guard.fencing_token().order() > removed.order, "round {round}");
+        guard.release().await.unwrap();
+    }
+}
+
+/// Step 4.
+#[tokio::test]
+async fn a_deletion_during_a_disconnection_needs_a_read() {
+    let scenario = Scenario::<1>::start().await;
+    scenario.proxy.cut();
+    withdraw(&*scenario.other, scenario.ahead[0]).await;
+    scenario.proxy.heal();
+    assert_eq!(soon(scenario.outcome).await, WaitOutcome::ReadAgain);
+}
+
+/// Step 5.
+#[tokio::test]
+async fn a_predecessor_of_the_same_session_must_be_withdrawn_by_it() {
+    let (endpoint, ns, ids) = (server().await.endpoint(), namespace(), AttemptIds::new().unwrap());
+    let (own, other, path) = (open(&endpoint, &ns).await, open(&endpoint, &ns).await, lock(&ns, "a"));
+    let queue = own.queue(&path);
+    for (remover, expected) in [(&own, WaitOutcome::First), (&other, WaitOutcome::ReadAgain)] {
+        let (holder, waiter) = (enqueue(&*queue, &ids).await, enqueue(&*queue, &ids).await);
+        let (outcome, _) = join!(soon(queue.wait_until_first(waiter, entry_target(holder))), async {
+            wait_for_watches(&own.id(), 2).await;
+            withdraw(&*remover.queue(&path), holder).await
+        });
+        assert_eq!(outcome.unwrap(), expected);
+        withdraw(&*queue, waiter).await;
+    }
+}
+
+/// Step 6.
+#[tokio::test]
+async fn a_foreign_layout_needs_a_read() {
+    let ns = namespace();
+    for path in &lock_in_each_layout(&ns, "a")[1..] {
+        let scenario = Scenario::<1>::start_at(&ns, path, 1).await;
+        withdraw(&*scenario.other, scenario.ahead[0]).await;
+        assert_eq!(soon(scenario.outcome).await, WaitOutcome::ReadAgain);
+    }
+}
+
+/// The grants of a lock, checked as they happen.
+#[derive(Default)]
+struct Grants {
+    count: usize,
+    last: Option<Held>,
+    /// The orders of the entries that were removed while they waited.
+    removed: HashSet<u64>,
+}
+
+impl Grants {
+    /// Returns the number of the grant.
+    fn record(&mut self, held: Held) -> usize {
+        let token = held.fencing_token();
+        assert!(!self.removed.contains(&token.order()), "a removed waiter was granted");
+        if let Some(last) = self.last.replace(held) {
+            assert!(!last.is_held() && last.fencing_token() < token, "two holders");
+        }
+        self.count += 1;
+        self.count
+    }
+}
+
+/// Removes the entry behind the holder, and returns its order.
+async fn remove_successor(queue: &dyn Queue, held: &Held) -> Option<u64> {
+    let entries = retry_transient(|| queue.entries()).await;
+    let next = entries.into_iter().find(|entry| entry.order > held.fencing_token().order())?;
+    retry_transient(|| queue.withdraw(next.attempt, EnqueueStatus::Confirmed)).await;
+    Some(next.order)
+}
+
+/// All steps. Waiters give up and are removed, while connections break and leaders die.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_ensemble_under_attack_has_one_holder() {
+    let (cluster, ns) = (ZooKeeperCluster::start(ServerOptions::default()).await, namespace());
+    let proxies = join_all(cluster.endpoints().iter().map(|endpoint| Proxy::start(endpoint))).await;
+    let nodes = join_all((0..5).map(|_| coordinator(proxies.iter().map(Proxy::endpoint), &ns))).await;
+    let operator = open(&cluster.endpoints()[0], &ns).await;
+    let queue = operator.queue(&lock(&ns, "a"));
+    let (grants, is_over) = (Mutex::new(Grants::default()), AtomicBool::new(false));
+    let contend = async |node: &Coordinator| {
+        for timeout in [TTL, TTL, Duration::from_millis(10)].into_iter().cycle() {
+            if is_over.load(Ordering::Relaxed) {
+                return;
+            }
+            let Ok(Some(guard)) = node.mutex("a").try_lock_for(timeout).await else { continue };
+            if grants.lock().unwrap().record(guard.held()) % 4 == 0 {
+                let removed = remove_successor(&*queue, &guard).await;
+                grants.lock().unwrap().removed.extend(removed);
+            }
+            tokio::task::yield_now().await;
+        }
+    };
+    let more_grants = async || {
+        let wanted = grants.lock().unwrap().count + 50;
+        while grants.lock().unwrap().count < wanted {
+            sleep(Duration::from_millis(5)).await;
+        }
+    };
+    let attack = async {
+        for _ in 0..5 {
+            for proxy in proxies.iter().cycle().take(6) {
+                soon(more_grants()).await;
+                // The events of this period are lost with the connection.
+                proxy.drop_replies();
+                sleep(Duration::from_millis(30)).await;
+                proxy.heal();
+            }
+            soon(more_grants()).await;
+            let leader = cluster.node(cluster.leader().await);
+            leader.kill().await;
+            leader.restart().await;
+        }
+        soon(more_grants()).await;
+        is_over.store(true, Ordering::Relaxed);
+    };
+    // Two of the sessions have a second contender.
+    join!(attack, join_all(nodes.iter().cycle().take(7).map(&contend)));
+    assert!(grants.into_inner().unwrap().removed.len() > 100);
+}
