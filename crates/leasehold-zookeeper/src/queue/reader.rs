@@ -10,7 +10,7 @@
 //! 4. The last listing is kept, to look up node names and to begin a
 //!    [handoff](crate::queue::handoff). It never answers a read.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -91,12 +91,16 @@ impl QueueReader {
         let mut reply = client.get_children(&self.directory.path);
         async move {
             let mut created = HashMap::new();
+            let mut listed_before: Option<HashSet<AttemptId>> = None;
             let mut listing = loop {
-                let children = match reply.await {
+                let mut children = match reply.await {
                     Ok((names, stat)) => Children::new(self.directory.layout, &names, stat.pzxid),
                     Err(Error::NoNode) => Children::default(),
                     Err(error) => return Err(error),
                 };
+                if let Some(listed) = &listed_before {
+                    children.names.retain(|name| listed.contains(&name.attempt));
+                }
                 if !children.is_saturated() {
                     break children.by_sequence();
                 }
@@ -105,8 +109,14 @@ impl QueueReader {
                     break children.by_creation(created);
                 }
                 // Skipping the deleted node would hide earlier changes, such as its replacement.
+                // Newer entries are left out, so the loop also ends in a busy queue.
+                listed_before = Some(children.names.iter().map(|name| name.attempt).collect());
                 reply = client.get_children(&self.directory.path);
             };
+            if listed_before.is_some() {
+                // A wait for the queue must find the entries that were left out.
+                listing.contenders.set_revision(listing.revision().saturating_sub(1));
+            }
             listing.continuity = Some(continuity);
             Ok(self.last.lock().insert(Arc::new(listing)).clone())
         }

@@ -1,19 +1,20 @@
 //! A directory with a saturated sequence counter, on a real server.
 
+use std::time::Duration;
+
 use futures::future::join_all;
-use leasehold_core::backend::{AttemptIds, Mode, UpdateEntry, WatchTarget};
+use leasehold_core::backend::{AttemptIds, KeyPath, Mode, UpdateEntry, WatchTarget};
 use leasehold_fixtures::servers::{ServerOptions, ZooKeeperServer};
 use leasehold_fixtures::{PLAIN_SNAPSHOTS, set_counter};
+use leasehold_testkit::proxy::Proxy;
 use zookeeper_client::{Acls, CreateMode};
 
 use crate::fixture::*;
 
-#[tokio::test]
-async fn the_queue_goes_on_in_order_when_the_counter_is_stuck() {
+/// Starts a server on which the queue has three sequence numbers left.
+async fn nearly_saturated(path: &KeyPath) -> ZooKeeperServer {
     let plain = PLAIN_SNAPSHOTS.iter().fold(ServerOptions::default(), |options, arg| options.arg(arg));
     let server = ZooKeeperServer::start(plain).await;
-    let (ns, ids) = (namespace(), AttemptIds::new().unwrap());
-    let path = lock(&ns, "a");
     let outside = observer(&server.endpoint()).await;
     outside.mkdir(&format!("/{path}"), &CreateMode::Persistent.with_acls(Acls::anyone_all())).await.unwrap();
     drop(outside);
@@ -21,7 +22,37 @@ async fn the_queue_goes_on_in_order_when_the_counter_is_stuck() {
     server.kill().await;
     set_counter(&server.dir().join("data"), &format!("/{path}"), i32::MAX - 2);
     server.restart().await;
+    server
+}
 
+/// Each listed node is deleted before the distant reader can read its zxid.
+#[tokio::test]
+async fn a_distant_reader_can_list_a_busy_queue() {
+    let (ns, ids) = (namespace(), AttemptIds::new().unwrap());
+    let path = lock(&ns, "a");
+    let server = nearly_saturated(&path).await;
+    let proxy = Proxy::start(&server.endpoint()).await;
+    let (near, far) = (open(&server.endpoint(), &ns).await, open(&proxy.endpoint(), &ns).await);
+    let (busy, distant) = (near.queue(&path), far.queue(&path));
+    let (holder, mut last) = (enqueue(&*busy, &ids).await, enqueue(&*busy, &ids).await);
+    proxy.delay(Duration::from_millis(200));
+    let churn = async {
+        loop {
+            let next = enqueue(&*busy, &ids).await;
+            withdraw(&*busy, std::mem::replace(&mut last, next)).await;
+        }
+    };
+    tokio::select! {
+        listed = attempts(&*distant) => assert_eq!(listed[0], holder),
+        never = churn => never,
+    }
+}
+
+#[tokio::test]
+async fn the_queue_goes_on_in_order_when_the_counter_is_stuck() {
+    let (ns, ids) = (namespace(), AttemptIds::new().unwrap());
+    let path = lock(&ns, "a");
+    let server = nearly_saturated(&path).await;
     let (a, b) = (open(&server.endpoint(), &ns).await, open(&server.endpoint(), &ns).await);
     let (qa, qb) = (a.queue(&path), b.queue(&path));
     let mut expected = Vec::new();
