@@ -81,6 +81,9 @@ impl ZooKeeperBackend {
     /// Closing a session deletes its entries and leaves the client's session open. If a restored
     /// backup brings such an entry back, it stays until the client's session ends.
     ///
+    /// The client cannot reconnect with more than 128 KiB of watched paths. Its sessions together
+    /// use up to 96 KiB, which leaves 32 KiB for your own watches.
+    ///
     /// Opening a session takes about a [tick](ZooKeeperConfig::tick), to prove that the client's
     /// session is alive. Opening fails after the client's session has ended.
     pub fn from_client(client: Client) -> Self {

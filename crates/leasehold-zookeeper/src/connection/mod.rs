@@ -79,6 +79,7 @@ impl Connection {
         Self {
             states: client.state_watcher(),
             session_id: client.session_id().0,
+            watches: Arc::new(Watches::new(&client)),
             client: Mutex::new(Some(Arc::new(client))),
             closing: CancellationToken::new(),
             closed: CancellationToken::new(),
@@ -88,7 +89,6 @@ impl Connection {
             acl,
             liveness,
             attempts: AttemptTable::default(),
-            watches: Arc::default(),
         }
     }
 

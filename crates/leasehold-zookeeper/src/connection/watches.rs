@@ -17,14 +17,15 @@
 //!
 //! **Path budget.** On a reconnect, the client sends all watched paths to the server. Above 128 KiB
 //! this takes several requests. `zookeeper-client` 0.11.2 treats the second reply as an error, and
-//! the session never reconnects. So a session watches at most [`MAX_PATH_BYTES`] of paths. Further
+//! the session never reconnects. So a client watches at most [`MAX_PATH_BYTES`] of paths. Further
 //! watches poll: they fire after [`POLL_INTERVAL`], and the waiter reads again. A polling watch is
 //! not shared, because its initial state becomes stale.
 
 use std::collections::HashMap;
 use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, Weak};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, LazyLock, Weak};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -36,7 +37,7 @@ use crate::connection::Continuity;
 use crate::queue::layout::Layout;
 use crate::queue::listing::{Children, as_unsigned};
 
-/// The maximum total length of a session's watched paths.
+/// The maximum total length of a client's watched paths.
 const MAX_PATH_BYTES: usize = 96 * 1024;
 
 /// The budget for held or observed entries. The rest is reserved for waiters, which need events
@@ -122,16 +123,10 @@ impl RegisteredWatch {
 type WatchKey = (WatchKind, String);
 
 /// The watches of one session.
-#[derive(Default)]
 pub(crate) struct Watches {
-    table: Mutex<WatchTable>,
-}
-
-#[derive(Default)]
-struct WatchTable {
-    shared: HashMap<WatchKey, Weak<Watch>>,
-    /// The total length of the watched paths.
-    bytes: usize,
+    table: Mutex<HashMap<WatchKey, Weak<Watch>>>,
+    /// The total length of the client's watched paths.
+    bytes: Arc<AtomicUsize>,
 }
 
 /// A watch, shared by its waiters.
@@ -139,21 +134,30 @@ pub(crate) struct Watch {
     key: WatchKey,
     /// The length of the path, or zero if polling.
     bytes: usize,
-    table: Weak<Watches>,
+    watches: Arc<Watches>,
     registered: Shared<BoxFuture<'static, Result<RegisteredWatch, Error>>>,
 }
 
 impl Watches {
+    pub(crate) fn new(client: &Client) -> Self {
+        // Several backends can have clones of the application's client. Only its id connects them.
+        static BYTES_BY_CLIENT: LazyLock<Mutex<HashMap<i64, Arc<AtomicUsize>>>> =
+            LazyLock::new(Mutex::default);
+        let mut clients = BYTES_BY_CLIENT.lock();
+        clients.retain(|_, bytes| Arc::strong_count(bytes) > 1);
+        Self { table: Mutex::default(), bytes: clients.entry(client.session_id().0).or_default().clone() }
+    }
+
     /// Returns `true` if the session can afford watches that only save time.
     pub(crate) fn has_spare_budget(&self) -> bool {
-        self.table.lock().bytes < MAX_OPTIONAL_PATH_BYTES
+        self.bytes.load(Relaxed) < MAX_OPTIONAL_PATH_BYTES
     }
 
     /// Returns the existing watch for `kind` and `path` if not known to have fired, or a new watch.
     pub(crate) fn watch(self: &Arc<Self>, client: &Arc<Client>, kind: WatchKind, path: &str) -> Arc<Watch> {
         let key = (kind, path.to_owned());
         let mut table = self.table.lock();
-        let shared = table.shared.get(&key).and_then(Weak::upgrade);
+        let shared = table.get(&key).and_then(Weak::upgrade);
         if let Some(shared) = shared.as_ref().filter(|watch| !watch.is_spent()) {
             return shared.clone();
         }
@@ -162,12 +166,12 @@ impl Watches {
             _ => MAX_PATH_BYTES,
         };
         let bytes = client.path().len() + path.len();
-        let is_watched = bytes <= budget.saturating_sub(table.bytes);
+        let reserve = |used| Some(used + bytes).filter(|total| *total <= budget);
+        let is_watched = self.bytes.fetch_update(Relaxed, Relaxed, reserve).is_ok();
         let bytes = if is_watched { bytes } else { 0 };
-        table.bytes += bytes;
         let registered = register_watch(client.clone(), kind, path.to_owned(), is_watched).boxed().shared();
-        let watch = Arc::new(Watch { key: key.clone(), bytes, table: Arc::downgrade(self), registered });
-        table.shared.insert(key, Arc::downgrade(&watch));
+        let watch = Arc::new(Watch { key: key.clone(), bytes, watches: self.clone(), registered });
+        table.insert(key, Arc::downgrade(&watch));
         drop(table);
         // Unlock first: dropping the last reference to a watch locks the table.
         drop(shared);
@@ -192,12 +196,10 @@ impl Watch {
 
 impl Drop for Watch {
     fn drop(&mut self) {
-        if let Some(watches) = self.table.upgrade() {
-            let mut table = watches.table.lock();
-            table.bytes -= self.bytes;
-            if table.shared.get(&self.key).is_some_and(|entry| entry.strong_count() == 0) {
-                table.shared.remove(&self.key);
-            }
+        self.watches.bytes.fetch_sub(self.bytes, Relaxed);
+        let mut table = self.watches.table.lock();
+        if table.get(&self.key).is_some_and(|entry| entry.strong_count() == 0) {
+            table.remove(&self.key);
         }
     }
 }

@@ -6,6 +6,7 @@ use leasehold_core::backend::{AttemptIds, BackendErrorKind, Liveness, LockBacken
 use leasehold_core::interop::ClientLayout;
 use leasehold_core::{Coordinator, LossReason};
 use leasehold_fixtures::{spawn_lock, until_queued};
+use leasehold_testkit::proxy::Proxy;
 use leasehold_zookeeper::ZooKeeperBackend;
 use zookeeper_client::{Acls, Client, CreateMode, SessionState};
 
@@ -150,4 +151,28 @@ async fn a_client_without_its_runtime_does_not_block_the_driver() {
     assert!(soon(waiting).await.unwrap().is_err());
     let memory = soon(leasehold::connect("memory://")).await.unwrap();
     soon(memory.mutex("a").with(async |_| ())).await.unwrap();
+}
+
+/// Each session alone is within the budget. Together they would keep the client from reconnecting.
+#[tokio::test]
+async fn sessions_share_the_watch_budget_of_the_client() {
+    let (endpoint, ns, ids) = (server().await.endpoint(), namespace(), AttemptIds::new().unwrap());
+    let proxy = Proxy::start(&endpoint).await;
+    let client = Client::connector().with_session_timeout(TTL).connect(&proxy.endpoint()).await.unwrap();
+    let (mut sessions, mut waits) = (Vec::new(), tokio::task::JoinSet::new());
+    for _ in 0..2 {
+        let backend = ZooKeeperBackend::from_client(client.clone()).tick(TICK);
+        let session = backend.open_session(options(&ns)).await.unwrap();
+        for name in 0..230 {
+            let queue = session.queue(&lock(&ns, &format!("{name:0>250}")));
+            let attempt = enqueue(&*queue, &ids).await;
+            waits.spawn(async move { queue.changed(entry_target(attempt)).await });
+        }
+        sessions.push(session);
+    }
+    proxy.cut();
+    proxy.heal();
+    let queue = sessions[0].queue(&lock(&ns, "other"));
+    assert_eq!(soon(retry_transient(|| queue.entries())).await, []);
+    assert!(waits.try_join_next().is_none(), "all waits go on");
 }
