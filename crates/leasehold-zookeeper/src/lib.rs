@@ -116,6 +116,10 @@
 //! * **Order.** Locks are granted in the order in which the service created the entries. This also
 //!   holds when ZooKeeper's 32-bit sequence counter is stuck at its maximum. Reading the queue then
 //!   costs one request per entry, until the server deletes the empty directory.
+//! * **Deleting entries by hand.** Delete the waiters before the holder, and leave the ACLs of the
+//!   entries unchanged. Otherwise a deleted waiter may get a guard, even if a single transaction
+//!   deletes both. Like a deleted holder, it is told of the loss after about 50 ms, and its token
+//!   is lower than that of the next holder.
 //! * **Liveness.** The local deadline counts from a `sync` that provably reached the leader. Pings
 //!   do not count, because a follower replies to them even after its leader has dropped it. The
 //!   servers' tick must not exceed the [assumed tick](ZooKeeperConfig::tick). Without an outage,

@@ -26,8 +26,14 @@
 //!    attempt's record keeps the own watch. Removing that watch would cost a request, behind which
 //!    Nagle's algorithm could delay the release.
 //!
-//! An operator's transaction that deletes first the holder and then the waiter acts like these two
-//! deletions in turn: the waiter may be granted, and is then told of its loss.
+//! # Limits
+//!
+//! An operator can defeat step 3 in two ways. The removed waiter is then granted, and is told of
+//! its loss like a removed holder.
+//!
+//! - A transaction deletes first the holder and then the waiter. Its events arrive one by one.
+//! - A new ACL keeps the waiter from reading its own node. The server then sends no event for the
+//!   node (the fix of CVE-2024-23944).
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -105,8 +111,9 @@ impl<'a> Handoff<'a> {
             tokio::select! {
                 biased;
                 change = &mut predecessor_changed => return change.map(|_| false),
-                change = changed(two_ahead) => change?,
-            };
+                // This watch only saves time. After an error, the wait for the predecessor goes on.
+                Ok(_) = changed(two_ahead) => {}
+            }
             match Place::of(self.own, list_with_retry(connection, reader).await?) {
                 Some(place) => self.place = place,
                 None => return Ok(false),

@@ -16,6 +16,7 @@ use leasehold_fixtures::servers::{ServerOptions, ZooKeeperCluster};
 use leasehold_testkit::proxy::Proxy;
 use leasehold_zookeeper::{ZooKeeperBackend, ZooKeeperConfig};
 use tokio::time::sleep;
+use zookeeper_client::{Acls, Client};
 
 use crate::fixture::*;
 
@@ -104,6 +105,23 @@ async fn the_second_waiter_lists_early() {
     scenario.proxy.hold_requests();
     withdraw(&*scenario.other, scenario.ahead[2]).await;
     assert_eq!(soon(scenario.outcome).await, WaitOutcome::First);
+}
+
+#[tokio::test]
+async fn an_unreadable_entry_two_ahead_is_no_error() {
+    let (endpoint, ns, ids) = (server().await.endpoint(), namespace(), AttemptIds::new().unwrap());
+    let (session, path) = (open(&endpoint, &ns).await, lock(&ns, "a"));
+    let queue = session.queue(&path);
+    enqueue(&*queue, &ids).await;
+    let operator =
+        Client::connector().with_auth("digest", b"operator:secret").connect(&endpoint).await.unwrap();
+    let nodes = operator.list_children(&format!("/{path}")).await.unwrap();
+    operator.set_acl(&format!("/{path}/{}", nodes[0]), &Acls::creator_all(), None).await.unwrap();
+    let (predecessor, waiter) = (enqueue(&*queue, &ids).await, enqueue(&*queue, &ids).await);
+    let mut wait = queue.wait_until_first(waiter, entry_target(predecessor));
+    assert!(stays_pending(&mut wait).await);
+    withdraw(&*queue, predecessor).await;
+    assert_eq!(soon(wait).await.unwrap(), WaitOutcome::ReadAgain);
 }
 
 /// Step 2.
