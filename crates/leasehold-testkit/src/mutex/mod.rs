@@ -96,7 +96,6 @@ table! {
     loss::a_stale_release_does_not_affect_the_next_holder [5]
     loss::an_entry_removed_by_hand_is_reported_as_lost [23]
     loss::a_waiters_lost_session_is_no_grant [3]
-    loss::a_removed_waiter_is_not_granted
     loss::a_cut_holder_is_notified_before_its_entry_expires [32]
     loss::a_dead_holder_frees_its_lock [22]
     loss::a_dead_waiter_does_not_stall_the_queue [33]
@@ -128,4 +127,5 @@ table! {
     lifecycle::the_status_follows_the_session
     lifecycle::a_lazy_coordinator_waits_for_its_service
     lifecycle::another_ttl_is_another_session
+    loss::a_removed_waiter_is_not_granted
 }
