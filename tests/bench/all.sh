@@ -1,18 +1,17 @@
 #!/usr/bin/env bash
-# Measures all results again: each service in memory and on disk, and the load of held locks.
+# Measures all results again: each service over the network and on loopback, and the load of held
+# locks.
 #
-#     tests/bench/all.sh [OPTION...]     options for the first part; see `leasehold-bench --help`
+#     tests/bench/all.sh [OPTION...]   options for the first part; see `leasehold-bench run --help`
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
 bench() { cargo run --locked --release --package leasehold-bench -- run "$@"; }
 
 rm -f tests/bench/results/*.jsonl
-bench all --held none "$@"
-for service in redis etcd zookeeper postgres; do
-    idle=("$service" --repetitions 0 --locks none --contenders none)
-    bench "${idle[@]}" --held 500 --only leasehold
-    for locks in 10000 100000; do
-        bench "${idle[@]}" --held "$locks" --only 'leasehold, one process'
-    done
-done
+bench all "$@"
+loopback=(all --loopback --kills 0 --locks none)
+bench "${loopback[@]}" --contenders 8,32 --contentions 3 --seconds 0.5 --repetitions 9
+idle=("${loopback[@]}" --repetitions 0 --contenders none --warm 0)
+bench "${idle[@]}" --held 500 --only leasehold
+bench "${idle[@]}" --held 10000 --only 'leasehold, one process'

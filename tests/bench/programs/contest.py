@@ -1,13 +1,15 @@
 """Shared code of the Python peers. src/peers/program.rs describes the line protocol.
 
 Contenders are threads. `lock(contender, name)` returns a lock as a context manager.
-`prepare(contenders)` connects their clients.
+`prepare(contenders)` connects their clients. `lock_with_ttl(name, ttl)` returns a lock of a new
+client.
 """
 
 import resource
 import sys
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 
 def wake_ups():
@@ -15,9 +17,11 @@ def wake_ups():
 
 
 class Contest:
-    def __init__(self, lock, prepare):
+    def __init__(self, lock, prepare, lock_with_ttl):
         self.lock = lock
         self.prepare = prepare
+        self.lock_with_ttl = lock_with_ttl
+        self.held = None
 
     def uncontended(self, rounds):
         alone = self.lock(0, "alone")
@@ -27,6 +31,28 @@ class Contest:
             with alone:
                 pass
         return [time.perf_counter_ns() - began, wake_ups() - before]
+
+    def at_once(self, locks):
+        locks = [self.lock(0, f"{number:06}") for number in range(int(locks))]
+        start = threading.Event()
+
+        def work(lock):
+            start.wait()
+            with lock:
+                pass
+
+        with ThreadPoolExecutor(len(locks)) as threads:
+            ends = threads.map(work, locks)
+            before = wake_ups()
+            began = time.perf_counter_ns()
+            start.set()
+            list(ends)
+            return [time.perf_counter_ns() - began, wake_ups() - before]
+
+    def hold(self, number, ttl):
+        self.held = self.lock_with_ttl(f"killed-{number}", int(ttl))
+        self.held.acquire()
+        return []
 
     def contend(self, contenders, seconds):
         contenders = int(contenders)
@@ -77,6 +103,8 @@ class Contest:
         self.prepare(1)
         commands = {
             "uncontended": self.uncontended,
+            "at-once": self.at_once,
+            "hold": self.hold,
             "prepare": lambda contenders: self.prepare(int(contenders)) or [],
             "contend": self.contend,
         }

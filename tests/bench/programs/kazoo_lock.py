@@ -13,15 +13,23 @@ from contest import Contest
 clients = []
 
 
+def connect(ttl):
+    client = KazooClient(hosts=sys.argv[1], timeout=ttl)
+    client.start(timeout=20)
+    return client
+
+
 def prepare(contenders):
     while len(clients) < contenders:
-        client = KazooClient(hosts=sys.argv[1], timeout=30)
-        client.start(timeout=20)
-        clients.append(client)
+        clients.append(connect(30))
 
 
 def lock(contender, name):
     return clients[contender].Lock(f"/kazoo/{name}", "kazoo")
 
 
-Contest(lock, prepare).serve(kazoo.__version__)
+def lock_with_ttl(name, ttl):
+    return connect(ttl).Lock(f"/kazoo/{name}", "kazoo")
+
+
+Contest(lock, prepare, lock_with_ttl).serve(kazoo.__version__)

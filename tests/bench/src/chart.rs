@@ -5,7 +5,7 @@ use std::fmt::Write;
 use crate::measure::Spread;
 
 const WIDTH: f64 = 860.0;
-const HEIGHT: f64 = 460.0;
+const HEIGHT: f64 = 380.0;
 const LEFT: f64 = 70.0;
 const RIGHT: f64 = 260.0;
 const TOP: f64 = 40.0;
@@ -50,10 +50,11 @@ fn write(svg: &mut String, title: &str, across: &str, lines: &[Line]) -> std::fm
     let (first, last) = numbers.fold((f64::MAX, 1.0), |(low, high): (f64, f64), n| (low.min(n), high.max(n)));
     let (low, high) =
         points().fold((f64::MAX, 1.0), |(low, high): (f64, f64), (_, s)| (low.min(s.min), high.max(s.max)));
-    // Round the range to powers of ten.
-    let (low, high) = (10_f64.powf(low.log10().floor()), 10_f64.powf(high.log10().ceil()));
+    // Widen the range to the nearest ticks.
+    let low = ticks().rfind(|tick| *tick <= low).unwrap_or(low);
+    let high = ticks().find(|tick| *tick >= high).unwrap_or(high);
     let x = Axis { least: first, most: last.max(first * 2.0), from: LEFT, to: WIDTH - RIGHT };
-    let y = Axis { least: low, most: high.max(low * 10.0), from: HEIGHT - BOTTOM, to: TOP };
+    let y = Axis { least: low, most: high.max(low * 2.0), from: HEIGHT - BOTTOM, to: TOP };
     writeln!(
         svg,
         "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH} {HEIGHT}\" font-family=\"sans-serif\" font-size=\"13\">\n\
@@ -61,14 +62,12 @@ fn write(svg: &mut String, title: &str, across: &str, lines: &[Line]) -> std::fm
          <text x=\"{LEFT}\" y=\"22\" font-size=\"15\">{}</text>",
         escaped(title)
     )?;
-    let mut power = y.least;
-    while power <= y.most * 1.01 {
-        for tick in [power, power * 2.0, power * 5.0].into_iter().filter(|tick| *tick <= y.most * 1.01) {
-            let (at, end, beside) = (y.at(tick), WIDTH - RIGHT, LEFT - 8.0);
-            writeln!(svg, "<path d=\"M{LEFT} {at:.1}H{end}\" stroke=\"#dddddd\"/>")?;
-            writeln!(svg, "<text x=\"{beside}\" y=\"{:.1}\" text-anchor=\"end\">{tick}</text>", at + 4.0)?;
-        }
-        power *= 10.0;
+    for tick in ticks().filter(|tick| (y.least..=y.most).contains(tick)) {
+        let (at, end, beside) = (y.at(tick), WIDTH - RIGHT, LEFT - 8.0);
+        // In a chart of ratios, 1 separates faster from slower.
+        let colour = if tick == 1.0 { "#666666" } else { "#dddddd" };
+        writeln!(svg, "<path d=\"M{LEFT} {at:.1}H{end}\" stroke=\"{colour}\"/>")?;
+        writeln!(svg, "<text x=\"{beside}\" y=\"{:.1}\" text-anchor=\"end\">{tick}</text>", at + 4.0)?;
     }
     let mut named: Vec<usize> = points().map(|(number, _)| *number).collect();
     named.sort_unstable();
@@ -98,6 +97,11 @@ fn write(svg: &mut String, title: &str, across: &str, lines: &[Line]) -> std::fm
         writeln!(svg, "<text x=\"{}\" y=\"{}\">{}</text>", at + 28.0, row + 4.0, escaped(&line.name))?;
     }
     writeln!(svg, "</svg>")
+}
+
+/// Returns 0.01, 0.02, 0.05, 0.1 and so on.
+fn ticks() -> impl DoubleEndedIterator<Item = f64> {
+    (0..9).flat_map(|power| [1, 2, 5].map(|digit| f64::from(digit * 10_u32.pow(power)) / 100.0))
 }
 
 fn escaped(text: &str) -> String {

@@ -1,18 +1,20 @@
 //! The peers and server counters of etcd.
 
 use async_trait::async_trait;
-use leasehold_fixtures::servers::{EtcdServer, ServerOptions, Storage};
+use leasehold_fixtures::servers::EtcdServer;
 
 use crate::Failure;
 use crate::floors::{Conditions, EtcdFloor};
 use crate::machine::first_output_line;
+use crate::options::Setting;
 use crate::peers::{EtcdLock, Peer, Program};
 use crate::run::{Counts, Setup, Target, WATCHES_OPENED};
 
-pub(crate) async fn set_up(storage: Storage) -> Result<Setup, Failure> {
-    let server = EtcdServer::try_start(ServerOptions::default().storage(storage)).await?;
-    let endpoint = server.endpoint();
-    let mut setup = Setup::new(server, vec![("server", first_output_line("etcd", "--version"))]);
+pub(crate) async fn set_up(setting: Setting) -> Result<Setup, Failure> {
+    let server = EtcdServer::try_start(setting.server_options()).await?;
+    let facts = vec![("server", first_output_line("etcd", "--version"))];
+    let mut setup = Setup::new(setting, server, facts, |server| server).await?;
+    let endpoint = setup.endpoint.clone();
     for conditions in [Conditions::EmptyQueue, Conditions::Leasehold] {
         setup.peers.push(Box::new(EtcdFloor::connect(&endpoint, conditions).await?));
     }

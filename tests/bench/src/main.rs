@@ -13,16 +13,21 @@ mod peers;
 mod postgres;
 mod process;
 mod redis;
+mod relay;
 mod report;
 mod results;
 mod run;
+mod summary;
+mod takeover;
 mod zookeeper;
 
 use std::fs;
+use std::path::Path;
 use std::process::ExitCode;
 
 use clap::Parser;
-use options::{Options, Service};
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use options::{Command, Options, Service};
 use results::Results;
 
 /// An error that ends a run.
@@ -32,7 +37,12 @@ type Failure = Box<dyn std::error::Error + Send + Sync>;
 // thread, which is the cheapest setup.
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
-    match run(&Options::parse()).await {
+    let outcome = match Command::parse() {
+        Command::Run(options) => run(&options).await,
+        Command::Relay { server } => relay::serve(server).await,
+        Command::Hold { holder, address } => holder.serve(&address).await,
+    };
+    match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("leasehold-bench: {error}");
@@ -42,18 +52,24 @@ async fn main() -> ExitCode {
 }
 
 async fn run(options: &Options) -> Result<(), Failure> {
-    for (service, storage) in options.runs() {
-        let found = run::run(options, service, storage).await?;
-        save_results(options, service, found)?;
+    // The relay inherits the limit, and needs four descriptors per connection.
+    let (_, max_files) = getrlimit(Resource::RLIMIT_NOFILE)?;
+    setrlimit(Resource::RLIMIT_NOFILE, max_files, max_files)?;
+    for service in options.services() {
+        save_results(options, service, run::run(options, service).await?)?;
     }
-    Ok(())
+    let Some(readme) = &options.summary else { return Ok(()) };
+    let read = |service| Ok((service, Results::read(&options.samples_file(service))?));
+    let all = Service::ALL.into_iter().map(read).collect::<Result<Vec<_>, Failure>>()?;
+    replace_table(readme, "speed", &summary::table(&all).ok_or("the summary needs a complete run")?)?;
+    Ok(fs::write(options.results.join("summary.svg"), summary::chart(&all))?)
 }
 
 /// Prints the page, and writes the result files.
 fn save_results(options: &Options, service: Service, found: Results) -> Result<(), Failure> {
     let dir = &options.results;
     fs::create_dir_all(dir)?;
-    let kept = dir.join(format!("{}.jsonl", service.name()));
+    let kept = options.samples_file(service);
     let mut results = Results::read(&kept)?;
     results.merge(found);
     results.write(&kept)?;
@@ -67,11 +83,16 @@ fn save_results(options: &Options, service: Service, found: Results) -> Result<(
     eprintln!("written to {}", path.display());
     let overview = dir.join("README.md");
     if overview.exists() {
-        let updated = report::update_overview(&fs::read_to_string(&overview)?, service, &results);
-        fs::write(
-            &overview,
-            updated.ok_or_else(|| format!("{} has no table for this service", overview.display()))?,
-        )?;
+        replace_table(&overview, service.name(), &report::overview(&results))?;
     }
     Ok(())
+}
+
+/// Replaces the text between the two comments `<!-- name -->` of a Markdown file.
+fn replace_table(path: &Path, name: &str, table: &str) -> Result<(), Failure> {
+    let (text, marker) = (fs::read_to_string(path)?, format!("<!-- {name} -->\n"));
+    let [before, _, after] = text.split(&marker).collect::<Vec<_>>()[..] else {
+        return Err(format!("{} has no table {name:?}", path.display()).into());
+    };
+    Ok(fs::write(path, [before, table, after].join(&marker))?)
 }

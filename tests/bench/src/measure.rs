@@ -72,6 +72,12 @@ where
     started.cost()
 }
 
+/// Lets each client acquire and release its own lock, all at once.
+pub(crate) async fn at_once(clients: Vec<impl Contender>) -> Result<Cost, Failure> {
+    run_concurrently(clients.into_iter().map(|client| async move { client.lock_and_release(|| {}).await }))
+        .await
+}
+
 /// A client that acquires and releases a lock.
 pub(crate) trait Contender: Send + Sync + 'static {
     /// Acquires the lock, calls `inside`, and releases the lock.

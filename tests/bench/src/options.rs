@@ -1,12 +1,15 @@
 //! The command line.
 
+use std::net::SocketAddr;
 use std::num::{NonZeroUsize, ParseIntError};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use leasehold_fixtures::servers::Storage;
+use leasehold_fixtures::servers::{ServerOptions, Storage};
+use serde::{Deserialize, Serialize};
 
 use crate::Failure;
+use crate::takeover::Holder;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Service {
@@ -17,7 +20,7 @@ pub(crate) enum Service {
 }
 
 impl Service {
-    const ALL: [Self; 4] = [Self::Redis, Self::Etcd, Self::ZooKeeper, Self::Postgres];
+    pub(crate) const ALL: [Self; 4] = [Self::Redis, Self::Etcd, Self::ZooKeeper, Self::Postgres];
 
     pub(crate) fn name(self) -> &'static str {
         match self {
@@ -29,43 +32,88 @@ impl Service {
     }
 }
 
+/// The conditions of a run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Setting {
+    /// As in production, where round trips and commits decide.
+    Network,
+    /// Shows the cost in CPU time.
+    Loopback,
+}
+
+impl Setting {
+    pub(crate) const ALL: [Self; 2] = [Self::Network, Self::Loopback];
+
+    pub(crate) fn title(self) -> &'static str {
+        match self {
+            Setting::Network => "Round trip of 1 ms, data on disk",
+            Setting::Loopback => "Loopback, data in memory",
+        }
+    }
+
+    pub(crate) fn server_options(self) -> ServerOptions {
+        ServerOptions::default().storage(if self == Setting::Network {
+            Storage::Disk
+        } else {
+            Storage::Tmpfs
+        })
+    }
+}
+
+#[derive(clap::Parser)]
+pub(crate) enum Command {
+    Run(Options),
+    #[command(hide = true)]
+    Relay {
+        server: SocketAddr,
+    },
+    #[command(hide = true)]
+    Hold {
+        holder: Holder,
+        address: String,
+    },
+}
+
 /// An alias, so that clap parses the whole list as a single value.
 type Numbers = Vec<usize>;
 
 /// Starts a server, measures all peers on it, and prints a page. Writes the page to
 /// `results/<service>.md`, with its chart and samples. A partial run replaces only its results.
-#[derive(clap::Parser)]
+#[derive(clap::Args)]
 #[command(args_override_self = true)]
 pub(crate) struct Options {
-    #[arg(value_name = "COMMAND", value_parser = ["run"])]
-    _command: String,
-    /// `all` measures each service, in memory and on disk
+    /// The service to measure
     #[arg(value_parser = ["redis", "etcd", "zookeeper", "postgres", "all"])]
     service: String,
-    /// Store the server's data on disk instead of in memory
+    /// Measure on loopback with data in memory, instead of a round trip of 1 ms and data on disk
     #[arg(long)]
-    disk: bool,
+    loopback: bool,
     /// Uncontended measurements per peer; 0 skips them
     #[arg(long, default_value = "15")]
     pub(crate) repetitions: usize,
     /// Acquisitions per uncontended measurement
-    #[arg(long, default_value = "400", value_parser = positive)]
+    #[arg(long, default_value = "100", value_parser = positive)]
     pub(crate) rounds: usize,
     /// Locks acquired at once by tasks of one process, or `none`
-    #[arg(long, default_value = "100,10000", value_parser = numbers)]
+    #[arg(long, default_value = "1000", value_parser = numbers)]
     pub(crate) locks: Numbers,
     /// Idle locks, held with a session each and with shared sessions, or `none`
-    #[arg(long, default_value = "500", value_parser = numbers)]
+    #[arg(long, default_value = "none", value_parser = numbers)]
     pub(crate) held: Numbers,
     /// Contenders for one lock, or `none`
     #[arg(long, default_value = "2,8,32,128", value_parser = numbers)]
     pub(crate) contenders: Numbers,
-    /// Measurements per number of locks or contenders
-    #[arg(long, default_value = "3", value_parser = positive)]
+    /// Measurements per number of locks or contenders; at most 2 for over 32 contenders
+    #[arg(long, default_value = "5", value_parser = positive)]
     pub(crate) contentions: usize,
-    /// Duration of a contention; 4 times as long with more than 8 contenders; idle locks are held
-    /// 15 times as long
-    #[arg(long = "seconds", default_value = "2", value_parser = seconds)]
+    /// Killed holders per peer; 0 skips them
+    #[arg(long, default_value = "5")]
+    pub(crate) kills: u32,
+    /// The TTL of the killed holders, and the duration of the idle holds, in seconds
+    #[arg(long, default_value = "15", value_parser = clap::value_parser!(u64).range(2..=30))]
+    ttl: u64,
+    /// Duration of a contention
+    #[arg(long = "seconds", default_value = "1.5", value_parser = seconds)]
     pub(crate) time: Duration,
     /// Acquisitions to warm up the JVMs of ZooKeeper and Curator
     #[arg(long, default_value = "12000")]
@@ -76,17 +124,26 @@ pub(crate) struct Options {
     /// The output directory
     #[arg(long, default_value = concat!(env!("CARGO_MANIFEST_DIR"), "/results"))]
     pub(crate) results: PathBuf,
+    /// Write the summary of all services into this Markdown file, and draw its chart
+    #[arg(long, value_name = "FILE")]
+    pub(crate) summary: Option<PathBuf>,
 }
 
 impl Options {
-    /// Returns the selected runs. Each run gets its own server.
-    pub(crate) fn runs(&self) -> Vec<(Service, Storage)> {
-        match Service::ALL.into_iter().find(|service| service.name() == self.service) {
-            Some(service) => vec![(service, if self.disk { Storage::Disk } else { Storage::Tmpfs })],
-            None => {
-                Service::ALL.map(|service| [(service, Storage::Tmpfs), (service, Storage::Disk)]).concat()
-            }
-        }
+    pub(crate) fn services(&self) -> impl Iterator<Item = Service> {
+        Service::ALL.into_iter().filter(|service| ["all", service.name()].contains(&&*self.service))
+    }
+
+    pub(crate) fn setting(&self) -> Setting {
+        if self.loopback { Setting::Loopback } else { Setting::Network }
+    }
+
+    pub(crate) fn ttl(&self) -> Duration {
+        Duration::from_secs(self.ttl)
+    }
+
+    pub(crate) fn samples_file(&self, service: Service) -> PathBuf {
+        self.results.join(format!("{}.jsonl", service.name()))
     }
 }
 

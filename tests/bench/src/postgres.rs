@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use leasehold_fixtures::servers::{PostgresServer, ServerOptions, Storage};
+use leasehold_fixtures::servers::PostgresServer;
 use tokio_postgres::{Client, NoTls};
 
 use crate::Failure;
+use crate::options::Setting;
 use crate::peers::{Peer, SqlLock, SqlTransaction};
 use crate::run::{Counts, Setup, Target};
 
@@ -29,18 +30,19 @@ const COUNT: &str =
     "SELECT coalesce(sum(calls), 0)::float8, pg_snapshot_xmax(pg_current_snapshot())::text::float8
     FROM pg_stat_statements WHERE query NOT LIKE '%pg_stat_statements%'";
 
-pub(crate) async fn set_up(storage: Storage) -> Result<Setup, Failure> {
-    let options = ServerOptions::default().storage(storage);
+pub(crate) async fn set_up(setting: Setting) -> Result<Setup, Failure> {
+    let options = setting.server_options();
     let options = SETTINGS.iter().fold(options, |options, setting| options.arg(format!("--{setting}")));
     let server = PostgresServer::try_start(options).await?;
-    let (endpoint, url) = (server.endpoint(), server.url("bench"));
-    let client = connect(&endpoint).await?;
+    let (direct, url) = (server.endpoint(), server.url("bench"));
+    let client = connect(&direct).await?;
     client.batch_execute("CREATE EXTENSION pg_stat_statements").await?;
     let version: String = client.query_one("SHOW server_version", &[]).await?.try_get(0)?;
     let facts = vec![("server", format!("PostgreSQL {version}")), ("settings", SETTINGS.join(", "))];
-    let mut setup = Setup::with_target(server, facts, |server| Counters { client, _server: server });
+    let mut setup = Setup::new(setting, server, facts, |server| Counters { client, _server: server }).await?;
+    let endpoint = setup.endpoint.clone();
     setup.peers.push(Box::new(SqlLock::floor(&endpoint).await?));
-    setup.add_leasehold(&url).await?;
+    setup.add_leasehold(&url.replace(&direct, &endpoint)).await?;
     setup.peers.push(Box::new(SqlLock::advisory(&endpoint).await?));
     setup.peers.push(Box::new(SqlTransaction::unfenced(&endpoint).await?));
     setup.peers.push(Box::new(SqlTransaction::fenced(&endpoint).await?));

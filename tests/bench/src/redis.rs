@@ -1,28 +1,33 @@
 //! The peers and server counters of Redis.
 
 use async_trait::async_trait;
-use leasehold_fixtures::servers::{RedisServer, ServerOptions, Storage};
+use leasehold_fixtures::servers::RedisServer;
 
 use crate::Failure;
 use crate::floors::RedisFloor;
 use crate::machine::first_output_line;
-use crate::peers::{Peer, Program, Rslock};
+use crate::options::Setting;
+use crate::peers::{Peer, Program, Rslock, SingleKey};
 use crate::run::{Counts, Setup, Target};
 
-pub(crate) async fn set_up(storage: Storage) -> Result<Setup, Failure> {
-    let server = RedisServer::try_start(ServerOptions::default().storage(storage)).await?;
-    let endpoint = server.endpoint();
+pub(crate) async fn set_up(setting: Setting) -> Result<Setup, Failure> {
+    let server = RedisServer::try_start(setting.server_options()).await?;
     let facts = vec![
         ("server", first_output_line("redis-server", "--version")),
         ("persistence", "appended and synced at every write".into()),
     ];
-    let mut setup = Setup::new(server, facts);
+    let mut setup = Setup::new(setting, server, facts, |server| server).await?;
+    let endpoint = setup.endpoint.clone();
     setup.peers.push(Box::new(RedisFloor::open(&endpoint).await?));
-    setup.peers.push(Box::new(RedisFloor::open_on_own_thread(&endpoint).await?));
-    for floor in RedisFloor::open_reduced(&endpoint).await? {
-        setup.peers.push(Box::new(floor));
+    if setting == Setting::Loopback {
+        setup.peers.push(Box::new(RedisFloor::open_on_own_thread(&endpoint).await?));
+        for floor in RedisFloor::open_reduced(&endpoint).await? {
+            setup.peers.push(Box::new(floor));
+        }
     }
-    setup.add_leasehold(&format!("redis://{endpoint}")).await?;
+    let url = format!("redis://{endpoint}");
+    setup.add_leasehold(&url).await?;
+    setup.peers.push(Box::new(SingleKey::connect(url).await?));
     setup.peers.push(Box::new(Rslock::new(endpoint.clone())));
     setup.add("redis-py", Program::redis_py(&endpoint).await);
     Ok(setup)

@@ -5,11 +5,8 @@ use std::fmt::Write;
 
 use crate::chart::{self, Line};
 use crate::measure::Spread;
-use crate::options::Service;
+use crate::options::{Service, Setting};
 use crate::results::{MissingPeer, Results, Run, Sample, Work};
-
-/// The storage that the chart shows. The tables show both storages.
-const CHARTED_STORAGE: &str = "tmpfs";
 
 /// Returns the page as Markdown, also readable in a terminal.
 pub(crate) fn page(service: Service, results: &Results) -> String {
@@ -19,38 +16,33 @@ pub(crate) fn page(service: Service, results: &Results) -> String {
     page
 }
 
-/// Replaces the service's table in the overview. Two comments with the service's name enclose the
-/// table. Returns `None` if they are missing.
-pub(crate) fn update_overview(overview: &str, service: Service, results: &Results) -> Option<String> {
-    let marker = format!("<!-- {} -->\n", service.name());
-    let (before, rest) = overview.split_once(&marker)?;
-    let (_, after) = rest.split_once(&marker)?;
-    let contended = || results.samples.iter().filter(|s| matches!(s.work, Work::Contended(_)));
-    let mut columns = vec![("Uncontended, µs".to_owned(), Work::Alone, "µs")];
-    for clients in numbers(contended()) {
-        columns.push((format!("{clients} clients"), Work::Contended(clients), "owner changes/s"));
+/// Returns the service's table for the overview: the medians over the network.
+pub(crate) fn overview(results: &Results) -> String {
+    let samples = || results.samples.iter().filter(|sample| sample.setting == Setting::Network);
+    let mut columns = vec![("Free lock, µs".to_owned(), Work::Alone, "µs", 0)];
+    for clients in numbers(samples().filter(|s| matches!(s.work, Work::Contended(_)))) {
+        columns.push((format!("{clients} clients"), Work::Contended(clients), "owner changes/s", 0));
     }
-    let cell = |who: &str, work: Work, figure: &str| {
-        let medians = ["tmpfs", "disk"].map(|storage| {
-            let samples =
-                results.samples.iter().filter(|s| s.storage == storage && s.who == who && s.work == work);
+    for locks in numbers(samples().filter(|s| matches!(s.work, Work::AtOnce(_)))) {
+        columns.push((format!("{locks} at once"), Work::AtOnce(locks), "locks/s", 0));
+    }
+    columns.push(("Takeover, s".to_owned(), Work::Takeover, "seconds", 2));
+    let rows = distinct(samples().map(|sample| sample.who.as_str())).into_iter().map(|who| {
+        let cells = columns.iter().map(|(_, work, figure, digits)| {
+            let samples = samples().filter(|sample| sample.who == who && sample.work == *work);
             let values: Vec<f64> = samples.filter_map(|sample| sample.value(figure)).collect();
-            if values.is_empty() { "–".to_owned() } else { format!("{:.0}", Spread::of(values).median) }
+            if values.is_empty() { String::new() } else { format!("{:.digits$}", Spread::of(values).median) }
         });
-        medians.join(" / ")
-    };
-    let peers = distinct(contended().map(|sample| sample.who.as_str()).filter(|who| is_compared(who)));
-    let rows = peers.into_iter().map(|who| {
-        let cells = columns.iter().map(|(_, work, figure)| cell(who, *work, figure));
         [who.to_owned()].into_iter().chain(cells).collect()
     });
     let heads: Vec<&str> = [""].into_iter().chain(columns.iter().map(|(head, ..)| head.as_str())).collect();
-    let mut summary = String::new();
-    table(&mut summary, &heads, rows.collect()).ok()?;
-    Some(format!("{before}{marker}{summary}{marker}{after}"))
+    let mut overview = String::new();
+    // Writing to a string does not fail.
+    let _ = table(&mut overview, &heads, rows.collect());
+    overview
 }
 
-/// Returns `true` for a lock with a session per client. The chart and the overview show only these.
+/// Returns `true` for a lock with a session per client. The chart shows only these.
 fn is_compared(who: &str) -> bool {
     !who.starts_with("the floor") && !who.starts_with("leasehold, one ")
 }
@@ -59,27 +51,23 @@ pub(crate) fn chart_name(service: Service) -> String {
     format!("{}.svg", service.name())
 }
 
-/// Returns the chart of handoffs as SVG. Returns `None` unless [`CHARTED_STORAGE`] has results for
+/// Returns the chart of handoffs over the network, as SVG. Returns `None` without results for
 /// two numbers of clients.
 pub(crate) fn chart(results: &Results) -> Option<String> {
     let contended = |sample: &Sample| matches!(sample.work, Work::Contended(_)) && is_compared(&sample.who);
-    let of_storage = || results.samples.iter().filter(move |s| s.storage == CHARTED_STORAGE && contended(s));
-    let lines = distinct(of_storage().map(|sample| sample.who.as_str()));
+    let charted = || results.samples.iter().filter(move |s| s.setting == Setting::Network && contended(s));
+    let lines = distinct(charted().map(|sample| sample.who.as_str()));
     let lines = lines.into_iter().map(|who| {
-        let points = numbers(of_storage().filter(|sample| sample.who == who)).into_iter().map(|clients| {
-            let samples = of_storage().filter(|sample| sample.who == who && sample.work.number() == clients);
+        let points = numbers(charted().filter(|sample| sample.who == who)).into_iter().map(|clients| {
+            let samples = charted().filter(|sample| sample.who == who && sample.work.number() == clients);
             (clients, Spread::of(samples.filter_map(|sample| sample.value("owner changes/s"))))
         });
         Line { name: who.to_owned(), points: points.collect() }
     });
     let lines: Vec<Line> = lines.collect();
     let is_any = lines.iter().any(|line| line.points.len() > 1);
-    let title = format!("Owner changes a second, {}", medium(CHARTED_STORAGE));
+    let title = format!("Owner changes a second. {}", Setting::Network.title());
     is_any.then(|| chart::svg(&title, "contenders", &lines))
-}
-
-fn medium(storage: &str) -> &str {
-    if storage == "disk" { "data on a disk" } else { "data in memory (tmpfs)" }
 }
 
 /// Removes duplicates, keeping the order.
@@ -105,10 +93,12 @@ fn write(page: &mut String, service: Service, results: &Results) -> std::fmt::Re
         "Made by `cargo run --release --package leasehold-bench -- run {name}`. All rows of a run were measured on one server, in turns. \
          Figures are medians of the repetitions (least–most), counts are means.\n"
     )?;
-    for storage in distinct(results.samples.iter().map(|sample| sample.storage.as_str())) {
-        let samples: Vec<&Sample> = results.samples.iter().filter(|s| s.storage == storage).collect();
-        let title = medium(storage);
-        writeln!(page, "## {}{}\n", title[..1].to_uppercase(), &title[1..])?;
+    for setting in Setting::ALL {
+        let samples: Vec<&Sample> = results.samples.iter().filter(|s| s.setting == setting).collect();
+        if samples.is_empty() {
+            continue;
+        }
+        writeln!(page, "## {}\n", setting.title())?;
         let those = |is_of: fn(Work) -> bool| -> Vec<&Sample> {
             samples.iter().copied().filter(|sample| is_of(sample.work)).collect()
         };
@@ -127,6 +117,11 @@ fn write(page: &mut String, service: Service, results: &Results) -> std::fmt::Re
             writeln!(page, "\n### Locks that are held while nothing happens: all together, in a minute\n")?;
             rows(page, &held, &[], Some("locks"))?;
         }
+        let takeovers = those(|work| work == Work::Takeover);
+        if !takeovers.is_empty() {
+            writeln!(page, "\n### From `kill -9` of the holder to the next grant\n")?;
+            rows(page, &takeovers, &[("seconds", 3)], None)?;
+        }
         let contended = those(|work| matches!(work, Work::Contended(_)));
         if !contended.is_empty() {
             writeln!(page, "\n### Several clients, one lock: for each acquisition\n")?;
@@ -139,7 +134,7 @@ fn write(page: &mut String, service: Service, results: &Results) -> std::fmt::Re
             ];
             rows(page, &contended, &shown, Some("clients"))?;
         }
-        if storage == CHARTED_STORAGE && chart(results).is_some() {
+        if setting == Setting::Network && chart(results).is_some() {
             writeln!(page, "\n![owner changes a second]({})", chart_name(service))?;
         }
         writeln!(page)?;
@@ -165,9 +160,9 @@ fn runs(page: &mut String, runs: &[Run]) -> std::fmt::Result {
     }
     writeln!(page)?;
     let row = |run: &Run| {
-        [run.storage.clone()].into_iter().chain(varying.iter().map(|name| fact(run, name))).collect()
+        [format!("{:?}", run.setting)].into_iter().chain(varying.iter().map(|name| fact(run, name))).collect()
     };
-    table(page, &[&["storage"], &varying[..]].concat(), runs.iter().map(row).collect())
+    table(page, &[&["setting"], &varying[..]].concat(), runs.iter().map(row).collect())
 }
 
 /// Writes a row per peer and size. `counts` names the size column. Shows the spread of the figures
@@ -217,7 +212,7 @@ fn spread(spread: Spread, digits: usize) -> String {
 }
 
 /// Writes a Markdown table with aligned columns.
-fn table(page: &mut String, heads: &[&str], rows: Vec<Vec<String>>) -> std::fmt::Result {
+pub(crate) fn table(page: &mut String, heads: &[&str], rows: Vec<Vec<String>>) -> std::fmt::Result {
     let heads: Vec<String> = heads.iter().map(|head| (*head).to_owned()).collect();
     let width = |column: usize| {
         let cells = std::iter::once(&heads).chain(&rows);
@@ -240,7 +235,7 @@ mod tests {
 
     fn sample(work: Work, who: &str, values: &[(&str, f64)]) -> Sample {
         let values = values.iter().map(|(name, value)| ((*name).to_owned(), *value)).collect();
-        Sample { run: 1, storage: "tmpfs".into(), work, who: who.into(), values }
+        Sample { run: 1, setting: Setting::Network, work, who: who.into(), values }
     }
 
     #[test]
@@ -258,7 +253,7 @@ mod tests {
         };
         let run = |id, command: &str| {
             let facts = vec![("processor".into(), "abacus".into()), ("command".into(), command.into())];
-            Run { id, storage: "tmpfs".into(), facts }
+            Run { id, setting: Setting::Network, facts }
         };
         let results = Results {
             runs: vec![run(1, "first"), run(2, "second")],
@@ -273,7 +268,7 @@ mod tests {
                     "ours",
                     &[("µs", 20.0), ("of the floor's speed", 1.0), ("requests", 3.0)],
                 ),
-                Sample { storage: "disk".into(), ..contended(2, "disk peer", 1.0) },
+                Sample { setting: Setting::Loopback, ..contended(2, "local peer", 1.0) },
                 contended(8, "theirs", 5.0),
                 contended(2, "theirs", 7.0),
                 sample(Work::AtOnce(50), "ours", &[("locks/s", 900.0), ("of the floor's speed", 3.0)]),
@@ -287,7 +282,7 @@ mod tests {
                 .any(|line| line.trim_matches('|').split('|').map(str::trim).eq(cells.iter().copied()))
         };
         assert_eq!(page.matches("abacus").count(), 1, "{page}");
-        assert!(row(&["tmpfs", "first"]) && row(&["tmpfs", "second"]), "{page}");
+        assert!(row(&["Network", "first"]) && row(&["Network", "second"]), "{page}");
         assert!(row(&["ours", "15.0 (10.0–20.0)", "0.75 (0.50–1.00)", "2.50"]), "{page}");
         assert!(row(&["60", "ours", "42.00"]), "{page}");
         assert!(row(&["50", "ours", "900 (900–900)", "3.00 (3.00–3.00)"]), "{page}");
@@ -295,13 +290,10 @@ mod tests {
             ["25 (25–25)", "5 (5–5)", "1.50 (1.50–1.50)", "2.00 (2.00–2.00)", "3.00 (3.00–3.00)", "200"];
         assert!(row(&[&["8", "theirs"], &theirs[..]].concat()), "{page}");
         assert!(page.contains("another is missing: no toolchain"), "{page}");
-        let overview = "a\n<!-- redis -->\nstale\n<!-- redis -->\nb";
-        let updated = update_overview(overview, Service::Redis, &results).unwrap();
-        assert!(updated.ends_with("| 7 / –     | 5 / –     |\n<!-- redis -->\nb"), "{updated}");
-        assert!(!updated.contains("stale"), "{updated}");
-        assert_eq!(update_overview(overview, Service::Etcd, &results), None);
+        let overview = overview(&results).replace(' ', "");
+        assert!(overview.ends_with("|ours|15|||900||\n|theirs||7|5|||\n"), "{overview}");
         assert_eq!(page.matches("(redis.svg)").count(), 1, "{page}");
         let chart = chart(&results).unwrap();
-        assert!(chart.contains("theirs") && !chart.contains("disk peer"), "{chart}");
+        assert!(chart.contains("theirs") && !chart.contains("local peer"), "{chart}");
     }
 }

@@ -7,6 +7,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use crate::Failure;
+use crate::options::Setting;
 
 /// All measurements of a service.
 #[derive(Debug, Default, Clone, PartialEq)]
@@ -21,8 +22,7 @@ pub(crate) struct Results {
 pub(crate) struct Run {
     /// The start time in Unix seconds.
     pub(crate) id: u64,
-    /// The server's storage medium.
-    pub(crate) storage: String,
+    pub(crate) setting: Setting,
     /// Named facts about the machine and the run.
     pub(crate) facts: Vec<(String, String)>,
 }
@@ -31,7 +31,7 @@ pub(crate) struct Run {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Sample {
     pub(crate) run: u64,
-    pub(crate) storage: String,
+    pub(crate) setting: Setting,
     pub(crate) work: Work,
     pub(crate) who: String,
     /// Named figures.
@@ -50,13 +50,15 @@ pub(crate) enum Work {
     Contended(usize),
     /// This many idle locks are held.
     Held(usize),
+    /// A waiter takes over from a killed holder.
+    Takeover,
 }
 
 impl Work {
-    /// Returns the number of locks or clients, or 0 for `Alone`.
+    /// Returns the number of locks or clients, or 0 if the workload has none.
     pub(crate) fn number(self) -> usize {
         match self {
-            Work::Alone => 0,
+            Work::Alone | Work::Takeover => 0,
             Work::AtOnce(number) | Work::Contended(number) | Work::Held(number) => number,
         }
     }
@@ -68,7 +70,7 @@ impl Sample {
     }
 
     fn is_same_benchmark(&self, other: &Self) -> bool {
-        (&self.storage, self.work, &self.who) == (&other.storage, other.work, &other.who)
+        (self.setting, self.work, &self.who) == (other.setting, other.work, &other.who)
     }
 }
 
@@ -138,7 +140,7 @@ mod tests {
     fn sample(run: u64, clients: usize, who: &str) -> Sample {
         Sample {
             run,
-            storage: "disk".into(),
+            setting: Setting::Network,
             work: Work::Contended(clients),
             who: who.into(),
             values: vec![("x".into(), run as f64)],
@@ -148,7 +150,7 @@ mod tests {
     fn results(run: u64, samples: Vec<Sample>, missing: &[&str]) -> Results {
         let missing =
             missing.iter().map(|name| MissingPeer { name: (*name).into(), why: "why".into() }).collect();
-        Results { runs: vec![Run { id: run, storage: "disk".into(), facts: vec![] }], samples, missing }
+        Results { runs: vec![Run { id: run, setting: Setting::Network, facts: vec![] }], samples, missing }
     }
 
     #[test]

@@ -3,31 +3,28 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use async_trait::async_trait;
-use leasehold_fixtures::servers::{self, Server, Storage};
+use futures::future::try_join_all;
+use leasehold_fixtures::servers::{self, Server};
 use tokio::time::sleep;
 
 use crate::measure::{ContentionResult, Cost};
-use crate::options::{Options, Service};
-use crate::peers::{Leasehold, OneCohort, Peer};
+use crate::options::{Options, Service, Setting};
+use crate::peers::{Leasehold, OneCohort, Peer, Variant};
 use crate::process::ServerUsage;
+use crate::relay::Relay;
 use crate::results::{MissingPeer, Results, Run, Sample, Work};
+use crate::takeover::Takeover;
 use crate::{Failure, etcd, machine, postgres, process, redis, zookeeper};
 
-/// The duration of idle holds as a multiple of the contention time: two TTLs by default.
-const HELD: u32 = 15;
-
-/// The delay before measuring idle holds, in the same unit. A session watches a queue for some
-/// seconds after use.
-const SETTLED: u32 = 4;
-
-/// The extra delay for each held lock, in which its watch opens.
+/// The time for each idle lock to open its watch, before the measurement.
 const SETTLED_PER_LOCK: Duration = Duration::from_micros(600);
 
 /// The counter of requests that open or cancel a watch. Only etcd has this counter.
 pub(crate) const WATCHES_OPENED: &str = "watches opened";
 
-/// More clients than this contend four times as long, because their first turns take a while.
-const FEW: usize = 8;
+/// Contentions of more clients than this take long to start and to end, so they get fewer turns.
+const FEW: usize = 32;
+const MAX_TURNS_OF_MANY: usize = 2;
 
 /// The server under test.
 #[async_trait]
@@ -42,41 +39,54 @@ pub(crate) type Counts = Vec<(&'static str, f64)>;
 /// A server and its peers. The first peer is the floor.
 pub(crate) struct Setup {
     target: Box<dyn Target>,
-    /// The server's actual storage medium.
-    storage: Storage,
+    setting: Setting,
+    /// The `host:port` for the peers: the relay, or on loopback the server.
+    pub(crate) endpoint: String,
+    relay: Option<Relay>,
     pid: u32,
     server_facts: machine::Facts,
     pub(crate) peers: Vec<Box<dyn Peer>>,
     missing: Vec<MissingPeer>,
-    /// The pause before each contention, in which the load of the previous peer ends.
+    /// The pause after the contention of a peer that [lingers](Peer::lingers).
     pub(crate) rest: Duration,
 }
 
 impl Setup {
-    pub(crate) fn new<S: servers::Service>(server: Server<S>, server_facts: machine::Facts) -> Self
-    where
-        Server<S>: Target,
-    {
-        Self::with_target(server, server_facts, |server| server)
-    }
-
-    /// Like `new`, for counters that need more than the server. `wrap` creates the target.
-    pub(crate) fn with_target<S: servers::Service, T: Target + 'static>(
+    /// `wrap` turns the server into the source of the counters.
+    pub(crate) async fn new<S: servers::Service, T: Target + 'static>(
+        setting: Setting,
         server: Server<S>,
-        server_facts: machine::Facts,
+        mut server_facts: machine::Facts,
         wrap: impl FnOnce(Server<S>) -> T,
-    ) -> Self {
-        let (storage, pid) = (server.storage(), server.pid().expect("the server runs"));
-        let (target, peers, missing) = (Box::new(wrap(server)), Vec::new(), Vec::new());
-        Self { target, storage, pid, server_facts, peers, missing, rest: Duration::ZERO }
+    ) -> Result<Self, Failure> {
+        let relay = match setting {
+            Setting::Network => Some(Relay::start(&server.endpoint()).await?),
+            Setting::Loopback => None,
+        };
+        server_facts.push(("storage", format!("{:?}", server.storage())));
+        server_facts.extend(relay.as_ref().map(|relay| ("round trip", relay.round_trip.clone())));
+        Ok(Self {
+            endpoint: relay.as_ref().map_or_else(|| server.endpoint(), |relay| relay.endpoint.clone()),
+            pid: server.pid().expect("the server runs"),
+            target: Box::new(wrap(server)),
+            setting,
+            relay,
+            server_facts,
+            peers: Vec::new(),
+            missing: Vec::new(),
+            rest: Duration::ZERO,
+        })
     }
 
-    /// Adds all variants of leasehold.
+    /// Adds the variants of leasehold. Two of them show only CPU time, and run only on loopback.
     pub(crate) async fn add_leasehold(&mut self, url: &str) -> Result<(), Failure> {
-        self.peers.push(Box::new(Leasehold::connect(url).await?));
-        self.peers.push(Box::new(Leasehold::on_this_runtime(url).await?));
-        self.peers.push(Box::new(Leasehold::in_one_process(url).await?));
-        self.peers.push(Box::new(OneCohort::connect(url).await?));
+        for variant in [Variant::Default, Variant::GuardDropped, Variant::OneProcess] {
+            self.peers.push(Box::new(Leasehold::connect(url, variant).await?));
+        }
+        if self.setting == Setting::Loopback {
+            self.peers.push(Box::new(Leasehold::connect(url, Variant::ThisRuntime).await?));
+            self.peers.push(Box::new(OneCohort::connect(url).await?));
+        }
         Ok(())
     }
 
@@ -90,13 +100,14 @@ impl Setup {
 }
 
 /// Measures everything on one server.
-pub(crate) async fn run(options: &Options, service: Service, storage: Storage) -> Result<Results, Failure> {
+pub(crate) async fn run(options: &Options, service: Service) -> Result<Results, Failure> {
     let watch = machine::LoadMonitor::begin();
-    let Setup { target, storage, pid, server_facts, mut peers, missing, rest } = match service {
-        Service::Redis => redis::set_up(storage).await?,
-        Service::Etcd => etcd::set_up(storage).await?,
-        Service::ZooKeeper => zookeeper::set_up(storage, options.warm).await?,
-        Service::Postgres => postgres::set_up(storage).await?,
+    let setting = options.setting();
+    let Setup { target, relay: _relay, pid, server_facts, mut peers, missing, rest, .. } = match service {
+        Service::Redis => redis::set_up(setting).await?,
+        Service::Etcd => etcd::set_up(setting).await?,
+        Service::ZooKeeper => zookeeper::set_up(setting, options.warm).await?,
+        Service::Postgres => postgres::set_up(setting).await?,
     };
     for only in &options.only {
         if !peers.iter().any(|peer| peer.name() == *only) {
@@ -110,24 +121,21 @@ pub(crate) async fn run(options: &Options, service: Service, storage: Storage) -
         kept.push(peers[0].name());
         peers.retain(|peer| kept.contains(&peer.name()) || options.only.contains(&peer.name()));
     }
-    let storage = match storage {
-        Storage::Disk => "disk",
-        Storage::Tmpfs | Storage::Small(_) => "tmpfs",
-    };
     let id = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
-    let mut run =
-        Runner { options, target: &*target, server_pid: pid, run: id, storage, samples: Vec::new() };
+    let mut run = Runner { options, target: &*target, server_pid: pid, run: id, samples: Vec::new() };
     run.uncontended(&mut peers).await?;
-    run.at_once(&mut peers).await?;
     run.held(&mut peers).await?;
     run.contended(&mut peers, rest).await?;
+    run.takeovers(&peers).await?;
+    // Last, because it leaves thousands of threads, connections and directories.
+    run.at_once(&mut peers).await?;
     let samples = run.samples;
     let mut facts = machine::facts();
     facts.extend(server_facts);
     facts.push(("command", command_line()));
     facts.extend(watch.end());
     let facts = facts.into_iter().map(|(name, fact)| (name.to_owned(), fact)).collect();
-    let runs = vec![Run { id, storage: storage.to_owned(), facts }];
+    let runs = vec![Run { id, setting, facts }];
     Ok(Results { runs, samples, missing: if options.only.is_empty() { missing } else { Vec::new() } })
 }
 
@@ -142,7 +150,6 @@ struct Runner<'a> {
     target: &'a dyn Target,
     server_pid: u32,
     run: u64,
-    storage: &'static str,
     samples: Vec<Sample>,
 }
 
@@ -193,7 +200,12 @@ impl Runner<'_> {
         for _ in 0..self.options.contentions {
             for &locks in &self.options.locks {
                 let mut floor = None;
-                for peer in peers.iter_mut() {
+                let mut turn: Vec<_> = peers.iter_mut().collect();
+                // The floor stays first.
+                fastrand::shuffle(&mut turn[1..]);
+                for peer in turn {
+                    // The first burst creates threads, connections and directories.
+                    peer.at_once(locks).await?;
                     let before = self.read(&**peer).await?;
                     let Some(Cost { time, wake_ups }) = peer.at_once(locks).await? else { continue };
                     let counted = self.since(&before, &**peer, locks as f64).await?;
@@ -212,13 +224,34 @@ impl Runner<'_> {
         Ok(())
     }
 
+    /// Kills all holders in the same period, because the waiters are nearly idle.
+    async fn takeovers(&mut self, peers: &[Box<dyn Peer>]) -> Result<(), Failure> {
+        let (kills, ttl) = (self.options.kills, self.options.ttl());
+        let mut takeovers = Vec::new();
+        for peer in peers {
+            let Some(command) = peer.holder_command() else { continue };
+            for kill in 0..kills {
+                // The time since the last renewal decides, so the kills are spread over a period.
+                let age = ttl / 3 * (2 * kill + 1) / (2 * kills);
+                let measured = Takeover::prepare(&command).await.measure(takeovers.len(), ttl, age);
+                takeovers.push(async { Ok::<_, Failure>((peer.name(), measured.await?)) });
+            }
+        }
+        for (name, time) in try_join_all(takeovers).await? {
+            let values = vec![("seconds".into(), time.as_secs_f64()), ("TTL".into(), ttl.as_secs_f64())];
+            self.record_sample(Work::Takeover, &name, values);
+        }
+        Ok(())
+    }
+
     async fn held(&mut self, peers: &mut [Box<dyn Peer>]) -> Result<(), Failure> {
-        let time = self.options.time * HELD;
+        let time = self.options.ttl();
         for &number in &self.options.held {
             for peer in peers.iter_mut() {
                 let memory = process::server_memory(self.server_pid)?;
                 let Some(held) = peer.hold(number).await? else { continue };
-                sleep(self.options.time * SETTLED + SETTLED_PER_LOCK * u32::try_from(number)?).await;
+                // A session watches a queue for some seconds after use.
+                sleep(time / 2 + SETTLED_PER_LOCK * u32::try_from(number)?).await;
                 self.wait_for_watches(&**peer).await?;
                 let memory = process::server_memory(self.server_pid)?.saturating_sub(memory);
                 let before = self.read(&**peer).await?;
@@ -250,6 +283,9 @@ impl Runner<'_> {
     async fn contended(&mut self, peers: &mut [Box<dyn Peer>], rest: Duration) -> Result<(), Failure> {
         for repetition in 1..=self.options.contentions {
             for &contenders in &self.options.contenders {
+                if contenders > FEW && repetition > MAX_TURNS_OF_MANY {
+                    continue;
+                }
                 let mut turn: Vec<_> = peers.iter_mut().filter(|peer| peer.contends(contenders)).collect();
                 // The first turn sets the order of the rows.
                 if repetition > 1 {
@@ -258,10 +294,8 @@ impl Runner<'_> {
                 for peer in turn {
                     let name = peer.name();
                     peer.prepare(contenders).await?;
-                    sleep(rest).await;
                     let before = self.read(&**peer).await?;
-                    let time = if contenders > FEW { self.options.time * 4 } else { self.options.time };
-                    let contended = peer.contend(contenders, time).await?;
+                    let contended = peer.contend(contenders, self.options.time).await?;
                     let mut values =
                         self.since(&before, &**peer, contended.acquisitions.max(1) as f64).await?;
                     eprintln!(
@@ -273,6 +307,9 @@ impl Runner<'_> {
                     let wake_ups = contended.wake_ups as f64 / contended.acquisitions.max(1) as f64;
                     values.push(("wake-ups".into(), wake_ups));
                     self.record_sample(Work::Contended(contenders), &name, values);
+                    if peer.lingers() {
+                        sleep(rest).await;
+                    }
                 }
             }
         }
@@ -317,8 +354,8 @@ impl Runner<'_> {
     fn record_sample(&mut self, work: Work, name: &str, values: Vec<(String, f64)>) {
         // Four decimals are enough.
         let values = values.into_iter().map(|(name, value)| (name, (value * 1e4).round() / 1e4)).collect();
-        let storage = self.storage.to_owned();
-        self.samples.push(Sample { run: self.run, storage, work, who: name.to_owned(), values });
+        let setting = self.options.setting();
+        self.samples.push(Sample { run: self.run, setting, work, who: name.to_owned(), values });
     }
 }
 

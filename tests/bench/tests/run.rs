@@ -13,7 +13,8 @@ impl RunOutput {
     fn by(service: &str) -> Self {
         let dir = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(service);
         let _ = std::fs::remove_dir_all(&dir);
-        let page = run(service, &dir, &["--contenders", "2,3", "--locks", "20", "--held", "5"]);
+        let page =
+            run(service, &dir, &["--contenders", "2,3", "--locks", "20", "--held", "5", "--kills", "1"]);
         Self { page, dir }
     }
 
@@ -33,7 +34,7 @@ impl RunOutput {
 
     /// Asserts that the page shows the variants of leasehold and the `others`.
     fn assert_shows(&self, others: &[&str]) {
-        for peer in ["leasehold", "leasehold, one process", "leasehold, one cohort"].iter().chain(others) {
+        for peer in ["leasehold", "leasehold, one process"].iter().chain(others) {
             for clients in ["2", "3"] {
                 assert!(
                     self.row(&[clients, peer]).is_some(),
@@ -42,13 +43,14 @@ impl RunOutput {
                 );
             }
         }
-        // Expect rows for leasehold and for the floor, which has a name per service.
-        let at_once = self.page.lines().filter(|line| line.starts_with("| 20 ")).count();
-        assert!(
-            at_once >= 2 && self.row(&["20", "leasehold, one process"]).is_some(),
-            "20 locks at once: {}",
-            self.page
-        );
+        let takeovers = self.page.split("###").find(|section| section.contains("kill -9")).unwrap();
+        // One variant of each library runs these two workloads.
+        for library in ["leasehold"].iter().chain(others).filter(|peer| !peer.contains(',')) {
+            let is_at_once = |line: &str| line.starts_with("| 20 ") && line.contains(library);
+            assert!(self.page.lines().any(is_at_once), "20 locks of {library} at once: {}", self.page);
+            assert!(takeovers.contains(library), "{library} took over no lock: {takeovers}");
+        }
+        assert!(self.row(&["leasehold, guard dropped"]).is_some(), "{}", self.page);
         let held = self.page.lines().filter(|line| line.starts_with("| 5 ")).count();
         assert!(held >= 2, "5 locks held by a session each, and by one: {}", self.page);
         assert!(!self.page.contains("is missing"), "{}", self.page);
@@ -58,7 +60,7 @@ impl RunOutput {
 fn run(service: &str, dir: &Path, extent: &[&str]) -> String {
     let run = Command::new(env!("CARGO_BIN_EXE_leasehold-bench"))
         .args(["run", service, "--repetitions", "1", "--rounds", "20"])
-        .args(["--seconds", "0.3", "--contentions", "1", "--warm", "100"])
+        .args(["--seconds", "0.3", "--contentions", "1", "--warm", "100", "--ttl", "6"])
         .args(extent)
         .arg("--results")
         .arg(dir)
@@ -73,11 +75,16 @@ fn run(service: &str, dir: &Path, extent: &[&str]) -> String {
 #[test]
 fn redis_run_measures_every_peer() {
     let written = RunOutput::by("redis");
-    written.assert_shows(&["rslock", "redis-py"]);
-    assert!(written.row(&["two empty scripts"]).is_some(), "{}", written.page);
+    written.assert_shows(&["SingleKeyLock", "rslock", "redis-py"]);
     // Two requests, as counted by the server.
     let alone = written.row(&["leasehold"]).unwrap();
     assert_eq!(alone[3], "2.00", "{alone:?}");
+    let page =
+        run("redis", &written.dir, &["--loopback", "--contenders", "2", "--locks", "none", "--kills", "0"]);
+    let (network, loopback) = page.split_once("## Loopback").unwrap();
+    for peer in ["two empty scripts", "leasehold, on this runtime", "leasehold, one cohort"] {
+        assert!(loopback.contains(peer) && !network.contains(peer), "{peer}: {page}");
+    }
 }
 
 #[test]
@@ -87,7 +94,7 @@ fn etcd_run_measures_every_peer() {
     // The floor with leasehold's conditions must read as many ranges as leasehold.
     for peer in ["leasehold", "the floor, with leasehold's conditions"] {
         let ranges: f64 = written.row(&[peer]).unwrap()[6].parse().unwrap();
-        assert_eq!(ranges.floor(), 3.0, "{}", written.page);
+        assert_eq!(ranges.floor(), 4.0, "{}", written.page);
     }
     assert!(written.row(&["2", "the floor"]).is_some() && written.row(&["3", "the floor"]).is_none());
     assert!(std::fs::read_to_string(written.dir.join("etcd.svg")).unwrap().contains("concurrency.Mutex"));
@@ -99,7 +106,7 @@ fn zookeeper_run_measures_every_peer() {
     let written = RunOutput::by("zookeeper");
     written.assert_shows(&["zookeeper-client", "zookeeper-client, release awaited", "Curator", "kazoo"]);
     let first = written.row(&["3", "zookeeper-client"]);
-    let part = ["--contenders", "2", "--only", "zookeeper-client", "--locks", "none", "--held", "none"];
+    let part = ["--contenders", "2", "--only", "zookeeper-client", "--locks", "none", "--kills", "0"];
     let page = run("zookeeper", &written.dir, &part);
     let again = RunOutput { page, ..written };
     again.assert_shows(&["zookeeper-client"]);

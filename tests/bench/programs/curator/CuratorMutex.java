@@ -11,8 +11,9 @@ import java.util.Properties;
 import java.util.StringJoiner;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.ExecutorService;
-import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
+import java.util.concurrent.SynchronousQueue;
+import java.util.concurrent.ThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
 import org.apache.curator.framework.CuratorFramework;
 import org.apache.curator.framework.CuratorFrameworkFactory;
@@ -23,15 +24,14 @@ import org.apache.curator.retry.RetryOneTime;
  * The benchmark of Curator's InterProcessMutex. src/peers/program.rs describes the line protocol.
  * Each contender has its own client and thread.
  *
- * <pre>CuratorMutex ENDPOINT WARM</pre>
- *
- * WARM acquisitions by two contenders, and half as many without contention, warm up the JIT.
+ * <pre>CuratorMutex ENDPOINT</pre>
  */
 public final class CuratorMutex {
     private final String endpoint;
     private final List<CuratorFramework> clients = new ArrayList<>();
     // Pooled threads stay alive, so their wake-up counts are not lost.
-    private final ExecutorService threads = Executors.newCachedThreadPool();
+    private final ExecutorService threads =
+            new ThreadPoolExecutor(0, Integer.MAX_VALUE, 1, TimeUnit.DAYS, new SynchronousQueue<>());
 
     private CuratorMutex(String endpoint) {
         this.endpoint = endpoint;
@@ -39,17 +39,7 @@ public final class CuratorMutex {
 
     public static void main(String[] arguments) throws Exception {
         CuratorMutex contest = new CuratorMutex(arguments[0]);
-        int warm = Integer.parseInt(arguments[1]);
-        contest.prepare(2);
-        // The warm-up takes minutes on a disk, so print progress for the waiting benchmark.
-        for (int done = 0; done < warm / 2; done += 500) {
-            contest.uncontended(500);
-            System.out.println("warming");
-        }
-        for (long done = 0; done < warm; ) {
-            done += contest.contend(2, 0.5)[2];
-            System.out.println("warming");
-        }
+        contest.prepare(1);
         Properties made = new Properties();
         made.load(InterProcessMutex.class.getResourceAsStream(
                 "/META-INF/maven/org.apache.curator/curator-recipes/pom.properties"));
@@ -70,6 +60,11 @@ public final class CuratorMutex {
         switch (words[0]) {
             case "uncontended":
                 return uncontended(number);
+            case "at-once":
+                return atOnce(number);
+            case "hold":
+                new InterProcessMutex(connect(Integer.parseInt(words[2])), "/curator/killed-" + number).acquire();
+                return new long[0];
             case "prepare":
                 prepare(number);
                 return new long[0];
@@ -82,14 +77,39 @@ public final class CuratorMutex {
 
     private void prepare(int contenders) throws Exception {
         while (clients.size() < contenders) {
-            CuratorFramework client =
-                    CuratorFrameworkFactory.newClient(endpoint, 30_000, 10_000, new RetryOneTime(100));
-            client.start();
-            if (!client.blockUntilConnected(20, TimeUnit.SECONDS)) {
-                throw new IllegalStateException("not connected to " + endpoint);
-            }
-            clients.add(client);
+            clients.add(connect(30));
         }
+    }
+
+    private CuratorFramework connect(int ttlSeconds) throws Exception {
+        CuratorFramework client =
+                CuratorFrameworkFactory.newClient(endpoint, ttlSeconds * 1000, 10_000, new RetryOneTime(100));
+        client.start();
+        if (!client.blockUntilConnected(20, TimeUnit.SECONDS)) {
+            throw new IllegalStateException("not connected to " + endpoint);
+        }
+        return client;
+    }
+
+    private long[] atOnce(int locks) throws Exception {
+        CountDownLatch start = new CountDownLatch(1);
+        List<Future<?>> ends = new ArrayList<>();
+        for (int number = 0; number < locks; number++) {
+            InterProcessMutex mutex = new InterProcessMutex(clients.get(0), "/curator/" + number);
+            ends.add(threads.submit(() -> {
+                start.await();
+                mutex.acquire();
+                mutex.release();
+                return null;
+            }));
+        }
+        long before = wakeUps();
+        long began = System.nanoTime();
+        start.countDown();
+        for (Future<?> end : ends) {
+            end.get();
+        }
+        return new long[] {System.nanoTime() - began, wakeUps() - before};
     }
 
     private long[] uncontended(int rounds) throws Exception {

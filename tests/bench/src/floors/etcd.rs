@@ -34,7 +34,8 @@ const TOMBSTONE: &str = "leasehold/floor/alone!gone-f10000000000000f000000000000
 pub(crate) enum Conditions {
     /// Only the creation has a condition: an empty queue.
     EmptyQueue,
-    /// The creation also checks for a tombstone, and the deletion for a waiter to notify.
+    /// The creation also checks for a tombstone. The deletion checks for a waiter to notify, and
+    /// for its own key.
     Leasehold,
 }
 
@@ -70,8 +71,9 @@ impl EtcdFloor {
                 return Err("a key of the floor already exists".into());
             }
             if like_leasehold {
-                let unflagged = Txn::new().when([absent("leasehold/floor/alone!notify")]);
-                client.txn(unflagged.and_then([TxnOp::delete(key, None)])).await?;
+                let is_own = Compare::value(key.as_str(), CompareOp::Equal, VALUE);
+                let checked = Txn::new().when([absent("leasehold/floor/alone!notify"), is_own]);
+                client.txn(checked.and_then([TxnOp::delete(key, None)])).await?;
             } else {
                 client.delete(key, None).await?;
             }

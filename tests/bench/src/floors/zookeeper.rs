@@ -22,7 +22,7 @@ const VALUE: &[u8] = b"host=a%2Dserver%2Din%2Da%2Drack&pid=12345&since=176418123
 const DIRECTORY: &str = "/floor";
 
 pub(crate) struct ZooKeeperFloor {
-    endpoint: String,
+    pub(crate) endpoint: String,
     /// Reopened for each turn. Without pings, the sessions can expire between turns.
     connections: [RawClient; 2],
 }

@@ -8,6 +8,7 @@ use etcd_client::{Client, LockOptions};
 use super::Peer;
 use crate::Failure;
 use crate::measure::{self, Contender, ContentionResult, Cost, Stopwatch};
+use crate::takeover::{Hold, Holder};
 
 /// Longer than any run, so the lease needs no renewal.
 const TTL: i64 = 3_600;
@@ -21,12 +22,36 @@ impl EtcdLock {
     pub(crate) async fn connect(endpoint: &str) -> Result<Self, Failure> {
         Ok(Self { endpoint: endpoint.to_owned(), nodes: vec![Node::connect(endpoint).await?] })
     }
+
+    /// Acquires a lock in a new session.
+    pub(crate) async fn acquire(endpoint: &str, name: String, ttl: Duration) -> Result<Hold, Failure> {
+        let mut client = Client::connect([endpoint], None).await?;
+        let lease = client.lease_grant(ttl.as_secs().try_into()?, None).await?.id();
+        let (mut renewals, replies) = client.lease_keep_alive(lease).await?;
+        tokio::spawn(async move {
+            // The same period as in Go's client.
+            while renewals.keep_alive().await.is_ok() {
+                tokio::time::sleep(ttl / 3).await;
+            }
+        });
+        client.lock(name, Some(LockOptions::new().with_lease(lease))).await?;
+        Ok(Box::new((client, replies)))
+    }
 }
 
 #[async_trait]
 impl Peer for EtcdLock {
     fn name(&self) -> String {
         "etcd's lock call".to_owned()
+    }
+
+    fn holder_command(&self) -> Option<Vec<String>> {
+        Some(Holder::EtcdLock.command(&self.endpoint))
+    }
+
+    async fn at_once(&mut self, locks: usize) -> Result<Option<Cost>, Failure> {
+        let nodes = (0..locks).map(|lock| self.nodes[0].on(format!("lock call: {lock:06}")));
+        measure::at_once(nodes.collect()).await.map(Some)
     }
 
     async fn uncontended(&mut self, rounds: usize) -> Result<Cost, Failure> {

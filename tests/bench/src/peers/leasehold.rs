@@ -1,5 +1,6 @@
 //! leasehold, with its sessions on their own thread (the default) or on the application's runtime.
 
+use std::fmt::Display;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -10,6 +11,7 @@ use tokio::runtime::Handle;
 use super::Peer;
 use crate::Failure;
 use crate::measure::{self, Contender, ContentionResult, Cost, Stopwatch};
+use crate::takeover::{Hold, Holder};
 
 /// The number of idle locks acquired or released concurrently.
 const BATCH_SIZE: usize = 100;
@@ -22,42 +24,55 @@ pub(super) fn builder(url: &str) -> Result<CoordinatorBuilder, Failure> {
     Ok(leasehold::builder(url)?)
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Variant {
+    Default,
+    /// A single client that does not wait for its releases.
+    GuardDropped,
+    /// All contenders are tasks with the same coordinator.
+    OneProcess,
+    /// Saves two thread switches, but the application must not block its runtime.
+    ThisRuntime,
+}
+
 pub(crate) struct Leasehold {
-    name: &'static str,
+    variant: Variant,
+    url: String,
     builder: CoordinatorBuilder,
-    /// Created on demand. If `shared`, all contenders use the first coordinator.
+    /// Created on demand.
     coordinators: Vec<Coordinator>,
-    shared: bool,
     locks_per_session: usize,
 }
 
 impl Leasehold {
-    pub(crate) async fn connect(url: &str) -> Result<Self, Failure> {
-        Self::of("leasehold", builder(url)?, false).await
-    }
-
-    /// All contenders are tasks of one process.
-    pub(crate) async fn in_one_process(url: &str) -> Result<Self, Failure> {
-        let mut peer = Self::of("leasehold, one process", builder(url)?, true).await?;
-        if url.starts_with("zookeeper") {
-            peer.locks_per_session = LOCKS_PER_ZOOKEEPER_SESSION;
+    pub(crate) async fn connect(url: &str, variant: Variant) -> Result<Self, Failure> {
+        let mut builder = builder(url)?;
+        if variant == Variant::ThisRuntime {
+            builder = builder.runtime(Handle::current());
         }
-        Ok(peer)
+        let locks_per_session =
+            if url.starts_with("zookeeper") { LOCKS_PER_ZOOKEEPER_SESSION } else { usize::MAX };
+        let coordinators = vec![builder.clone().connect().await?];
+        Ok(Self { variant, url: url.to_owned(), builder, coordinators, locks_per_session })
     }
 
-    /// Saves two thread switches, but the application must not block its runtime.
-    pub(crate) async fn on_this_runtime(url: &str) -> Result<Self, Failure> {
-        let builder = builder(url)?.runtime(Handle::current());
-        Self::of("leasehold, on this runtime", builder, false).await
+    /// Acquires a lock in a new session.
+    pub(crate) async fn acquire(url: &str, name: String, ttl: Duration) -> Result<Hold, Failure> {
+        Ok(Box::new(builder(url)?.ttl(ttl).connect().await?.mutex(name).lock().await?))
     }
 
-    async fn of(name: &'static str, builder: CoordinatorBuilder, shared: bool) -> Result<Self, Failure> {
-        let alone = builder.clone().connect().await?;
-        Ok(Self { name, builder, coordinators: vec![alone], shared, locks_per_session: usize::MAX })
+    fn is_shared(&self) -> bool {
+        self.variant == Variant::OneProcess
+    }
+
+    /// Each variant has its own locks, because a session watches a queue for some seconds after
+    /// use.
+    fn lock_name(&self, name: impl Display) -> String {
+        format!("{}-{name}", self.variant as u8)
     }
 
     async fn connect_up_to(&mut self, sessions: usize) -> Result<(), Failure> {
-        if self.shared {
+        if self.is_shared() {
             self.coordinators.truncate(sessions);
         }
         while self.coordinators.len() < sessions {
@@ -70,37 +85,63 @@ impl Leasehold {
 #[async_trait]
 impl Peer for Leasehold {
     fn name(&self) -> String {
-        self.name.to_owned()
+        let name = match self.variant {
+            Variant::Default => "leasehold",
+            Variant::GuardDropped => "leasehold, guard dropped",
+            Variant::OneProcess => "leasehold, one process",
+            Variant::ThisRuntime => "leasehold, on this runtime",
+        };
+        name.to_owned()
     }
 
     fn commands(&self) -> &'static [&'static str] {
         &["evalsha", "eval", "subscribe", "unsubscribe"]
     }
 
+    fn contends(&self, _contenders: usize) -> bool {
+        self.variant != Variant::GuardDropped
+    }
+
+    fn lingers(&self) -> bool {
+        !self.is_shared()
+    }
+
+    fn holder_command(&self) -> Option<Vec<String>> {
+        (self.variant == Variant::Default).then(|| Holder::Leasehold.command(&self.url))
+    }
+
     async fn uncontended(&mut self, rounds: usize) -> Result<Cost, Failure> {
-        let mutex = self.coordinators[0].mutex("alone");
+        let mutex = self.coordinators[0].mutex(self.lock_name("alone"));
         let started = Stopwatch::now()?;
-        for _ in 0..rounds {
-            mutex.lock().await?.release().await?;
+        for round in 1..=rounds {
+            let guard = mutex.lock().await?;
+            // The last release is awaited, so the time includes all releases.
+            if self.variant != Variant::GuardDropped || round == rounds {
+                guard.release().await?;
+            }
         }
         started.cost()
     }
 
     async fn at_once(&mut self, locks: usize) -> Result<Option<Cost>, Failure> {
-        if !self.shared {
+        if !self.is_shared() {
             return Ok(None);
         }
-        self.connect_up_to(locks.div_ceil(self.locks_per_session)).await?;
-        let mutexes = (0..locks)
-            .map(|lock| self.coordinators[lock / self.locks_per_session].mutex(format!("{lock:06}")));
-        let tasks = mutexes.map(|mutex| async move { Ok(mutex.lock().await?.release().await?) });
-        measure::run_concurrently(tasks.collect::<Vec<_>>()).await.map(Some)
+        // A short hold needs no watch, so only the higher limit for entries applies.
+        let per_session = self.locks_per_session.saturating_mul(2);
+        self.connect_up_to(locks.div_ceil(per_session)).await?;
+        let mutexes =
+            (0..locks).map(|lock| self.coordinators[lock / per_session].mutex(format!("{lock:06}")));
+        measure::at_once(mutexes.collect()).await.map(Some)
     }
 
     async fn hold(&mut self, locks: usize) -> Result<Option<HeldLocks>, Failure> {
+        if self.variant == Variant::GuardDropped {
+            return Ok(None);
+        }
         self.connect_up_to(locks.div_ceil(self.locks_per_session)).await?;
         let holds = stream::iter(0..locks).map(|lock| {
-            let builder = (!self.shared).then(|| self.builder.clone());
+            let builder = (!self.is_shared()).then(|| self.builder.clone());
             let one = self.coordinators[lock / self.locks_per_session].clone();
             async move {
                 let own = match builder {
@@ -115,14 +156,12 @@ impl Peer for Leasehold {
     }
 
     async fn prepare(&mut self, contenders: usize) -> Result<(), Failure> {
-        self.connect_up_to(if self.shared { 1 } else { contenders }).await
+        self.connect_up_to(if self.is_shared() { 1 } else { contenders }).await
     }
 
     async fn contend(&mut self, contenders: usize, time: Duration) -> Result<ContentionResult, Failure> {
         let coordinators = self.coordinators.iter().cycle().take(contenders);
-        // Each variant has its own locks, because a session watches a queue for some seconds after
-        // use.
-        let lock = format!("{}: of {contenders}", self.name);
+        let lock = self.lock_name(format!("of-{contenders}"));
         let nodes = coordinators.map(|coordinator| coordinator.mutex(&lock));
         measure::contend(nodes.collect(), time).await
     }

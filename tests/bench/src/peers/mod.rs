@@ -5,6 +5,7 @@ mod etcd_lock;
 mod leasehold;
 mod program;
 mod rslock;
+mod single_key;
 mod sql_lock;
 mod sql_transaction;
 mod zookeeper_client;
@@ -15,9 +16,10 @@ use async_trait::async_trait;
 
 pub(crate) use self::cohort::OneCohort;
 pub(crate) use self::etcd_lock::EtcdLock;
-pub(crate) use self::leasehold::{HeldLocks, Leasehold};
+pub(crate) use self::leasehold::{HeldLocks, Leasehold, Variant};
 pub(crate) use self::program::Program;
 pub(crate) use self::rslock::Rslock;
+pub(crate) use self::single_key::SingleKey;
 pub(crate) use self::sql_lock::SqlLock;
 pub(crate) use self::sql_transaction::SqlTransaction;
 pub(crate) use self::zookeeper_client::{Release, ZooKeeperClient};
@@ -49,6 +51,16 @@ pub(crate) trait Peer: Send + Sync {
         true
     }
 
+    /// Returns `true` if many sessions still watch the lock for a while after a contention.
+    fn lingers(&self) -> bool {
+        false
+    }
+
+    /// Returns the command line of a process for a [takeover](crate::takeover), if supported.
+    fn holder_command(&self) -> Option<Vec<String>> {
+        None
+    }
+
     /// Measures `rounds` acquisitions and releases by a single client.
     async fn uncontended(&mut self, rounds: usize) -> Result<Cost, Failure>;
 
@@ -70,4 +82,16 @@ pub(crate) trait Peer: Send + Sync {
 
     /// Lets the clients contend for a lock, by default with a connection each.
     async fn contend(&mut self, contenders: usize, time: Duration) -> Result<ContentionResult, Failure>;
+
+    /// Acquires about this often, with and without contention, so that a JVM compiles its code.
+    async fn warm_up(&mut self, acquisitions: usize) -> Result<(), Failure> {
+        const ALONE: usize = 200;
+        self.prepare(8).await?;
+        let mut done = 0;
+        while done < acquisitions as u64 {
+            self.uncontended(ALONE).await?;
+            done += ALONE as u64 + self.contend(8, Duration::from_secs(1)).await?.acquisitions;
+        }
+        Ok(())
+    }
 }

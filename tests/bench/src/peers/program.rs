@@ -1,9 +1,12 @@
 //! A library of another language, run as a program with a line protocol.
 //!
-//! Once connected and warmed up, the program prints `ready` and the library's version. It replies
+//! Once connected, the program prints `ready` and the library's version. It replies
 //! to each command with `done` and these numbers (times in nanoseconds):
 //!
 //! - `uncontended ROUNDS`: elapsed time, wake-ups.
+//! - `at-once LOCKS`: the same. All locks share a client.
+//! - `hold LOCK TTL`: none. Acquires and keeps the numbered lock, in a new session with a TTL in
+//!   seconds.
 //! - `prepare CONTENDERS`: none.
 //! - `contend CONTENDERS SECONDS`: elapsed time, owner changes, all acquisitions, wake-ups, median
 //!   wait, 99th percentile wait, and the grants of each contender.
@@ -22,9 +25,13 @@ use crate::measure::{ContentionResult, Cost, Waits};
 /// The repository's root.
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 
+/// Java and Python need a thread per lock, and etcd refuses many more requests of Go's client.
+const MAX_LOCKS_AT_ONCE: usize = 1_000;
+
 pub(crate) struct Program {
     name: String,
     commands: &'static [&'static str],
+    line: Vec<String>,
     worker: Worker,
 }
 
@@ -52,10 +59,10 @@ impl Program {
             run_build_script("ci/curator-peer.sh", &["tests/bench/programs/curator/CuratorMutex.java"])
                 .await?;
         let java = std::env::var("LEASEHOLD_JAVA_BIN").unwrap_or_else(|_| "java".into());
-        let warm = warm.to_string();
-        let line =
-            [&java, "-Xmx256m", "-XX:+UseSerialGC", "-cp", &class_path, "CuratorMutex", endpoint, &warm];
-        Self::start("Curator", line.map(str::to_owned).to_vec()).await
+        let line = [&java, "-Xmx256m", "-XX:+UseSerialGC", "-cp", &class_path, "CuratorMutex", endpoint];
+        let mut curator = Self::start("Curator", line.map(str::to_owned).to_vec()).await?;
+        curator.warm_up(warm).await?;
+        Ok(curator)
     }
 
     async fn python(name: &str, program: &str, endpoint: &str) -> Result<Self, Failure> {
@@ -70,13 +77,20 @@ impl Program {
         let mut worker = Worker::start(&line[0], &line[1..]);
         let version = worker.expect("ready").await;
         let name = [name, &version].join(" ").trim_end().to_owned();
-        Ok(Self { name, commands: &[], worker })
+        Ok(Self { name, commands: &[], line, worker })
     }
 
     /// Sends a command and returns the numbers in the reply.
     async fn request(&mut self, line: &str) -> Result<Vec<u64>, Failure> {
         let answer = self.worker.request(line, "done").await;
         Ok(answer.split_whitespace().map(str::parse).collect::<Result<_, _>>()?)
+    }
+
+    async fn request_cost(&mut self, line: &str) -> Result<Cost, Failure> {
+        match self.request(line).await?.as_slice() {
+            [nanos, wake_ups] => Ok(Cost { time: Duration::from_nanos(*nanos), wake_ups: *wake_ups }),
+            answer => Err(self.protocol_error(answer)),
+        }
     }
 
     fn protocol_error(&self, answer: &[u64]) -> Failure {
@@ -98,11 +112,19 @@ impl Peer for Program {
         self.worker.pid()
     }
 
+    fn holder_command(&self) -> Option<Vec<String>> {
+        Some(self.line.clone())
+    }
+
     async fn uncontended(&mut self, rounds: usize) -> Result<Cost, Failure> {
-        match self.request(&format!("uncontended {rounds}")).await?.as_slice() {
-            [nanos, wake_ups] => Ok(Cost { time: Duration::from_nanos(*nanos), wake_ups: *wake_ups }),
-            answer => Err(self.protocol_error(answer)),
+        self.request_cost(&format!("uncontended {rounds}")).await
+    }
+
+    async fn at_once(&mut self, locks: usize) -> Result<Option<Cost>, Failure> {
+        if locks > MAX_LOCKS_AT_ONCE {
+            return Ok(None);
         }
+        self.request_cost(&format!("at-once {locks}")).await.map(Some)
     }
 
     async fn prepare(&mut self, contenders: usize) -> Result<(), Failure> {

@@ -8,6 +8,7 @@ use rslock::LockManager;
 use super::Peer;
 use crate::Failure;
 use crate::measure::{self, Contender, ContentionResult, Cost, Stopwatch};
+use crate::takeover::{Hold, Holder};
 
 const TTL: Duration = Duration::from_secs(15);
 
@@ -21,6 +22,12 @@ impl Rslock {
         let alone = Node::new(&endpoint, "rslock: alone".to_owned());
         Self { endpoint, alone }
     }
+
+    /// Acquires a lock over a new connection. rslock does not renew it.
+    pub(crate) async fn acquire(endpoint: &str, name: String, ttl: Duration) -> Result<Hold, Failure> {
+        let Node { manager, key } = Node::new(endpoint, name);
+        Ok(Box::new(manager.acquire(key.as_bytes(), ttl).await?))
+    }
 }
 
 #[async_trait]
@@ -31,6 +38,16 @@ impl Peer for Rslock {
 
     fn commands(&self) -> &'static [&'static str] {
         &["set", "evalsha", "eval"]
+    }
+
+    fn holder_command(&self) -> Option<Vec<String>> {
+        Some(Holder::Rslock.command(&self.endpoint))
+    }
+
+    async fn at_once(&mut self, locks: usize) -> Result<Option<Cost>, Failure> {
+        let nodes = (0..locks)
+            .map(|lock| Node { manager: self.alone.manager.clone(), key: format!("rslock: {lock:06}") });
+        measure::at_once(nodes.collect()).await.map(Some)
     }
 
     async fn uncontended(&mut self, rounds: usize) -> Result<Cost, Failure> {

@@ -8,6 +8,7 @@ use tokio_postgres::{Client, Statement};
 
 use super::Peer;
 use crate::measure::{self, Contender, ContentionResult, Cost, Stopwatch};
+use crate::takeover::{Hold, Holder};
 use crate::{Failure, postgres};
 
 const ADVISORY: [&str; 2] = ["SELECT pg_advisory_lock($1)", "SELECT pg_advisory_unlock($1)"];
@@ -46,6 +47,13 @@ impl SqlLock {
         peer.prepare(1).await?;
         Ok(peer)
     }
+
+    /// Acquires an advisory lock over a new connection. It has no TTL.
+    pub(crate) async fn acquire(endpoint: &str, key: i64) -> Result<Hold, Failure> {
+        let client = postgres::connect(endpoint).await?;
+        client.execute(ADVISORY[0], &[&key]).await?;
+        Ok(Box::new(client))
+    }
 }
 
 #[async_trait]
@@ -58,6 +66,10 @@ impl Peer for SqlLock {
         self.can_wait
     }
 
+    fn holder_command(&self) -> Option<Vec<String>> {
+        self.can_wait.then(|| Holder::AdvisoryLock.command(&self.endpoint))
+    }
+
     async fn uncontended(&mut self, rounds: usize) -> Result<Cost, Failure> {
         let started = Stopwatch::now()?;
         for _ in 0..rounds {
@@ -68,8 +80,7 @@ impl Peer for SqlLock {
 
     async fn at_once(&mut self, locks: usize) -> Result<Option<Cost>, Failure> {
         let nodes = (0..).take(locks).map(|key| Node { key, ..self.nodes[0].clone() });
-        let pairs = nodes.map(|node| async move { node.lock_and_release(|| {}).await });
-        measure::run_concurrently(pairs.collect::<Vec<_>>()).await.map(Some)
+        measure::at_once(nodes.collect()).await.map(Some)
     }
 
     async fn prepare(&mut self, contenders: usize) -> Result<(), Failure> {

@@ -47,6 +47,14 @@ func main() {
 		switch {
 		case len(words) == 2 && words[0] == "uncontended":
 			fmt.Println("done", numbers(c.uncontended(count(words[1]))))
+		case len(words) == 2 && words[0] == "at-once":
+			fmt.Println("done", numbers(c.atOnce(count(words[1]))))
+		case len(words) == 3 && words[0] == "hold":
+			mutex := concurrency.NewMutex(c.connect(count(words[2])), "/go/killed-"+words[1])
+			if err := mutex.Lock(context.Background()); err != nil {
+				fail(err)
+			}
+			fmt.Println("done")
 		case len(words) == 2 && words[0] == "prepare":
 			c.prepare(count(words[1]))
 			fmt.Println("done")
@@ -101,16 +109,20 @@ func wakeUps() int64 {
 
 func (c *contest) prepare(contenders int) {
 	for len(c.sessions) < contenders {
-		client, err := clientv3.New(clientv3.Config{Endpoints: []string{c.endpoint}, DialTimeout: 5 * time.Second})
-		if err != nil {
-			fail(err)
-		}
-		session, err := concurrency.NewSession(client, concurrency.WithTTL(15))
-		if err != nil {
-			fail(err)
-		}
-		c.sessions = append(c.sessions, session)
+		c.sessions = append(c.sessions, c.connect(15))
 	}
+}
+
+func (c *contest) connect(ttlSeconds int) *concurrency.Session {
+	client, err := clientv3.New(clientv3.Config{Endpoints: []string{c.endpoint}, DialTimeout: 5 * time.Second})
+	if err != nil {
+		fail(err)
+	}
+	session, err := concurrency.NewSession(client, concurrency.WithTTL(ttlSeconds))
+	if err != nil {
+		fail(err)
+	}
+	return session
 }
 
 func (c *contest) once(mutex *concurrency.Mutex, inside func()) {
@@ -129,6 +141,20 @@ func (c *contest) uncontended(rounds int) []int64 {
 	for i := 0; i < rounds; i++ {
 		c.once(alone, func() {})
 	}
+	return []int64{int64(time.Since(began)), wakeUps() - before}
+}
+
+func (c *contest) atOnce(locks int) []int64 {
+	var done sync.WaitGroup
+	done.Add(locks)
+	before, began := wakeUps(), time.Now()
+	for number := 0; number < locks; number++ {
+		go func() {
+			defer done.Done()
+			c.once(concurrency.NewMutex(c.sessions[0], fmt.Sprintf("/go/%06d", number)), func() {})
+		}()
+	}
+	done.Wait()
 	return []int64{int64(time.Since(began)), wakeUps() - before}
 }
 

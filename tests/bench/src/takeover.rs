@@ -1,0 +1,93 @@
+//! The time from `kill -9` of a holder to the grant of its waiter.
+//!
+//! Holder and waiter are processes that obey the command `hold` of the [line
+//! protocol](crate::peers::Program). For the peers in Rust, these are copies of this program.
+
+use std::any::Any;
+use std::time::{Duration, Instant};
+
+use clap::ValueEnum;
+use leasehold_fixtures::process::{Worker, commands};
+use tokio::time::timeout;
+
+use crate::Failure;
+use crate::peers::{EtcdLock, Leasehold, Rslock, SingleKey, SqlLock, ZooKeeperClient};
+
+/// The values that keep a lock held.
+pub(crate) type Hold = Box<dyn Any>;
+
+/// A peer in Rust.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub(crate) enum Holder {
+    Leasehold,
+    SingleKey,
+    Rslock,
+    EtcdLock,
+    ZooKeeperClient,
+    AdvisoryLock,
+}
+
+impl Holder {
+    /// Returns the command line that runs [`Holder::serve`].
+    pub(crate) fn command(self, address: &str) -> Vec<String> {
+        let name = self.to_possible_value().expect("no variant is skipped");
+        let program = format!("/proc/{}/exe", std::process::id());
+        [&program, "hold", name.get_name(), address].map(str::to_owned).to_vec()
+    }
+
+    /// Runs the process of a holder or a waiter.
+    pub(crate) async fn serve(self, address: &str) -> Result<(), Failure> {
+        println!("ready");
+        let line = commands().recv().await.unwrap_or_default();
+        let ["hold", lock, seconds] = line.split(' ').collect::<Vec<_>>()[..] else {
+            return Err(format!("unknown command: {line:?}").into());
+        };
+        let (name, ttl) = (format!("killed-{lock}"), Duration::from_secs(seconds.parse()?));
+        let _hold = match self {
+            Self::Leasehold => Leasehold::acquire(address, name, ttl).await?,
+            Self::SingleKey => SingleKey::acquire(address, name, ttl).await?,
+            Self::Rslock => Rslock::acquire(address, name, ttl).await?,
+            Self::EtcdLock => EtcdLock::acquire(address, name, ttl).await?,
+            Self::ZooKeeperClient => ZooKeeperClient::acquire(address, name, ttl).await?,
+            Self::AdvisoryLock => SqlLock::acquire(address, lock.parse()?).await?,
+        };
+        println!("done");
+        std::future::pending().await
+    }
+}
+
+/// Two processes that are ready to contend.
+pub(crate) struct Takeover {
+    holder: Worker,
+    waiter: Worker,
+}
+
+impl Takeover {
+    pub(crate) async fn prepare(command: &[String]) -> Self {
+        let [mut holder, mut waiter] = [(); 2].map(|()| Worker::start(&command[0], &command[1..]));
+        tokio::join!(holder.expect("ready"), waiter.expect("ready"));
+        Self { holder, waiter }
+    }
+
+    /// Kills the holder of lock number `lock` after a hold of `age`. Returns the waiter's further
+    /// wait.
+    pub(crate) async fn measure(
+        mut self,
+        lock: usize,
+        ttl: Duration,
+        age: Duration,
+    ) -> Result<Duration, Failure> {
+        let hold = format!("hold {lock} {}", ttl.as_secs());
+        self.holder.request(&hold, "done").await;
+        self.waiter.send(&hold).await;
+        if timeout(age, self.waiter.expect("done")).await.is_ok() {
+            return Err("the waiter was granted before the holder was killed".into());
+        }
+        let killed = Instant::now();
+        let granted = async {
+            self.waiter.expect("done").await;
+            killed.elapsed()
+        };
+        Ok(tokio::join!(self.holder.kill(), granted).1)
+    }
+}
