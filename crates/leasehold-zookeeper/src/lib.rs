@@ -119,7 +119,7 @@
 //! * **Deleting entries by hand.** Delete the waiters before the holder, and leave the ACLs of the
 //!   entries unchanged. Otherwise a deleted waiter may get a guard, even if a single transaction
 //!   deletes both. Like a deleted holder, it is told of the loss after about 50 ms, and its token
-//!   is lower than that of the next holder.
+//!   is lower than that of the next holder. The same applies behind a proxy that drops events.
 //! * **Liveness.** The local deadline counts from a `sync` that provably reached the leader. Pings
 //!   do not count, because a follower replies to them even after its leader has dropped it. The
 //!   servers' tick must not exceed the [assumed tick](ZooKeeperConfig::tick). Without an outage,
@@ -146,7 +146,7 @@
 //!   same entry.
 //! * A handoff of a mutex or an election is the deletion and its event: a single round trip. For
 //!   this, the waiter also watches its own entry and the entry two ahead, and lists the queue while
-//!   its predecessor holds. So a contended acquisition costs up to 7 requests and 3 events.
+//!   its predecessor holds. So a contended acquisition costs about 7 requests and 3 events.
 //! * Every other handoff adds a listing: for read/write locks and semaphores, in a foreign layout,
 //!   after a reconnection, and in a session that watches more than about 300 nodes.
 //! * A register read is a `sync` and two pipelined reads, for the value and for the marker.

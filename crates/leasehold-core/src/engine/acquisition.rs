@@ -29,8 +29,8 @@
 //!    stops when its future is dropped, its timeout expires, or the coordinator drains (begins to
 //!    shut down).
 //! 5. **The task watches its own entry only after a second**, which saves a watch for short waits.
-//!    This is safe, because a read or a proof never shows a removal ahead without an earlier
-//!    removal of the task's own entry.
+//!    This relies on clause 3 of `Queue`: a state that shows a removal ahead also shows an earlier
+//!    removal of the task's own entry. A backend that gives proofs states their limits.
 //! 6. **A grant has three conditions**, checked in this order:
 //!    - The rule grants the entry, in a state of the queue that contains the entry. If the backend
 //!      [confirms grants](crate::backend::Queue::confirm_grant), the rule also grants it in the

@@ -28,12 +28,13 @@
 //!
 //! # Limits
 //!
-//! An operator can defeat step 3 in two ways. The removed waiter is then granted, and is told of
-//! its loss like a removed holder.
+//! Step 3 fails in three cases. The removed waiter is then granted, and is told of its loss like a
+//! removed holder.
 //!
 //! - A transaction deletes first the holder and then the waiter. Its events arrive one by one.
 //! - A new ACL keeps the waiter from reading its own node. The server then sends no event for the
 //!   node (the fix of CVE-2024-23944).
+//! - A proxy drops the event of the removal, but keeps the connection and delivers later events.
 
 use std::pin::pin;
 use std::sync::Arc;
