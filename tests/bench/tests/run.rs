@@ -43,6 +43,8 @@ impl RunOutput {
                 );
             }
         }
+        let is_floor = |name: &&str| self.row(&["20", name]).is_some();
+        assert!(["the floor", "the same two scripts, bare"].iter().any(is_floor), "{}", self.page);
         let takeovers = self.page.split("###").find(|section| section.contains("kill -9")).unwrap();
         // One variant of each library runs these two workloads.
         for library in ["leasehold"].iter().chain(others).filter(|peer| !peer.contains(',')) {
