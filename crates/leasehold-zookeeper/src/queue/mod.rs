@@ -413,6 +413,7 @@ impl Queue for ZooKeeperQueue {
         request.run(self.entries_within(&request)).await
     }
 
-    // Every read asks the server, and so does every wait for a node from an old listing.
-    async fn reload(&self) {}
+    async fn reload(&self) {
+        self.reader.forget_last_listing();
+    }
 }

@@ -76,6 +76,11 @@ impl QueueReader {
         self.last.lock().clone()
     }
 
+    /// Makes the next handoff begin from a new listing.
+    pub(crate) fn forget_last_listing(&self) {
+        *self.last.lock() = None;
+    }
+
     /// Returns the last known name of an attempt's node, without a request.
     pub(crate) fn known_name(&self, attempt: AttemptId) -> Option<NodeName> {
         match self.connection.attempts.status(attempt) {
