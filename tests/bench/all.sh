@@ -9,7 +9,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 bench() { cargo run --locked --release --package leasehold-bench -- run "$@"; }
 
 rm -f tests/bench/results/*.jsonl
-bench all "$@"
+bench all --summary README.md "$@"
 loopback=(all --loopback --kills 0 --locks none)
 bench "${loopback[@]}" --contenders 8,32 --contentions 3 --seconds 0.5 --repetitions 9
 idle=("${loopback[@]}" --repetitions 0 --contenders none --warm 0)
