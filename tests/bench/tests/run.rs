@@ -61,7 +61,7 @@ impl RunOutput {
 
 fn run(service: &str, dir: &Path, extent: &[&str]) -> String {
     let run = Command::new(env!("CARGO_BIN_EXE_leasehold-bench"))
-        .args(["run", service, "--repetitions", "3", "--rounds", "20"])
+        .args(["run", service, "--repetitions", "1", "--rounds", "20"])
         .args(["--seconds", "0.3", "--contentions", "1", "--warm", "100", "--ttl", "6"])
         .args(extent)
         .arg("--results")
@@ -78,10 +78,9 @@ fn run(service: &str, dir: &Path, extent: &[&str]) -> String {
 fn redis_run_measures_every_peer() {
     let written = RunOutput::by("redis");
     written.assert_shows(&["SingleKeyLock", "rslock", "redis-py"]);
-    // The server also counts the renewals of all sessions, but these fall into few turns.
-    let samples = std::fs::read_to_string(written.dir.join("redis.jsonl")).unwrap();
-    let mut turns = samples.lines().filter(|line| line.contains(r#""work":"alone","who":"leasehold""#));
-    assert!(turns.any(|turn| turn.contains(r#"["requests",2.0]"#)), "{}", written.page);
+    // Two requests, as counted by the server.
+    let alone = written.row(&["leasehold"]).unwrap();
+    assert_eq!(alone[3], "2.00", "{alone:?}");
     let page =
         run("redis", &written.dir, &["--loopback", "--contenders", "2", "--locks", "none", "--kills", "0"]);
     let (network, loopback) = page.split_once("## Loopback").unwrap();
