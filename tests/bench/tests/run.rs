@@ -57,6 +57,16 @@ impl RunOutput {
         assert!(held >= 2, "5 locks held by a session each, and by one: {}", self.page);
         assert!(!self.page.contains("is missing"), "{}", self.page);
     }
+
+    /// Asserts that a run on loopback adds two variants of leasehold, and the `others`.
+    fn assert_loopback_adds(&self, service: &str, others: &[&str]) {
+        let extent = ["--loopback", "--contenders", "2", "--locks", "none", "--kills", "0"];
+        let page = run(service, &self.dir, &extent);
+        let (network, loopback) = page.split_once("## Loopback").unwrap();
+        for peer in ["leasehold, on this runtime", "leasehold, one cohort"].iter().chain(others) {
+            assert!(loopback.contains(peer) && !network.contains(peer), "{peer}: {page}");
+        }
+    }
 }
 
 fn run(service: &str, dir: &Path, extent: &[&str]) -> String {
@@ -78,15 +88,11 @@ fn run(service: &str, dir: &Path, extent: &[&str]) -> String {
 fn redis_run_measures_every_peer() {
     let written = RunOutput::by("redis");
     written.assert_shows(&["SingleKeyLock", "rslock", "redis-py"]);
-    // Two requests, as counted by the server.
+    // Two requests, as counted by the server. The periodic scripts of all sessions add a fraction,
+    // and Redis cannot count them apart. `redis_backend::costs` checks the exact number.
     let alone = written.row(&["leasehold"]).unwrap();
-    assert_eq!(alone[3], "2.00", "{alone:?}");
-    let page =
-        run("redis", &written.dir, &["--loopback", "--contenders", "2", "--locks", "none", "--kills", "0"]);
-    let (network, loopback) = page.split_once("## Loopback").unwrap();
-    for peer in ["two empty scripts", "leasehold, on this runtime", "leasehold, one cohort"] {
-        assert!(loopback.contains(peer) && !network.contains(peer), "{peer}: {page}");
-    }
+    assert_eq!(alone[3].parse::<f64>().unwrap().floor(), 2.0, "{alone:?}");
+    written.assert_loopback_adds("redis", &["two empty scripts"]);
 }
 
 #[test]
@@ -100,6 +106,7 @@ fn etcd_run_measures_every_peer() {
     }
     assert!(written.row(&["2", "the floor"]).is_some() && written.row(&["3", "the floor"]).is_none());
     assert!(std::fs::read_to_string(written.dir.join("etcd.svg")).unwrap().contains("concurrency.Mutex"));
+    written.assert_loopback_adds("etcd", &[]);
 }
 
 /// Also checks that a partial run replaces only its own results.
@@ -114,6 +121,7 @@ fn zookeeper_run_measures_every_peer() {
     again.assert_shows(&["zookeeper-client"]);
     assert_eq!(again.row(&["3", "zookeeper-client"]), first);
     assert_eq!(again.page.matches("run zookeeper --").count(), 2, "two runs: {}", again.page);
+    again.assert_loopback_adds("zookeeper", &[]);
 }
 
 #[test]
@@ -128,6 +136,7 @@ fn postgres_run_measures_every_peer() {
     }
     assert!(written.row(&["unfenced transaction"]).unwrap()[2].starts_with("1.00"), "{}", written.page);
     assert!(written.row(&["fenced transaction"]).is_some(), "{}", written.page);
+    written.assert_loopback_adds("postgres", &[]);
 }
 
 #[test]
