@@ -142,8 +142,9 @@ impl<B: LockBackend + ?Sized> LockBackend for Arc<B> {
 pub struct Capabilities {
     /// `true` if fencing tokens keep increasing across restarts and failovers of the service.
     pub durable_tokens: bool,
-    /// `true` if the service cannot reassign a lock before the holder's local deadline, except for
-    /// the server bugs listed in the backend's documentation.
+    /// `true` if the service cannot reassign a lock before the local deadline of a living holder,
+    /// except for the server bugs listed in the backend's documentation. A backend that can prove
+    /// the death of a process may free its locks at once.
     pub safe_deadline: bool,
     /// `true` if contenders are granted in the order in which the service received them.
     pub fifo: bool,

@@ -43,6 +43,7 @@ pub struct ServiceUrl {
     hosts: Vec<String>,
     /// The remaining path, still percent-encoded.
     path: String,
+    has_final_slash: bool,
     pub(crate) ttl: Option<Duration>,
     pub(crate) connect_timeout: Option<Duration>,
     pub(crate) request_timeout: Option<Duration>,
@@ -56,9 +57,9 @@ impl ServiceUrl {
     /// # Errors
     /// `InvalidConfig`, naming the invalid part. The message never quotes a possible password.
     pub fn parse(text: &str) -> Result<Self, BackendError> {
-        let (scheme, rest) = text
-            .split_once("://")
-            .ok_or_else(|| invalid("the URL lacks a scheme with ://, as in etcd://host:port/namespace"))?;
+        let (scheme, rest) = text.split_once("://").ok_or_else(|| {
+            invalid("the URL lacks a scheme with ://, as in etcd://host:port or sqlite://path")
+        })?;
         if scheme.is_empty() || !scheme.bytes().all(|b| b.is_ascii_alphanumeric() || b"+-.".contains(&b)) {
             return Err(invalid("the URL's scheme is not a word of letters and digits"));
         }
@@ -86,6 +87,7 @@ impl ServiceUrl {
             password: password.map(Secret::from),
             hosts: hosts.split(',').filter(|host| !host.is_empty()).map(str::to_owned).collect(),
             path: path.trim_end_matches('/').to_owned(),
+            has_final_slash: rest.ends_with('/'),
             ttl: None,
             connect_timeout: None,
             request_timeout: None,
@@ -259,6 +261,36 @@ impl ServiceUrl {
         let number = first.parse().ok()?;
         self.path = rest.to_owned();
         Some(number)
+    }
+
+    /// Takes the hosts and the path as the path of a file, as in `scheme://relative/file` and
+    /// `scheme:///absolute/file`. The option `namespace` then names the namespace.
+    ///
+    /// # Errors
+    /// `InvalidConfig` if the URL names no file, ends with `/`, or has a user or several hosts.
+    pub fn take_file_path(&mut self) -> Result<String, BackendError> {
+        let scheme = &self.scheme;
+        if self.user.is_some() || self.password.is_some() {
+            return Err(invalid(format!("{scheme}:// takes no user; in a path, write @ as %40")));
+        }
+        let path = match (&self.hosts[..], self.path.as_str()) {
+            parts if self.has_final_slash || matches!(parts, ([], "")) => {
+                return Err(invalid(format!("the URL names no file; the form is {scheme}:///path/to/file")));
+            }
+            ([host], _) if host.contains(':') => {
+                return Err(invalid(format!(
+                    "{scheme}:// takes the path of a file; in a path, write : as %3A"
+                )));
+            }
+            ([], rest) => format!("/{rest}"),
+            ([file], "") => file.clone(),
+            ([directory], rest) => format!("{directory}/{rest}"),
+            _ => return Err(invalid(format!("{scheme}:// takes a single file; in a path, write , as %2C"))),
+        };
+        self.hosts.clear();
+        // The option is already decoded.
+        self.path = self.take_option("namespace").unwrap_or_default().replace('%', "%25");
+        decode("path", &path)
     }
 
     /// Removes and returns a backend-specific option.

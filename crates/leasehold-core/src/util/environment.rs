@@ -15,8 +15,8 @@ impl Timestamp {
         self.0.saturating_sub(earlier.0)
     }
 
-    /// Returns the time since the clock's origin. For [`Clock::system`] on Linux, the origin is the
-    /// boot time, which all processes of the host share.
+    /// Returns the time since the clock's origin. For [`Clock::system`] on Unix, all processes
+    /// of the host share the origin, unless a time namespace shifts it. On Linux this is the boot.
     pub fn since_origin(self) -> Duration {
         self.0
     }
@@ -44,8 +44,8 @@ impl std::ops::Sub<Duration> for Timestamp {
 /// jumps with the wall clock. Unlike `std::time::Instant`, it keeps running during a suspend, as
 /// the service's clock does.
 ///
-/// Elsewhere the clock uses `Instant`, which may stop during a suspend on macOS and Windows. There,
-/// a holder may notice a loss late, by up to the length of the suspend.
+/// The remaining Unix systems read `CLOCK_MONOTONIC`, and Windows uses `Instant`. If such a clock
+/// stops during a suspend, a holder may notice a loss late, by up to the length of the suspend.
 #[derive(Debug, Clone)]
 pub struct Clock(ClockSource);
 
@@ -105,14 +105,17 @@ impl ManualClock {
     }
 }
 
-#[cfg(any(target_os = "linux", target_os = "android"))]
+#[cfg(unix)]
 fn boottime() -> Duration {
+    #[cfg(any(target_os = "linux", target_os = "android"))]
     let now = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
+    #[cfg(not(any(target_os = "linux", target_os = "android")))]
+    let now = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
     Duration::new(u64::try_from(now.tv_sec).unwrap_or(0), u32::try_from(now.tv_nsec).unwrap_or(0))
 }
 
-/// Falls back to `Instant`, which may not count a suspend on macOS and Windows.
-#[cfg(not(any(target_os = "linux", target_os = "android")))]
+/// Falls back to `Instant`, which may not count a suspend.
+#[cfg(not(unix))]
 fn boottime() -> Duration {
     static ORIGIN: std::sync::OnceLock<std::time::Instant> = std::sync::OnceLock::new();
     ORIGIN.get_or_init(std::time::Instant::now).elapsed()

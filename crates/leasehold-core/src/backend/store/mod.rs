@@ -1,4 +1,4 @@
-//! A backend for a store with transactions, such as Redis or PostgreSQL.
+//! A backend for a store with transactions, such as SQLite, Redis or PostgreSQL.
 //!
 //! Such a store has no sessions or queues, so the backend keeps them as data. The backend
 //! implements [`Store`], which has a method per request, and calls [`open_session`]. This module

@@ -239,3 +239,21 @@ proptest! {
         prop_assert!(error.contains("no user") && !error.contains(&secret), "{}", error);
     }
 }
+
+#[test]
+fn a_file_path_is_relative_or_absolute_and_leaves_the_namespace_to_an_option() {
+    for (text, path, namespace) in [
+        ("f://a.db", "a.db", None),
+        ("f://../x/a.db?namespace=team/prod", "../x/a.db", Some("team/prod")),
+        ("f:///var/a,b/%40%20%3F.db?ttl=1s", "/var/a,b/@ ?.db", None),
+    ] {
+        let mut url = ServiceUrl::parse(text).unwrap();
+        assert_eq!(url.take_file_path().unwrap(), path);
+        assert_eq!(url.namespace().unwrap().as_ref().map(Namespace::as_str), namespace);
+        url.finish().unwrap();
+    }
+    for text in ["f://", "f:///", "f:///a/", "f://a/", "f://host:1/a", "f://me@a.db", "f://a,b.db"] {
+        let error = ServiceUrl::parse(text).unwrap().take_file_path().unwrap_err();
+        assert_eq!(error.kind(), BackendErrorKind::InvalidConfig, "{text}");
+    }
+}
