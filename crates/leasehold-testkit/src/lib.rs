@@ -5,6 +5,7 @@
 //! * [`contract`] tests the backend contract. [`mutex`] tests the mutex on any backend, and
 //!   [`recipes`] tests the remaining recipes. [`operators`] tests failover, passwords and limits.
 //! * [`proxy`] cuts, holds back, drops or delays the traffic between a client and a server.
+//! * [`store_faults`] does the same for a store without a network.
 //! * [`hooks`] changes the capabilities or the behaviour of a backend for a test.
 //! * [`soon`] waits for an expected event, with a timeout.
 //! * [`polls`] tests cancel safety by dropping a future after a given number of polls.
@@ -29,6 +30,7 @@ pub mod proxy;
 mod queue_hooks;
 pub mod recipes;
 mod seeded_rng;
+pub mod store_faults;
 mod test_timeout;
 
 #[cfg(target_os = "linux")]

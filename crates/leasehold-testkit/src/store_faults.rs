@@ -1,0 +1,186 @@
+//! Network faults for a [`Store`] without a network, such as an embedded database.
+//!
+//! A proxy cannot stand between a library and its file. A test service wraps the
+//! store instead, so the cases with lost and late replies run on the real store too.
+//!
+//! # Implementation
+//!
+//! 1. A request looks at the faults twice: before it reaches the store, and after the reply. A
+//!    dropped future drops the store's request.
+//! 2. A cut makes the session renew at once, and its end counts as a reconnection.
+
+use std::future::ready;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::{Stream, StreamExt};
+use leasehold_core::backend::Idempotency::{AtMostOnce, ReadOnly};
+use leasehold_core::backend::replica::{EntryChange, RegisterState, WatchEvent};
+use leasehold_core::backend::store::{
+    EnqueueReply, EntryRevision, LoadedQueue, NewSession, QueueScope, Request, Store, UpdateReply,
+};
+use leasehold_core::backend::{
+    AttemptId, BackendError, BackendErrorKind, DeleteOutcome, EnqueueStatus, Entry, GrantConfirmation,
+    Idempotency, KeyKind, KeyPath, NewEntry, OwnEntry, RegisterWrite, RegisterWriteOutcome, SessionOptions,
+    UpdateEntry, VersionedValue,
+};
+use tokio::sync::{Notify, watch};
+use tokio::time::timeout;
+
+#[derive(Debug, Clone, Copy, Default)]
+struct Faults {
+    is_cut: bool,
+    drops_replies: bool,
+    holds_replies: bool,
+    drops_notifications: bool,
+}
+
+/// The switches for the faults of some stores. Clones share the switches.
+///
+/// The methods have the meaning of the methods of
+/// [`TestService`](crate::contract::TestService) with the same names.
+#[derive(Debug, Clone, Default)]
+pub struct StoreFaults(watch::Sender<Faults>);
+
+impl StoreFaults {
+    /// Returns `store` with these faults.
+    pub fn wrap<S: Store>(&self, store: S, options: &SessionOptions, session: &NewSession) -> FaultyStore<S> {
+        let (request_timeout, renew_now) = (options.request_timeout, session.renew_now.clone());
+        FaultyStore { store, faults: self.clone(), request_timeout, renew_now }
+    }
+
+    /// Refuses all requests.
+    pub fn cut(&self) {
+        self.0.send_modify(|faults| faults.is_cut = true);
+    }
+
+    /// Applies the requests, but loses their replies.
+    pub fn cut_replies(&self) {
+        self.0.send_modify(|faults| faults.drops_replies = true);
+    }
+
+    /// Delays the replies to changes until [`heal`](Self::heal), or until the request timeout.
+    pub fn hold_replies(&self) {
+        self.0.send_modify(|faults| faults.holds_replies = true);
+    }
+
+    /// Drops the events of the watches, except for the first event of each.
+    pub fn drop_notifications(&self) {
+        self.0.send_modify(|faults| faults.drops_notifications = true);
+    }
+
+    /// Ends all faults.
+    pub fn heal(&self) {
+        self.0.send_replace(Faults::default());
+    }
+
+    async fn wait_for(&self, condition: impl Fn(&Faults) -> bool) {
+        // The sender is in `self`, so the channel cannot close.
+        let _ = self.0.subscribe().wait_for(condition).await;
+    }
+}
+
+/// A store with [`StoreFaults`].
+#[derive(Debug)]
+pub struct FaultyStore<S> {
+    store: S,
+    faults: StoreFaults,
+    request_timeout: Duration,
+    renew_now: Arc<Notify>,
+}
+
+impl<S: Store> FaultyStore<S> {
+    async fn send<T: Send>(&self, effect: Idempotency, request: impl Request<T>) -> Result<T, BackendError> {
+        if self.faults.0.borrow().is_cut {
+            return Err(BackendError::new(BackendErrorKind::Unavailable, "the test has cut the store off"));
+        }
+        let replied = async {
+            let reply = request.await;
+            self.faults.wait_for(|faults| effect == ReadOnly || !faults.holds_replies).await;
+            let Faults { is_cut, drops_replies, .. } = *self.faults.0.borrow();
+            (!is_cut && !drops_replies).then_some(reply)
+        };
+        let reply = timeout(self.request_timeout, replied).await.ok().flatten();
+        reply.unwrap_or_else(|| {
+            Err(BackendError::new(effect.no_response_kind(), "the test has lost the reply"))
+        })
+    }
+
+    fn filter<T: Send>(
+        &self,
+        events: impl Stream<Item = WatchEvent<T>> + Send,
+    ) -> impl Stream<Item = WatchEvent<T>> + Send {
+        let mut is_first = true;
+        events.filter(move |_| {
+            ready(std::mem::take(&mut is_first) || !self.faults.0.borrow().drops_notifications)
+        })
+    }
+}
+
+/// Implements the requests that only pass through [`FaultyStore::send`].
+macro_rules! forward {
+    ($($effect:ident $name:ident($($argument:ident: $type:ty),*) -> $reply:ty;)*) => {$(
+        async fn $name(&self, $($argument: $type),*) -> Result<$reply, BackendError> {
+            self.send($effect, async { self.store.$name($($argument),*).await }).await
+        }
+    )*};
+}
+
+impl<S: Store> Store for FaultyStore<S> {
+    const NAME: &'static str = S::NAME;
+
+    forward! {
+        ReadOnly open() -> ();
+        ReadOnly renew() -> ();
+        AtMostOnce close() -> ();
+        ReadOnly sweep(is_awaited: bool) -> Option<Duration>;
+        AtMostOnce enqueue(queue: &KeyPath, entry: &NewEntry) -> EnqueueReply;
+        AtMostOnce withdraw(queue: &KeyPath, attempt: AttemptId, status: EnqueueStatus) -> Option<EntryRevision>;
+        AtMostOnce update_entry(queue: &KeyPath, change: &UpdateEntry) -> UpdateReply;
+        ReadOnly entry(queue: &KeyPath, attempt: AttemptId) -> Option<Entry>;
+        ReadOnly entries(queue: &KeyPath) -> Vec<Entry>;
+        ReadOnly load_queue(queue: &KeyPath, scope: QueueScope) -> LoadedQueue;
+        ReadOnly queues(kind: KeyKind) -> Vec<String>;
+        ReadOnly own_entries() -> Vec<OwnEntry>;
+        ReadOnly read(register: &KeyPath) -> Option<VersionedValue>;
+        AtMostOnce write(register: &KeyPath, write: RegisterWrite) -> RegisterWriteOutcome;
+        AtMostOnce delete(register: &KeyPath, version: u64) -> DeleteOutcome;
+        ReadOnly register_keys(kind: KeyKind, after: Vec<u8>, limit: usize) -> Vec<Vec<u8>>;
+        ReadOnly load_register(register: &KeyPath) -> RegisterState;
+    }
+
+    async fn wait_reconnected(&self) {
+        let cut_and_healed = async {
+            self.faults.wait_for(|faults| faults.is_cut).await;
+            self.renew_now.notify_one();
+            self.faults.wait_for(|faults| !faults.is_cut).await;
+        };
+        tokio::select! {
+            () = cut_and_healed => {}
+            () = self.store.wait_reconnected() => {}
+        }
+    }
+
+    fn needs_polling(&self) -> bool {
+        self.store.needs_polling()
+    }
+
+    fn watch_queue(
+        &self,
+        queue: &KeyPath,
+        scope: QueueScope,
+    ) -> impl Stream<Item = WatchEvent<Vec<EntryChange>>> + Send {
+        self.filter(self.store.watch_queue(queue, scope))
+    }
+
+    fn watch_register(
+        &self,
+        register: &KeyPath,
+    ) -> impl Stream<Item = WatchEvent<Vec<RegisterState>>> + Send {
+        self.filter(self.store.watch_register(register))
+    }
+
+    fn confirm_grant<'a>(&'a self, queue: &'a KeyPath, attempt: AttemptId) -> Option<GrantConfirmation<'a>> {
+        Some(Box::pin(self.send(ReadOnly, self.store.confirm_grant(queue, attempt)?)))
+    }
+}
