@@ -47,6 +47,7 @@ if [ "${1:-}" != gate ]; then
     need patch command -v patch
     need groff-base command -v groff
     need sqlite3 command -v sqlite3
+    need bindfs command -v bindfs
     need openssl command -v openssl
     need python3-venv "${LEASEHOLD_PYTHON_BIN:-python3}" -c "import ensurepip, venv"
     need default-jdk-headless command -v "${LEASEHOLD_JAVAC_BIN:-javac}"

@@ -10,7 +10,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 features=etcd-tls,zookeeper-sasl,redis-tls,postgres-tls,metrics,serde,tracing
 arguments=()
 for crate in $published; do
-    [ "$crate" = leasehold-cli ] || arguments+=(--package "$crate")
+    [[ $crate == leasehold-@(cli|sqlite) ]] || arguments+=(--package "$crate")
 done
 for target in aarch64-apple-darwin x86_64-pc-windows-gnu; do
     rustup target add "$target"
@@ -20,4 +20,6 @@ for target in aarch64-apple-darwin x86_64-pc-windows-gnu; do
     cargo check --locked --lib --features "$features" --target "$target" "${arguments[@]}" \
         --config "target.$target.ring_core_${ring}_.rustc-cfg=[]"
 done
+# SQLite needs Unix.
+cargo check --locked --package leasehold-sqlite --target aarch64-apple-darwin
 cargo check --locked --package leasehold-cli --no-default-features --target aarch64-apple-darwin

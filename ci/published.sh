@@ -3,4 +3,4 @@
 
 # shellcheck disable=SC2034 # for the scripts that source this
 readonly published='leasehold-core leasehold-memory leasehold-tls leasehold-etcd leasehold-zookeeper leasehold-redis
-    leasehold-postgres leasehold leasehold-testkit leasehold-cli'
+    leasehold-postgres leasehold-sqlite leasehold leasehold-testkit leasehold-cli'

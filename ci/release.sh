@@ -78,7 +78,7 @@ consumer() (
     cargo init --quiet --vcs none --name consumer "$dir"
     awk '/^```/ { inside = /rust/; next } inside' README.md >"$dir/src/main.rs"
     cat >>"$dir/Cargo.toml" <<MANIFEST
-leasehold = { version = "$version", features = ["etcd", "zookeeper", "redis", "postgres"] }
+leasehold = { version = "$version", features = ["etcd", "zookeeper", "redis", "postgres", "sqlite-bundled"] }
 tokio = { version = "1", features = ["macros", "rt-multi-thread"] }
 [profile.dev]
 debug = false

@@ -14,8 +14,8 @@ chosen=("$@")
 [ -z "${CI:-}" ] || export CARGO_INCREMENTAL=0
 
 # The crates of the services' clients. Only the feature of a service may add them to an application.
-readonly client_crates='^(etcd-client|zookeeper-client|redis|tokio-postgres|tonic|prost|rustls|ring|aws-lc|rsasl)([ -]|$)'
-readonly most_quickstart_crates=35
+readonly client_crates='^(etcd-client|zookeeper-client|redis|tokio-postgres|rusqlite|tonic|prost|rustls|ring|aws-lc|rsasl)([ -]|$)'
+readonly most_quickstart_crates=55
 
 scripts() {
     local script
@@ -59,8 +59,8 @@ no_client_by_default() {
         fi
     done
     # Tests the check itself: the features of the services must add their clients.
-    list=$(crates --package leasehold --features etcd,zookeeper,redis,postgres)
-    if [ "$(grep -cE '^(etcd-client|zookeeper-client|redis|tokio-postgres) ' <<<"$list")" -ne 4 ]; then
+    list=$(crates --package leasehold --features etcd,zookeeper,redis,postgres,sqlite)
+    if [ "$(grep -cE '^(etcd-client|zookeeper-client|redis|tokio-postgres|rusqlite) ' <<<"$list")" -ne 5 ]; then
         printf 'the features of the services do not add the expected clients:\n%s\n' "$list" >&2
         return 1
     fi
@@ -107,8 +107,8 @@ documentation() {
     ci/links.py "$doc"
 }
 
-# The gate's test programs that need servers. Plain `cargo test` leaves them out.
-readonly with_servers=(conformance_etcd conformance_postgres conformance_redis conformance_zookeeper security)
+# The gate's test programs that need servers, or take long. Plain `cargo test` leaves them out.
+readonly with_servers=(conformance_etcd conformance_postgres conformance_redis conformance_sqlite conformance_zookeeper security)
 
 build() {
     cargo test "${workspace[@]}" --tests --no-run
@@ -144,6 +144,7 @@ set -m
 {
     step zookeeper with_server conformance_zookeeper
     step etcd with_server conformance_etcd
+    step sqlite with_server conformance_sqlite
     step security with_server security --test-threads=12
 } &
 set +m

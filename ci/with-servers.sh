@@ -3,8 +3,9 @@
 #
 #     ci/with-servers.sh [--tmpfs|--disk] COMMAND [ARGUMENT...]
 #
-# The command gets LEASEHOLD_ETCD_URL, LEASEHOLD_POSTGRES_URL, LEASEHOLD_REDIS_URL and
-# LEASEHOLD_ZOOKEEPER_URL. The script returns the command's exit status.
+# The command gets LEASEHOLD_ETCD_URL, LEASEHOLD_POSTGRES_URL, LEASEHOLD_REDIS_URL,
+# LEASEHOLD_ZOOKEEPER_URL, and a new file in LEASEHOLD_SQLITE_URL. The script returns the command's
+# exit status.
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)

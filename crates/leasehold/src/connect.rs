@@ -9,6 +9,7 @@ use crate::connector::Connector;
 /// | URL | Service |
 /// |---|---|
 /// | `memory://`, `memory://NAME/NAMESPACE` | in-process; equal names share a service |
+/// | `sqlite:///PATH`, `sqlite://RELATIVE/PATH` | a file, for the processes of one machine |
 /// | `etcd://HOST:PORT,HOST:PORT/NAMESPACE` | an etcd cluster |
 /// | `zookeeper://HOST:PORT,HOST:PORT/NAMESPACE` | a ZooKeeper ensemble |
 /// | `redis://HOST:PORT/NAMESPACE` | a Redis server |
@@ -17,14 +18,15 @@ use crate::connector::Connector;
 /// | `redis+cluster://HOST:PORT,HOST:PORT/NAMESPACE` | a Redis cluster, through these nodes |
 /// | `postgres://USER@HOST:PORT/DATABASE/NAMESPACE` | a PostgreSQL database, as for `psql` |
 ///
-/// Each service needs its Cargo feature: `memory`, `etcd`, `zookeeper`, `redis` or `postgres`. The
-/// TLS schemes are `etcds` (feature `etcd-tls`), `zookeepers` (`zookeeper-tls`), and `rediss`,
-/// `rediss+sentinel` and `rediss+cluster` (`redis-tls`). PostgreSQL has the option `sslmode`
-/// instead (`postgres-tls`).
+/// Each service needs its Cargo feature: `memory`, `sqlite`, `etcd`, `zookeeper`, `redis` or
+/// `postgres`. The TLS schemes are `etcds` (feature `etcd-tls`), `zookeepers` (`zookeeper-tls`),
+/// and `rediss`, `rediss+sentinel` and `rediss+cluster` (`redis-tls`). PostgreSQL has the option
+/// `sslmode` instead (`postgres-tls`).
 ///
 /// Options follow a `?` and are separated by `&`. The defaults are:
 ///
 /// * All services: `ttl=15s`, `connect_timeout=5s`, `request_timeout=5s`, `epoch=0`.
+/// * SQLite: `namespace=leasehold`, `include_children=false`; see [`sqlite`](crate::sqlite).
 /// * ZooKeeper: `tick=2s`, the ensemble's `tickTime`.
 /// * Redis: `accept_eviction=false`. Set `true` to accept a server that may evict lock keys.
 /// * Redis: `replicas=0`. With `replicas=N`, a grant or a register write is reported only when N

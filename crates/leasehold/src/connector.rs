@@ -34,6 +34,8 @@ const DISABLED_SCHEMES: &[(&str, &str)] = &[
     ("postgres", "postgres"),
     #[cfg(not(feature = "postgres"))]
     ("postgresql", "postgres"),
+    #[cfg(not(feature = "sqlite"))]
+    ("sqlite", "sqlite"),
 ];
 
 /// A registry of URL schemes, for connecting to built-in and third-party backends.
@@ -78,6 +80,8 @@ impl Connector {
             Arc::new(leasehold_redis::RedisScheme),
             #[cfg(feature = "postgres")]
             Arc::new(leasehold_postgres::PostgresScheme),
+            #[cfg(feature = "sqlite")]
+            Arc::new(leasehold_sqlite::SqliteScheme),
         ];
         let named = |scheme: &Arc<dyn Scheme>| {
             scheme.names().iter().map(|name| (*name, scheme.clone())).collect::<Vec<_>>()

@@ -1,9 +1,10 @@
-//! Distributed locks and leader election for Tokio, on etcd, ZooKeeper, Redis, PostgreSQL or in
-//! memory.
+//! Distributed locks and leader election for Tokio, on etcd, ZooKeeper, Redis, PostgreSQL, SQLite
+//! or in memory.
 //!
 //! ```
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 //! // Or etcd://host:2379, zookeeper://host:2181, redis://host:6379, postgres://host/database.
+//! // For the processes of one machine, without a server: sqlite:///path/to/locks.db.
 //! let coordinator = leasehold::connect("memory://").await?;
 //! coordinator.mutex("cache/users").with(async |held| {
 //!     // The lock is held here. Pass the token to the protected resource.
@@ -70,6 +71,8 @@
 //! | `redis-tls` | also `rediss://` | a C compiler |
 //! | `postgres` | `postgres://`, [`postgres`] | none |
 //! | `postgres-tls` | also the `sslmode`s with TLS | a C compiler |
+//! | `sqlite` | `sqlite://`, [`sqlite`]; only on Unix | the system's SQLite |
+//! | `sqlite-bundled` | the same, with an SQLite of its own | a C compiler |
 //! | `tracing` (default), `metrics` | spans, events and metrics; see [`observability`] | none |
 //! | `serde` | a serializable [`FencingToken`], a typed [`Register`] | none |
 
@@ -139,4 +142,10 @@ pub mod redis {
         RedisBackend, RedisConfig, ServerSettings, SingleKeyClient, SingleKeyClientBuilder, SingleKeyGuard,
         SingleKeyHeld, SingleKeyHolder, SingleKeyLock,
     };
+}
+
+/// The SQLite backend, for configuration in code. [`leasehold_sqlite`] describes the URLs.
+#[cfg(feature = "sqlite")]
+pub mod sqlite {
+    pub use leasehold_sqlite::SqliteBackend;
 }

@@ -1,0 +1,121 @@
+//! The backend, which opens sessions, and its URLs.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasehold_core::backend::{
+    BackendError, BackendErrorKind, Capabilities, Finding, LockBackend, Scheme, ServerReport, ServiceUrl,
+    Session, SessionOptions, Severity, async_trait, store,
+};
+
+use crate::database::location;
+use crate::store::SqliteStore;
+
+/// The largest value of an entry or a register.
+const MAX_VALUE_BYTES: usize = 1 << 20;
+
+/// A flush of a busy disk can outlast a shorter TTL.
+const MIN_TTL: Duration = Duration::from_millis(100);
+
+/// The SQLite backend. Cheap to clone.
+///
+/// ```
+/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// use leasehold_core::Coordinator;
+/// use leasehold_sqlite::SqliteBackend;
+///
+/// # let directory = tempfile::tempdir()?;
+/// let backend = SqliteBackend::new(directory.path().join("locks.db"))?;
+/// let coordinator = Coordinator::builder(backend).connect().await?;
+/// coordinator.mutex("cache/users").with(async |_held| println!("locked")).await?;
+/// # Ok(()) }
+/// # tokio::runtime::Runtime::new().unwrap().block_on(example()).unwrap();
+/// ```
+#[derive(Debug, Clone)]
+pub struct SqliteBackend {
+    pub(crate) path: PathBuf,
+    pub(crate) include_children: bool,
+}
+
+impl SqliteBackend {
+    /// Creates a backend without opening the file. A relative path starts at the present working
+    /// directory.
+    ///
+    /// # Errors
+    /// [`InvalidConfig`](BackendErrorKind::InvalidConfig) if the path is empty or `:memory:`, or if
+    /// a relative path has no working directory.
+    pub fn new(path: impl AsRef<Path>) -> Result<Self, BackendError> {
+        let invalid = |message| BackendError::new(BackendErrorKind::InvalidConfig, message);
+        if path.as_ref() == Path::new(":memory:") {
+            return Err(invalid("processes cannot share :memory:; name a file, or use memory://".into()));
+        }
+        let path = std::path::absolute(path).map_err(|error| invalid(format!("invalid path: {error}")))?;
+        Ok(Self { path, include_children: false })
+    }
+
+    /// Sets whether child processes inherit the session's file lock. Defaults to `false`.
+    ///
+    /// Set this if children work under a lock. After this process has died, the lock then stays
+    /// until these children have exited too, but not beyond the TTL. A release is not affected.
+    /// A child must not unlock the inherited descriptor, or the session counts as dead.
+    #[must_use]
+    pub fn include_children(mut self, include: bool) -> Self {
+        self.include_children = include;
+        self
+    }
+}
+
+#[async_trait]
+impl LockBackend for SqliteBackend {
+    fn name(&self) -> &'static str {
+        "sqlite"
+    }
+
+    fn endpoint(&self) -> String {
+        self.path.display().to_string()
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        Capabilities::full(MIN_TTL, MAX_VALUE_BYTES)
+    }
+
+    async fn server_reports(&self, _limit: Duration) -> Result<Vec<ServerReport>, BackendError> {
+        let mut report = ServerReport::new(self.endpoint());
+        report.version = Some(rusqlite::version().to_owned());
+        report.role = Some("as linked into this program".into());
+        let mut add = |severity, what, remedy| report.findings.push(Finding::new(severity, what, remedy));
+        // "The WAL-Reset Bug" in https://www.sqlite.org/wal.html
+        if !matches!(rusqlite::version_number(), 3_044_006..3_045_000 | 3_050_007..3_051_000 | 3_051_003..) {
+            let what = "this SQLite has a rare race between checkpoints, which can damage the file";
+            add(Severity::Warning, what, "use SQLite 3.51.3 or later in all processes");
+        }
+        if self.path.parent().is_some_and(location::is_in_memory) {
+            let what = "the file system is in memory, so a reboot loses all records";
+            add(Severity::Warning, what, "use a directory on a disk, such as /var/lib");
+        }
+        let what = "a file excludes only the processes of this machine";
+        add(Severity::Note, what, "for several machines, use etcd, ZooKeeper, PostgreSQL or Redis");
+        Ok(vec![report])
+    }
+
+    async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
+        let connect = |session| SqliteStore::connect(self, &options, session);
+        store::open_session(self, &options, SqliteStore::FORMAT, connect).await
+    }
+}
+
+/// The scheme `sqlite://`. See [URLs](crate#urls).
+#[derive(Debug, Clone, Copy, Default)]
+pub struct SqliteScheme;
+
+impl Scheme for SqliteScheme {
+    fn names(&self) -> &'static [&'static str] {
+        &["sqlite"]
+    }
+
+    fn backend(&self, url: &mut ServiceUrl) -> Result<Arc<dyn LockBackend>, BackendError> {
+        let backend = SqliteBackend::new(url.take_file_path()?)?;
+        Ok(Arc::new(backend.include_children(url.take_flag("include_children")?.unwrap_or(false))))
+    }
+}

@@ -1,0 +1,191 @@
+//! The database file: its creation, its checks, and its identity.
+//!
+//! # Implementation
+//!
+//! 1. Closing any descriptor of the file cancels this process's SQLite locks. So only SQLite opens
+//!    the file, except for the creation, which excludes all openings in this process.
+//! 2. Nothing is written, not even beside the file, before its header has shown our application id.
+//! 3. SQLite finds the log and its index by name, and a connection keeps the files that it has
+//!    opened. So a session is valid only while all three names lead to its files.
+//! 4. A deleted or replaced database leaves its log, which would damage the next database. So an
+//!    opening removes such a log. Openings exclude each other by a lock on the sessions' directory.
+//! 5. The connections of a process share the index of a database. So after a deletion of the index,
+//!    an opening waits until the older connections have closed.
+
+use std::fs::{self, File, Metadata, Permissions};
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
+use std::time::{Duration, SystemTime};
+
+use leasehold_core::backend::BackendErrorKind::{Corrupt, InvalidConfig, Unsupported};
+use leasehold_core::backend::sync::Mutex;
+use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
+use rusqlite::config::DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE;
+use rusqlite::{Connection, ErrorCode, OpenFlags};
+
+use super::location;
+use super::session_files::{FileId, SessionFiles};
+use crate::SqliteStore;
+use crate::error::{DAMAGED, Failure, Result};
+
+/// The mark of our files in SQLite's header.
+const APPLICATION_ID: i64 = u32::from_be_bytes(*b"Lhld") as i64;
+
+/// The database, its log and the log's index.
+type Identity = [Option<FileId>; 3];
+
+/// The files of this process's connections.
+static OPEN: Mutex<Vec<Weak<Identity>>> = Mutex::new(Vec::new());
+
+/// An open and checked database.
+pub(super) struct DatabaseFile {
+    pub(super) connection: Connection,
+    pub(super) sessions: SessionFiles,
+    pub(super) clock_shift: i64,
+    /// The configured path, which may be a symbolic link, and the paths of the log and the index.
+    paths: [PathBuf; 3],
+    identity: Arc<Identity>,
+    /// The file's modification time at the last check of its header.
+    checked_at: Option<SystemTime>,
+}
+
+impl DatabaseFile {
+    pub(super) fn open(path: &Path) -> Result<Self> {
+        let clock_shift = location::clock_shift()?;
+        create_if_missing(path)?;
+        let real = path.canonicalize()?;
+        location::check_file(&real)?;
+        location::check_directory(real.parent().unwrap_or(&real))?;
+        let found = real.metadata()?;
+        if found.len() > 0 && !is_ours(&real)? {
+            let cause = "the file is not a leasehold database".into();
+            return Err(Failure::Refused(InvalidConfig, cause, "use a separate file, such as locks.db"));
+        }
+        let beside = |suffix| PathBuf::from_iter([[real.as_os_str(), suffix].join("".as_ref())]);
+        let paths = [path.to_owned(), beside("-wal".as_ref()), beside("-shm".as_ref())];
+        let sessions = SessionFiles::open(beside("-sessions".as_ref()), found.clone())?;
+        let opening = sessions.lock_directory()?;
+        remove_stale_log(&paths, &sessions)?;
+        let before = paths.each_ref().map(|path| FileId::at(path));
+        if OPEN.lock().iter().filter_map(Weak::upgrade).any(|open| open[0] == before[0] && *open != before) {
+            return Err(Failure::Busy);
+        }
+        let connection = connect(&real, before[1].is_some())?;
+        let identity = Arc::new(paths.each_ref().map(|path| FileId::at(path)));
+        OPEN.lock().push(Arc::downgrade(&identity));
+        let file = Self { connection, sessions, clock_shift, paths, identity, checked_at: None };
+        match *file.identity {
+            [Some(main), Some(log), Some(_)] if main == FileId::of(&found) => {
+                file.sessions.record_log(log, main)?;
+            }
+            _ => return Err(Failure::Busy),
+        }
+        drop(opening);
+        let verdict: String = file.connection.query_row("PRAGMA integrity_check(1)", [], |row| row.get(0))?;
+        if verdict != "ok" {
+            return Err(Failure::Refused(Corrupt, format!("the file is damaged: {verdict}"), DAMAGED));
+        }
+        file.connection.set_db_config(SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, false)?;
+        Ok(file)
+    }
+
+    /// Checks that the file has not been deleted, replaced or overwritten with foreign data.
+    pub(super) fn check_in_place(&mut self) -> Result<()> {
+        let main = self.paths[0].metadata().map_err(|_| Failure::SessionEnded)?;
+        let present = [Some(FileId::of(&main)), FileId::at(&self.paths[1]), FileId::at(&self.paths[2])];
+        let modified = main.modified().ok();
+        if present != *self.identity || (modified != self.checked_at && !is_ours(&self.paths[0])?) {
+            return Err(Failure::SessionEnded);
+        }
+        self.checked_at = modified;
+        Ok(())
+    }
+}
+
+impl Drop for DatabaseFile {
+    /// The last connection would copy its log into the database, and delete the log by name.
+    fn drop(&mut self) {
+        if self.check_in_place().is_err() {
+            let _ = self.connection.set_db_config(SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true);
+        }
+    }
+}
+
+fn create_if_missing(path: &Path) -> Result<()> {
+    let mut open = OPEN.lock();
+    open.retain(|identity| identity.strong_count() > 0);
+    let Some(directory) = path.parent().filter(|_| !path.is_symlink() && !path.exists()) else {
+        return Ok(());
+    };
+    location::check_directory(directory)?;
+    const FOR_GROUP: u32 = 0o2020;
+    let directory = directory.metadata()?;
+    let mode = if directory.mode() & FOR_GROUP == FOR_GROUP { 0o660 } else { 0o600 };
+    match File::options().write(true).create_new(true).mode(mode).open(path) {
+        Ok(file) => {
+            // Only root succeeds. A command of an administrator must not lock the owner out.
+            let _ = fchown(&file, Some(directory.uid()), None);
+            // The umask usually removes the group's permission to write.
+            Ok(file.set_permissions(Permissions::from_mode(mode))?)
+        }
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Reads the header. With `immutable`, SQLite takes no lock, recovers nothing and creates no file.
+fn is_ours(path: &Path) -> Result<bool> {
+    let uri = format!("file:{}?immutable=1", percent_encode(path.as_os_str().as_bytes(), NON_ALPHANUMERIC));
+    let connection =
+        Connection::open_with_flags(uri, OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_URI)?;
+    // Tolerates a header that a checkpoint has written before the last page.
+    connection.execute_batch("PRAGMA writable_schema = ON")?;
+    match connection.query_row("PRAGMA application_id", [], |row| row.get::<_, i64>(0)) {
+        Err(error) if error.sqlite_error_code() == Some(ErrorCode::NotADatabase) => Ok(false),
+        id => Ok(id? == APPLICATION_ID),
+    }
+}
+
+/// A log that was copied together with its database is a different file, and stays.
+fn remove_stale_log([main, log, index]: &[PathBuf; 3], sessions: &SessionFiles) -> Result<()> {
+    let main: Metadata = main.metadata()?;
+    let is_stale = |log| main.len() == 0 || sessions.is_log_of_another_file(log, FileId::of(&main));
+    if FileId::at(log).is_none_or(is_stale) {
+        for path in [index, log] {
+            fs::remove_file(path).or_else(|error| if path.exists() { Err(error) } else { Ok(()) })?;
+        }
+    }
+    Ok(())
+}
+
+/// Connects, and creates the tables in an empty file.
+fn connect(path: &Path, has_log: bool) -> Result<Connection> {
+    let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
+    let connection = Connection::open_with_flags(path, flags)?;
+    // Until the file has passed all checks, closing must not copy the log into the file.
+    connection.set_db_config(SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, has_log)?;
+    // The caller repeats a busy request, with shorter delays than SQLite's.
+    connection.busy_timeout(Duration::ZERO)?;
+    connection.set_prepared_statement_cache_capacity(64);
+    // Without `fullfsync`, macOS leaves a commit in the disk's cache.
+    connection.execute_batch("PRAGMA fullfsync = ON; PRAGMA synchronous = FULL")?;
+    let (schema, format) = (include_str!("../schema.sql"), SqliteStore::FORMAT);
+    match connection.query_row("PRAGMA user_version", [], |row| row.get::<_, i64>(0))? {
+        // The header is written before there is a log, so `is_ours` finds the id.
+        0 => connection.execute_batch(&format!(
+            "BEGIN; PRAGMA application_id = {APPLICATION_ID}; PRAGMA user_version = {format}; {schema} COMMIT"
+        ))?,
+        found if found == i64::from(format) => {}
+        found => {
+            let cause = format!("the file has format {found}, but this build supports only format {format}");
+            return Err(Failure::Refused(Unsupported, cause, "use the same version in all processes"));
+        }
+    }
+    connection.query_row("PRAGMA journal_mode = WAL", [], |_| Ok(()))?;
+    // The first read opens the log.
+    connection.query_row("PRAGMA user_version", [], |_| Ok(()))?;
+    Ok(connection)
+}

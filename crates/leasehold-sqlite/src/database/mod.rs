@@ -1,0 +1,178 @@
+//! A session's connection, on a thread of its own because SQLite blocks.
+//!
+//! # Implementation
+//!
+//! 1. The thread runs each request as a single transaction, and never waits inside a transaction.
+//!    While another connection writes, the thread repeats the request until shortly before its
+//!    timeout. The caller then learns that nothing was changed.
+//! 2. Requests wait for their turn in FIFO order, and keep the turn until the thread has finished
+//!    them. Renewals need no turn, so at most a single request is ahead of them.
+//! 3. A future that is dropped before its turn leaves nothing. Later, the request may be applied.
+//! 4. After a commit, the thread wakes the sessions with a changed watch.
+//! 5. The connection closes when the session is closed, the file is gone, or the last handle is
+//!    dropped. Later requests fail with `SessionLost`.
+
+mod file;
+pub(crate) mod location;
+mod session_files;
+mod transaction;
+
+use std::path::Path;
+use std::sync::{Arc, mpsc};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use leasehold_core::backend::{BackendError, Backoff, Idempotency};
+use tokio::sync::{Mutex, oneshot};
+use tokio::time::timeout;
+
+use self::file::DatabaseFile;
+pub(crate) use self::transaction::Transaction;
+use crate::error::{Failure, Result};
+
+/// The kind of a transaction.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Access {
+    Read,
+    /// A write that a power failure may undo.
+    Write,
+    /// A write that is on the disk, with all earlier writes, before any session sees it.
+    Durable,
+    /// A write that needs no turn.
+    Renewal,
+    /// A write after which the connection closes.
+    Last,
+}
+
+/// A function that runs inside a transaction, again after each rollback.
+pub(crate) trait Work<T>: Fn(&Transaction<'_>) -> Result<T> + Send + 'static {}
+
+impl<T, F: Fn(&Transaction<'_>) -> Result<T> + Send + 'static> Work<T> for F {}
+
+type Job = Box<dyn FnOnce(&mut ThreadState) + Send>;
+
+/// A handle to the thread.
+#[derive(Debug)]
+pub(crate) struct Database {
+    path: Arc<Path>,
+    jobs: mpsc::Sender<Job>,
+    turn: Arc<Mutex<()>>,
+    request_timeout: Duration,
+}
+
+struct ThreadState {
+    path: Arc<Path>,
+    session: String,
+    file: Option<DatabaseFile>,
+    was_opened: bool,
+}
+
+impl Database {
+    /// Starts the thread. The first request opens the file.
+    pub(crate) fn start(path: &Path, session: String, request_timeout: Duration) -> Result<Self> {
+        let (path, (jobs, received)) = (Arc::<Path>::from(path), mpsc::channel());
+        let database = Self { path: path.clone(), jobs, turn: Arc::default(), request_timeout };
+        thread::Builder::new().name("leasehold-sqlite".into()).spawn(move || {
+            let mut state = ThreadState { path, session, file: None, was_opened: false };
+            received.into_iter().for_each(|job| job(&mut state));
+        })?;
+        Ok(database)
+    }
+
+    /// Runs `work` within the request timeout. `what` names the operation in errors.
+    pub(crate) async fn run<T: Send + 'static>(
+        &self,
+        what: &str,
+        access: Access,
+        work: impl Work<T>,
+    ) -> std::result::Result<T, BackendError> {
+        self.run_within(self.request_timeout, what, access, work).await
+    }
+
+    pub(crate) async fn run_within<T: Send + 'static>(
+        &self,
+        limit: Duration,
+        what: &str,
+        access: Access,
+        work: impl Work<T>,
+    ) -> std::result::Result<T, BackendError> {
+        let (give_up_at, mut idempotency) = (Instant::now() + limit * 9 / 10, Idempotency::ReadOnly);
+        let request = async {
+            let turn =
+                if access == Access::Renewal { None } else { Some(self.turn.clone().lock_owned().await) };
+            if access != Access::Read {
+                idempotency = Idempotency::AtMostOnce;
+            }
+            let (reply, replied) = oneshot::channel();
+            let _ = self.jobs.send(Box::new(move |state| {
+                let _ = reply.send(state.run(access, give_up_at, &work));
+                drop(turn);
+            }));
+            replied.await.unwrap_or(Err(Failure::SessionEnded))
+        };
+        let result = timeout(limit, request).await.unwrap_or_else(|_| {
+            let cause = format!("the request has not ended within {limit:?}");
+            Err(Failure::Refused(idempotency.no_response_kind(), cause, "check the load of the disk"))
+        });
+        result.map_err(|failure| failure.describe(what, &self.path, idempotency))
+    }
+}
+
+impl ThreadState {
+    fn run<T>(&mut self, access: Access, give_up_at: Instant, work: &impl Work<T>) -> Result<T> {
+        let mut backoff = Backoff::new(Duration::from_micros(50), Duration::from_millis(2));
+        let mut may_reuse_log = true;
+        loop {
+            match self.transact(access, work) {
+                Err(Failure::Busy) if Instant::now() < give_up_at => thread::sleep(backoff.next_delay()),
+                // After a checkpoint, the next commit overwrites the log instead of extending it.
+                Err(failure) if failure.is_disk_full() && std::mem::take(&mut may_reuse_log) => {
+                    let Some(file) = &self.file else { return Err(failure) };
+                    let _ = file.connection.query_row("PRAGMA wal_checkpoint", [], |_| Ok(()));
+                }
+                result => {
+                    self.file.take_if(|_| access == Access::Last && result.is_ok());
+                    return result;
+                }
+            }
+        }
+    }
+
+    fn transact<T>(&mut self, access: Access, work: &impl Work<T>) -> Result<T> {
+        if !self.was_opened {
+            (self.file, self.was_opened) = (Some(DatabaseFile::open(&self.path)?), true);
+        }
+        let file = self.file.as_mut().ok_or(Failure::SessionEnded)?;
+        match file.check_in_place() {
+            Err(Failure::SessionEnded) => {
+                self.file = None;
+                return Err(Failure::SessionEnded);
+            }
+            checked => checked?,
+        }
+        let tx = Transaction { file, session: &self.session, removed: Default::default() };
+        let result = commit(&tx, access, work);
+        if !file.connection.is_autocommit() {
+            tx.execute("ROLLBACK", [])?;
+        }
+        result
+    }
+}
+
+fn commit<T>(tx: &Transaction<'_>, access: Access, work: &impl Work<T>) -> Result<T> {
+    if access == Access::Read {
+        tx.execute("BEGIN", [])?;
+        return work(tx);
+    }
+    let level =
+        if access == Access::Durable { "PRAGMA synchronous = FULL" } else { "PRAGMA synchronous = NORMAL" };
+    tx.file.connection.execute_batch(level)?;
+    tx.execute("BEGIN IMMEDIATE", [])?;
+    let before = tx.revision()?.cast_signed();
+    let value = work(tx)?;
+    let affected = tx.texts("SELECT DISTINCT session FROM watches WHERE changed_at > ?", [before])?;
+    tx.execute("COMMIT", [])?;
+    affected.iter().for_each(|session| tx.file.sessions.wake(session));
+    tx.removed.take().iter().for_each(|session| tx.file.sessions.remove(session));
+    Ok(value)
+}

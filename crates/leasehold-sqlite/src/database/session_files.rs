@@ -1,0 +1,189 @@
+//! The directory beside the database, with a lock file and a named pipe per session.
+//!
+//! # Implementation
+//!
+//! 1. A session keeps an exclusive `flock` on its lock file. The kernel releases the lock when the
+//!    last process with this descriptor has exited. So a free lock proves the death.
+//! 2. A missing or replaced lock file proves nothing, because a cleaner may have deleted the file.
+//! 3. A byte in the pipe only wakes the session sooner. So errors of a wake-up are ignored.
+//! 4. The files are created inside the transaction that adds the session's row, and removed after
+//!    the row. So at the start of a write transaction, a file without a row belongs to no session.
+
+use std::fmt;
+use std::fs::{self, DirBuilder, File, Metadata, Permissions, TryLockError};
+use std::io::{self, Read, Write};
+use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt, PermissionsExt, fchown};
+use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
+
+use leasehold_core::backend::BackendErrorKind::PermissionDenied;
+use rustix::fs::{Access, AtFlags, CWD, Mode, OFlags, accessat};
+use rustix::io::Errno;
+use rustix::process::geteuid;
+
+use crate::error::{Failure, Result};
+
+/// The file that names the last log and its database.
+const LOG_RECORD: &str = "log";
+
+/// The identity of a file. Inode numbers are reused, so the time of creation counts too.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct FileId(u64, u128);
+
+impl FileId {
+    pub(super) fn of(metadata: &Metadata) -> Self {
+        let created = metadata.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+        Self(metadata.ino(), created.unwrap_or_default().as_nanos())
+    }
+
+    pub(super) fn at(path: &Path) -> Option<Self> {
+        path.metadata().ok().as_ref().map(Self::of)
+    }
+}
+
+impl fmt::Display for FileId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.0, self.1)
+    }
+}
+
+/// The open files of a session.
+pub(crate) struct OwnFiles {
+    pub(crate) lock: File,
+    pub(crate) pipe: File,
+}
+
+pub(super) struct SessionFiles {
+    directory: PathBuf,
+    /// The database, which gives each file its owner and mode.
+    database: Metadata,
+}
+
+impl SessionFiles {
+    pub(super) fn open(directory: PathBuf, database: Metadata) -> Result<Self> {
+        match DirBuilder::new().mode(0o700).create(&directory) {
+            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error.into()),
+            _ => {}
+        }
+        // The files can end sessions and condemn the log, so only users of the database own them.
+        let (found, mode) = (directory.symlink_metadata()?, database.mode());
+        let is_trusted = [0, database.uid()].contains(&found.uid())
+            || (mode & 0o020 != 0 && (found.gid() == database.gid() || found.uid() == geteuid().as_raw()))
+            || mode & 0o002 != 0;
+        let files = Self { directory, database };
+        if is_trusted && found.is_dir() {
+            // The database may have got another owner or mode. Not every user can follow.
+            let _ = open(&files.directory, OFlags::DIRECTORY).and_then(|directory| files.share(&directory));
+            match accessat(CWD, &files.directory, Access::WRITE_OK, AtFlags::EACCESS) {
+                Err(Errno::ACCESS) => {}
+                result => return Ok(result.map(|()| files).map_err(io::Error::from)?),
+            }
+        }
+        let cause = "its directory with the suffix -sessions belongs to another user".into();
+        Err(Failure::Refused(
+            PermissionDenied,
+            cause,
+            "stop all processes of the file, and delete this directory",
+        ))
+    }
+
+    /// Excludes all further openings of the database, until the result is dropped.
+    pub(super) fn lock_directory(&self) -> Result<File> {
+        let directory = open(&self.directory, OFlags::DIRECTORY)?;
+        match directory.try_lock() {
+            Ok(()) => Ok(directory),
+            Err(TryLockError::WouldBlock) => Err(Failure::Busy),
+            Err(TryLockError::Error(error)) => Err(error.into()),
+        }
+    }
+
+    pub(super) fn record_log(&self, log: FileId, database: FileId) -> Result<()> {
+        let (path, record) = (self.directory.join(LOG_RECORD), format!("{log} {database}"));
+        if self.recorded_log() != record {
+            let _ = fs::remove_file(&path);
+            self.create(&path)?.write_all(record.as_bytes())?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn is_log_of_another_file(&self, log: FileId, database: FileId) -> bool {
+        self.recorded_log().strip_prefix(&format!("{log} ")).is_some_and(|id| id != database.to_string())
+    }
+
+    fn recorded_log(&self) -> String {
+        let mut record = String::new();
+        let file = open(&self.directory.join(LOG_RECORD), OFlags::RDONLY);
+        let _ = file.and_then(|file| file.take(200).read_to_string(&mut record));
+        record
+    }
+
+    pub(super) fn create_for(&self, session: &str) -> io::Result<OwnFiles> {
+        let lock = self.create(&self.path(session, "lock"))?;
+        lock.try_lock()?;
+        nix::unistd::mkfifo(&self.path(session, "pipe"), nix::sys::stat::Mode::S_IRWXU)?;
+        let pipe = self.open_pipe(session)?;
+        self.share(&pipe)?;
+        Ok(OwnFiles { lock, pipe })
+    }
+
+    /// Returns whether a process has the session's file lock, or `None` if this is unknown.
+    pub(super) fn probe(&self, session: &str, lock_file: &str) -> Option<bool> {
+        let file = open(&self.path(session, "lock"), OFlags::RDONLY).ok()?;
+        match file.try_lock_shared() {
+            Ok(()) => (FileId::of(&file.metadata().ok()?).to_string() == lock_file).then_some(false),
+            Err(TryLockError::WouldBlock) => Some(true),
+            Err(TryLockError::Error(_)) => None,
+        }
+    }
+
+    pub(super) fn wake(&self, session: &str) {
+        let _ = self.open_pipe(session).and_then(|mut pipe| pipe.write(&[0]));
+    }
+
+    pub(super) fn remove(&self, session: &str) {
+        if session.len() == 32 && session.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+            let _ = ["lock", "pipe"].map(|extension| fs::remove_file(self.path(session, extension)));
+        }
+    }
+
+    pub(super) fn remove_except(&self, kept: &[String]) {
+        for file in fs::read_dir(&self.directory).into_iter().flatten().flatten() {
+            if let Some((session, _)) = file.file_name().to_string_lossy().split_once('.')
+                && !kept.iter().any(|id| id == session)
+            {
+                self.remove(session);
+            }
+        }
+    }
+
+    fn path(&self, session: &str, extension: &str) -> PathBuf {
+        self.directory.join(format!("{session}.{extension}"))
+    }
+
+    /// Opens both ends, so a reader never sees the end and a writer never gets SIGPIPE.
+    fn open_pipe(&self, session: &str) -> io::Result<File> {
+        let pipe = open(&self.path(session, "pipe"), OFlags::RDWR)?;
+        if pipe.metadata()?.file_type().is_fifo() { Ok(pipe) } else { Err(io::ErrorKind::InvalidData.into()) }
+    }
+
+    fn create(&self, path: &Path) -> io::Result<File> {
+        let file = open(path, OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL)?;
+        self.share(&file)?;
+        Ok(file)
+    }
+
+    /// Gives a file to the users of the database. Only root can change the owner.
+    fn share(&self, file: &File) -> io::Result<()> {
+        let (owner, group) = (Some(self.database.uid()), Some(self.database.gid()));
+        let _ = fchown(file, owner, group).or_else(|_| fchown(file, None, group));
+        let mode = self.database.mode() & 0o666;
+        let search = if file.metadata()?.is_dir() { (mode & 0o444) >> 2 } else { 0 };
+        file.set_permissions(Permissions::from_mode(mode | search))
+    }
+}
+
+/// Opens a file without following a link that another user may have placed.
+fn open(path: &Path, flags: OFlags) -> io::Result<File> {
+    let flags = flags | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    Ok(rustix::fs::open(path, flags, Mode::RUSR | Mode::WUSR)?.into())
+}

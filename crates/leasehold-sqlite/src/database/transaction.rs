@@ -1,0 +1,130 @@
+//! The statements of a transaction, and the rule for the end of a session.
+//!
+//! # Implementation
+//!
+//! 1. A session is *over* once its time has passed or its process is proved dead. Both are final,
+//!    because a renewal checks the same rule first.
+//! 2. Only a write transaction removes a session. It excludes renewals, so its verdict is current.
+//!    A read may have missed a renewal, so its verdict is only a reason to start a write.
+//! 3. An entry counts until its row is removed.
+
+use std::cell::RefCell;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use leasehold_core::backend::Clock;
+use rusqlite::{Params, Row};
+
+use super::file::DatabaseFile;
+use super::session_files::{FileId, OwnFiles};
+use crate::error::{Failure, Result};
+
+/// A tuple with the columns of a row.
+pub(crate) trait Columns: for<'a> TryFrom<&'a Row<'a>, Error = rusqlite::Error> {}
+
+impl<T: for<'a> TryFrom<&'a Row<'a>, Error = rusqlite::Error>> Columns for T {}
+
+/// An open transaction of a session.
+pub(crate) struct Transaction<'a> {
+    pub(super) file: &'a DatabaseFile,
+    pub(crate) session: &'a str,
+    /// The removed sessions. After a rollback, their files must still prove their death.
+    pub(super) removed: RefCell<Vec<String>>,
+}
+
+impl Transaction<'_> {
+    pub(crate) fn execute(&self, sql: &str, parameters: impl Params) -> Result<()> {
+        self.file.connection.prepare_cached(sql)?.execute(parameters)?;
+        Ok(())
+    }
+
+    pub(crate) fn rows<T: Columns>(&self, sql: &str, parameters: impl Params) -> Result<Vec<T>> {
+        let mut statement = self.file.connection.prepare_cached(sql)?;
+        let rows = statement.query_map(parameters, |row| T::try_from(row))?;
+        Ok(rows.collect::<rusqlite::Result<_>>()?)
+    }
+
+    pub(crate) fn texts(&self, sql: &str, parameters: impl Params) -> Result<Vec<String>> {
+        Ok(self.rows(sql, parameters)?.into_iter().map(|(text,)| text).collect())
+    }
+
+    /// Returns the number in the first row, or 0 without a row.
+    pub(crate) fn number(&self, sql: &str, parameters: impl Params) -> Result<u64> {
+        Ok(self.rows::<(i64,)>(sql, parameters)?.first().map_or(0, |(number,)| number.unsigned_abs()))
+    }
+
+    /// Returns the revision of the last change.
+    pub(crate) fn revision(&self) -> Result<u64> {
+        self.number("SELECT revision FROM sequence", [])
+    }
+
+    /// Raises the revision to the wall clock's microseconds. Tokens thus keep rising if the file is
+    /// new, or has been restored from a backup.
+    pub(crate) fn raise_revision(&self) -> Result<()> {
+        let micros = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros();
+        self.execute("UPDATE sequence SET revision = max(revision, ?)", [micros.min(1 << 60) as i64])
+    }
+
+    pub(crate) fn open_session(&self, ttl: Duration) -> Result<OwnFiles> {
+        self.file.sessions.remove_except(&self.texts("SELECT id FROM sessions", [])?);
+        self.remove_sessions_that_are_over()?;
+        let files = self.file.sessions.create_for(self.session)?;
+        let (ttl, lock_file) = (ttl.as_millis() as i64, FileId::of(&files.lock.metadata()?).to_string());
+        self.execute(
+            "INSERT INTO sessions VALUES (?, ?, ?, ?)",
+            (self.session, ttl, self.now() + ttl, lock_file),
+        )?;
+        Ok(files)
+    }
+
+    pub(crate) fn renew_session(&self) -> Result<()> {
+        self.check_session()?;
+        self.execute("UPDATE sessions SET expires_at = ? + ttl WHERE id = ?", (self.now(), self.session))
+    }
+
+    pub(crate) fn close_session(&self) -> Result<()> {
+        self.remove_session(self.session.to_owned())?;
+        self.remove_sessions_that_are_over()
+    }
+
+    pub(crate) fn check_session(&self) -> Result<()> {
+        if self.is_over(self.session)? == Some(false) { Ok(()) } else { Err(Failure::SessionEnded) }
+    }
+
+    /// Returns `None` if the session has been removed.
+    pub(crate) fn is_over(&self, session: &str) -> Result<Option<bool>> {
+        let sql = "SELECT ttl, expires_at, lock_file FROM sessions WHERE id = ?";
+        Ok(self.rows(sql, [session])?.pop().map(|(ttl, expires_at, lock_file): (i64, i64, String)| {
+            let left = expires_at.saturating_sub(self.now());
+            let is_own = session == self.session;
+            match if is_own { Some(true) } else { self.file.sessions.probe(session, &lock_file) } {
+                Some(is_locked) => left <= 0 || !is_locked,
+                // More than the TTL can remain only from an earlier boot.
+                None => left <= 0 || left > ttl,
+            }
+        }))
+    }
+
+    pub(crate) fn is_any_over(&self, sessions: &[String]) -> Result<bool> {
+        sessions.iter().try_fold(false, |found, session| Ok(found || self.is_over(session)? == Some(true)))
+    }
+
+    pub(crate) fn remove_sessions_that_are_over(&self) -> Result<()> {
+        for session in self.texts("SELECT id FROM sessions", [])? {
+            if self.is_over(&session)? == Some(true) {
+                self.remove_session(session)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn remove_session(&self, session: String) -> Result<()> {
+        self.execute("DELETE FROM sessions WHERE id = ?", [&session])?;
+        self.removed.borrow_mut().push(session);
+        Ok(())
+    }
+
+    /// Returns the milliseconds since the boot, which are the same in all processes.
+    fn now(&self) -> i64 {
+        Clock::system().now().since_origin().as_millis() as i64 - self.file.clock_shift
+    }
+}

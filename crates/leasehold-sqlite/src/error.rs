@@ -1,0 +1,83 @@
+//! The kind and the remedy of each failure.
+
+use std::io;
+use std::path::Path;
+
+use leasehold_core::backend::{BackendError, BackendErrorKind, Idempotency};
+use rusqlite::ErrorCode;
+
+pub(crate) type Result<T> = std::result::Result<T, Failure>;
+
+/// The failure of a request, still without the names of the operation and the file.
+#[derive(Debug)]
+pub(crate) enum Failure {
+    Sqlite(rusqlite::Error),
+    Io(io::Error),
+    /// A cause and its remedy.
+    Refused(BackendErrorKind, String, &'static str),
+    /// Another session is writing. Nothing was changed.
+    Busy,
+    SessionEnded,
+}
+
+const BUSY: &str = "look for a stopped process, or an open transaction of the sqlite3 shell";
+const DENIED: &str = "this user must be able to write the file and its directory";
+const FULL: &str = "check the disk's free space, and the limit of open files";
+const MISSING: &str = "name a file in an existing directory, as in sqlite:///ABSOLUTE/PATH?namespace=NAME";
+pub(crate) const DAMAGED: &str = "stop all its processes, delete the file with its -wal and -shm files, and restore a backup if you have one";
+
+impl From<rusqlite::Error> for Failure {
+    fn from(error: rusqlite::Error) -> Self {
+        match error.sqlite_error_code() {
+            Some(ErrorCode::DatabaseBusy | ErrorCode::FileLockingProtocolFailed) => Self::Busy,
+            _ => Self::Sqlite(error),
+        }
+    }
+}
+
+impl From<io::Error> for Failure {
+    fn from(error: io::Error) -> Self {
+        Self::Io(error)
+    }
+}
+
+impl Failure {
+    pub(crate) fn is_disk_full(&self) -> bool {
+        matches!(self, Self::Sqlite(error) if error.sqlite_error_code() == Some(ErrorCode::DiskFull))
+    }
+
+    pub(crate) fn describe(self, what: &str, path: &Path, idempotency: Idempotency) -> BackendError {
+        use BackendErrorKind::{Corrupt, InvalidConfig, PermissionDenied, Unavailable};
+        let (cause, (kind, remedy)) = match self {
+            Self::SessionEnded => return BackendError::session_ended(what),
+            Self::Refused(kind, cause, remedy) => (cause, (kind, remedy)),
+            Self::Busy => ("another connection keeps the file locked".into(), (Unavailable, BUSY)),
+            // These errors come from outside SQLite, and precede the commit.
+            Self::Io(error) => {
+                use io::ErrorKind as Io;
+                let class = match error.kind() {
+                    Io::PermissionDenied | Io::ReadOnlyFilesystem => (PermissionDenied, DENIED),
+                    Io::NotFound | Io::NotADirectory | Io::InvalidFilename | Io::InvalidInput => {
+                        (InvalidConfig, MISSING)
+                    }
+                    _ => (Unavailable, FULL),
+                };
+                (error.to_string(), class)
+            }
+            Self::Sqlite(error) => {
+                let class = match error.sqlite_error_code() {
+                    Some(ErrorCode::ReadOnly | ErrorCode::PermissionDenied) => (PermissionDenied, DENIED),
+                    Some(ErrorCode::DiskFull | ErrorCode::CannotOpen) => (Unavailable, FULL),
+                    // The commit may have reached the disk.
+                    Some(ErrorCode::SystemIoFailure | ErrorCode::OutOfMemory) => {
+                        (idempotency.no_response_kind(), FULL)
+                    }
+                    // Damaged pages, missing tables, and values of a wrong type.
+                    _ => (Corrupt, DAMAGED),
+                };
+                (error.to_string(), class)
+            }
+        };
+        BackendError::new(kind, format!("{what}: {}: {cause}", path.display())).with_remedy(kind, remedy)
+    }
+}

@@ -1,0 +1,389 @@
+//! The requests of a session, each as a transaction.
+//!
+//! # Implementation
+//!
+//! 1. SQLite has a single writer. So a write transaction checks its conditions and changes the rows
+//!    in one step, and the changes become visible in the order of their revisions.
+//! 2. A power failure ends all sessions, so their rows need not be durable. Only the revision of an
+//!    enqueue, which becomes a token, and the changes of registers wait for the disk.
+//! 3. The file lock is released when the store is dropped, which is after the end of the session.
+
+use std::fs::File;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::Stream;
+use leasehold_core::Bytes;
+use leasehold_core::backend::replica::{EntryChange, ListedEntry, QueueSnapshot, RegisterState, WatchEvent};
+use leasehold_core::backend::store::{
+    EnqueueReply, EntryRevision, LoadedQueue, NewSession, QueueScope, Store, UpdateReply,
+};
+use leasehold_core::backend::{
+    AttemptId, BackendError, BackendErrorKind, Contender, Contenders, DeleteOutcome, EnqueueStatus, Entry,
+    Idempotency, KeyKind, KeyPath, Namespace, NewEntry, OwnEntry, RegisterWrite, RegisterWriteOutcome,
+    SessionOptions, UpdateEntry, VersionedValue,
+};
+use rustix::io::{FdFlags, fcntl_setfd};
+use tokio::net::unix::pipe;
+
+use crate::backend::SqliteBackend;
+use crate::database::{Access, Database, Transaction, Work};
+use crate::error::{self, Failure};
+use crate::watches::Watches;
+
+type Result<T> = std::result::Result<T, BackendError>;
+
+/// The longest queue that the reply to an enqueue includes.
+const MAX_REPLIED_CONTENDERS: usize = 16;
+
+/// The [`Store`] of a session. Applications need only [`SqliteBackend`]; tests can wrap the store
+/// to inject faults.
+#[derive(Debug)]
+pub struct SqliteStore {
+    database: Arc<Database>,
+    watches: Arc<Watches>,
+    namespace: Namespace,
+    ttl: Duration,
+    _file_lock: File,
+}
+
+impl SqliteStore {
+    /// The version of the stored data.
+    pub const FORMAT: u32 = 1;
+
+    /// Opens the file. Returns the store and its task, for
+    /// [`open_session`](leasehold_core::backend::store::open_session).
+    ///
+    /// # Errors
+    /// `InvalidConfig` for an unsuitable path or a foreign file, `PermissionDenied`, `Corrupt` for
+    /// a damaged file, `Unsupported` for another format, and `Unavailable` for a locked file or a
+    /// full disk.
+    ///
+    /// # Cancel safety
+    /// Dropping the future leaves at most a session that counts as dead.
+    pub async fn connect(
+        backend: &SqliteBackend,
+        options: &SessionOptions,
+        NewSession { id, ttl, renew_now, .. }: NewSession,
+    ) -> Result<(Self, impl Future<Output = ()> + Send + use<>)> {
+        const WHAT: &str = "opening of a session";
+        let failed = |failure: Failure| failure.describe(WHAT, &backend.path, Idempotency::ReadOnly);
+        let database = Arc::new(Database::start(&backend.path, id, options.request_timeout).map_err(failed)?);
+        let opening =
+            database.run_within(options.connect_timeout, WHAT, Access::Write, move |tx| tx.open_session(ttl));
+        // A session that was created after all has no file lock, and counts as dead.
+        let files = opening.await.map_err(|error| match error.kind() {
+            BackendErrorKind::Indeterminate => error.reworded(BackendErrorKind::Unavailable, error.message()),
+            _ => error,
+        })?;
+        if backend.include_children {
+            fcntl_setfd(&files.lock, FdFlags::empty()).map_err(|error| failed(Failure::Io(error.into())))?;
+        }
+        let wake_ups = pipe::Receiver::from_file(files.pipe).map_err(|error| failed(error.into()))?;
+        let (watches, namespace) = (Arc::<Watches>::default(), options.namespace.clone());
+        let store = Self {
+            database: database.clone(),
+            watches: watches.clone(),
+            namespace,
+            ttl,
+            _file_lock: files.lock,
+        };
+        Ok((store, async move { watches.serve(&database, wake_ups, renew_now).await }))
+    }
+
+    async fn select<T: Send + 'static>(&self, what: &str, work: impl Work<T>) -> Result<T> {
+        self.database.run(what, Access::Read, work).await
+    }
+
+    /// Runs a change, unless the session has ended.
+    async fn change<T: Send + 'static>(&self, what: &str, access: Access, work: impl Work<T>) -> Result<T> {
+        self.database.run(what, access, move |tx| tx.check_session().and_then(|()| work(tx))).await
+    }
+
+    /// Lists the paths of a kind, without their prefix. `sql` takes the bounds of the range.
+    async fn keys(&self, what: &str, kind: KeyKind, after: &str, sql: String) -> Result<Vec<String>> {
+        let prefix = KeyPath::prefix(&self.namespace, kind);
+        // `0` follows `/` in ASCII.
+        let range = [format!("{prefix}{after}"), format!("{}0", prefix.trim_end_matches('/'))];
+        let paths = self.select(what, move |tx| tx.texts(&sql, range.each_ref())).await?;
+        Ok(paths.iter().filter_map(|path| Some(path.strip_prefix(&prefix)?.to_owned())).collect())
+    }
+}
+
+/// A row of `entries`, without its value.
+struct EntryRow {
+    contender: Contender,
+    version: u64,
+    session: String,
+}
+
+/// Reads the entries that meet a condition, in order. Skips rows in a foreign format.
+fn entry_rows(
+    tx: &Transaction<'_>,
+    condition: &str,
+    with: impl rusqlite::Params,
+) -> error::Result<Vec<EntryRow>> {
+    let sql = format!("SELECT attempt, entry_order, mode, version, session FROM entries WHERE {condition}");
+    let parse = |(attempt, order, mode, version, session): (String, i64, String, i64, String)| {
+        let position = order.try_into().ok()?;
+        let contender = Contender { attempt: attempt.parse().ok()?, position, mode: mode.parse().ok()? };
+        Some(EntryRow { contender, version: version.try_into().ok()?, session })
+    };
+    Ok(tx.rows(&sql, with)?.into_iter().filter_map(parse).collect())
+}
+
+fn queue_rows(tx: &Transaction<'_>, queue: &KeyPath) -> error::Result<Vec<EntryRow>> {
+    entry_rows(tx, "queue = ? ORDER BY entry_order", [queue.as_str()])
+}
+
+fn find(tx: &Transaction<'_>, queue: &KeyPath, attempt: AttemptId) -> error::Result<Option<EntryRow>> {
+    Ok(entry_rows(tx, "queue = ? AND attempt = ?", (queue.as_str(), attempt.to_string()))?.pop())
+}
+
+fn with_value(tx: &Transaction<'_>, row: EntryRow) -> error::Result<Entry> {
+    let Contender { attempt, position: order, mode } = row.contender;
+    let sql = "SELECT CAST(value AS BLOB) FROM entries WHERE entry_order = ?";
+    let (value,): (Vec<u8>,) = tx.rows(sql, [order.cast_signed()])?.pop().unwrap_or_default();
+    Ok(Entry { attempt, order, mode, value: value.into(), version: row.version })
+}
+
+fn register_version(tx: &Transaction<'_>, register: &KeyPath) -> error::Result<u64> {
+    tx.number("SELECT version FROM registers WHERE path = ?", [register.as_str()])
+}
+
+fn enqueue(tx: &Transaction<'_>, queue: &KeyPath, entry: &NewEntry) -> error::Result<EnqueueReply> {
+    let (path, attempt) = (queue.as_str(), entry.attempt.to_string());
+    if let Some(EntryRow { contender, version, .. }) = find(tx, queue, entry.attempt)? {
+        return Ok(EnqueueReply::Placed { order: contender.position, version, len: None, contenders: None });
+    }
+    if tx.number("SELECT 1 FROM tombstones WHERE queue = ? AND attempt = ?", (path, &attempt))? == 1 {
+        return Ok(EnqueueReply::Withdrawn);
+    }
+    let contenders =
+        || Ok::<Contenders, Failure>(queue_rows(tx, queue)?.iter().map(|row| row.contender).collect());
+    if entry.only_if_free && !contenders()?.admits(entry.mode) {
+        if tx.is_any_over(&tx.texts("SELECT DISTINCT session FROM entries WHERE queue = ?", [path])?)? {
+            tx.remove_sessions_that_are_over()?;
+            tx.check_session()?;
+        }
+        if !contenders()?.admits(entry.mode) {
+            return Ok(EnqueueReply::Busy);
+        }
+    }
+    tx.raise_revision()?;
+    tx.execute(
+        "INSERT INTO entries SELECT revision + 1, ?, ?, ?, revision + 1, ?, ? FROM sequence",
+        (path, &attempt, tx.session, entry.mode.to_string(), &entry.value[..]),
+    )?;
+    let (order, len) = (tx.revision()?, tx.number("SELECT count(*) FROM entries WHERE queue = ?", [path])?);
+    let mut contenders =
+        (entry.only_if_free || len <= MAX_REPLIED_CONTENDERS as u64).then(contenders).transpose()?;
+    contenders.iter_mut().for_each(|contenders| contenders.set_revision(order));
+    Ok(EnqueueReply::Placed { order, version: order, len: None, contenders })
+}
+
+impl Store for SqliteStore {
+    const NAME: &'static str = "SQLite";
+
+    /// `connect` has created the session together with its files.
+    async fn open(&self) -> Result<()> {
+        self.renew().await
+    }
+
+    async fn renew(&self) -> Result<()> {
+        self.database
+            .run_within(self.ttl, "renewal of the session", Access::Renewal, |tx| tx.renew_session())
+            .await
+    }
+
+    async fn close(&self) -> Result<()> {
+        self.database.run("end of the session", Access::Last, |tx| tx.close_session()).await
+    }
+
+    /// Returns no time, because the watches probe the awaited sessions.
+    async fn sweep(&self, _is_awaited: bool) -> Result<Option<Duration>> {
+        const WHAT: &str = "removal of sessions";
+        if self.select(WHAT, |tx| tx.is_any_over(&tx.texts("SELECT id FROM sessions", [])?)).await? {
+            self.database.run(WHAT, Access::Write, |tx| tx.remove_sessions_that_are_over()).await?;
+        }
+        Ok(None)
+    }
+
+    async fn wait_reconnected(&self) {
+        self.watches.restored.notified().await;
+    }
+
+    async fn enqueue(&self, queue: &KeyPath, entry: &NewEntry) -> Result<EnqueueReply> {
+        let (queue, entry) = (queue.clone(), entry.clone());
+        self.change("creation of an entry", Access::Durable, move |tx| enqueue(tx, &queue, &entry)).await
+    }
+
+    async fn withdraw(
+        &self,
+        queue: &KeyPath,
+        attempt: AttemptId,
+        enqueue_status: EnqueueStatus,
+    ) -> Result<Option<EntryRevision>> {
+        let queue = queue.clone();
+        let withdraw = move |tx: &Transaction<'_>| {
+            if enqueue_status == EnqueueStatus::Unknown {
+                let row = (queue.as_str(), attempt.to_string(), tx.session);
+                tx.execute("INSERT OR IGNORE INTO tombstones VALUES (?, ?, ?)", row)?;
+            }
+            let Some(row) = find(tx, &queue, attempt)? else { return Ok(None) };
+            tx.execute("DELETE FROM entries WHERE entry_order = ?", [row.contender.position.cast_signed()])?;
+            Ok(Some(EntryRevision { revision: tx.revision()?, is_own: row.session == tx.session }))
+        };
+        self.change("removal of an entry", Access::Write, withdraw).await
+    }
+
+    async fn update_entry(&self, queue: &KeyPath, change: &UpdateEntry) -> Result<UpdateReply> {
+        let (queue, change) = (queue.clone(), change.clone());
+        let update = move |tx: &Transaction<'_>| {
+            let Some(row) = find(tx, &queue, change.attempt)? else { return Ok(UpdateReply::NoEntry) };
+            if change.if_version.is_some_and(|version| version != row.version) {
+                return Ok(UpdateReply::VersionDiffers);
+            }
+            tx.execute(
+                "UPDATE entries SET version = (SELECT revision + 1 FROM sequence), mode = ?, value = ? \
+                 WHERE entry_order = ?",
+                (change.mode.to_string(), &change.value[..], row.contender.position.cast_signed()),
+            )?;
+            Ok(UpdateReply::Done(EntryRevision {
+                revision: tx.revision()?,
+                is_own: row.session == tx.session,
+            }))
+        };
+        self.change("change of an entry", Access::Write, update).await
+    }
+
+    async fn entry(&self, queue: &KeyPath, attempt: AttemptId) -> Result<Option<Entry>> {
+        let queue = queue.clone();
+        let read =
+            move |tx: &Transaction<'_>| find(tx, &queue, attempt)?.map(|row| with_value(tx, row)).transpose();
+        self.select("read of an entry", read).await
+    }
+
+    async fn entries(&self, queue: &KeyPath) -> Result<Vec<Entry>> {
+        self.sweep(true).await?;
+        let queue = queue.clone();
+        let read = move |tx: &Transaction<'_>| {
+            queue_rows(tx, &queue)?.into_iter().map(|row| with_value(tx, row)).collect()
+        };
+        self.select("listing of entries", read).await
+    }
+
+    async fn load_queue(&self, queue: &KeyPath, scope: QueueScope) -> Result<LoadedQueue> {
+        let (queue, watches) = (queue.clone(), self.watches.clone());
+        let load = move |tx: &Transaction<'_>| {
+            let rows = queue_rows(tx, &queue)?;
+            let is_own = |at: usize| rows.get(at).is_some_and(|row| row.session == tx.session);
+            let awaited =
+                (0..rows.len()).filter(|at| !is_own(*at) && (scope == QueueScope::Queue || is_own(at + 1)));
+            watches.set_awaited(&queue, scope, awaited.map(|at| rows[at].session.clone()).collect());
+            let entries =
+                rows.iter().map(|row| ListedEntry { contender: row.contender, version: row.version });
+            Ok(QueueSnapshot { revision: tx.revision()?, entries: entries.collect() })
+        };
+        Ok(LoadedQueue {
+            snapshot: self.select("listing of a queue", load).await?,
+            next_expiry: None,
+            entries_ahead: 0,
+        })
+    }
+
+    fn watch_queue(
+        &self,
+        queue: &KeyPath,
+        scope: QueueScope,
+    ) -> impl Stream<Item = WatchEvent<Vec<EntryChange>>> + Send {
+        self.watches.watch(queue, scope)
+    }
+
+    async fn queues(&self, kind: KeyKind) -> Result<Vec<String>> {
+        self.sweep(true).await?;
+        let sql =
+            "SELECT DISTINCT queue FROM entries JOIN sessions ON id = session WHERE queue > ? AND queue < ?";
+        self.keys("listing of queues", kind, "", sql.into()).await
+    }
+
+    async fn own_entries(&self) -> Result<Vec<OwnEntry>> {
+        let sql = "SELECT queue, attempt FROM entries WHERE session = ?";
+        let rows = self.select("listing of the session's entries", |tx| tx.rows(sql, [tx.session])).await?;
+        let parse = |(queue, attempt): (String, String)| {
+            Some(OwnEntry {
+                queue: KeyPath::parse_queue(&self.namespace, &queue)?,
+                attempt: attempt.parse().ok()?,
+            })
+        };
+        Ok(rows.into_iter().filter_map(parse).collect())
+    }
+
+    async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>> {
+        let (register, sql) =
+            (register.clone(), "SELECT version, CAST(value AS BLOB) FROM registers WHERE path = ?");
+        let mut rows = self.select("read of a register", move |tx| tx.rows(sql, [register.as_str()])).await?;
+        let parse = |(version, value): (i64, Vec<u8>)| VersionedValue {
+            value: Bytes::from(value),
+            version: version.unsigned_abs(),
+        };
+        Ok(rows.pop().map(parse))
+    }
+
+    async fn write(&self, register: &KeyPath, write: RegisterWrite) -> Result<RegisterWriteOutcome> {
+        let register = register.clone();
+        let write = move |tx: &Transaction<'_>| {
+            if let Some(held) = &write.if_held {
+                match find(tx, &held.queue, held.attempt)? {
+                    Some(EntryRow { contender, session, .. })
+                        if held.matches(contender.position, contender.mode)
+                            && tx.is_over(&session)? == Some(false) => {}
+                    _ => return Ok(RegisterWriteOutcome::NotHeld),
+                }
+            }
+            let version = register_version(tx, &register)?;
+            if write.if_version.is_some_and(|expected| expected != version) {
+                return Ok(RegisterWriteOutcome::VersionDiffers);
+            }
+            tx.raise_revision()?;
+            let sql = "REPLACE INTO registers SELECT ?, revision + 1, ? FROM sequence";
+            tx.execute(sql, (register.as_str(), &write.value[..]))?;
+            Ok(RegisterWriteOutcome::Written { version: register_version(tx, &register)? })
+        };
+        self.change("write of a register", Access::Durable, write).await
+    }
+
+    async fn delete(&self, register: &KeyPath, version: u64) -> Result<DeleteOutcome> {
+        let register = register.clone();
+        let delete = move |tx: &Transaction<'_>| {
+            if version == 0 || register_version(tx, &register)? != version {
+                return Ok(DeleteOutcome::VersionDiffers);
+            }
+            tx.execute("DELETE FROM registers WHERE path = ?", [register.as_str()])?;
+            Ok(DeleteOutcome::Deleted)
+        };
+        self.change("deletion of a register", Access::Durable, delete).await
+    }
+
+    async fn register_keys(&self, kind: KeyKind, after: Vec<u8>, limit: usize) -> Result<Vec<Vec<u8>>> {
+        let sql =
+            format!("SELECT path FROM registers WHERE path > ? AND path < ? ORDER BY path LIMIT {limit}");
+        let keys = self.keys("listing of registers", kind, &String::from_utf8_lossy(&after), sql).await?;
+        Ok(keys.into_iter().map(Vec::from).collect())
+    }
+
+    async fn load_register(&self, register: &KeyPath) -> Result<RegisterState> {
+        let register = register.clone();
+        let load = move |tx: &Transaction<'_>| {
+            Ok(RegisterState { version: register_version(tx, &register)?, revision: tx.revision()? })
+        };
+        self.select("wait for a register", load).await
+    }
+
+    fn watch_register(
+        &self,
+        register: &KeyPath,
+    ) -> impl Stream<Item = WatchEvent<Vec<RegisterState>>> + Send {
+        self.watches.watch(register, QueueScope::Queue)
+    }
+}

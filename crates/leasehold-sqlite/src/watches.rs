@@ -1,0 +1,170 @@
+//! The watches of a session, and the task that serves them.
+//!
+//! # Implementation
+//!
+//! 1. A watch reports no single changes. Each event is a `Resync`, after which the core loads a
+//!    snapshot. Events that are not yet taken merge into a single event.
+//! 2. The task is the only writer of the session's rows in the table `watches`. It sends the first
+//!    event after the row exists. So each change is in a snapshot, or marks the row.
+//! 3. The task reads the marks after a byte in the session's pipe, and every [`CHECK_INTERVAL`]. So
+//!    a writer that dies between its commit and the wake-up delays a waiter only briefly.
+//! 4. Each check also probes the *awaited* sessions, which own the entries that a watch depends on.
+//!    Their removal marks the watch like any change.
+//! 5. A restore may have removed rows, and changes SQLite's schema version. The task then writes
+//!    all rows again.
+//! 6. A dropped stream leaves its row until the next check. A failed check is repeated at the next
+//!    interval. Without watches, the task sleeps.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{Stream, stream};
+use leasehold_core::backend::replica::WatchEvent;
+use leasehold_core::backend::store::QueueScope;
+use leasehold_core::backend::sync::Mutex;
+use leasehold_core::backend::{BackendError, BackendErrorKind, KeyPath};
+use tokio::net::unix::pipe;
+use tokio::sync::{Notify, watch};
+use tokio::time::sleep;
+
+use crate::database::{Access, Database, Transaction};
+
+/// Leaves enough of the promised 100 ms to remove a dead holder and grant the lock.
+const CHECK_INTERVAL: Duration = Duration::from_millis(40);
+
+/// A path, and `true` if all its changes are watched.
+type Key = (String, bool);
+
+#[derive(Debug, Default)]
+struct Watch {
+    events: watch::Sender<()>,
+    has_row: bool,
+    awaited: Vec<String>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Watches {
+    all: Mutex<HashMap<Key, Watch>>,
+    added: Notify,
+    pub(crate) restored: Notify,
+}
+
+/// The state of the file at the last check.
+#[derive(Clone, Copy, Default)]
+struct Seen {
+    revision: u64,
+    schema_version: u64,
+}
+
+fn key(path: &KeyPath, scope: QueueScope) -> Key {
+    (path.as_str().to_owned(), scope == QueueScope::Queue)
+}
+
+impl Watches {
+    pub(crate) fn watch<T>(
+        &self,
+        path: &KeyPath,
+        scope: QueueScope,
+    ) -> impl Stream<Item = WatchEvent<T>> + use<T> {
+        let mut all = self.all.lock();
+        let watch = all.entry(key(path, scope)).or_default();
+        let events = watch.events.subscribe();
+        // The task then sends the first event.
+        watch.has_row = false;
+        self.added.notify_one();
+        stream::unfold(events, async |mut events| {
+            events.changed().await.ok().map(|()| (WatchEvent::Resync, events))
+        })
+    }
+
+    pub(crate) fn set_awaited(&self, path: &KeyPath, scope: QueueScope, sessions: Vec<String>) {
+        if let Some(watch) = self.all.lock().get_mut(&key(path, scope)) {
+            watch.awaited = sessions;
+        }
+    }
+
+    /// Serves the watches until the future is dropped.
+    pub(crate) async fn serve(&self, database: &Database, wake_ups: pipe::Receiver, renew_now: Arc<Notify>) {
+        let mut seen = Seen::default();
+        loop {
+            let is_idle = self.all.lock().is_empty();
+            tokio::select! {
+                _ = wake_ups.readable() => while matches!(wake_ups.try_read(&mut [0; 512]), Ok(1..)) {},
+                () = self.added.notified() => {}
+                () = sleep(CHECK_INTERVAL), if !is_idle => {}
+            }
+            let results = [self.update_rows(database).await, self.check(database, &mut seen).await];
+            // The renewal reports the loss.
+            if results
+                .iter()
+                .any(|result| result.as_ref().is_err_and(|e| e.kind() == BackendErrorKind::SessionLost))
+            {
+                renew_now.notify_one();
+            }
+        }
+    }
+
+    async fn update_rows(&self, database: &Database) -> Result<(), BackendError> {
+        let is_outdated = |watch: &Watch| watch.events.is_closed() || !watch.has_row;
+        let updates: Arc<[(Key, bool)]> = (self.all.lock().iter().filter(|(_, watch)| is_outdated(watch)))
+            .map(|(key, watch)| (key.clone(), !watch.events.is_closed()))
+            .collect();
+        if updates.is_empty() {
+            return Ok(());
+        }
+        let rows = updates.clone();
+        let update = move |tx: &Transaction<'_>| {
+            tx.check_session()?;
+            rows.iter().try_for_each(|((path, is_whole), is_open)| {
+                let sql = match is_open {
+                    true => "INSERT OR IGNORE INTO watches (path, is_whole, session) VALUES (?, ?, ?)",
+                    false => "DELETE FROM watches WHERE path = ? AND is_whole = ? AND session = ?",
+                };
+                tx.execute(sql, (path, is_whole, tx.session))
+            })
+        };
+        database.run("change of the watches", Access::Write, update).await?;
+        let mut all = self.all.lock();
+        for (key, is_open) in updates.iter() {
+            match all.get_mut(key) {
+                Some(watch) if *is_open => {
+                    watch.has_row = true;
+                    watch.events.send_replace(());
+                }
+                // A new stream may have come meanwhile.
+                Some(watch) if watch.events.is_closed() => drop(all.remove(key)),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    async fn check(&self, database: &Database, seen: &mut Seen) -> Result<(), BackendError> {
+        let awaited: HashSet<_> = self.all.lock().values().flat_map(|watch| watch.awaited.clone()).collect();
+        let (awaited, before) = (Vec::from_iter(awaited), *seen);
+        let read = move |tx: &Transaction<'_>| {
+            tx.check_session()?;
+            let sql = "SELECT path, is_whole FROM watches WHERE changed_at > ? AND session = ?";
+            let changed: Vec<Key> = tx.rows(sql, (before.revision.cast_signed(), tx.session))?;
+            let now =
+                Seen { revision: tx.revision()?, schema_version: tx.number("PRAGMA schema_version", [])? };
+            Ok((changed, now, tx.is_any_over(&awaited)?))
+        };
+        let (changed, now, is_any_over) = database.run("check of the watches", Access::Read, read).await?;
+        *seen = now;
+        if before.schema_version != 0 && before.schema_version != now.schema_version {
+            self.all.lock().values_mut().for_each(|watch| watch.has_row = false);
+            self.restored.notify_one();
+        }
+        for key in changed {
+            self.all.lock().get(&key).inspect(|watch| watch.events.send_replace(()));
+        }
+        if is_any_over {
+            database
+                .run("removal of sessions", Access::Write, |tx| tx.remove_sessions_that_are_over())
+                .await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,12 @@
+//! The behaviour that is specific to a file: dead processes, clocks, permissions and bad input.
+//!
+//! The tests mount file systems and change users, so they need root.
+
+#![cfg(target_os = "linux")]
+
+mod bad_files;
+mod disks;
+mod permissions;
+mod processes;
+mod replaced_files;
+mod support;

@@ -1,0 +1,104 @@
+//! The modes of new files, and several users.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
+use std::path::Path;
+
+use leasehold::ErrorKind::PermissionDenied;
+use leasehold_fixtures::process::Worker;
+use leasehold_fixtures::until_queued;
+
+use crate::support::{LONG_TTL, Place, assert_refused, start_worker};
+
+const GROUP: u32 = 60_000;
+
+/// Starts a worker as a member of [`GROUP`], with a strict umask. The capability lets the user run
+/// the test program, but not write.
+fn start_as(place: &Place, user: u32) -> Worker {
+    let script = format!(
+        "umask 077; exec setpriv --reuid={user} --regid={user} --groups={GROUP} \
+         --inh-caps=+dac_read_search --ambient-caps=+dac_read_search \"$@\""
+    );
+    start_worker(&place.url(LONG_TTL), &["sh", "-c", &script, "sh"])
+}
+
+fn set_up(path: &Path, owner: u32, mode: u32) {
+    chown(path, Some(owner), Some(GROUP)).expect("this test needs root");
+    fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
+}
+
+/// Asserts the owner, if given, and the mode of all files in the place.
+fn assert_files(place: &Place, owner: Option<u32>, file_mode: u32, directory_mode: u32) {
+    let files =
+        fs::read_dir(place.0.path()).unwrap().chain(fs::read_dir(place.path("locks.db-sessions")).unwrap());
+    for file in files.map(Result::unwrap) {
+        let metadata = file.metadata().unwrap();
+        assert_eq!(
+            metadata.mode() & 0o777,
+            if metadata.is_dir() { directory_mode } else { file_mode },
+            "{file:?}"
+        );
+        assert!(owner.is_none_or(|owner| owner == metadata.uid()), "{file:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_new_file_is_private() {
+    for mode in [0o755, 0o775, 0o1777] {
+        let place = Place::new();
+        set_up(place.0.path(), 0, mode);
+        let _coordinator = place.connect().await;
+        assert_files(&place, Some(0), 0o600, 0o700);
+        assert!(start_as(&place, 60_001).expect("failed").await.starts_with("PermissionDenied"));
+    }
+}
+
+#[tokio::test]
+async fn the_users_of_a_group_directory_share_their_locks() {
+    let place = Place::new();
+    set_up(place.0.path(), 0, 0o2770);
+    let mut first = start_as(&place, 60_001);
+    first.request("lock", "held").await;
+    let mut second = start_as(&place, 60_002);
+    second.send("lock").await;
+    let mutex = place.connect().await.mutex("a");
+    until_queued(&mutex, 2).await;
+    assert_files(&place, None, 0o660, 0o770);
+    first.kill().await;
+    second.expect("held").await;
+}
+
+#[tokio::test]
+async fn root_does_not_lock_the_owner_out() {
+    let place = Place::new();
+    set_up(place.0.path(), 60_001, 0o700);
+    let _coordinator = place.connect().await;
+    assert_files(&place, Some(60_001), 0o600, 0o700);
+    start_as(&place, 60_001).request("lock", "held").await;
+}
+
+#[tokio::test]
+async fn a_read_only_directory_or_file_is_refused_and_left_as_it_was() {
+    for (directory_mode, file_mode) in [(0o555, None), (0o555, Some(0o666)), (0o777, Some(0o444))] {
+        let place = Place::new();
+        if let Some(mode) = file_mode {
+            place.create().await;
+            set_up(&place.file(), 0, mode);
+        }
+        set_up(place.0.path(), 0, directory_mode);
+        let before = place.contents();
+        let error = start_as(&place, 60_001).expect("failed").await;
+        assert!(error.starts_with("PermissionDenied") && error.contains("able to write"), "{error}");
+        assert!(place.contents() == before);
+    }
+}
+
+#[tokio::test]
+async fn a_directory_of_sessions_that_a_stranger_owns_is_refused() {
+    let place = Place::new();
+    set_up(place.0.path(), 0, 0o1777);
+    fs::create_dir(place.path("locks.db-sessions")).unwrap();
+    set_up(&place.path("locks.db-sessions"), 60_002, 0o777);
+    assert!(start_as(&place, 60_001).expect("failed").await.contains("-sessions belongs to another user"));
+    assert_refused(&place.file(), PermissionDenied, "-sessions belongs to another user").await;
+}

@@ -1,0 +1,113 @@
+//! Files that are deleted, replaced or copied while in use.
+
+use leasehold::LossReason;
+use leasehold_fixtures::until;
+use leasehold_testkit::soon;
+
+use crate::support::{LONG_TTL, Place, run};
+
+fn shell(place: &Place, script: &str) {
+    run("sh", &["-ec", &format!("cd {}; {script}", place.0.path().display())]);
+}
+
+const REPLACEMENTS: [&str; 9] = [
+    "rm locks.db",
+    "rm -r locks.db*",
+    "rm locks.db-wal",
+    "rm locks.db-shm",
+    "rm -r locks.db-*",
+    "mv locks.db moved.db",
+    "mv backup.db locks.db",
+    "rm locks.db; cp backup.db locks.db",
+    ": > locks.db",
+];
+
+async fn place_with_backup() -> Place {
+    let place = Place::new();
+    place.create().await;
+    shell(&place, "cp locks.db backup.db");
+    place
+}
+
+#[tokio::test]
+async fn a_replacement_ends_the_hold_and_the_next_session_works() {
+    for script in REPLACEMENTS {
+        let place = place_with_backup().await;
+        let (mutex, bystander) = (place.connect().await.mutex("a"), place.connect().await);
+        let guard = mutex.lock().await.unwrap();
+        // An idle session would notice the change only at its next renewal.
+        let watched = bystander.mutex("b").lock().await.unwrap();
+        shell(&place, script);
+        assert_eq!(soon(guard.lost()).await, LossReason::SessionEnded, "{script}");
+        soon(watched.lost()).await;
+        let next = soon(mutex.lock()).await.unwrap_or_else(|error| panic!("{script}: {error}"));
+        assert!(next.fencing_token() > guard.fencing_token(), "{script}");
+        assert!(bystander.mutex("a").try_lock().await.unwrap().is_none(), "{script}");
+    }
+}
+
+/// The paused process keeps the old log open, and closes it after the new file is in use.
+#[tokio::test]
+async fn a_paused_user_of_the_old_file_does_not_damage_the_new_file() {
+    // Deleting the index loses no data, and an emptied file stays locked by the paused process.
+    for script in
+        REPLACEMENTS.into_iter().filter(|script| !["rm locks.db-shm", ": > locks.db"].contains(script))
+    {
+        let place = place_with_backup().await;
+        let (mut old, token) = place.holder(LONG_TTL).await;
+        old.request("write", "written").await;
+        place.pause(&old);
+        shell(&place, script);
+        let coordinator = place.connect().await;
+        let guard = soon(coordinator.mutex("a").lock()).await.unwrap();
+        assert!(guard.fencing_token() > token, "{script}");
+        assert_eq!(
+            coordinator.register("r").read().await.unwrap(),
+            None,
+            "{script}: the old log was applied"
+        );
+        old.resume();
+        old.request("lost", "lost").await;
+        old.send("lock").await;
+        until(async || coordinator.mutex("a").contenders().await.unwrap().len() == 2).await;
+        guard.release().await.unwrap();
+        old.expect("held").await;
+    }
+}
+
+#[tokio::test]
+async fn foreign_data_over_the_file_ends_the_hold_and_stays() {
+    for script in ["echo foreign > locks.db", "echo foreign > new; mv new locks.db"] {
+        let place = Place::new();
+        let (mut holder, _) = place.holder(LONG_TTL).await;
+        shell(&place, script);
+        holder.request("lost", "lost").await;
+        assert!(holder.request("lock", "failed").await.contains("not a leasehold database"));
+        holder.wait().await;
+        assert_eq!(std::fs::read_to_string(place.file()).unwrap(), "foreign\n");
+    }
+}
+
+#[tokio::test]
+async fn a_copied_directory_keeps_the_commits_in_its_log() {
+    let (place, copy) = (Place::new(), Place::new());
+    let (mut holder, _) = place.holder("2s").await;
+    holder.request("write", "written").await;
+    holder.kill().await;
+    shell(&place, &format!("cp -a . {}", copy.0.path().display()));
+    let coordinator = copy.connect().await;
+    assert_eq!(coordinator.register("r").read().await.unwrap().unwrap().value, "value");
+    drop(soon(coordinator.mutex("a").lock()).await.unwrap());
+}
+
+#[tokio::test]
+async fn tokens_rise_after_a_restore_that_the_session_survives() {
+    let place = Place::new();
+    let (mut worker, _) = place.holder(LONG_TTL).await;
+    worker.request("release", "released").await;
+    shell(&place, "sqlite3 -cmd '.timeout 60000' locks.db '.backup backup.db'");
+    let forgotten = worker.request("lock", "held").await;
+    worker.request("release", "released").await;
+    shell(&place, "sqlite3 -cmd '.timeout 60000' locks.db '.restore backup.db'");
+    assert!(worker.request("lock", "held").await > forgotten);
+}
