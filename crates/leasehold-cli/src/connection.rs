@@ -13,12 +13,15 @@ use crate::exit::CliError;
 /// Timeout for closing a session.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
+const URL_FORMS: &str = "as in etcd://127.0.0.1:2379, or sqlite:///path/to/locks.db for this machine alone";
+
 /// The service.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ConnectionArgs {
     /// The service, as etcd://HOST:PORT/NAMESPACE, zookeeper://…, redis://…,
     /// redis+sentinel://…, redis+cluster://… or postgres://HOST/DATABASE/NAMESPACE; over TLS
-    /// etcds://…, zookeepers://…, rediss://… or postgres://…?sslmode=verify-full
+    /// etcds://…, zookeepers://…, rediss://… or postgres://…?sslmode=verify-full; for a single
+    /// machine without a server, sqlite:///PATH?namespace=NAMESPACE
     ///
     /// A password on the command line is visible in the process list. Set LEASEHOLD_URL, or use
     /// ?password_file=PATH or ?password_env=NAME.
@@ -30,7 +33,7 @@ pub(crate) struct ConnectionArgs {
 fn parse_url(text: &str) -> Result<String, &'static str> {
     match text.is_empty() || text.contains(':') {
         true => Ok(text.to_owned()),
-        false => Err("--url, or LEASEHOLD_URL, takes a URL such as etcd://HOST:PORT"),
+        false => Err("--url, or LEASEHOLD_URL, takes a URL such as etcd://HOST:PORT or sqlite:///PATH"),
     }
 }
 
@@ -38,16 +41,15 @@ impl ConnectionArgs {
     /// Returns the URL, if it names a service that processes can share.
     pub(crate) fn url(&self) -> Result<&str, CliError> {
         let Some(url) = self.url.as_deref().filter(|url| !url.is_empty()) else {
-            return Err(CliError::usage(
-                "no service is named; give --url or set LEASEHOLD_URL, as in etcd://127.0.0.1:2379",
-            ));
+            // A default file would let two machines run the same job.
+            return Err(CliError::usage(format!(
+                "no service is named; give --url or set LEASEHOLD_URL, {URL_FORMS}"
+            )));
         };
         let scheme = url.split_once(':').map_or("", |(scheme, _)| scheme);
         if scheme.eq_ignore_ascii_case("memory") {
-            return Err(CliError::usage(
-                "memory:// exists in one process only, so its locks cannot be shared; name a \
-                 service, as in etcd://127.0.0.1:2379",
-            ));
+            let problem = "memory:// exists in one process only, so its locks cannot be shared";
+            return Err(CliError::usage(format!("{problem}; name a service, {URL_FORMS}")));
         }
         Ok(url)
     }
@@ -64,7 +66,8 @@ impl ConnectionArgs {
         ttl: Option<Duration>,
         purpose: Option<&str>,
     ) -> Result<CoordinatorBuilder, CliError> {
-        let mut builder = leasehold::builder(self.url()?)?;
+        // If this process is killed, its lock must stay until the watchdog has ended the job.
+        let mut builder = leasehold::builder(&self.url_with("sqlite:", "include_children", "true")?)?;
         if let Some(ttl) = ttl {
             builder = builder.ttl(ttl);
         }
@@ -77,15 +80,21 @@ impl ConnectionArgs {
     /// Returns the same service, but with a URL that creates no schema in PostgreSQL. A new table
     /// can stop the logical replication of the application.
     pub(crate) fn without_schema_creation(&self) -> Result<Self, CliError> {
+        Ok(Self { url: Some(self.url_with("postgres", "create_schema", "false")?) })
+    }
+
+    /// Returns the URL. If it starts with `scheme`, the option `name` is set to `value`.
+    fn url_with(&self, scheme: &str, name: &str, value: &str) -> Result<String, CliError> {
         let url = self.url()?;
-        if !url.to_ascii_lowercase().starts_with("postgres") {
-            return Ok(self.clone());
+        if !url.to_ascii_lowercase().starts_with(scheme) {
+            return Ok(url.to_owned());
         }
         let (address, options) = url.split_once('?').unwrap_or((url, ""));
-        let mut options: Vec<_> = options.split_terminator('&').collect();
-        options.retain(|option| option.split('=').next() != Some("create_schema"));
-        options.push("create_schema=false");
-        Ok(Self { url: Some(format!("{address}?{}", options.join("&"))) })
+        let options = options.split_terminator('&').filter(|option| option.split('=').next() != Some(name));
+        Ok(format!(
+            "{address}?{}{name}={value}",
+            options.map(|option| format!("{option}&")).collect::<String>()
+        ))
     }
 
     /// Connects with the URL's options, for a command that acts only on existing data.

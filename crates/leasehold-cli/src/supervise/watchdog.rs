@@ -18,6 +18,8 @@
 //!    reported first.
 //! 7. leasehold may have stopped together with the job. So when any process continues the first
 //!    process, the watchdog continues leasehold.
+//! 8. The watchdog inherits the file lock of a session on SQLite, and exits only after the job. So
+//!    the lock of a killed leasehold is not free while its job runs.
 
 use std::io::{self, Read};
 use std::os::fd::AsFd;

@@ -24,6 +24,7 @@ mod scheduling;
 mod schema;
 mod security;
 mod services;
+mod sqlite;
 mod start;
 mod support;
 mod terminal;

@@ -26,6 +26,7 @@ async fn an_error_is_one_line_with_cause_and_remedy() {
         (run(&format!("rediss://{at}")), 69, "TLS", "redis://"),
         (run(&format!("etcd://{at}")), 69, "etcd at", "which program answers"),
         (run("mysql://host"), 64, "mysql", "etcd://"),
+        (run(""), 64, "no service is named", "sqlite:///"),
         (run("memory://"), 64, "one process", "etcd://"),
         (run("etcd://"), 64, "no host", "etcd://host:2379"),
         (run("etcd://127.0.0.1:1"), 69, "etcd at 127.0.0.1:1", "refused"),

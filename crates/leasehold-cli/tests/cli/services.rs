@@ -72,6 +72,12 @@ async fn check_common_behaviour(url: &str) {
     // Stopped beyond the TTL: the lock passes on, and the old holder notices after SIGCONT.
     let (mut stopped, child) = spawn_holder(url, "stopped", &["--ttl", "2s", "--grace", "1s"]).await;
     stopped.pause();
+    // On SQLite, a process that is paused inside a transaction blocks all sessions.
+    while status(url, &["who", "stopped"]).await == Some(69) {
+        stopped.resume();
+        tokio::time::sleep(Duration::from_millis(10)).await;
+        stopped.pause();
+    }
     assert_eq!(status(url, &["run", "stopped", "--wait", "25s", "--", "true"]).await, Some(0));
     stopped.resume();
     assert_eq!(wait_for_exit_code(&mut stopped).await, Some(74));
@@ -131,6 +137,12 @@ async fn over_redis() {
 async fn over_postgres() {
     let server = PostgresServer::start(ServerOptions::default()).await;
     check_common_behaviour(&server.url("cli")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn over_sqlite() {
+    let directory = tempfile::tempdir().unwrap();
+    check_common_behaviour(&format!("sqlite://{}/locks.db?namespace=cli", directory.path().display())).await;
 }
 
 /// `--wait` also covers an outage of the service.

@@ -1,0 +1,91 @@
+//! The command on a machine without any server.
+
+use std::fs;
+
+use rustix::process::{Pid, Signal, kill_process};
+use tempfile::TempDir;
+
+use crate::support::{
+    is_running, json_output, output, spawn_cli, spawn_holder, status, text, wait_for_exit_code,
+    wait_until_exited, wait_until_queued,
+};
+
+/// The TTL is longer than any test, so only a proof of death can free a lock.
+fn new_file() -> (TempDir, String) {
+    let directory = tempfile::tempdir().unwrap();
+    let url = format!("sqlite://{}/locks.db?ttl=1h", directory.path().display());
+    (directory, url)
+}
+
+fn signal(pid: u32, signal: Signal) {
+    kill_process(Pid::from_raw(pid.try_into().unwrap()).unwrap(), signal).unwrap();
+}
+
+fn parent_of(pid: u32) -> u32 {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
+    status.lines().find_map(|line| line.strip_prefix("PPid:")).unwrap().trim().parse().unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn once_history_and_doctor_need_no_server() {
+    let (_directory, url) = new_file();
+    let doctor = output(&url, &["doctor"]).await;
+    let report = text(&doctor.stdout);
+    assert!(doctor.status.success() && report.contains("only the processes of this machine"), "{doctor:?}");
+    let once = ["once", "backup", "--", "echo", "ran"];
+    assert_eq!(text(&output(&url, &once).await.stdout), "ran\n");
+    let again = output(&url, &once).await;
+    assert!(again.status.success() && again.stdout.is_empty(), "{again:?}");
+    assert_eq!(json_output(&url, &["history", "backup", "--json"]).await["state"], "completed");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_lock_of_a_killed_run_is_free_only_after_its_job() {
+    let (_directory, url) = new_file();
+    // The job closes all inherited descriptors, so only the watchdog can keep the lock.
+    let job =
+        "import os, time; os.closerange(3, 1000); print('pid', os.getpid(), flush=True); time.sleep(60)";
+    for _ in 0..20 {
+        let mut holder =
+            spawn_cli(&url, &["run", "a", "--", "setsid", "--fork", "--wait", "python3", "-c", job]);
+        let worker: u32 = holder.expect("pid ").await.parse().unwrap();
+        let check = format!("test ! -e /proc/{worker}");
+        let mut next = spawn_cli(&url, &["run", "a", "--", "sh", "-c", &check]);
+        wait_until_queued(&url, "a", 2).await;
+        holder.kill().await;
+        assert_eq!(wait_for_exit_code(&mut next).await, Some(0), "the old job was still running");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_that_survives_leasehold_and_the_watchdog_keeps_the_lock() {
+    let (_directory, url) = new_file();
+    let mut holder = spawn_cli(&url, &["run", "a", "--", "sh", "-c", "sleep 60 & echo pids $$ $!; wait"]);
+    let pids: Vec<u32> = holder.expect("pids ").await.split(' ').map(|pid| pid.parse().unwrap()).collect();
+    let (watchdog, survivor) = (parent_of(pids[0]), pids[1]);
+    holder.pause();
+    signal(watchdog, Signal::KILL);
+    holder.kill().await;
+    wait_until_exited(pids[0]).await;
+    assert!(is_running(survivor));
+    assert_eq!(status(&url, &["run", "a", "--no-wait", "--", "true"]).await, Some(75));
+    signal(survivor, Signal::KILL);
+    assert_eq!(status(&url, &["run", "a", "--", "true"]).await, Some(0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_daemon_of_a_finished_job_does_not_keep_the_lock() {
+    let (_directory, url) = new_file();
+    let started = output(&url, &["run", "a", "--", "sh", "-c", "sleep 60 >/dev/null 2>&1 & echo $!"]).await;
+    assert_eq!(status(&url, &["run", "a", "--no-wait", "--", "true"]).await, Some(0));
+    signal(text(&started.stdout).trim().parse().unwrap(), Signal::KILL);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deleting_the_file_ends_the_job() {
+    let (directory, url) = new_file();
+    let (mut holder, job) = spawn_holder(&url, "a", &[]).await;
+    fs::remove_file(directory.path().join("locks.db")).unwrap();
+    assert_eq!(wait_for_exit_code(&mut holder).await, Some(74));
+    wait_until_exited(job).await;
+}
