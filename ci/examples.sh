@@ -26,7 +26,10 @@ if [ "${1:-}" != with-servers ]; then
     exec timeout "$timeout_seconds" tests/walkthrough.sh "$target/debug/examples/fenced_job"
 fi
 
-urls=("$LEASEHOLD_ZOOKEEPER_URL" "$LEASEHOLD_ETCD_URL" "$LEASEHOLD_REDIS_URL" "$LEASEHOLD_POSTGRES_URL")
+urls=("$LEASEHOLD_ZOOKEEPER_URL" "$LEASEHOLD_ETCD_URL" "$LEASEHOLD_REDIS_URL" "$LEASEHOLD_POSTGRES_URL" "$LEASEHOLD_SQLITE_URL")
+for url in '' "${urls[@]}"; do
+    run quickstart ${url:+"$url"}
+done
 for file in examples/*.rs; do
     [ "$(wc -l <"$file")" -le "$max_lines" ] || { echo "$file has more than $max_lines lines" >&2; exit 1; }
     name=$(basename "$file" .rs)

@@ -3,10 +3,11 @@
 use std::error::Error;
 
 const HELP: &str = "\
-compare [--etcd URL] [--zookeeper URL] [--redis URL] [--postgres URL] [--workers N] [--rounds N]
+compare [--etcd URL] [--zookeeper URL] [--redis URL] [--postgres URL] [--sqlite URL]
+        [--workers N] [--rounds N]
 
 Measures memory and every service given by an option or by the variables LEASEHOLD_ETCD_URL,
-LEASEHOLD_ZOOKEEPER_URL, LEASEHOLD_REDIS_URL and LEASEHOLD_POSTGRES_URL
+LEASEHOLD_ZOOKEEPER_URL, LEASEHOLD_REDIS_URL, LEASEHOLD_POSTGRES_URL and LEASEHOLD_SQLITE_URL
 (ci/with-servers.sh sets them).
 
   --workers N   number of contending nodes (default 8)
@@ -22,8 +23,9 @@ pub(crate) struct Options {
 impl Options {
     /// Parses the command line. Returns `None` after printing the help.
     pub(crate) fn read() -> Result<Option<Self>, Box<dyn Error>> {
-        let [mut etcd, mut zookeeper, mut redis, mut postgres] = ["ETCD", "ZOOKEEPER", "REDIS", "POSTGRES"]
-            .map(|name| std::env::var(format!("LEASEHOLD_{name}_URL")).ok());
+        let [mut etcd, mut zookeeper, mut redis, mut postgres, mut sqlite] =
+            ["ETCD", "ZOOKEEPER", "REDIS", "POSTGRES", "SQLITE"]
+                .map(|name| std::env::var(format!("LEASEHOLD_{name}_URL")).ok());
         let (mut workers, mut rounds) = (8, 400);
         let mut arguments = std::env::args().skip(1);
         while let Some(argument) = arguments.next() {
@@ -33,6 +35,7 @@ impl Options {
                 "--zookeeper" => zookeeper = Some(value()?),
                 "--redis" => redis = Some(value()?),
                 "--postgres" => postgres = Some(value()?),
+                "--sqlite" => sqlite = Some(value()?),
                 "--workers" => workers = value()?.parse()?,
                 "--rounds" => rounds = value()?.parse()?,
                 "--help" | "-h" => {
@@ -48,6 +51,7 @@ impl Options {
         let memory = Some("memory://compare".to_owned());
         let services = [
             ("memory", memory),
+            ("sqlite", sqlite),
             ("etcd", etcd),
             ("zookeeper", zookeeper),
             ("redis", redis),

@@ -1,0 +1,116 @@
+//! Several processes add to a total in one file, under a lock. A holder is killed and another is
+//! paused, but no update is lost. `worker.rs` has the code that uses the lock.
+//!
+//! Run `cargo run --example quickstart`, which needs no server. For a service, append `--features
+//! etcd -- etcd://127.0.0.1:2379`.
+
+mod total;
+mod worker;
+
+use std::io::{BufRead, BufReader, Lines, Write};
+use std::path::Path;
+use std::process::{Child, ChildStdout, Command, Stdio};
+use std::time::{Duration, Instant};
+use std::{env, fs, process, thread};
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+use crate::total::Total;
+use crate::worker::{ADDITIONS, SHORT_TTL};
+
+type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
+
+fn main() -> Result<()> {
+    let arguments: Vec<String> = env::args().skip(1).collect();
+    if let [role, url, file] = &arguments[..] {
+        return worker::run(role, url, Total::at(Path::new(file)));
+    }
+    let directory = env::temp_dir().join(format!("leasehold-quickstart-{}", process::id()));
+    fs::create_dir(&directory)?;
+    let url = arguments.first().cloned().unwrap_or(format!("sqlite://{}/locks.db", directory.display()));
+    let result = tell_story(&url, &directory.join("total"));
+    fs::remove_dir_all(directory)?;
+    result
+}
+
+fn tell_story(url: &str, file: &Path) -> Result<()> {
+    let service = leasehold::builder(url)?.backend_name();
+    if service == "memory" {
+        return Err("processes cannot share memory://; omit the URL, or name a service".into());
+    }
+    let total = Total::create(file)?;
+    println!("5 processes add to a total in one file, under a lock on {service}.");
+
+    let mut first = Worker::start("slow", url, file)?;
+    println!("worker 1 holds the lock, with token {}", first.line()?);
+    let mut second = Worker::start("slow", url, file)?;
+    let killed = first.signal(Signal::SIGKILL)?;
+    println!("worker 1 is killed");
+    let token = second.line()?;
+    println!("worker 2 holds the lock {:.2} s later, with token {token}", killed.elapsed().as_secs_f64());
+
+    let mut rest = (3..=5).map(|_| Worker::start("fast", url, file)).collect::<Result<Vec<_>>>()?;
+    let paused = second.signal(Signal::SIGSTOP)?;
+    // Rarely, the pause hits one of leasehold's own transactions, and blocks a file for all.
+    if service == "sqlite" && leasehold::blocking::connect(url).is_err() {
+        second.signal(Signal::SIGCONT)?;
+        thread::sleep(Duration::from_millis(100));
+        second.signal(Signal::SIGSTOP)?;
+    }
+    println!("worker 2 has read the total, and is paused until its TTL of {SHORT_TTL:?} has run out");
+    let token = rest[0].line()?;
+    println!("worker 3 holds the lock {:.2} s later, with token {token}", paused.elapsed().as_secs_f64());
+    for worker in &mut rest {
+        worker.process.wait()?.success().then_some(()).ok_or("a worker has failed")?;
+    }
+    println!("workers 3, 4 and 5 take turns, and add 1 to the total {ADDITIONS} times each");
+
+    second.signal(Signal::SIGCONT)?;
+    second.process.stdin.as_ref().ok_or("no pipe")?.write_all(b"write\n")?;
+    println!("worker 2 continues, and writes its outdated total");
+    println!("the file {}", second.line()?);
+    second.process.wait()?;
+
+    let (found, expected) = (total.peek()?, 3 * ADDITIONS);
+    if found != expected {
+        return Err(format!("the total is {found} instead of {expected}").into());
+    }
+    println!("the total is {found}, as expected: no update was lost");
+    Ok(())
+}
+
+/// A copy of this program.
+struct Worker {
+    process: Child,
+    output: Lines<BufReader<ChildStdout>>,
+}
+
+impl Worker {
+    /// Starts a worker, and gives it the time to join the lock's queue.
+    fn start(role: &str, url: &str, file: &Path) -> Result<Self> {
+        let mut command = Command::new(env::current_exe()?);
+        let mut process =
+            command.args([role, url]).arg(file).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+        let output = BufReader::new(process.stdout.take().ok_or("no pipe")?).lines();
+        let mut worker = Self { process, output };
+        worker.line()?;
+        thread::sleep(Duration::from_millis(200));
+        Ok(worker)
+    }
+
+    fn line(&mut self) -> Result<String> {
+        Ok(self.output.next().ok_or("a worker has failed")??)
+    }
+
+    fn signal(&self, signal: Signal) -> Result<Instant> {
+        kill(Pid::from_raw(self.process.id().try_into()?), signal)?;
+        Ok(Instant::now())
+    }
+}
+
+impl Drop for Worker {
+    fn drop(&mut self) {
+        let _ = self.process.kill().and_then(|()| self.process.wait());
+    }
+}

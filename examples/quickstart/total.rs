@@ -1,0 +1,62 @@
+//! The protected resource: a file with a number, which rejects the tokens of former holders.
+
+use std::fs::{self, File};
+use std::io::read_to_string;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+use leasehold::FencingToken;
+use leasehold::fencing::Fence;
+
+use crate::Result;
+
+pub(crate) struct Total(PathBuf);
+
+impl Total {
+    pub(crate) fn create(path: &Path) -> Result<Self> {
+        fs::write(path, encode(Fence::new(), 0))?;
+        Ok(Self::at(path))
+    }
+
+    pub(crate) fn at(path: &Path) -> Self {
+        Self(path.to_owned())
+    }
+
+    /// Returns the name of the file's lock.
+    pub(crate) fn name(&self) -> String {
+        self.0.display().to_string()
+    }
+
+    /// Reads without a token, after all workers have ended.
+    pub(crate) fn peek(&self) -> Result<u64> {
+        Ok(decode(&fs::read_to_string(&self.0)?)?.1)
+    }
+
+    /// A read raises the fence too. Otherwise a former holder could write before the next write.
+    pub(crate) fn read(&self, token: FencingToken) -> Result<u64> {
+        self.access(token, None)
+    }
+
+    pub(crate) fn write(&self, token: FencingToken, value: u64) -> Result<()> {
+        self.access(token, Some(value)).map(drop)
+    }
+
+    fn access(&self, token: FencingToken, new_value: Option<u64>) -> Result<u64> {
+        let file = File::options().read(true).write(true).open(&self.0)?;
+        // Makes this single access atomic, like a statement in a database.
+        file.lock()?;
+        let (mut fence, value) = decode(&read_to_string(&file)?)?;
+        fence.check_exclusive(token)?;
+        file.write_all_at(encode(fence, new_value.unwrap_or(value)).as_bytes(), 0)?;
+        Ok(value)
+    }
+}
+
+fn encode(fence: Fence, value: u64) -> String {
+    format!("{fence} {value:020}")
+}
+
+fn decode(text: &str) -> Result<(Fence, u64)> {
+    let (fence, value) = text.split_once(' ').ok_or("the file is damaged")?;
+    Ok((fence.parse()?, value.parse()?))
+}
