@@ -75,8 +75,8 @@ tables() {
     cargo build "${workspace[@]}" --bin leasehold-conformance-table --bin leasehold-interop-table
     local built=${CARGO_TARGET_DIR:-target}/debug
     "$built/leasehold-interop-table" "$LEASEHOLD_RECORD" crates/leasehold/src/guide/evidence.md
-    "$built/leasehold-conformance-table" "$LEASEHOLD_RECORD" memory etcd zookeeper redis postgres
-    "$built/leasehold-conformance-table" --document memory etcd zookeeper postgres redis |
+    "$built/leasehold-conformance-table" "$LEASEHOLD_RECORD" memory etcd zookeeper redis postgres sqlite
+    "$built/leasehold-conformance-table" --document memory etcd zookeeper postgres redis sqlite |
         diff - crates/leasehold/src/guide/conformance_table.md
     echo 'the tables of the guide agree with the record'
 }
@@ -113,6 +113,12 @@ member_etcd() {
     member etcd "$1"
 }
 
+# Eight processes are killed and paused at random. A second run adds an administrator's faults.
+chaos_sqlite() {
+    ci/chaos.sh --service sqlite --fault pause+kill-worker --minutes 5.7
+    ci/chaos.sh --service sqlite --minutes 2
+}
+
 # endurance SERVICE
 endurance() {
     ci/chaos.sh --service "$1" --scenario load --minutes 4
@@ -135,12 +141,13 @@ nightly zookeeper 'core zookeeper tls testkit fixtures' programs conformance_zoo
 nightly redis 'core redis tls testkit fixtures' programs conformance_redis conformance_redis_cluster redis_backend
 nightly postgres 'core postgres testkit fixtures' programs conformance_postgres conformance_postgres_pooled postgres_backend
 nightly postgres-session 'core postgres testkit fixtures' behind_a_session_pool
+nightly sqlite 'core sqlite testkit fixtures' programs conformance_sqlite sqlite_backend
 nightly clients 'core etcd zookeeper redis' programs interop_etcd interop_zookeeper redis_py
 nightly processes 'leasehold core memory etcd zookeeper redis postgres' programs processes services many_waiters recovery cut_from_quorum
 nightly tables '' tables
-nightly cli 'leasehold core postgres cli' programs cli
+nightly cli 'leasehold core postgres sqlite cli' programs cli
 nightly tools 'testkit fixtures history bench chaos' tools
-nightly examples 'leasehold core memory postgres examples' ci/examples.sh
+nightly examples 'leasehold core memory postgres sqlite examples' ci/examples.sh
 nightly monitoring 'core examples' ci/monitoring.sh
 nightly byte-sweep 'core etcd zookeeper redis' byte_sweep
 nightly simulation 'core memory history testkit simulation' ci/simulation.sh 200000
@@ -152,6 +159,7 @@ for service in etcd zookeeper redis; do
     nightly "endurance-$service" "core $service chaos" endurance "$service"
 done
 nightly chaos-postgres 'core postgres testkit fixtures history chaos' ci/chaos.sh --service postgres --each --minutes 0.6
+nightly chaos-sqlite 'core sqlite testkit fixtures history chaos' chaos_sqlite
 for service in etcd zookeeper redis postgres; do
     nightly "upgrade-$service" "core $service" ci/upgrade.sh --service "$service" --minutes 10
 done
@@ -161,13 +169,13 @@ done
 nightly member-etcd 'core etcd chaos' member_etcd 3.6.17
 nightly member-zookeeper 'core zookeeper chaos' member zookeeper 3.9.6
 nightly versions 'etcd zookeeper redis postgres' ci/versions.sh
-nightly features 'leasehold core etcd zookeeper redis' \
+nightly features 'leasehold core etcd zookeeper redis sqlite' \
     ci/features.sh '' memory tracing metrics serde etcd etcd-tls zookeeper zookeeper-sasl zookeeper-tls redis redis-tls \
-    postgres postgres-tls
-nightly packages 'leasehold core memory tls etcd zookeeper redis testkit postgres cli' ci/release.sh --build
-nightly platforms 'leasehold core memory tls etcd zookeeper redis testkit postgres' ci/platforms.sh
-nightly lower-bounds 'leasehold core memory tls etcd zookeeper redis testkit postgres cli' ci/lower-bounds.sh
-nightly public-api 'leasehold core memory tls etcd zookeeper redis testkit postgres' ci/public-api.sh
+    postgres postgres-tls sqlite sqlite-bundled
+nightly packages 'leasehold core memory tls etcd zookeeper redis testkit postgres sqlite cli' ci/release.sh --build
+nightly platforms 'leasehold core memory tls etcd zookeeper redis testkit postgres sqlite' ci/platforms.sh
+nightly lower-bounds 'leasehold core memory tls etcd zookeeper redis testkit postgres sqlite cli' ci/lower-bounds.sh
+nightly public-api 'leasehold core memory tls etcd zookeeper redis testkit postgres sqlite' ci/public-api.sh
 nightly dependencies 'dependencies' ci/tool.sh cargo-deny --locked check licenses bans sources
 # Fails if the advisory database cannot be fetched.
 nightly advisories 'dependencies' ci/tool.sh cargo-deny --locked check advisories

@@ -245,7 +245,7 @@ async fn start_workers(
     let plans = (0..workload.processes).map(|number| WorkerPlan {
         process: format!("w{number}"),
         service: options.service,
-        endpoints: Vec::new(),
+        endpoints: service.file().iter().map(|file| file.display().to_string()).collect(),
         namespace: NAMESPACE.to_owned(),
         ttl_ms: millis(options.ttl),
         request_timeout_ms: millis(REQUEST_TIMEOUT),

@@ -69,7 +69,8 @@ impl CommonOptions {
         fault: &str,
         seed: u64,
     ) -> Result<Options, String> {
-        let is_single_server = matches!(service, ServiceKind::Redis | ServiceKind::Postgres);
+        let is_single_server =
+            matches!(service, ServiceKind::Redis | ServiceKind::Postgres | ServiceKind::Sqlite);
         let restart = if is_single_server { "restart-all" } else { "rolling-restart" };
         let recipes = self.recipes.clone();
         let (name, mut strands, workload, recipes, least_expiries): (_, _, _, _, fn(Duration) -> usize) =
@@ -77,7 +78,11 @@ impl CommonOptions {
                 Scenario::Faults => (
                     fault.to_owned(),
                     fault_loops(service, fault)?,
-                    Workload::default(),
+                    // Without servers, the machine has room for more processes.
+                    Workload {
+                        processes: if service == ServiceKind::Sqlite { 8 } else { 4 },
+                        ..Workload::default()
+                    },
                     recipes,
                     min_expiries,
                 ),

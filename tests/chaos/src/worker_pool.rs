@@ -70,8 +70,8 @@ pub struct ReservedWorker {
 }
 
 impl WorkerPool {
-    /// Starts a process for each plan, with proxies to `upstreams`. Sets each plan's endpoints to
-    /// its proxies. The processes use the `programs` in turn. The first program is the present
+    /// Starts a process for each plan, with proxies to `upstreams`. Adds its proxies to each plan's
+    /// endpoints. The processes use the `programs` in turn. The first program is the present
     /// build.
     pub async fn start(
         programs: &[PathBuf],
@@ -85,7 +85,7 @@ impl WorkerPool {
             for upstream in upstreams {
                 proxies.push(Proxy::start(upstream).await);
             }
-            plan.endpoints = proxies.iter().map(Proxy::endpoint).collect();
+            plan.endpoints.extend(proxies.iter().map(Proxy::endpoint));
             let status = Arc::new(WorkerStatus::default());
             let (commands, given) = mpsc::unbounded_channel();
             let supervisor = Supervisor {
@@ -247,8 +247,11 @@ impl Supervisor {
             }
             WorkerCommand::Kill(done) => {
                 if let Some(mut worker) = self.worker.take() {
-                    worker.kill().await;
+                    // On SQLite, a lock can pass on before the exit is seen. So record the death
+                    // after the process's last step, but before the kernel frees its files.
+                    worker.pause();
                     self.recorder.record(EventKind::Killed { whom: self.name() });
+                    worker.kill().await;
                     self.is_paused = false;
                 }
                 done

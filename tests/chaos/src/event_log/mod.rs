@@ -3,6 +3,7 @@
 pub(crate) mod etcd;
 pub(crate) mod postgres;
 pub(crate) mod redis;
+pub(crate) mod sqlite;
 pub(crate) mod zookeeper;
 
 use std::collections::{BTreeMap, HashMap, HashSet};

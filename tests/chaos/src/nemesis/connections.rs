@@ -8,6 +8,7 @@ use leasehold_testkit::proxy::Proxy;
 use tokio::time::sleep;
 
 use super::fault::{Fault, FaultClass, FaultContext, Injection};
+use crate::service::ServiceKind;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ConnectionFaultKind {
@@ -67,6 +68,10 @@ impl Fault for ConnectionFault {
 
     fn class(&self) -> FaultClass {
         FaultClass::Connection
+    }
+
+    fn services(&self) -> &'static [ServiceKind] {
+        &ServiceKind::WITH_SERVERS
     }
 
     async fn choose_target(&mut self, context: &FaultContext, rng: &SeededRng) -> Option<Injection> {

@@ -112,13 +112,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_unique_and_every_service_has_all_classes() {
+    fn names_are_unique_and_every_service_with_servers_has_all_classes() {
         let mut names: Vec<_> = all().map(|make| make().name()).collect();
         let count = names.len();
         names.sort_unstable();
         names.dedup();
         assert_eq!(names.len(), count);
-        for service in ServiceKind::ALL {
+        for service in ServiceKind::WITH_SERVERS {
             for class in [FaultClass::Client, FaultClass::Connection, FaultClass::Server, FaultClass::Admin] {
                 assert!(of_class(service, class).next().is_some(), "{service:?} has nothing of {class:?}");
             }

@@ -79,7 +79,7 @@ impl Fault for ServerFault {
             ServerSelection::Any if matches!(self.action, ServerAction::Stopped) => {
                 &ServiceKind::SINGLE_PROCESS
             }
-            ServerSelection::Any | ServerSelection::All => &ServiceKind::ALL,
+            ServerSelection::Any | ServerSelection::All => &ServiceKind::WITH_SERVERS,
             ServerSelection::Leader | ServerSelection::Rolling => CLUSTERS,
         }
     }

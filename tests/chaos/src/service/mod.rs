@@ -4,8 +4,10 @@ mod etcd;
 mod postgres;
 mod redis;
 mod servers;
+mod sqlite;
 mod zookeeper;
 
+use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -23,6 +25,7 @@ pub use postgres::PostgresService;
 pub(crate) use postgres::connect as postgres_connect;
 pub use redis::RedisService;
 pub use servers::Servers;
+pub use sqlite::SqliteService;
 pub use zookeeper::ZooKeeperService;
 
 /// The tick of the ZooKeeper servers.
@@ -40,11 +43,22 @@ pub enum ServiceKind {
     Redis,
     /// One PostgreSQL server.
     Postgres,
+    /// A file, without a server.
+    Sqlite,
 }
 
 impl ServiceKind {
     /// All services.
-    pub const ALL: [ServiceKind; 4] =
+    pub const ALL: [ServiceKind; 5] = [
+        ServiceKind::Etcd,
+        ServiceKind::ZooKeeper,
+        ServiceKind::Redis,
+        ServiceKind::Postgres,
+        ServiceKind::Sqlite,
+    ];
+
+    /// The services with servers and connections.
+    pub const WITH_SERVERS: [ServiceKind; 4] =
         [ServiceKind::Etcd, ServiceKind::ZooKeeper, ServiceKind::Redis, ServiceKind::Postgres];
 
     /// The services with a single process per server, as pauses and disk faults require.
@@ -58,13 +72,16 @@ impl ServiceKind {
             ServiceKind::ZooKeeper => "zookeeper",
             ServiceKind::Redis => "redis",
             ServiceKind::Postgres => "postgres",
+            ServiceKind::Sqlite => "sqlite",
         }
     }
 
     /// Returns the session TTL for a run.
     pub fn ttl(self) -> Duration {
         match self {
-            ServiceKind::Etcd | ServiceKind::Redis | ServiceKind::Postgres => Duration::from_secs(3),
+            ServiceKind::Etcd | ServiceKind::Redis | ServiceKind::Postgres | ServiceKind::Sqlite => {
+                Duration::from_secs(3)
+            }
             // A renewal takes two requests, a tick apart.
             ServiceKind::ZooKeeper => Duration::from_secs(4),
         }
@@ -76,7 +93,9 @@ impl FromStr for ServiceKind {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let found = ServiceKind::ALL.into_iter().find(|kind| kind.name() == text);
-        found.ok_or_else(|| format!("unknown service {text:?}; expected etcd, zookeeper, redis or postgres"))
+        found.ok_or_else(|| {
+            format!("unknown service {text:?}; expected etcd, zookeeper, redis, postgres or sqlite")
+        })
     }
 }
 
@@ -91,6 +110,11 @@ pub trait Service: Send + Sync {
 
     /// Returns the servers.
     fn servers(&self) -> &dyn Servers;
+
+    /// Returns the file of a service without servers.
+    fn file(&self) -> Option<PathBuf> {
+        None
+    }
 
     /// Ends a worker's session.
     async fn end_session(&self, session: &str) -> Result<(), String>;
@@ -152,6 +176,7 @@ pub async fn start(kind: ServiceKind, options: ServerOptions) -> Box<dyn Service
         ServiceKind::ZooKeeper => Box::new(ZooKeeperService::start(options).await),
         ServiceKind::Redis => Box::new(RedisService::start(options).await),
         ServiceKind::Postgres => Box::new(PostgresService::start(options).await),
+        ServiceKind::Sqlite => Box::new(SqliteService::start().await),
     }
 }
 

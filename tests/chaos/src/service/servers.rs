@@ -127,3 +127,39 @@ impl<S: Service> Servers for Server<S> {
         Some(0)
     }
 }
+
+/// The servers of a file. No fault of a server supports such a service.
+pub(super) struct NoServers;
+
+#[async_trait]
+impl Servers for NoServers {
+    fn endpoints(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    fn dir(&self, server: usize) -> PathBuf {
+        unreachable!("there is no server {server}")
+    }
+
+    fn pid(&self, _server: usize) -> Option<u32> {
+        None
+    }
+
+    async fn kill(&self, _server: usize) {}
+
+    async fn respawn(&self, _server: usize) {}
+
+    async fn ready(&self) {}
+
+    async fn ready_or_exited(&self, _server: usize) -> bool {
+        false
+    }
+
+    fn pause(&self, _server: usize) {}
+
+    fn resume(&self, _server: usize) {}
+
+    async fn leader(&self) -> Option<usize> {
+        None
+    }
+}

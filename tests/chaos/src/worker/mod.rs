@@ -29,6 +29,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use leasehold::sqlite::SqliteBackend;
 use leasehold_core::Coordinator;
 use leasehold_core::backend::{Clock, LockBackend};
 use leasehold_core::config::{HolderInfo, Namespace};
@@ -135,6 +136,7 @@ fn connect(
             let config = PostgresConfig::new(&plan.endpoints).user("leasehold", "").database("postgres");
             Arc::new(PostgresBackend::new(config)?)
         }
+        ServiceKind::Sqlite => Arc::new(SqliteBackend::new(&plan.endpoints[0])?),
     };
     let sessions = Arc::<Sessions>::default();
     let watched = SessionRecorder { recorder: recorder.clone(), sessions: Arc::clone(&sessions) };
