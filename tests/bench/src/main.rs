@@ -17,6 +17,7 @@ mod relay;
 mod report;
 mod results;
 mod run;
+mod sqlite;
 mod summary;
 mod takeover;
 mod zookeeper;

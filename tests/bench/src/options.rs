@@ -17,10 +17,12 @@ pub(crate) enum Service {
     Etcd,
     ZooKeeper,
     Postgres,
+    Sqlite,
 }
 
 impl Service {
-    pub(crate) const ALL: [Self; 4] = [Self::Redis, Self::Etcd, Self::ZooKeeper, Self::Postgres];
+    pub(crate) const ALL: [Self; 5] =
+        [Self::Redis, Self::Etcd, Self::ZooKeeper, Self::Postgres, Self::Sqlite];
 
     pub(crate) fn name(self) -> &'static str {
         match self {
@@ -28,6 +30,7 @@ impl Service {
             Service::Etcd => "etcd",
             Service::ZooKeeper => "zookeeper",
             Service::Postgres => "postgres",
+            Service::Sqlite => "sqlite",
         }
     }
 }
@@ -39,15 +42,18 @@ pub(crate) enum Setting {
     Network,
     /// Shows the cost in CPU time.
     Loopback,
+    /// The only setting of SQLite.
+    File,
 }
 
 impl Setting {
-    pub(crate) const ALL: [Self; 2] = [Self::Network, Self::Loopback];
+    pub(crate) const ALL: [Self; 3] = [Self::Network, Self::Loopback, Self::File];
 
     pub(crate) fn title(self) -> &'static str {
         match self {
             Setting::Network => "Round trip of 1 ms, data on disk",
             Setting::Loopback => "Loopback, data in memory",
+            Setting::File => "A file on disk, without a server",
         }
     }
 
@@ -83,7 +89,7 @@ type Numbers = Vec<usize>;
 #[command(args_override_self = true)]
 pub(crate) struct Options {
     /// The service to measure
-    #[arg(value_parser = ["redis", "etcd", "zookeeper", "postgres", "all"])]
+    #[arg(value_parser = ["redis", "etcd", "zookeeper", "postgres", "sqlite", "all"])]
     service: String,
     /// Measure on loopback with data in memory, instead of a round trip of 1 ms and data on disk
     #[arg(long)]
@@ -131,11 +137,16 @@ pub(crate) struct Options {
 
 impl Options {
     pub(crate) fn services(&self) -> impl Iterator<Item = Service> {
-        Service::ALL.into_iter().filter(|service| ["all", service.name()].contains(&&*self.service))
+        let is_in_all = |service| self.service == "all" && !(self.loopback && service == Service::Sqlite);
+        Service::ALL.into_iter().filter(move |service| self.service == service.name() || is_in_all(*service))
     }
 
-    pub(crate) fn setting(&self) -> Setting {
-        if self.loopback { Setting::Loopback } else { Setting::Network }
+    pub(crate) fn setting(&self, service: Service) -> Setting {
+        match service {
+            Service::Sqlite => Setting::File,
+            _ if self.loopback => Setting::Loopback,
+            _ => Setting::Network,
+        }
     }
 
     pub(crate) fn ttl(&self) -> Duration {

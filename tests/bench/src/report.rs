@@ -16,9 +16,9 @@ pub(crate) fn page(service: Service, results: &Results) -> String {
     page
 }
 
-/// Returns the service's table for the overview: the medians over the network.
+/// Returns the service's table for the overview: the medians in its main setting.
 pub(crate) fn overview(results: &Results) -> String {
-    let samples = || results.samples.iter().filter(|sample| sample.setting == Setting::Network);
+    let samples = || results.samples.iter().filter(|sample| sample.setting != Setting::Loopback);
     let mut columns = vec![("Free lock, µs".to_owned(), Work::Alone, "µs", 0)];
     for clients in numbers(samples().filter(|s| matches!(s.work, Work::Contended(_)))) {
         columns.push((format!("{clients} clients"), Work::Contended(clients), "owner changes/s", 0));
@@ -121,6 +121,11 @@ fn write(page: &mut String, service: Service, results: &Results) -> std::fmt::Re
         if !takeovers.is_empty() {
             writeln!(page, "\n### From `kill -9` of the holder to the next grant\n")?;
             rows(page, &takeovers, &[("seconds", 3)], None)?;
+        }
+        let handoffs = those(|work| work == Work::Handoff);
+        if !handoffs.is_empty() {
+            writeln!(page, "\n### From a release to the grant in another process\n")?;
+            rows(page, &handoffs, &[("ms", 2), ("waiter's % of a core", 2)], None)?;
         }
         let contended = those(|work| matches!(work, Work::Contended(_)));
         if !contended.is_empty() {

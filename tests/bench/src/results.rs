@@ -52,13 +52,15 @@ pub(crate) enum Work {
     Held(usize),
     /// A waiter takes over from a killed holder.
     Takeover,
+    /// A holder releases the lock to a waiter in another process.
+    Handoff,
 }
 
 impl Work {
     /// Returns the number of locks or clients, or 0 if the workload has none.
     pub(crate) fn number(self) -> usize {
         match self {
-            Work::Alone | Work::Takeover => 0,
+            Work::Alone | Work::Takeover | Work::Handoff => 0,
             Work::AtOnce(number) | Work::Contended(number) | Work::Held(number) => number,
         }
     }

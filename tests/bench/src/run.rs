@@ -14,7 +14,7 @@ use crate::process::ServerUsage;
 use crate::relay::Relay;
 use crate::results::{MissingPeer, Results, Run, Sample, Work};
 use crate::takeover::Takeover;
-use crate::{Failure, etcd, machine, postgres, process, redis, zookeeper};
+use crate::{Failure, etcd, machine, postgres, process, redis, sqlite, zookeeper};
 
 /// The time for each idle lock to open its watch, before the measurement.
 const SETTLED_PER_LOCK: Duration = Duration::from_micros(600);
@@ -43,7 +43,7 @@ pub(crate) struct Setup {
     /// The `host:port` for the peers: the relay, or on loopback the server.
     pub(crate) endpoint: String,
     relay: Option<Relay>,
-    pid: u32,
+    pid: Option<u32>,
     server_facts: machine::Facts,
     pub(crate) peers: Vec<Box<dyn Peer>>,
     missing: Vec<MissingPeer>,
@@ -61,21 +61,27 @@ impl Setup {
     ) -> Result<Self, Failure> {
         let relay = match setting {
             Setting::Network => Some(Relay::start(&server.endpoint()).await?),
-            Setting::Loopback => None,
+            Setting::Loopback | Setting::File => None,
         };
         server_facts.push(("storage", format!("{:?}", server.storage())));
         server_facts.extend(relay.as_ref().map(|relay| ("round trip", relay.round_trip.clone())));
-        Ok(Self {
-            endpoint: relay.as_ref().map_or_else(|| server.endpoint(), |relay| relay.endpoint.clone()),
-            pid: server.pid().expect("the server runs"),
-            target: Box::new(wrap(server)),
-            setting,
-            relay,
+        let endpoint = relay.as_ref().map_or_else(|| server.endpoint(), |relay| relay.endpoint.clone());
+        let pid = Some(server.pid().expect("the server runs"));
+        Ok(Self { endpoint, pid, setting, relay, ..Self::without_server(wrap(server), server_facts) })
+    }
+
+    pub(crate) fn without_server(target: impl Target + 'static, server_facts: machine::Facts) -> Self {
+        Self {
+            endpoint: String::new(),
+            pid: None,
+            target: Box::new(target),
+            setting: Setting::File,
+            relay: None,
             server_facts,
             peers: Vec::new(),
             missing: Vec::new(),
             rest: Duration::ZERO,
-        })
+        }
     }
 
     /// Adds the variants of leasehold. Two of them show only CPU time, and run only on loopback.
@@ -102,12 +108,13 @@ impl Setup {
 /// Measures everything on one server.
 pub(crate) async fn run(options: &Options, service: Service) -> Result<Results, Failure> {
     let watch = machine::LoadMonitor::begin();
-    let setting = options.setting();
+    let setting = options.setting(service);
     let Setup { target, relay: _relay, pid, server_facts, mut peers, missing, rest, .. } = match service {
         Service::Redis => redis::set_up(setting).await?,
         Service::Etcd => etcd::set_up(setting).await?,
         Service::ZooKeeper => zookeeper::set_up(setting, options.warm).await?,
         Service::Postgres => postgres::set_up(setting).await?,
+        Service::Sqlite => sqlite::set_up().await?,
     };
     for only in &options.only {
         if !peers.iter().any(|peer| peer.name() == *only) {
@@ -122,10 +129,14 @@ pub(crate) async fn run(options: &Options, service: Service) -> Result<Results, 
         peers.retain(|peer| kept.contains(&peer.name()) || options.only.contains(&peer.name()));
     }
     let id = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
-    let mut run = Runner { options, target: &*target, server_pid: pid, run: id, samples: Vec::new() };
+    let mut run =
+        Runner { options, setting, target: &*target, server_pid: pid, run: id, samples: Vec::new() };
     run.uncontended(&mut peers).await?;
     run.held(&mut peers).await?;
     run.contended(&mut peers, rest).await?;
+    if setting == Setting::File {
+        run.handoffs(&peers).await?;
+    }
     run.takeovers(&peers).await?;
     // Last, because it leaves thousands of threads, connections and directories.
     run.at_once(&mut peers).await?;
@@ -147,15 +158,16 @@ fn command_line() -> String {
 
 struct Runner<'a> {
     options: &'a Options,
+    setting: Setting,
     target: &'a dyn Target,
-    server_pid: u32,
+    server_pid: Option<u32>,
     run: u64,
     samples: Vec<Sample>,
 }
 
 struct CounterSnapshot {
     counts: Counts,
-    server: ServerUsage,
+    server: Option<ServerUsage>,
     client: Duration,
 }
 
@@ -224,6 +236,20 @@ impl Runner<'_> {
         Ok(())
     }
 
+    /// Passes a lock between two processes. With a server, separate connections show the same.
+    async fn handoffs(&mut self, peers: &[Box<dyn Peer>]) -> Result<(), Failure> {
+        for _ in 0..self.options.contentions {
+            for peer in peers {
+                let Some(command) = peer.holder_command() else { continue };
+                let pair = Takeover::prepare(&command).await;
+                let (time, load) = pair.hand_over(self.options.rounds, self.options.ttl()).await?;
+                let values = vec![("ms".into(), time * 1e3), ("waiter's % of a core".into(), load * 100.0)];
+                self.record_sample(Work::Handoff, &peer.name(), values);
+            }
+        }
+        Ok(())
+    }
+
     /// Kills all holders in the same period, because the waiters are nearly idle.
     async fn takeovers(&mut self, peers: &[Box<dyn Peer>]) -> Result<(), Failure> {
         let (kills, ttl) = (self.options.kills, self.options.ttl());
@@ -248,12 +274,12 @@ impl Runner<'_> {
         let time = self.options.ttl();
         for &number in &self.options.held {
             for peer in peers.iter_mut() {
-                let memory = process::server_memory(self.server_pid)?;
+                let memory = self.server_pid.map_or(Ok(0), process::server_memory)?;
                 let Some(held) = peer.hold(number).await? else { continue };
                 // A session watches a queue for some seconds after use.
                 sleep(time / 2 + SETTLED_PER_LOCK * u32::try_from(number)?).await;
                 self.wait_for_watches(&**peer).await?;
-                let memory = process::server_memory(self.server_pid)?.saturating_sub(memory);
+                let memory = self.server_pid.map_or(Ok(0), process::server_memory)?.saturating_sub(memory);
                 let before = self.read(&**peer).await?;
                 sleep(time).await;
                 let mut values = self.since(&before, &**peer, time.as_secs_f64() / 60.0).await?;
@@ -319,7 +345,7 @@ impl Runner<'_> {
     async fn read(&self, peer: &dyn Peer) -> Result<CounterSnapshot, Failure> {
         Ok(CounterSnapshot {
             counts: self.target.counts(peer).await?,
-            server: ServerUsage::read(self.server_pid)?,
+            server: self.server_pid.map(ServerUsage::read).transpose()?,
             client: client_time(peer)?,
         })
     }
@@ -334,28 +360,33 @@ impl Runner<'_> {
         // The reverse order of `read`, so the times exclude the requests for the counters.
         let after = CounterSnapshot {
             client: client_time(peer)?,
-            server: ServerUsage::read(self.server_pid)?,
+            server: self.server_pid.map(ServerUsage::read).transpose()?,
             counts: self.target.counts(peer).await?,
         };
         let each = |total: f64| total / number;
         let counted = before.counts.iter().zip(&after.counts);
         let mut values: Vec<(String, f64)> =
             counted.map(|((name, before), (_, after))| ((*name).to_owned(), each(after - before))).collect();
-        let server = after.server.since(&before.server);
-        for (name, time) in
-            [("client µs", after.client.saturating_sub(before.client)), ("server µs", server.time)]
-        {
-            values.push((name.into(), each(time.as_secs_f64() * 1e6)));
+        values
+            .push(("client µs".into(), each(after.client.saturating_sub(before.client).as_secs_f64() * 1e6)));
+        if let (Some(before), Some(after)) = (&before.server, &after.server) {
+            let server = after.since(before);
+            values.push(("server µs".into(), each(server.time.as_secs_f64() * 1e6)));
+            values.push(("server wake-ups".into(), each(server.wake_ups as f64)));
         }
-        values.push(("server wake-ups".into(), each(server.wake_ups as f64)));
         Ok(values)
     }
 
     fn record_sample(&mut self, work: Work, name: &str, values: Vec<(String, f64)>) {
         // Four decimals are enough.
         let values = values.into_iter().map(|(name, value)| (name, (value * 1e4).round() / 1e4)).collect();
-        let setting = self.options.setting();
-        self.samples.push(Sample { run: self.run, setting, work, who: name.to_owned(), values });
+        self.samples.push(Sample {
+            run: self.run,
+            setting: self.setting,
+            work,
+            who: name.to_owned(),
+            values,
+        });
     }
 }
 

@@ -1,17 +1,20 @@
-//! The time from `kill -9` of a holder to the grant of its waiter.
+//! The time from `kill -9` of a holder, or from its release, to the grant of its waiter.
 //!
 //! Holder and waiter are processes that obey the command `hold` of the [line
-//! protocol](crate::peers::Program). For the peers in Rust, these are copies of this program.
+//! protocol](crate::peers::Program). For the peers in Rust, these are copies of this program,
+//! which also obey `again`: release if held, and otherwise acquire.
 
 use std::any::Any;
 use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
 use leasehold_fixtures::process::{Worker, commands};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::Failure;
-use crate::peers::{EtcdLock, Leasehold, Rslock, SingleKey, SqlLock, ZooKeeperClient};
+use crate::measure::Spread;
+use crate::peers::{EtcdLock, FileLock, Leasehold, Rslock, SingleKey, SqlLock, ZooKeeperClient};
+use crate::process::processor_time;
 
 /// The values that keep a lock held.
 pub(crate) type Hold = Box<dyn Any>;
@@ -25,6 +28,7 @@ pub(crate) enum Holder {
     EtcdLock,
     ZooKeeperClient,
     AdvisoryLock,
+    FileLock,
 }
 
 impl Holder {
@@ -38,21 +42,31 @@ impl Holder {
     /// Runs the process of a holder or a waiter.
     pub(crate) async fn serve(self, address: &str) -> Result<(), Failure> {
         println!("ready");
-        let line = commands().recv().await.unwrap_or_default();
+        let mut commands = commands();
+        let line = commands.recv().await.unwrap_or_default();
         let ["hold", lock, seconds] = line.split(' ').collect::<Vec<_>>()[..] else {
             return Err(format!("unknown command: {line:?}").into());
         };
         let (name, ttl) = (format!("killed-{lock}"), Duration::from_secs(seconds.parse()?));
-        let _hold = match self {
+        let mut hold = match self {
             Self::Leasehold => Leasehold::acquire(address, name, ttl).await?,
             Self::SingleKey => SingleKey::acquire(address, name, ttl).await?,
             Self::Rslock => Rslock::acquire(address, name, ttl).await?,
             Self::EtcdLock => EtcdLock::acquire(address, name, ttl).await?,
             Self::ZooKeeperClient => ZooKeeperClient::acquire(address, name, ttl).await?,
             Self::AdvisoryLock => SqlLock::acquire(address, lock.parse()?).await?,
+            Self::FileLock => FileLock::acquire(address, &name)?,
         };
         println!("done");
-        std::future::pending().await
+        while commands.recv().await.is_some() {
+            match self {
+                Self::Leasehold => Leasehold::again(&mut hold).await?,
+                Self::FileLock => FileLock::again(&mut hold)?,
+                _ => return Err(format!("{self:?} takes no further command").into()),
+            }
+            println!("done");
+        }
+        Ok(())
     }
 }
 
@@ -67,6 +81,33 @@ impl Takeover {
         let [mut holder, mut waiter] = [(); 2].map(|()| Worker::start(&command[0], &command[1..]));
         tokio::join!(holder.expect("ready"), waiter.expect("ready"));
         Self { holder, waiter }
+    }
+
+    /// Passes a lock back and forth. Returns the median time of a handoff in seconds, and the share
+    /// of a core that the waiter has used in a first wait of a third of the TTL.
+    pub(crate) async fn hand_over(mut self, rounds: usize, ttl: Duration) -> Result<(f64, f64), Failure> {
+        /// The time for a waiter to fall asleep.
+        const REST: Duration = Duration::from_millis(20);
+        let hold = format!("hold {} {}", fastrand::u32(..), ttl.as_secs());
+        self.holder.request(&hold, "done").await;
+        self.waiter.send(&hold).await;
+        sleep(REST * 10).await;
+        let pid = self.waiter.pid().ok_or("the waiter has ended")?;
+        let before = processor_time(pid)?;
+        sleep(ttl / 3).await;
+        let load = (processor_time(pid)? - before).div_duration_f64(ttl / 3);
+        let mut times = Vec::new();
+        for _ in 0..rounds {
+            let released = Instant::now();
+            self.holder.send("again").await;
+            self.waiter.expect("done").await;
+            times.push(released.elapsed().as_secs_f64());
+            self.holder.expect("done").await;
+            self.holder.send("again").await;
+            sleep(REST).await;
+            std::mem::swap(&mut self.holder, &mut self.waiter);
+        }
+        Ok((Spread::of(times).median, load))
     }
 
     /// Kills the holder of lock number `lock` after a hold of `age`. Returns the waiter's further

@@ -140,6 +140,20 @@ fn postgres_run_measures_every_peer() {
 }
 
 #[test]
+fn sqlite_run_measures_every_peer() {
+    let written = RunOutput::by("sqlite");
+    assert!(
+        written.row(&["the floor"]).is_some() && written.row(&["3", "leasehold"]).is_some(),
+        "{}",
+        written.page
+    );
+    for title in ["uncontended", "kill -9", "From a release"] {
+        let section = written.page.split("###").find(|section| section.contains(title)).unwrap();
+        assert!(section.contains("leasehold") && section.contains("a file lock"), "{section}");
+    }
+}
+
+#[test]
 fn invalid_arguments_are_reported() {
     for arguments in [
         &["run"][..],

@@ -2,8 +2,10 @@
 
 mod etcd;
 mod redis;
+mod sqlite;
 mod zookeeper;
 
 pub(crate) use self::etcd::{Conditions, EtcdFloor};
 pub(crate) use self::redis::RedisFloor;
+pub(crate) use self::sqlite::SqliteFloor;
 pub(crate) use self::zookeeper::ZooKeeperFloor;

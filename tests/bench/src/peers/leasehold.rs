@@ -58,7 +58,18 @@ impl Leasehold {
 
     /// Acquires a lock in a new session.
     pub(crate) async fn acquire(url: &str, name: String, ttl: Duration) -> Result<Hold, Failure> {
-        Ok(Box::new(builder(url)?.ttl(ttl).connect().await?.mutex(name).lock().await?))
+        let mutex = builder(url)?.ttl(ttl).connect().await?.mutex(name);
+        Ok(Box::new((Some(mutex.lock().await?), mutex)))
+    }
+
+    /// Releases the lock of [`Self::acquire`], or acquires the lock again.
+    pub(crate) async fn again(hold: &mut Hold) -> Result<(), Failure> {
+        let (guard, mutex) = hold.downcast_mut::<(Option<MutexGuard>, Mutex)>().ok_or("a foreign hold")?;
+        match guard.take() {
+            Some(guard) => guard.release().await?,
+            None => *guard = Some(mutex.lock().await?),
+        }
+        Ok(())
     }
 
     fn is_shared(&self) -> bool {

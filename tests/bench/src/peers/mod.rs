@@ -2,6 +2,7 @@
 
 mod cohort;
 mod etcd_lock;
+mod file_lock;
 mod leasehold;
 mod program;
 mod rslock;
@@ -16,6 +17,7 @@ use async_trait::async_trait;
 
 pub(crate) use self::cohort::OneCohort;
 pub(crate) use self::etcd_lock::EtcdLock;
+pub(crate) use self::file_lock::FileLock;
 pub(crate) use self::leasehold::{HeldLocks, Leasehold, Variant};
 pub(crate) use self::program::Program;
 pub(crate) use self::rslock::Rslock;
