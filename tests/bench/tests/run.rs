@@ -71,7 +71,8 @@ impl RunOutput {
 
 fn run(service: &str, dir: &Path, extent: &[&str]) -> String {
     let run = Command::new(env!("CARGO_BIN_EXE_leasehold-bench"))
-        .args(["run", service, "--repetitions", "1", "--rounds", "20"])
+        .args(["run", service, "--rounds", "20"])
+        .args(if extent.contains(&"--repetitions") { None } else { Some("--repetitions=1") })
         .args(["--seconds", "0.3", "--contentions", "1", "--warm", "100", "--ttl", "6"])
         .args(extent)
         .arg("--results")
@@ -88,11 +89,15 @@ fn run(service: &str, dir: &Path, extent: &[&str]) -> String {
 fn redis_run_measures_every_peer() {
     let written = RunOutput::by("redis");
     written.assert_shows(&["SingleKeyLock", "rslock", "redis-py"]);
-    // Two requests, as counted by the server. The periodic scripts of all sessions add a fraction,
-    // and Redis cannot count them apart. `redis_backend::costs` checks the exact number.
-    let alone = written.row(&["leasehold"]).unwrap();
-    assert_eq!(alone[3].parse::<f64>().unwrap().floor(), 2.0, "{alone:?}");
     written.assert_loopback_adds("redis", &["two empty scripts"]);
+
+    // Redis counts the renewals as requests too, but they are seconds apart and miss most turns.
+    let dir = written.dir.join("turns");
+    run("redis", &dir, &["--repetitions", "9", "--contenders", "none", "--locks", "none", "--kills", "0"]);
+    let samples = std::fs::read_to_string(dir.join("redis.jsonl")).unwrap();
+    let turns = samples.lines().filter(|line| line.contains(r#""work":"alone","who":"leasehold","#));
+    let exact = turns.filter(|line| line.contains(r#"["requests",2.0]"#)).count();
+    assert!(exact >= 5, "a lock and its unlock take two requests: {samples}");
 }
 
 #[test]
