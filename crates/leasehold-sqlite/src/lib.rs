@@ -71,7 +71,7 @@
 //! # Costs
 //!
 //! Each session has a thread, and checks the whole file for damage when it opens. An acquisition
-//! costs a flush of the disk. A session that holds or waits reads the file every 40 ms, and probes
+//! costs a flush of the disk. A session that holds or waits reads the file every 50 ms, and probes
 //! its predecessor. On a semaphore, a read/write lock or a group, it probes all sessions in the
 //! queue.
 //!

@@ -34,6 +34,13 @@ CREATE INDEX watches_by_change ON watches (changed_at);
 CREATE VIEW changes AS SELECT NULL AS path, NULL AS session, NULL AS entry_order;
 CREATE TRIGGER changed INSTEAD OF INSERT ON changes BEGIN
     UPDATE sequence SET revision = revision + 1;
+    INSERT INTO marks VALUES (NEW.path, NEW.session, NEW.entry_order);
+END;
+
+-- The UPDATE sets up temporary tables even without a match, so a path without watches skips it.
+CREATE VIEW marks AS SELECT * FROM changes;
+CREATE TRIGGER marked INSTEAD OF INSERT ON marks
+WHEN EXISTS (SELECT 1 FROM watches WHERE path = NEW.path) BEGIN
     UPDATE watches SET changed_at = (SELECT revision FROM sequence)
     WHERE path = NEW.path AND (is_whole OR session = NEW.session OR session = (
         SELECT session FROM entries WHERE queue = NEW.path AND entry_order > NEW.entry_order

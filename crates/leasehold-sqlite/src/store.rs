@@ -172,8 +172,15 @@ fn enqueue(tx: &Transaction<'_>, queue: &KeyPath, entry: &NewEntry) -> error::Re
     }
     tx.raise_revision()?;
     tx.execute(
-        "INSERT INTO entries SELECT revision + 1, ?, ?, ?, revision + 1, ?, ? FROM sequence",
-        (path, &attempt, tx.session, entry.mode.to_string(), &entry.value[..]),
+        "INSERT INTO entries VALUES (?1, ?2, ?3, ?4, ?1, ?5, ?6)",
+        (
+            tx.revision()?.cast_signed() + 1,
+            path,
+            &attempt,
+            tx.session,
+            entry.mode.to_string(),
+            &entry.value[..],
+        ),
     )?;
     let (order, len) = (tx.revision()?, tx.number("SELECT count(*) FROM entries WHERE queue = ?", [path])?);
     let mut contenders =

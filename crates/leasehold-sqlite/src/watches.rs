@@ -31,7 +31,7 @@ use tokio::time::sleep;
 use crate::database::{Access, Database, Transaction};
 
 /// Leaves enough of the promised 100 ms to remove a dead holder and grant the lock.
-const CHECK_INTERVAL: Duration = Duration::from_millis(40);
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A path, and `true` if all its changes are watched.
 type Key = (String, bool);

@@ -34,6 +34,9 @@ use crate::error::{DAMAGED, Failure, Result};
 /// The mark of our files in SQLite's header.
 const APPLICATION_ID: i64 = u32::from_be_bytes(*b"Lhld") as i64;
 
+/// A commit writes whole pages, and our rows are small.
+const PAGE_BYTES: u32 = 1024;
+
 /// The database, its log and the log's index.
 type Identity = [Option<FileId>; 3];
 
@@ -176,7 +179,7 @@ fn connect(path: &Path, has_log: bool) -> Result<Connection> {
     match connection.query_row("PRAGMA user_version", [], |row| row.get::<_, i64>(0))? {
         // The header is written before there is a log, so `is_ours` finds the id.
         0 => connection.execute_batch(&format!(
-            "BEGIN; PRAGMA application_id = {APPLICATION_ID}; PRAGMA user_version = {format}; {schema} COMMIT"
+            "PRAGMA page_size = {PAGE_BYTES}; BEGIN; PRAGMA application_id = {APPLICATION_ID}; PRAGMA user_version = {format}; {schema} COMMIT"
         ))?,
         found if found == i64::from(format) => {}
         found => {

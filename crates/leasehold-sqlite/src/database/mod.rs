@@ -17,6 +17,7 @@ pub(crate) mod location;
 mod session_files;
 mod transaction;
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::{Arc, mpsc};
 use std::thread;
@@ -170,7 +171,8 @@ fn commit<T>(tx: &Transaction<'_>, access: Access, work: &impl Work<T>) -> Resul
     tx.execute("BEGIN IMMEDIATE", [])?;
     let before = tx.revision()?.cast_signed();
     let value = work(tx)?;
-    let affected = tx.texts("SELECT DISTINCT session FROM watches WHERE changed_at > ?", [before])?;
+    let affected =
+        BTreeSet::from_iter(tx.texts("SELECT session FROM watches WHERE changed_at > ?", [before])?);
     tx.execute("COMMIT", [])?;
     affected.iter().for_each(|session| tx.file.sessions.wake(session));
     tx.removed.take().iter().for_each(|session| tx.file.sessions.remove(session));

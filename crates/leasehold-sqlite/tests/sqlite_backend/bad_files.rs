@@ -35,9 +35,11 @@ async fn a_foreign_file_is_refused_and_nothing_is_written() {
 
 #[tokio::test]
 async fn a_damaged_file_is_refused_and_left_as_it_was() {
-    const PAGE: u64 = 4096;
+    const PAGE: u64 = 1024;
     let place = Place::new();
     place.create().await;
+    // Damage in an unused page would do no harm.
+    place.admin().execute_batch("VACUUM").unwrap();
     let sound = fs::read(place.file()).unwrap();
     for page in 0..sound.len() as u64 / PAGE {
         for is_truncated in [false, true] {
@@ -45,7 +47,7 @@ async fn a_damaged_file_is_refused_and_left_as_it_was() {
             let file = fs::File::options().write(true).open(place.file()).unwrap();
             // The first 100 bytes are the header, without which the file is foreign.
             let at = (page * PAGE).max(100);
-            if is_truncated { file.set_len(at) } else { file.write_all_at(&[0xa5; 1000], at) }.unwrap();
+            if is_truncated { file.set_len(at) } else { file.write_all_at(&[0xa5; 900], at) }.unwrap();
             let damaged = fs::read(place.file()).unwrap();
             assert_refused(&place.file(), Corrupt, "restore a backup").await;
             assert!(fs::read(place.file()).unwrap() == damaged, "page {page}");
