@@ -167,6 +167,9 @@ fn runs(page: &mut String, runs: &[Run]) -> std::fmt::Result {
     let row = |run: &Run| {
         [format!("{:?}", run.setting)].into_iter().chain(varying.iter().map(|name| fact(run, name))).collect()
     };
+    if varying.is_empty() {
+        return Ok(());
+    }
     table(page, &[&["setting"], &varying[..]].concat(), runs.iter().map(row).collect())
 }
 
