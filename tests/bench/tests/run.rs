@@ -71,8 +71,7 @@ impl RunOutput {
 
 fn run(service: &str, dir: &Path, extent: &[&str]) -> String {
     let run = Command::new(env!("CARGO_BIN_EXE_leasehold-bench"))
-        .args(["run", service, "--rounds", "20"])
-        .args(if extent.contains(&"--repetitions") { None } else { Some("--repetitions=1") })
+        .args(["run", service, "--repetitions", "1", "--rounds", "20"])
         .args(["--seconds", "0.3", "--contentions", "1", "--warm", "100", "--ttl", "6"])
         .args(extent)
         .arg("--results")
