@@ -28,7 +28,8 @@ fn main() -> Result<()> {
     }
     let directory = env::temp_dir().join(format!("leasehold-quickstart-{}", process::id()));
     fs::create_dir(&directory)?;
-    let url = arguments.first().cloned().unwrap_or(format!("sqlite://{}/locks.db", directory.display()));
+    let escaped: String = directory.to_string_lossy().bytes().map(|byte| format!("%{byte:02x}")).collect();
+    let url = arguments.first().cloned().unwrap_or(format!("sqlite://{escaped}/locks.db"));
     let result = tell_story(&url, &directory.join("total"));
     fs::remove_dir_all(directory)?;
     result
