@@ -94,6 +94,10 @@ impl LockBackend for SqliteBackend {
             let what = "the file system is in memory, so a reboot loses all records";
             add(Severity::Warning, what, "use a directory on a disk, such as /var/lib");
         }
+        if self.path.parent().is_some_and(location::is_public) {
+            let what = "every user can place files beside the database, and so block or damage the locks";
+            add(Severity::Warning, what, "use a directory that only trusted users can write");
+        }
         let what = "a file excludes only the processes of this machine";
         add(Severity::Note, what, "for several machines, use etcd, ZooKeeper, PostgreSQL or Redis");
         Ok(vec![report])

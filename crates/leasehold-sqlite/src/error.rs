@@ -1,5 +1,6 @@
 //! The kind and the remedy of each failure.
 
+use std::fs::TryLockError;
 use std::io;
 use std::path::Path;
 
@@ -41,7 +42,21 @@ impl From<io::Error> for Failure {
     }
 }
 
+impl From<TryLockError> for Failure {
+    fn from(error: TryLockError) -> Self {
+        match error {
+            TryLockError::WouldBlock => Self::Busy,
+            TryLockError::Error(error) => Self::Io(error),
+        }
+    }
+}
+
 impl Failure {
+    pub(crate) fn is_denied(&self) -> bool {
+        matches!(self, Self::Refused(BackendErrorKind::PermissionDenied, ..))
+            || matches!(self, Self::Io(error) if error.kind() == io::ErrorKind::PermissionDenied)
+    }
+
     pub(crate) fn is_disk_full(&self) -> bool {
         matches!(self, Self::Sqlite(error) if error.sqlite_error_code() == Some(ErrorCode::DiskFull))
     }

@@ -41,6 +41,10 @@
 //! * **Deleting or replacing the file ends all its sessions.** A new file has no holders, so a lock
 //!   can have a second holder until the first is told, within about 100 ms. Tokens still rise,
 //!   unless the wall clock went back. Deleting the `-wal` file also loses the newest records.
+//!   Before you move a backup into place, delete the `-wal` and `-shm` files.
+//! * **Use a directory that only trusted users can write**, so not `/tmp` on a shared machine. A
+//!   stranger's log or journal is refused, but the check cannot exclude a race.
+//! * A file with a second hard link, as after `cp -al`, is refused.
 //! * **Never write into the file with `cp` or a similar program**, which [corrupts] any SQLite
 //!   database that is in use. Use the commands `.backup` and `.restore` of the `sqlite3` shell. A
 //!   restore has the effects of a replacement on all holds and records that are newer than the

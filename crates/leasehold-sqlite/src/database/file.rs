@@ -9,18 +9,19 @@
 //!    opened. So a session is valid only while all three names lead to its files.
 //! 4. A deleted or replaced database leaves its log, which would damage the next database. So an
 //!    opening removes such a log. Openings exclude each other by a lock on the sessions' directory.
-//! 5. The connections of a process share the index of a database. So after a deletion of the index,
-//!    an opening waits until the older connections have closed.
+//! 5. The index has the lock for writers, and the connections of a process share the index. So
+//!    after its deletion, an opening waits until the older connections have closed. Across
+//!    processes, their shared `flock` on the log shows that.
 
 use std::fs::{self, File, Metadata, Permissions};
 use std::io;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown, lchown};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
-use leasehold_core::backend::BackendErrorKind::{Corrupt, InvalidConfig, Unsupported};
+use leasehold_core::backend::BackendErrorKind::{Corrupt, InvalidConfig, PermissionDenied, Unsupported};
 use leasehold_core::backend::sync::Mutex;
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use rusqlite::config::DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE;
@@ -37,6 +38,9 @@ const APPLICATION_ID: i64 = u32::from_be_bytes(*b"Lhld") as i64;
 /// A commit writes whole pages, and our rows are small.
 const PAGE_BYTES: u32 = 1024;
 
+/// The time for which the creator of a database may still be setting the modes of its files.
+const CREATION_TIME: Duration = Duration::from_secs(3);
+
 /// The database, its log and the log's index.
 type Identity = [Option<FileId>; 3];
 
@@ -46,6 +50,8 @@ static OPEN: Mutex<Vec<Weak<Identity>>> = Mutex::new(Vec::new());
 /// An open and checked database.
 pub(super) struct DatabaseFile {
     pub(super) connection: Connection,
+    /// Dropped after the connection.
+    _log_lock: File,
     pub(super) sessions: SessionFiles,
     pub(super) clock_shift: i64,
     /// The configured path, which may be a symbolic link, and the paths of the log and the index.
@@ -57,6 +63,18 @@ pub(super) struct DatabaseFile {
 
 impl DatabaseFile {
     pub(super) fn open(path: &Path) -> Result<Self> {
+        let is_new = |file: Metadata| {
+            let age = file.modified().ok().and_then(|time| time.elapsed().ok());
+            file.len() == 0 && age.is_some_and(|age| age < CREATION_TIME)
+        };
+        let was_new = path.metadata().map_or(true, is_new);
+        match Self::try_open(path) {
+            Err(failure) if failure.is_denied() && was_new && path.exists() => Err(Failure::Busy),
+            opened => opened,
+        }
+    }
+
+    fn try_open(path: &Path) -> Result<Self> {
         let clock_shift = location::clock_shift()?;
         create_if_missing(path)?;
         let real = path.canonicalize()?;
@@ -67,19 +85,48 @@ impl DatabaseFile {
             let cause = "the file is not a leasehold database".into();
             return Err(Failure::Refused(InvalidConfig, cause, "use a separate file, such as locks.db"));
         }
-        let beside = |suffix| PathBuf::from_iter([[real.as_os_str(), suffix].join("".as_ref())]);
-        let paths = [path.to_owned(), beside("-wal".as_ref()), beside("-shm".as_ref())];
-        let sessions = SessionFiles::open(beside("-sessions".as_ref()), found.clone())?;
+        let beside =
+            |suffix: &str| PathBuf::from_iter([[real.as_os_str(), suffix.as_ref()].join("".as_ref())]);
+        let paths = [path.to_owned(), beside("-wal"), beside("-shm")];
+        let sessions = SessionFiles::open(beside("-sessions"), found.clone())?;
         let opening = sessions.lock_directory()?;
+        // SQLite would apply a log or a journal that a stranger has placed.
+        let is_planted =
+            |suffix: &&str| beside(suffix).symlink_metadata().is_ok_and(|file| !sessions.is_trusted(&file));
+        if real.parent().is_some_and(location::is_public)
+            && let Some(suffix) = ["-journal", "-wal", "-shm"].into_iter().find(is_planted)
+        {
+            let cause = format!("its file with the suffix {suffix} belongs to another user");
+            return Err(Failure::Refused(
+                PermissionDenied,
+                cause,
+                "use a directory that only trusted users can write",
+            ));
+        }
         remove_stale_log(&paths, &sessions)?;
         let before = paths.each_ref().map(|path| FileId::at(path));
         if OPEN.lock().iter().filter_map(Weak::upgrade).any(|open| open[0] == before[0] && *open != before) {
             return Err(Failure::Busy);
         }
+        if let [_, Some(_), None] = before {
+            open_log(&paths[1])?.try_lock()?;
+        }
         let connection = connect(&real, before[1].is_some())?;
+        let log_lock = open_log(&paths[1])?;
+        log_lock.try_lock_shared()?;
+        // SQLite copies only the mode of the database.
+        paths[1..].iter().for_each(|path| drop(lchown(path, None, Some(found.gid()))));
         let identity = Arc::new(paths.each_ref().map(|path| FileId::at(path)));
         OPEN.lock().push(Arc::downgrade(&identity));
-        let file = Self { connection, sessions, clock_shift, paths, identity, checked_at: None };
+        let file = Self {
+            connection,
+            _log_lock: log_lock,
+            sessions,
+            clock_shift,
+            paths,
+            identity,
+            checked_at: None,
+        };
         match *file.identity {
             [Some(main), Some(log), Some(_)] if main == FileId::of(&found) => {
                 file.sessions.record_log(log, main)?;
@@ -115,6 +162,12 @@ impl Drop for DatabaseFile {
             let _ = self.connection.set_db_config(SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true);
         }
     }
+}
+
+/// The last connection deletes the log when it closes, which can happen at any time.
+fn open_log(path: &Path) -> Result<File> {
+    File::open(path)
+        .map_err(|error| if error.kind() == io::ErrorKind::NotFound { Failure::Busy } else { error.into() })
 }
 
 fn create_if_missing(path: &Path) -> Result<()> {
@@ -175,6 +228,8 @@ fn connect(path: &Path, has_log: bool) -> Result<Connection> {
     connection.set_prepared_statement_cache_capacity(64);
     // Without `fullfsync`, macOS leaves a commit in the disk's cache.
     connection.execute_batch("PRAGMA fullfsync = ON; PRAGMA synchronous = FULL")?;
+    // A long read of another program inflates the log.
+    connection.query_row("PRAGMA journal_size_limit = 4194304", [], |_| Ok(()))?;
     let (schema, format) = (include_str!("../schema.sql"), SqliteStore::FORMAT);
     match connection.query_row("PRAGMA user_version", [], |row| row.get::<_, i64>(0))? {
         // The header is written before there is a log, so `is_ours` finds the id.

@@ -61,6 +61,11 @@ fn is_mount_point(_path: &Path) -> bool {
     false
 }
 
+/// Returns `true` if every user can create files in the directory, as in `/tmp`.
+pub(crate) fn is_public(directory: &Path) -> bool {
+    directory.metadata().is_ok_and(|metadata| metadata.mode() & 0o002 != 0)
+}
+
 /// Returns `true` for Linux's tmpfs.
 pub(crate) fn is_in_memory(directory: &Path) -> bool {
     statfs(directory).is_ok_and(|status| status.f_type as u64 == 0x0102_1994)

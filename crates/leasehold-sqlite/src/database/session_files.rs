@@ -66,12 +66,8 @@ impl SessionFiles {
             _ => {}
         }
         // The files can end sessions and condemn the log, so only users of the database own them.
-        let (found, mode) = (directory.symlink_metadata()?, database.mode());
-        let is_trusted = [0, database.uid()].contains(&found.uid())
-            || (mode & 0o020 != 0 && (found.gid() == database.gid() || found.uid() == geteuid().as_raw()))
-            || mode & 0o002 != 0;
-        let files = Self { directory, database };
-        if is_trusted && found.is_dir() {
+        let (found, files) = (directory.symlink_metadata()?, Self { directory, database });
+        if files.is_trusted(&found) && found.is_dir() {
             // The database may have got another owner or mode. Not every user can follow.
             let _ = open(&files.directory, OFlags::DIRECTORY).and_then(|directory| files.share(&directory));
             match accessat(CWD, &files.directory, Access::WRITE_OK, AtFlags::EACCESS) {
@@ -87,14 +83,19 @@ impl SessionFiles {
         ))
     }
 
+    /// Returns `true` if the owner of a file may also write the database.
+    pub(super) fn is_trusted(&self, file: &Metadata) -> bool {
+        let (database, mode) = (&self.database, self.database.mode());
+        [0, database.uid()].contains(&file.uid())
+            || (mode & 0o020 != 0 && (file.gid() == database.gid() || file.uid() == geteuid().as_raw()))
+            || mode & 0o002 != 0
+    }
+
     /// Excludes all further openings of the database, until the result is dropped.
     pub(super) fn lock_directory(&self) -> Result<File> {
         let directory = open(&self.directory, OFlags::DIRECTORY)?;
-        match directory.try_lock() {
-            Ok(()) => Ok(directory),
-            Err(TryLockError::WouldBlock) => Err(Failure::Busy),
-            Err(TryLockError::Error(error)) => Err(error.into()),
-        }
+        directory.try_lock()?;
+        Ok(directory)
     }
 
     pub(super) fn record_log(&self, log: FileId, database: FileId) -> Result<()> {

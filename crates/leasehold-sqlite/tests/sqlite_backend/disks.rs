@@ -137,3 +137,19 @@ async fn a_failed_removal_keeps_the_proof_of_death() {
     fs::remove_file(place.path("filler")).unwrap();
     assert!(mutex.try_lock().await.unwrap().is_some());
 }
+
+#[tokio::test]
+async fn the_log_shrinks_after_a_long_read() {
+    let place = Place::new();
+    let (register, admin) = (place.connect().await.register("r"), place.admin());
+    admin.execute_batch("BEGIN").unwrap();
+    admin.query_row("SELECT * FROM sequence", [], |_| Ok(())).unwrap();
+    for round in 0..50 {
+        register.write(vec![round; 500_000]).await.unwrap();
+        if round == 40 {
+            admin.execute_batch("COMMIT").unwrap();
+        }
+    }
+    let size = place.path("locks.db-wal").metadata().unwrap().len();
+    assert!(size < 10 << 20, "{size}");
+}

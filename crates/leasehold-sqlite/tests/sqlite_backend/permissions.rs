@@ -102,3 +102,45 @@ async fn a_directory_of_sessions_that_a_stranger_owns_is_refused() {
     assert!(start_as(&place, 60_001).expect("failed").await.contains("-sessions belongs to another user"));
     assert_refused(&place.file(), PermissionDenied, "-sessions belongs to another user").await;
 }
+
+#[tokio::test]
+async fn a_log_or_journal_that_a_stranger_owns_is_refused() {
+    for suffix in ["-journal", "-wal", "-shm"] {
+        let place = Place::new();
+        set_up(place.0.path(), 0, 0o1777);
+        place.create().await;
+        // The header of a journal that says: the database had no pages.
+        let mut content = [0xd9d5_05f9, 0x20a1_63d7, 0, 0, 0, 512, 1024].map(u32::to_be_bytes).concat();
+        content.resize(8192, 0);
+        let planted = place.path(&format!("locks.db{suffix}"));
+        fs::write(&planted, content).unwrap();
+        set_up(&planted, 60_002, 0o666);
+        let before = place.contents();
+        assert_refused(&place.file(), PermissionDenied, &format!("{suffix} belongs to another user")).await;
+        assert!(place.contents() == before);
+    }
+}
+
+#[tokio::test]
+async fn a_file_that_was_given_to_a_group_is_shared() {
+    let place = Place::new();
+    set_up(place.0.path(), 0, 0o770);
+    place.create().await;
+    set_up(&place.file(), 60_001, 0o660);
+    fs::remove_dir_all(place.path("locks.db-sessions")).unwrap();
+    let mut first = start_as(&place, 60_001);
+    first.expect("connected").await;
+    start_as(&place, 60_002).request("lock", "held").await;
+}
+
+#[tokio::test]
+async fn a_second_user_waits_until_the_creator_has_set_the_mode() {
+    let place = Place::new();
+    set_up(place.0.path(), 0, 0o2770);
+    fs::write(place.file(), "").unwrap();
+    set_up(&place.file(), 60_001, 0o600);
+    let mut second = start_as(&place, 60_002);
+    tokio::time::sleep(std::time::Duration::from_millis(500)).await;
+    set_up(&place.file(), 60_001, 0o660);
+    second.request("lock", "held").await;
+}

@@ -1,10 +1,12 @@
 //! Files that are deleted, replaced or copied while in use.
 
+use std::fs;
+
 use leasehold::LossReason;
 use leasehold_fixtures::until;
-use leasehold_testkit::soon;
+use leasehold_testkit::{TEST_TIMEOUT, soon};
 
-use crate::support::{LONG_TTL, Place, run};
+use crate::support::{LONG_TTL, Place, run, start_worker};
 
 fn shell(place: &Place, script: &str) {
     run("sh", &["-ec", &format!("cd {}; {script}", place.0.path().display())]);
@@ -49,7 +51,7 @@ async fn a_replacement_ends_the_hold_and_the_next_session_works() {
 /// The paused process keeps the old log open, and closes it after the new file is in use.
 #[tokio::test]
 async fn a_paused_user_of_the_old_file_does_not_damage_the_new_file() {
-    // Deleting the index loses no data, and an emptied file stays locked by the paused process.
+    // Without its index, and after it is emptied, the file stays locked by the paused process.
     for script in
         REPLACEMENTS.into_iter().filter(|script| !["rm locks.db-shm", ": > locks.db"].contains(script))
     {
@@ -110,4 +112,35 @@ async fn tokens_rise_after_a_restore_that_the_session_survives() {
     worker.request("release", "released").await;
     shell(&place, "sqlite3 -cmd '.timeout 60000' locks.db '.restore backup.db'");
     assert!(worker.request("lock", "held").await > forgotten);
+}
+
+#[tokio::test]
+async fn a_deleted_index_does_not_give_the_log_two_writers() {
+    let place = Place::new();
+    place.create().await;
+    let (mut old, trace) = (start_worker(&place.url(LONG_TTL), &[]), place.path("trace"));
+    old.expect("connected").await;
+    // Delays the worker's next write to the log.
+    let mut strace = std::process::Command::new("strace")
+        .args(["-f", "-e", "trace=pwrite64", "-e", "inject=pwrite64:delay_enter=3s:when=1", "-p"])
+        .arg(old.pid().unwrap().to_string())
+        .stderr(fs::File::create(&trace).unwrap())
+        .spawn()
+        .unwrap();
+    until(async || fs::read_to_string(&trace).unwrap().contains("attached")).await;
+    old.send("write").await;
+    until(async || fs::read_to_string(&trace).unwrap().contains("pwrite64")).await;
+    fs::remove_file(place.path("locks.db-shm")).unwrap();
+    // The worker notices the deletion at its next request.
+    old.send("write").await;
+    let coordinator = leasehold::connect(&(place.url(LONG_TTL) + "&connect_timeout=2m")).await.unwrap();
+    coordinator.register("new").write("value").await.unwrap();
+    let reply = old.line().await.unwrap();
+    old.kill().await;
+    strace.wait().unwrap();
+    let _ = coordinator.shutdown(TEST_TIMEOUT).await;
+    let next = place.connect().await;
+    assert!(next.register("new").read().await.unwrap().is_some(), "the new session's write is lost");
+    let is_kept = next.register("r").read().await.unwrap().is_some();
+    assert!(is_kept || reply != "written", "the acknowledged write is lost");
 }
