@@ -1,12 +1,14 @@
 //! Hooks into the calls to a queue.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::future::BoxFuture;
 use leasehold_core::backend::{
-    AttemptId, BackendError, Contenders, EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation, NewEntry,
-    Queue, UpdateEntry, UpdateEntryOutcome, VisitContenders, WaitOutcome, WatchTarget, WithdrawOutcome,
+    AttemptId, BackendError, Contenders, EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation, Mode,
+    NewEntry, Queue, UpdateEntry, UpdateEntryOutcome, VisitContenders, WaitOutcome, WatchTarget,
+    WithdrawOutcome,
 };
 
 /// Hooks into the calls to a queue. The default methods change nothing.
@@ -106,6 +108,10 @@ impl<H: QueueHooks> Queue for HookedQueue<H> {
 
     async fn reload(&self) {
         self.inner.reload().await;
+    }
+
+    fn pending_expiry(&self, mode: Mode) -> Option<Duration> {
+        self.inner.pending_expiry(mode)
     }
 
     fn confirm_grant(&self, attempt: AttemptId) -> Option<GrantConfirmation<'_>> {

@@ -21,8 +21,8 @@ use leasehold_core::backend::store::{
 };
 use leasehold_core::backend::{
     AttemptId, BackendError, BackendErrorKind, DeleteOutcome, EnqueueStatus, Entry, GrantConfirmation,
-    Idempotency, KeyKind, KeyPath, NewEntry, OwnEntry, RegisterWrite, RegisterWriteOutcome, SessionOptions,
-    UpdateEntry, VersionedValue,
+    Idempotency, KeyKind, KeyPath, Mode, NewEntry, OwnEntry, RegisterWrite, RegisterWriteOutcome,
+    SessionOptions, UpdateEntry, VersionedValue,
 };
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
@@ -159,6 +159,14 @@ impl<S: Store> Store for FaultyStore<S> {
             () = cut_and_healed => {}
             () = self.store.wait_reconnected() => {}
         }
+    }
+
+    async fn reload(&self) {
+        self.store.reload().await;
+    }
+
+    fn pending_expiry(&self, queue: &KeyPath, mode: Mode) -> Option<Duration> {
+        self.store.pending_expiry(queue, mode)
     }
 
     fn needs_polling(&self) -> bool {

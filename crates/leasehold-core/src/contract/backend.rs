@@ -21,7 +21,7 @@ use crate::util::environment::{Clock, RandomSource};
 ///    the driver: the tokio runtime for the session's background tasks. The methods may use
 ///    `tokio::spawn`, and must assume nothing else about the caller.
 /// 2. `open_session` returns within the connect timeout. If it fails or is dropped, it leaves only
-///    the format version, and state that the service removes within a TTL.
+///    the format version, and state that expires after a TTL.
 /// 3. Every operation ends within the request timeout. The result is done, certainly not applied,
 ///    or [`Indeterminate`](crate::backend::BackendErrorKind::Indeterminate). Only `changed`,
 ///    `predecessor_changed`, `wait_until_first`, `register_changed` and the reloads wait longer.
@@ -68,7 +68,7 @@ pub trait LockBackend: Send + Sync + std::fmt::Debug + 'static {
     /// `Unavailable`.
     ///
     /// # Cancel safety
-    /// The service removes any remaining state within a TTL (clause 2).
+    /// Any remaining state expires after a TTL (clause 2).
     async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError>;
 }
 

@@ -1,6 +1,7 @@
 //! The contract of a queue.
 
 use std::pin::Pin;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -58,6 +59,9 @@ use crate::contract::contenders::{AttemptId, Contenders, Mode};
 ///     [reconciliation](crate::backend#reconciliation) or the end of the session removes the entry.
 ///     Enqueues, updates, tombstones and withdrawals by another session are as durable as
 ///     [`durable_tokens`](crate::backend::Capabilities::durable_tokens) says.
+/// 12. A session may have to observe a dead session for a TTL before removing its entries. Then
+///     `pending_expiry` reports the remaining time, so that a series of short-lived sessions does
+///     not find the queue busy for ever.
 ///
 /// # Errors
 /// The general kinds listed for [`Session`](crate::backend::Session), unless stated otherwise.
@@ -153,6 +157,15 @@ pub trait Queue: Send + Sync + 'static {
     /// orders as positions. It returns when enough servers have this state. The engine then applies
     /// the rule again. After a transient error the entry stays, and the engine asks again.
     fn confirm_grant(&self, _attempt: AttemptId) -> Option<GrantConfirmation<'_>> {
+        None
+    }
+
+    /// Returns the time until this session can remove the sessions that look dead, if they have
+    /// entries and the queue does not admit `mode`. Sends no request. A wrapper of a queue must
+    /// forward this method.
+    ///
+    /// An acquisition that would give up earlier first waits until the result is `None`.
+    fn pending_expiry(&self, _mode: Mode) -> Option<Duration> {
         None
     }
 }

@@ -19,7 +19,10 @@ use crate::contract::session_deadline::LivenessCell;
 ///
 /// # Contract
 ///
-/// 1. Every entry belongs to a session. When the session ends, the service removes the entry.
+/// 1. Every entry belongs to a session. When the session has ended, the entry is removed: by the
+///    service on etcd and ZooKeeper, and by the remaining sessions on a
+///    [store](crate::backend::store). Without a remaining session, a store keeps the entry until
+///    the next session finds it expired, which [can take a TTL](Queue::pending_expiry).
 /// 2. The session renews itself until it is closed or dropped, and updates its [`LivenessCell`]:
 ///    - It records each acknowledged renewal with the time *before the request was sent*.
 ///    - It marks the cell as suspect as soon as a problem occurs.
@@ -29,7 +32,7 @@ use crate::contract::session_deadline::LivenessCell;
 /// 3. A session uses a single connection (and a single watch stream, if the service has them) for
 ///    any number of queues and waiters.
 /// 4. When `close` returns, the service has removed the session and its entries. If the service was
-///    unreachable, it removes them within the TTL. A dropped session stops renewing and may end
+///    unreachable, they expire after the TTL. A dropped session stops renewing and may end
 ///    immediately.
 /// 5. An absent register has version 0. Each write gives a version above all earlier versions of
 ///    the register, also after a deletion. A `read` is at least as new as everything that any

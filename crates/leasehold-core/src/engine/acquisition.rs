@@ -49,6 +49,9 @@
 //!    lost. A shutdown waits for these tasks during its grace period.
 //! 10. **The task is dropped only with its runtime.** Then `EndOnDrop` ends the hold, and the entry
 //!     expires with the session.
+//! 11. **The timeout pauses for a [pending expiry](crate::backend::Queue::pending_expiry)** that
+//!     the caller would miss. The pause precedes the enqueue, and lasts at most the reported time
+//!     and a request timeout.
 
 use std::any::Any;
 use std::convert::Infallible;
@@ -212,6 +215,9 @@ impl Caller {
 /// normally contain the waiter's entry.
 const FIRST_RECHECK_DELAY: Duration = Duration::from_millis(200);
 
+/// The interval of the checks for a pending expiry, which send no request.
+const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
 impl Acquisition {
     async fn run(self, reply: oneshot::Sender<AcquireResult>) {
         let timeout = match self.request.timeout {
@@ -252,6 +258,11 @@ impl Acquisition {
         let queue = live.session.queue(&self.request.path);
         let mut own = QueueEntry::new(live, queue, self.request.mode, self.request.rule);
         caller.attempt = Some(own.attempt);
+        if let Some(time) = caller.deadline.and_then(|_| own.queue.pending_expiry(own.mode))
+            && let Err(ended) = Box::pin(self.wait_for_expiry(&own, time, caller)).await
+        {
+            return ended;
+        }
         let value = value_of_new_entry(&self.engine, &self.request.payload);
         let waited = match self.enqueue(&mut own, &value, caller).await {
             Ok(contenders) => self.wait_for_grant(&own, contenders, caller).await,
@@ -277,6 +288,26 @@ impl Acquisition {
         yield_now().await;
         hold_task.run(announce).await;
         AttemptOutcome::Done
+    }
+
+    /// Waits for an expiry that is due after `time`, unless the caller will be in the queue then.
+    async fn wait_for_expiry(
+        &self,
+        own: &QueueEntry,
+        time: Duration,
+        caller: &mut Caller,
+    ) -> Result<(), AttemptOutcome> {
+        let (begun, limit) = (Instant::now(), time.saturating_add(self.engine.request_timeout));
+        let would_miss = |deadline: &mut Instant| self.request.only_if_free || *deadline - begun < limit;
+        let Some(deadline) = caller.deadline.take_if(would_miss) else { return Ok(()) };
+        let decided = pin!(async {
+            while begun.elapsed() < limit && own.queue.pending_expiry(own.mode).is_some() {
+                sleep(EXPIRY_CHECK_INTERVAL).await;
+            }
+        });
+        let waited = self.unless_stopped(own, caller, decided).await;
+        caller.deadline = deadline_after(deadline, begun.elapsed());
+        waited
     }
 
     fn subject(&self) -> Reporter {

@@ -235,8 +235,11 @@ impl Mutex {
     /// Acquires the lock if there is no holder or waiter. Returns `Ok(None)` otherwise.
     ///
     /// Never overtakes a waiter. Waits only for the service's reply, at most for the request
-    /// timeout. A try on a busy lock writes nothing, except on ZooKeeper if the lock becomes busy
-    /// during the call.
+    /// timeout. A try on a busy lock writes nothing, except on ZooKeeper and Kubernetes if the lock
+    /// becomes busy during the call.
+    ///
+    /// On Kubernetes, a new session must observe a dead holder for the holder's TTL. So if the
+    /// holder looks dead, this call and [`Mutex::try_lock_for`] take up to that TTL longer.
     ///
     /// # Errors
     /// Same as [`Mutex::lock`], and [`Unavailable`](crate::ErrorKind::Unavailable) if the service

@@ -20,7 +20,7 @@ mod replicas;
 mod reply;
 mod session;
 
-use std::future::pending;
+use std::future::{pending, ready};
 use std::time::Duration;
 
 use futures_util::Stream;
@@ -29,7 +29,7 @@ pub use self::reply::{EnqueueReply, EntryRevision, LoadedQueue, QueueScope, Upda
 pub use self::session::{NewSession, open_session};
 use super::replica::{EntryChange, RegisterState, WatchEvent};
 use crate::contract::backend_error::BackendError;
-use crate::contract::contenders::AttemptId;
+use crate::contract::contenders::{AttemptId, Mode};
 use crate::contract::key_path::{KeyKind, KeyPath};
 use crate::contract::queue::{EnqueueStatus, Entry, GrantConfirmation, NewEntry, UpdateEntry};
 use crate::contract::session::{
@@ -105,6 +105,17 @@ pub trait Store: Send + Sync + 'static {
 
     /// Loads a snapshot for a [replica](super::replica::ReplicaSource::load).
     fn load_queue(&self, queue: &KeyPath, scope: QueueScope) -> impl Request<LoadedQueue>;
+
+    /// Replaces the store's own cache, if `load_queue` reads a cache instead of the service.
+    fn reload(&self) -> impl Future<Output = ()> + Send {
+        ready(())
+    }
+
+    /// Returns the time until sessions that look dead stop blocking `mode`. Only a store without a
+    /// trusted clock needs this method.
+    fn pending_expiry(&self, _queue: &KeyPath, _mode: Mode) -> Option<Duration> {
+        None
+    }
 
     /// Opens the watch of a [replica](super::replica::ReplicaSource::watch). The watch also reports
     /// this session's own changes.

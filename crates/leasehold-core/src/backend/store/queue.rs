@@ -9,6 +9,7 @@
 //!    replica of predecessors must learn the new predecessor in the same step.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::future::join_all;
@@ -17,7 +18,7 @@ use tokio::time::timeout;
 use super::session::SessionState;
 use super::{EnqueueReply, EntryRevision, QueueScope, Store, UpdateReply};
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
-use crate::contract::contenders::AttemptId;
+use crate::contract::contenders::{AttemptId, Mode};
 use crate::contract::key_path::KeyPath;
 use crate::contract::queue::{
     EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation, NewEntry, Queue, UpdateEntry,
@@ -151,9 +152,14 @@ impl<S: Store> Queue for StoreQueue<S> {
     }
 
     async fn reload(&self) {
+        self.session.store.reload().await;
         let scopes = [QueueScope::Queue, QueueScope::Predecessors];
         let tasks = scopes.map(|scope| self.session.replicas.find_queue(&self.path, scope));
         join_all(tasks.iter().flatten().map(|task| task.reload())).await;
+    }
+
+    fn pending_expiry(&self, mode: Mode) -> Option<Duration> {
+        self.session.store.pending_expiry(&self.path, mode)
     }
 
     fn confirm_grant(&self, attempt: AttemptId) -> Option<GrantConfirmation<'_>> {

@@ -20,7 +20,7 @@ use super::beliefs::{Awaited, Beliefs, SeenEntry};
 use super::period;
 use super::refused_logins::RefusedLogins;
 use crate::contract::backend_error::BackendError;
-use crate::contract::contenders::AttemptId;
+use crate::contract::contenders::{AttemptId, Mode};
 use crate::contract::key_path::{KeyKind, KeyPath};
 use crate::contract::queue::{
     EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation, NewEntry, Queue, UpdateEntry,
@@ -233,6 +233,10 @@ impl Queue for ReconciledQueue {
 
     async fn reload(&self) {
         self.inner.reload().await;
+    }
+
+    fn pending_expiry(&self, mode: Mode) -> Option<Duration> {
+        self.inner.pending_expiry(mode)
     }
 
     fn confirm_grant(&self, attempt: AttemptId) -> Option<GrantConfirmation<'_>> {

@@ -11,7 +11,7 @@
 //! 4. Dropping a future leaves at most a deletion in flight.
 
 use std::collections::BTreeMap;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 
@@ -19,6 +19,7 @@ use super::Once;
 use super::record::{Completion, Record};
 use crate::admin::ContenderInfo;
 use crate::client::requests::request_idempotent;
+use crate::contract::contenders::Mode;
 use crate::contract::key_path::{KeyKind, KeyPath, join_names};
 use crate::contract::recipe::Recipe;
 use crate::error::{Error, ErrorKind};
@@ -68,7 +69,8 @@ impl Once {
     /// So is an occurrence with an expired record.
     ///
     /// The call costs a request per occurrence, and a request per 1,000 records of all jobs in the
-    /// namespace. The list is no snapshot.
+    /// namespace. The list is no snapshot. On Kubernetes, the call waits up to a minute for the
+    /// expiry of a runner that looks dead.
     ///
     /// # Errors
     /// Same as [`Admin::contenders`](crate::admin::Admin::contenders).
@@ -153,8 +155,25 @@ impl Once {
         Ok(paths.iter().filter_map(handle).collect())
     }
 
+    /// Waits for a [pending expiry](crate::backend::Queue::pending_expiry), so that short-lived
+    /// monitors do not see a dead runner for ever. Returns `true` after a wait.
+    async fn outwait_dead_runner(&self, operation: &'static str) -> Result<bool, Error> {
+        const MAX_WAIT: Duration = Duration::from_secs(60);
+        let path = self.runs.path(operation)?;
+        let pending = self.resource.read_with_retry(operation, move |live| {
+            std::future::ready(Ok(live.session.queue(&path).pending_expiry(Mode::Exclusive)))
+        });
+        let Some(time) = pending.await?.filter(|time| *time <= MAX_WAIT) else { return Ok(false) };
+        self.resource.sleep(time).await;
+        Ok(true)
+    }
+
     async fn runner(&self, operation: &'static str) -> Result<Option<ContenderInfo>, Error> {
-        let contenders = self.runs.contenders(Recipe::Once).await;
+        let mut contenders = self.runs.contenders(Recipe::Once).await;
+        if contenders.as_ref().is_ok_and(|all| !all.is_empty()) && self.outwait_dead_runner(operation).await?
+        {
+            contenders = self.runs.contenders(Recipe::Once).await;
+        }
         let contenders =
             contenders.map_err(|error| self.resource.add_context(error.with_operation(operation)))?;
         Ok(contenders.into_iter().next())
