@@ -4,6 +4,8 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
+. ci/published.sh
+
 for feature in "$@"; do
     echo "features: ${feature:-none}"
     cargo clippy --quiet --locked --package leasehold --lib --no-default-features --features "$feature" -- --deny warnings

@@ -63,6 +63,15 @@ behind_a_session_pool() {
     LEASEHOLD_POOL_MODE=session programs conformance_postgres_pooled
 }
 
+# kubernetes VERSION
+kubernetes() {
+    local selected
+    selected=$(ci/servers.sh kubernetes "$1")
+    export "${selected?}"
+    cargo build "${workspace[@]}" --example controller
+    programs conformance_kubernetes kubernetes_backend
+}
+
 # The tools of the tests: servers, proxy, history checker, chaos harness, benchmark.
 tools() {
     cargo test "${workspace[@]}" --no-fail-fast --lib --bin leasehold-bench --test fixtures --test proxy --test history --test run
@@ -75,8 +84,8 @@ tables() {
     cargo build "${workspace[@]}" --bin leasehold-conformance-table --bin leasehold-interop-table
     local built=${CARGO_TARGET_DIR:-target}/debug
     "$built/leasehold-interop-table" "$LEASEHOLD_RECORD" crates/leasehold/src/guide/evidence.md
-    "$built/leasehold-conformance-table" "$LEASEHOLD_RECORD" memory etcd zookeeper redis postgres sqlite
-    "$built/leasehold-conformance-table" --document memory etcd zookeeper postgres redis sqlite |
+    "$built/leasehold-conformance-table" "$LEASEHOLD_RECORD" memory etcd zookeeper redis postgres sqlite kubernetes
+    "$built/leasehold-conformance-table" --document memory etcd zookeeper postgres redis sqlite kubernetes |
         diff - crates/leasehold/src/guide/conformance_table.md
     echo 'the tables of the guide agree with the record'
 }
@@ -142,10 +151,12 @@ nightly redis 'core redis tls testkit fixtures' programs conformance_redis confo
 nightly postgres 'core postgres testkit fixtures' programs conformance_postgres conformance_postgres_pooled postgres_backend
 nightly postgres-session 'core postgres testkit fixtures' behind_a_session_pool
 nightly sqlite 'core sqlite testkit fixtures' programs conformance_sqlite sqlite_backend
+nightly kubernetes 'core kubernetes testkit fixtures' kubernetes 1.34.3
+nightly kubernetes-oldest 'core kubernetes testkit fixtures' kubernetes 1.29.4
 nightly clients 'core etcd zookeeper redis' programs interop_etcd interop_zookeeper redis_py
 nightly processes 'leasehold core memory etcd zookeeper redis postgres' programs processes services many_waiters recovery cut_from_quorum
 nightly tables '' tables
-nightly cli 'leasehold core postgres sqlite cli' programs cli
+nightly cli 'leasehold core postgres sqlite kubernetes cli' programs cli
 nightly tools 'testkit fixtures history bench chaos' tools
 nightly examples 'leasehold core memory postgres sqlite examples' ci/examples.sh
 nightly monitoring 'core examples' ci/monitoring.sh
@@ -160,6 +171,7 @@ for service in etcd zookeeper redis; do
 done
 nightly chaos-postgres 'core postgres testkit fixtures history chaos' ci/chaos.sh --service postgres --each --minutes 0.6
 nightly chaos-sqlite 'core sqlite testkit fixtures history chaos' chaos_sqlite
+nightly chaos-kubernetes 'core kubernetes testkit fixtures history chaos' ci/chaos.sh --service kubernetes --minutes 11
 for service in etcd zookeeper redis postgres; do
     nightly "upgrade-$service" "core $service" ci/upgrade.sh --service "$service" --minutes 10
 done
@@ -169,13 +181,13 @@ done
 nightly member-etcd 'core etcd chaos' member_etcd 3.6.17
 nightly member-zookeeper 'core zookeeper chaos' member zookeeper 3.9.6
 nightly versions 'etcd zookeeper redis postgres' ci/versions.sh
-nightly features 'leasehold core etcd zookeeper redis sqlite' \
+nightly features 'leasehold core etcd zookeeper redis sqlite kubernetes' \
     ci/features.sh '' memory tracing metrics serde etcd etcd-tls zookeeper zookeeper-sasl zookeeper-tls redis redis-tls \
-    postgres postgres-tls sqlite sqlite-bundled
-nightly packages 'leasehold core memory tls etcd zookeeper redis testkit postgres sqlite cli' ci/release.sh --build
+    postgres postgres-tls sqlite sqlite-bundled kubernetes
+nightly packages 'leasehold core memory tls etcd zookeeper redis testkit postgres sqlite kubernetes cli' ci/release.sh --build
 nightly platforms 'leasehold core memory tls etcd zookeeper redis testkit postgres sqlite' ci/platforms.sh
-nightly lower-bounds 'leasehold core memory tls etcd zookeeper redis testkit postgres sqlite cli' ci/lower-bounds.sh
-nightly public-api 'leasehold core memory tls etcd zookeeper redis testkit postgres sqlite' ci/public-api.sh
+nightly lower-bounds 'leasehold core memory tls etcd zookeeper redis testkit postgres sqlite kubernetes cli' ci/lower-bounds.sh
+nightly public-api 'leasehold core memory tls etcd zookeeper redis testkit postgres sqlite kubernetes' ci/public-api.sh
 nightly dependencies 'dependencies' ci/tool.sh cargo-deny --locked check licenses bans sources
 # Fails if the advisory database cannot be fetched.
 nightly advisories 'dependencies' ci/tool.sh cargo-deny --locked check advisories

@@ -6,11 +6,11 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 . ci/published.sh
 
-# All features but `zookeeper-tls`, which needs a C compiler for the target even for a check.
+# All features but `zookeeper-tls` and `kubernetes`, which need a C compiler for the target.
 features=etcd-tls,zookeeper-sasl,redis-tls,postgres-tls,metrics,serde,tracing
 arguments=()
 for crate in $published; do
-    [[ $crate == leasehold-@(cli|sqlite) ]] || arguments+=(--package "$crate")
+    [[ $crate == leasehold-@(cli|sqlite|kubernetes) ]] || arguments+=(--package "$crate")
 done
 for target in aarch64-apple-darwin x86_64-pc-windows-gnu; do
     rustup target add "$target"

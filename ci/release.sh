@@ -78,7 +78,8 @@ consumer() (
     cargo init --quiet --vcs none --name consumer "$dir"
     awk '/^```/ { inside = /rust/; next } inside' README.md >"$dir/src/main.rs"
     cat >>"$dir/Cargo.toml" <<MANIFEST
-leasehold = { version = "$version", features = ["etcd", "zookeeper", "redis", "postgres", "sqlite-bundled"] }
+leasehold = { version = "$version", features = ["etcd", "zookeeper", "redis", "postgres", "kubernetes", "sqlite-bundled"] }
+k8s-openapi = { version = "0.29", features = ["latest"] }
 tokio = { version = "1", features = ["macros", "rt-multi-thread"] }
 [profile.dev]
 debug = false
@@ -88,6 +89,7 @@ MANIFEST
         tar --extract --file "$target/package/$crate-$version.crate" --touch --directory "$dir"
         echo "$crate.path = '$crate-$version'" >>"$dir/Cargo.toml"
     done
+    unset K8S_OPENAPI_ENABLED_VERSION
     cargo run --quiet --manifest-path "$dir/Cargo.toml" --target-dir "$target/consumer" | grep 'fencing token'
 )
 

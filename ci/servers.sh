@@ -6,10 +6,11 @@
 #     export "$(ci/servers.sh redis 8.8.0)"         from conda-forge, with micromamba
 #     export "$(ci/servers.sh valkey 9.1.0)"        from conda-forge, with micromamba
 #     export "$(ci/servers.sh postgres 18.6)"       from conda-forge, with micromamba
+#     export "$(ci/servers.sh kubernetes 1.34.3)"   from conda-forge, with micromamba
 set -euo pipefail
 
 usage() {
-    sed -n '4,8s/^# \{5\}//p' "${BASH_SOURCE[0]}" >&2
+    sed -n '4,9s/^# \{5\}//p' "${BASH_SOURCE[0]}" >&2
     exit 2
 }
 
@@ -48,7 +49,7 @@ POM
 
 conda_forge() {
     command -v micromamba >/dev/null || { echo 'missing: micromamba; see https://mamba.readthedocs.io' >&2; return 1; }
-    micromamba create --quiet --yes --prefix "$dir" --override-channels --channel conda-forge "$1=$version"
+    micromamba create --quiet --yes --prefix "$dir" --override-channels --channel conda-forge "${@/%/=$version}"
 }
 
 redis() { conda_forge redis-server; }
@@ -57,12 +58,15 @@ valkey() { conda_forge valkey-server; }
 
 postgres() { conda_forge postgresql; }
 
+kubernetes() { conda_forge kubernetes-server kubernetes-client; }
+
 case $1 in
     etcd) assignment=LEASEHOLD_ETCD_BIN=$dir/etcd ;;
     zookeeper) assignment="LEASEHOLD_ZOOKEEPER_CLASSPATH=$dir/lib/*" ;;
     redis) assignment=LEASEHOLD_REDIS_BIN=$dir/bin/redis-server ;;
     valkey) assignment=LEASEHOLD_REDIS_BIN=$dir/bin/valkey-server ;;
     postgres) assignment=LEASEHOLD_POSTGRES_BIN=$dir/bin/postgres ;;
+    kubernetes) assignment=LEASEHOLD_KUBERNETES_BIN=$dir/bin/kube-apiserver ;;
     *) usage ;;
 esac
 

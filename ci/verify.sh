@@ -14,7 +14,7 @@ chosen=("$@")
 [ -z "${CI:-}" ] || export CARGO_INCREMENTAL=0
 
 # The crates of the services' clients. Only the feature of a service may add them to an application.
-readonly client_crates='^(etcd-client|zookeeper-client|redis|tokio-postgres|rusqlite|tonic|prost|rustls|ring|aws-lc|rsasl)([ -]|$)'
+readonly client_crates='^(etcd-client|zookeeper-client|redis|tokio-postgres|rusqlite|kube|tonic|prost|rustls|ring|aws-lc|rsasl)([ -]|$)'
 readonly most_quickstart_crates=55
 
 scripts() {
@@ -59,11 +59,18 @@ no_client_by_default() {
         fi
     done
     # Tests the check itself: the features of the services must add their clients.
-    list=$(crates --package leasehold --features etcd,zookeeper,redis,postgres,sqlite)
-    if [ "$(grep -cE '^(etcd-client|zookeeper-client|redis|tokio-postgres|rusqlite) ' <<<"$list")" -ne 5 ]; then
+    list=$(crates --package leasehold --features etcd,zookeeper,redis,postgres,sqlite,kubernetes)
+    if [ "$(grep -cE '^(etcd-client|zookeeper-client|redis|tokio-postgres|rusqlite|kube) ' <<<"$list")" -ne 6 ]; then
         printf 'the features of the services do not add the expected clients:\n%s\n' "$list" >&2
         return 1
     fi
+}
+
+# A program fails to build if two crates select different versions.
+no_kubernetes_version() {
+    local features
+    features=$(cargo tree --locked --package leasehold --all-features --edges normal --prefix none --format '{p} {f}' | grep '^k8s-openapi ')
+    [[ $features != *v1_* ]] || { echo "a library selects a version of k8s-openapi: $features" >&2; return 1; }
 }
 
 small_quickstart() {
@@ -82,6 +89,7 @@ manifests() {
     cargo fetch --locked
     single_msrv
     no_client_by_default
+    no_kubernetes_version
     small_quickstart
     ci/release.sh
 }

@@ -99,7 +99,7 @@ impl LockBackend for SqliteBackend {
             add(Severity::Warning, what, "use a directory that only trusted users can write");
         }
         let what = "a file excludes only the processes of this machine";
-        add(Severity::Note, what, "for several machines, use etcd, ZooKeeper, PostgreSQL or Redis");
+        add(Severity::Note, what, "for several machines, use a service with a server");
         Ok(vec![report])
     }
 

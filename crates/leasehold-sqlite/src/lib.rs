@@ -14,7 +14,7 @@
 //! `sqlite://PATH` names a file in an existing directory. Use a separate file, not the database of
 //! your application. An absolute path gives three slashes. A relative path, as in
 //! `sqlite://locks.db`, starts at the working directory. `~` is not expanded. Percent-encode `%`,
-//! `?`, `@` and `,`. The namespace is an option, as in `sqlite://locks.db?namespace=prod`.
+//! `?`, `:`, `@` and `,`. The namespace is an option, as in `sqlite://locks.db?namespace=prod`.
 //!
 //! | Option | Default |
 //! |---|---|

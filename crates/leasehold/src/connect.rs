@@ -17,16 +17,18 @@ use crate::connector::Connector;
 /// | `redis+sentinel://HOST:PORT,HOST:PORT/MASTER/NAMESPACE` | `MASTER`, through these sentinels |
 /// | `redis+cluster://HOST:PORT,HOST:PORT/NAMESPACE` | a Redis cluster, through these nodes |
 /// | `postgres://USER@HOST:PORT/DATABASE/NAMESPACE` | a PostgreSQL database, as for `psql` |
+/// | `kubernetes://KUBERNETES-NAMESPACE/NAMESPACE` | the Leases of a Kubernetes cluster |
 ///
-/// Each service needs its Cargo feature: `memory`, `sqlite`, `etcd`, `zookeeper`, `redis` or
-/// `postgres`. The TLS schemes are `etcds` (feature `etcd-tls`), `zookeepers` (`zookeeper-tls`),
-/// and `rediss`, `rediss+sentinel` and `rediss+cluster` (`redis-tls`). PostgreSQL has the option
-/// `sslmode` instead (`postgres-tls`).
+/// Each service needs its Cargo feature: `memory`, `sqlite`, `etcd`, `zookeeper`, `redis`,
+/// `postgres` or `kubernetes`. The TLS schemes are `etcds` (feature `etcd-tls`), `zookeepers`
+/// (`zookeeper-tls`), and `rediss`, `rediss+sentinel` and `rediss+cluster` (`redis-tls`).
+/// PostgreSQL has the option `sslmode` instead (`postgres-tls`).
 ///
 /// Options follow a `?` and are separated by `&`. The defaults are:
 ///
 /// * All services: `ttl=15s`, `connect_timeout=5s`, `request_timeout=5s`, `epoch=0`.
 /// * SQLite: `namespace=leasehold`, `include_children=false`; see [`sqlite`](crate::sqlite).
+/// * Kubernetes: `kubeconfig` and `context`, with the defaults of `kubectl`.
 /// * ZooKeeper: `tick=2s`, the ensemble's `tickTime`.
 /// * Redis: `accept_eviction=false`. Set `true` to accept a server that may evict lock keys.
 /// * Redis: `replicas=0`. With `replicas=N`, a grant or a register write is reported only when N

@@ -36,6 +36,8 @@ const DISABLED_SCHEMES: &[(&str, &str)] = &[
     ("postgresql", "postgres"),
     #[cfg(not(feature = "sqlite"))]
     ("sqlite", "sqlite"),
+    #[cfg(not(feature = "kubernetes"))]
+    ("kubernetes", "kubernetes"),
 ];
 
 /// A registry of URL schemes, for connecting to built-in and third-party backends.
@@ -82,6 +84,8 @@ impl Connector {
             Arc::new(leasehold_postgres::PostgresScheme),
             #[cfg(feature = "sqlite")]
             Arc::new(leasehold_sqlite::SqliteScheme),
+            #[cfg(feature = "kubernetes")]
+            Arc::new(leasehold_kubernetes::KubernetesScheme),
         ];
         let named = |scheme: &Arc<dyn Scheme>| {
             scheme.names().iter().map(|name| (*name, scheme.clone())).collect::<Vec<_>>()

@@ -1,5 +1,5 @@
-//! Distributed locks and leader election for Tokio, on etcd, ZooKeeper, Redis, PostgreSQL, SQLite
-//! or in memory.
+//! Distributed locks and leader election for Tokio, on etcd, ZooKeeper, Redis, PostgreSQL,
+//! Kubernetes, SQLite or in memory.
 //!
 //! ```
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -71,6 +71,7 @@
 //! | `redis-tls` | also `rediss://` | a C compiler |
 //! | `postgres` | `postgres://`, [`postgres`] | none |
 //! | `postgres-tls` | also the `sslmode`s with TLS | a C compiler |
+//! | `kubernetes` | `kubernetes://`, [`kubernetes`] | a C compiler; see [`guide::leases`] |
 //! | `sqlite` | `sqlite://`, [`sqlite`]; only on Unix | the system's SQLite |
 //! | `sqlite-bundled` | the same, with an SQLite of its own | a C compiler |
 //! | `tracing` (default), `metrics` | spans, events and metrics; see [`observability`] | none |
@@ -148,4 +149,10 @@ pub mod redis {
 #[cfg(feature = "sqlite")]
 pub mod sqlite {
     pub use leasehold_sqlite::SqliteBackend;
+}
+
+/// The Kubernetes backend, for configuration in code. [`leasehold_kubernetes`] describes the URLs.
+#[cfg(feature = "kubernetes")]
+pub mod kubernetes {
+    pub use leasehold_kubernetes::{KubernetesBackend, KubernetesConfig};
 }

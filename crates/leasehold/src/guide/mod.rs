@@ -48,6 +48,10 @@ pub mod kubernetes {
     #![doc = include_str!("links.txt")]
     #![doc = include_str!("kubernetes.md")]
 }
+pub mod leases {
+    #![doc = include_str!("links.txt")]
+    #![doc = include_str!("leases.md")]
+}
 pub mod security {
     #![doc = include_str!("links.txt")]
     #![doc = include_str!("security.md")]

@@ -1,0 +1,39 @@
+# Two replicas of examples/controller.rs, and the rights for its own work. Apply rbac.yaml too.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: controller
+  namespace: default
+spec:
+  replicas: 2
+  selector:
+    matchLabels: {app: controller}
+  template:
+    metadata:
+      labels: {app: controller}
+    spec:
+      serviceAccountName: controller
+      containers:
+        - name: controller
+          image: controller:0.1 # your image with the example's program
+          env:
+            - {name: LEASEHOLD_URL, value: "kubernetes://locks"}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: controller
+  namespace: default
+rules:
+  - apiGroups: [""]
+    resources: [configmaps]
+    verbs: [list, watch]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: controller
+  namespace: default
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: controller}
+subjects:
+  - {kind: ServiceAccount, name: controller, namespace: default}

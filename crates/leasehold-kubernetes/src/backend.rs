@@ -1,0 +1,140 @@
+//! The backend, which opens sessions, and its URLs.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasehold_core::backend::{
+    BackendError, BackendErrorKind, Capabilities, LockBackend, Scheme, ServerReport, ServiceUrl, Session,
+    SessionOptions, async_trait, store,
+};
+
+use crate::config::KubernetesConfig;
+use crate::connection::{Api, Connector};
+use crate::diagnostics;
+use crate::layout::FORMAT;
+use crate::store::KubernetesStore;
+
+/// The annotations of a Lease have 256 KiB. A staged write stores two values in base64.
+const MAX_VALUE_BYTES: usize = 64 * 1024;
+
+/// The server's timestamps have whole seconds, so a shorter TTL would make living sessions overdue.
+const MIN_TTL: Duration = Duration::from_secs(2);
+
+/// The Kubernetes backend. Cheap to clone.
+///
+/// ```no_run
+/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// use leasehold::Coordinator;
+/// use leasehold::kubernetes::KubernetesBackend;
+///
+/// let backend = KubernetesBackend::from_client(kube::Client::try_default().await?, "locks")?;
+/// let coordinator = Coordinator::builder(backend).connect().await?;
+/// # Ok(()) }
+/// ```
+#[derive(Clone)]
+pub struct KubernetesBackend {
+    connector: Arc<Connector>,
+}
+
+impl KubernetesBackend {
+    /// Creates a backend without reading a file or connecting.
+    ///
+    /// # Errors
+    /// [`InvalidConfig`](BackendErrorKind::InvalidConfig) if the namespace is not a valid name.
+    pub fn new(config: KubernetesConfig) -> Result<Self, BackendError> {
+        check_namespace(&config.namespace)?;
+        Ok(Self { connector: Arc::new(Connector::new(config, None)) })
+    }
+
+    /// Creates a backend over the application's client, for the Kubernetes namespace `namespace`.
+    ///
+    /// Prefer [`new`](Self::new). Here, renewals pass the client's limits and need the runtime that
+    /// created the client, so a busy application can lose its locks. The backend also cannot
+    /// replace dead connections. The retry layer of `kube` repeats no request of the backend, and a
+    /// custom layer must not repeat writes either.
+    ///
+    /// # Errors
+    /// As [`new`](Self::new).
+    pub fn from_client(client: kube::Client, namespace: &str) -> Result<Self, BackendError> {
+        check_namespace(namespace)?;
+        Ok(Self { connector: Arc::new(Connector::new(KubernetesConfig::new(namespace), Some(client))) })
+    }
+}
+
+fn check_namespace(name: &str) -> Result<(), BackendError> {
+    let has_valid_bytes = name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
+    if has_valid_bytes && (1..=63).contains(&name.len()) && name.trim_matches('-') == name {
+        return Ok(());
+    }
+    Err(invalid("a Kubernetes namespace has 1 to 63 lower-case letters, digits and inner hyphens"))
+}
+
+fn invalid(message: &str) -> BackendError {
+    let kind = BackendErrorKind::InvalidConfig;
+    let remedy = "use kubernetes://NAMESPACE; the kubeconfig or the Pod supplies the server and the user";
+    BackendError::new(kind, message).with_remedy(kind, remedy)
+}
+
+impl fmt::Debug for KubernetesBackend {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("KubernetesBackend").field(&self.connector.config).finish()
+    }
+}
+
+#[async_trait]
+impl LockBackend for KubernetesBackend {
+    fn name(&self) -> &'static str {
+        "kubernetes"
+    }
+
+    fn endpoint(&self) -> String {
+        format!("namespace {}", self.connector.config.namespace)
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        Capabilities::full(MIN_TTL, MAX_VALUE_BYTES)
+    }
+
+    async fn server_reports(&self, limit: Duration) -> Result<Vec<ServerReport>, BackendError> {
+        Ok(vec![diagnostics::report(&Api::new(self.connector.clone(), limit)).await])
+    }
+
+    async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
+        let api = Api::new(self.connector.clone(), options.request_timeout);
+        let connect = |session| KubernetesStore::connect(api, &options, session);
+        store::open_session(self, &options, FORMAT, connect).await
+    }
+}
+
+/// The scheme `kubernetes://`. See [URLs](crate#urls).
+#[derive(Debug, Clone, Copy, Default)]
+pub struct KubernetesScheme;
+
+impl Scheme for KubernetesScheme {
+    fn names(&self) -> &'static [&'static str] {
+        &["kubernetes"]
+    }
+
+    fn backend(&self, url: &mut ServiceUrl) -> Result<Arc<dyn LockBackend>, BackendError> {
+        let ([namespace], None, None) = (url.hosts(), url.user(), url.password()) else {
+            return Err(invalid("the URL must name a single Kubernetes namespace, and no user or password"));
+        };
+        let mut config = KubernetesConfig::new(namespace);
+        config.kubeconfig = url.take_option("kubeconfig").map(Into::into);
+        config.context = url.take_option("context");
+        Ok(Arc::new(KubernetesBackend::new(config)?))
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn a_url_names_a_single_valid_namespace() {
+    let backend =
+        |url: &str| KubernetesScheme.backend(&mut ServiceUrl::parse(&format!("kubernetes://{url}"))?);
+    assert_eq!(backend("my-locks/prod?context=a").unwrap().endpoint(), "namespace my-locks");
+    for url in ["", "/prod", "a,b", "10.0.0.1:6443", "Locks", "-a", "me:hunter2@locks", &"a".repeat(64)] {
+        let error = backend(url).unwrap_err().to_string();
+        assert!(error.contains("kubernetes://NAMESPACE") && !error.contains("hunter2"), "{url}: {error}");
+    }
+}

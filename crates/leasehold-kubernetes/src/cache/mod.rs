@@ -1,0 +1,247 @@
+//! A session's copy of all sessions and entries, from a consistent listing and a single watch.
+//!
+//! # Implementation
+//!
+//! 1. The task [`Cache::follow`] is the only writer of the Leases in the [`State`]. It applies a
+//!    listing, and then the events above the listing's revision. So the state is always the
+//!    server's state at some revision.
+//! 2. Each new watch starts with a listing. So no history is needed, and the revision can go back
+//!    after a restore.
+//! 3. An operation returns only when the state has reached its reply. If that takes long, the
+//!    watch is replaced. Each renewal is awaited in the same way, which finds a dead watch.
+//! 4. A missed entry would let a later entry be granted. So the next enqueue lists again after a
+//!    silence of the watch, and after its opening. If only etcd was restored, a new watch replays
+//!    the forgotten events and skips the new events with the same revisions. So every enqueue lists
+//!    until a listing has passed these revisions. Otherwise an enqueue costs no listing.
+//! 5. Listings are numbered when they are sent. A caller waits for the next number, so it gets a
+//!    state newer than its call, and concurrent callers share a request.
+//! 6. A waiter registers at `changed` before it checks. A dropped waiter leaves at most the wish
+//!    for a listing.
+
+mod state;
+
+use std::time::Duration;
+
+use leasehold_core::backend::sync::Mutex;
+use leasehold_core::backend::{BackendError, BackendErrorKind, Backoff};
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+pub(crate) use self::state::{SeenSession, State};
+use crate::Result;
+use crate::connection::{Api, Call, Event, Watch};
+use crate::layout::Layout;
+use crate::lease::Lease;
+
+/// The longest wait for an event that the server must have sent.
+const MAX_LAG: Duration = Duration::from_secs(1);
+
+/// The longest time without events that is not taken for a possible gap.
+const MAX_SILENCE: Duration = Duration::from_millis(250);
+
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+struct Progress {
+    /// The numbers of the last listing that was wanted, sent and applied.
+    wanted: u64,
+    sent: u64,
+    applied: u64,
+    wants_new_watch: bool,
+    heard_at: Option<Instant>,
+    may_have_gap: bool,
+    /// The error of the last listing.
+    failure: Option<BackendError>,
+}
+
+#[derive(Default)]
+pub(crate) struct Cache {
+    pub(crate) state: Mutex<State>,
+    progress: Mutex<Progress>,
+    listing_wanted: Notify,
+    changed: Notify,
+    pub(crate) reconnected: Notify,
+}
+
+impl Cache {
+    pub(crate) fn revision(&self) -> u64 {
+        self.state.lock().revision
+    }
+
+    pub(crate) fn entry(&self, name: &str) -> Option<Lease> {
+        self.state.lock().owned.get(name).filter(|lease| lease.entry_record().is_some()).cloned()
+    }
+
+    /// Fails if the server refuses the listings.
+    pub(crate) fn check_access(&self) -> Result<()> {
+        let progress = self.progress.lock();
+        progress
+            .failure
+            .as_ref()
+            .filter(|error| !error.is_transient())
+            .map_or(Ok(()), |error| Err(error.duplicate()))
+    }
+
+    pub(crate) async fn wait_until(&self, is_done: impl Fn() -> bool) {
+        loop {
+            let changed = self.changed.notified();
+            if is_done() {
+                return;
+            }
+            changed.await;
+        }
+    }
+
+    /// Waits until the state shows a change that the server has made, or is newer than this call.
+    pub(crate) async fn catch_up(&self, call: &Call<'_>, is_shown: impl Fn(&State) -> bool) -> Result<()> {
+        let shown = || self.wait_until(|| is_shown(&self.state.lock()));
+        if timeout(MAX_LAG.min((call.deadline - Instant::now()) / 2), shown()).await.is_ok() {
+            return Ok(());
+        }
+        tokio::select! {
+            () = shown() => Ok(()),
+            restarted = self.restart(call) => restarted,
+        }
+    }
+
+    pub(crate) async fn reach(&self, call: &Call<'_>, revision: u64) -> Result<()> {
+        self.catch_up(call, |state| state.revision >= revision).await
+    }
+
+    /// Waits until the state no longer has the record of a deleted or withdrawn Lease.
+    pub(crate) async fn see_removal(&self, call: &Call<'_>, old: &Lease) -> Result<()> {
+        let is_old = |lease: &Lease| {
+            lease.uid == old.uid && (lease.entry_record().is_some() || lease.revision == old.revision)
+        };
+        let is_shown = |state: &State| {
+            let is_left =
+                state.sessions.contains_key(&old.name) || state.owned.get(&old.name).is_some_and(is_old);
+            state.revision > old.revision && !is_left
+        };
+        self.catch_up(call, is_shown).await
+    }
+
+    /// Lists again if the watch may have skipped events since the last listing.
+    pub(crate) async fn close_gaps(&self, call: &Call<'_>) -> Result<()> {
+        let may_have_gap = self.progress.lock().may_have_gap;
+        let is_restored = self.state.lock().forgotten_revision.is_some();
+        if may_have_gap || is_restored { self.refresh(call).await } else { Ok(()) }
+    }
+
+    /// Lists again, and replaces the watch.
+    pub(crate) async fn restart(&self, call: &Call<'_>) -> Result<()> {
+        self.progress.lock().wants_new_watch = true;
+        self.refresh(call).await
+    }
+
+    /// Lists again.
+    pub(crate) async fn refresh(&self, call: &Call<'_>) -> Result<()> {
+        let number = {
+            let mut progress = self.progress.lock();
+            progress.wanted = progress.sent + 1;
+            progress.wanted
+        };
+        self.listing_wanted.notify_one();
+        let is_applied = || self.progress.lock().applied >= number;
+        let _ =
+            timeout_at(call.deadline, self.wait_until(|| is_applied() || self.check_access().is_err())).await;
+        if is_applied() {
+            return Ok(());
+        }
+        let failure = self.progress.lock().failure.as_ref().map(BackendError::duplicate);
+        Err(failure.unwrap_or_else(|| call.error(BackendErrorKind::Unavailable, "no listing in time")))
+    }
+
+    /// Lists, and opens a watch from there.
+    pub(crate) async fn open(&self, call: &Call<'_>, layout: &Layout) -> Result<Watch> {
+        self.list(call, layout).await?;
+        self.progress.lock().wants_new_watch = false;
+        self.progress.lock().may_have_gap = true;
+        self.state.lock().register_signals.send_all();
+        call.watch(&layout.select_all(), self.revision()).await
+    }
+
+    async fn list(&self, call: &Call<'_>, layout: &Layout) -> Result<()> {
+        self.progress.lock().sent += 1;
+        let listed = call.list(&layout.select_all_but_registers(), 0, "").await.and_then(|listing| {
+            let leases =
+                listing.objects.into_iter().map(|object| layout.decode(object)).collect::<Result<_>>()?;
+            self.state.lock().load(listing.revision, leases, listing.server_time);
+            let mut progress = self.progress.lock();
+            (progress.applied, progress.heard_at, progress.may_have_gap) =
+                (progress.sent, Some(Instant::now()), false);
+            Ok(())
+        });
+        self.progress.lock().failure = listed.as_ref().err().map(BackendError::duplicate);
+        if self.check_access().is_err() {
+            self.state.lock().queue_signals.send_all();
+        }
+        self.changed.notify_waiters();
+        listed
+    }
+
+    /// Updates the state until the future is dropped.
+    pub(crate) async fn follow(&self, api: &Api, layout: &Layout, first: Option<Watch>, renew_now: &Notify) {
+        let new_backoff = || Backoff::new(Duration::from_millis(10), MAX_RETRY_DELAY);
+        let (mut watch, mut backoff) = (first, new_backoff());
+        loop {
+            let (begun, mut is_broken) = (Instant::now(), true);
+            if let Some(watch) = watch {
+                is_broken = self.follow_watch(api, layout, watch).await.is_none();
+                if is_broken {
+                    renew_now.notify_one();
+                }
+            }
+            if begun.elapsed() > MAX_RETRY_DELAY {
+                backoff = new_backoff();
+            }
+            if is_broken {
+                sleep(backoff.next_delay()).await;
+            }
+            watch = self.open(&api.upkeep("watch of the Leases"), layout).await.ok();
+            if is_broken && watch.is_some() {
+                self.reconnected.notify_one();
+            }
+        }
+    }
+
+    /// Returns `None` if the watch broke, and `Some` if a new watch is wanted.
+    async fn follow_watch(&self, api: &Api, layout: &Layout, mut watch: Watch) -> Option<()> {
+        loop {
+            let Progress { wanted, sent, wants_new_watch, .. } = *self.progress.lock();
+            if wants_new_watch {
+                return Some(());
+            }
+            if wanted > sent {
+                let before = self.revision();
+                self.list(&api.upkeep("listing of the Leases"), layout).await.ok()?;
+                if self.revision() < before {
+                    return None;
+                }
+            }
+            tokio::select! {
+                biased;
+                events = watch.next() => self.apply(layout, events?).ok()?,
+                () = self.listing_wanted.notified() => {}
+            }
+        }
+    }
+
+    fn apply(&self, layout: &Layout, events: Vec<Event>) -> Result<()> {
+        {
+            // First, so an enqueue that sees its event also sees the silence before.
+            let mut progress = self.progress.lock();
+            let heard_at = progress.heard_at.replace(Instant::now());
+            progress.may_have_gap |= heard_at.is_none_or(|at| at.elapsed() > MAX_SILENCE);
+        }
+        for event in events {
+            let lease = match event {
+                Event::Modified(object) => layout.decode(object)?,
+                Event::Deleted(object) => Lease { is_deleted: true, ..layout.decode(object)? },
+            };
+            self.state.lock().apply(lease);
+        }
+        self.changed.notify_waiters();
+        Ok(())
+    }
+}

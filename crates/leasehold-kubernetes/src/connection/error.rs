@@ -1,0 +1,122 @@
+//! The kind and the remedy of each failure.
+
+use std::error::Error;
+use std::fmt::Display;
+
+use http::{Method, StatusCode};
+use leasehold_core::backend::BackendErrorKind::{
+    Indeterminate, InvalidConfig, PermissionDenied, TooLarge, Unauthenticated, Unavailable, Untrusted,
+};
+use leasehold_core::backend::{BackendError, BackendErrorKind};
+use serde_json::Value;
+
+const RIGHTS: &str = "check the namespace, and grant get, list, watch, create, patch and delete on leases";
+
+fn with_remedy(kind: BackendErrorKind, message: impl Into<String>, remedy: &str) -> BackendError {
+    BackendError::new(kind, message).with_remedy(kind, remedy)
+}
+
+/// Returns the kind for a request that may have arrived.
+pub(super) fn no_reply_kind(method: &Method) -> BackendErrorKind {
+    if method == Method::GET { Unavailable } else { Indeterminate }
+}
+
+pub(super) fn invalid_config(error: impl Display) -> BackendError {
+    // The rest of a parser's error quotes the file, with its secrets.
+    let text = error.to_string();
+    let cause = text.split_inclusive("YAML").next().and_then(|text| text.lines().next()).unwrap_or_default();
+    let remedy = "check KUBECONFIG and its context, or run in a Pod with a service account token";
+    with_remedy(InvalidConfig, format!("no usable configuration: {cause}"), remedy)
+}
+
+pub(super) fn unauthenticated(message: &str) -> BackendError {
+    with_remedy(Unauthenticated, message, "check the token or the kubeconfig with `kubectl auth whoami`")
+}
+
+pub(super) fn from_setup(error: kube::Error) -> BackendError {
+    match error {
+        kube::Error::Auth(_) => from_transport(&error, &Method::GET),
+        error => invalid_config(error),
+    }
+}
+
+pub(super) fn from_transport(error: &kube::Error, method: &Method) -> BackendError {
+    let causes = || std::iter::successors(Some(error as &(dyn Error + 'static)), |error| (*error).source());
+    // Such an error quotes the plugin's environment and output.
+    match causes().find_map(|cause| cause.downcast_ref()) {
+        Some(kube::client::AuthError::AuthExecStart(cause)) => {
+            return unauthenticated(&format!("the credential plugin cannot be started: {cause}"));
+        }
+        Some(_) => return unauthenticated("the credential plugin has failed"),
+        None => {}
+    }
+    let cause = causes().last().map(ToString::to_string).unwrap_or_default();
+    if cause.contains("invalid peer certificate") {
+        return with_remedy(
+            Untrusted,
+            cause,
+            "check the server and the certificate authority in the kubeconfig",
+        );
+    }
+    match causes().filter_map(|cause| cause.downcast_ref()).any(hyper_util::client::legacy::Error::is_connect)
+    {
+        true => with_remedy(Unavailable, cause, "check the server's address, and any NetworkPolicy"),
+        false => BackendError::new(no_reply_kind(method), cause),
+    }
+}
+
+/// A reply with an error status. The body is usually a `Status`, but a 429 has plain text.
+pub(super) struct Refusal {
+    pub(super) code: StatusCode,
+    status: Value,
+}
+
+impl Refusal {
+    pub(super) fn new(code: StatusCode, body: &[u8]) -> Self {
+        Self { code, status: serde_json::from_slice(body).unwrap_or_default() }
+    }
+
+    fn message(&self) -> &str {
+        self.status["message"].as_str().unwrap_or_default()
+    }
+
+    /// Returns `true` if the Lease is missing, exists already, or fails a precondition. A 404 of a
+    /// proxy or of a starting server says nothing about the Lease.
+    pub(super) fn is_mismatch(&self, method: &Method) -> bool {
+        match (self.code.as_u16(), self.status["details"]["kind"].as_str()) {
+            (404 | 409, Some("leases" | "Lease")) => true,
+            (404, Some("namespaces")) => method != Method::POST,
+            (422, _) => self.status["details"]["causes"][0]["field"] == "metadata.uid",
+            _ => false,
+        }
+    }
+
+    pub(super) fn to_error(&self, method: &Method) -> BackendError {
+        let message = self.message();
+        let (kind, remedy) = match self.code.as_u16() {
+            404 if self.status["details"]["kind"] == "namespaces" => {
+                (InvalidConfig, "create the namespace, or correct the URL")
+            }
+            403 if self.status["details"]["causes"][0]["reason"] == "NamespaceTerminating" => {
+                (InvalidConfig, "use another namespace, or create this namespace again after its deletion")
+            }
+            403 if message.contains("quota: ") => (Unavailable, "raise the ResourceQuota for Leases"),
+            400..499 if message.contains("denied") => {
+                (PermissionDenied, "exempt this namespace from the policy")
+            }
+            403 => (PermissionDenied, RIGHTS),
+            404 => (Unavailable, "check that the address leads to an API server"),
+            409 | 410 => (Unavailable, ""),
+            413 => (TooLarge, ""),
+            422 if message.contains("Too long") => (TooLarge, "remove foreign annotations from the Lease"),
+            429 => (Unavailable, "reduce the load, or give the Leases priority with a FlowSchema"),
+            500 if message.contains("database space exceeded") => {
+                (no_reply_kind(method), "compact and defragment the cluster's etcd, and clear its alarm")
+            }
+            // A write can still be applied after a 504.
+            408 | 499.. => (no_reply_kind(method), ""),
+            _ => (InvalidConfig, "check that the address leads to an API server"),
+        };
+        with_remedy(kind, if message.is_empty() { self.code.to_string() } else { message.into() }, remedy)
+    }
+}

@@ -1,0 +1,329 @@
+//! The requests of a session to the API server.
+//!
+//! # Implementation
+//!
+//! 1. A session has its own pool of HTTP/1.1 connections, with a connection per running request.
+//! 2. A [`Call`] is an operation of several requests with a common deadline. The application's
+//!    calls take turns. Upkeep needs no turn, so a renewal never queues behind them.
+//! 3. A request is repeated only after a refusal that proves that nothing was applied.
+//! 4. Idle connections can die silently. So after a timeout, a slow renewal or a server's error,
+//!    the pool is discarded. Running requests keep their connections.
+//! 5. A single call creates the next pool. Renewals do not wait for that call, which may hang.
+//! 6. Dropping a request closes its connection. A write may still be applied.
+
+mod connector;
+mod error;
+mod watch;
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use http::header::{CONTENT_TYPE, DATE, RETRY_AFTER, USER_AGENT};
+use http::{Method, Request, Response, StatusCode};
+use kube::client::Body;
+use leasehold_core::Bytes;
+use leasehold_core::backend::BackendErrorKind::{PermissionDenied, Unauthenticated, Unavailable};
+use leasehold_core::backend::sync::Mutex;
+use leasehold_core::backend::{BackendError, BackendErrorKind, renewal_timeout};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+pub(crate) use self::connector::Connector;
+use self::connector::Pool;
+use self::error::{Refusal, no_reply_kind};
+pub(crate) use self::watch::{Event, Watch};
+use crate::Result;
+use crate::lease::{Lease, Object};
+
+/// The number of the application's calls that run at the same time.
+pub(crate) const MAX_CALLS: usize = 16;
+
+/// The verbs that a session needs on Leases.
+pub(crate) const VERBS: [&str; 6] = ["get", "list", "watch", "create", "patch", "delete"];
+
+/// A session's access to the Leases of a Kubernetes namespace.
+pub(crate) struct Api {
+    connector: Arc<Connector>,
+    /// The path of the collection.
+    leases: String,
+    pool: Mutex<Option<Arc<Pool>>>,
+    connecting: tokio::sync::Mutex<()>,
+    turns: Semaphore,
+    removal_turns: Semaphore,
+    pub(crate) request_timeout: Duration,
+}
+
+/// An operation with a deadline. A request returns `None` if the Lease is missing, exists already,
+/// or has changed since it was read.
+pub(crate) struct Call<'a> {
+    api: &'a Api,
+    pub(crate) what: &'static str,
+    pub(crate) deadline: Instant,
+    /// The time after which a renewal discards its pool, but keeps waiting.
+    slow_after: Option<Duration>,
+    _turn: Option<SemaphorePermit<'a>>,
+}
+
+/// A page of a consistent listing.
+pub(crate) struct Listing {
+    pub(crate) objects: Vec<Object>,
+    pub(crate) revision: u64,
+    /// Empty on the last page.
+    pub(crate) next_page: String,
+    pub(crate) server_time: Option<SystemTime>,
+}
+
+type Reply = std::result::Result<Response<Body>, Refusal>;
+
+fn request(method: &str, path: &str, body: Option<&Value>) -> Result<Request<Bytes>> {
+    let content_type = match (method, body) {
+        ("PATCH", Some(Value::Array(_))) => "application/json-patch+json",
+        ("PATCH", _) => "application/merge-patch+json",
+        _ => "application/json",
+    };
+    let request = Request::builder().method(method).uri(path).header(CONTENT_TYPE, content_type);
+    let request = request.header(USER_AGENT, concat!("leasehold/", env!("CARGO_PKG_VERSION")));
+    request.body(body.map(Value::to_string).unwrap_or_default().into()).map_err(error::invalid_config)
+}
+
+fn escape(text: &str) -> String {
+    utf8_percent_encode(text, NON_ALPHANUMERIC).to_string()
+}
+
+impl Api {
+    pub(crate) fn new(connector: Arc<Connector>, request_timeout: Duration) -> Self {
+        let leases = format!("/apis/coordination.k8s.io/v1/namespaces/{}/leases", connector.config.namespace);
+        let (pool, connecting) = Default::default();
+        Self {
+            connector,
+            leases,
+            pool,
+            connecting,
+            turns: Semaphore::new(MAX_CALLS),
+            removal_turns: Semaphore::new(MAX_CALLS),
+            request_timeout,
+        }
+    }
+
+    pub(crate) fn server(&self) -> String {
+        self.connector.server()
+    }
+
+    /// Starts a call of the application. Half of the timeout remains for the requests, so a burst
+    /// does not end in writes with unknown outcomes.
+    pub(crate) async fn call(&self, what: &'static str) -> Result<Call<'_>> {
+        self.call_in_turn(what, &self.turns).await
+    }
+
+    /// Starts a removal, which does not queue behind a burst of acquisitions.
+    pub(crate) async fn removal(&self) -> Result<Call<'_>> {
+        self.call_in_turn("removal of an entry", &self.removal_turns).await
+    }
+
+    async fn call_in_turn<'a>(&'a self, what: &'static str, turns: &'a Semaphore) -> Result<Call<'a>> {
+        let call = self.upkeep(what);
+        match timeout(self.request_timeout / 2, turns.acquire()).await {
+            Ok(turn) => Ok(Call { _turn: turn.ok(), ..call }),
+            Err(_) => Err(call.error(Unavailable, "too many requests are waiting for replies")),
+        }
+    }
+
+    /// Starts a call that needs no turn.
+    pub(crate) fn upkeep(&self, what: &'static str) -> Call<'_> {
+        self.upkeep_within(what, self.request_timeout)
+    }
+
+    pub(crate) fn upkeep_within(&self, what: &'static str, limit: Duration) -> Call<'_> {
+        Call { api: self, what, deadline: Instant::now() + limit, slow_after: None, _turn: None }
+    }
+
+    pub(crate) fn renewal(&self, ttl: Duration) -> Call<'_> {
+        // Just before the next renewal is sent.
+        Call {
+            slow_after: Some(renewal_timeout(ttl) * 9 / 10),
+            ..self.upkeep_within("renewal of the session", ttl)
+        }
+    }
+
+    async fn pool(&self, is_renewal: bool) -> Result<Arc<Pool>> {
+        let must_wait = !is_renewal && self.pool.lock().is_none();
+        let _connecting = if must_wait { Some(self.connecting.lock().await) } else { None };
+        if let Some(pool) = self.pool.lock().clone() {
+            return Ok(pool);
+        }
+        let pool = Arc::new(Box::pin(self.connector.connect()).await?);
+        Ok(self.pool.lock().get_or_insert(pool).clone())
+    }
+
+    fn discard(&self, pool: &Arc<Pool>) {
+        if self.pool.lock().take_if(|current| Arc::ptr_eq(current, pool)).is_some() {
+            pool.mark_bad();
+        }
+    }
+}
+
+impl Call<'_> {
+    pub(crate) fn error(&self, kind: BackendErrorKind, cause: &str) -> BackendError {
+        self.describe(BackendError::new(kind, cause))
+    }
+
+    fn describe(&self, error: BackendError) -> BackendError {
+        error.reworded(error.kind(), format!("{} at {}: {}", self.what, self.api.server(), error.message()))
+    }
+
+    /// Reads a Lease. No read sets `resourceVersion`, which would allow a stale reply.
+    pub(crate) async fn get(&self, name: &str) -> Result<Option<Object>> {
+        self.on_lease("GET", &format!("/{name}"), None).await
+    }
+
+    pub(crate) async fn create(&self, lease: &Value) -> Result<Option<Object>> {
+        self.on_lease("POST", "", Some(lease)).await
+    }
+
+    /// Sends a merge patch, or a JSON patch as an array. Unlike a PUT, a patch never creates a
+    /// deleted Lease again, and keeps foreign labels.
+    pub(crate) async fn patch(&self, name: &str, patch: &Value) -> Result<Option<Object>> {
+        self.on_lease("PATCH", &format!("/{name}"), Some(patch)).await
+    }
+
+    /// Patches a Lease that is still unchanged.
+    pub(crate) async fn replace(&self, old: &Lease, mut patch: Value) -> Result<Option<Object>> {
+        patch["metadata"]["uid"] = old.uid.as_str().into();
+        patch["metadata"]["resourceVersion"] = old.revision.to_string().into();
+        self.patch(&old.name, &patch).await
+    }
+
+    /// Deletes a Lease that is still unchanged. The reply has no revision.
+    pub(crate) async fn delete(&self, old: &Lease) -> Result<bool> {
+        let options = json!({"preconditions": {"uid": old.uid, "resourceVersion": old.revision.to_string()}});
+        Ok(self.on_lease("DELETE", &format!("/{}", old.name), Some(&options)).await?.is_some())
+    }
+
+    /// Deletes a Lease in any state.
+    pub(crate) async fn delete_named(&self, name: &str) -> Result<()> {
+        self.on_lease("DELETE", &format!("/{name}"), None).await.map(drop)
+    }
+
+    /// Lists Leases, sorted by name. A `limit` of 0 lists all.
+    pub(crate) async fn list(&self, selector: &str, limit: usize, page: &str) -> Result<Listing> {
+        let query = format!("labelSelector={}&limit={limit}&continue={}", escape(selector), escape(page));
+        let response = self.fetch(&format!("{}?{query}", self.api.leases)).await?;
+        let date = response.headers().get(DATE).and_then(|date| date.to_str().ok());
+        let server_time = date.and_then(|date| httpdate::parse_http_date(date).ok());
+        let Object { metadata, items, .. } = self.parse(&Method::GET, response).await?;
+        let (revision, objects) = (metadata.revision()?, items.unwrap_or_default());
+        Ok(Listing { objects, revision, next_page: metadata.next_page, server_time })
+    }
+
+    /// Opens a watch for the changes after `revision`.
+    pub(crate) async fn watch(&self, selector: &str, revision: u64) -> Result<Watch> {
+        let query = format!("watch=true&labelSelector={}&resourceVersion={revision}", escape(selector));
+        Ok(Watch::new(self.fetch(&format!("{}?{query}", self.api.leases)).await?.into_body()))
+    }
+
+    pub(crate) async fn version(&self) -> Result<Value> {
+        self.parse(&Method::GET, self.fetch("/version").await?).await
+    }
+
+    /// Tries one of the [`VERBS`], without changing anything.
+    pub(crate) async fn probe(&self, verb: &str) -> Result<()> {
+        const NAME: &str = "leasehold-probe";
+        let (lease, dry_run) = (json!({"metadata": {"name": NAME}}), format!("/{NAME}?dryRun=All"));
+        match verb {
+            "get" => self.get(NAME).await.map(drop),
+            "list" => self.list("", 1, "").await.map(drop),
+            "watch" => self.watch(NAME, 0).await.map(drop),
+            "create" => self.on_lease("POST", "?dryRun=All", Some(&lease)).await.map(drop),
+            "patch" => self.on_lease("PATCH", &dry_run, Some(&lease)).await.map(drop),
+            _ => self.on_lease("DELETE", &dry_run, None).await.map(drop),
+        }
+    }
+
+    async fn fetch(&self, path: &str) -> Result<Response<Body>> {
+        let reply = Box::pin(self.send(&request("GET", path, None)?)).await?;
+        reply.map_err(|refusal| self.describe(refusal.to_error(&Method::GET)))
+    }
+
+    async fn on_lease(&self, method: &str, suffix: &str, body: Option<&Value>) -> Result<Option<Object>> {
+        let request = request(method, &format!("{}{suffix}", self.api.leases), body)?;
+        match Box::pin(self.send(&request)).await? {
+            Ok(response) => self.parse(request.method(), response).await.map(Some),
+            Err(refusal) if refusal.is_mismatch(request.method()) => Ok(None),
+            // A test in a JSON patch has failed.
+            Err(refusal) if refusal.code == 422 && body.is_some_and(Value::is_array) => Ok(None),
+            Err(refusal) => Err(self.describe(refusal.to_error(request.method()))),
+        }
+    }
+
+    async fn parse<T: DeserializeOwned>(&self, method: &Method, response: Response<Body>) -> Result<T> {
+        serde_json::from_slice(&self.read_body(method, response).await?)
+            .map_err(|_| self.error(no_reply_kind(method), "the reply is not the JSON of an API server"))
+    }
+
+    async fn read_body(&self, method: &Method, response: Response<Body>) -> Result<Bytes> {
+        let read = timeout_at(self.deadline, response.into_body().collect_bytes()).await;
+        read.ok()
+            .and_then(|read| read.ok())
+            .ok_or_else(|| self.error(no_reply_kind(method), "the reply is incomplete"))
+    }
+
+    /// Sends a request, and repeats it after the refusals that will pass.
+    async fn send(&self, request: &Request<Bytes>) -> Result<Reply> {
+        let (mut may_be_outdated, mut is_ready) = (self.api.pool.lock().is_some(), false);
+        loop {
+            let response = match self.send_once(request).await {
+                // The next pool reads the credentials again.
+                Err(error) if error.kind() == Unauthenticated && std::mem::take(&mut may_be_outdated) => {
+                    continue;
+                }
+                Ok(response) if response.status().is_success() => return Ok(Ok(response)),
+                response => response?,
+            };
+            let seconds =
+                response.headers().get(RETRY_AFTER).and_then(|text| text.to_str().ok()?.parse().ok());
+            let pause = Duration::from_secs(seconds.unwrap_or(1_u32).max(1).into());
+            let refusal = Refusal::new(response.status(), &self.read_body(request.method(), response).await?);
+            let error = refusal.to_error(request.method());
+            if refusal.code == StatusCode::TOO_MANY_REQUESTS && Instant::now() + pause * 2 < self.deadline {
+                sleep(pause).await;
+            } else if error.kind() == PermissionDenied && !is_ready {
+                // A starting server denies everything until it has loaded the roles.
+                let status = self.send_once(&self::request("GET", "/readyz", None)?).await?.status();
+                is_ready = !status.is_server_error() && status != StatusCode::FORBIDDEN;
+                if !is_ready {
+                    let cause = format!("the server may be starting: {}", error.message());
+                    return Err(self.describe(error.reworded(Unavailable, cause)));
+                }
+            } else {
+                return Ok(Err(refusal));
+            }
+        }
+    }
+
+    async fn send_once(&self, request: &Request<Bytes>) -> Result<Response<Body>> {
+        let pool = timeout_at(self.deadline, self.api.pool(self.slow_after.is_some())).await;
+        let Some(pool) = pool.ok().filter(|_| Instant::now() < self.deadline) else {
+            return Err(self.error(
+                Unavailable,
+                "no time was left after the address lookup, the credential plugin or earlier requests",
+            ));
+        };
+        let pool = pool.map_err(|error| self.describe(error))?;
+        let mut sending = std::pin::pin!(timeout_at(self.deadline, pool.send(request)));
+        let sent = tokio::select! {
+            sent = &mut sending => sent,
+            () = sleep(self.slow_after.unwrap_or_default()), if self.slow_after.is_some() => {
+                self.api.discard(&pool);
+                sending.await
+            }
+        };
+        if !matches!(&sent, Ok(Ok(response)) if !response.status().is_server_error()) {
+            self.api.discard(&pool);
+        }
+        let timed_out = |_| Err(BackendError::new(no_reply_kind(request.method()), "no reply in time"));
+        sent.unwrap_or_else(timed_out).map_err(|error| self.describe(error))
+    }
+}

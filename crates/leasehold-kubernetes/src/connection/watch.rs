@@ -1,0 +1,45 @@
+//! The events of a watch, which has a line of JSON for each.
+
+use http_body_util::BodyExt;
+use kube::client::Body;
+use serde::Deserialize;
+
+use crate::lease::Object;
+
+#[derive(Deserialize)]
+#[serde(tag = "type", content = "object", rename_all = "UPPERCASE")]
+pub(crate) enum Event {
+    #[serde(alias = "ADDED")]
+    Modified(Object),
+    /// The last state that matched the selector, with the revision of the deletion.
+    Deleted(Object),
+}
+
+pub(crate) struct Watch {
+    body: Body,
+    received: Vec<u8>,
+}
+
+impl Watch {
+    pub(super) fn new(body: Body) -> Self {
+        Self { body, received: Vec::new() }
+    }
+
+    /// Returns the next events, or `None` if the watch has ended. An error such as 410 arrives as
+    /// an event of a further type, and ends the watch too.
+    ///
+    /// # Cancel safety
+    /// Dropping the future loses no event.
+    pub(crate) async fn next(&mut self) -> Option<Vec<Event>> {
+        loop {
+            let data = self.body.frame().await?.ok()?.into_data().ok()?;
+            let Some(end) = data.iter().rposition(|byte| *byte == b'\n') else {
+                self.received.extend_from_slice(&data);
+                continue;
+            };
+            self.received.extend_from_slice(&data[..end]);
+            let lines = std::mem::replace(&mut self.received, data[end..].to_vec());
+            return serde_json::Deserializer::from_slice(&lines).into_iter().map(Result::ok).collect();
+        }
+    }
+}

@@ -1,0 +1,250 @@
+//! The stored format: names, labels and annotations.
+//!
+//! A Lease has its [`Record`] as JSON in an annotation, with a checksum that includes the Lease's
+//! name. So an edit or a copy by hand can destroy a record, but cannot change an order or a TTL.
+//! Labels serve the listings. `spec` is only for people.
+
+use std::time::SystemTime;
+
+use leasehold_core::backend::{AttemptId, KeyKind, KeyPath, Namespace, random_id};
+use leasehold_core::config::HolderInfo;
+use ring::digest::{SHA256, digest};
+use serde_json::{Value, json};
+
+use crate::Result;
+use crate::lease::{Lease, Object, Record};
+
+/// The version of the stored data.
+pub(crate) const FORMAT: u32 = 1;
+
+const NAME_PREFIX: &str = "leasehold-";
+const SESSION_PREFIX: &str = "leasehold-session-";
+const MAX_READABLE_CHARS: usize = 60;
+const WAITING: &str = "waiting: ";
+
+// The labels.
+const SCOPE: &str = "leasehold/scope";
+const KIND: &str = "leasehold/kind";
+const SESSION: &str = "leasehold/session";
+/// The hash of an entry's queue, or of a register's directory.
+const PARENT: &str = "leasehold/parent";
+/// The hash at the start of a `Once` record's last segment, as a decimal number.
+const RANK: &str = "leasehold/rank";
+/// `true` if a register has no staged write, and its version is its revision.
+const PLAIN: &str = "leasehold/plain";
+
+pub(crate) const SELECT_FOREIGN: &str = "!leasehold/scope";
+
+// The annotations.
+const RECORD: &str = "leasehold/record";
+const CHECKSUM: &str = "leasehold/checksum";
+/// A random id, because a write that changes nothing keeps its revision.
+const WRITE: &str = "leasehold/write";
+
+fn hash(parts: &[&str]) -> String {
+    let digest = digest(&SHA256, parts.join("\0").as_bytes());
+    format!("{:032x}", digest.as_ref()[..16].iter().fold(0, |hash, byte| hash << 8 | u128::from(*byte)))
+}
+
+/// Returns the kind and the name in a path, as far as the name of a Lease can show them.
+fn readable(path: &str) -> String {
+    let start = path.rmatch_indices('/').nth(1).map_or(0, |(slash, _)| slash);
+    let text = percent_encoding::percent_decode_str(&path[start..]).decode_utf8_lossy().to_ascii_lowercase();
+    let words: Vec<_> =
+        text.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty()).collect();
+    words.join("-").chars().take(MAX_READABLE_CHARS).collect()
+}
+
+pub(crate) fn entry_name(queue: &KeyPath, attempt: AttemptId) -> String {
+    format!("{NAME_PREFIX}{}-{}", readable(queue.as_str()), hash(&[queue.as_str(), &attempt.to_string()]))
+}
+
+/// Returns the name of a register. The names of `Once` records are sorted by their [`rank`].
+pub(crate) fn register_name(register: &KeyPath) -> String {
+    format!("{NAME_PREFIX}{}-{}", readable(register.as_str()), hash(&[register.as_str()]))
+}
+
+/// Returns the number in the first eight hexadecimal digits. Missing digits count as zeros.
+pub(crate) fn rank(segment: &[u8]) -> i64 {
+    let digit = |byte: &u8| char::from(*byte).to_digit(16).filter(|_| !byte.is_ascii_uppercase());
+    let digits = segment.iter().map_while(digit).chain([0; 8]).take(8);
+    digits.fold(0, |rank, digit| rank << 4 | i64::from(digit))
+}
+
+/// The format of a session's Leases.
+#[derive(Debug)]
+pub(crate) struct Layout {
+    pub(crate) namespace: Namespace,
+    /// The name of the session's Lease.
+    pub(crate) session: String,
+    /// Includes the format, so a session never takes the Leases of another format for damaged.
+    scope: String,
+    holder: String,
+}
+
+impl Layout {
+    pub(crate) fn new(namespace: &Namespace, session_id: &str) -> Self {
+        let HolderInfo { host, pid, .. } = HolderInfo::this_process();
+        Self {
+            namespace: namespace.clone(),
+            session: format!("{SESSION_PREFIX}{session_id}"),
+            scope: hash(&[namespace.as_str(), &FORMAT.to_string()]),
+            holder: format!("{host} (pid {pid})"),
+        }
+    }
+
+    pub(crate) fn select_all(&self) -> String {
+        format!("{SCOPE}={}", self.scope)
+    }
+
+    pub(crate) fn select_all_but_registers(&self) -> String {
+        format!("{},{KIND}!=register", self.select_all())
+    }
+
+    pub(crate) fn select_owned(&self) -> String {
+        format!("{SESSION}={}", self.session)
+    }
+
+    pub(crate) fn select_queue(&self, queue: &KeyPath) -> String {
+        format!("{},{PARENT}={}", self.select_all(), hash(&[queue.as_str()]))
+    }
+
+    pub(crate) fn select_registers(&self, kind: KeyKind, min_rank: i64) -> String {
+        let directory = hash(&[KeyPath::prefix(&self.namespace, kind).trim_end_matches('/')]);
+        match min_rank {
+            0 => format!("{PARENT}={directory}"),
+            _ => format!("{PARENT}={directory},{RANK}>{}", min_rank - 1),
+        }
+    }
+
+    fn labels(&self, record: &Record) -> Vec<(&'static str, String)> {
+        let in_queue = |path: &str, session: &str| vec![(PARENT, hash(&[path])), (SESSION, session.into())];
+        let (kind, mut labels) = match record {
+            Record::Session { .. } => ("session", Vec::new()),
+            Record::Entry(entry) => ("entry", in_queue(&entry.path, &entry.session)),
+            Record::Tombstone { path, session, .. } => ("tombstone", in_queue(path, session)),
+            Record::Register(register) => {
+                let (directory, segment) = register.path.rsplit_once('/').unwrap_or_default();
+                let is_plain = register.version.is_none() && register.staged.is_none();
+                let rank = rank(segment.as_bytes()).to_string();
+                ("register", vec![(PARENT, hash(&[directory])), (RANK, rank), (PLAIN, is_plain.to_string())])
+            }
+        };
+        labels.extend([(SCOPE, self.scope.clone()), (KIND, kind.into())]);
+        labels
+    }
+
+    /// Returns the body of a creation, which is also a merge patch.
+    pub(crate) fn encode(&self, name: &str, record: &Record) -> Result<Value> {
+        let text = json!(record).to_string();
+        let mut lease = json!({"metadata": {
+            "name": name,
+            "labels": Value::from_iter(self.labels(record)),
+            "annotations": {CHECKSUM: hash(&[name, &text]), RECORD: text, WRITE: random_id()?},
+        }});
+        match record {
+            Record::Session { ttl_ms, .. } => {
+                // The server requires six decimals.
+                let now = humantime::format_rfc3339_micros(SystemTime::now().max(SystemTime::UNIX_EPOCH));
+                lease["spec"] = json!({
+                    "holderIdentity": self.holder,
+                    "leaseDurationSeconds": ttl_ms.div_ceil(1000),
+                    "renewTime": now.to_string(),
+                });
+            }
+            Record::Tombstone { .. } => lease["spec"] = json!({"holderIdentity": null}),
+            Record::Entry(_) | Record::Register(_) => {}
+        }
+        Ok(lease)
+    }
+
+    /// Encodes an entry of this session, with the text for the column `HOLDER` of `kubectl`.
+    pub(crate) fn encode_own(&self, name: &str, record: &Record, is_waiting: bool) -> Result<Value> {
+        let mut lease = self.encode(name, record)?;
+        lease["spec"]["holderIdentity"] =
+            [if is_waiting { WAITING } else { "" }, &self.holder].concat().into();
+        Ok(lease)
+    }
+
+    /// Returns a JSON patch that overwrites a plain register, and fails on any other Lease.
+    pub(crate) fn encode_overwrite(
+        &self,
+        name: &str,
+        record: &Record,
+        if_version: Option<u64>,
+    ) -> Result<Value> {
+        let pointer = |map: &str, key: &str| format!("/metadata/{map}/{}", key.replace('/', "~1"));
+        let test = |path: String, value: String| json!({"op": "test", "path": path, "value": value});
+        let mut steps = vec![test(pointer("labels", PLAIN), "true".into())];
+        steps.extend(if_version.map(|version| test("/metadata/resourceVersion".into(), version.to_string())));
+        let lease = self.encode(name, record)?;
+        let labels = self.labels(record).into_iter().map(|(key, _)| pointer("labels", key));
+        for path in labels.chain([RECORD, CHECKSUM, WRITE].map(|key| pointer("annotations", key))) {
+            steps.push(json!({"op": "add", "value": lease.pointer(&path), "path": path}));
+        }
+        Ok(steps.into())
+    }
+
+    pub(crate) fn decode(&self, Object { mut metadata, spec, .. }: Object) -> Result<Lease> {
+        let is_deleted = metadata.deletion_timestamp.is_some();
+        let is_intact =
+            |text: &&String| metadata.annotations.get(CHECKSUM) == Some(&hash(&[&metadata.name, text]));
+        let is_valid = |record: &Record| match record {
+            Record::Register(_) => true,
+            Record::Entry(entry) if entry.stamp.as_ref().is_some_and(|stamp| stamp.uid != metadata.uid) => {
+                false
+            }
+            // A read by name must agree with the listings.
+            _ => self.labels(record).iter().all(|(key, value)| metadata.labels.get(*key) == Some(value)),
+        };
+        let text = metadata.annotations.get(RECORD).filter(|_| !is_deleted).filter(is_intact);
+        let record = text.and_then(|text| serde_json::from_str(text).ok()).filter(is_valid);
+        let is_ours =
+            |owner: &String| owner.starts_with(SESSION_PREFIX) && metadata.name.starts_with(NAME_PREFIX);
+        let owner = match &record {
+            Some(Record::Session { .. } | Record::Register(_)) => None,
+            // A damaged session has ended, and is removed like its entries.
+            None if metadata.labels.get(KIND).is_some_and(|kind| kind == "session") => {
+                Some(metadata.name.clone())
+            }
+            _ => metadata.labels.remove(SESSION),
+        };
+        Ok(Lease {
+            revision: metadata.revision()?,
+            written_at: metadata.written_at(),
+            owner: owner.filter(is_ours),
+            name: metadata.name,
+            uid: metadata.uid,
+            record,
+            is_deleted,
+            is_shown_waiting: spec.holder_identity.starts_with(WAITING),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Every future format must find the register of the format version under this name.
+    #[test]
+    fn the_name_of_the_format_version_is_stable() {
+        let name = register_name(&KeyPath::format_version(&Namespace::default()));
+        assert_eq!(name, "leasehold-leasehold-format-3acdf579bf79550e721f633ac69d24ac");
+    }
+
+    #[test]
+    fn an_edited_or_renamed_record_is_damaged() {
+        let (layout, record) =
+            (Layout::new(&Namespace::default(), "0"), Record::Session { ttl_ms: 15_000, renewal: 0 });
+        let mut lease = layout.encode(&layout.session, &record).unwrap();
+        lease["metadata"]["resourceVersion"] = "7".into();
+        let decode = |text: String| layout.decode(serde_json::from_str(&text).unwrap()).unwrap().record;
+        assert_eq!(decode(lease.to_string()), Some(record));
+        for (from, to) in
+            [(":15000", ":1"), ("session-0", "session-1"), (SCOPE, "other"), (CHECKSUM, "other")]
+        {
+            assert_eq!(decode(lease.to_string().replace(from, to)), None, "{from}");
+        }
+    }
+}

@@ -1,0 +1,256 @@
+//! A Lease as the server returns it, and the record inside.
+
+use std::collections::HashMap;
+use std::time::SystemTime;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use leasehold_core::Bytes;
+use leasehold_core::backend::{AttemptId, BackendError, BackendErrorKind, Contender, Entry, Mode};
+use serde::{Deserialize, Serialize};
+
+use crate::Result;
+
+/// The fields of a Lease, or of a list, that the backend reads.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Object {
+    pub(crate) metadata: Metadata,
+    pub(crate) spec: Spec,
+    pub(crate) items: Option<Vec<Object>>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Metadata {
+    pub(crate) name: String,
+    pub(crate) uid: String,
+    resource_version: String,
+    pub(crate) deletion_timestamp: Option<String>,
+    pub(crate) labels: HashMap<String, String>,
+    pub(crate) annotations: HashMap<String, String>,
+    managed_fields: Vec<ManagedFields>,
+    #[serde(rename = "continue")]
+    pub(crate) next_page: String,
+}
+
+#[derive(Debug, Deserialize)]
+struct ManagedFields {
+    manager: Option<String>,
+    time: Option<String>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Spec {
+    pub(crate) holder_identity: String,
+}
+
+impl Metadata {
+    /// Returns the resource version as a number. KEP-5504 makes the versions comparable, but allows
+    /// more bits than a fencing token has.
+    pub(crate) fn revision(&self) -> Result<u64> {
+        let text = &self.resource_version;
+        text.parse().ok().filter(|revision| (1..1 << 63).contains(revision)).ok_or_else(|| {
+            let kind = BackendErrorKind::Unsupported;
+            BackendError::new(
+                kind,
+                format!("the resource version {text:?} does not fit into a fencing token"),
+            )
+            .with_remedy(kind, "use an API server that stores its data in etcd")
+        })
+    }
+
+    /// Returns the server's time of leasehold's last write. The manager comes from the user agent.
+    pub(crate) fn written_at(&self) -> Option<SystemTime> {
+        let ours = self.managed_fields.iter().filter(|fields| fields.manager.as_deref() == Some("leasehold"));
+        let times = ours.filter_map(|fields| fields.time.as_deref());
+        times.filter_map(|time| humantime::parse_rfc3339(time).ok()).max()
+    }
+}
+
+/// A decoded Lease.
+#[derive(Debug, Clone)]
+pub(crate) struct Lease {
+    pub(crate) name: String,
+    pub(crate) uid: String,
+    pub(crate) revision: u64,
+    /// `None` if the Lease is foreign, damaged or deleted.
+    pub(crate) record: Option<Record>,
+    /// `true` if only a foreign finalizer keeps the Lease.
+    pub(crate) is_deleted: bool,
+    /// The name of the session with which the Lease ends.
+    pub(crate) owner: Option<String>,
+    pub(crate) written_at: Option<SystemTime>,
+    /// `true` if `kubectl` shows the entry as waiting.
+    pub(crate) is_shown_waiting: bool,
+}
+
+/// The data of leasehold in a Lease.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Record {
+    Session {
+        ttl_ms: u64,
+        renewal: u64,
+    },
+    Entry(EntryRecord),
+    /// Has the name of the withdrawn entry, so a late creation fails.
+    Tombstone {
+        path: String,
+        attempt: String,
+        session: String,
+    },
+    Register(RegisterRecord),
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct EntryRecord {
+    pub(crate) path: String,
+    pub(crate) session: String,
+    #[serde(with = "as_text")]
+    pub(crate) attempt: AttemptId,
+    #[serde(with = "as_text")]
+    pub(crate) mode: Mode,
+    pub(crate) value: Base64,
+    /// Without a stamp, the order is the Lease's revision.
+    pub(crate) stamp: Option<Stamp>,
+    /// Without this field, the version is the Lease's revision.
+    pub(crate) version: Option<u64>,
+}
+
+/// The fixed order of an entry. The uid makes a copy from a backup invalid.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Stamp {
+    pub(crate) order: u64,
+    pub(crate) uid: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct RegisterRecord {
+    pub(crate) path: String,
+    /// `None` while the first write is staged.
+    pub(crate) value: Option<Base64>,
+    /// Without this field, the version is the Lease's revision.
+    pub(crate) version: Option<u64>,
+    pub(crate) staged: Option<StagedWrite>,
+}
+
+/// A write that counts only if the entry still exists.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct StagedWrite {
+    pub(crate) value: Base64,
+    /// The name of the entry's Lease.
+    pub(crate) entry: String,
+    pub(crate) order: u64,
+    #[serde(with = "as_text")]
+    pub(crate) mode: Mode,
+}
+
+impl Lease {
+    pub(crate) fn entry_record(&self) -> Option<&EntryRecord> {
+        match &self.record {
+            Some(Record::Entry(record)) => Some(record),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn register_record(&self) -> Option<&RegisterRecord> {
+        match &self.record {
+            Some(Record::Register(record)) => Some(record),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn is_stamped(&self) -> bool {
+        self.entry_record().is_some_and(|record| record.stamp.is_some())
+    }
+
+    pub(crate) fn is_session(&self) -> bool {
+        matches!(self.record, Some(Record::Session { .. }))
+    }
+
+    pub(crate) fn is_tombstone(&self) -> bool {
+        matches!(self.record, Some(Record::Tombstone { .. }))
+    }
+
+    /// Returns the version of an entry or a register. A register that was copied from another
+    /// cluster can store a version above the revision.
+    pub(crate) fn version(&self) -> u64 {
+        match self.record {
+            Some(
+                Record::Entry(EntryRecord { version: Some(version), .. })
+                | Record::Register(RegisterRecord { version: Some(version), .. }),
+            ) => version.min(self.revision),
+            _ => self.revision,
+        }
+    }
+
+    pub(crate) fn contender(&self) -> Option<Contender> {
+        let EntryRecord { attempt, mode, stamp, .. } = self.entry_record()?;
+        let position = stamp.as_ref().map_or(self.revision, |stamp| stamp.order);
+        Some(Contender { attempt: *attempt, position, mode: *mode })
+    }
+
+    pub(crate) fn entry(&self) -> Option<Entry> {
+        let Contender { attempt, position: order, mode } = self.contender()?;
+        Some(Entry {
+            attempt,
+            order,
+            mode,
+            value: self.entry_record()?.value.0.clone(),
+            version: self.version(),
+        })
+    }
+
+    /// Returns the entry's record in a form that keeps order and version in the next revision.
+    pub(crate) fn stamped(&self) -> Option<EntryRecord> {
+        let stamp = Some(Stamp { order: self.contender()?.position, uid: self.uid.clone() });
+        Some(EntryRecord { stamp, version: Some(self.version()), ..self.entry_record()?.clone() })
+    }
+}
+
+/// Bytes that are stored in base64.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub(crate) struct Base64(pub(crate) Bytes);
+
+impl TryFrom<String> for Base64 {
+    type Error = base64::DecodeError;
+
+    fn try_from(text: String) -> std::result::Result<Self, Self::Error> {
+        Ok(Self(BASE64_STANDARD.decode(text)?.into()))
+    }
+}
+
+impl From<Base64> for String {
+    fn from(value: Base64) -> Self {
+        BASE64_STANDARD.encode(value.0)
+    }
+}
+
+mod as_text {
+    use std::fmt::Display;
+    use std::str::FromStr;
+
+    use serde::{Deserialize, Deserializer, Serializer, de};
+
+    pub(super) fn serialize<S: Serializer>(value: &impl Display, to: S) -> Result<S::Ok, S::Error> {
+        to.collect_str(value)
+    }
+
+    pub(super) fn deserialize<'de, T: FromStr<Err: Display>, D: Deserializer<'de>>(
+        from: D,
+    ) -> Result<T, D::Error> {
+        String::deserialize(from)?.parse().map_err(de::Error::custom)
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn a_resource_version_that_fits_no_token_is_refused() {
+    let revision = |text: &str| Metadata { resource_version: text.into(), ..Metadata::default() }.revision();
+    assert_eq!(revision("9223372036854775807").unwrap(), (1 << 63) - 1);
+    for text in ["", "0", "-1", "a1", "9223372036854775808", &u128::MAX.to_string()] {
+        assert_eq!(revision(text).unwrap_err().kind(), BackendErrorKind::Unsupported, "{text}");
+    }
+}

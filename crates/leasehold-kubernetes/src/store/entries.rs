@@ -1,0 +1,304 @@
+//! Queues: a Lease per entry.
+//!
+//! # Implementation
+//!
+//! 1. An entry's order is a revision of its Lease. Kubernetes keeps no revision of the creation,
+//!    and any foreign label raises the current revision. So the owner *stamps* the revision into
+//!    the record, by compare-and-set, before the enqueue returns.
+//! 2. Without a stamp, an entry counts at its current revision. So it can only move back, and only
+//!    before it can be granted. A move would not wake the entry's successor, so an enqueue also
+//!    waits for the stamps of all entries ahead. If an owner is slow, the enqueue stamps for it.
+//! 3. The enqueue returns when the cache has reached the stamp. The cache then has every entry with
+//!    a lower order, and no such entry can appear later.
+//! 4. The name contains the attempt. So a repeated creation finds the entry, and a late creation
+//!    finds the tombstone. Every other write has the uid and the revision as preconditions.
+//! 5. A try first reads a queue that looks busy, and then writes nothing. If the queue becomes
+//!    busy during the enqueue, the try deletes its entry.
+//! 6. After a drop or a transient error behind the creation, the outcome counts as unknown, and the
+//!    engine repeats or withdraws the attempt.
+
+use std::collections::HashSet;
+use std::time::Duration;
+
+use leasehold_core::backend::store::{EnqueueReply, EntryRevision, UpdateReply};
+use leasehold_core::backend::{
+    AttemptId, BackendErrorKind, Contenders, EnqueueStatus, KeyPath, NewEntry, UpdateEntry,
+};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::after_write;
+use super::session::LeaseSession;
+use crate::Result;
+use crate::connection::Call;
+use crate::layout::entry_name;
+use crate::lease::{Base64, EntryRecord, Lease, Record};
+
+/// The shortest hold for which `kubectl` stops showing a former waiter as waiting.
+const MIN_SHOWN_HOLD: Duration = Duration::from_secs(1);
+
+/// The time that the owners of the entries ahead get for their stamps.
+const STAMP_PATIENCE: Duration = Duration::from_millis(200);
+
+fn contenders<'a>(leases: impl IntoIterator<Item = &'a Lease>) -> Contenders {
+    leases.into_iter().filter_map(Lease::contender).collect()
+}
+
+impl LeaseSession {
+    pub(super) async fn enqueue(
+        &self,
+        call: &Call<'_>,
+        queue: &KeyPath,
+        new: &NewEntry,
+    ) -> Result<EnqueueReply> {
+        let name = entry_name(queue, new.attempt);
+        let looks_busy = !contenders(self.cache.state.lock().entries(queue.as_str())).admits(new.mode);
+        if new.only_if_free && looks_busy {
+            let leases = self.read_queue(call, queue).await?;
+            if !contenders(&leases).admits(new.mode) && leases.iter().all(|lease| lease.name != name) {
+                return Ok(EnqueueReply::Busy);
+            }
+        }
+        let record = Record::Entry(EntryRecord {
+            path: queue.to_string(),
+            session: self.layout.session.clone(),
+            attempt: new.attempt,
+            mode: new.mode,
+            value: Base64(new.value.clone()),
+            stamp: None,
+            version: None,
+        });
+        let created = self.put(call, None, self.layout.encode_own(&name, &record, true)?).await?;
+        match self.place(call, queue, new, created.clone()).await {
+            Err(error) if !error.is_transient() => {
+                // If this fails too, the reconciliation removes the entry.
+                if let Some(created) = created {
+                    let _ = call.delete_named(&created.name).await;
+                }
+                // The engine repeats an enqueue after a refused login.
+                Err(if error.kind() == BackendErrorKind::Unauthenticated {
+                    after_write(error)
+                } else {
+                    error
+                })
+            }
+            placed => placed.map_err(after_write),
+        }
+    }
+
+    /// Completes the enqueue of an entry that this call or an earlier call has created.
+    async fn place(
+        &self,
+        call: &Call<'_>,
+        queue: &KeyPath,
+        new: &NewEntry,
+        created: Option<Lease>,
+    ) -> Result<EnqueueReply> {
+        let name = entry_name(queue, new.attempt);
+        let stamped = self.stamp(call, &name, created).await?;
+        let Some((entry, lease)) = stamped.and_then(|lease| Some((lease.entry()?, lease))) else {
+            return Ok(EnqueueReply::Withdrawn);
+        };
+        self.cache.reach(call, lease.revision).await?;
+        match self.cache.entry(&name) {
+            Some(cached) if cached.uid == lease.uid => self.cache.close_gaps(call).await?,
+            // The entry has been removed, or the cache dates from before a restore.
+            _ => self.cache.restart(call).await?,
+        }
+        if !new.only_if_free {
+            self.stamp_ahead(call, queue, entry.order).await?;
+        }
+        let (mut all, is_admitted) = {
+            let state = self.cache.state.lock();
+            self.check_alive(&state, call.what)?;
+            (contenders(state.entries(queue.as_str())), state.admits(&lease))
+        };
+        if new.only_if_free && !is_admitted {
+            self.withdraw(call, queue, new.attempt, EnqueueStatus::Confirmed).await?;
+            return Ok(EnqueueReply::Busy);
+        }
+        all.set_revision(lease.revision);
+        // A late creation may have replaced the entry.
+        let is_listed = all.get(new.attempt).is_some_and(|listed| listed.position == entry.order);
+        Ok(EnqueueReply::Placed {
+            order: entry.order,
+            version: entry.version,
+            len: None,
+            contenders: is_listed.then_some(all),
+        })
+    }
+
+    async fn stamp_ahead(&self, call: &Call<'_>, queue: &KeyPath, order: u64) -> Result<()> {
+        let unstamped = || {
+            let state = self.cache.state.lock();
+            state.entries(queue.as_str()).find(|lease| !lease.is_stamped() && lease.revision < order).cloned()
+        };
+        let _ = timeout(STAMP_PATIENCE, self.cache.wait_until(|| unstamped().is_none())).await;
+        while let Some(lease) = unstamped() {
+            match self.stamp(call, &lease.name, Some(lease.clone())).await? {
+                Some(stamped) => self.cache.reach(call, stamped.revision).await?,
+                None => self.cache.see_removal(call, &lease).await?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the stamped entry, or `None` if there is no entry any more.
+    async fn stamp(&self, call: &Call<'_>, name: &str, mut known: Option<Lease>) -> Result<Option<Lease>> {
+        loop {
+            if known.is_none() {
+                known = self.get(call, name).await?;
+            }
+            let Some((record, lease)) = known.and_then(|lease| Some((lease.stamped()?, lease))) else {
+                return Ok(None);
+            };
+            if lease.is_stamped() {
+                return Ok(Some(lease));
+            }
+            // So `kubectl` never shows a waiter as a holder.
+            self.cache.reach(call, lease.revision).await?;
+            let is_waiting = !self.cache.state.lock().admits(&lease);
+            let stamped = match self.owns(&lease) {
+                true => self.layout.encode_own(name, &Record::Entry(record), is_waiting)?,
+                false => self.layout.encode(name, &Record::Entry(record))?,
+            };
+            known = self.put(call, Some(&lease), stamped).await?;
+        }
+    }
+
+    pub(super) async fn withdraw(
+        &self,
+        call: &Call<'_>,
+        queue: &KeyPath,
+        attempt: AttemptId,
+        status: EnqueueStatus,
+    ) -> Result<Option<EntryRevision>> {
+        let name = entry_name(queue, attempt);
+        let mut cached = self.cache.entry(&name);
+        let old = loop {
+            let old = match cached.take() {
+                None => self.read_entry(call, &name).await?,
+                cached => cached,
+            };
+            let is_done = match (&old, status) {
+                (Some(old), _) if old.is_tombstone() || old.is_deleted => true,
+                (None, EnqueueStatus::Confirmed) => true,
+                (Some(old), EnqueueStatus::Confirmed) => call.delete(old).await?,
+                (_, EnqueueStatus::Unknown) => {
+                    let (path, session) = (queue.to_string(), self.layout.session.clone());
+                    let tombstone = Record::Tombstone { path, attempt: attempt.to_string(), session };
+                    self.put(call, old.as_ref(), self.layout.encode(&name, &tombstone)?).await?.is_some()
+                }
+            };
+            if is_done {
+                break old;
+            }
+        };
+        let Some(old) = old.filter(|old| old.entry_record().is_some()) else { return Ok(None) };
+        self.cache.see_removal(call, &old).await.map_err(after_write)?;
+        // A deletion returns no revision. The signal makes the replicas load the cache's revision.
+        let state = self.cache.state.lock();
+        let is_own = self.owns(&old);
+        if is_own {
+            self.check_alive(&state, call.what)?;
+        }
+        state.queue_signals.send(queue.as_str());
+        Ok(Some(EntryRevision { revision: state.revision, is_own }))
+    }
+
+    pub(super) async fn update_entry(
+        &self,
+        call: &Call<'_>,
+        queue: &KeyPath,
+        change: &UpdateEntry,
+    ) -> Result<UpdateReply> {
+        let name = entry_name(queue, change.attempt);
+        let has_version = |lease: &Lease| change.if_version.is_none_or(|version| version == lease.version());
+        let mut cached = self.cache.entry(&name).filter(has_version);
+        loop {
+            let old = match cached.take() {
+                None => self.read_entry(call, &name).await?,
+                cached => cached,
+            };
+            let Some((record, old)) = old.and_then(|old| Some((old.stamped()?, old))) else {
+                return Ok(UpdateReply::NoEntry);
+            };
+            if !has_version(&old) {
+                return Ok(UpdateReply::VersionDiffers);
+            }
+            let value = Base64(change.value.clone());
+            let record = Record::Entry(EntryRecord { mode: change.mode, value, version: None, ..record });
+            if let Some(new) = self.put(call, Some(&old), self.layout.encode(&name, &record)?).await? {
+                self.cache.reach(call, new.revision).await.map_err(after_write)?;
+                self.check_alive(&self.cache.state.lock(), call.what)?;
+                return Ok(UpdateReply::Done(EntryRevision {
+                    revision: new.revision,
+                    is_own: self.owns(&new),
+                }));
+            }
+        }
+    }
+
+    /// Reads the Lease with an entry's name, and waits until the cache is as new.
+    pub(super) async fn read_entry(&self, call: &Call<'_>, name: &str) -> Result<Option<Lease>> {
+        let cached = self.cache.entry(name);
+        let read = self.get(call, name).await?;
+        match (read.as_ref().filter(|lease| lease.entry_record().is_some()), cached) {
+            (Some(entry), _) => self.cache.reach(call, entry.revision).await?,
+            (None, Some(removed)) => self.cache.see_removal(call, &removed).await?,
+            (None, None) => {}
+        }
+        self.check_alive(&self.cache.state.lock(), call.what).map(|()| read)
+    }
+
+    /// Lists the entries and tombstones of a queue, and waits until the cache has seen them.
+    pub(super) async fn read_queue(&self, call: &Call<'_>, queue: &KeyPath) -> Result<Vec<Lease>> {
+        if self.has_dead_entry(queue) {
+            self.sweep_during(call).await;
+        }
+        let leases = self.list(call, &self.layout.select_queue(queue)).await?;
+        self.cache.reach(call, leases.iter().map(|lease| lease.revision).max().unwrap_or(0)).await?;
+        Ok(leases)
+    }
+
+    fn has_dead_entry(&self, queue: &KeyPath) -> bool {
+        let (state, now) = (self.cache.state.lock(), Instant::now());
+        state
+            .entries(queue.as_str())
+            .any(|lease| state.owner_of(lease).is_none_or(|owner| owner.expires_at <= now))
+    }
+
+    fn owns(&self, lease: &Lease) -> bool {
+        lease.owner.as_ref() == Some(&self.layout.session)
+    }
+
+    /// Corrects the text for `kubectl` in entries that have stopped waiting. No grant depends on
+    /// this text, so a short hold saves the request.
+    pub(super) async fn show_holders(&self) {
+        let mut before = HashSet::new();
+        loop {
+            sleep(MIN_SHOWN_HOLD).await;
+            let admitted: Vec<Lease> = {
+                let state = self.cache.state.lock();
+                let mut waiting: Vec<_> =
+                    state.owned.values().filter(|lease| lease.is_shown_waiting && self.owns(lease)).collect();
+                waiting.sort_by_key(|lease| lease.contender().map(|entry| entry.position));
+                // All entries behind a waiter wait too.
+                let mut blocked = HashSet::new();
+                waiting.retain(|lease| {
+                    let queue = lease.entry_record().map(|record| &record.path);
+                    !blocked.contains(&queue) && (state.admits(lease) || !blocked.insert(queue))
+                });
+                waiting.into_iter().cloned().collect()
+            };
+            for lease in admitted.iter().filter(|lease| before.contains(&lease.uid)).collect::<Vec<_>>() {
+                if let Some(record) = lease.stamped()
+                    && let Ok(shown) = self.layout.encode_own(&lease.name, &Record::Entry(record), false)
+                {
+                    // The next round tries again.
+                    let _ = self.api.upkeep("change of an entry").replace(lease, shown).await;
+                }
+            }
+            before = admitted.into_iter().map(|lease| lease.uid).collect();
+        }
+    }
+}

@@ -1,0 +1,217 @@
+//! The requests of a session. The API server offers only compare-and-set on single objects, so the
+//! submodules build sessions, queues and guarded writes from several requests.
+
+mod entries;
+mod expiry;
+mod registers;
+mod session;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{Stream, stream};
+use leasehold_core::backend::replica::{EntryChange, ListedEntry, QueueSnapshot, RegisterState, WatchEvent};
+use leasehold_core::backend::store::{
+    EnqueueReply, EntryRevision, LoadedQueue, NewSession, QueueScope, Store, UpdateReply,
+};
+use leasehold_core::backend::{
+    AttemptId, BackendError, BackendErrorKind, DeleteOutcome, EnqueueStatus, Entry, KeyKind, KeyPath, Mode,
+    NewEntry, OwnEntry, RegisterWrite, RegisterWriteOutcome, SessionOptions, UpdateEntry, VersionedValue,
+};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use self::session::LeaseSession;
+use crate::Result;
+use crate::connection::Api;
+use crate::layout::{entry_name, register_name};
+use crate::lease::Lease;
+
+pub(crate) struct KubernetesStore(Arc<LeaseSession>);
+
+/// Marks an error that follows a write, whatever the failed request has done.
+fn after_write(error: BackendError) -> BackendError {
+    error.reworded(BackendErrorKind::Indeterminate, error.message())
+}
+
+/// Marks an error of a write that has no effect for the caller.
+fn without_effect(error: BackendError) -> BackendError {
+    if error.is_transient() { error.reworded(BackendErrorKind::Unavailable, error.message()) } else { error }
+}
+
+/// Makes the core load a snapshot now, and after each signal.
+fn resyncs<T>(mut signals: watch::Receiver<()>) -> impl Stream<Item = WatchEvent<T>> {
+    signals.mark_changed();
+    stream::unfold(signals, async |mut signals| {
+        signals.changed().await.ok().map(|()| (WatchEvent::Resync, signals))
+    })
+}
+
+impl KubernetesStore {
+    /// Returns the store and its task.
+    pub(crate) async fn connect(
+        api: Api,
+        options: &SessionOptions,
+        new: NewSession,
+    ) -> Result<(Self, impl Future<Output = ()> + Send + use<>)> {
+        let session = Arc::new(LeaseSession::new(api, options, new));
+        session.check_rights().await.map_err(without_effect)?;
+        Ok((Self(session.clone()), async move { session.serve().await }))
+    }
+}
+
+impl Store for KubernetesStore {
+    const NAME: &'static str = "Kubernetes";
+
+    async fn open(&self) -> Result<()> {
+        self.0.open().await.map_err(without_effect)
+    }
+
+    async fn renew(&self) -> Result<()> {
+        self.0.renew().await
+    }
+
+    async fn close(&self) -> Result<()> {
+        self.0.close().await
+    }
+
+    async fn sweep(&self, _is_awaited: bool) -> Result<Option<Duration>> {
+        self.0.sweep().await?;
+        Ok(self.0.next_expiry())
+    }
+
+    async fn wait_reconnected(&self) {
+        self.0.cache.reconnected.notified().await;
+    }
+
+    async fn enqueue(&self, queue: &KeyPath, entry: &NewEntry) -> Result<EnqueueReply> {
+        self.0.enqueue(&self.0.call("creation of an entry").await?, queue, entry).await
+    }
+
+    async fn withdraw(
+        &self,
+        queue: &KeyPath,
+        attempt: AttemptId,
+        status: EnqueueStatus,
+    ) -> Result<Option<EntryRevision>> {
+        let call = self.0.api.removal().await?;
+        self.0.check_alive(&self.0.cache.state.lock(), call.what)?;
+        self.0.withdraw(&call, queue, attempt, status).await
+    }
+
+    async fn update_entry(&self, queue: &KeyPath, change: &UpdateEntry) -> Result<UpdateReply> {
+        self.0.update_entry(&self.0.call("change of an entry").await?, queue, change).await
+    }
+
+    async fn entry(&self, queue: &KeyPath, attempt: AttemptId) -> Result<Option<Entry>> {
+        let call = self.0.call("read of an entry").await?;
+        Ok(self.0.read_entry(&call, &entry_name(queue, attempt)).await?.and_then(|lease| lease.entry()))
+    }
+
+    async fn entries(&self, queue: &KeyPath) -> Result<Vec<Entry>> {
+        let leases = self.0.read_queue(&self.0.call("listing of entries").await?, queue).await?;
+        let mut entries: Vec<_> = leases.iter().filter_map(Lease::entry).collect();
+        entries.sort_by_key(|entry| entry.order);
+        Ok(entries)
+    }
+
+    /// Fails after the end of the session, because its entries outlive it and must not be granted.
+    async fn load_queue(&self, queue: &KeyPath, _scope: QueueScope) -> Result<LoadedQueue> {
+        self.0.cache.check_access()?;
+        let (state, now) = (self.0.cache.state.lock(), Instant::now());
+        self.0.check_alive(&state, "listing of a queue")?;
+        let listed =
+            |lease: &Lease| Some(ListedEntry { contender: lease.contender()?, version: lease.version() });
+        let entries = state.entries(queue.as_str()).filter_map(listed).collect();
+        let time_left = |lease| state.owner_of(lease).map_or(Duration::ZERO, |owner| owner.expires_at - now);
+        let next_expiry = state.entries(queue.as_str()).map(time_left).min();
+        Ok(LoadedQueue {
+            snapshot: QueueSnapshot { revision: state.revision, entries },
+            next_expiry,
+            entries_ahead: 0,
+        })
+    }
+
+    async fn reload(&self) {
+        // After an error, the cache keeps trying.
+        let _ = self.0.cache.refresh(&self.0.api.upkeep("listing of a queue")).await;
+    }
+
+    fn pending_expiry(&self, queue: &KeyPath, mode: Mode) -> Option<Duration> {
+        self.0.pending_expiry(queue, mode)
+    }
+
+    fn watch_queue(
+        &self,
+        queue: &KeyPath,
+        _scope: QueueScope,
+    ) -> impl Stream<Item = WatchEvent<Vec<EntryChange>>> + Send {
+        resyncs(self.0.cache.state.lock().queue_signals.subscribe(queue.to_string()))
+    }
+
+    async fn queues(&self, kind: KeyKind) -> Result<Vec<String>> {
+        let call = self.0.call("listing of queues").await?;
+        self.0.cache.refresh(&call).await?;
+        self.0.sweep_during(&call).await;
+        let (state, prefix) = (self.0.cache.state.lock(), KeyPath::prefix(&self.0.layout.namespace, kind));
+        Ok(state.queues.keys().filter_map(|path| Some(path.strip_prefix(&prefix)?.to_owned())).collect())
+    }
+
+    async fn own_entries(&self) -> Result<Vec<OwnEntry>> {
+        let call = self.0.api.upkeep("listing of the session's entries");
+        let leases = self.0.list(&call, &self.0.layout.select_owned()).await?;
+        let own = leases.iter().filter_map(Lease::entry_record).filter_map(|record| {
+            let queue = KeyPath::parse_queue(&self.0.layout.namespace, &record.path)?;
+            Some(OwnEntry { queue, attempt: record.attempt })
+        });
+        Ok(own.collect())
+    }
+
+    async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>> {
+        let call = self.0.api.call("read of a register").await?;
+        let lease = self.0.read_register(&call, &register_name(register)).await?;
+        Ok(lease.and_then(|lease| {
+            Some(VersionedValue {
+                value: lease.register_record()?.value.clone()?.0,
+                version: lease.version(),
+            })
+        }))
+    }
+
+    async fn write(&self, register: &KeyPath, write: RegisterWrite) -> Result<RegisterWriteOutcome> {
+        let call = self.0.call("write of a register").await?;
+        match &write.if_held {
+            Some(held) => self.0.write_if_held(&call, register, &write, held).await,
+            None => self.0.write(&call, register, &write).await,
+        }
+    }
+
+    async fn delete(&self, register: &KeyPath, version: u64) -> Result<DeleteOutcome> {
+        let (call, name) = (self.0.call("deletion of a register").await?, register_name(register));
+        while let Some(lease) =
+            self.0.read_register(&call, &name).await?.filter(|lease| lease.version() == version)
+        {
+            if call.delete(&lease).await? {
+                return Ok(DeleteOutcome::Deleted);
+            }
+        }
+        Ok(DeleteOutcome::VersionDiffers)
+    }
+
+    async fn register_keys(&self, kind: KeyKind, after: Vec<u8>, limit: usize) -> Result<Vec<Vec<u8>>> {
+        self.0.register_keys(&self.0.api.call("listing of registers").await?, kind, &after, limit).await
+    }
+
+    async fn load_register(&self, register: &KeyPath) -> Result<RegisterState> {
+        let before = self.0.cache.revision();
+        let version = self.read(register).await?.map_or(0, |read| read.version);
+        Ok(RegisterState { version, revision: before.max(version) })
+    }
+
+    fn watch_register(
+        &self,
+        register: &KeyPath,
+    ) -> impl Stream<Item = WatchEvent<Vec<RegisterState>>> + Send {
+        resyncs(self.0.cache.state.lock().register_signals.subscribe(register_name(register)))
+    }
+}

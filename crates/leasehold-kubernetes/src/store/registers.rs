@@ -1,0 +1,211 @@
+//! Registers: a Lease each. A guarded write depends on two Leases, and there are no transactions.
+//!
+//! # Implementation
+//!
+//! 1. The writer *stages* the value beside the old value, by compare-and-set.
+//! 2. Then the writer reads the entry. By a second compare-and-set, it commits the value if the
+//!    entry still matches, and otherwise restores the old value with its version.
+//! 3. No operation uses a register with a staged write. It first finishes the write as in step 2.
+//!    So a dropped or dead writer blocks nothing.
+//! 4. A deleted entry never matches again. So a commit proves that the entry existed at the
+//!    staging, and no session has read the register since. The write takes effect at the staging,
+//!    and has that revision as its version.
+//! 5. Another session may finish the write first. If the entry still matches afterwards, that
+//!    session has committed. Otherwise the register's version shows the outcome, unless a further
+//!    change has followed.
+
+use leasehold_core::backend::RegisterWriteOutcome::{NotHeld, VersionDiffers, Written};
+use leasehold_core::backend::{
+    BackendErrorKind, HeldEntry, KeyKind, KeyPath, RegisterWrite, RegisterWriteOutcome,
+};
+
+use super::session::LeaseSession;
+use super::{after_write, without_effect};
+use crate::Result;
+use crate::connection::Call;
+use crate::layout::{entry_name, rank, register_name};
+use crate::lease::{Base64, Lease, Record, RegisterRecord, StagedWrite};
+
+const PAGE_SIZE: usize = 500;
+
+fn version_of(register: Option<&Lease>) -> u64 {
+    register.map_or(0, Lease::version)
+}
+
+impl LeaseSession {
+    /// Reads a register, after finishing any staged write.
+    pub(super) async fn read_register(&self, call: &Call<'_>, name: &str) -> Result<Option<Lease>> {
+        loop {
+            let Some(lease) = self.get(call, name).await? else { return Ok(None) };
+            let (kind, problem, remedy) = match lease.register_record() {
+                Some(RegisterRecord { staged: None, .. }) => return Ok(Some(lease)),
+                Some(record @ RegisterRecord { staged: Some(staged), .. }) => {
+                    self.finish(call, &lease, record, staged).await.map_err(without_effect)?;
+                    continue;
+                }
+                None if lease.is_deleted => {
+                    (BackendErrorKind::Unavailable, "is being deleted", "remove its finalizers")
+                }
+                None => {
+                    (BackendErrorKind::Corrupt, "is damaged or foreign", "undo the edit, or delete the Lease")
+                }
+            };
+            return Err(call.error(kind, &format!("the Lease {name} {problem}")).with_remedy(kind, remedy));
+        }
+    }
+
+    pub(super) async fn write(
+        &self,
+        call: &Call<'_>,
+        register: &KeyPath,
+        write: &RegisterWrite,
+    ) -> Result<RegisterWriteOutcome> {
+        let (name, value) = (register_name(register), Some(Base64(write.value.clone())));
+        let record = Record::Register(RegisterRecord {
+            path: register.to_string(),
+            value,
+            version: None,
+            staged: None,
+        });
+        // Most writes need no read.
+        let mut written = match write.if_version {
+            Some(0) => self.put(call, None, self.layout.encode(&name, &record)?).await?,
+            version => self
+                .decode(call.patch(&name, &self.layout.encode_overwrite(&name, &record, version)?).await?)?,
+        };
+        loop {
+            if let Some(lease) = written.filter(|lease| lease.record.is_some()) {
+                return Ok(Written { version: lease.revision });
+            }
+            let old = self.read_register(call, &name).await?;
+            if write.if_version.is_some_and(|version| version != version_of(old.as_ref())) {
+                return Ok(VersionDiffers);
+            }
+            written = self.put(call, old.as_ref(), self.layout.encode(&name, &record)?).await?;
+        }
+    }
+
+    pub(super) async fn write_if_held(
+        &self,
+        call: &Call<'_>,
+        register: &KeyPath,
+        write: &RegisterWrite,
+        held: &HeldEntry,
+    ) -> Result<RegisterWriteOutcome> {
+        let (name, entry) = (register_name(register), entry_name(&held.queue, held.attempt));
+        let staged =
+            StagedWrite { value: Base64(write.value.clone()), entry, order: held.order, mode: held.mode };
+        loop {
+            let old = self.read_register(call, &name).await?;
+            // Keeps a former holder from disturbing the register.
+            if !self.is_held(call, &staged).await? {
+                return Ok(NotHeld);
+            }
+            if write.if_version.is_some_and(|version| version != version_of(old.as_ref())) {
+                return Ok(VersionDiffers);
+            }
+            let record = RegisterRecord {
+                path: register.to_string(),
+                value: old.as_ref().and_then(|old| old.register_record()?.value.clone()),
+                version: old.as_ref().map(Lease::version),
+                staged: Some(staged.clone()),
+            };
+            let new = self.layout.encode(&name, &Record::Register(record.clone()))?;
+            if let Some(lease) = self.put(call, old.as_ref(), new).await? {
+                let is_written =
+                    self.finish_own(call, &lease, &record, &staged).await.map_err(after_write)?;
+                return Ok(if is_written { Written { version: lease.revision } } else { NotHeld });
+            }
+        }
+    }
+
+    /// Returns `true` if the staged write is committed, by any session.
+    async fn finish_own(
+        &self,
+        call: &Call<'_>,
+        lease: &Lease,
+        record: &RegisterRecord,
+        staged: &StagedWrite,
+    ) -> Result<bool> {
+        if let Some(is_committed) = self.finish(call, lease, record, staged).await? {
+            return Ok(is_committed);
+        }
+        let version = version_of(self.read_register(call, &lease.name).await?.as_ref());
+        if Some(version) == record.version {
+            return Ok(false);
+        }
+        if version == lease.revision || self.is_held(call, staged).await? {
+            return Ok(true);
+        }
+        Err(call.error(BackendErrorKind::Indeterminate, "the hold ended during the write"))
+    }
+
+    /// Commits (`true`) or aborts (`false`) a staged write. Returns `None` after a conflict.
+    async fn finish(
+        &self,
+        call: &Call<'_>,
+        lease: &Lease,
+        record: &RegisterRecord,
+        staged: &StagedWrite,
+    ) -> Result<Option<bool>> {
+        let is_held = self.is_held(call, staged).await?;
+        let mut record = RegisterRecord { staged: None, ..record.clone() };
+        if is_held {
+            (record.value, record.version) = (Some(staged.value.clone()), Some(lease.revision));
+        }
+        let is_done = match record.value {
+            Some(_) => call
+                .replace(lease, self.layout.encode(&lease.name, &Record::Register(record))?)
+                .await?
+                .is_some(),
+            None => call.delete(lease).await?,
+        };
+        Ok(is_done.then_some(is_held))
+    }
+
+    async fn is_held(&self, call: &Call<'_>, staged: &StagedWrite) -> Result<bool> {
+        let entry = self.get(call, &staged.entry).await?.and_then(|lease| lease.contender());
+        Ok(entry.is_some_and(|entry| {
+            entry.position == staged.order && entry.mode.without_hint() == staged.mode.without_hint()
+        }))
+    }
+
+    /// Lists the first keys above `after`. Only the records of `Once` arrive nearly sorted, so the
+    /// remaining kinds are read in full.
+    pub(super) async fn register_keys(
+        &self,
+        call: &Call<'_>,
+        kind: KeyKind,
+        after: &[u8],
+        limit: usize,
+    ) -> Result<Vec<Vec<u8>>> {
+        let is_ranked = kind == KeyKind::Once;
+        // A page also has `after` itself, and the key that shows the end of the last rank.
+        let (min_rank, page_size) = if is_ranked { (rank(after), limit + 2) } else { (0, PAGE_SIZE) };
+        let (selector, prefix) =
+            (self.layout.select_registers(kind, min_rank), KeyPath::prefix(&self.layout.namespace, kind));
+        let (mut keys, mut page) = (Vec::<Vec<u8>>::new(), String::new());
+        loop {
+            let listing = call.list(&selector, page_size, &page).await?;
+            for object in listing.objects {
+                let lease = self.layout.decode(object)?;
+                let Some(record) = lease.register_record() else { continue };
+                let Some(key) = record.path.strip_prefix(&prefix).filter(|key| key.as_bytes() > after) else {
+                    continue;
+                };
+                if record.value.is_some() || self.read_register(call, &lease.name).await?.is_some() {
+                    keys.push(key.into());
+                }
+            }
+            page = listing.next_page;
+            let last_wanted = keys.get(limit.saturating_sub(1)).filter(|_| is_ranked);
+            if page.is_empty()
+                || last_wanted.zip(keys.last()).is_some_and(|(wanted, last)| rank(wanted) < rank(last))
+            {
+                keys.sort();
+                keys.truncate(limit);
+                return Ok(keys);
+            }
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! A session: its Lease, its renewals and its task.
+//!
+//! # Implementation
+//!
+//! 1. A session lives while its Lease has a valid record. The name is never used again.
+//! 2. A renewal is a patch with the uid and a new number, so it always changes the revision.
+//!    Renewals need no order among each other, and a foreign label causes no conflict.
+//! 3. A renewal can repair a damaged record. So other sessions delete a damaged session before its
+//!    entries, with a precondition.
+//! 4. `close` deletes the entries first, so other sessions have nothing to remove. After a drop,
+//!    or for a creation that arrives late, they [remove the rest](super::expiry).
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use leasehold_core::backend::store::NewSession;
+use leasehold_core::backend::sync::Mutex;
+use leasehold_core::backend::{BackendError, BackendErrorKind, SessionOptions};
+use serde_json::Value;
+use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
+
+use super::expiry::remove_all;
+use crate::Result;
+use crate::cache::{Cache, State};
+use crate::connection::{Api, Call, Watch};
+use crate::layout::Layout;
+use crate::lease::{Lease, Object, Record};
+
+pub(super) struct LeaseSession {
+    pub(super) api: Api,
+    pub(super) layout: Layout,
+    pub(super) cache: Cache,
+    pub(super) ttl: Duration,
+    /// Keeps the sweeps of this session from sending the same requests.
+    pub(super) sweeping: tokio::sync::Mutex<()>,
+    open_by: Instant,
+    uid: OnceLock<String>,
+    renewals: AtomicU64,
+    /// The revision of the cache before the last renewal, and the revision of that renewal.
+    renewed: watch::Sender<(u64, u64)>,
+    renew_now: Arc<Notify>,
+    /// Passes from `open` to the task.
+    first_watch: Mutex<Option<Watch>>,
+}
+
+impl LeaseSession {
+    pub(super) fn new(api: Api, options: &SessionOptions, new: NewSession) -> Self {
+        Self {
+            api,
+            layout: Layout::new(&options.namespace, &new.id),
+            cache: Cache::default(),
+            ttl: new.ttl,
+            sweeping: Default::default(),
+            // Before the timeout of the core, so the error names the server.
+            open_by: Instant::now() + options.connect_timeout * 19 / 20,
+            uid: OnceLock::new(),
+            renewals: AtomicU64::new(0),
+            renewed: watch::Sender::default(),
+            renew_now: new.renew_now,
+            first_watch: Mutex::default(),
+        }
+    }
+
+    pub(super) fn check_alive(&self, state: &State, what: &str) -> Result<()> {
+        let is_alive = state
+            .sessions
+            .get(&self.layout.session)
+            .is_some_and(|own| Some(&own.lease.uid) == self.uid.get());
+        if is_alive { Ok(()) } else { Err(BackendError::session_ended(what)) }
+    }
+
+    /// Starts a call, unless the session is known to have ended.
+    pub(super) async fn call(&self, what: &'static str) -> Result<Call<'_>> {
+        let call = self.api.call(what).await?;
+        self.check_alive(&self.cache.state.lock(), what).map(|()| call)
+    }
+
+    pub(super) async fn get(&self, call: &Call<'_>, name: &str) -> Result<Option<Lease>> {
+        call.get(name).await?.map(|object| self.layout.decode(object)).transpose()
+    }
+
+    pub(super) async fn list(&self, call: &Call<'_>, selector: &str) -> Result<Vec<Lease>> {
+        call.list(selector, 0, "")
+            .await?
+            .objects
+            .into_iter()
+            .map(|object| self.layout.decode(object))
+            .collect()
+    }
+
+    /// Replaces `old` with `new`, or creates `new` if `old` is `None`. Returns `None` if the server
+    /// has another state than `old`.
+    pub(super) async fn put(
+        &self,
+        call: &Call<'_>,
+        old: Option<&Lease>,
+        new: Value,
+    ) -> Result<Option<Lease>> {
+        let written = match old {
+            Some(old) => call.replace(old, new).await?,
+            None => call.create(&new).await?,
+        };
+        let Some(lease) = self.decode(written)? else { return Ok(None) };
+        if lease.record.is_none() {
+            let _ = call.delete(&lease).await;
+            let kind = BackendErrorKind::InvalidConfig;
+            let error = call.error(kind, "the server has changed the labels or annotations of a Lease");
+            return Err(error.with_remedy(kind, "exempt this namespace from mutating webhooks"));
+        }
+        Ok(Some(lease))
+    }
+
+    pub(super) fn decode(&self, reply: Option<Object>) -> Result<Option<Lease>> {
+        reply.map(|object| self.layout.decode(object)).transpose()
+    }
+
+    fn next_record(&self) -> Record {
+        Record::Session {
+            ttl_ms: self.ttl.as_millis() as u64,
+            renewal: self.renewals.fetch_add(1, Ordering::Relaxed),
+        }
+    }
+
+    fn opening(&self) -> Call<'_> {
+        self.api.upkeep_within("opening of a session", self.open_by - Instant::now())
+    }
+
+    /// Tries the verbs that the opening does not use. Without them, a lock could not be released.
+    pub(super) async fn check_rights(&self) -> Result<()> {
+        let call = self.opening();
+        call.probe("patch").await?;
+        call.probe("delete").await
+    }
+
+    pub(super) async fn open(&self) -> Result<()> {
+        let call = self.opening();
+        let created =
+            self.put(&call, None, self.layout.encode(&self.layout.session, &self.next_record())?).await?;
+        let lease = created.ok_or_else(|| call.error(BackendErrorKind::Unavailable, "the name is taken"))?;
+        let _ = self.uid.set(lease.uid);
+        let watch = self.cache.open(&call, &self.layout).await;
+        if watch.is_err() {
+            let _ = call.delete_named(&lease.name).await;
+        }
+        *self.first_watch.lock() = Some(watch?);
+        Ok(())
+    }
+
+    pub(super) async fn renew(&self) -> Result<()> {
+        let (call, record, before) = (self.api.renewal(self.ttl), self.next_record(), self.cache.revision());
+        self.check_alive(&self.cache.state.lock(), call.what)?;
+        let mut patch = self.layout.encode(&self.layout.session, &record)?;
+        patch["metadata"]["uid"] = self.uid.get().cloned().into();
+        match self.decode(call.patch(&self.layout.session, &patch).await?)? {
+            Some(lease) if lease.record == Some(record) => {
+                self.renewed.send_replace((before, lease.revision));
+                Ok(())
+            }
+            _ => Err(BackendError::session_ended(call.what)),
+        }
+    }
+
+    pub(super) async fn close(&self) -> Result<()> {
+        let call = &self.api.upkeep("end of the session");
+        let mut owned = self.list(call, &self.layout.select_owned()).await?;
+        owned.retain(|lease| lease.owner.is_some());
+        remove_all(owned, |lease| async move { call.delete_named(&lease.name).await }).await?;
+        call.delete_named(&self.layout.session).await
+    }
+
+    /// Runs the session's task until the future is dropped.
+    pub(super) async fn serve(&self) {
+        let first_watch = self.first_watch.lock().take();
+        let report_end = async {
+            self.cache.wait_until(|| self.check_alive(&self.cache.state.lock(), "").is_err()).await;
+            self.renew_now.notify_one();
+        };
+        let follow = self.cache.follow(&self.api, &self.layout, first_watch, &self.renew_now);
+        tokio::join!(follow, self.check_watch(), self.show_holders(), report_end);
+    }
+
+    /// Replaces the watch if a renewal does not appear, or if the revisions have gone back.
+    async fn check_watch(&self) {
+        let mut renewals = self.renewed.subscribe();
+        while renewals.changed().await.is_ok() {
+            let (before, revision) = *renewals.borrow_and_update();
+            let call = self.api.upkeep("check of the watch");
+            // After an error, the cache keeps trying.
+            let _ = match revision > before {
+                true => self.cache.reach(&call, revision).await,
+                false => self.cache.restart(&call).await,
+            };
+        }
+    }
+}

@@ -1,0 +1,187 @@
+//! Slow, lost and late requests, and watches that stop.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use kube::config::Kubeconfig;
+use leasehold::Coordinator;
+use leasehold::admin::Recipe;
+use leasehold_fixtures::{spawn_lock, until};
+use leasehold_kubernetes::KubernetesBackend;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::support::*;
+
+/// client-go#374
+#[tokio::test]
+async fn a_pool_of_dead_connections_is_replaced_within_the_ttl() {
+    let place = Place::new().await;
+    let holder = place.connect(place.via_proxy(), TTL).await;
+    let guards =
+        join_all((0..16).map(async |name| holder.mutex(name.to_string()).lock().await.unwrap())).await;
+    assert!(place.proxy.connections() > 6, "more connections than renewals within a TTL");
+    place.proxy.hold_replies();
+    assert_kept(&guards[0], TTL * 2).await;
+}
+
+/// controller-runtime#3092
+#[tokio::test]
+async fn renewals_and_releases_do_not_wait_for_the_requests_of_the_application() {
+    let place = Place::new().await;
+    let url = format!(
+        "kubernetes://{}?request_timeout=1h&kubeconfig={}",
+        place.namespace,
+        place.via_gateway().display()
+    );
+    let node = leasehold::builder(&url).unwrap().ttl(TTL).connect().await.unwrap();
+    let (guard, register) = (node.mutex("a").lock().await.unwrap(), node.register("r"));
+    let _stuck: Vec<_> = (0..100).map(|_| place.gateway.catch(&["registers-r"])).collect();
+    tokio::select! {
+        _ = join_all((0..100).map(|_| register.read())) => panic!("the reads are stuck"),
+        released = async {
+            assert_kept(&guard, TTL * 2).await;
+            soon(guard.release()).await
+        } => released.unwrap(),
+    }
+}
+
+/// gardener#7625
+#[tokio::test]
+async fn a_lock_is_kept_while_each_renewal_takes_a_quarter_of_the_ttl() {
+    let place = Place::new().await;
+    let guard = place.connect(place.via_gateway(), TTL).await.mutex("a").lock().await.unwrap();
+    let delays = (0..100).map(async |_| {
+        let _renewal = place.gateway.catch(&["PATCH"]).await;
+        sleep(TTL / 4).await;
+    });
+    tokio::select! {
+        _ = join_all(delays) => panic!("too many renewals"),
+        () = assert_kept(&guard, TTL * 2) => {}
+    }
+}
+
+#[tokio::test]
+async fn a_creation_that_arrives_after_its_504_and_the_release_fails() {
+    let place = Place::new().await;
+    let node = place.connect(place.via_gateway(), HOUR).await;
+    let (creation, locking) = (place.gateway.catch(&["POST"]), spawn_lock(node.mutex("a")));
+    let mut creation = soon(creation).await;
+    creation.answer("504 Gateway Timeout");
+    granted(locking).await.release().await.unwrap();
+    assert!(creation.deliver().await.contains("409"));
+    assert!(place.node().await.mutex("a").try_lock().await.unwrap().is_some());
+}
+
+/// A repeated compare-and-set would report a conflict, and the counter would add again.
+#[tokio::test]
+async fn kube_does_not_repeat_a_write_after_a_504() {
+    let place = Place::new().await;
+    let own = place.connect(place.via_gateway(), HOUR).await;
+    let client = kube::Client::try_from(Kubeconfig::read_from(place.via_gateway()).unwrap()).unwrap();
+    let backend = KubernetesBackend::from_client(client, &place.namespace).unwrap();
+    for (name, node) in [("own", own), ("shared", Coordinator::builder(backend).connect().await.unwrap())] {
+        node.mutex(name).lock().await.unwrap().release().await.unwrap();
+        let (counter, write) = (node.counter(name), place.gateway.catch(&["POST"]));
+        let _ = tokio::join!(counter.add(1), async {
+            let mut write = soon(write).await;
+            write.deliver().await;
+            write.answer("504 Gateway Timeout");
+        });
+        assert_eq!(counter.read().await.unwrap(), 1, "{name}");
+    }
+}
+
+#[tokio::test]
+async fn a_429_is_waited_out_and_a_404_of_a_proxy_ends_no_session() {
+    let place = Place::new().await;
+    let node = place.connect(place.via_gateway(), TTL).await;
+    let (creation, locking) = (place.gateway.catch(&["POST"]), spawn_lock(node.mutex("a")));
+    soon(creation).await.answer("429 Too Many Requests");
+    let refused_at = Instant::now();
+    let guard = granted(locking).await;
+    assert!(refused_at.elapsed() >= Duration::from_secs(1), "Retry-After is obeyed");
+    soon(place.gateway.catch(&["PATCH"])).await.answer("404 Not Found");
+    assert_kept(&guard, TTL).await;
+    guard.release().await.unwrap();
+    assert!(place.leases("locks").await.is_empty(), "a 429 needs no tombstone");
+}
+
+#[tokio::test]
+async fn a_watch_is_replaced_after_a_410_inside_the_stream() {
+    let place = Place::new().await;
+    let (holder, waiter) = (place.node().await, place.connect(place.via_gateway(), HOUR).await);
+    let (guard, waiting) = busy_lock("a", &holder, &waiter).await;
+    place
+        .gateway
+        .end_watches_with(r#"{"type":"ERROR","object":{"kind":"Status","reason":"Expired","code":410}}"#);
+    guard.release().await.unwrap();
+    assert!(granted(waiting).await.is_held());
+}
+
+/// A watch from a future version behaves in this way.
+#[tokio::test]
+async fn a_watch_that_does_not_show_the_renewals_is_replaced() {
+    let place = Place::new().await;
+    let _node = place.connect(place.via_gateway(), TTL).await;
+    let next_watch = place.gateway.catch(&["watch=true"]);
+    place.gateway.end_watches_with("");
+    soon(next_watch).await;
+}
+
+/// kubernetes#107457: the API server keeps running, with a cache from the future.
+#[tokio::test]
+async fn locks_exclude_each_other_after_a_restore_of_etcd_alone() {
+    let place = Place::new().await;
+    place.servers.retire();
+    let [holder, waiter] =
+        [place.connect(place.direct(), TTL * 4).await, place.connect(place.direct(), TTL * 4).await];
+    place.servers.1.back_up().await;
+    for _ in 0..20 {
+        holder.mutex("a").lock().await.unwrap().release().await.unwrap();
+    }
+    let forgotten = holder.mutex("a").lock().await.unwrap();
+    place.servers.1.restore().await;
+    place.servers.1.restart().await;
+    soon(forgotten.lost()).await;
+    until(async || waiter.register("r").read().await.is_ok()).await;
+    // The revisions pass the cache's revision during these rounds.
+    for _ in 0..12 {
+        let guard = soon(holder.mutex("a").lock()).await.unwrap();
+        let mut waiting = spawn_lock(waiter.mutex("a"));
+        assert!(timeout(TTL / 3, &mut waiting).await.is_err() && guard.is_held(), "two holders");
+        drop(guard);
+        drop(granted(waiting).await);
+    }
+}
+
+/// The server replays the forgotten events up to its cache's revision, and skips the new events up
+/// to there. So the watch skips the holder's creation, or also its stamp, without any silence.
+#[tokio::test]
+async fn a_holder_that_a_replaying_watch_has_skipped_keeps_its_lock() {
+    join_all([1, 2].map(async |skipped_writes: u64| {
+        let place = Place::new().await;
+        place.servers.retire();
+        let (holder, waiter) = (place.node().await, place.node().await);
+        let write = async || {
+            let lease = place.send("POST", "", json!({"metadata": {"generateName": "filler-"}})).await;
+            lease["metadata"]["resourceVersion"].as_str().unwrap().parse::<u64>().unwrap()
+        };
+        place.servers.1.back_up().await;
+        let mut forgotten = 0;
+        for _ in 0..20 {
+            forgotten = holder.register("r").write("").await.unwrap();
+        }
+        place.servers.1.restore().await;
+        place.servers.1.restart().await;
+        until(async || place.api().try_send("GET", "/api/v1/namespaces", Value::Null).await.is_ok()).await;
+        until(async || waiter.register("r").read().await.is_ok()).await;
+        while write().await < forgotten - skipped_writes {}
+        waiter.admin().names(Recipe::Mutex, "").await.unwrap();
+        sleep(Duration::from_millis(50)).await;
+        let guard = soon(holder.mutex("a").lock()).await.unwrap();
+        assert!(timeout(TTL / 2, waiter.mutex("a").lock()).await.is_err(), "two holders: {skipped_writes}");
+        assert!(guard.is_held());
+    }))
+    .await;
+}

@@ -1,0 +1,41 @@
+//! The requests of grants and of waiters.
+
+use futures_util::future::join_all;
+use tokio::time::sleep;
+
+use crate::support::*;
+
+#[tokio::test]
+async fn a_grant_is_a_creation_a_stamp_and_a_deletion() {
+    let place = Place::new().await;
+    let node = place.connect(place.via_gateway(), HOUR).await;
+    place.gateway.take_requests();
+    join_all(
+        (0..20).map(async |name| node.mutex(name.to_string()).lock().await.unwrap().release().await.unwrap()),
+    )
+    .await;
+    // A pause of the machine counts as a silence of the watch, which costs a listing.
+    let mut requests = place.gateway.take_requests();
+    requests.retain(|line| !line.contains("labelSelector"));
+    let count = |method| requests.iter().filter(|line| line.starts_with(method)).count();
+    assert_eq!(["POST", "PATCH", "DELETE", "GET"].map(count), [20, 20, 20, 0], "{requests:#?}");
+}
+
+#[tokio::test]
+async fn a_waiter_sends_only_upkeep_and_no_read_can_be_stale() {
+    let place = Place::new().await;
+    let (holder, waiter) =
+        (place.connect(place.direct(), TTL).await, place.connect(place.via_gateway(), HOUR).await);
+    let (guard, waiting) = busy_lock("a", &holder, &waiter).await;
+    waiter.register("r").read().await.unwrap();
+    sleep(TTL / 2).await;
+    let requests = place.gateway.take_requests();
+    assert!(
+        requests.iter().all(|line| line.contains("resourceVersion") == line.contains("watch=true")),
+        "{requests:#?}"
+    );
+    sleep(TTL * 3 / 2).await;
+    guard.release().await.unwrap();
+    let _guard = granted(waiting).await;
+    assert_eq!(place.gateway.take_requests(), [""; 0]);
+}

@@ -1,0 +1,10 @@
+//! The behaviour that is specific to Kubernetes, on a real API server.
+
+mod connections;
+mod costs;
+mod deployment;
+mod edits;
+mod expiry;
+mod guarded_writes;
+mod refusals;
+mod support;
