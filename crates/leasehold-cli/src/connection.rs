@@ -20,8 +20,9 @@ const URL_FORMS: &str = "as in etcd://127.0.0.1:2379, or sqlite:///path/to/locks
 pub(crate) struct ConnectionArgs {
     /// The service, as etcd://HOST:PORT/NAMESPACE, zookeeper://…, redis://…,
     /// redis+sentinel://…, redis+cluster://… or postgres://HOST/DATABASE/NAMESPACE; over TLS
-    /// etcds://…, zookeepers://…, rediss://… or postgres://…?sslmode=verify-full; for a single
-    /// machine without a server, sqlite:///PATH?namespace=NAMESPACE
+    /// etcds://…, zookeepers://…, rediss://… or postgres://…?sslmode=verify-full; in a cluster,
+    /// kubernetes://NAMESPACE/PREFIX; for a single machine
+    /// without a server, sqlite:///PATH?namespace=NAMESPACE
     ///
     /// A password on the command line is visible in the process list. Set LEASEHOLD_URL, or use
     /// ?password_file=PATH or ?password_env=NAME.

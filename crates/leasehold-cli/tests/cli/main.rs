@@ -13,6 +13,7 @@ mod history;
 mod inherited;
 mod job;
 mod keys;
+mod kubernetes;
 mod limits;
 mod login_burst;
 mod messages;

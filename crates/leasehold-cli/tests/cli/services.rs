@@ -35,7 +35,7 @@ async fn check_mutual_exclusion(url: &str, directory: &Path) {
     }
 }
 
-async fn check_common_behaviour(url: &str) {
+pub(crate) async fn check_common_behaviour(url: &str) {
     let directory = tempfile::tempdir().unwrap();
     check_mutual_exclusion(url, directory.path()).await;
 

@@ -1,0 +1,47 @@
+//! The command as a CronJob, and the rights of its service account.
+
+use std::time::Duration;
+
+use leasehold_fixtures::servers::{EtcdServer, KubernetesServer, ServerOptions};
+
+use crate::services::check_common_behaviour;
+use crate::support::{json_output, output, spawn_cli, spawn_holder, status, text};
+
+/// A single test, because the server takes long to start.
+#[tokio::test(flavor = "multi_thread")]
+async fn over_kubernetes() {
+    let etcd = EtcdServer::start(ServerOptions::default()).await;
+    let server = KubernetesServer::over(&etcd).await;
+    server.create_namespace("locks").await;
+    let url = &KubernetesServer::url("locks/cli", &server.kubeconfig("app"));
+    check_common_behaviour(url).await;
+
+    for expected in ["ran\n", ""] {
+        assert_eq!(text(&output(url, &["once", "backup", "--", "echo", "ran"]).await.stdout), expected);
+    }
+    assert_eq!(json_output(url, &["history", "backup", "--json"]).await["state"], "completed");
+
+    // No session sees these holders die. Their TTL exceeds the wait and the request timeout.
+    for wait in ["--no-wait", "--wait=2s"] {
+        spawn_holder(url, "cron", &["--ttl", "7s"]).await.0.kill().await;
+        tokio::time::sleep(Duration::from_secs(9)).await;
+        assert_eq!(status(url, &["run", "cron", wait, "--", "true"]).await, Some(0), "{wait}");
+    }
+
+    let mut runner = spawn_cli(url, &["once", "dead", "--ttl", "7s", "--", "sh", "-c", "echo in; sleep 60"]);
+    runner.expect("in").await;
+    runner.kill().await;
+    tokio::time::sleep(Duration::from_secs(9)).await;
+    assert_eq!(status(url, &["history", "dead"]).await, Some(1), "the job is not running");
+
+    assert_eq!(status(url, &["doctor"]).await, Some(0));
+    server.grant("locks", "guest", &["get", "list", "patch"]).await;
+    let doctor = output(&KubernetesServer::url("locks", &server.kubeconfig("guest")), &["doctor"]).await;
+    let report = text(&doctor.stdout);
+    let missing = report.split("the right to ").skip(1).filter_map(|rest| rest.split_whitespace().next());
+    assert_eq!(
+        (doctor.status.code(), missing.collect()),
+        (Some(77), vec!["watch", "create", "delete"]),
+        "{report}"
+    );
+}
