@@ -69,8 +69,7 @@ impl CommonOptions {
         fault: &str,
         seed: u64,
     ) -> Result<Options, String> {
-        let is_single_server =
-            matches!(service, ServiceKind::Redis | ServiceKind::Postgres | ServiceKind::Sqlite);
+        let is_single_server = !matches!(service, ServiceKind::Etcd | ServiceKind::ZooKeeper);
         let restart = if is_single_server { "restart-all" } else { "rolling-restart" };
         let recipes = self.recipes.clone();
         let (name, mut strands, workload, recipes, least_expiries): (_, _, _, _, fn(Duration) -> usize) =

@@ -180,7 +180,7 @@ pub fn judge(options: &Options, evidence: Evidence) -> Result<Verdict, String> {
     if options.service == ServiceKind::Redis && options.previous.is_none() {
         checker = checker.without_mutual_exclusion();
     }
-    if options.service == ServiceKind::ZooKeeper {
+    if matches!(options.service, ServiceKind::ZooKeeper | ServiceKind::Kubernetes) {
         checker = checker.without_atomic_tries();
     }
     let long_enough = evidence.disturbed_for >= MIN_TIME_FOR_STALE_ACCESS;

@@ -84,7 +84,7 @@ impl Checker {
 
     /// Allows a try to create its entry first and read the queue afterwards.
     ///
-    /// Some services (ZooKeeper) cannot create an entry only if the queue is free. If a predecessor
+    /// ZooKeeper and Kubernetes cannot create an entry only if the queue is free. If a predecessor
     /// leaves between the two steps, the try has not waited. Overtaking is still checked at the
     /// grant.
     #[must_use]

@@ -1,6 +1,7 @@
 //! Changes to queues and sessions, read from the service itself instead of its clients.
 
 pub(crate) mod etcd;
+pub(crate) mod kubernetes;
 pub(crate) mod postgres;
 pub(crate) mod redis;
 pub(crate) mod sqlite;

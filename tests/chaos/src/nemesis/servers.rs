@@ -50,7 +50,7 @@ impl ServerFault {
     }
 
     fn count(context: &FaultContext) -> usize {
-        context.service.servers().endpoints().len()
+        context.service.servers().count()
     }
 }
 
@@ -77,7 +77,8 @@ impl Fault for ServerFault {
     fn services(&self) -> &'static [ServiceKind] {
         match self.selection {
             ServerSelection::Any if matches!(self.action, ServerAction::Stopped) => {
-                &ServiceKind::SINGLE_PROCESS
+                // A pause would not reach all processes of PostgreSQL.
+                &[ServiceKind::Etcd, ServiceKind::ZooKeeper, ServiceKind::Redis, ServiceKind::Kubernetes]
             }
             ServerSelection::Any | ServerSelection::All => &ServiceKind::WITH_SERVERS,
             ServerSelection::Leader | ServerSelection::Rolling => CLUSTERS,

@@ -1,6 +1,7 @@
 //! Control and inspection of the services under test.
 
 mod etcd;
+mod kubernetes;
 mod postgres;
 mod redis;
 mod servers;
@@ -21,6 +22,7 @@ use crate::event_log::{EventLog, ObservedEntry};
 
 pub use etcd::EtcdService;
 pub(crate) use etcd::connect as etcd_connect;
+pub use kubernetes::KubernetesService;
 pub use postgres::PostgresService;
 pub(crate) use postgres::connect as postgres_connect;
 pub use redis::RedisService;
@@ -45,23 +47,31 @@ pub enum ServiceKind {
     Postgres,
     /// A file, without a server.
     Sqlite,
+    /// Two API servers over one etcd server.
+    Kubernetes,
 }
 
 impl ServiceKind {
     /// All services.
-    pub const ALL: [ServiceKind; 5] = [
+    pub const ALL: [ServiceKind; 6] = [
         ServiceKind::Etcd,
         ServiceKind::ZooKeeper,
         ServiceKind::Redis,
         ServiceKind::Postgres,
         ServiceKind::Sqlite,
+        ServiceKind::Kubernetes,
     ];
 
     /// The services with servers and connections.
-    pub const WITH_SERVERS: [ServiceKind; 4] =
-        [ServiceKind::Etcd, ServiceKind::ZooKeeper, ServiceKind::Redis, ServiceKind::Postgres];
+    pub const WITH_SERVERS: [ServiceKind; 5] = [
+        ServiceKind::Etcd,
+        ServiceKind::ZooKeeper,
+        ServiceKind::Redis,
+        ServiceKind::Postgres,
+        ServiceKind::Kubernetes,
+    ];
 
-    /// The services with a single process per server, as pauses and disk faults require.
+    /// The services in which a single process has the data, as disk faults require.
     pub const SINGLE_PROCESS: [ServiceKind; 3] =
         [ServiceKind::Etcd, ServiceKind::ZooKeeper, ServiceKind::Redis];
 
@@ -73,15 +83,18 @@ impl ServiceKind {
             ServiceKind::Redis => "redis",
             ServiceKind::Postgres => "postgres",
             ServiceKind::Sqlite => "sqlite",
+            ServiceKind::Kubernetes => "kubernetes",
         }
     }
 
     /// Returns the session TTL for a run.
     pub fn ttl(self) -> Duration {
         match self {
-            ServiceKind::Etcd | ServiceKind::Redis | ServiceKind::Postgres | ServiceKind::Sqlite => {
-                Duration::from_secs(3)
-            }
+            ServiceKind::Etcd
+            | ServiceKind::Redis
+            | ServiceKind::Postgres
+            | ServiceKind::Sqlite
+            | ServiceKind::Kubernetes => Duration::from_secs(3),
             // A renewal takes two requests, a tick apart.
             ServiceKind::ZooKeeper => Duration::from_secs(4),
         }
@@ -94,7 +107,7 @@ impl FromStr for ServiceKind {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let found = ServiceKind::ALL.into_iter().find(|kind| kind.name() == text);
         found.ok_or_else(|| {
-            format!("unknown service {text:?}; expected etcd, zookeeper, redis, postgres or sqlite")
+            format!("unknown service {text:?}; expected one of {}", Self::ALL.map(Self::name).join(", "))
         })
     }
 }
@@ -111,7 +124,7 @@ pub trait Service: Send + Sync {
     /// Returns the servers.
     fn servers(&self) -> &dyn Servers;
 
-    /// Returns the file of a service without servers.
+    /// Returns the file that a worker needs: the database of SQLite, or a kubeconfig.
     fn file(&self) -> Option<PathBuf> {
         None
     }
@@ -177,6 +190,7 @@ pub async fn start(kind: ServiceKind, options: ServerOptions) -> Box<dyn Service
         ServiceKind::Redis => Box::new(RedisService::start(options).await),
         ServiceKind::Postgres => Box::new(PostgresService::start(options).await),
         ServiceKind::Sqlite => Box::new(SqliteService::start().await),
+        ServiceKind::Kubernetes => Box::new(KubernetesService::start(options).await),
     }
 }
 

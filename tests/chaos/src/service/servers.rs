@@ -13,6 +13,11 @@ pub trait Servers: Send + Sync {
     /// Returns each server's direct address, without a proxy.
     fn endpoints(&self) -> Vec<String>;
 
+    /// Returns the number of servers, including servers that the workers do not connect to.
+    fn count(&self) -> usize {
+        self.endpoints().len()
+    }
+
     /// Returns the directory with a server's data and log.
     fn dir(&self, server: usize) -> PathBuf;
 

@@ -29,10 +29,11 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use leasehold::kubernetes::{KubernetesBackend, KubernetesConfig};
 use leasehold::sqlite::SqliteBackend;
 use leasehold_core::Coordinator;
 use leasehold_core::backend::{Clock, LockBackend};
-use leasehold_core::config::{HolderInfo, Namespace};
+use leasehold_core::config::{HolderInfo, Host, Namespace};
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
 use leasehold_history::{EventKind, Recorder};
 use leasehold_postgres::{PostgresBackend, PostgresConfig};
@@ -137,6 +138,13 @@ fn connect(
             Arc::new(PostgresBackend::new(config)?)
         }
         ServiceKind::Sqlite => Arc::new(SqliteBackend::new(&plan.endpoints[0])?),
+        ServiceKind::Kubernetes => {
+            let hosts = plan.endpoints[1..].iter().map(|host| Host::parse("kubernetes", host));
+            let mut hosts = hosts.collect::<Result<Vec<_>, _>>()?;
+            hosts.rotate_left(session % 2);
+            let config = KubernetesConfig::new(&plan.namespace).kubeconfig(&plan.endpoints[0]);
+            Arc::new(KubernetesBackend::new(config.hosts(hosts))?)
+        }
     };
     let sessions = Arc::<Sessions>::default();
     let watched = SessionRecorder { recorder: recorder.clone(), sessions: Arc::clone(&sessions) };

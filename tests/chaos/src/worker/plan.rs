@@ -11,7 +11,7 @@ pub struct WorkerPlan {
     pub process: String,
     /// The service.
     pub service: ServiceKind,
-    /// The addresses of this process's proxies to the service.
+    /// The service's file, if any, and the addresses of this process's proxies to the service.
     pub endpoints: Vec<String>,
     /// The namespace of the locks.
     pub namespace: String,
