@@ -18,8 +18,8 @@ mkdir -p "${program%/*}"
 # Concurrent tests share a single build.
 exec 9>"$program.lock"
 flock 9
-cd "$root/tests/peers/go"
+cd "$root/tests/peers/go/${1:-}"
 # Needs no C compiler, and uses the client pinned in go.sum.
-CGO_ENABLED=0 "$go" build -mod=readonly -trimpath -o "$program" "./${1:-}" >&2 ||
+CGO_ENABLED=0 "$go" build -mod=readonly -trimpath -o "$program" . >&2 ||
     fail "cannot build tests/peers/go/${1:-} with its modules from the module proxy"
 printf '%s\n' "$program"

@@ -6,6 +6,7 @@
 mod chart;
 mod etcd;
 mod floors;
+mod kubernetes;
 mod machine;
 mod measure;
 mod options;

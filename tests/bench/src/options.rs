@@ -18,9 +18,11 @@ pub(crate) enum Service {
     ZooKeeper,
     Postgres,
     Sqlite,
+    Kubernetes,
 }
 
 impl Service {
+    /// Without Kubernetes, which needs other options and further programs.
     pub(crate) const ALL: [Self; 5] =
         [Self::Redis, Self::Etcd, Self::ZooKeeper, Self::Postgres, Self::Sqlite];
 
@@ -31,6 +33,7 @@ impl Service {
             Service::ZooKeeper => "zookeeper",
             Service::Postgres => "postgres",
             Service::Sqlite => "sqlite",
+            Service::Kubernetes => "kubernetes",
         }
     }
 }
@@ -88,8 +91,8 @@ type Numbers = Vec<usize>;
 #[derive(clap::Args)]
 #[command(args_override_self = true)]
 pub(crate) struct Options {
-    /// The service to measure
-    #[arg(value_parser = ["redis", "etcd", "zookeeper", "postgres", "sqlite", "all"])]
+    /// The service to measure; `all` leaves Kubernetes out
+    #[arg(value_parser = ["redis", "etcd", "zookeeper", "postgres", "sqlite", "kubernetes", "all"])]
     service: String,
     /// Measure on loopback with data in memory, instead of a round trip of 1 ms and data on disk
     #[arg(long)]
@@ -138,7 +141,10 @@ pub(crate) struct Options {
 impl Options {
     pub(crate) fn services(&self) -> impl Iterator<Item = Service> {
         let is_in_all = |service| self.service == "all" && !(self.loopback && service == Service::Sqlite);
-        Service::ALL.into_iter().filter(move |service| self.service == service.name() || is_in_all(*service))
+        let chosen = Service::ALL
+            .into_iter()
+            .filter(move |service| self.service == service.name() || is_in_all(*service));
+        chosen.chain((self.service == "kubernetes").then_some(Service::Kubernetes))
     }
 
     pub(crate) fn setting(&self, service: Service) -> Setting {

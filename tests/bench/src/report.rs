@@ -102,15 +102,17 @@ fn write(page: &mut String, service: Service, results: &Results) -> std::fmt::Re
         let those = |is_of: fn(Work) -> bool| -> Vec<&Sample> {
             samples.iter().copied().filter(|sample| is_of(sample.work)).collect()
         };
+        // Kubernetes has no floor.
+        let columns = ..if service == Service::Kubernetes { 1 } else { 2 };
         let alone = those(|work| work == Work::Alone);
         if !alone.is_empty() {
             writeln!(page, "### One client, uncontended: a lock and its unlock\n")?;
-            rows(page, &alone, &[("µs", 1), ("of the floor's speed", 2)], None)?;
+            rows(page, &alone, &[("µs", 1), ("of the floor's speed", 2)][columns], None)?;
         }
         let at_once = those(|work| matches!(work, Work::AtOnce(_)));
         if !at_once.is_empty() {
             writeln!(page, "\n### Many locks at once, each of a task of one process: for each\n")?;
-            rows(page, &at_once, &[("locks/s", 0), ("of the floor's speed", 2)], Some("locks"))?;
+            rows(page, &at_once, &[("locks/s", 0), ("of the floor's speed", 2)][columns], Some("locks"))?;
         }
         let held = those(|work| matches!(work, Work::Held(_)));
         if !held.is_empty() {

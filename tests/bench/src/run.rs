@@ -14,7 +14,7 @@ use crate::process::ServerUsage;
 use crate::relay::Relay;
 use crate::results::{MissingPeer, Results, Run, Sample, Work};
 use crate::takeover::Takeover;
-use crate::{Failure, etcd, machine, postgres, process, redis, sqlite, zookeeper};
+use crate::{Failure, etcd, kubernetes, machine, postgres, process, redis, sqlite, zookeeper};
 
 /// The time for each idle lock to open its watch, before the measurement.
 const SETTLED_PER_LOCK: Duration = Duration::from_micros(600);
@@ -115,6 +115,7 @@ pub(crate) async fn run(options: &Options, service: Service) -> Result<Results, 
         Service::ZooKeeper => zookeeper::set_up(setting, options.warm).await?,
         Service::Postgres => postgres::set_up(setting).await?,
         Service::Sqlite => sqlite::set_up().await?,
+        Service::Kubernetes => kubernetes::set_up(setting).await?,
     };
     for only in &options.only {
         if !peers.iter().any(|peer| peer.name() == *only) {
@@ -131,16 +132,21 @@ pub(crate) async fn run(options: &Options, service: Service) -> Result<Results, 
     let id = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
     let mut run =
         Runner { options, setting, target: &*target, server_pid: pid, run: id, samples: Vec::new() };
-    run.uncontended(&mut peers).await?;
-    run.held(&mut peers).await?;
-    run.contended(&mut peers, rest).await?;
-    if setting == Setting::File {
-        run.handoffs(&peers).await?;
+    // An election is the last peer.
+    let locks = ..peers.iter().take_while(|peer| !peer.is_election()).count();
+    run.uncontended(&mut peers[locks]).await?;
+    run.held(&mut peers[locks]).await?;
+    if matches!(service, Service::Sqlite | Service::Kubernetes) && options.repetitions > 0 {
+        run.handoffs(&peers, service == Service::Kubernetes).await?;
     }
+    run.contended(&mut peers[locks], rest).await?;
     run.takeovers(&peers).await?;
     // Last, because it leaves thousands of threads, connections and directories.
-    run.at_once(&mut peers).await?;
-    let samples = run.samples;
+    run.at_once(&mut peers[locks]).await?;
+    let mut samples = run.samples;
+    if service == Service::Kubernetes {
+        samples.iter_mut().for_each(|sample| sample.values.retain(|(name, _)| !name.contains("floor")));
+    }
     let mut facts = machine::facts();
     facts.extend(server_facts);
     facts.push(("command", command_line()));
@@ -237,12 +243,17 @@ impl Runner<'_> {
     }
 
     /// Passes a lock between two processes. With a server, separate connections show the same.
-    async fn handoffs(&mut self, peers: &[Box<dyn Peer>]) -> Result<(), Failure> {
+    async fn handoffs(&mut self, peers: &[Box<dyn Peer>], has_polling_peer: bool) -> Result<(), Failure> {
+        // Each release must fall on a random moment between two polls.
+        let (rounds, max_hold) = match has_polling_peer {
+            true => (self.options.rounds.div_ceil(20), self.options.ttl() / 4),
+            false => (self.options.rounds, Duration::ZERO),
+        };
         for _ in 0..self.options.contentions {
             for peer in peers {
                 let Some(command) = peer.holder_command() else { continue };
                 let pair = Takeover::prepare(&command).await;
-                let (time, load) = pair.hand_over(self.options.rounds, self.options.ttl()).await?;
+                let (time, load) = pair.hand_over(rounds, max_hold, self.options.ttl()).await?;
                 let values = vec![("ms".into(), time * 1e3), ("waiter's % of a core".into(), load * 100.0)];
                 self.record_sample(Work::Handoff, &peer.name(), values);
             }

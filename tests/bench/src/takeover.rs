@@ -85,7 +85,12 @@ impl Takeover {
 
     /// Passes a lock back and forth. Returns the median time of a handoff in seconds, and the share
     /// of a core that the waiter has used in a first wait of a third of the TTL.
-    pub(crate) async fn hand_over(mut self, rounds: usize, ttl: Duration) -> Result<(f64, f64), Failure> {
+    pub(crate) async fn hand_over(
+        mut self,
+        rounds: usize,
+        max_hold: Duration,
+        ttl: Duration,
+    ) -> Result<(f64, f64), Failure> {
         /// The time for a waiter to fall asleep.
         const REST: Duration = Duration::from_millis(20);
         let hold = format!("hold {} {}", fastrand::u32(..), ttl.as_secs());
@@ -104,7 +109,7 @@ impl Takeover {
             times.push(released.elapsed().as_secs_f64());
             self.holder.expect("done").await;
             self.holder.send("again").await;
-            sleep(REST).await;
+            sleep(REST + max_hold.mul_f64(fastrand::f64())).await;
             std::mem::swap(&mut self.holder, &mut self.waiter);
         }
         Ok((Spread::of(times).median, load))

@@ -158,6 +158,16 @@ fn sqlite_run_measures_every_peer() {
 }
 
 #[test]
+fn kubernetes_run_measures_client_go() {
+    let written = RunOutput::by("kubernetes");
+    assert!(written.row(&["3", "leasehold"]).is_some(), "{}", written.page);
+    for title in ["kill -9", "From a release"] {
+        let section = written.page.split("###").find(|section| section.contains(title)).unwrap();
+        assert!(section.contains("leasehold") && section.contains("client-go"), "{section}");
+    }
+}
+
+#[test]
 fn invalid_arguments_are_reported() {
     for arguments in [
         &["run"][..],

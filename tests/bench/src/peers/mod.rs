@@ -48,6 +48,11 @@ pub(crate) trait Peer: Send + Sync {
         None
     }
 
+    /// Returns `true` if the peer runs only handoffs between processes and takeovers.
+    fn is_election(&self) -> bool {
+        false
+    }
+
     /// Returns `true` if the peer supports this number of contenders.
     fn contends(&self, _contenders: usize) -> bool {
         true

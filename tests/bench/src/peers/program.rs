@@ -31,6 +31,7 @@ const MAX_LOCKS_AT_ONCE: usize = 1_000;
 pub(crate) struct Program {
     name: String,
     commands: &'static [&'static str],
+    is_election: bool,
     line: Vec<String>,
     worker: Worker,
 }
@@ -51,6 +52,13 @@ impl Program {
     pub(crate) async fn go(endpoint: &str) -> Result<Self, Failure> {
         let program = run_build_script("ci/go-peer.sh", &["benchmark"]).await?;
         Self::start("Go's concurrency.Mutex", vec![program, endpoint.to_owned()]).await
+    }
+
+    /// Starts the peer for client-go's election, which obeys only `hold` and `again`.
+    pub(crate) async fn client_go(kubeconfig: &Path) -> Result<Self, Failure> {
+        let program = run_build_script("ci/go-peer.sh", &["election"]).await?;
+        let own = Self::start("client-go", vec![program, kubeconfig.display().to_string()]).await?;
+        Ok(Self { is_election: true, ..own })
     }
 
     /// Starts the peer for Curator's mutex, with `warm` warm-up acquisitions.
@@ -77,7 +85,7 @@ impl Program {
         let mut worker = Worker::start(&line[0], &line[1..]);
         let version = worker.expect("ready").await;
         let name = [name, &version].join(" ").trim_end().to_owned();
-        Ok(Self { name, commands: &[], line, worker })
+        Ok(Self { name, commands: &[], is_election: false, line, worker })
     }
 
     /// Sends a command and returns the numbers in the reply.
@@ -106,6 +114,10 @@ impl Peer for Program {
 
     fn commands(&self) -> &'static [&'static str] {
         self.commands
+    }
+
+    fn is_election(&self) -> bool {
+        self.is_election
     }
 
     fn pid(&self) -> Option<u32> {
