@@ -15,7 +15,7 @@
 //! | `error` | the [`Error`] that applications see |
 //! | `url` | `ServiceUrl`, `Scheme` and passwords |
 //! | `endpoints` | the addresses of servers, and the order in which to try them |
-//! | `observability` | spans, events, metrics, alerts and statistics |
+//! | `observability` | spans, events, metrics, alerts and the status |
 //! | `rules` | pure functions that decide which entries of a queue hold |
 //! | `engine` | the tasks that keep a session, acquire an entry and hold it |
 //! | `client` | the [`Coordinator`], and the operations that recipes are built from |

@@ -285,19 +285,17 @@ async fn minimum_hold_skips_an_undelivered_grant() {
     let mutex = node.mutex("one").min_hold(secs(3600));
     // Prevent a grant during the caller's first poll.
     inject(&service, Operation::Enqueue, Fault::Delay(millis(1)));
-    {
-        let locking = mutex.lock();
-        tokio::pin!(locking);
+    for is_delivered in [false, true] {
+        let mut locking = Box::pin(mutex.lock());
         assert!(poll!(locking.as_mut()).is_pending());
         // The future is not polled, so the driver takes over.
         sleep(millis(200)).await;
-        assert_eq!(mutex.stats().acquisitions(), 1, "granted, but the guard is not delivered yet");
+        assert_eq!(entries(&service), 1);
+        assert!(!is_delivered || poll!(locking.as_mut()).is_ready(), "the grant waits for this poll");
+        drop(locking);
+        wait_until_idle().await;
+        assert_eq!(entries(&service), usize::from(is_delivered), "delivered: {is_delivered}");
     }
-    wait_until_idle().await;
-    assert_eq!(entries(&service), 0);
-    drop(mutex.lock().await.unwrap());
-    wait_until_idle().await;
-    assert_eq!(entries(&service), 1, "the minimum applies to a delivered guard");
 }
 
 /// The caller never held the members that a failed multi-lock rolls back.
@@ -339,7 +337,6 @@ fn loss_is_visible_while_the_runtime_is_blocked() {
         assert!(!asked || !held.is_held());
         drop(guard);
         assert_eq!(driver.block_on(held.lost()), LossReason::DeadlinePassed, "asked: {asked}");
-        assert_eq!(mutex.stats().losses, 1, "asked: {asked}");
     }
 }
 

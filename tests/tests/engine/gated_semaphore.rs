@@ -144,8 +144,6 @@ async fn one_timeout_covers_both_steps() {
         assert!(semaphore.try_acquire().await.unwrap().is_none());
         assert!(start.elapsed() < millis(5), "a try does not wait");
         assert_eq!(entries(&service, 1), (usize::from(in_line), 1));
-        let stats = semaphore.stats();
-        assert_eq!((stats.timed_out, stats.contended, stats.acquisitions()), (1, 1, 0));
         if let Some(waiting) = waiting {
             waiting.abort();
         }

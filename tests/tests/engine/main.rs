@@ -16,5 +16,4 @@ mod reconciliation;
 mod registers;
 mod single_flight;
 mod single_flight_random;
-mod stats;
 mod timing;

@@ -21,7 +21,6 @@ use crate::engine::held::Held;
 use crate::engine::hold_task::{EntryPatch, Grant, HoldLimits};
 use crate::engine::session_manager::Shutdown;
 use crate::error::{Error, ErrorKind};
-use crate::observability::stats::{Stats, StatsRecorder};
 use crate::observability::status::StatusReceiver;
 use crate::rules::GrantRule;
 use crate::util::acquire_timeout::AcquireTimeout;
@@ -143,13 +142,12 @@ impl fmt::Debug for Coordinator {
 }
 
 /// A name of a given kind on a coordinator. Creating it sends no request; the first operation
-/// reports an invalid name. Clones share their statistics.
+/// reports an invalid name.
 #[derive(Clone)]
 pub(crate) struct Resource {
     coordinator: Coordinator,
     name: Arc<str>,
     path: Result<KeyPath, NameError>,
-    stats: Arc<StatsRecorder>,
 }
 
 /// The options for acquiring a resource.
@@ -164,8 +162,8 @@ pub(crate) struct AcquireOptions {
     pub(crate) limits: HoldLimits,
     /// See [`AcquireRequest::waiting_flag`].
     pub(crate) waiting_flag: Option<Arc<AtomicBool>>,
-    /// The recorder for the outcome, if different from the resource's recorder.
-    pub(crate) outcome_stats: Option<Arc<StatsRecorder>>,
+    /// See [`AcquireRequest::is_step`].
+    pub(crate) is_step: bool,
 }
 
 impl AcquireOptions {
@@ -185,7 +183,7 @@ impl AcquireOptions {
             only_if_free: timeout == AcquireTimeout::Immediate,
             limits: HoldLimits::default(),
             waiting_flag: None,
-            outcome_stats: None,
+            is_step: false,
         }
     }
 }
@@ -193,12 +191,12 @@ impl AcquireOptions {
 impl Resource {
     pub(crate) fn new(coordinator: Coordinator, kind: KeyKind, name: &str) -> Self {
         let path = KeyPath::new(coordinator.namespace(), kind, name);
-        Self { coordinator, name: name.into(), path, stats: Arc::default() }
+        Self { coordinator, name: name.into(), path }
     }
 
     /// Creates a resource at a validated path.
     pub(crate) fn at_path(coordinator: Coordinator, name: Arc<str>, path: KeyPath) -> Self {
-        Self { coordinator, name, path: Ok(path), stats: Arc::default() }
+        Self { coordinator, name, path: Ok(path) }
     }
 
     pub(crate) fn coordinator(&self) -> &Coordinator {
@@ -220,15 +218,6 @@ impl Resource {
         })
     }
 
-    /// Returns the statistics of this handle and its clones.
-    pub(crate) fn stats(&self) -> Stats {
-        self.stats.snapshot()
-    }
-
-    pub(crate) fn recorder(&self) -> &Arc<StatsRecorder> {
-        &self.stats
-    }
-
     /// Builds the request for the engine.
     ///
     /// # Errors
@@ -244,17 +233,16 @@ impl Resource {
             only_if_free,
             limits,
             waiting_flag,
-            outcome_stats,
+            is_step,
         } = options;
         if let Some(reason) = limits.invalid_reason() {
             return Err(self.error(ErrorKind::InvalidArgument, operation, reason));
         }
         // Only with a minimum hold can the entry outlive its guard.
         let _keep_alive = (!limits.min.is_zero()).then(|| self.coordinator.shared.clone() as _);
-        let (name, stats) = (self.name.clone(), self.stats.clone());
         Ok(AcquireRequest {
             operation,
-            name,
+            name: self.name.clone(),
             path,
             rule,
             mode,
@@ -263,8 +251,7 @@ impl Resource {
             only_if_free,
             limits,
             waiting_flag,
-            outcome_stats: outcome_stats.unwrap_or_else(|| stats.clone()),
-            stats,
+            is_step,
             _keep_alive,
         })
     }

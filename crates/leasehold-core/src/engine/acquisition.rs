@@ -78,8 +78,7 @@ use crate::engine::local_holds::WARN_AFTER;
 use crate::engine::queue_entry::{EntryValue, QueueEntry, ValueFormat, transient_backoff};
 use crate::engine::{Engine, LiveSession, NoSession};
 use crate::error::{Error, ErrorKind};
-use crate::observability::stats::{AcquireOutcome, StatsRecorder};
-use crate::observability::{Reporter, Span};
+use crate::observability::{AcquireOutcome, Reporter, Span};
 use crate::rules::{Decision, GrantRule};
 use crate::util::acquire_timeout::AcquireTimeout;
 use crate::util::environment::{Backoff, deadline_after, sleep_until_deadline};
@@ -100,17 +99,15 @@ pub(crate) struct AcquireRequest {
     pub(crate) limits: HoldLimits,
     /// An optional flag, set when the acquisition starts to wait behind contenders.
     pub(crate) waiting_flag: Option<Arc<AtomicBool>>,
-    /// The recorder for the acquisition's outcome.
-    pub(crate) outcome_stats: Arc<StatsRecorder>,
-    /// The recorder for the hold.
-    pub(crate) stats: Arc<StatsRecorder>,
+    /// `true` for a step of a larger acquisition. Metrics count the hold, but not the outcome.
+    pub(crate) is_step: bool,
     /// A reference that keeps the session open while the entry outlives its guard.
     pub(crate) _keep_alive: Option<Arc<dyn Any + Send + Sync>>,
 }
 
 impl AcquireRequest {
     fn reporter(&self, engine: &Engine) -> Reporter {
-        Reporter::new(self.name.clone(), &self.path, engine.origin(), self.stats.clone())
+        Reporter::new(self.name.clone(), &self.path, engine.origin())
     }
 }
 
@@ -199,7 +196,7 @@ impl Caller {
     fn respond_with_outcome(&mut self, outcome: AcquireOutcome, answer: AcquireResult) {
         if let Some(reply) = self.reply.take() {
             let token = answer.as_ref().map(|grant| grant.as_ref().map(|grant| grant.held().fencing_token()));
-            // Record first, so the caller sees its acquisition in the statistics.
+            // Report first, so the acquisition precedes any report of its release.
             self.reporter.acquisition_ended(self.attempt, self.since.elapsed(), outcome, token);
             // If the caller is gone, the grant is dropped here, which releases the lock.
             let _ = reply.send(answer);
@@ -228,8 +225,7 @@ impl Acquisition {
         };
         let since = Instant::now();
         let deadline = timeout.and_then(|timeout| deadline_after(since, timeout));
-        let (phase, reporter) =
-            (AcquirePhase::Enqueuing, self.subject().counted_in(&self.request.outcome_stats));
+        let (phase, reporter) = (AcquirePhase::Enqueuing, self.subject().for_step(self.request.is_step));
         let mut caller =
             Caller { reply: Some(reply), since, deadline, phase, reporter, attempt: None, last_error: None };
         loop {
@@ -469,9 +465,7 @@ impl Acquisition {
             sleep_until(since + WARN_AFTER).await;
             *unchecked_since = None;
             if self.engine.local_holds.take_held_since(&self.request.path, since) {
-                self.subject()
-                    .counted_in(&self.request.outcome_stats)
-                    .waiting_for_own_process(since.elapsed());
+                self.subject().for_step(self.request.is_step).waiting_for_own_process(since.elapsed());
             }
         }
         std::future::pending().await

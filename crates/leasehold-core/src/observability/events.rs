@@ -10,14 +10,13 @@ use tracing::{debug, debug_span, info, warn};
 use super::report_queue::EVENTS;
 use super::span::is_debug_enabled;
 pub(crate) use super::span::{CallerSpan, Scope, Span};
-use super::{Origin, Reporter, error_name, reason_name};
+use super::{AcquireOutcome, Origin, Reporter, error_name, reason_name};
 use crate::contract::backend_error::BackendError;
 use crate::contract::contenders::AttemptId;
 use crate::contract::fencing_token::FencingToken;
 use crate::contract::session::Session;
 use crate::contract::session_deadline::LossReason;
 use crate::error::Error;
-use crate::observability::stats::AcquireOutcome;
 
 const TARGET: &str = "leasehold";
 

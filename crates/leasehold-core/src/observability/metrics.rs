@@ -6,9 +6,8 @@ use metrics::{Unit, describe_counter, describe_gauge, describe_histogram, histog
 
 use super::report_queue::METRICS;
 use super::series::{DROPPED_REPORTS, Series};
-use super::{Origin, Reporter, reason_name};
+use super::{AcquireOutcome, Origin, Reporter, reason_name};
 use crate::contract::session_deadline::LossReason;
-use crate::observability::stats::AcquireOutcome;
 
 const ACQUISITIONS: &str = "leasehold_acquisitions_total";
 const WAIT: &str = "leasehold_wait_seconds";

@@ -2,11 +2,10 @@
 //!
 //! The `tracing` feature emits spans and events, and the `metrics` feature records metrics, through
 //! the crates of the same names. Install a subscriber or a recorder to receive them. The crate
-//! `leasehold` enables `tracing` by default. [`Alerts`], [`Stats`] and
-//! [`Status`] are always available.
+//! `leasehold` enables `tracing` by default. [`Alerts`] and [`Status`] are always available.
 //!
-//! [`Stats`] counts per handle. Metrics count the same events for the
-//! whole process. The lock name is not a label, to keep the number of series small.
+//! Metrics count for the whole process. The lock name is not a label, to keep the number of series
+//! small. The events have the name.
 //!
 //! Fields and labels never contain entry values or credentials. Error fields contain the errors
 //! that the application gets, which may name hosts but never passwords.
@@ -79,7 +78,6 @@ mod series;
 mod session;
 #[cfg(feature = "tracing")]
 mod span;
-pub(crate) mod stats;
 pub(crate) mod status;
 
 use std::sync::Arc;
@@ -90,7 +88,6 @@ use crate::contract::fencing_token::FencingToken;
 use crate::contract::key_path::KeyPath;
 use crate::contract::session_deadline::LossReason;
 use crate::error::{Error, ErrorKind};
-use crate::observability::stats::{AcquireOutcome, StatsRecorder};
 
 #[cfg(feature = "metrics")]
 pub use self::metrics::describe_metrics;
@@ -101,7 +98,6 @@ use events::Scope;
 pub(crate) use events::{CallerSpan, Span};
 pub use report_queue::dropped_reports;
 pub(crate) use session::{SessionObserver, session_closed, session_refused, ttl_shortened};
-pub use stats::{Bucket, Histogram, Stats};
 pub use status::{SessionState, Status, StatusReceiver};
 
 /// Counts a pending withdrawal until the returned value is dropped.
@@ -165,7 +161,21 @@ fn error_name(kind: ErrorKind) -> &'static str {
     }
 }
 
-/// The labels and recorder for reporting a lock's acquisitions and holds.
+/// The outcome of an acquisition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum AcquireOutcome {
+    /// Granted after this wait.
+    Acquired(Duration),
+    /// A try found the lock busy.
+    Contended,
+    /// The lock stayed busy until the timeout.
+    TimedOut,
+    /// The caller dropped the future.
+    Cancelled,
+    Failed,
+}
+
+/// The labels for reporting a lock's acquisitions and holds.
 pub(crate) struct Reporter {
     name: Arc<str>,
     origin: Origin,
@@ -174,28 +184,26 @@ pub(crate) struct Reporter {
     /// The parent span of the events.
     #[cfg_attr(not(feature = "tracing"), expect(dead_code))]
     scope: Scope,
-    stats: Arc<StatsRecorder>,
     /// `true` for a turn or a step of a larger acquisition, which metrics do not count separately.
     is_internal: bool,
 }
 
 impl Reporter {
     #[cfg_attr(not(any(feature = "tracing", feature = "metrics")), expect(unused_variables))]
-    pub(crate) fn new(name: Arc<str>, path: &KeyPath, origin: Origin, stats: Arc<StatsRecorder>) -> Self {
+    pub(crate) fn new(name: Arc<str>, path: &KeyPath, origin: Origin) -> Self {
         Self {
             name,
             origin,
             scope: Scope::default(),
             #[cfg(any(feature = "tracing", feature = "metrics"))]
             kind: path.kind_segment(),
-            stats,
             is_internal: false,
         }
     }
 
-    /// Counts in `stats` instead. A different recorder marks a step of a larger acquisition.
-    pub(crate) fn counted_in(self, stats: &Arc<StatsRecorder>) -> Self {
-        Self { is_internal: !Arc::ptr_eq(stats, &self.stats), stats: stats.clone(), ..self }
+    /// Marks a step of a larger acquisition, if `is_step` is `true`.
+    pub(crate) fn for_step(self, is_step: bool) -> Self {
+        Self { is_internal: is_step, ..self }
     }
 
     /// Reports the events inside `span`.
@@ -203,15 +211,14 @@ impl Reporter {
         Self { scope: span.scope(), ..self }
     }
 
-    /// Returns the reporter for a turn, which only updates `stats`.
-    pub(crate) fn for_turn(&self, stats: &Arc<StatsRecorder>) -> Self {
+    /// Returns the reporter for a turn of a cohort, which reports nothing.
+    pub(crate) fn for_turn(&self) -> Self {
         Self {
             name: self.name.clone(),
             origin: self.origin,
             scope: Scope::default(),
             #[cfg(any(feature = "tracing", feature = "metrics"))]
             kind: self.kind,
-            stats: stats.clone(),
             is_internal: true,
         }
     }
@@ -238,7 +245,6 @@ impl Reporter {
 
     /// Counts an acquisition without an event. In a multi-step acquisition, the steps emit events.
     pub(crate) fn count_acquisition(&self, outcome: AcquireOutcome) {
-        self.stats.record_acquisition(outcome);
         if !self.is_internal {
             metrics::acquisition_ended(self, outcome);
         }
@@ -279,7 +285,6 @@ impl Reporter {
         held: Duration,
         reason: LossReason,
     ) {
-        self.stats.record_hold(held, reason);
         if self.is_internal {
             return;
         }

@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
-use super::{Origin, Reporter};
+use super::{AcquireOutcome, Origin, Reporter};
 use crate::contract::backend_error::BackendError;
 use crate::contract::contenders::AttemptId;
 use crate::contract::fencing_token::FencingToken;
 use crate::contract::session::Session;
 use crate::contract::session_deadline::LossReason;
 use crate::error::Error;
-use crate::observability::stats::AcquireOutcome;
 
 #[derive(Clone, Default)]
 pub(crate) struct Scope(());

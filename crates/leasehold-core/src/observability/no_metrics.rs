@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use super::{Origin, Reporter};
+use super::{AcquireOutcome, Origin, Reporter};
 use crate::contract::session_deadline::LossReason;
-use crate::observability::stats::AcquireOutcome;
 
 pub(super) fn acquisition_ended(_: &Reporter, _: AcquireOutcome) {}
 

@@ -17,7 +17,6 @@ use crate::contract::recipe::Recipe;
 use crate::engine::held::Held;
 use crate::engine::hold_task::HoldLimits;
 use crate::error::Error;
-use crate::observability::stats::Stats;
 use crate::rules::FifoRule;
 use crate::util::acquire_timeout::AcquireTimeout;
 
@@ -118,11 +117,6 @@ impl Mutex {
     /// Returns the name as given.
     pub fn name(&self) -> &str {
         self.resource.name()
-    }
-
-    /// Returns the acquisition outcomes, wait times and hold times of this handle and its clones.
-    pub fn stats(&self) -> Stats {
-        self.resource.stats()
     }
 
     /// Lists the holder and the waiters in queue order.

@@ -16,7 +16,6 @@ use crate::contract::recipe::Recipe;
 use crate::engine::held::Held;
 use crate::engine::hold_task::EntryPatch;
 use crate::error::Error;
-use crate::observability::stats::Stats;
 use crate::rules::RwLockRule;
 use crate::util::acquire_timeout::AcquireTimeout;
 
@@ -108,12 +107,6 @@ impl RwLock {
     /// Returns the name as given.
     pub fn name(&self) -> &str {
         self.resource.name()
-    }
-
-    /// Returns the acquisition outcomes, wait times and hold times of this handle and its clones,
-    /// for readers and writers together.
-    pub fn stats(&self) -> Stats {
-        self.resource.stats()
     }
 
     /// Acquires a read lock, runs `work` while the lock is held, and releases.

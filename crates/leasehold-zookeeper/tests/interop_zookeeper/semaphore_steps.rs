@@ -30,7 +30,6 @@ async fn cancellation_between_the_steps_leaves_nothing() {
     assert_eq!(peer.request(&format!("release semaphore-1 {path}")).await, "released");
     semaphore.try_acquire().await.unwrap().expect("the permit is free").release().await.unwrap();
     wait_for_semaphore_nodes(&outside, &path, 0, 0).await;
-    assert_eq!(semaphore.stats().cancelled, 4);
     interop.add_acquisitions(2);
 }
 
@@ -40,14 +39,15 @@ async fn cancellation_at_any_moment_leaves_no_node() {
     let (ours, outside, path) = (coordinator(&endpoint).await, raw_client(&endpoint).await, path());
     let semaphore = ours.at(CURATOR, &path).semaphore(1).unwrap();
     semaphore.acquire().await.unwrap().release().await.unwrap();
+    let mut cancelled = 0;
     for pause in 0..40 {
         let mut acquiring = Box::pin(semaphore.acquire());
         let granted = tokio::time::timeout(Duration::from_micros(pause * 100), &mut acquiring).await;
+        cancelled += u32::from(granted.is_err());
         drop((granted, acquiring));
         wait_for_semaphore_nodes(&outside, &path, 0, 0).await;
     }
-    until(async || semaphore.stats().acquisitions() + semaphore.stats().cancelled >= 41).await;
-    assert!(semaphore.stats().cancelled > 0, "{:?}", semaphore.stats());
+    assert!(cancelled > 0);
 }
 
 #[tokio::test]

@@ -73,9 +73,6 @@ async fn permit_holder_excludes_the_other_client() {
     for directory in ["locks", "leases"] {
         assert_eq!(children(&outside, &format!("{path}/{directory}")).await, [""; 0]);
     }
-    let stats = semaphore.stats();
-    assert_eq!((stats.acquisitions(), stats.contended, stats.timed_out), (2, 1, 1));
-    assert_eq!((stats.cancelled, stats.failed, stats.holds.count()), (0, 0, 2));
 }
 
 #[tokio::test]

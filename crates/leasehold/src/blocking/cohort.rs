@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use leasehold_core::Held;
-use leasehold_core::observability::Stats;
 
 use super::twin;
 
@@ -22,12 +21,6 @@ impl CohortMutex {
     /// Returns the name.
     pub fn name(&self) -> &str {
         self.inner.name()
-    }
-
-    /// Returns this handle's statistics; see
-    /// [`CohortMutex::stats`](crate::cohort::CohortMutex::stats).
-    pub fn stats(&self) -> Stats {
-        self.inner.stats()
     }
 
     twin::with! {

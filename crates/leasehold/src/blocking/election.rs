@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use leasehold_core::election::Candidate;
-use leasehold_core::observability::Stats;
 use leasehold_core::{Error, Held};
 
 use super::twin;
@@ -48,11 +47,6 @@ impl Election {
     #[must_use]
     pub fn value(self, value: impl Into<Bytes>) -> Self {
         self.inner.value(value).into()
-    }
-
-    /// Returns this handle's statistics; see [`Election::stats`](crate::Election::stats).
-    pub fn stats(&self) -> Stats {
-        self.inner.stats()
     }
 
     /// Returns `true` if this coordinator leads; see

@@ -4,7 +4,6 @@ use std::future::Future;
 
 use bytes::Bytes;
 use leasehold_core::group::{GroupEvent, Member, MemberId};
-use leasehold_core::observability::Stats;
 use leasehold_core::{Error, Held};
 
 use super::twin;
@@ -49,11 +48,6 @@ impl Group {
     /// Returns the name.
     pub fn name(&self) -> &str {
         self.inner.name()
-    }
-
-    /// Returns this handle's statistics; see [`Group::stats`](crate::group::Group::stats).
-    pub fn stats(&self) -> Stats {
-        self.inner.stats()
     }
 
     twin::waits! {

@@ -5,7 +5,6 @@ use std::time::Duration;
 use leasehold_core::Held;
 use leasehold_core::admin::{ContenderInfo, Released};
 use leasehold_core::cohort::CohortConfig;
-use leasehold_core::observability::Stats;
 
 use super::{CohortMutex, twin};
 
@@ -23,11 +22,6 @@ impl Mutex {
     /// Returns the name.
     pub fn name(&self) -> &str {
         self.inner.name()
-    }
-
-    /// Returns this handle's statistics; see [`Mutex::stats`](crate::Mutex::stats).
-    pub fn stats(&self) -> Stats {
-        self.inner.stats()
     }
 
     /// Sets the minimum hold time; see [`Mutex::min_hold`](crate::Mutex::min_hold).

@@ -3,7 +3,6 @@
 use std::future::ready;
 use std::time::Duration;
 
-use leasehold_core::observability::Stats;
 use leasehold_core::once::{Completion, JobResult, Occurrence};
 use leasehold_core::{Error, Held};
 
@@ -19,11 +18,6 @@ impl Once {
     /// Returns the name.
     pub fn name(&self) -> &str {
         self.inner.name()
-    }
-
-    /// Returns this handle's statistics; see [`Once::stats`](crate::Once::stats).
-    pub fn stats(&self) -> Stats {
-        self.inner.stats()
     }
 
     /// Returns a handle to an occurrence; see [`Once::occurrence`](crate::Once::occurrence).

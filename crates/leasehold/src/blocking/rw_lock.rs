@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use leasehold_core::observability::Stats;
 use leasehold_core::{Error, Held};
 
 use super::twin;
@@ -27,11 +26,6 @@ impl RwLock {
     /// Returns the name.
     pub fn name(&self) -> &str {
         self.inner.name()
-    }
-
-    /// Returns this handle's statistics; see [`RwLock::stats`](crate::RwLock::stats).
-    pub fn stats(&self) -> Stats {
-        self.inner.stats()
     }
 
     twin::with! {

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use leasehold_core::Held;
-use leasehold_core::observability::Stats;
 
 use super::twin;
 
@@ -28,11 +27,6 @@ impl Semaphore {
     /// Returns the name.
     pub fn name(&self) -> &str {
         self.inner.name()
-    }
-
-    /// Returns this handle's statistics; see [`Semaphore::stats`](crate::Semaphore::stats).
-    pub fn stats(&self) -> Stats {
-        self.inner.stats()
     }
 
     /// Returns the total number of permits.

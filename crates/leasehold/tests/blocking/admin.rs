@@ -53,7 +53,4 @@ fn mutex_lists_contenders_and_asks_the_holder_to_release() {
     guard.release().unwrap();
     assert_eq!(other.force_release("the other").unwrap(), Released::WasFree);
     assert!(!other.ask_to_release("the other").unwrap());
-    let (owners, others) = (owner.stats(), other.stats());
-    assert_eq!((owners.acquisitions(), owners.losses), (1, 0));
-    assert_eq!((others.acquisitions(), others.timed_out), (0, 1));
 }

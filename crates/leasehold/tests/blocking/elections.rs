@@ -48,8 +48,6 @@ fn next_candidate_leads_after_the_leader_releases() {
     let leadership = one.try_campaign_for("again", TIMEOUT).unwrap().unwrap();
     drop(leadership);
     wait_until_empty(&service);
-    let stats = two.stats();
-    assert_eq!((stats.acquisitions(), stats.contended, stats.timed_out), (1, 1, 1));
     assert_eq!(open(&service).election("\0").campaign("").unwrap_err().kind(), ErrorKind::InvalidName);
 }
 
@@ -100,7 +98,6 @@ fn lead_campaigns_again_after_a_loss() {
     assert_eq!(led.unwrap(), Some(3), "the output after a loss is dropped");
     assert!(tokens.windows(2).all(|pair| pair[0] < pair[1]), "{tokens:?}");
     assert!(service.keys("").is_empty(), "released");
-    assert_eq!(election.stats().losses, 2);
 
     let panicked =
         catch_unwind(AssertUnwindSafe(|| election.lead(pending::<()>(), |_| panic!("on purpose"))));

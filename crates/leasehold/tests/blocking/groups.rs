@@ -48,7 +48,6 @@ fn members_come_change_and_go() {
     };
     assert_eq!(left, joined);
     wait_until_empty(&service);
-    assert_eq!((one.stats().acquisitions(), one.stats().holds.count()), (2, 2));
     assert_eq!(open(&service).group("\0").join("").unwrap_err().kind(), ErrorKind::InvalidName);
     assert_eq!(open(&service).group("\0").watch().unwrap_err().kind(), ErrorKind::InvalidName);
 }
@@ -93,7 +92,6 @@ fn persistent_membership_rejoins_after_a_loss() {
     }
     persistent.release().unwrap();
     assert_eq!(watching.group("one").members().unwrap(), []);
-    assert_eq!((group.stats().acquisitions(), group.stats().losses), (2, 1));
 
     let persistent = group.join_persistent("c").unwrap();
     let ended = persistent.ended();

@@ -18,7 +18,7 @@ use leasehold::group::{
     PersistentMembership,
 };
 use leasehold::interop::{ClientLayout, ForeignPath};
-use leasehold::observability::{Bucket, Histogram, SessionState, Stats, Status};
+use leasehold::observability::{SessionState, Status};
 use leasehold::once::Completion;
 use leasehold::register::{Counter, Updated, VersionedValue};
 use leasehold::{
@@ -103,9 +103,6 @@ fn values_are_plain_types() {
     plain::<Namespace>();
     plain::<HolderInfo>();
     plain::<Mode>();
-    plain::<Stats>();
-    plain::<Histogram>();
-    plain::<Bucket>();
     plain::<Recipe>();
     plain::<ContenderInfo>();
     plain::<EntryDetails>();

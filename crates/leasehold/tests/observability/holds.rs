@@ -151,7 +151,7 @@ async fn losses_are_traced_and_counted_by_reason() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_metrics_are_the_stats_of_all_handles() {
+async fn the_metrics_count_all_handles() {
     let test_service = TestService::new();
     let node = test_service.node().await;
     let (one, other) = (node.mutex("a"), node.mutex("a"));
@@ -160,13 +160,9 @@ async fn the_metrics_are_the_stats_of_all_handles() {
         assert!(other.try_lock().await.unwrap().is_none());
         guard.release().await.unwrap();
     }
-    let mut stats = one.stats();
-    stats.merge(&other.stats());
-    assert_eq!((stats.acquisitions(), stats.contended), (3, 3));
-    assert_eq!(test_service.metrics.value(&acquisitions("acquired")), stats.acquisitions() as f64);
-    assert_eq!(test_service.metrics.value(&acquisitions("contended")), stats.contended as f64);
-    let holds = test_service.metrics.get(&format!("leasehold_hold_seconds{{{LABELS}}}"));
-    assert_eq!(holds.1, stats.holds.count());
+    assert_eq!(test_service.metrics.value(&acquisitions("acquired")), 3.0);
+    assert_eq!(test_service.metrics.value(&acquisitions("contended")), 3.0);
+    assert_eq!(test_service.metrics.get(&format!("leasehold_hold_seconds{{{LABELS}}}")).1, 3);
 }
 
 #[tokio::test(start_paused = true)]

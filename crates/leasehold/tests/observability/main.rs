@@ -7,6 +7,7 @@ mod holds;
 mod names;
 mod own_process;
 mod parents;
+mod recipes;
 mod recording;
 mod reentrancy;
 mod sessions;

@@ -28,7 +28,6 @@ async fn a_maximum_hold_is_lost_on_time_and_handed_over() {
     assert_eq!(guard.lost().await, LossReason::MaxHoldPassed);
     assert_eq!(lost(guard.release().await), Some(LossReason::MaxHoldPassed));
     assert!(next.is_held() && entries(&service) == 1);
-    assert_eq!((mutex.stats().losses, mutex.stats().holds.count()), (1, 1));
 }
 
 /// The holder is notified on time. The entry is removed when the service is reachable again.
@@ -75,7 +74,6 @@ async fn a_release_that_races_the_maximum() {
         }
         node.shutdown(secs(1)).await.unwrap();
         assert!(service.is_empty());
-        assert_eq!(mutex.stats().holds.count(), 1);
     }
     assert!(released > 0 && passed > 0, "both were seen: {released} and {passed}");
 }
@@ -101,7 +99,6 @@ async fn a_minimum_hold_keeps_the_entry() {
         assert_eq!(held.lost().await, LossReason::Released);
         let next = next.await.unwrap().unwrap();
         assert_about(start.elapsed(), secs(20));
-        assert_about(mutex.stats().holds.max(), secs(10));
         drop(next);
         sleep(TICK).await;
         // A hold longer than the minimum is released immediately.

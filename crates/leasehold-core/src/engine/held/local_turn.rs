@@ -23,7 +23,6 @@ use tokio::time::Instant;
 
 use super::{Held, HoldState};
 use crate::contract::fencing_token::FencingToken;
-use crate::observability::stats::StatsRecorder;
 use crate::util::sync::Mutex;
 
 /// The bit in `pending_writes` that forbids new writes.
@@ -57,11 +56,10 @@ impl PendingWrite<'_> {
 
 impl Held {
     /// Starts a turn on this hold's entry. `sub_order` must exceed the previous turn's.
-    pub(crate) fn new_turn(&self, sub_order: u32, stats: &Arc<StatsRecorder>) -> Held {
+    pub(crate) fn new_turn(&self, sub_order: u32) -> Held {
         let entry = &self.state;
-        let reporter = entry.reporter.for_turn(stats);
         Held::new(Arc::new(HoldState {
-            reporter,
+            reporter: entry.reporter.for_turn(),
             path: entry.path.clone(),
             attempt: entry.attempt,
             modes: Mutex::new(*entry.modes.lock()),

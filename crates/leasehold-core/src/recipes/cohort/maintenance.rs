@@ -42,7 +42,7 @@ impl CohortMaintenance {
                 MaintenanceAction::Acquire { only_if_free } => acquire(&shared, only_if_free).await,
                 MaintenanceAction::Release(entry, turn) => {
                     if let Some(turn) = turn {
-                        // Makes the turn adopt the entry's loss reason and record its statistics.
+                        // Makes the turn adopt the entry's loss reason.
                         turn.is_held();
                     }
                     // Wait, so the next try does not find this entry. An unconfirmed release

@@ -63,7 +63,6 @@ use self::shared::CohortShared;
 use crate::client::lock::impl_lock;
 use crate::engine::held::Held;
 use crate::error::{Error, ErrorKind};
-use crate::observability::stats::Stats;
 use crate::recipes::mutex::Mutex;
 use crate::util::acquire_timeout::AcquireTimeout;
 
@@ -75,7 +74,8 @@ pub use self::guard::CohortMutexGuard;
 /// All tasks locking through clones of the same handle form a *cohort*. They take turns, in FIFO
 /// order, on a single entry at the service. At a [turn or time limit](CohortConfig), the process
 /// releases the entry and rejoins the end of the queue. An unlocked entry can
-/// [linger](CohortConfig::linger), so the cohort's next task needs no request.
+/// [linger](CohortConfig::linger), so the cohort's next task needs no request. Spans, events and
+/// metrics report the entries, not the turns.
 ///
 /// ```
 /// # extern crate leasehold_core as leasehold;
@@ -161,19 +161,13 @@ impl CohortMutex {
 
     /// Returns the underlying mutex.
     ///
-    /// Use it to list [contenders](Mutex::contenders), ask for a release, or count entries with
-    /// [`stats`](Mutex::stats). A task that locks this mutex directly is outside the cohort.
+    /// Use it to list [contenders](Mutex::contenders) or ask for a release. A task that locks this
+    /// mutex directly is outside the cohort.
     ///
     /// Its [maximum hold](Mutex::max_hold) covers all turns of an entry together, and must exceed
     /// [`max_time`](CohortConfig::max_time). A minimum hold is rejected.
     pub fn mutex(&self) -> &Mutex {
         &self.shared.mutex
-    }
-
-    /// Returns the outcomes, wait times and hold times of the turns of this handle and its clones.
-    /// Spans, events and metrics report only entries.
-    pub fn stats(&self) -> Stats {
-        self.shared.stats.snapshot()
     }
 
     /// Acquires the lock, runs `work` while the lock is held, and releases. See [`Mutex::with`].

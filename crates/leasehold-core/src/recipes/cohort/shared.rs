@@ -19,7 +19,6 @@ use crate::client::requests::AbortOnDrop;
 use crate::contract::session_deadline::LossReason;
 use crate::engine::held::Held;
 use crate::error::{Error, ErrorKind};
-use crate::observability::stats::{AcquireOutcome, StatsRecorder};
 use crate::recipes::mutex::Mutex;
 use crate::util::acquire_timeout::AcquireTimeout;
 use crate::util::environment::deadline_after;
@@ -30,7 +29,6 @@ pub(super) struct CohortShared {
     pub(super) mutex: Mutex,
     /// The reason why the settings are invalid, if any.
     invalid_reason: Option<&'static str>,
-    pub(super) stats: Arc<StatsRecorder>,
     pub(super) state: Lock<CohortState>,
     /// Wakes the maintenance task.
     pub(super) wake_maintenance: Arc<Notify>,
@@ -40,12 +38,10 @@ pub(super) struct CohortShared {
 
 impl CohortShared {
     pub(super) fn new(mutex: Mutex, cohort: CohortConfig) -> Self {
-        let stats = Arc::<StatsRecorder>::default();
         Self {
             invalid_reason: cohort.invalid_reason(mutex.limits()),
-            state: Lock::new(CohortState::new(cohort, stats.clone())),
+            state: Lock::new(CohortState::new(cohort)),
             mutex,
-            stats,
             wake_maintenance: Arc::default(),
             others_ahead: Arc::default(),
         }
@@ -57,24 +53,7 @@ impl CohortShared {
         operation: &'static str,
         timeout: AcquireTimeout,
     ) -> Result<Option<Turn>, Error> {
-        let mut call =
-            CallRecorder { stats: &self.stats, since: Instant::now(), outcome: AcquireOutcome::Cancelled };
-        let acquired = self.wait_for_turn(operation, timeout, call.since).await;
-        call.outcome = match &acquired {
-            Ok(Some(_)) => AcquireOutcome::Acquired(call.since.elapsed()),
-            Ok(None) if timeout == AcquireTimeout::Immediate => AcquireOutcome::Contended,
-            Ok(None) => AcquireOutcome::TimedOut,
-            Err(_) => AcquireOutcome::Failed,
-        };
-        acquired
-    }
-
-    async fn wait_for_turn(
-        self: &Arc<Self>,
-        operation: &'static str,
-        timeout: AcquireTimeout,
-        since: Instant,
-    ) -> Result<Option<Turn>, Error> {
+        let since = Instant::now();
         let error = |kind, detail: &str| self.mutex.resource().error(kind, operation, detail);
         if let Some(reason) = self.invalid_reason {
             return Err(error(ErrorKind::InvalidArgument, reason));
@@ -214,19 +193,6 @@ impl Drop for WaiterGuard<'_> {
         if wake {
             self.shared.wake_maintenance.notify_one();
         }
-    }
-}
-
-/// A guard that records a call's outcome on drop.
-struct CallRecorder<'a> {
-    stats: &'a StatsRecorder,
-    since: Instant,
-    outcome: AcquireOutcome,
-}
-
-impl Drop for CallRecorder<'_> {
-    fn drop(&mut self) {
-        self.stats.record_acquisition(self.outcome);
     }
 }
 

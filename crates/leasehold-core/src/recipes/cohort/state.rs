@@ -19,7 +19,6 @@
 //!    because a service that was restored from a backup issues the same tokens again.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -30,7 +29,6 @@ use super::tenure::Tenure;
 use crate::client::coordinator::HeldGuard;
 use crate::engine::held::Held;
 use crate::error::Error;
-use crate::observability::stats::StatsRecorder;
 
 /// The reply to a waiter: a turn, `None` if the lock is busy, or an error.
 pub(super) type TurnResult = Result<Option<Turn>, Error>;
@@ -43,7 +41,6 @@ pub(super) struct Waiter {
 
 pub(super) struct CohortState {
     cohort: CohortConfig,
-    stats: Arc<StatsRecorder>,
     tenure: Option<Tenure>,
     /// The waiters in arrival order.
     waiting: BTreeMap<u64, Waiter>,
@@ -107,15 +104,8 @@ pub(super) enum MaintenanceAction {
 }
 
 impl CohortState {
-    pub(super) fn new(cohort: CohortConfig, stats: Arc<StatsRecorder>) -> Self {
-        Self {
-            cohort,
-            stats,
-            tenure: None,
-            waiting: BTreeMap::new(),
-            arrivals: 0,
-            maintenance_running: false,
-        }
+    pub(super) fn new(cohort: CohortConfig) -> Self {
+        Self { cohort, tenure: None, waiting: BTreeMap::new(), arrivals: 0, maintenance_running: false }
     }
 
     /// Requests a turn. Calls `answer` if the caller must wait. A returning waiter passes its
@@ -130,7 +120,7 @@ impl CohortState {
         if let Some(tenure) = &mut self.tenure {
             let is_free = tenure.turn.is_none() && !tenure.contended && self.waiting.is_empty();
             if is_free && tenure.allows_next_turn(&self.cohort, Instant::now()) {
-                return Arrival::Turn(tenure.begin_turn(&self.cohort, &self.stats));
+                return Arrival::Turn(tenure.begin_turn(&self.cohort));
             }
             // Waiters are notified of a shutdown only once, so reject later callers here.
             if tenure.is_shut_down() {
@@ -178,9 +168,7 @@ impl CohortState {
         }
         let tenure = self.tenure.insert(Tenure::new(entry, &self.cohort));
         match self.waiting.pop_first() {
-            Some((_, waiter)) => {
-                HandoffAction::GrantTurn(waiter, tenure.begin_turn(&self.cohort, &self.stats))
-            }
+            Some((_, waiter)) => HandoffAction::GrantTurn(waiter, tenure.begin_turn(&self.cohort)),
             None => self.end_tenure(),
         }
     }
@@ -199,7 +187,7 @@ impl CohortState {
             return self.end_tenure();
         }
         if let Some((_, waiter)) = self.waiting.pop_first() {
-            return HandoffAction::GrantTurn(waiter, tenure.begin_turn(&self.cohort, &self.stats));
+            return HandoffAction::GrantTurn(waiter, tenure.begin_turn(&self.cohort));
         }
         if self.cohort.linger.is_zero() || tenure.contended {
             return self.end_tenure();

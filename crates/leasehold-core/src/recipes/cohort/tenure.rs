@@ -13,14 +13,11 @@
 //! 4. Once [`Tenure::allows_next_turn`] is false for an idle tenure, it stays false. Turns and time
 //!    only grow, an ended hold stays ended, and a release request is never withdrawn.
 
-use std::sync::Arc;
-
 use tokio::time::Instant;
 
 use super::config::CohortConfig;
 use crate::client::coordinator::HeldGuard;
 use crate::engine::held::Held;
-use crate::observability::stats::StatsRecorder;
 use crate::util::environment::deadline_after;
 
 pub(super) struct Tenure {
@@ -78,14 +75,14 @@ impl Tenure {
         self.entry.coordinator().engine().draining.is_cancelled()
     }
 
-    pub(super) fn begin_turn(&mut self, cohort: &CohortConfig, stats: &Arc<StatsRecorder>) -> Held {
+    pub(super) fn begin_turn(&mut self, cohort: &CohortConfig) -> Held {
         if std::mem::take(&mut self.uncontended) {
             self.uncounted = self.turns;
             self.deadline = deadline_after(Instant::now(), cohort.max_time);
             // The maintenance task's timer is now too long. Wake the task at the next idle period.
             self.watched = false;
         }
-        let turn = self.entry.held().new_turn(self.turns, stats);
+        let turn = self.entry.held().new_turn(self.turns);
         self.turns += 1;
         self.turn = Some(turn.clone());
         turn

@@ -38,8 +38,7 @@ async fn turns_share_an_entry_until_there_are_too_many() {
     assert!(tokens.windows(2).all(|pair| pair[0] < pair[1]), "{tokens:?}");
     let turns: Vec<_> = tokens.iter().map(|token| token.sub_order()).collect();
     assert_eq!(turns, [0, 1, 2, 0, 1, 2, 0]);
-    assert_eq!((mutex.stats().acquisitions(), mutex.mutex().stats().acquisitions()), (7, 3));
-    assert_eq!(mutex.stats().holds.count(), 7);
+    assert_eq!(tokens.chunk_by(|one, next| one.order() == next.order()).count(), 3, "entries");
     drop(mutex);
     run_until_idle().await;
     assert!(fake.first_entry().is_none(), "the entry does not linger without a handle");
@@ -183,7 +182,7 @@ async fn dropping_a_lost_guard_does_not_end_the_next_turn() {
     assert!(next.is_held() && next.fencing_token().order() > first.fencing_token().order());
     drop(first);
     assert!(next.is_held() && mutex.try_lock().await.unwrap().is_none());
-    assert_eq!(mutex.stats().losses, 1);
+    next.release().await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -218,8 +217,6 @@ async fn timeout_of_one_waiter_does_not_affect_other_waiters() {
     let token = first.fencing_token();
     drop(first);
     assert_eq!(waiting.await.unwrap().order(), token.order());
-    let stats = mutex.stats();
-    assert_eq!((stats.contended, stats.timed_out, stats.cancelled, stats.acquisitions()), (1, 1, 1, 2));
 }
 
 #[tokio::test(start_paused = true)]

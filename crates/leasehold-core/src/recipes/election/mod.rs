@@ -31,7 +31,6 @@ use crate::contract::contenders::Mode;
 use crate::contract::key_path::KeyKind;
 use crate::contract::recipe::Recipe;
 use crate::error::Error;
-use crate::observability::stats::Stats;
 use crate::rules::FifoRule;
 use crate::util::acquire_timeout::AcquireTimeout;
 
@@ -111,11 +110,6 @@ impl Election {
     pub fn value(mut self, value: impl Into<Bytes>) -> Self {
         self.value = value.into();
         self
-    }
-
-    /// Returns the outcomes, wait times and leadership durations of this handle and its clones.
-    pub fn stats(&self) -> Stats {
-        self.resource.stats()
     }
 
     /// Campaigns with `value`, and waits without a timeout until elected.

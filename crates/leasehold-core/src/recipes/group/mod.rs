@@ -23,7 +23,6 @@ use crate::contract::contenders::Mode;
 use crate::contract::key_path::KeyKind;
 use crate::engine::hold_task::EntryPatch;
 use crate::error::Error;
-use crate::observability::stats::Stats;
 use crate::rules::AlwaysGranted;
 use crate::util::acquire_timeout::AcquireTimeout;
 
@@ -75,12 +74,6 @@ impl Group {
     /// Returns the name as given.
     pub fn name(&self) -> &str {
         self.resource.name()
-    }
-
-    /// Returns the outcomes, join times and durations of the memberships of this handle and its
-    /// clones. A [persistent](Group::join_persistent) membership counts once per join.
-    pub fn stats(&self) -> Stats {
-        self.resource.stats()
     }
 
     /// Joins the group with a public value. Waits only for the service.

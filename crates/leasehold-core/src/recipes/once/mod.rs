@@ -49,7 +49,6 @@ use crate::contract::key_path::{KeyKind, KeyPath, join_names};
 use crate::contract::session::VersionedValue;
 use crate::engine::held::Held;
 use crate::error::{Error, ErrorKind};
-use crate::observability::stats::Stats;
 use crate::recipes::once::record::Record;
 use crate::rules::FifoRule;
 use crate::util::acquire_timeout::AcquireTimeout;
@@ -201,15 +200,6 @@ impl Once {
     /// Returns the name as given, without the occurrence.
     pub fn name(&self) -> &str {
         self.resource.name()
-    }
-
-    /// Returns the run lock's outcomes, wait times and hold times for this handle and its clones.
-    ///
-    /// A call that waits for a runner first counts as contended. If the runner completes, the call
-    /// also counts as cancelled or briefly acquired. A call that finds the job completed is not
-    /// counted. Each [occurrence](Once::occurrence) has separate statistics.
-    pub fn stats(&self) -> Stats {
-        self.runs.stats()
     }
 
     /// Runs `work` unless the job is completed, and returns the completion from any node.

@@ -45,8 +45,7 @@ use crate::contract::queue::WatchTarget;
 use crate::contract::session_deadline::LossReason;
 use crate::engine::LiveSession;
 use crate::error::{Error, ErrorKind};
-use crate::observability::stats::AcquireOutcome;
-use crate::observability::{CallerSpan, Reporter};
+use crate::observability::{AcquireOutcome, CallerSpan, Reporter};
 use crate::rules::{FifoRule, GrantRule};
 use crate::util::acquire_timeout::{AcquireTimeout, Deadline};
 use crate::util::environment::sleep_until_deadline;
@@ -129,8 +128,7 @@ impl GatedAcquire {
             let Some(timeout) = self.deadline.remaining() else { return Ok(None) };
             let options = AcquireOptions {
                 only_if_free: true,
-                // The semaphore's statistics count the whole acquisition, not each step.
-                outcome_stats: Some(self.gate_lock.recorder().clone()),
+                is_step: true,
                 ..AcquireOptions::new(self.operation, self.rule, self.mode, timeout)
             };
             if let Some(permit) = self.permits.acquire_internal(options).await? {
@@ -197,7 +195,7 @@ struct OutcomeRecorder {
 impl OutcomeRecorder {
     fn new(resource: &Resource, path: &KeyPath) -> Self {
         let origin = resource.coordinator().engine().origin();
-        let reporter = Reporter::new(resource.name().clone(), path, origin, resource.recorder().clone());
+        let reporter = Reporter::new(resource.name().clone(), path, origin);
         Self { reporter, since: Instant::now(), outcome: AcquireOutcome::Cancelled }
     }
 }

@@ -16,7 +16,6 @@ use crate::contract::key_path::KeyKind;
 use crate::contract::recipe::Recipe;
 use crate::engine::held::Held;
 use crate::error::{Error, ErrorKind};
-use crate::observability::stats::Stats;
 use crate::rules::SemaphoreRule;
 use crate::util::acquire_timeout::AcquireTimeout;
 
@@ -130,12 +129,6 @@ impl Semaphore {
     /// Returns the limit of this handle.
     pub fn limit(&self) -> u32 {
         self.limit
-    }
-
-    /// Returns the acquisition outcomes, wait times and hold times of this handle and its clones.
-    /// An acquisition of several permits counts once.
-    pub fn stats(&self) -> Stats {
-        self.resource.stats()
     }
 
     /// Acquires a permit, runs `work` while the permit is held, and releases.

@@ -23,6 +23,8 @@ pub(super) async fn dropped_at_every_poll(fixture: Fixture) {
 pub(super) async fn handovers_dropped_at_every_poll(fixture: Fixture) {
     let node = fixture.node().await;
     let mutex = node.mutex("one").cohort(unlimited_cohort());
+    let entry = async || mutex.lock().await.expect("locked").fencing_token().order();
+    let first_entry = entry().await;
     for round in 0..300 {
         let guard = soon("the previous round has released the lock", mutex.lock()).await.expect("locked");
         let leaving = spawn({
@@ -45,7 +47,7 @@ pub(super) async fn handovers_dropped_at_every_poll(fixture: Fixture) {
         joined("the cancelled task ends", leaving).await;
         joined("the next task gets its turn", behind).await.expect("released");
     }
-    assert_eq!(mutex.mutex().stats().acquisitions(), 1, "all turns used the same entry");
+    assert_eq!(entry().await, first_entry, "all turns used the same entry");
     drop(mutex);
     fixture.wait_until_empty().await;
 }

@@ -37,7 +37,6 @@ pub(super) async fn a_loss_is_reported_to_the_task_that_has_the_turn(fixture: Fi
         assert!(third.is_held() && mutex.try_lock().await.expect("answered").is_none());
         drop(third);
     }
-    assert_eq!(mutex.stats().losses, 2);
     drop(mutex);
     fixture.wait_until_empty().await;
 }

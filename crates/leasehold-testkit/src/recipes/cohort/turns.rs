@@ -14,32 +14,28 @@ pub(super) async fn many_tasks_of_two_nodes_one_holder(fixture: Fixture) {
     let (checker, mut workers) = (ExclusionChecker::default(), JoinSet::new());
     let cohorts =
         [CohortConfig::new().max_turns(4), CohortConfig::new().max_turns(7).linger(Duration::from_millis(5))];
-    let mut mutexes = Vec::new();
-    for cohort in cohorts {
+    for (node, cohort) in cohorts.into_iter().enumerate() {
         let mutex = fixture.node().await.mutex("one").cohort(cohort);
         for _ in 0..TASKS {
             let (mutex, checker) = (mutex.clone(), checker.clone());
             workers.spawn(async move {
+                let mut shared_an_entry = false;
                 for round in 0..ROUNDS {
                     let guard = mutex.lock().await.expect("locked");
                     checker.hold_briefly(&guard).await;
+                    shared_an_entry |= guard.fencing_token().sub_order() > 0;
                     match round % 2 {
                         0 => drop(guard),
                         _ => guard.release().await.expect("released"),
                     }
                 }
+                shared_an_entry.then_some(node)
             });
         }
-        mutexes.push(mutex);
     }
-    soon("all workers finish", workers.join_all()).await;
+    let sharing = soon("all workers finish", workers.join_all()).await;
     assert_eq!(checker.hold_count(), 2 * TASKS * ROUNDS);
-    for mutex in mutexes {
-        let (turns, entries) = (mutex.stats(), mutex.mutex().stats());
-        assert_eq!(turns.acquisitions(), (TASKS * ROUNDS) as u64);
-        assert_eq!(turns.holds.count(), turns.acquisitions(), "each turn is counted once");
-        assert!(entries.acquisitions() < turns.acquisitions(), "no handover happened within the cohort");
-    }
+    assert!(sharing.contains(&Some(0)) && sharing.contains(&Some(1)), "a cohort had no local handover");
     fixture.wait_until_empty().await;
 }
 

@@ -1,0 +1,182 @@
+//! The acquisitions and holds that the metrics count for each recipe.
+
+use std::future::pending;
+use std::time::Duration;
+
+use leasehold::Coordinator;
+use leasehold::backend::{KeyKind, LockBackend};
+use leasehold::cohort::CohortConfig;
+use leasehold::interop::ClientLayout;
+use leasehold_testkit::hooks::HookedBackend;
+use tokio::runtime::Handle;
+use tokio::time::{sleep, timeout};
+
+use crate::test_service::{TestService, run_until_idle};
+
+/// The metrics of a kind of recipe.
+struct Counts {
+    test_service: TestService,
+    labels: String,
+}
+
+impl Counts {
+    async fn start(kind: &str) -> (Self, Coordinator) {
+        let test_service = TestService::new();
+        let node = test_service.node().await;
+        (Self { test_service, labels: format!(r#"backend="memory",kind="{kind}""#) }, node)
+    }
+
+    fn acquisitions(&self, outcome: &str) -> u64 {
+        let series = format!("leasehold_acquisitions_total{{{},outcome={outcome:?}}}", self.labels);
+        self.test_service.metrics.value(&series) as u64
+    }
+
+    fn refusals(&self) -> [u64; 4] {
+        ["contended", "timed_out", "cancelled", "failed"].map(|outcome| self.acquisitions(outcome))
+    }
+
+    /// Returns the numbers of grants, finished holds and losses.
+    fn holds(&self) -> [u64; 3] {
+        let metrics = self.test_service.metrics;
+        let losses = metrics.series().into_iter().filter(|name| name.starts_with("leasehold_losses_total"));
+        let losses = losses.map(|series| metrics.value(&series) as u64).sum();
+        [self.acquisitions("acquired"), self.histogram("hold").1, losses]
+    }
+
+    /// Returns the sum in whole seconds, and the number of samples.
+    fn histogram(&self, name: &str) -> (u64, u64) {
+        let series = format!("leasehold_{name}_seconds{{{}}}", self.labels);
+        let (sum, count) = self.test_service.metrics.get(&series);
+        (sum as u64, count)
+    }
+
+    fn expire(&self, node: &Coordinator) {
+        let session = node.status().borrow().session.clone().unwrap();
+        assert!(self.test_service.service.expire_session(&session));
+    }
+}
+
+fn secs(seconds: u64) -> Duration {
+    Duration::from_secs(seconds)
+}
+
+#[tokio::test(start_paused = true)]
+async fn waits_holds_and_their_ends_are_counted() {
+    let (counts, node) = Counts::start("locks").await;
+    let mutex = node.mutex("one");
+    let guard = mutex.clone().min_hold(secs(30)).lock().await.unwrap();
+    assert!(mutex.try_lock_for(Duration::ZERO).await.unwrap().is_none());
+    sleep(secs(10)).await;
+    drop(guard);
+    let guard = mutex.clone().max_hold(secs(7)).lock().await.unwrap();
+    assert_eq!(counts.histogram("hold"), (10, 1), "the rest of a minimum hold is not counted");
+    assert_eq!(counts.histogram("wait"), (20, 2));
+    sleep(secs(100)).await;
+    guard.release().await.unwrap_err();
+    assert_eq!(counts.histogram("hold"), (17, 2), "a hold ends once, with its loss");
+    node.shutdown(secs(1)).await.unwrap();
+    mutex.lock().await.unwrap_err();
+    assert_eq!((counts.holds(), counts.refusals()), ([2, 2, 1], [1, 0, 0, 1]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cohort_counts_entries_not_turns() {
+    let (counts, node) = Counts::start("locks").await;
+    let mutex = node.mutex("one").cohort(CohortConfig::new().max_turns(3).linger(Duration::from_millis(5)));
+    for _ in 0..7 {
+        drop(mutex.lock().await.unwrap());
+    }
+    run_until_idle().await;
+    assert_eq!(counts.holds(), [3, 3, 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_semaphore_counts_acquisitions_not_permits() {
+    let (counts, node) = Counts::start("semaphores").await;
+    let semaphore = node.semaphore("one", 3);
+    let (two, one) = (semaphore.acquire_many(2).await.unwrap(), semaphore.acquire().await.unwrap());
+    assert_eq!(counts.holds(), [2, 0, 0]);
+    assert!(semaphore.try_acquire().await.unwrap().is_none());
+    assert!(semaphore.try_acquire_many_for(2, secs(3)).await.unwrap().is_none());
+    assert!(timeout(secs(2), semaphore.acquire()).await.is_err());
+    semaphore.acquire_many(4).await.unwrap_err();
+    two.release().await.unwrap();
+    counts.expire(&node);
+    one.lost().await;
+    assert_eq!((counts.holds(), counts.histogram("hold")), ([2, 2, 1], (10, 2)));
+    assert_eq!(counts.refusals(), [1, 1, 1, 0], "locally rejected calls are not counted");
+}
+
+#[tokio::test(start_paused = true)]
+async fn curators_semaphore_counts_acquisitions_not_steps() {
+    let (counts, _) = Counts::start("semaphores").await;
+    let backend = counts.test_service.service.backend();
+    let mut promised = backend.capabilities();
+    promised.client_layouts = &[(ClientLayout::Curator, KeyKind::Semaphore)];
+    let builder = Coordinator::builder(HookedBackend::new(backend, promised)).runtime(Handle::current());
+    let semaphore = builder.connect().await.unwrap().at(ClientLayout::Curator, "/one").semaphore(1).unwrap();
+    let permit = semaphore.acquire().await.unwrap();
+    assert!(semaphore.try_acquire().await.unwrap().is_none());
+    assert!(semaphore.try_acquire_for(secs(3)).await.unwrap().is_none());
+    assert!(timeout(secs(2), semaphore.acquire()).await.is_err());
+    run_until_idle().await;
+    permit.release().await.unwrap();
+    assert_eq!((counts.holds(), counts.refusals()), ([1, 1, 0], [1, 1, 1, 0]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_election_counts_candidacies() {
+    let (counts, node) = Counts::start("elections").await;
+    let (election, rival) = (counts.test_service.node().await.election("one"), node.election("one"));
+    let leadership = election.campaign("a").await.unwrap();
+    assert!(rival.try_campaign("b").await.unwrap().is_none());
+    assert!(rival.try_campaign_for("b", secs(3)).await.unwrap().is_none());
+    sleep(secs(4)).await;
+    leadership.release().await.unwrap();
+    assert_eq!(counts.histogram("hold"), (7, 1));
+    let lost = rival.campaign("b").await.unwrap();
+    counts.expire(&node);
+    lost.lost().await;
+    assert_eq!(rival.lead(pending::<()>(), |_held| async { 7 }).await.unwrap(), Some(7));
+    assert_eq!((counts.holds(), counts.refusals()), ([3, 3, 1], [1, 1, 0, 0]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_group_counts_memberships() {
+    let (counts, node) = Counts::start("groups").await;
+    let group = node.group("one");
+    let (membership, staying) = (group.join("a").await.unwrap(), group.join_persistent("b").await.unwrap());
+    membership.release().await.unwrap();
+    assert_eq!(counts.holds(), [2, 1, 0]);
+    let first = staying.id();
+    counts.expire(&node);
+    while staying.id().is_none() || staying.id() == first {
+        run_until_idle().await;
+    }
+    assert_eq!(counts.holds(), [3, 2, 1], "the member rejoined");
+    staying.release().await.unwrap();
+    assert_eq!((counts.holds(), counts.refusals()), ([3, 3, 1], [0; 4]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn once_counts_queue_entries() {
+    let (counts, node) = Counts::start("once-runs").await;
+    let (one, other) = (node.once("one"), counts.test_service.node().await.once("one"));
+    let work = |_held| async {
+        sleep(secs(5)).await;
+        Ok::<_, ()>("done")
+    };
+    let running = tokio::spawn(async move { one.run(work).await.unwrap().unwrap() });
+    run_until_idle().await;
+    assert!(other.try_run(work).await.unwrap().is_none());
+    assert_eq!((counts.holds(), counts.refusals()), ([1, 0, 0], [1, 0, 0, 0]));
+    assert!(!other.run(work).await.unwrap().unwrap().ran_here() && running.await.unwrap().ran_here());
+    run_until_idle().await;
+    assert_eq!(counts.acquisitions("contended"), 2, "`run` tries once before waiting");
+    let ended = counts.acquisitions("cancelled") + counts.acquisitions("acquired");
+    assert_eq!(ended, 2, "the wait ends with the completion or a grant");
+
+    let before = (counts.holds(), counts.refusals());
+    other.run(work).await.unwrap().unwrap();
+    assert_eq!((counts.holds(), counts.refusals()), before, "a completed run needs no entry");
+}
