@@ -7,10 +7,10 @@ use futures_channel::mpsc;
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 use tokio_util::task::TaskTracker;
 
 use crate::client::coordinator::Coordinator;
-use crate::client::requests::AbortOnDrop;
 use crate::contract::backend::{LockBackend, MAX_SESSION_TIME, SessionOptions};
 use crate::contract::backend_error::BackendError;
 use crate::contract::holder_info::HolderInfo;
@@ -271,9 +271,9 @@ impl CoordinatorBuilder {
         let (driver, _) = self.prepare(OPERATION)?;
         let (name, backend, limit) = (self.backend.name(), self.backend, self.request_timeout);
         let asking = driver.spawn(async move { backend.server_reports(limit).await });
-        let reports = match AbortOnDrop(asking).await {
-            Some(reports) => reports.map_err(|error| Error::from_backend(OPERATION, Arc::new(error))),
-            None => Err(Error::new(ErrorKind::DriverGone, OPERATION, "the driver's runtime is gone")),
+        let reports = match AbortOnDropHandle::new(asking).await {
+            Ok(reports) => reports.map_err(|error| Error::from_backend(OPERATION, Arc::new(error))),
+            Err(_) => Err(Error::new(ErrorKind::DriverGone, OPERATION, "the driver's runtime is gone")),
         };
         reports.map_err(|error| error.with_backend(name))
     }

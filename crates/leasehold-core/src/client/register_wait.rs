@@ -10,9 +10,10 @@
 
 use async_trait::async_trait;
 use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::client::coordinator::Resource;
-use crate::client::requests::{AbortOnDrop, Condition, RequestError, poll_condition};
+use crate::client::requests::{Condition, RequestError, poll_condition};
 use crate::contract::backend_error::BackendError;
 use crate::contract::key_path::KeyPath;
 use crate::contract::session::{Session, VersionedValue};
@@ -110,7 +111,7 @@ impl Resource {
                 None => Err(RequestError::TimedOut),
             }
         };
-        let answer = AbortOnDrop(self.spawn(task)).await;
+        let answer = AbortOnDropHandle::new(self.spawn(task)).await.ok();
         self.map_request_error(operation, answer)
     }
 }

@@ -19,14 +19,13 @@
 //!    and its outcome is then unknown.
 
 use std::future::Future;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::client::coordinator::Resource;
 use crate::contract::backend_error::{BackendError, BackendErrorKind, Idempotency};
@@ -79,7 +78,7 @@ impl Resource {
         let engine = self.coordinator().engine().clone();
         let timeout = engine.request_timeout;
         let task = async move { request(&engine, Idempotency::ReadOnly, timeout, send).await };
-        let answer = AbortOnDrop(self.spawn(task)).await;
+        let answer = AbortOnDropHandle::new(self.spawn(task)).await.ok();
         self.map_request_error(operation, answer)
     }
 
@@ -114,7 +113,7 @@ impl Resource {
     ) -> Result<S::Output, Error> {
         let engine = self.coordinator().engine().clone();
         let task = async move { poll_condition(&engine, &mut condition).await };
-        let answer = AbortOnDrop(self.spawn(task)).await;
+        let answer = AbortOnDropHandle::new(self.spawn(task)).await.ok();
         self.map_request_error(operation, answer)
     }
 
@@ -135,7 +134,7 @@ impl Resource {
                 () = sleep_until_deadline(deadline) => Ok(None),
             }
         };
-        let answer = AbortOnDrop(self.spawn(task)).await;
+        let answer = AbortOnDropHandle::new(self.spawn(task)).await.ok();
         self.map_request_error(operation, answer)
     }
 
@@ -157,7 +156,7 @@ impl Resource {
     pub(crate) async fn sleep(&self, time: Duration) {
         let driver = &self.coordinator().engine().driver;
         // If the driver is gone, the next request reports the error.
-        let _ = AbortOnDrop(driver.spawn(async move { sleep(time).await })).await;
+        let _ = AbortOnDropHandle::new(driver.spawn(async move { sleep(time).await })).await;
     }
 
     pub(super) fn spawn<T: Send + 'static>(
@@ -333,24 +332,6 @@ fn check_retryable(
         // A lost reply to a read is just a timeout.
         BackendErrorKind::Indeterminate if idempotency == Idempotency::ReadOnly => Ok(RequestError::TimedOut),
         _ => Err(RequestError::Backend(Arc::new(error))),
-    }
-}
-
-/// A task handle that aborts the task when dropped.
-pub(crate) struct AbortOnDrop<T>(pub(crate) JoinHandle<T>);
-
-impl<T> Future for AbortOnDrop<T> {
-    /// `None` if the task's runtime has shut down.
-    type Output = Option<T>;
-
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<T>> {
-        Pin::new(&mut self.0).poll(context).map(Result::ok)
-    }
-}
-
-impl<T> Drop for AbortOnDrop<T> {
-    fn drop(&mut self) {
-        self.0.abort();
     }
 }
 

@@ -9,13 +9,13 @@ use std::sync::{Arc, Weak};
 
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep_until};
+use tokio_util::task::AbortOnDropHandle;
 
 use super::config::CohortConfig;
 use super::guard::Turn;
 use super::maintenance;
 use super::state::{Arrival, CohortState, HandoffAction, TurnResult, Waiter};
 use crate::client::coordinator::HeldGuard;
-use crate::client::requests::AbortOnDrop;
 use crate::contract::session_deadline::LossReason;
 use crate::engine::held::Held;
 use crate::error::{Error, ErrorKind};
@@ -103,11 +103,11 @@ impl CohortShared {
     }
 
     /// Starts the timer on the driver, because the caller may have no runtime.
-    fn start_timer(&self, since: Instant, timeout: AcquireTimeout) -> Option<AbortOnDrop<()>> {
+    fn start_timer(&self, since: Instant, timeout: AcquireTimeout) -> Option<AbortOnDropHandle<()>> {
         let AcquireTimeout::After(timeout) = timeout else { return None };
         let deadline = deadline_after(since, timeout)?;
         let driver = &self.mutex.resource().coordinator().engine().driver;
-        Some(AbortOnDrop(driver.spawn(sleep_until(deadline))))
+        Some(AbortOnDropHandle::new(driver.spawn(sleep_until(deadline))))
     }
 
     fn timeout_result(&self, operation: &'static str) -> Result<Option<Turn>, Error> {
@@ -168,9 +168,9 @@ impl CohortShared {
 }
 
 /// Waits until the timer expires. Never resolves without a timer.
-async fn wait_for_timer(timer: &mut Option<AbortOnDrop<()>>) {
+async fn wait_for_timer(timer: &mut Option<AbortOnDropHandle<()>>) {
     if let Some(running) = timer {
-        if running.await.is_some() {
+        if running.await.is_ok() {
             return;
         }
         // The driver has stopped. The waiter learns this through its channel.

@@ -35,9 +35,10 @@
 
 use async_trait::async_trait;
 use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::client::coordinator::{AcquireOptions, HeldGuard, Resource};
-use crate::client::requests::{AbortOnDrop, Condition};
+use crate::client::requests::Condition;
 use crate::contract::backend_error::BackendError;
 use crate::contract::contenders::Mode;
 use crate::contract::key_path::KeyPath;
@@ -78,9 +79,9 @@ pub(crate) async fn acquire(
     };
     let engine = permits.coordinator().engine();
     let parent = CallerSpan::current(engine.origin());
-    match AbortOnDrop(engine.spawn(async move { parent.apply(gated.run()).await })).await {
-        Some(acquired) => acquired.map(|permit| permit.inspect(HeldGuard::mark_delivered)),
-        None => Err(permits.error(ErrorKind::DriverGone, operation, &LossReason::DriverGone.to_string())),
+    match AbortOnDropHandle::new(engine.spawn(async move { parent.apply(gated.run()).await })).await {
+        Ok(acquired) => acquired.map(|permit| permit.inspect(HeldGuard::mark_delivered)),
+        Err(_) => Err(permits.error(ErrorKind::DriverGone, operation, &LossReason::DriverGone.to_string())),
     }
 }
 
