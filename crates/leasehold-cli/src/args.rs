@@ -3,7 +3,7 @@
 use clap::{Parser, Subcommand};
 
 use crate::commands::{
-    ask, bench, completions, doctor, elect, force_release, forget, history, leader, ls, once, run, watch, who,
+    ask, completions, doctor, elect, force_release, forget, history, leader, ls, once, run, watch, who,
 };
 use crate::connection::ConnectionArgs;
 use crate::exit::EXIT_STATUS_HELP;
@@ -40,7 +40,6 @@ pub(crate) enum Command {
     ForceRelease(force_release::Arguments),
     Watch(watch::Arguments),
     Doctor(doctor::Arguments),
-    Bench(bench::Arguments),
     #[cfg(feature = "postgres")]
     Schema(crate::commands::schema::Arguments),
     Completions(completions::Arguments),

@@ -80,7 +80,6 @@ async fn dispatch(Cli { connection, command }: Cli) -> CliResult {
         Command::ForceRelease(arguments) => commands::force_release::run(&connection, &arguments).await,
         Command::Watch(arguments) => commands::watch::run(&connection, &arguments).await,
         Command::Doctor(arguments) => commands::doctor::run(&connection, &arguments).await,
-        Command::Bench(arguments) => commands::bench::run(&connection, &arguments).await,
         #[cfg(feature = "postgres")]
         Command::Schema(arguments) => commands::schema::run(&arguments),
         Command::Completions(_) | Command::Man => Ok(Exit::SUCCESS),

@@ -1,7 +1,6 @@
 //! The subcommands.
 
 pub(crate) mod ask;
-pub(crate) mod bench;
 pub(crate) mod completions;
 pub(crate) mod doctor;
 pub(crate) mod elect;

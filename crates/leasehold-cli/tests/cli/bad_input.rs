@@ -43,7 +43,7 @@ async fn every_duration_with_the_unit_m_is_refused_with_both_spellings() {
         assert!(said.contains(r#""1h5m" for minutes or "1h5months""#), "{url} {arguments:?}: {said}");
     };
     let url = "zookeeper://127.0.0.1:1";
-    for subcommand in ["run", "once", "elect", "force-release", "doctor", "bench"] {
+    for subcommand in ["run", "once", "elect", "force-release", "doctor"] {
         let help = text(&output(url, &[subcommand, "--help"]).await.stdout);
         let options: Vec<_> = help.lines().filter_map(|line| line.trim().strip_suffix(" <TIME>")).collect();
         assert!(!options.is_empty(), "{help}");

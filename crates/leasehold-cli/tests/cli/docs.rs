@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use crate::support::{TEST_TIMEOUT, output, text};
 
-const SUBCOMMANDS: [&str; 16] = [
+const SUBCOMMANDS: [&str; 15] = [
     "run",
     "once",
     "history",
@@ -21,7 +21,6 @@ const SUBCOMMANDS: [&str; 16] = [
     "force-release",
     "watch",
     "doctor",
-    "bench",
     "schema",
     "completions",
     "man",

@@ -1,4 +1,4 @@
-//! `leasehold doctor` and `leasehold bench`, over real servers.
+//! `leasehold doctor`, over real servers.
 
 use leasehold_fixtures::servers::{EtcdCluster, EtcdServer, RedisServer, ServerOptions, ZooKeeperServer};
 use serde_json::Value;
@@ -153,18 +153,4 @@ async fn reports_unreachable_service_once_and_exits_69() {
     assert_eq!(findings.len(), 1, "the problem is reported once: {findings:?}");
     let output = output("ectd://127.0.0.1:1", &["doctor"]).await;
     assert_eq!(output.status.code(), Some(64), "the command line is wrong, not the service");
-}
-
-#[tokio::test]
-async fn bench_reports_latency_and_throughput() {
-    let server = RedisServer::start(ServerOptions::default()).await;
-    let url = format!("redis://{}/bench", server.endpoint());
-    let output = output(&url, &["bench", "--time", "400ms", "--contenders", "3", "--json"]).await;
-    assert_eq!(output.status.code(), Some(0), "{}", String::from_utf8_lossy(&output.stderr));
-    let measured: Value = serde_json::from_slice(&output.stdout).unwrap();
-    let number = |part: &str, field: &str| measured[part][field].as_f64().unwrap();
-    assert!(number("alone", "locks") >= 1.0 && number("alone", "median_us") <= number("alone", "p99_us"));
-    assert!((number("together", "contenders") - 3.0).abs() < f64::EPSILON);
-    assert!(number("together", "locks") >= 3.0 && number("together", "locks_per_second") > 0.0, "{measured}");
-    assert!(number("together", "least") >= 1.0 && number("together", "least") <= number("together", "most"));
 }

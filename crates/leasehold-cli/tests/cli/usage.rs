@@ -46,7 +46,6 @@ async fn invalid_urls_and_arguments_exit_64_with_one_line() {
         (UNREACHABLE_URL, &["elect", "a"], "--value"),
         (UNREACHABLE_URL, &["who", "a", "--recipe", "mutx"], "'mutex'"),
         (UNREACHABLE_URL, &["force-release", "a"], "--yes"),
-        (UNREACHABLE_URL, &["bench", "--contenders", "0"], "1..=256"),
         (UNREACHABLE_URL, &["completions", "csh"], "bash"),
         (UNREACHABLE_URL, &["whoo", "a"], "'who'"),
         (UNREACHABLE_URL, &[], "subcommand"),
