@@ -6,7 +6,9 @@ use leasehold_core::backend::{BackendError, BackendErrorKind, Endpoints, Host, R
 #[cfg(feature = "tls")]
 use leasehold_tls::Tls;
 
-/// See [`EtcdConfig::copies_up_to`].
+/// The queue length, per own entry, up to which a session keeps a replica of the queue of a mutex
+/// or election. For each handoff, a replica costs etcd two events per session, and a notification
+/// costs one extra operation.
 pub(crate) const DEFAULT_REPLICA_LIMIT: usize = 4;
 
 /// The endpoints, credentials and options of an etcd backend.
@@ -64,16 +66,8 @@ impl EtcdConfig {
         self
     }
 
-    /// Sets the queue length up to which a session keeps a replica (a local copy) of the queue of a
-    /// mutex or election. The limit is multiplied by the number of the session's own entries in the
-    /// queue. The default is 4.
-    ///
-    /// In a longer queue, a waiter is notified directly when it reaches the head. For each handoff,
-    /// a replica costs etcd two events per session, and a notification costs one extra operation.
-    ///
-    /// Without a replica, a waiter takes up to half a second longer to detect that an entry was
-    /// deleted without a release. This happens when its predecessor crashes, or when its own entry
-    /// is deleted manually.
+    /// Overrides the replica limit, so that a test can force either way of waiting.
+    #[doc(hidden)]
     pub fn copies_up_to(mut self, entries: usize) -> Self {
         self.replica_limit = entries;
         self

@@ -62,10 +62,11 @@
 //! - A session keeps a replica (a local copy) of each queue in which it waits. The first waiter
 //!   opens a watch and lists the keys once. Events then update the replica for all waiters of the
 //!   session. Every waiting session receives every event.
-//! - A long queue of a mutex or election has no replica ([`EtcdConfig::copies_up_to`]). Each
+//! - A queue of a mutex or election with more than four entries per own entry has no replica. Each
 //!   session watches only its notification key, and the release transaction writes to the key of
 //!   the next waiter's session. So a handoff is a single event for any number of sessions. A
 //!   crashed holder sends no notification, so after a second a waiter also watches its predecessor.
+//!   Detecting a crash or a manual deletion can take half a second longer than with a replica.
 //! - All watches of a session share a stream, including the watch on the session key.
 //! - A deletion of a register is one transaction, which a full etcd accepts. A page of a listing
 //!   reads only keys, with one request, or with up to three requests for the records of `Once`.

@@ -1,9 +1,8 @@
 //! Direct notification of the waiter that reaches the head of a long queue.
 //!
 //! A replica receives every change of its queue. So each handoff costs two events per waiting
-//! session, although only one waiter is affected. If the queue is longer than
-//! [`EtcdConfig::copies_up_to`](crate::EtcdConfig) times a session's own entries, the session
-//! drops its replica and watches only its notification key.
+//! session, although only one waiter is affected. If the queue is longer than four times a
+//! session's own entries, the session drops its replica and watches only its notification key.
 //!
 //! **Benefit.** On a machine with two cores, handoffs are 1.4 times as frequent as with replicas
 //! for 8 sessions, 3.4 times for 32, and 11 times for 128. Measured on 2026-12-23 with
