@@ -182,7 +182,7 @@ nightly member-etcd 'core etcd chaos' member_etcd 3.6.17
 nightly member-zookeeper 'core zookeeper chaos' member zookeeper 3.9.6
 nightly versions 'etcd zookeeper redis postgres' ci/versions.sh
 nightly features 'leasehold core etcd zookeeper redis sqlite kubernetes' \
-    ci/features.sh '' memory tracing metrics serde etcd etcd-tls zookeeper zookeeper-sasl zookeeper-tls redis redis-tls \
+    ci/features.sh '' memory blocking tracing metrics serde etcd etcd-tls zookeeper zookeeper-sasl zookeeper-tls redis redis-tls \
     postgres postgres-tls sqlite sqlite-bundled kubernetes
 nightly packages 'leasehold core memory tls etcd zookeeper redis testkit postgres sqlite kubernetes cli' ci/release.sh --build
 nightly platforms 'leasehold core memory tls etcd zookeeper redis testkit postgres sqlite' ci/platforms.sh

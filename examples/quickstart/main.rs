@@ -54,7 +54,7 @@ fn tell_story(url: &str, file: &Path) -> Result<()> {
     let mut rest = (3..=5).map(|_| Worker::start("fast", url, file)).collect::<Result<Vec<_>>>()?;
     let paused = second.signal(Signal::SIGSTOP)?;
     // Rarely, the pause hits one of leasehold's own transactions, and blocks a file for all.
-    if service == "sqlite" && leasehold::blocking::connect(url).is_err() {
+    if service == "sqlite" && tokio::runtime::Runtime::new()?.block_on(leasehold::connect(url)).is_err() {
         second.signal(Signal::SIGCONT)?;
         thread::sleep(Duration::from_millis(100));
         second.signal(Signal::SIGSTOP)?;

@@ -1,4 +1,4 @@
-//! A blocking API for programs without async.
+//! A blocking API for programs without async. Needs the feature `blocking`.
 //!
 //! ```
 //! use leasehold::blocking;

@@ -74,11 +74,13 @@
 //! | `kubernetes` | `kubernetes://`, [`kubernetes`] | a C compiler; see [`guide::leases`] |
 //! | `sqlite` | `sqlite://`, [`sqlite`]; only on Unix | the system's SQLite |
 //! | `sqlite-bundled` | the same, with an SQLite of its own | a C compiler |
+//! | `blocking` | [`blocking`], for programs without async | none |
 //! | `tracing` (default), `metrics` | spans, events and metrics; see [`observability`] | none |
 //! | `serde` | a serializable [`FencingToken`], a typed [`Register`] | none |
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+#[cfg(feature = "blocking")]
 pub mod blocking;
 mod connect;
 mod connector;

@@ -8,6 +8,8 @@ pub mod starting {
     #![doc = include_str!("links.txt")]
     #![doc = include_str!("starting.md")]
 }
+// An example on this page needs the feature.
+#[cfg(any(feature = "blocking", not(doctest)))]
 pub mod locking {
     #![doc = include_str!("links.txt")]
     #![doc = include_str!("locking.md")]

@@ -1,7 +1,5 @@
 //! Tests of the blocking API. They run without a runtime unless stated otherwise.
 
-#![cfg(feature = "memory")]
-
 mod admin;
 mod async_interop;
 mod double_barriers;

@@ -118,6 +118,7 @@ async fn the_name_of_a_backend_that_was_not_compiled_in_is_free() {
     connector_with(&CustomScheme::named(&["etcd"])).connect("etcd://host").await.unwrap();
 }
 
+#[cfg(feature = "blocking")]
 #[test]
 fn a_program_without_async_connects_too() {
     let connector = connector_with(&CustomScheme::named(&["mine"]));

@@ -4,7 +4,7 @@
 mod closures;
 #[cfg(feature = "memory")]
 mod connector;
-#[cfg(all(feature = "memory", feature = "serde"))]
+#[cfg(all(feature = "blocking", feature = "memory", feature = "serde"))]
 mod typed_register;
 mod types;
 mod urls;

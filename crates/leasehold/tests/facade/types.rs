@@ -24,7 +24,7 @@ use leasehold::register::{Counter, Updated, VersionedValue};
 use leasehold::{
     Coordinator, CoordinatorBuilder, Election, Error, ErrorKind, FencingToken, Held, Leadership, LossReason,
     Mutex, MutexGuard, Once, Register, RwLock, RwLockReadGuard, RwLockWriteGuard, Semaphore, SemaphorePermit,
-    SharedGuard, blocking,
+    SharedGuard,
 };
 
 fn plain<T: Clone + Send + Sync + 'static>() {}
@@ -55,23 +55,6 @@ fn handles_are_plain_types() {
     plain::<Admin>();
     plain::<ForeignPath>();
     plain::<ClientLayout>();
-    plain::<blocking::Coordinator>();
-    plain::<blocking::Mutex>();
-    plain::<blocking::CohortMutex>();
-    plain::<blocking::RwLock>();
-    plain::<blocking::Semaphore>();
-    plain::<blocking::MultiLock>();
-    plain::<blocking::QuorumLock>();
-    plain::<blocking::Election>();
-    plain::<blocking::Group>();
-    plain::<blocking::Register>();
-    plain::<blocking::Counter>();
-    plain::<blocking::Barrier>();
-    plain::<blocking::DoubleBarrier>();
-    plain::<blocking::CountDownLatch>();
-    plain::<blocking::Once>();
-    plain::<blocking::SingleFlight>();
-    plain::<blocking::Admin>();
     plain::<SharedGuard<MutexGuard>>();
     plain::<SharedGuard<CohortMutexGuard>>();
     plain::<SharedGuard<RwLockReadGuard>>();
@@ -132,6 +115,31 @@ fn guards_and_streams_are_owned() {
     owned::<MemberStream>();
     owned::<QueueStream>();
     owned::<MemberEvents>();
+    owned::<CoordinatorBuilder>();
+}
+
+#[cfg(feature = "blocking")]
+#[test]
+fn blocking_types_have_the_same_bounds() {
+    use leasehold::blocking;
+
+    plain::<blocking::Coordinator>();
+    plain::<blocking::Mutex>();
+    plain::<blocking::CohortMutex>();
+    plain::<blocking::RwLock>();
+    plain::<blocking::Semaphore>();
+    plain::<blocking::MultiLock>();
+    plain::<blocking::QuorumLock>();
+    plain::<blocking::Election>();
+    plain::<blocking::Group>();
+    plain::<blocking::Register>();
+    plain::<blocking::Counter>();
+    plain::<blocking::Barrier>();
+    plain::<blocking::DoubleBarrier>();
+    plain::<blocking::CountDownLatch>();
+    plain::<blocking::Once>();
+    plain::<blocking::SingleFlight>();
+    plain::<blocking::Admin>();
     owned::<blocking::MutexGuard>();
     owned::<blocking::CohortMutexGuard>();
     owned::<blocking::RwLockReadGuard>();
@@ -145,7 +153,6 @@ fn guards_and_streams_are_owned() {
     owned::<blocking::LeaderStream>();
     owned::<blocking::MemberStream>();
     owned::<blocking::MemberEvents>();
-    owned::<CoordinatorBuilder>();
 }
 
 #[test]

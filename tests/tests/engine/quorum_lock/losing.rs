@@ -208,7 +208,7 @@ fn lock_is_lost_when_its_maintenance_runtime_stops() {
     runtime.shutdown_timeout(secs(10));
     assert!(!guard.is_held());
     assert!(guard.cancellation_token().is_cancelled());
-    let error = leasehold::blocking::wait(guard.release()).unwrap_err();
+    let error = futures::executor::block_on(guard.release()).unwrap_err();
     assert!(error.loss_reason().is_some(), "{error}");
     drop(contender);
 }
@@ -218,11 +218,11 @@ fn lock_is_lost_when_its_maintenance_runtime_stops() {
 fn member_with_a_stopped_runtime_counts_as_lost() {
     let (mut runtimes, _members, contender) = on_separate_runtimes();
     // Waiting needs no runtime.
-    let lock = || leasehold::blocking::wait(contender.lock.lock());
+    let lock = || futures::executor::block_on(contender.lock.lock());
     runtimes.remove(0).shutdown_timeout(secs(10));
     let guard = lock().unwrap();
     assert_eq!(held(&guard), [false, true, true]);
-    leasehold::blocking::wait(guard.release()).unwrap();
+    futures::executor::block_on(guard.release()).unwrap();
     runtimes.remove(1).shutdown_timeout(secs(10));
     assert_eq!(lock().unwrap_err().kind(), ErrorKind::DriverGone);
     runtimes.remove(0).shutdown_timeout(secs(10));
