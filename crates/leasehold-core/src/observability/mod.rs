@@ -184,12 +184,13 @@ pub(crate) struct Reporter {
     /// The parent span of the events.
     #[cfg_attr(not(feature = "tracing"), expect(dead_code))]
     scope: Scope,
-    /// `true` for a turn or a step of a larger acquisition, which metrics do not count separately.
+    /// `true` for a turn, a gate lock or a step of an acquisition. Metrics do not count these.
     is_internal: bool,
+    /// `true` for a turn of a cohort, which has no events either.
+    is_turn: bool,
 }
 
 impl Reporter {
-    #[cfg_attr(not(any(feature = "tracing", feature = "metrics")), expect(unused_variables))]
     pub(crate) fn new(name: Arc<str>, path: &KeyPath, origin: Origin) -> Self {
         Self {
             name,
@@ -197,13 +198,14 @@ impl Reporter {
             scope: Scope::default(),
             #[cfg(any(feature = "tracing", feature = "metrics"))]
             kind: path.kind_segment(),
-            is_internal: false,
+            is_internal: path.foreign_layout().is_some_and(|layout| layout.is_gate_lock),
+            is_turn: false,
         }
     }
 
     /// Marks a step of a larger acquisition, if `is_step` is `true`.
     pub(crate) fn for_step(self, is_step: bool) -> Self {
-        Self { is_internal: is_step, ..self }
+        Self { is_internal: self.is_internal || is_step, ..self }
     }
 
     /// Reports the events inside `span`.
@@ -220,6 +222,7 @@ impl Reporter {
             #[cfg(any(feature = "tracing", feature = "metrics"))]
             kind: self.kind,
             is_internal: true,
+            is_turn: true,
         }
     }
 
@@ -257,7 +260,9 @@ impl Reporter {
     }
 
     pub(crate) fn hold_began(&self) {
-        metrics::hold_began(self);
+        if !self.is_internal {
+            metrics::hold_began(self);
+        }
     }
 
     /// Reports that a runner could not remove expired records.
@@ -285,10 +290,11 @@ impl Reporter {
         held: Duration,
         reason: LossReason,
     ) {
-        if self.is_internal {
-            return;
+        if !self.is_internal {
+            metrics::hold_ended(self, held, reason);
         }
-        metrics::hold_ended(self, held, reason);
-        events::hold_ended(self, attempt, token, held, reason);
+        if !self.is_turn {
+            events::hold_ended(self, attempt, token, held, reason);
+        }
     }
 }
