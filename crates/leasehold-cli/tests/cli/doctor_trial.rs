@@ -70,8 +70,9 @@ async fn a_handoff_needs_a_notification_and_leaves_nothing_on_etcd() {
         let keys =
             server.gateway("/v3/kv/range", r#"{"key":"AA==","range_end":"AA==","keys_only":true}"#).await;
         let leases = server.gateway("/v3/lease/leases", "{}").await;
-        let values = keys.split(r#""key":"#).skip(1).chain(leases.split(r#""ID":"#).skip(1));
-        values.map(|rest| rest.split('"').nth(1).unwrap().to_owned()).collect()
+        let keys = keys["kvs"].as_array().into_iter().flatten().map(|pair| &pair["key"]);
+        let leases = leases["leases"].as_array().into_iter().flatten().map(|lease| &lease["ID"]);
+        keys.chain(leases).map(|value| value.as_str().unwrap().to_owned()).collect()
     };
     let at = server.endpoint();
     check_trial::<EtcdFraming>(&format!("etcd://{at}/doctor?epoch=0"), &at, stored).await;
