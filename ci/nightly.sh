@@ -12,7 +12,7 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-. ci/steps.sh
+. ci/lib/steps.sh
 
 list=
 crates=()
@@ -66,7 +66,7 @@ behind_a_session_pool() {
 # kubernetes VERSION
 kubernetes() {
     local selected
-    selected=$(ci/servers.sh kubernetes "$1")
+    selected=$(ci/lib/servers.sh kubernetes "$1")
     export "${selected?}"
     cargo build "${workspace[@]}" --example controller
     programs conformance_kubernetes kubernetes_backend
@@ -110,14 +110,14 @@ byte_sweep() {
 # member SERVICE [VERSION]: checks that a fault of a single cluster member loses no lock.
 member() {
     local selected=
-    [ $# -eq 1 ] || selected=$(ci/servers.sh "$@")
+    [ $# -eq 1 ] || selected=$(ci/lib/servers.sh "$@")
     env ${selected:+"$selected"} ci/chaos.sh --service "$1" --scenario member --minutes 5
 }
 
 # member_etcd VERSION: first tests a leader with a slow disk, which a chaos run seldom keeps.
 member_etcd() {
     local selected
-    selected=$(ci/servers.sh etcd "$1")
+    selected=$(ci/lib/servers.sh etcd "$1")
     env "$selected" cargo test "${workspace[@]}" --test etcd_backend -- --ignored slow_disk
     member etcd "$1"
 }
@@ -158,13 +158,13 @@ nightly processes 'leasehold core memory etcd zookeeper redis postgres' programs
 nightly tables '' tables
 nightly cli 'leasehold core postgres sqlite kubernetes cli' programs cli
 nightly tools 'testkit fixtures history bench chaos' tools
-nightly examples 'leasehold core memory postgres sqlite examples' ci/examples.sh
-nightly monitoring 'core examples' ci/monitoring.sh
+nightly examples 'leasehold core memory postgres sqlite examples' ci/steps/examples.sh
+nightly monitoring 'core examples' ci/steps/monitoring.sh
 nightly byte-sweep 'core etcd zookeeper redis' byte_sweep
 nightly simulation 'core memory history testkit simulation' ci/simulation.sh 200000
 nightly fuzzing 'core etcd zookeeper redis fuzz' fuzzing
-nightly mutants 'core memory etcd zookeeper testkit' ci/mutants.sh
-nightly costs 'core memory micro' ci/engine-cost.sh
+nightly mutants 'core memory etcd zookeeper testkit' ci/steps/mutants.sh
+nightly costs 'core memory micro' ci/steps/engine-cost.sh
 for service in etcd zookeeper redis; do
     nightly "chaos-$service" "core $service testkit fixtures history chaos" ci/chaos.sh --service "$service" --each --minutes 0.6
     nightly "endurance-$service" "core $service chaos" endurance "$service"
@@ -173,24 +173,24 @@ nightly chaos-postgres 'core postgres testkit fixtures history chaos' ci/chaos.s
 nightly chaos-sqlite 'core sqlite testkit fixtures history chaos' chaos_sqlite
 nightly chaos-kubernetes 'core kubernetes testkit fixtures history chaos' ci/chaos.sh --service kubernetes --minutes 11
 for service in etcd zookeeper redis postgres; do
-    nightly "upgrade-$service" "core $service" ci/upgrade.sh --service "$service" --minutes 10
+    nightly "upgrade-$service" "core $service" ci/steps/upgrade.sh --service "$service" --minutes 10
 done
 # These steps need newer servers. Debian's etcd 3.4 revokes renewed leases after a leader change.
 # With Debian's ZooKeeper 3.8.0, two servers logged transactions of a partitioned leader but never
 # served them (compare ZOOKEEPER-4712). The checker then sees entries that never existed.
 nightly member-etcd 'core etcd chaos' member_etcd 3.6.17
 nightly member-zookeeper 'core zookeeper chaos' member zookeeper 3.9.6
-nightly versions 'etcd zookeeper redis postgres' ci/versions.sh
+nightly versions 'etcd zookeeper redis postgres' ci/steps/versions.sh
 nightly features 'leasehold core etcd zookeeper redis sqlite kubernetes' \
-    ci/features.sh '' memory blocking tracing metrics serde etcd etcd-tls zookeeper zookeeper-sasl zookeeper-tls redis redis-tls \
+    ci/steps/features.sh '' memory blocking tracing metrics serde etcd etcd-tls zookeeper zookeeper-sasl zookeeper-tls redis redis-tls \
     postgres postgres-tls sqlite sqlite-bundled kubernetes
-nightly packages 'leasehold core memory tls etcd zookeeper redis testkit postgres sqlite kubernetes cli' ci/release.sh --build
-nightly platforms 'leasehold core memory tls etcd zookeeper redis testkit postgres sqlite' ci/platforms.sh
-nightly lower-bounds 'leasehold core memory tls etcd zookeeper redis testkit postgres sqlite kubernetes cli' ci/lower-bounds.sh
-nightly public-api 'leasehold core memory tls etcd zookeeper redis testkit postgres sqlite kubernetes' ci/public-api.sh
-nightly dependencies 'dependencies' ci/tool.sh cargo-deny --locked check licenses bans sources
+nightly packages 'leasehold core memory tls etcd zookeeper redis testkit postgres sqlite kubernetes cli' ci/steps/release.sh --build
+nightly platforms 'leasehold core memory tls etcd zookeeper redis testkit postgres sqlite' ci/steps/platforms.sh
+nightly lower-bounds 'leasehold core memory tls etcd zookeeper redis testkit postgres sqlite kubernetes cli' ci/steps/lower-bounds.sh
+nightly public-api 'leasehold core memory tls etcd zookeeper redis testkit postgres sqlite kubernetes' ci/steps/public-api.sh
+nightly dependencies 'dependencies' ci/lib/tool.sh cargo-deny --locked check licenses bans sources
 # Fails if the advisory database cannot be fetched.
-nightly advisories 'dependencies' ci/tool.sh cargo-deny --locked check advisories
-nightly workflows 'ci' ci/tool.sh actionlint
+nightly advisories 'dependencies' ci/lib/tool.sh cargo-deny --locked check advisories
+nightly workflows 'ci' ci/lib/tool.sh actionlint
 
 [ -n "$list" ] || finish

@@ -7,7 +7,7 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-. ci/steps.sh
+. ci/lib/steps.sh
 chosen=("$@")
 
 # A CI job builds only once, so the data for incremental builds would be wasted.
@@ -19,7 +19,7 @@ readonly most_quickstart_crates=55
 
 scripts() {
     local script
-    local scripts=(ci/*.sh tests/*.sh tests/bench/*.sh .ci/run)
+    local scripts=(ci/*.sh ci/*/*.sh tests/*.sh tests/bench/*.sh .ci/run)
     for script in "${scripts[@]}"; do
         [ -x "$script" ] || { echo "$script is not executable" >&2; return 1; }
     done
@@ -85,18 +85,18 @@ small_quickstart() {
 }
 
 manifests() {
-    # ci/release.sh is offline, and reads the manifests of the dependencies.
+    # ci/steps/release.sh is offline, and reads the manifests of the dependencies.
     cargo fetch --locked
     single_msrv
     no_client_by_default
     no_kubernetes_version
     small_quickstart
-    ci/release.sh
+    ci/steps/release.sh
 }
 
 # Compiles with clippy's lints; `cargo doc` reuses the result.
 linted() {
-    RUSTC_WORKSPACE_WRAPPER=$PWD/ci/linted.sh "$@"
+    RUSTC_WORKSPACE_WRAPPER=$PWD/ci/lib/linted.sh "$@"
 }
 
 lint() {
@@ -112,7 +112,7 @@ documentation() {
     # rustdoc links only to crates with existing pages, so build the pages of leasehold again.
     rm "$doc/leasehold/index.html"
     RUSTDOCFLAGS='--deny warnings' "${document[@]}"
-    ci/links.py "$doc"
+    ci/steps/links.py "$doc"
 }
 
 # The gate's test programs that need servers, or take long. Plain `cargo test` leaves them out.
@@ -140,9 +140,9 @@ step install ci/install.sh gate
 step scripts scripts
 step format cargo fmt --all --check
 step manifests manifests
-step layers ci/layers.py
-step language ci/language.py
-step links ci/links.py
+step layers ci/steps/layers.py
+step language ci/steps/language.py
+step links ci/steps/links.py
 step lint lint
 step documentation linted documentation
 step build build

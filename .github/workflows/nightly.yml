@@ -47,7 +47,7 @@ jobs:
     steps:
       - *checkout
       - uses: ./.github/actions/setup
-      # ci/servers.sh and ci/tool.sh need micromamba, and a newer Go than Debian's.
+      # ci/lib/servers.sh and ci/lib/tool.sh need micromamba, and a newer Go than Debian's.
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none

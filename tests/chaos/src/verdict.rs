@@ -214,7 +214,7 @@ fn injected_faults(report: &Report) -> impl Iterator<Item = (&str, usize)> {
 
 /// Returns the command that repeats a run.
 fn command(options: &Options) -> String {
-    let script = if options.previous.is_some() { "upgrade" } else { "chaos" };
+    let script = if options.previous.is_some() { "steps/upgrade" } else { "chaos" };
     let what = if options.scenario == Scenario::Faults { "fault" } else { "scenario" };
     let mut command = format!(
         "ci/{script}.sh --service {} --{what} {} --seed {} --minutes {:.1}",

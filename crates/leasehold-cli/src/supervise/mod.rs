@@ -18,7 +18,7 @@
 //! | [`witness`] | shows the signals that a job receives |
 //! | [`job_control`], [`terminal`], [`signals`] | Ctrl-C, Ctrl-Z and incoming signals |
 //!
-//! The folder imports only `exit` and `output`, which `ci/layers.py` checks.
+//! The folder imports only `exit` and `output`, which `ci/steps/layers.py` checks.
 
 mod descendants;
 mod hold;

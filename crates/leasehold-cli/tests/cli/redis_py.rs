@@ -23,8 +23,8 @@ fn args_with_target<'a>(subcommand: &'a str, more: &[&'a str]) -> Vec<&'a str> {
 /// Starts the Python worker and waits until it is connected.
 async fn python(server: &RedisServer) -> Worker {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let made = Command::new(root.join("ci/python-venv.sh")).output().await.unwrap();
-    assert!(made.status.success(), "ci/python-venv.sh failed: {}", text(&made.stderr));
+    let made = Command::new(root.join("ci/peers/python-venv.sh")).output().await.unwrap();
+    assert!(made.status.success(), "ci/peers/python-venv.sh failed: {}", text(&made.stderr));
     let endpoint = server.endpoint();
     let (_, port) = endpoint.rsplit_once(':').unwrap();
     let program = root.join("crates/leasehold-redis/tests/redis_py/worker.py");
@@ -40,7 +40,7 @@ async fn request(python: &mut Worker, line: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn python_and_the_command_keep_each_other_out() {
-    let requirements = include_str!("../../../../ci/python-requirements.txt");
+    let requirements = include_str!("../../../../ci/peers/python-requirements.txt");
     let version = requirements.lines().find_map(|line| line.strip_prefix("redis=="));
     let mut met =
         interop::record_interop("redis-py", version.expect("the requirements name it"), "lock on one key");

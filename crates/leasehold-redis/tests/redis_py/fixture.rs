@@ -31,7 +31,7 @@ pub(crate) const KEY: &str = "reports:nightly";
 
 /// Records that this test shares a lock with redis-py. Call at the start of the test.
 pub(crate) fn record_interop() -> InteropRecorder {
-    let requirements = include_str!("../../../../ci/python-requirements.txt");
+    let requirements = include_str!("../../../../ci/peers/python-requirements.txt");
     let version = requirements.lines().find_map(|line| line.strip_prefix("redis=="));
     interop::record_interop("redis-py", version.expect("redis is pinned"), "lock on one key")
 }

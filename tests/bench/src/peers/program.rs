@@ -50,13 +50,13 @@ impl Program {
 
     /// Starts the peer for the mutex of etcd's Go client.
     pub(crate) async fn go(endpoint: &str) -> Result<Self, Failure> {
-        let program = run_build_script("ci/go-peer.sh", &["benchmark"]).await?;
+        let program = run_build_script("ci/peers/go-peer.sh", &["benchmark"]).await?;
         Self::start("Go's concurrency.Mutex", vec![program, endpoint.to_owned()]).await
     }
 
     /// Starts the peer for client-go's election, which obeys only `hold` and `again`.
     pub(crate) async fn client_go(kubeconfig: &Path) -> Result<Self, Failure> {
-        let program = run_build_script("ci/go-peer.sh", &["election"]).await?;
+        let program = run_build_script("ci/peers/go-peer.sh", &["election"]).await?;
         let own = Self::start("client-go", vec![program, kubeconfig.display().to_string()]).await?;
         Ok(Self { is_election: true, ..own })
     }
@@ -64,7 +64,7 @@ impl Program {
     /// Starts the peer for Curator's mutex, with `warm` warm-up acquisitions.
     pub(crate) async fn curator(endpoint: &str, warm: usize) -> Result<Self, Failure> {
         let class_path =
-            run_build_script("ci/curator-peer.sh", &["tests/bench/programs/curator/CuratorMutex.java"])
+            run_build_script("ci/peers/curator-peer.sh", &["tests/bench/programs/curator/CuratorMutex.java"])
                 .await?;
         let java = std::env::var("LEASEHOLD_JAVA_BIN").unwrap_or_else(|_| "java".into());
         let line = [&java, "-Xmx256m", "-XX:+UseSerialGC", "-cp", &class_path, "CuratorMutex", endpoint];
@@ -74,7 +74,7 @@ impl Program {
     }
 
     async fn python(name: &str, program: &str, endpoint: &str) -> Result<Self, Failure> {
-        let interpreter = run_build_script("ci/python-venv.sh", &[]).await?;
+        let interpreter = run_build_script("ci/peers/python-venv.sh", &[]).await?;
         let program = Path::new(ROOT).join("tests/bench/programs").join(program);
         // `-B` keeps bytecode out of the source directory.
         let line = vec![interpreter, "-B".into(), program.display().to_string(), endpoint.to_owned()];

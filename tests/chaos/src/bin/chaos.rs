@@ -39,7 +39,7 @@ struct Arguments {
     leak: bool,
     #[arg(long, default_value = "target/chaos")]
     dir: PathBuf,
-    /// The worker program of the previous build; see ci/upgrade.sh
+    /// The worker program of the previous build; see ci/steps/upgrade.sh
     #[arg(long)]
     previous: Option<PathBuf>,
     #[arg(long)]

@@ -1,15 +1,15 @@
 #!/usr/bin/env bash
 # Creates the Python environment for tests and benchmarks if necessary, and prints its interpreter's
-# path. ci/python-requirements.txt lists the packages.
+# path. ci/peers/python-requirements.txt lists the packages.
 set -euo pipefail
 
-root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
-requirements=$root/ci/python-requirements.txt
+root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
+requirements=$root/ci/peers/python-requirements.txt
 venv=${CARGO_TARGET_DIR:-$root/target}/python
 python=${LEASEHOLD_PYTHON_BIN:-python3}
 
 fail() {
-    echo "ci/python-venv.sh: $*" >&2
+    echo "ci/peers/python-venv.sh: $*" >&2
     exit 1
 }
 

@@ -12,8 +12,8 @@ import re
 import sys
 from pathlib import Path
 
-SOURCES = Path(__file__).resolve().parent.parent / "crates/leasehold-core/src"
-SUPERVISE = SOURCES.parent.parent / "leasehold-cli/src/supervise"
+SOURCES = Path(__file__).resolve().parents[2] / "crates/leasehold-core/src"
+SUPERVISE = SOURCES.parents[2] / "leasehold-cli/src/supervise"
 BELOW_SUPERVISE = {"exit", "output"}
 MAX_CYCLE = 5
 USE = re.compile(r"^ *(?:pub(?:\(.*?\))? )?use ([^;]+);", re.M)

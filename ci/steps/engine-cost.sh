@@ -3,9 +3,9 @@
 # valgrind and the memory backend. Fails if a count differs from the table in tests/micro/README.md.
 # Fix or explain a higher cost. Record a lower cost, so it stays low.
 #
-#     ci/engine-cost.sh [--write]     --write updates the table
+#     ci/steps/engine-cost.sh [--write]     --write updates the table
 set -euo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
 readonly table=tests/micro/README.md
 readonly scenarios='mutex try busy handoff cohort cohort-handoff tokio-mutex tokio-handoff'
@@ -65,7 +65,7 @@ case ${1:-} in
         exit
         ;;
     *)
-        echo "usage: ci/engine-cost.sh [--write]" >&2
+        echo "usage: ci/steps/engine-cost.sh [--write]" >&2
         exit 2
         ;;
 esac
@@ -89,5 +89,5 @@ for scenario in $scenarios; do
         status=1
     fi
 done
-[ "$status" -eq 0 ] || echo "if the change is intended, run: ci/engine-cost.sh --write" >&2
+[ "$status" -eq 0 ] || echo "if the change is intended, run: ci/steps/engine-cost.sh --write" >&2
 exit "$status"

@@ -2,9 +2,9 @@
 # Type-checks the published libraries for macOS and Windows, and the command for macOS. Nothing is
 # linked or run. Needs rustup.
 set -euo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
-. ci/published.sh
+. ci/lib/published.sh
 
 # All features but `zookeeper-tls` and `kubernetes`, which need a C compiler for the target.
 features=etcd-tls,zookeeper-sasl,redis-tls,postgres-tls,blocking,metrics,serde,tracing

@@ -1,5 +1,5 @@
 # Each alert of examples/deploy/rules.yml fires during an incident, and only then.
-rule_files: [../examples/deploy/rules.yml]
+rule_files: [../../examples/deploy/rules.yml]
 tests:
   - interval: 1m
     input_series:

@@ -1,22 +1,22 @@
 #!/usr/bin/env bash
-# Compares the public API of the published libraries with the listings in api/. Needs rustup.
+# Compares the public API of the published libraries with the listings in ci/api. Needs rustup.
 #
-#     ci/public-api.sh [--update]     --update writes the listings
+#     ci/steps/public-api.sh [--update]     --update writes the listings
 #
 # A re-export is a single line. The listing of the defining crate has the methods of the item.
 set -euo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
-. ci/published.sh
+. ci/lib/published.sh
 
 # The format of rustdoc's JSON changes between Rust versions. Raise this version together with the
-# version of cargo-public-api in ci/tool.sh.
+# version of cargo-public-api in ci/lib/tool.sh.
 readonly toolchain=1.95.0
 
 case ${1:-} in
     '' | --update) ;;
     *)
-        echo 'usage: ci/public-api.sh [--update]' >&2
+        echo 'usage: ci/steps/public-api.sh [--update]' >&2
         exit 2
         ;;
 esac
@@ -36,15 +36,15 @@ RUSTC_BOOTSTRAP=1 RUSTDOCFLAGS='-Z unstable-options --output-format json --cap-l
 rm -rf "$build/api"
 mkdir "$build/api"
 for crate in "${libraries[@]}"; do
-    ci/tool.sh cargo-public-api --rustdoc-json "$build/doc/${crate//-/_}.json" \
+    ci/lib/tool.sh cargo-public-api --rustdoc-json "$build/doc/${crate//-/_}.json" \
         --omit blanket-impls,auto-trait-impls,auto-derived-impls >"$build/api/$crate.txt"
 done
 
 if [ $# -gt 0 ]; then
-    rm -rf api
-    cp -R "$build/api" api
-elif ! diff --unified=0 --recursive --new-file api "$build/api"; then
-    echo 'the public API has changed; if the change is intended, run: ci/public-api.sh --update' >&2
+    rm -rf ci/api
+    cp -R "$build/api" ci/api
+elif ! diff --unified=0 --recursive --new-file ci/api "$build/api"; then
+    echo 'the public API has changed; if the change is intended, run: ci/steps/public-api.sh --update' >&2
     exit 1
 fi
-echo "$(cat api/* | wc -l) public items in ${#libraries[@]} crates"
+echo "$(cat ci/api/* | wc -l) public items in ${#libraries[@]} crates"

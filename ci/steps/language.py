@@ -19,7 +19,7 @@ QUESTION = re.compile(r"//[/!]\s*(What|Who|Whom|Whose|Where|Whether|That|How it)
 # Code, placeholders, the subcommand `who` and ZooKeeper's option `share=everybody`.
 NOT_PROSE = re.compile(r"`[^`]*`|(leasehold|\{BINARY\}) who|\{\w+\}|share (with|must be) everybody")
 
-ROOT = Path(__file__).resolve().parent.parent
+ROOT = Path(__file__).resolve().parents[2]
 
 
 def files():

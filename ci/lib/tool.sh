@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # Runs a tool that Debian does not have, and installs the tool in the target directory if necessary:
 #
-#     ci/tool.sh actionlint [ARGUMENT...]          from conda-forge, with micromamba
-#     ci/tool.sh cargo-deny [ARGUMENT...]          from conda-forge, with micromamba
-#     ci/tool.sh cargo-public-api [ARGUMENT...]    compiled by cargo
+#     ci/lib/tool.sh actionlint [ARGUMENT...]          from conda-forge, with micromamba
+#     ci/lib/tool.sh cargo-deny [ARGUMENT...]          from conda-forge, with micromamba
+#     ci/lib/tool.sh cargo-public-api [ARGUMENT...]    compiled by cargo
 set -euo pipefail
 
 conda_forge() {
@@ -20,7 +20,7 @@ tool=${1:-}
 case $tool in
     actionlint) version=1.7.12 install=conda_forge ;;
     cargo-deny) version=0.19.0 install=conda_forge ;;
-    # Must read the rustdoc JSON of the toolchain in ci/public-api.sh.
+    # Must read the rustdoc JSON of the toolchain in ci/steps/public-api.sh.
     cargo-public-api) version=0.52.0 install=crate ;;
     *)
         sed -n '4,6s/^# \{5\}//p' "${BASH_SOURCE[0]}" >&2
@@ -28,7 +28,7 @@ case $tool in
         ;;
 esac
 
-root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
+root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 dir=$(realpath -m "${CARGO_TARGET_DIR:-$root/target}/tools/$tool-$version")
 [ -x "$dir/bin/$tool" ] || "$install" >&2
 exec "$dir/bin/$tool" "${@:2}"

@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Checks the relative links and their anchors, offline.
 
-    ci/links.py              in the Markdown files, as GitHub shows them
-    ci/links.py DIRECTORY    in the pages that rustdoc has written to this directory
+    ci/steps/links.py              in the Markdown files, as GitHub shows them
+    ci/steps/links.py DIRECTORY    in the pages that rustdoc has written to this directory
 """
 import html
 import os
@@ -13,7 +13,7 @@ from functools import cache
 from pathlib import Path
 from urllib.parse import unquote
 
-ROOT = Path(__file__).resolve().parent.parent
+ROOT = Path(__file__).resolve().parents[2]
 
 EXTERNAL = re.compile(r"https?://|mailto:")
 CODE_BLOCK = re.compile(r"^ *(```+).*?^ *\1$", re.M | re.S)

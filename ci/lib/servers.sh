@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
 # Installs a server version in the target directory, and prints the variable that selects it:
 #
-#     export "$(ci/servers.sh etcd 3.7.4)"          from the Go module proxy, with Go 1.26 or later
-#     export "$(ci/servers.sh zookeeper 3.9.6)"     from Maven Central, with mvn
-#     export "$(ci/servers.sh redis 8.8.0)"         from conda-forge, with micromamba
-#     export "$(ci/servers.sh valkey 9.1.0)"        from conda-forge, with micromamba
-#     export "$(ci/servers.sh postgres 18.6)"       from conda-forge, with micromamba
-#     export "$(ci/servers.sh kubernetes 1.34.3)"   from conda-forge, with micromamba
+#     export "$(ci/lib/servers.sh etcd 3.7.4)"          from the Go module proxy, with Go 1.26 or later
+#     export "$(ci/lib/servers.sh zookeeper 3.9.6)"     from Maven Central, with mvn
+#     export "$(ci/lib/servers.sh redis 8.8.0)"         from conda-forge, with micromamba
+#     export "$(ci/lib/servers.sh valkey 9.1.0)"        from conda-forge, with micromamba
+#     export "$(ci/lib/servers.sh postgres 18.6)"       from conda-forge, with micromamba
+#     export "$(ci/lib/servers.sh kubernetes 1.34.3)"   from conda-forge, with micromamba
 set -euo pipefail
 
 usage() {
@@ -16,7 +16,7 @@ usage() {
 
 [ $# -eq 2 ] || usage
 readonly version=$2
-root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
+root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 dir=${CARGO_TARGET_DIR:-$root/target}/servers/$1-$version
 
 # `go install` refuses etcd because of its replace directives. A tool dependency of our own module

@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
 # Runs the previous build beside the current build on the same locks, with random faults:
 #
-#     ci/upgrade.sh --service etcd --minutes 10     takes the options of ci/chaos.sh
+#     ci/steps/upgrade.sh --service etcd --minutes 10     takes the options of ci/chaos.sh
 #
 # The previous build is the last tag before HEAD. Until the first tag, it is the last commit without
 # a format version. The clone needs its history.
 set -euo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
 previous=$(git describe --tags --abbrev=0 --match 'v[0-9]*' HEAD~ 2>/dev/null ||
     git log -1 --format=%h~ --diff-filter=A -- crates/leasehold-core/src/contract/format.rs)

@@ -2,7 +2,7 @@
 # Runs every example without a server, and the workspace's examples also on each service. Runs the
 # example for sqlx on PostgreSQL. Then tests the guide's walkthrough.
 set -euo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
 readonly target=${CARGO_TARGET_DIR:-target}
 readonly timeout_seconds=90 max_lines=40
@@ -19,10 +19,10 @@ if [ "${1:-}" != with-servers ]; then
     # The gate does not see these workspaces.
     for manifest in examples/{schedulers,sqlx}/Cargo.toml; do
         cargo fmt --check --manifest-path "$manifest"
-        RUSTC_WORKSPACE_WRAPPER=$PWD/ci/linted.sh \
+        RUSTC_WORKSPACE_WRAPPER=$PWD/ci/lib/linted.sh \
             cargo build --quiet --examples --manifest-path "$manifest" --target-dir "$target"
     done
-    ci/with-servers.sh ci/examples.sh with-servers
+    ci/with-servers.sh ci/steps/examples.sh with-servers
     exec timeout "$timeout_seconds" tests/walkthrough.sh "$target/debug/examples/fenced_job"
 fi
 

@@ -2,9 +2,9 @@
 # Installs the node-redlock peer of the interoperability tests if necessary, and prints its path.
 set -euo pipefail
 
-root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
+root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 peer=${CARGO_TARGET_DIR:-$root/target}/peers/node
-command -v npm >/dev/null || { echo 'ci/node-peer.sh: no npm (Debian package npm)' >&2; exit 1; }
+command -v npm >/dev/null || { echo 'ci/peers/node-peer.sh: no npm (Debian package npm)' >&2; exit 1; }
 
 mkdir -p "$peer"
 cd "$peer"

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Compiles a Curator program if necessary, and prints its class path: `ci/curator-peer.sh [SOURCE]`.
+# Compiles a Curator program if necessary, and prints its class path: `ci/peers/curator-peer.sh [SOURCE]`.
 # The default is the tests' peer. A pom.xml beside the source selects a Maven release of Curator.
 # Without this file or without Maven, Debian's release is used.
 set -euo pipefail
 
-root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
+root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 source=$root/${1:-crates/leasehold-zookeeper/tests/interop_zookeeper/curator/CuratorPeer.java}
 pom=${source%/*}/pom.xml
 classes=$(realpath -m "${CARGO_TARGET_DIR:-$root/target}/peers/$(basename "$source" .java)")
@@ -13,7 +13,7 @@ javac=${LEASEHOLD_JAVAC_BIN:-javac}
 debian=/usr/share/java/curator-recipes.jar:/usr/share/java/slf4j-simple.jar
 
 fail() {
-    echo "ci/curator-peer.sh: $*" >&2
+    echo "ci/peers/curator-peer.sh: $*" >&2
     exit 1
 }
 

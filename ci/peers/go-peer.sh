@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
-# Builds a program of tests/peers/go if necessary, and prints its path: `ci/go-peer.sh [FOLDER]`.
+# Builds a program of tests/peers/go if necessary, and prints its path: `ci/peers/go-peer.sh [FOLDER]`.
 # The default is the peer of the interoperability tests, which uses etcd's own client.
 set -euo pipefail
 
-root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
+root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 program=$(realpath -m "${CARGO_TARGET_DIR:-$root/target}/peers/go-${1:-peer}")
 go=${LEASEHOLD_GO_BIN:-go}
 
 fail() {
-    echo "ci/go-peer.sh: $*" >&2
+    echo "ci/peers/go-peer.sh: $*" >&2
     exit 1
 }
 

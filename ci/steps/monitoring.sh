@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
 # Checks the Prometheus rules and the dashboard's queries in examples/deploy.
 set -euo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/../examples/deploy"
+cd "$(dirname "${BASH_SOURCE[0]}")/../../examples/deploy"
 
 promtool check config prometheus.yml
-promtool test rules ../../ci/rules-test.yml
+promtool test rules ../../ci/steps/rules-test.yml
 
 # promtool parses queries only as rules.
 python3 - <<'END' | promtool check rules /dev/stdin

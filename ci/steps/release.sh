@@ -2,12 +2,12 @@
 # Checks offline, without publishing, that all crates can be packaged and have the metadata for a
 # registry.
 #
-#   ci/release.sh            metadata, safety, packing
-#   ci/release.sh --build    also builds each crate, and an application, from the packages
+#   ci/steps/release.sh            metadata, safety, packing
+#   ci/steps/release.sh --build    also builds each crate, and an application, from the packages
 set -euo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
-. ci/published.sh
+. ci/lib/published.sh
 
 # Checks that every crate inherits the workspace's ban on unsafe code.
 no_unsafe_code() {
@@ -104,7 +104,7 @@ case ${1:-} in
         build=(--target-dir "$link/target")
         ;;
     *)
-        echo "usage: ci/release.sh [--build]" >&2
+        echo "usage: ci/steps/release.sh [--build]" >&2
         exit 2
         ;;
 esac

@@ -2,10 +2,10 @@
 # Runs the conformance suites and two minutes of chaos against newer servers than Debian's, and
 # writes the table of their versions into the guide:
 #
-#     ci/versions.sh                      all versions below, and the table
-#     ci/versions.sh SERVICE VERSION      one version, without the table
+#     ci/steps/versions.sh                      all versions below, and the table
+#     ci/steps/versions.sh SERVICE VERSION      one version, without the table
 set -euo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
 # etcd and ZooKeeper: the newest release of each supported series. Redis, Valkey and PostgreSQL:
 # the versions in conda-forge.
@@ -19,13 +19,13 @@ postgres 18.6'
 
 # The file with the table. The table follows the marker and ends with an empty line.
 readonly document=crates/leasehold/src/guide/servers.md
-readonly marker='<!-- ci/versions.sh writes this table. -->'
+readonly marker='<!-- ci/steps/versions.sh writes this table. -->'
 
 # try SERVICE VERSION: runs the tests against this server.
 try() {
     local service=$1 selected
     [ "$service" != valkey ] || service=redis
-    selected=$(ci/servers.sh "$1" "$2")
+    selected=$(ci/lib/servers.sh "$1" "$2")
     printf '\n== %s %s\n' "$1" "$2"
     # The gate's selection of cases: each version gets a few minutes.
     env LEASEHOLD_NIGHTLY=0 "$selected" cargo test --locked --workspace --all-features --test "conformance_$service"
@@ -69,7 +69,7 @@ case $# in
         ;;
     2) try "$1" "$2" ;;
     *)
-        echo 'usage: ci/versions.sh [SERVICE VERSION]' >&2
+        echo 'usage: ci/steps/versions.sh [SERVICE VERSION]' >&2
         exit 2
         ;;
 esac

@@ -2,12 +2,12 @@
 # Checks that the tests detect known bugs. Each patch in ci/mutants adds a bug to a copy of the
 # sources. Each case named in the patch must fail with the bug and pass without it.
 #
-# usage: ci/mutants.sh [MUTANT...]; the default is all mutants
+# usage: ci/steps/mutants.sh [MUTANT...]; the default is all mutants
 #
 # The copy gets all mutants, each behind a run-time switch, so a single build is enough. The real
 # sources have neither mutants nor switches.
 set -euo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
 readonly mutants=ci/mutants
 readonly work=$PWD/target/mutants

@@ -3,9 +3,9 @@
 # detect bounds that are too low. Indirect dependencies use their newest versions. Takes minutes and
 # needs the registry.
 set -euo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
-. ci/published.sh
+. ci/lib/published.sh
 
 copy=target/lower-bounds/workspace
 rm -rf "$copy"
