@@ -19,7 +19,7 @@ readonly most_quickstart_crates=55
 
 scripts() {
     local script
-    local scripts=(ci/*.sh ci/*/*.sh tests/*.sh tests/bench/*.sh .ci/run)
+    local scripts=(ci/*.sh ci/*/*.sh tests/examples/*.sh tests/tools/bench/*.sh .ci/run)
     for script in "${scripts[@]}"; do
         [ -x "$script" ] || { echo "$script is not executable" >&2; return 1; }
     done
@@ -39,7 +39,7 @@ single_msrv() {
         printf 'only the workspace may set rust-version; found:\n%s\n' "$declared" >&2
         return 1
     fi
-    for manifest in crates/*/Cargo.toml examples/Cargo.toml tests/Cargo.toml tests/*/Cargo.toml; do
+    for manifest in crates/*/Cargo.toml examples/Cargo.toml tests/Cargo.toml tests/*/Cargo.toml tests/tools/*/Cargo.toml; do
         if ! grep -q '^rust-version\.workspace = true$' "$manifest"; then
             echo "$manifest does not inherit rust-version from the workspace" >&2
             return 1

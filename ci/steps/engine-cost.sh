@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
 # Counts the engine's instructions, allocations and allocated bytes per round of each scenario, with
-# valgrind and the memory backend. Fails if a count differs from the table in tests/micro/README.md.
+# valgrind and the memory backend. Fails if a count differs from the table in tests/tools/micro/README.md.
 # Fix or explain a higher cost. Record a lower cost, so it stays low.
 #
 #     ci/steps/engine-cost.sh [--write]     --write updates the table
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
-readonly table=tests/micro/README.md
+readonly table=tests/tools/micro/README.md
 readonly scenarios='mutex try busy handoff cohort cohort-handoff tokio-mutex tokio-handoff'
 readonly program=${CARGO_TARGET_DIR:-target}/release/leasehold-micro
 # Subtracting a short run from a long run removes the cost of startup and shutdown.

@@ -23,7 +23,7 @@ if [ "${1:-}" != with-servers ]; then
             cargo build --quiet --examples --manifest-path "$manifest" --target-dir "$target"
     done
     ci/with-servers.sh ci/steps/examples.sh with-servers
-    exec timeout "$timeout_seconds" tests/walkthrough.sh "$target/debug/examples/fenced_job"
+    exec timeout "$timeout_seconds" tests/examples/walkthrough.sh "$target/debug/examples/fenced_job"
 fi
 
 urls=("$LEASEHOLD_ZOOKEEPER_URL" "$LEASEHOLD_ETCD_URL" "$LEASEHOLD_REDIS_URL" "$LEASEHOLD_POSTGRES_URL" "$LEASEHOLD_SQLITE_URL")
@@ -46,5 +46,5 @@ done
 DATABASE_URL=$LEASEHOLD_POSTGRES_URL run sqlx
 run compare --workers 4 --rounds 40
 for url in '' "${urls[@]}"; do
-    timeout "$timeout_seconds" tests/web_service.py "$target/debug/examples/web_service" ${url:+"$url"}
+    timeout "$timeout_seconds" tests/examples/web_service.py "$target/debug/examples/web_service" ${url:+"$url"}
 done

@@ -25,7 +25,7 @@ ROOT = Path(__file__).resolve().parents[2]
 def files():
     """Returns the Rust, shell and Markdown files, without the recorded benchmark results."""
     command = ["git", "ls-files", "--cached", "--others", "--exclude-standard"]
-    names = subprocess.check_output([*command, ":!tests/bench/results"], cwd=ROOT, text=True)
+    names = subprocess.check_output([*command, ":!tests/tools/bench/results"], cwd=ROOT, text=True)
     suffixes = (".rs", ".sh", ".md")
     return [n for n in names.splitlines() if n.endswith(suffixes) and (ROOT / n).exists()]
 

@@ -1,7 +1,7 @@
 //! A job that the leader of several processes runs every two seconds.
 //!
 //! The leader records each run in a database with its token, so the database can reject a stale
-//! leader. See the guide's page `walkthrough`; `tests/walkthrough.sh` tests this program.
+//! leader. See the guide's page `walkthrough`; `tests/examples/walkthrough.sh` tests this program.
 
 use std::env;
 use std::process::{self, Command};

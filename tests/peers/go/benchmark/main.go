@@ -2,7 +2,7 @@
 //go:build go1.22
 
 // The benchmark of the Mutex in etcd's Go client. Each contender has its own client and session.
-// tests/bench/src/peers/program.rs describes the line protocol.
+// tests/tools/bench/src/peers/program.rs describes the line protocol.
 package main
 
 import (

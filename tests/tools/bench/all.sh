@@ -2,13 +2,13 @@
 # Measures all results again: each service over the network and on loopback, and the load of held
 # locks.
 #
-#     tests/bench/all.sh [OPTION...]   options for the first part; see `leasehold-bench run --help`
+#     tests/tools/bench/all.sh [OPTION...]   options for the first part; see `leasehold-bench run --help`
 set -euo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/../.."
+cd "$(dirname "${BASH_SOURCE[0]}")/../../.."
 
 bench() { cargo run --locked --release --package leasehold-bench -- run "$@"; }
 
-rm -f tests/bench/results/*.jsonl
+rm -f tests/tools/bench/results/*.jsonl
 bench all --summary README.md "$@"
 loopback=(all --loopback --kills 0 --locks none)
 bench "${loopback[@]}" --contenders 8,32 --contentions 3 --seconds 0.5 --repetitions 9

@@ -23,7 +23,7 @@ use crate::Failure;
 use crate::measure::{ContentionResult, Cost, Waits};
 
 /// The repository's root.
-const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
+const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../..");
 
 /// Java and Python need a thread per lock, and etcd refuses many more requests of Go's client.
 const MAX_LOCKS_AT_ONCE: usize = 1_000;
@@ -64,7 +64,7 @@ impl Program {
     /// Starts the peer for Curator's mutex, with `warm` warm-up acquisitions.
     pub(crate) async fn curator(endpoint: &str, warm: usize) -> Result<Self, Failure> {
         let class_path =
-            run_build_script("ci/peers/curator-peer.sh", &["tests/bench/programs/curator/CuratorMutex.java"])
+            run_build_script("ci/peers/curator-peer.sh", &["tests/tools/bench/programs/curator/CuratorMutex.java"])
                 .await?;
         let java = std::env::var("LEASEHOLD_JAVA_BIN").unwrap_or_else(|_| "java".into());
         let line = [&java, "-Xmx256m", "-XX:+UseSerialGC", "-cp", &class_path, "CuratorMutex", endpoint];
@@ -75,7 +75,7 @@ impl Program {
 
     async fn python(name: &str, program: &str, endpoint: &str) -> Result<Self, Failure> {
         let interpreter = run_build_script("ci/peers/python-venv.sh", &[]).await?;
-        let program = Path::new(ROOT).join("tests/bench/programs").join(program);
+        let program = Path::new(ROOT).join("tests/tools/bench/programs").join(program);
         // `-B` keeps bytecode out of the source directory.
         let line = vec![interpreter, "-B".into(), program.display().to_string(), endpoint.to_owned()];
         Self::start(name, line).await

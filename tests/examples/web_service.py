@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Tests the example `web_service`: three replicas in a process, or a process each on a service.
 
-    tests/web_service.py target/debug/examples/web_service [URL]
+    tests/examples/web_service.py target/debug/examples/web_service [URL]
 """
 
 import subprocess

@@ -14,7 +14,7 @@ use crate::peers::Peer;
 
 macro_rules! source {
     ($($file:literal),+) => {
-        concat!($(include_str!(concat!("../../../../crates/leasehold-redis/src/scripts/", $file, ".lua"))),+)
+        concat!($(include_str!(concat!("../../../../../crates/leasehold-redis/src/scripts/", $file, ".lua"))),+)
     };
 }
 

@@ -4,11 +4,11 @@
 # in order.
 #
 #     cargo build --all-features --example fenced_job --package leasehold-examples
-#     tests/walkthrough.sh target/debug/examples/fenced_job
+#     tests/examples/walkthrough.sh target/debug/examples/fenced_job
 set -euo pipefail
 
-job=$(realpath "${1:?usage: tests/walkthrough.sh FENCED_JOB}")
-guide=$(realpath "$(dirname "${BASH_SOURCE[0]}")/../crates/leasehold/src/guide")
+job=$(realpath "${1:?usage: tests/examples/walkthrough.sh FENCED_JOB}")
+guide=$(realpath "$(dirname "${BASH_SOURCE[0]}")/../../crates/leasehold/src/guide")
 for program in openssl sqlite3 curl "${LEASEHOLD_ETCD_BIN:-etcd}"; do
     command -v "$program" >/dev/null || { echo "there is no $program (Debian packages openssl, sqlite3, curl, etcd-server)" >&2; exit 1; }
 done
