@@ -13,8 +13,11 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-# The first program starts the other two. Use all features, to reuse the build of the tests.
-cargo build --quiet --locked --workspace --all-features \
+. ci/lib/packages.sh
+
+# The first program starts the other two. With the example and without the benchmark, the build has
+# the features of the gate's build.
+cargo build --quiet "${workspace[@]}" --exclude leasehold-bench --example quickstart \
     --bin leasehold-chaos --bin leasehold-chaos-worker --bin leasehold-chaos-resource
 target=${CARGO_TARGET_DIR:-target}
 exec "$target/debug/leasehold-chaos" --dir "$target/chaos" "$@"

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# The tests that are too long for the gate. A workflow runs them every night.
+# The ignored tests, and the checks that are too long for the gate. A workflow runs them every
+# night.
 #
 #     ci/nightly.sh --list           the steps, with the crates that they test
 #     ci/nightly.sh --for CRATE...   the steps for a change in these crates: core, etcd, cli, ...
@@ -12,6 +13,7 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
+. ci/lib/packages.sh
 . ci/lib/steps.sh
 
 list=
@@ -27,11 +29,7 @@ case ${1:-} in
             grep -qxF -- "$crate" <<<"$known" || { echo "no step tests $crate; see ci/nightly.sh --list" >&2; exit 2; }
         done
         ;;
-    -*)
-        sed -n '2,/^set/s/^# \{0,1\}//p' ci/nightly.sh >&2
-        exit 2
-        ;;
-    *) chosen=("$@") ;;
+    *) choose "$@" ;;
 esac
 
 # nightly STEP 'CRATE...' COMMAND...: defines a step and the crates that it tests.
@@ -53,14 +51,28 @@ nightly() {
     done
 }
 
-# programs NAME...: runs test programs in turn. The tests mostly wait, so they get more threads than
-# there are cores.
-programs() {
-    cargo test "${workspace[@]}" --no-fail-fast "${@/#/--test=}" -- --test-threads=8
+# all_tests ARGUMENT... -- [FILTER...]: runs the ignored tests too. The tests mostly wait, so they
+# get more threads than there are cores.
+all_tests() {
+    cargo test "${without_tools[@]}" --no-fail-fast "$@" --include-ignored --test-threads=8
+}
+
+# tests_in FOLDER [OPTION...]: runs each test program of a package.
+tests_in() {
+    local programs
+    mapfile -t programs < <(programs_in "$1")
+    all_tests "${programs[@]/#/--test=}" -- "${@:2}"
 }
 
 behind_a_session_pool() {
-    LEASEHOLD_POOL_MODE=session programs conformance_postgres_pooled
+    LEASEHOLD_POOL_MODE=session all_tests --test conformance_postgres_pooled --
+}
+
+# The last two modules check times, so they get the machine for themselves.
+processes() {
+    tests_in tests/system --skip={byte_sweep,recovery,cut_from_quorum}::
+    all_tests --test system -- recovery::
+    all_tests --test system -- cut_from_quorum::
 }
 
 # kubernetes VERSION
@@ -68,20 +80,21 @@ kubernetes() {
     local selected
     selected=$(ci/lib/servers.sh kubernetes "$1")
     export "${selected?}"
-    cargo build "${workspace[@]}" --example controller
-    programs conformance_kubernetes kubernetes_backend
+    cargo build "${without_tools[@]}" --example controller
+    tests_in crates/leasehold-kubernetes
 }
 
-# The tools of the tests: servers, proxy, history checker, chaos harness, benchmark.
-tools() {
-    cargo test "${workspace[@]}" --no-fail-fast --lib --bin leasehold-bench --test fixtures --test proxy --test history --test run
-    # The ignored tests take minutes.
-    cargo test "${workspace[@]}" --test controls -- --include-ignored
+# The tools of the tests: servers, proxy, history checker, chaos harness, benchmark. Also runs any
+# ignored unit test.
+test_tools() {
+    local programs
+    mapfile -t programs < <(programs_in crates/leasehold-testkit tests/{fixtures,history} tests/tools/{bench,chaos})
+    cargo test "${workspace[@]}" --no-fail-fast --lib --bin leasehold-bench "${programs[@]/#/--test=}" -- --include-ignored
 }
 
 # Compares the guide's tables with the record of the earlier steps.
 tables() {
-    cargo build "${workspace[@]}" --bin leasehold-conformance-table --bin leasehold-interop-table
+    cargo build "${without_tools[@]}" --example quickstart --bin leasehold-conformance-table --bin leasehold-interop-table
     local built=${CARGO_TARGET_DIR:-target}/debug
     "$built/leasehold-interop-table" "$LEASEHOLD_RECORD" crates/leasehold/src/guide/evidence.md
     "$built/leasehold-conformance-table" "$LEASEHOLD_RECORD" memory etcd zookeeper redis postgres sqlite kubernetes
@@ -94,7 +107,7 @@ tables() {
 fuzzing() {
     local host build=${CARGO_TARGET_DIR:-target}
     host=$(rustc -vV | sed -n 's/^host: //p')
-    PROPTEST_CASES=100000 cargo test "${workspace[@]}" --lib --test properties
+    PROPTEST_CASES=100000 cargo test "${without_tools[@]}" --lib --test properties
     # With --target, cargo does not apply RUSTFLAGS to build scripts and procedural macros.
     RUSTFLAGS="--cfg fuzzing -Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 -Cllvm-args=-sanitizer-coverage-inline-8bit-counters \
         -Cllvm-args=-sanitizer-coverage-pc-table -Cllvm-args=-sanitizer-coverage-trace-compares" \
@@ -104,7 +117,7 @@ fuzzing() {
 }
 
 byte_sweep() {
-    cargo test "${workspace[@]}" --test byte_sweep -- --test-threads=1 --nocapture
+    cargo test "${without_tools[@]}" --test system -- byte_sweep:: --include-ignored --test-threads=1 --nocapture
 }
 
 # member SERVICE [VERSION]: checks that a fault of a single cluster member loses no lock.
@@ -118,7 +131,7 @@ member() {
 member_etcd() {
     local selected
     selected=$(ci/lib/servers.sh etcd "$1")
-    env "$selected" cargo test "${workspace[@]}" --test etcd_backend -- --ignored slow_disk
+    env "$selected" cargo test "${without_tools[@]}" --test etcd_backend -- --ignored slow_disk
     member etcd "$1"
 }
 
@@ -144,20 +157,20 @@ if [ -z "$list" ]; then
     [ ${#chosen[@]} -gt 0 ] || [ ${#crates[@]} -gt 0 ] || rm -rf "$LEASEHOLD_RECORD"
 fi
 
-nightly memory 'core memory testkit' programs conformance_memory
-nightly etcd 'core etcd tls testkit fixtures' programs conformance_etcd etcd_backend
-nightly zookeeper 'core zookeeper tls testkit fixtures' programs conformance_zookeeper zookeeper_backend
-nightly redis 'core redis tls testkit fixtures' programs conformance_redis conformance_redis_cluster redis_backend
-nightly postgres 'core postgres testkit fixtures' programs conformance_postgres conformance_postgres_pooled postgres_backend
+nightly memory 'core memory testkit' tests_in crates/leasehold-memory
+nightly etcd 'core etcd tls testkit fixtures' tests_in crates/leasehold-etcd --skip interop:: --skip a_leader_with_a_slow_disk
+nightly zookeeper 'core zookeeper tls testkit fixtures' tests_in crates/leasehold-zookeeper --skip interop::
+nightly redis 'core redis tls testkit fixtures' tests_in crates/leasehold-redis --skip redis_py::
+nightly postgres 'core postgres testkit fixtures' tests_in crates/leasehold-postgres
 nightly postgres-session 'core postgres testkit fixtures' behind_a_session_pool
-nightly sqlite 'core sqlite testkit fixtures' programs conformance_sqlite sqlite_backend
+nightly sqlite 'core sqlite testkit fixtures' tests_in crates/leasehold-sqlite
 nightly kubernetes 'core kubernetes testkit fixtures' kubernetes 1.34.3
 nightly kubernetes-oldest 'core kubernetes testkit fixtures' kubernetes 1.29.4
-nightly clients 'core etcd zookeeper redis' programs interop_etcd interop_zookeeper redis_py
-nightly processes 'leasehold core memory etcd zookeeper redis postgres' programs processes services many_waiters recovery cut_from_quorum
+nightly clients 'core etcd zookeeper redis' all_tests --test={etcd,zookeeper,redis}_backend -- interop:: redis_py::
+nightly processes 'leasehold core memory etcd zookeeper redis postgres' processes
 nightly tables '' tables
-nightly cli 'leasehold core postgres sqlite kubernetes cli' programs cli
-nightly tools 'testkit fixtures history bench chaos' tools
+nightly cli 'leasehold core postgres sqlite kubernetes cli' tests_in crates/leasehold-cli
+nightly tools 'testkit fixtures history bench chaos' test_tools
 nightly examples 'leasehold core memory postgres sqlite examples' ci/steps/examples.sh
 nightly monitoring 'core examples' ci/steps/monitoring.sh
 nightly byte-sweep 'core etcd zookeeper redis' byte_sweep

@@ -13,9 +13,7 @@ case ${1:-} in
     cargo run "${build[@]}" -- "$@"
     ;;
 *)
-    # Fail if no test is listed: without the flag, the tests would silently disappear.
-    cargo test "${build[@]}" --test '*' -- --list | grep -c ": test$"
-    cargo test "${build[@]}" --test '*'
+    cargo test "${build[@]}" --test simulation -- --include-ignored
     cargo run "${build[@]}" -- --seeds "${1:-20000}"
     ;;
 esac

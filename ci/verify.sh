@@ -2,26 +2,27 @@
 # The gate, which every commit must pass. Installs missing packages, and edits only the target
 # directory.
 #
-#     ci/verify.sh            all steps
-#     ci/verify.sh STEP...    only these steps
+#     ci/verify.sh            the three stages below
+#     ci/verify.sh test       ci/test.sh
+#     ci/verify.sh checks     format, manifests, lint and documentation
+#     ci/verify.sh rest       the remaining tests that are not ignored, except for tests/tools
+#     ci/verify.sh STEP...    only these steps; each test program of the last stage is a step
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
+. ci/lib/packages.sh
 . ci/lib/steps.sh
-chosen=("$@")
-
-# A CI job builds only once, so the data for incremental builds would be wasted.
-[ -z "${CI:-}" ] || export CARGO_INCREMENTAL=0
+choose "$@"
 
 # The crates of the services' clients. Only the feature of a service may add them to an application.
 readonly client_crates='^(etcd-client|zookeeper-client|redis|tokio-postgres|rusqlite|kube|tonic|prost|rustls|ring|aws-lc|rsasl)([ -]|$)'
 readonly most_quickstart_crates=55
 
 scripts() {
-    local script
+    local file
     local scripts=(ci/*.sh ci/*/*.sh tests/examples/*.sh tests/tools/bench/*.sh .ci/run)
-    for script in "${scripts[@]}"; do
-        [ -x "$script" ] || { echo "$script is not executable" >&2; return 1; }
+    for file in "${scripts[@]}"; do
+        [ -x "$file" ] || { echo "$file is not executable" >&2; return 1; }
     done
     shellcheck "${scripts[@]}"
 }
@@ -39,7 +40,7 @@ single_msrv() {
         printf 'only the workspace may set rust-version; found:\n%s\n' "$declared" >&2
         return 1
     fi
-    for manifest in crates/*/Cargo.toml examples/Cargo.toml tests/Cargo.toml tests/*/Cargo.toml tests/tools/*/Cargo.toml; do
+    for manifest in crates/*/Cargo.toml examples/Cargo.toml tests/*/Cargo.toml tests/tools/*/Cargo.toml; do
         if ! grep -q '^rust-version\.workspace = true$' "$manifest"; then
             echo "$manifest does not inherit rust-version from the workspace" >&2
             return 1
@@ -84,6 +85,19 @@ small_quickstart() {
     fi
 }
 
+# Cargo must find every test, and the output must say why a test did not run.
+no_hidden_tests() {
+    local hidden
+    hidden=$(cargo metadata --locked --no-deps --format-version 1 | python3 -c '
+import json, sys
+for package in json.load(sys.stdin)["packages"]:
+    for target in package["targets"]:
+        if target["kind"] in (["lib"], ["test"]) and not target["test"]:
+            print(target["name"], "has test = false")')
+    hidden+=$(git grep --untracked -nF '#[ignore]' -- '*.rs' || true)
+    [ -z "$hidden" ] || { printf 'use #[ignore = "the reason"]:\n%s\n' "$hidden" >&2; return 1; }
+}
+
 manifests() {
     # ci/steps/release.sh is offline, and reads the manifests of the dependencies.
     cargo fetch --locked
@@ -91,6 +105,7 @@ manifests() {
     no_client_by_default
     no_kubernetes_version
     small_quickstart
+    no_hidden_tests
     ci/steps/release.sh
 }
 
@@ -99,69 +114,55 @@ linted() {
     RUSTC_WORKSPACE_WRAPPER=$PWD/ci/lib/linted.sh "$@"
 }
 
-lint() {
-    linted cargo check "${workspace[@]}" --all-targets
-    # The test programs that plain `cargo test` skips.
-    linted cargo check "${workspace[@]}" --test '*'
-}
-
 documentation() {
-    local doc=${CARGO_TARGET_DIR:-target}/doc
-    local document=(cargo doc "${workspace[@]}" --no-deps)
-    RUSTDOCFLAGS='--deny warnings' "${document[@]}"
-    # rustdoc links only to crates with existing pages, so build the pages of leasehold again.
-    rm "$doc/leasehold/index.html"
-    RUSTDOCFLAGS='--deny warnings' "${document[@]}"
+    local doc=${CARGO_TARGET_DIR:-target}/doc crate
+    # rustdoc links only to the crates that already have a folder.
+    for crate in crates/*; do mkdir -p "$doc/$(basename "${crate//-/_}")"; done
+    RUSTDOCFLAGS='--deny warnings' cargo doc "${without_tools[@]}" --lib --no-deps
     ci/steps/links.py "$doc"
 }
 
-# The gate's test programs that need servers, or take long. Plain `cargo test` leaves them out.
-readonly with_servers=(conformance_etcd conformance_postgres conformance_redis conformance_sqlite conformance_zookeeper security)
+# The test programs that ci/test.sh does not run completely.
+mapfile -t programs < <(programs_in tests/* crates/* | grep -vxFf <(programs_in "${essential_folders[@]}"))
+# ci/test.sh has run the unit tests of the core and the memory backend.
+readonly rest=("${without_tools[@]}" --exclude=leasehold-{core,memory}) units=(--lib --bin leasehold)
 
-build() {
-    cargo test "${workspace[@]}" --tests --no-run
-    cargo test "${workspace[@]}" "${with_servers[@]/#/--test=}" --no-run
-}
-
-# with_server PROGRAM [ARGUMENT...]
-with_server() {
-    cargo test "${workspace[@]}" --test "$1" -- "${@:2}"
+# run_program NAME: the tests mostly wait, so they get more threads than there are cores.
+run_program() {
+    local skipped=()
+    [[ $1 != conformance_@(etcd|zookeeper) ]] || skipped=("${essential_suites[@]/#/--skip=}")
+    RUST_TEST_THREADS=8 cargo test "${rest[@]}" --test "$1" -- "${skipped[@]}"
 }
 
 # Runs the quickstart without a server, and one example over each service.
 run_examples() {
     local examples=${CARGO_TARGET_DIR:-target}/debug/examples
-    cargo build "${workspace[@]}" --example quickstart --example compare
+    cargo build "${rest[@]}" --example quickstart --example compare
     "$examples/quickstart"
     ci/with-servers.sh "$examples/compare" --workers 4 --rounds 40
 }
 
-step install ci/install.sh gate
+step --shown test ci/test.sh
+[ "${chosen[*]}" = test ] || ci/install.sh gate
+
+begin_stage checks
 step scripts scripts
 step format cargo fmt --all --check
 step manifests manifests
 step layers ci/steps/layers.py
 step language ci/steps/language.py
 step links ci/steps/links.py
-step lint lint
+step lint linted cargo check "${workspace[@]}" --all-targets
 step documentation linted documentation
-step build build
-# Two test programs at a time keep two cores busy. The background steps have a separate process
-# group, which the trap ends after an interrupt.
-set -m
-{
-    step zookeeper with_server conformance_zookeeper
-    step etcd with_server conformance_etcd
-    step sqlite with_server conformance_sqlite
-    step security with_server security --test-threads=12
-} &
-set +m
-trap 'kill -- "-$!" 2>/dev/null || true; rm -rf "$results"' EXIT
-step unit cargo test "${workspace[@]}" --no-fail-fast --tests
-# `--doc` ignores `doctest = false`, and would build these two large crates for no test.
-step doc-tests cargo test "${workspace[@]}" --no-fail-fast --doc --exclude leasehold-chaos --exclude leasehold-simulation
-step redis with_server conformance_redis
-step postgres with_server conformance_postgres
+
+begin_stage rest
+step build cargo test "${rest[@]}" --no-run "${units[@]}" "${programs[@]/#/--test=}"
+! has_failed build || finish
+for program in "${programs[@]}"; do
+    concurrent step "$program" run_program "$program"
+done
+concurrent step doc-tests cargo test "${without_tools[@]}" --no-fail-fast --doc
+concurrent step unit cargo test "${rest[@]}" --no-fail-fast "${units[@]}"
 wait
 step examples run_examples
 

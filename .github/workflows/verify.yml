@@ -16,7 +16,10 @@ jobs:
       fail-fast: false
       matrix:
         include:
-          - { name: gate, command: ci/verify.sh }
+          # The three stages of ci/verify.sh.
+          - { name: test, command: ci/test.sh }
+          - { name: checks, command: ci/verify.sh checks }
+          - { name: rest, command: ci/verify.sh rest }
           - { name: public-api, command: ci/nightly.sh public-api }
     runs-on: ubuntu-latest
     timeout-minutes: 40

@@ -4,6 +4,3 @@
 # shellcheck disable=SC2034 # for the scripts that source this
 readonly published='leasehold-core leasehold-memory leasehold-tls leasehold-etcd leasehold-zookeeper leasehold-redis
     leasehold-postgres leasehold-sqlite leasehold-kubernetes leasehold leasehold-testkit leasehold-cli'
-
-# The libraries select no version of k8s-openapi, and no program does so in a build of a library.
-export K8S_OPENAPI_ENABLED_VERSION=1.33

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs a server version in the target directory, and prints the variable that selects it:
 #
-#     export "$(ci/lib/servers.sh etcd 3.7.4)"          from the Go module proxy, with Go 1.26 or later
+#     export "$(ci/lib/servers.sh etcd 3.7.4)"          from the Go module proxy, with Go 1.26+
 #     export "$(ci/lib/servers.sh zookeeper 3.9.6)"     from Maven Central, with mvn
 #     export "$(ci/lib/servers.sh redis 8.8.0)"         from conda-forge, with micromamba
 #     export "$(ci/lib/servers.sh valkey 9.1.0)"        from conda-forge, with micromamba

@@ -1,72 +1,122 @@
 #!/usr/bin/env bash
-# Runs named steps; sourced by ci/verify.sh and ci/nightly.sh. Each step has its own log, and prints
-# a line with its time and counts. A failed step does not stop the run. The summary lists the
-# failures with the commands that repeat them.
+# Runs named steps; sourced by ci/test.sh, ci/verify.sh and ci/nightly.sh. Each step has its own
+# log, and prints a line with its time and counts. A failed step does not stop the run. The summary
+# lists the failures with the commands that repeat them.
 
-# All gate and nightly builds select the same packages and features, so cargo builds nothing twice.
-# shellcheck disable=SC2034 # for the scripts that source this
-readonly workspace=(--locked --workspace --all-features)
+# A CI job builds only once, so the data for incremental builds would be wasted.
+[ -z "${CI:-}" ] || export CARGO_INCREMENTAL=0
 
-logs=$PWD/target/logs/$(basename "$0" .sh)
+script=ci/$(basename "$0")
+logs=${CARGO_TARGET_DIR:-$PWD/target}/logs/$(basename "$0" .sh)
 results=$(mktemp -d)
-readonly logs results
-trap 'rm -rf "$results"' EXIT
+readonly script logs results
 mkdir -p "$logs"
 
-# The steps to run; all if empty.
-chosen=()
+# Each concurrent step has a process group, which an interrupt does not reach.
+clean_up() {
+    local group
+    for group in $(jobs -pr); do kill -- "-$group" 2>/dev/null || true; done
+    rm -rf "$results"
+}
+trap clean_up EXIT
 
-# step NAME COMMAND...: runs the command, if the step is chosen.
+# The steps and stages to run; all if empty. A stage is a name for several steps.
+chosen=()
+stage=
+stages=()
+
+# choose NAME...: selects steps and stages. For an option, prints the script's header and exits.
+choose() {
+    if [[ " $*" == *' -'* ]]; then
+        sed -n '2,/^set/s/^# \{0,1\}//p' "$script" >&2
+        exit 2
+    fi
+    chosen=("$@")
+}
+
+# begin_stage NAME
+begin_stage() {
+    stage=$1
+    stages+=("$1")
+}
+
+# step [--shown] NAME COMMAND...: runs the command, if chosen. --shown also prints its output.
 step() {
-    local name=$1 status start=$SECONDS verdict=ok
+    local shown='' name status start=$SECONDS verdict=ok
+    [ "$1" != --shown ] || { shown=yes; shift; }
+    name=$1
     shift
-    if [ ${#chosen[@]} -gt 0 ] && [[ " ${chosen[*]} " != *" $name "* ]]; then
+    if [ ${#chosen[@]} -gt 0 ] && [[ " ${chosen[*]} " != *" $name "* && " ${chosen[*]} " != *" $stage "* ]]; then
         return
     fi
     echo unfinished >"$results/$name"
     # Read the status afterwards, because `set -e` has no effect in a tested command.
     set +e
-    (set -e && "$@") >"$logs/$name.log" 2>&1
+    if [ -n "$shown" ]; then
+        (set -e && "$@") 2>&1 | tee "$logs/$name.log"
+    else
+        (set -e && "$@") >"$logs/$name.log" 2>&1
+    fi
     status=$?
     set -e
     echo "$status" >"$results/$name"
     [ "$status" -eq 0 ] || verdict=FAILED
-    printf '%-6s %-19s %5d s  %s\n' "$verdict" "$name" $((SECONDS - start)) "$(summary "$logs/$name.log")"
+    printf '%-6s %-27s %5d s  %s\n' "$verdict" "$name" $((SECONDS - start)) "$(summary "$logs/$name.log")"
 }
 
-# summary LOG: prints the sum of the test results, or the last line of a step without tests.
+# concurrent step NAME COMMAND...: starts a step in the background. Test programs mostly wait, and
+# two at a time keep two cores busy.
+concurrent() {
+    while [ "$(jobs -pr | wc -l)" -ge 2 ]; do wait -n || true; done
+    set -m
+    "$@" </dev/null &
+    set +m
+}
+
+# has_failed NAME
+has_failed() {
+    [ -e "$results/$1" ] && [ "$(<"$results/$1")" != 0 ]
+}
+
+# summary LOG...: prints the sum of the test results, or the last line of a step without tests.
 summary() {
     awk '
         /^test result: / { passed += $4; failed += $6; ignored += $8; tests = 1 }
+        /^total: [0-9]+ passed/ { passed += $2; failed += $4; ignored += $6; tests = 1 }
         NF { last = $0 }
-        END { print tests ? passed " passed, " failed " failed, " ignored " ignored" : substr(last, 1, 100) }
-    ' "$1"
+        END { print tests ? passed " passed, " failed " failed, " ignored " skipped" : substr(last, 1, 100) }
+    ' "$@"
 }
 
-# finish: prints the verdict and the commands to repeat failed steps.
+# finish: waits for all steps. Prints the commands to repeat failed steps, and the total.
 finish() {
-    local name result failed=()
+    local name failed=() read_logs=() total
+    wait
     for name in "${chosen[@]}"; do
-        [ -e "$results/$name" ] || { echo "there is no step $name" >&2; exit 2; }
+        [[ -e $results/$name || " ${stages[*]} " == *" $name "* ]] || { echo "there is no step $name" >&2; exit 2; }
     done
-    for result in "$results"/*; do
-        [ "$(<"$result")" = 0 ] || failed+=("$(basename "$result")")
+    for name in "$results"/*; do
+        name=$(basename "$name")
+        read_logs+=("$logs/$name.log")
+        ! has_failed "$name" || failed+=("$name")
+    done
+    for name in "${failed[@]}"; do
+        printf '\n== %s failed; the end of %s:\n' "$name" "$logs/$name.log"
+        # The indentation keeps an outer script from counting these lines.
+        { grep -E 'panicked at|^error' -A 4 "$logs/$name.log" | head -n 40 || true; tail -n 15 "$logs/$name.log"; } | sed 's/^/  /'
     done
     if [ ${#failed[@]} -eq 0 ]; then
         printf '\nOK: all steps passed in %d s\n' "$SECONDS"
-        return
+    else
+        printf '\nFAILED: %s, in %d s. To repeat:\n' "${failed[*]}" "$SECONDS"
     fi
     for name in "${failed[@]}"; do
-        printf '\n== %s failed; the end of %s:\n' "$name" "$logs/$name.log"
-        grep -E 'panicked at|^error' -A 4 "$logs/$name.log" | head -n 40 || true
-        tail -n 15 "$logs/$name.log"
-    done
-    printf '\nFAILED: %s, in %d s. To repeat:\n' "${failed[*]}" "$SECONDS"
-    for name in "${failed[@]}"; do
-        printf '  ci/%s %s\n' "$(basename "$0")" "$name"
+        echo "  $script $name"
         failed_tests "$logs/$name.log"
     done
-    exit 1
+    total=$(summary "${read_logs[@]}")
+    [[ $total != *' passed, '*' skipped' ]] || echo "total: $total"
+    [ ${#failed[@]} -eq 0 ] || exit 1
 }
 
 # failed_tests LOG: prints a command per test program to repeat only its failed tests.
@@ -74,10 +124,9 @@ failed_tests() {
     awk -v nightly="${LEASEHOLD_NIGHTLY:+LEASEHOLD_NIGHTLY=$LEASEHOLD_NIGHTLY }" '
         /^failures:$/ { names = "" }
         /^    [a-zA-Z0-9_:-]+$/ { names = names " " $1 }
-        match($0, /to rerun pass `[^`]*`/) {
+        /^error/ && match($0, /to rerun pass `[^`]*`/) {
             target = substr($0, RSTART + 15, RLENGTH - 16)
-            sub(/^-p [^ ]+ /, "", target)
-            print "    " nightly "cargo test --locked --workspace --all-features " target " --" (names ? " --exact" names : "")
+            print "    " nightly "cargo test --all-features " target (names ? " --" names " --exact --include-ignored" : "")
             names = ""
         }
     ' "$1"

@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# Compiles a Curator program if necessary, and prints its class path: `ci/peers/curator-peer.sh [SOURCE]`.
-# The default is the tests' peer. A pom.xml beside the source selects a Maven release of Curator.
-# Without this file or without Maven, Debian's release is used.
+# Compiles a Curator program if necessary, and prints its class path: `ci/peers/curator-peer.sh
+# [SOURCE]`. The default is the tests' peer. A pom.xml beside the source selects a Maven release of
+# Curator. Without this file or without Maven, Debian's release is used.
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
-source=$root/${1:-crates/leasehold-zookeeper/tests/interop_zookeeper/curator/CuratorPeer.java}
+source=$root/${1:-crates/leasehold-zookeeper/tests/zookeeper_backend/interop/curator/CuratorPeer.java}
 pom=${source%/*}/pom.xml
 classes=$(realpath -m "${CARGO_TARGET_DIR:-$root/target}/peers/$(basename "$source" .java)")
 javac=${LEASEHOLD_JAVAC_BIN:-javac}

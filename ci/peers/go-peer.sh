@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Builds a program of tests/peers/go if necessary, and prints its path: `ci/peers/go-peer.sh [FOLDER]`.
-# The default is the peer of the interoperability tests, which uses etcd's own client.
+# Builds a program of tests/peers/go if necessary, and prints its path: `ci/peers/go-peer.sh
+# [FOLDER]`. The default is the peer of the interoperability tests, which uses etcd's own client.
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)

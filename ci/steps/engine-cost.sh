@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Counts the engine's instructions, allocations and allocated bytes per round of each scenario, with
-# valgrind and the memory backend. Fails if a count differs from the table in tests/tools/micro/README.md.
-# Fix or explain a higher cost. Record a lower cost, so it stays low.
+# valgrind and the memory backend. Fails if a count differs from the table in
+# tests/tools/micro/README.md. Fix or explain a higher cost. Record a lower cost, so it stays low.
 #
 #     ci/steps/engine-cost.sh [--write]     --write updates the table
 set -euo pipefail

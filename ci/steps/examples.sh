@@ -4,6 +4,8 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
+. ci/lib/packages.sh
+
 readonly target=${CARGO_TARGET_DIR:-target}
 readonly timeout_seconds=90 max_lines=40
 
@@ -14,8 +16,7 @@ run() {
 }
 
 if [ "${1:-}" != with-servers ]; then
-    # Use all features, to reuse the build of the tests.
-    cargo build --quiet --locked --workspace --all-features --examples --bin leasehold
+    cargo build --quiet "${without_tools[@]}" --examples --bin leasehold
     # The gate does not see these workspaces.
     for manifest in examples/{schedulers,sqlx}/Cargo.toml; do
         cargo fmt --check --manifest-path "$manifest"

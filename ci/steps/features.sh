@@ -1,10 +1,8 @@
 #!/usr/bin/env bash
-# Checks leasehold with one feature at a time: `ci/steps/features.sh FEATURE...`, where '' means none. No
-# code depends on a combination of features, so pairs need no check.
+# Checks leasehold with one feature at a time: `ci/steps/features.sh FEATURE...`, where '' means
+# none. No code depends on a combination of features, so pairs need no check.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
-
-. ci/lib/published.sh
 
 for feature in "$@"; do
     echo "features: ${feature:-none}"

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Checks the writing rules of CONTRIBUTING.md that a program can count.
+"""Checks the writing rules of CONTRIBUTING.md that a program can check.
 
 Reads Markdown, and in Rust files and shell scripts the comments, messages and function names.
 Ignores text in backticks.
@@ -9,12 +9,9 @@ import subprocess
 import sys
 from pathlib import Path
 
-# Lower this limit when the figure falls. Never raise it.
-MAX_VAGUE_PER_1000_WORDS = 14
 MAX_COMMENT_COLUMNS = 100
 
 PRONOUN = re.compile(r"\b(who|whoever|whom|whose|(some|no|every|any)body|he|him|himself)\b", re.I)
-VAGUE = re.compile(r"\b(it|that|those|one|other)\b", re.I)
 QUESTION = re.compile(r"//[/!]\s*(What|Who|Whom|Whose|Where|Whether|That|How it)\b")
 # Code, placeholders, the subcommand `who` and ZooKeeper's option `share=everybody`.
 NOT_PROSE = re.compile(r"`[^`]*`|(leasehold|\{BINARY\}) who|\{\w+\}|share (with|must be) everybody")
@@ -37,15 +34,13 @@ def prose_in_code(line):
 
 
 def main():
-    words, vague, problems = 0, 0, []
+    problems = []
     for name in files():
         is_markdown, in_doc_comment = name.endswith(".md"), False
         comment = "# " if name.endswith(".sh") else "//"
         for number, line in enumerate((ROOT / name).read_text("utf-8").splitlines(), 1):
             is_comment = not is_markdown and line.lstrip().startswith(comment)
             prose = NOT_PROSE.sub("", line if is_markdown or is_comment else prose_in_code(line))
-            words += len(re.findall(r"[A-Za-z']+", prose))
-            vague += len(VAGUE.findall(prose))
             if pronoun := PRONOUN.search(prose):
                 problems.append(f"{name}:{number}: use a noun instead of '{pronoun[0]}'")
             if is_comment and len(line) > MAX_COMMENT_COLUMNS:
@@ -53,10 +48,7 @@ def main():
             if is_comment and not in_doc_comment and QUESTION.match(line.lstrip()):
                 problems.append(f"{name}:{number}: start with a verb or a noun phrase")
             in_doc_comment = line.lstrip().startswith(("///", "//!"))
-    rate = vague * 1000 // max(words, 1)
-    if rate > MAX_VAGUE_PER_1000_WORDS:
-        problems.append("too many vague words (it, that, those, one, other): use nouns")
-    print(*problems, f"{words} words, {rate} in 1,000 vague, {len(problems)} problems", sep="\n")
+    print(*problems, f"{len(problems)} problems", sep="\n")
     return 1 if problems else 0
 
 

@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
-# Type-checks the published libraries for macOS and Windows, and the command for macOS. Nothing is
-# linked or run. Needs rustup.
+# Type-checks the published libraries for macOS and Windows, and the command and the tests for
+# macOS. Nothing is linked or run. Needs rustup.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
+. ci/lib/packages.sh
 . ci/lib/published.sh
 
 # All features but `zookeeper-tls` and `kubernetes`, which need a C compiler for the target.
@@ -23,3 +24,7 @@ done
 # SQLite needs Unix.
 cargo check --locked --package leasehold-sqlite --target aarch64-apple-darwin
 cargo check --locked --package leasehold-cli --no-default-features --target aarch64-apple-darwin
+# The tests must compile without the fixtures' Linux parts. The overrides skip the C code.
+aws_lc=$(cargo pkgid aws-lc-sys | sed 's/.*@//; s/\./_/g')
+cargo check "${without_tools[@]}" --tests --target aarch64-apple-darwin \
+    --config=target.aarch64-apple-darwin.{"ring_core_${ring}_","aws_lc_$aws_lc",sqlite3}.'rustc-cfg=[]'

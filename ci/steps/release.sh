@@ -13,7 +13,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 no_unsafe_code() {
     local manifest
     grep -qx 'unsafe_code = "forbid"' Cargo.toml || { echo 'the workspace does not forbid unsafe code' >&2; return 1; }
-    for manifest in crates/*/Cargo.toml examples/Cargo.toml tests/Cargo.toml tests/*/Cargo.toml tests/tools/*/Cargo.toml; do
+    for manifest in crates/*/Cargo.toml examples/Cargo.toml tests/*/Cargo.toml tests/tools/*/Cargo.toml; do
         if ! grep -A 1 -x '\[lints\]' "$manifest" | grep -qx 'workspace = true'; then
             echo "$manifest does not inherit the workspace's lints" >&2
             return 1
@@ -89,8 +89,9 @@ MANIFEST
         tar --extract --file "$target/package/$crate-$version.crate" --touch --directory "$dir"
         echo "$crate.path = '$crate-$version'" >>"$dir/Cargo.toml"
     done
-    unset K8S_OPENAPI_ENABLED_VERSION
-    cargo run --quiet --manifest-path "$dir/Cargo.toml" --target-dir "$target/consumer" | grep 'fencing token'
+    # Leave the repository, because its .cargo/config.toml selects a version of k8s-openapi.
+    cd "$dir"
+    cargo run --quiet --target-dir "$target/consumer" | grep 'fencing token'
 )
 
 case ${1:-} in

@@ -7,6 +7,8 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
+. ci/lib/packages.sh
+
 # etcd and ZooKeeper: the newest release of each supported series. Redis, Valkey and PostgreSQL:
 # the versions in conda-forge.
 readonly versions='etcd 3.5.36
@@ -28,7 +30,7 @@ try() {
     selected=$(ci/lib/servers.sh "$1" "$2")
     printf '\n== %s %s\n' "$1" "$2"
     # The gate's selection of cases: each version gets a few minutes.
-    env LEASEHOLD_NIGHTLY=0 "$selected" cargo test --locked --workspace --all-features --test "conformance_$service"
+    env LEASEHOLD_NIGHTLY=0 "$selected" cargo test "${without_tools[@]}" --test "conformance_$service"
     env "$selected" ci/chaos.sh --service "$service" --minutes 2
 }
 

@@ -1,29 +1,32 @@
 //! The conformance suites of the contract, the mutex and the other recipes, on a real Redis.
 
-use std::process::ExitCode;
-use std::sync::Arc;
+#[cfg(not(target_os = "linux"))]
+use leasehold_fixtures::needs_linux as main;
 
-use leasehold_core::backend::LockBackend;
-use leasehold_fixtures::services::RedisTestService;
-use leasehold_redis::{RedisBackend, RedisConfig};
-use leasehold_testkit::contract::{Access, TestService};
+#[cfg(target_os = "linux")]
+fn main() -> std::process::ExitCode {
+    use std::sync::Arc;
 
-const ONE_HOST: &str = "a single server has one host; the cases of a cluster test lists";
+    use leasehold_core::backend::LockBackend;
+    use leasehold_fixtures::services::RedisTestService;
+    use leasehold_redis::{RedisBackend, RedisConfig};
+    use leasehold_testkit::contract::{Access, TestService};
 
-fn connect(access: Access) -> Arc<dyn LockBackend> {
-    let [host] = &access.hosts[..] else { unreachable!("{ONE_HOST}") };
-    let mut config = RedisConfig::new(host).resolver(access.resolver);
-    if let Some((user, password)) = access.login {
-        config = config.user(user, password);
+    const ONE_HOST: &str = "a single server has one host; the cases of a cluster test lists";
+
+    fn connect(access: Access) -> Arc<dyn LockBackend> {
+        let [host] = &access.hosts[..] else { unreachable!("{ONE_HOST}") };
+        let mut config = RedisConfig::new(host).resolver(access.resolver);
+        if let Some((user, password)) = access.login {
+            config = config.user(user, password);
+        }
+        Arc::new(RedisBackend::new(config).expect("an endpoint"))
     }
-    Arc::new(RedisBackend::new(config).expect("an endpoint"))
-}
 
-async fn redis() -> Arc<dyn TestService> {
-    Arc::new(RedisTestService::start(connect).await)
-}
+    async fn redis() -> Arc<dyn TestService> {
+        Arc::new(RedisTestService::start(connect).await)
+    }
 
-fn main() -> ExitCode {
     let skipped = [
         ("operators::a_silent_first_host_is_passed_over", ONE_HOST),
         ("operators::a_frozen_first_host_is_passed_over", ONE_HOST),

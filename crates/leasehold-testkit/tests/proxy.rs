@@ -258,6 +258,7 @@ async fn dropped_replies_are_lost_and_the_connection_with_them() {
 }
 
 #[tokio::test]
+#[ignore = "needs an idle machine"]
 async fn delay_is_a_latency_each_way() {
     let (_echo, proxy, mut client) = after_echo("before").await;
     let delay = Duration::from_millis(100);

@@ -2,7 +2,7 @@
 # Measures all results again: each service over the network and on loopback, and the load of held
 # locks.
 #
-#     tests/tools/bench/all.sh [OPTION...]   options for the first part; see `leasehold-bench run --help`
+#     tests/tools/bench/all.sh [OPTION...]   for the first part; see `leasehold-bench run --help`
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../../.."
 

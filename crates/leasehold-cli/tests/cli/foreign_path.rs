@@ -30,6 +30,7 @@ fn etcdctl(server: &EtcdServer, arguments: &[&str]) -> Command {
 }
 
 #[tokio::test]
+#[ignore = "needs etcdctl"]
 async fn etcdctl_and_the_command_keep_each_other_out() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     // While etcdctl holds the lock, `run` fails and the holder is listed.

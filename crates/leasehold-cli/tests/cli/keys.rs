@@ -69,6 +69,7 @@ async fn a_key_or_a_hangup_ends_the_job_and_prevents_the_record() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn ctrl_c_is_noticed_without_a_shell() {
     let (_server, url) = &start_redis().await;
     let job = Job::new(&GRACEFUL_SCRIPT.replace("sh -c", "bash -c"));

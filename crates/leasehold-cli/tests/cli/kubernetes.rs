@@ -9,6 +9,7 @@ use crate::support::{json_output, output, spawn_cli, spawn_holder, status, text}
 
 /// A single test, because the server takes long to start.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs kube-apiserver"]
 async fn over_kubernetes() {
     let etcd = EtcdServer::start(ServerOptions::default()).await;
     let server = KubernetesServer::over(&etcd).await;

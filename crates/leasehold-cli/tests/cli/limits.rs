@@ -168,6 +168,7 @@ async fn permits_are_shared_under_the_smallest_limit() {
 /// As with sudo, the command runs as root and leasehold does not.
 #[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn a_command_of_another_user_is_waited_for() {
     const NOBODY: u32 = 65534;
     let server = RedisServer::start(ServerOptions::default()).await;

@@ -34,6 +34,7 @@ async fn burst(cluster: &EtcdCluster, job: impl Fn(&str) -> Command) -> (usize, 
 }
 
 #[tokio::test]
+#[ignore = "needs etcdctl"]
 async fn forty_jobs_run_with_no_more_logins_than_etcdctl_needs() {
     let cluster = EtcdCluster::start(ServerOptions::default()).await;
     for setup in ["user add root:r", "user grant-role root root", "auth enable"] {

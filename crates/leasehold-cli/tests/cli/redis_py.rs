@@ -27,7 +27,7 @@ async fn python(server: &RedisServer) -> Worker {
     assert!(made.status.success(), "ci/peers/python-venv.sh failed: {}", text(&made.stderr));
     let endpoint = server.endpoint();
     let (_, port) = endpoint.rsplit_once(':').unwrap();
-    let program = root.join("crates/leasehold-redis/tests/redis_py/worker.py");
+    let program = root.join("crates/leasehold-redis/tests/redis_backend/redis_py/worker.py");
     let mut worker = Worker::start(text(&made.stdout).trim(), [program.to_str().unwrap(), port, "0"]);
     worker.expect("ready").await;
     worker
@@ -39,6 +39,7 @@ async fn request(python: &mut Worker, line: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs redis-py"]
 async fn python_and_the_command_keep_each_other_out() {
     let requirements = include_str!("../../../../ci/peers/python-requirements.txt");
     let version = requirements.lines().find_map(|line| line.strip_prefix("redis=="));
@@ -84,6 +85,7 @@ async fn python_and_the_command_keep_each_other_out() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs an idle machine"]
 async fn a_key_is_kept_lost_and_given_up() {
     let server = RedisServer::start(ServerOptions::default()).await;
     let url = &format!("redis://{}/3?ttl=2s", server.endpoint());

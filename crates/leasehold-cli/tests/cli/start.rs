@@ -29,6 +29,7 @@ async fn once_without_an_occurrence_hides_an_outer_occurrence() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn a_job_starts_without_proc_and_through_the_loader() {
     let (_server, url) = &start_redis().await;
     let job = Job::new("exit 3");
@@ -41,6 +42,7 @@ async fn a_job_starts_without_proc_and_through_the_loader() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn a_lack_of_descriptors_or_threads_gives_an_error_before_the_job_starts() {
     let (_server, url) = &start_redis().await;
     let job = Job::new("");

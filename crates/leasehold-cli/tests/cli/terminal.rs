@@ -98,6 +98,7 @@ async fn a_stopped_command_is_ended_by_the_shells_kill() {
 
 /// The process group of leasehold then has no id in its PID namespace.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn a_command_in_a_new_pid_namespace_reads_the_terminal() {
     let (_server, url) = start_redis().await;
     let mut shell = Shell::start(&url);

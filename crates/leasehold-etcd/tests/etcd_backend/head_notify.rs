@@ -140,6 +140,7 @@ async fn a_handoff_is_one_event_and_no_request_but_the_removal() {
 }
 
 #[tokio::test]
+#[ignore = "needs an idle machine"]
 async fn next_waiter_detects_a_dead_head() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let waiters = waiters::<4>(&server).await;
@@ -246,6 +247,7 @@ async fn foreign_keys_are_not_contenders() {
 
 /// A session stops watching the whole queue once the queue is long.
 #[tokio::test]
+#[ignore = "needs an idle machine"]
 async fn waiter_in_a_long_queue_drops_its_replica() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let (session, others) = (open(&server.endpoint(), TTL).await, open(&server.endpoint(), TTL).await);

@@ -7,6 +7,7 @@ mod costs;
 mod faults;
 mod fixture;
 mod head_notify;
+mod interop;
 mod names;
 mod operators;
 mod overload;

@@ -131,6 +131,7 @@ async fn a_new_session_opens_after_a_restore_to_before_the_login() {
 
 /// A member that is 5,000 entries behind answers each write with "too many requests".
 #[tokio::test]
+#[ignore = "needs root"]
 async fn sessions_leave_a_member_that_defragments() {
     let cluster = EtcdCluster::start(ServerOptions::default()).await;
     let leader = cluster.leader().await;

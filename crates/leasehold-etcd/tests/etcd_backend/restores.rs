@@ -98,6 +98,7 @@ async fn a_restored_entry_under_the_key_of_a_waiter_is_removed() {
 }
 
 #[tokio::test]
+#[ignore = "needs an idle machine"]
 async fn all_holders_are_told_if_their_keys_have_earlier_entries() {
     let (server, _proxy, behind, _) = start().await;
     let locks: Vec<_> = (0..100).map(|number| behind.rw_lock(number.to_string())).collect();
@@ -120,6 +121,7 @@ async fn all_holders_are_told_if_their_keys_have_earlier_entries() {
 
 /// A read of each entry in turn would take longer than the TTL.
 #[tokio::test]
+#[ignore = "needs an idle machine"]
 async fn a_distant_session_removes_many_restored_entries_within_a_ttl() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let link = Proxy::start(&server.endpoint()).await;

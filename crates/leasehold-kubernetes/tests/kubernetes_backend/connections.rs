@@ -15,6 +15,7 @@ use crate::support::*;
 
 /// client-go#374
 #[tokio::test]
+#[ignore = "needs kube-apiserver"]
 async fn a_pool_of_dead_connections_is_replaced_within_the_ttl() {
     let place = Place::new().await;
     let holder = place.connect(place.via_proxy(), TTL).await;
@@ -27,6 +28,7 @@ async fn a_pool_of_dead_connections_is_replaced_within_the_ttl() {
 
 /// controller-runtime#3092
 #[tokio::test]
+#[ignore = "needs kube-apiserver"]
 async fn renewals_and_releases_do_not_wait_for_the_requests_of_the_application() {
     let place = Place::new().await;
     let url = format!(
@@ -48,6 +50,7 @@ async fn renewals_and_releases_do_not_wait_for_the_requests_of_the_application()
 
 /// gardener#7625
 #[tokio::test]
+#[ignore = "needs kube-apiserver"]
 async fn a_lock_is_kept_while_each_renewal_takes_a_quarter_of_the_ttl() {
     let place = Place::new().await;
     let guard = place.connect(place.via_gateway(), TTL).await.mutex("a").lock().await.unwrap();
@@ -62,6 +65,7 @@ async fn a_lock_is_kept_while_each_renewal_takes_a_quarter_of_the_ttl() {
 }
 
 #[tokio::test]
+#[ignore = "needs kube-apiserver"]
 async fn a_creation_that_arrives_after_its_504_and_the_release_fails() {
     let place = Place::new().await;
     let node = place.connect(place.via_gateway(), HOUR).await;
@@ -75,6 +79,7 @@ async fn a_creation_that_arrives_after_its_504_and_the_release_fails() {
 
 /// A repeated compare-and-set would report a conflict, and the counter would add again.
 #[tokio::test]
+#[ignore = "needs kube-apiserver"]
 async fn kube_does_not_repeat_a_write_after_a_504() {
     let place = Place::new().await;
     let own = place.connect(place.via_gateway(), HOUR).await;
@@ -93,6 +98,7 @@ async fn kube_does_not_repeat_a_write_after_a_504() {
 }
 
 #[tokio::test]
+#[ignore = "needs kube-apiserver"]
 async fn a_429_is_waited_out_and_a_404_of_a_proxy_ends_no_session() {
     let place = Place::new().await;
     let node = place.connect(place.via_gateway(), TTL).await;
@@ -108,6 +114,7 @@ async fn a_429_is_waited_out_and_a_404_of_a_proxy_ends_no_session() {
 }
 
 #[tokio::test]
+#[ignore = "needs kube-apiserver"]
 async fn a_watch_is_replaced_after_a_410_inside_the_stream() {
     let place = Place::new().await;
     let (holder, waiter) = (place.node().await, place.connect(place.via_gateway(), HOUR).await);
@@ -121,6 +128,7 @@ async fn a_watch_is_replaced_after_a_410_inside_the_stream() {
 
 /// A watch from a future version behaves in this way.
 #[tokio::test]
+#[ignore = "needs kube-apiserver"]
 async fn a_watch_that_does_not_show_the_renewals_is_replaced() {
     let place = Place::new().await;
     let _node = place.connect(place.via_gateway(), TTL).await;
@@ -131,6 +139,7 @@ async fn a_watch_that_does_not_show_the_renewals_is_replaced() {
 
 /// kubernetes#107457: the API server keeps running, with a cache from the future.
 #[tokio::test]
+#[ignore = "needs kube-apiserver"]
 async fn locks_exclude_each_other_after_a_restore_of_etcd_alone() {
     let place = Place::new().await;
     place.servers.retire();
@@ -158,6 +167,7 @@ async fn locks_exclude_each_other_after_a_restore_of_etcd_alone() {
 /// The server replays the forgotten events up to its cache's revision, and skips the new events up
 /// to there. So the watch skips the holder's creation, or also its stamp, without any silence.
 #[tokio::test]
+#[ignore = "needs kube-apiserver"]
 async fn a_holder_that_a_replaying_watch_has_skipped_keeps_its_lock() {
     join_all([1, 2].map(async |skipped_writes: u64| {
         let place = Place::new().await;

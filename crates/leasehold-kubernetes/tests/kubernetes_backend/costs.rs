@@ -6,6 +6,7 @@ use tokio::time::sleep;
 use crate::support::*;
 
 #[tokio::test]
+#[ignore = "needs kube-apiserver"]
 async fn a_grant_is_a_creation_a_stamp_and_a_deletion() {
     let place = Place::new().await;
     let node = place.connect(place.via_gateway(), HOUR).await;
@@ -22,6 +23,7 @@ async fn a_grant_is_a_creation_a_stamp_and_a_deletion() {
 }
 
 #[tokio::test]
+#[ignore = "needs kube-apiserver"]
 async fn a_waiter_sends_only_upkeep_and_no_read_can_be_stale() {
     let place = Place::new().await;
     let (holder, waiter) =

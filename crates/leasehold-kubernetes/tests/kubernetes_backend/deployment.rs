@@ -15,6 +15,7 @@ const POD: &str = r#"mount -t tmpfs none /run && mkdir -p /run/secrets/kubernete
     ln -s "$1" /run/secrets/kubernetes.io/serviceaccount && hostname "$2" && exec "$3""#;
 
 #[tokio::test]
+#[ignore = "needs kube-apiserver and root"]
 async fn the_deployed_controller_reconciles_only_while_it_leads() {
     let example = std::env::current_exe().unwrap().with_file_name("../examples/controller");
     assert!(example.exists(), "run: cargo build --workspace --all-features --example controller");

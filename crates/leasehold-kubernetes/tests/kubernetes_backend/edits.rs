@@ -8,6 +8,7 @@ use crate::support::*;
 
 /// client-go#1289
 #[tokio::test]
+#[ignore = "needs kube-apiserver"]
 async fn foreign_labels_and_finalizers_keep_the_order_and_do_not_stop_a_release() {
     let place = Place::new().await;
     let (holder, waiter) = (place.connect(place.via_gateway(), TTL).await, place.node().await);
@@ -30,6 +31,7 @@ async fn foreign_labels_and_finalizers_keep_the_order_and_do_not_stop_a_release(
 }
 
 #[tokio::test]
+#[ignore = "needs kube-apiserver"]
 async fn an_edit_before_the_stamp_moves_an_entry_back_only_until_its_successor_waits() {
     let place = Place::new().await;
     let (first, second) =
@@ -58,6 +60,7 @@ async fn an_edit_before_the_stamp_moves_an_entry_back_only_until_its_successor_w
 }
 
 #[tokio::test]
+#[ignore = "needs kube-apiserver"]
 async fn a_damaged_or_deleted_lease_ends_only_the_holds_that_depend_on_it() {
     let place = Place::new().await;
     let waiter = place.node().await;
@@ -92,6 +95,7 @@ async fn a_damaged_or_deleted_lease_ends_only_the_holds_that_depend_on_it() {
 
 /// A PUT would create the deleted Leases again.
 #[tokio::test]
+#[ignore = "needs kube-apiserver"]
 async fn neither_a_late_renewal_nor_a_copy_brings_a_deleted_lease_back() {
     let place = Place::new().await;
     let holder = place.connect(place.via_gateway(), TTL).await;
@@ -114,6 +118,7 @@ async fn neither_a_late_renewal_nor_a_copy_brings_a_deleted_lease_back() {
 }
 
 #[tokio::test]
+#[ignore = "needs kube-apiserver"]
 async fn a_damaged_register_names_its_lease_and_a_foreign_namesake_is_never_changed() {
     let place = Place::new().await;
     let register = place.node().await.register("a");
@@ -132,6 +137,7 @@ async fn a_damaged_register_names_its_lease_and_a_foreign_namesake_is_never_chan
 }
 
 #[tokio::test]
+#[ignore = "needs kube-apiserver"]
 async fn a_holder_that_misses_an_edit_and_its_undoing_is_told() {
     let place = Place::new().await;
     let (holder, waiter) = (place.connect(place.via_proxy(), HOUR).await, place.node().await);
@@ -149,6 +155,7 @@ async fn a_holder_that_misses_an_edit_and_its_undoing_is_told() {
 }
 
 #[tokio::test]
+#[ignore = "needs kube-apiserver"]
 async fn a_write_repairs_the_labels_of_a_register() {
     let place = Place::new().await;
     let register = place.node().await.register("r");

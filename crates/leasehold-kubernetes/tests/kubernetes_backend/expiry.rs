@@ -18,6 +18,7 @@ const OVERDUE: Duration = TTL.saturating_add(Duration::from_secs(2));
 
 /// kubernetes#23731, #44887 and #47671
 #[tokio::test]
+#[ignore = "needs kube-apiserver"]
 async fn a_holder_with_hanging_renewals_is_told_before_a_waiter_with_a_shorter_ttl_is_granted() {
     let place = Place::new().await;
     let (holder, waiter) =
@@ -31,6 +32,7 @@ async fn a_holder_with_hanging_renewals_is_told_before_a_waiter_with_a_shorter_t
 }
 
 #[tokio::test]
+#[ignore = "needs kube-apiserver"]
 async fn an_observer_that_sees_no_renewals_removes_no_living_session() {
     let place = Place::new().await;
     let (holder, waiter) =
@@ -44,6 +46,7 @@ async fn an_observer_that_sees_no_renewals_removes_no_living_session() {
 }
 
 #[tokio::test]
+#[ignore = "needs kube-apiserver"]
 async fn the_first_try_of_a_new_session_outwaits_a_dead_holder() {
     let place = Place::new().await;
     let dead = place.connect(place.via_proxy(), TTL).await;
@@ -70,6 +73,7 @@ async fn the_first_try_of_a_new_session_outwaits_a_dead_holder() {
 }
 
 #[tokio::test]
+#[ignore = "needs kube-apiserver"]
 async fn a_wrong_clock_of_the_server_ends_no_session() {
     let place = Place::new().await;
     let holder = place.connect(place.direct(), TTL).await;
@@ -85,6 +89,7 @@ async fn a_wrong_clock_of_the_server_ends_no_session() {
 }
 
 #[tokio::test]
+#[ignore = "needs kube-apiserver"]
 async fn sessions_that_were_never_closed_do_not_pile_up() {
     let place = Place::new().await;
     let backend =
@@ -100,6 +105,7 @@ async fn sessions_that_were_never_closed_do_not_pile_up() {
 }
 
 #[tokio::test]
+#[ignore = "needs kube-apiserver"]
 async fn an_idle_session_removes_the_entries_of_a_deleted_session() {
     let place = Place::new().await;
     let (dead, _idle) =
@@ -111,6 +117,7 @@ async fn an_idle_session_removes_the_entries_of_a_deleted_session() {
 }
 
 #[tokio::test]
+#[ignore = "needs kube-apiserver"]
 async fn foreign_edits_do_not_keep_a_dead_session_alive() {
     let place = Place::new().await;
     let (dead, waiter) = (place.connect(place.via_proxy(), TTL).await, place.node().await);
@@ -127,6 +134,7 @@ async fn foreign_edits_do_not_keep_a_dead_session_alive() {
 }
 
 #[tokio::test]
+#[ignore = "needs kube-apiserver"]
 async fn a_try_outwaits_a_dead_holder_behind_a_waiter_that_gives_up() {
     let place = Place::new().await;
     let _held = place.connect(place.via_proxy(), TTL).await.mutex("a").lock().await.unwrap();
@@ -143,6 +151,7 @@ async fn a_try_outwaits_a_dead_holder_behind_a_waiter_that_gives_up() {
 }
 
 #[tokio::test]
+#[ignore = "needs kube-apiserver"]
 async fn foreign_edits_between_listings_do_not_keep_a_dead_session_alive() {
     let place = Place::new().await;
     let (dead, waiter) =

@@ -11,6 +11,7 @@ async fn catch_write(place: &Place, is_commit: bool) -> CaughtRequest {
 }
 
 #[tokio::test]
+#[ignore = "needs kube-apiserver"]
 async fn a_write_of_a_removed_holder_never_appears_after_the_next_holder_has_read() {
     let place = Place::new().await;
     let (old, new) = (place.connect(place.via_gateway(), HOUR).await, place.node().await);
@@ -35,6 +36,7 @@ async fn a_write_of_a_removed_holder_never_appears_after_the_next_holder_has_rea
 }
 
 #[tokio::test]
+#[ignore = "needs kube-apiserver"]
 async fn a_writer_learns_of_a_commit_by_a_reader_even_after_a_further_write() {
     let place = Place::new().await;
     let (writer, reader) = (place.connect(place.via_gateway(), HOUR).await, place.node().await);
@@ -52,6 +54,7 @@ async fn a_writer_learns_of_a_commit_by_a_reader_even_after_a_further_write() {
 }
 
 #[tokio::test]
+#[ignore = "needs kube-apiserver"]
 async fn two_values_of_the_largest_size_fit_into_the_annotations() {
     let place = Place::new().await;
     let (node, name) = (place.node().await, "锁".repeat(85));

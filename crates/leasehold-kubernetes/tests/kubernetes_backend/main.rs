@@ -1,5 +1,7 @@
 //! The behaviour that is specific to Kubernetes, on a real API server.
 
+#![cfg(target_os = "linux")]
+
 mod connections;
 mod costs;
 mod deployment;

@@ -20,6 +20,7 @@ fn assert_refused<T>(result: Result<T, Error>, kind: ErrorKind, text: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs kube-apiserver"]
 async fn a_terminating_namespace_keeps_its_holds_and_tokens_rise_in_its_successor() {
     let place = Place::new().await;
     let node = place.connect(place.direct(), TTL).await;
@@ -54,6 +55,7 @@ async fn a_terminating_namespace_keeps_its_holds_and_tokens_rise_in_its_successo
 }
 
 #[tokio::test]
+#[ignore = "needs kube-apiserver"]
 async fn each_missing_verb_is_named_before_any_lock() {
     let mut place = Place::new().await;
     for missing in VERBS {
@@ -69,6 +71,7 @@ async fn each_missing_verb_is_named_before_any_lock() {
 
 /// actor-ts#760
 #[tokio::test]
+#[ignore = "needs kube-apiserver"]
 async fn rotated_tokens_cost_no_lock() {
     let place = Place::new().await;
     let (api, accounts) = (place.api(), format!("/api/v1/namespaces/{}/serviceaccounts", place.namespace));
@@ -98,6 +101,7 @@ async fn rotated_tokens_cost_no_lock() {
 }
 
 #[tokio::test]
+#[ignore = "needs kube-apiserver"]
 async fn a_backend_does_not_follow_its_kubeconfig_to_another_server() {
     let place = Place::new().await;
     let kubeconfig = place.via_proxy();
@@ -109,6 +113,7 @@ async fn a_backend_does_not_follow_its_kubeconfig_to_another_server() {
 }
 
 #[tokio::test]
+#[ignore = "needs kube-apiserver"]
 async fn a_bad_configuration_is_reported_without_its_secrets() {
     let place = Place::new().await;
     let (api, url) = (place.api(), format!("https://{}", place.api().endpoint()));

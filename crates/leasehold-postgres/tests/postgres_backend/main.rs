@@ -1,5 +1,7 @@
 //! PostgreSQL-specific tests against real servers, beyond the conformance suites.
 
+#![cfg(target_os = "linux")]
+
 // Only the conformance suites use the test service's fault injection.
 #[allow(dead_code)]
 #[path = "../service/mod.rs"]

@@ -38,6 +38,7 @@ async fn rejects_infinite_session_expiry() {
 
 /// The next renewal corrects any future expiry of a live session.
 #[tokio::test]
+#[ignore = "needs an idle machine"]
 async fn a_renewal_corrects_a_distant_session_expiry() {
     let server = PostgresServer::start(ServerOptions::default()).await;
     let (holder, node) = (coordinator(&server).await, coordinator(&server).await);

@@ -16,6 +16,7 @@ mod names;
 mod operators;
 mod predecessor;
 mod quorum_lock;
+mod redis_py;
 mod registers;
 mod replicas;
 mod rotation;

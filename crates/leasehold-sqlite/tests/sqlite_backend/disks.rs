@@ -36,6 +36,7 @@ fn fill(place: &Place) {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_full_disk_refuses_new_sessions_and_leaves_the_file_as_it_was() {
     for exists in [false, true] {
         let place = Place::new();
@@ -53,6 +54,7 @@ async fn a_full_disk_refuses_new_sessions_and_leaves_the_file_as_it_was() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_holder_keeps_its_lock_on_a_full_disk() {
     let place = Place::new();
     let _disk = Mount::small_disk(&place);
@@ -68,6 +70,7 @@ async fn a_holder_keeps_its_lock_on_a_full_disk() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_read_only_mount_is_refused() {
     let (place, view) = (Place::new(), Place::new());
     place.create().await;
@@ -78,6 +81,7 @@ async fn a_read_only_mount_is_refused() {
 
 /// This is the effect of `docker run --volume locks.db:/locks.db`.
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_file_that_is_mounted_without_its_directory_is_refused() {
     let (place, view) = (Place::new(), Place::new());
     place.create().await;
@@ -88,6 +92,7 @@ async fn a_file_that_is_mounted_without_its_directory_is_refused() {
 
 /// FUSE is the only remote file system that needs no server.
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_remote_file_system_is_refused() {
     let (place, view) = (Place::new(), Place::new());
     let _mount = Mount::new("bindfs", &[place.0.path().to_str().unwrap()], view.0.path());
@@ -101,6 +106,7 @@ async fn a_remote_file_system_is_refused() {
 
 /// A power failure keeps what was flushed.
 #[tokio::test]
+#[ignore = "needs strace, and the right to trace"]
 async fn tokens_and_registers_are_flushed_before_the_caller_sees_them() {
     let (place, log) = (Place::new(), Place::new());
     let trace = log.path("trace");
@@ -125,6 +131,7 @@ async fn tokens_and_registers_are_flushed_before_the_caller_sees_them() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_failed_removal_keeps_the_proof_of_death() {
     let place = Place::new();
     let _disk = Mount::small_disk(&place);

@@ -1,6 +1,6 @@
 //! The behaviour that is specific to a file: dead processes, clocks, permissions and bad input.
 //!
-//! The tests mount file systems and change users, so they need root.
+//! Some tests mount file systems or change users, so they need root.
 
 #![cfg(target_os = "linux")]
 

@@ -43,6 +43,7 @@ fn assert_files(place: &Place, owner: Option<u32>, file_mode: u32, directory_mod
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_new_file_is_private() {
     for mode in [0o755, 0o775, 0o1777] {
         let place = Place::new();
@@ -54,6 +55,7 @@ async fn a_new_file_is_private() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn the_users_of_a_group_directory_share_their_locks() {
     let place = Place::new();
     set_up(place.0.path(), 0, 0o2770);
@@ -69,6 +71,7 @@ async fn the_users_of_a_group_directory_share_their_locks() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn root_does_not_lock_the_owner_out() {
     let place = Place::new();
     set_up(place.0.path(), 60_001, 0o700);
@@ -78,6 +81,7 @@ async fn root_does_not_lock_the_owner_out() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_read_only_directory_or_file_is_refused_and_left_as_it_was() {
     for (directory_mode, file_mode) in [(0o555, None), (0o555, Some(0o666)), (0o777, Some(0o444))] {
         let place = Place::new();
@@ -94,6 +98,7 @@ async fn a_read_only_directory_or_file_is_refused_and_left_as_it_was() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_directory_of_sessions_that_a_stranger_owns_is_refused() {
     let place = Place::new();
     set_up(place.0.path(), 0, 0o1777);
@@ -104,6 +109,7 @@ async fn a_directory_of_sessions_that_a_stranger_owns_is_refused() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_log_or_journal_that_a_stranger_owns_is_refused() {
     for suffix in ["-journal", "-wal", "-shm"] {
         let place = Place::new();
@@ -122,6 +128,7 @@ async fn a_log_or_journal_that_a_stranger_owns_is_refused() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_file_that_was_given_to_a_group_is_shared() {
     let place = Place::new();
     set_up(place.0.path(), 0, 0o770);
@@ -134,6 +141,7 @@ async fn a_file_that_was_given_to_a_group_is_shared() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_second_user_waits_until_the_creator_has_set_the_mode() {
     let place = Place::new();
     set_up(place.0.path(), 0, 0o2770);

@@ -89,6 +89,7 @@ async fn a_reboot_ends_all_sessions_and_keeps_tokens_and_registers() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn clocks_of_other_processes_have_no_effect() {
     let (place, clock) = (Place::new(), WallClock::start());
     let variables = clock.env().map(|(name, value)| format!("{}={}", name.display(), value.display()));
@@ -165,6 +166,7 @@ async fn a_release_marks_only_its_own_session_and_the_next_waiter() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_process_with_an_unknown_clock_is_refused() {
     let place = Place::new();
     let hide_proc = ["unshare", "--mount", "sh", "-c", "mount -t tmpfs none /proc && exec \"$@\"", "sh"];

@@ -115,6 +115,7 @@ async fn tokens_rise_after_a_restore_that_the_session_survives() {
 }
 
 #[tokio::test]
+#[ignore = "needs strace, and the right to trace"]
 async fn a_deleted_index_does_not_give_the_log_two_writers() {
     let place = Place::new();
     place.create().await;

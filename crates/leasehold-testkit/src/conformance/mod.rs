@@ -14,9 +14,9 @@
 //! }
 //! ```
 //!
-//! The runner accepts the arguments of a cargo test binary: a filter, `--exact`, `--skip`, `--list`
-//! and `--test-threads`. Each case is named `<suite>::<group>::<case>` and gets its own test
-//! service. The last line of output counts the cases that passed, failed and were not run.
+//! The runner accepts the arguments of a cargo test binary: filters, and then options such as
+//! `--exact`, `--skip` and `--list`. Each case is named `<suite>::<group>::<case>` and gets its own
+//! test service. The last line of output counts the cases that passed, failed and were not run.
 //!
 //! # Skipped cases
 //!
@@ -32,8 +32,10 @@
 //!   this repository list such behaviours in `reasons.tsv`. Any test file can name cases and
 //!   reasons in [`main_except`].
 //! * The case needs a fast server. On a real service, it runs only with `LEASEHOLD_NIGHTLY=1`.
+//! * The test file calls [`main_ignored`], so its cases run only with `LEASEHOLD_NIGHTLY=1`.
 //!
-//! `--include-ignored` runs the skipped cases too.
+//! `--include-ignored` selects the same cases as `LEASEHOLD_NIGHTLY=1`. A case that does not apply
+//! never runs.
 //!
 //! # Other clients' layouts
 //!
@@ -70,13 +72,14 @@ mod plan;
 mod record;
 mod table;
 
+use std::collections::HashSet;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use leasehold_core::backend::LockBackend;
-use libtest_mimic::{Arguments, Failed, Trial};
+use libtest_mimic::{Arguments, Completion, Failed, Trial};
 
 use crate::contract::TestService;
 pub use case::{Case, Requirement};
@@ -108,7 +111,15 @@ pub fn main<F>(backend: &dyn LockBackend, make_service: fn() -> F) -> ExitCode
 where
     F: Future<Output = Arc<dyn TestService>> + 'static,
 {
-    main_except(backend, make_service, &[])
+    run_selected(backend, make_service, &[], None)
+}
+
+/// Like [`main`], but as if each case had the attribute `#[ignore = reason]`.
+pub fn main_ignored<F>(backend: &dyn LockBackend, make_service: fn() -> F, reason: &str) -> ExitCode
+where
+    F: Future<Output = Arc<dyn TestService>> + 'static,
+{
+    run_selected(backend, make_service, &[], Some(reason))
 }
 
 /// Like [`main`], but skips some cases. `skipped` has the full name and the reason of each.
@@ -123,28 +134,64 @@ pub fn main_except<F>(
 where
     F: Future<Output = Arc<dyn TestService>> + 'static,
 {
-    let service = backend.name();
-    let mut planned = plan(service, backend.capabilities(), is_nightly());
+    run_selected(backend, make_service, skipped, None)
+}
+
+/// Returns the filters in front of the options, and the rest. libtest-mimic takes a single filter.
+fn command_line() -> (Vec<String>, Arguments) {
+    let mut words: Vec<String> = std::env::args().collect();
+    let first_option = words.iter().position(|word| word.starts_with('-')).unwrap_or(words.len());
+    let mut filters: Vec<String> = words.drain(1..first_option).collect();
+    let mut arguments = Arguments::from_iter(words);
+    filters.extend(arguments.filter.take());
+    (filters, arguments)
+}
+
+fn run_selected<F>(
+    backend: &dyn LockBackend,
+    make_service: fn() -> F,
+    skipped: &[(&str, &str)],
+    ignore_reason: Option<&str>,
+) -> ExitCode
+where
+    F: Future<Output = Arc<dyn TestService>> + 'static,
+{
+    let (service, (filters, mut arguments)) = (backend.name(), command_line());
+    let everything = is_nightly() || arguments.ignored || arguments.include_ignored;
+    let mut planned = plan(service, backend.capabilities(), everything);
     for (name, reason) in skipped {
         let case = planned.iter_mut().find(|case| case.run.case == *name);
         case.unwrap_or_else(|| panic!("no case is named {name}")).run.outcome =
             CaseOutcome::NotRun((*reason).to_owned());
     }
-    let mut arguments = Arguments::from_args();
+    let matches =
+        |name: &str, filter: &str| if arguments.exact { name == filter } else { name.contains(filter) };
+    planned.retain(|case| filters.is_empty() || filters.iter().any(|filter| matches(&case.run.case, filter)));
+    let ignore_reason = ignore_reason.filter(|_| !is_nightly());
+    let usual = plan(service, backend.capabilities(), is_nightly()).into_iter();
+    let usual: HashSet<String> =
+        usual.filter(|case| case.skip_reason().is_none()).map(|case| case.run.case).collect();
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let per_core = if service == "memory" { CASES_PER_CORE_IN_MEMORY } else { CASES_PER_CORE };
     arguments.test_threads.get_or_insert(cores * per_core);
     let count = planned.len() as u64;
     let not_run: Vec<CaseRun> =
         planned.iter().filter(|p| p.skip_reason().is_some()).map(|p| p.run.clone()).collect();
-    let trials = planned.into_iter().map(|planned| trial(planned, make_service)).collect();
-    let conclusion = libtest_mimic::run(&arguments, trials);
+    let trials = planned.into_iter().map(|planned| {
+        let name = planned.run.case.clone();
+        if let Some(reason) = planned.skip_reason().or(ignore_reason.filter(|_| !everything)) {
+            let trial = Trial::ignorable_test(name, || Ok(Completion::ignored()));
+            return trial.with_kind(format!("not run: {reason}")).with_ignored_flag(true);
+        }
+        let is_ignored = ignore_reason.is_some() || !usual.contains(&name);
+        Trial::test(name, move || run(planned, make_service)).with_ignored_flag(is_ignored)
+    });
+    let conclusion = libtest_mimic::run(&arguments, trials.collect());
     if arguments.list {
         return ExitCode::SUCCESS;
     }
     let libtest_mimic::Conclusion { num_filtered_out, num_passed, num_failed, num_ignored, .. } = conclusion;
-    let everything = arguments.filter.is_none() && arguments.skip.is_empty();
-    if everything && !arguments.ignored && !arguments.include_ignored {
+    if filters.is_empty() && num_filtered_out == 0 && num_ignored < count {
         not_run.iter().for_each(CaseRun::write);
     }
     println!("conformance of {service}: {num_passed} passed, {num_failed} failed, {num_ignored} not run");
@@ -153,19 +200,6 @@ where
         return ExitCode::FAILURE;
     }
     conclusion.exit_code()
-}
-
-fn trial<F>(planned: PlannedCase, make_service: fn() -> F) -> Trial
-where
-    F: Future<Output = Arc<dyn TestService>> + 'static,
-{
-    let name = planned.run.case.clone();
-    let skip_reason = planned.skip_reason().map(|reason| format!("not run: {reason}"));
-    let trial = Trial::test(name, move || run(planned, make_service));
-    match skip_reason {
-        Some(reason) => trial.with_kind(reason).with_ignored_flag(true),
-        None => trial,
-    }
 }
 
 /// Runs a case and records its outcome. The caller catches the panic of a failed case.

@@ -9,6 +9,7 @@ mod entries;
 mod faults;
 mod fixture;
 mod handoff;
+mod interop;
 mod liveness;
 mod names;
 mod operators;

@@ -1,5 +1,7 @@
-//! The facade without a server: its types, its URLs, and connectors with more backends.
+//! The facade without a server: its types, its URLs, `blocking`, and connectors with more backends.
 
+#[cfg(all(feature = "blocking", feature = "memory"))]
+mod blocking;
 #[cfg(feature = "memory")]
 mod closures;
 #[cfg(feature = "memory")]

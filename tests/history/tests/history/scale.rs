@@ -8,6 +8,7 @@ use crate::generator::{Workload, generate};
 use crate::script::checker;
 
 #[test]
+#[ignore = "needs an idle machine"]
 fn a_hundred_thousand_events_take_seconds() {
     for usage in [Workload::Mutex, Workload::ReadersAndWriters, Workload::Permits] {
         let events = generate(1, usage, 100_000);

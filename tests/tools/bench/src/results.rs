@@ -177,7 +177,8 @@ mod tests {
 
     #[test]
     fn results_round_trip_through_a_file() {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../target/what-is-written-is-read.jsonl");
+        let path =
+            Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../target/what-is-written-is-read.jsonl");
         let written = results(1, vec![sample(1, 2, "a")], &["b"]);
         written.write(&path).unwrap();
         assert_eq!(Results::read(&path).unwrap(), written);

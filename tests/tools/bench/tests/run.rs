@@ -85,6 +85,7 @@ fn run(service: &str, dir: &Path, extent: &[&str]) -> String {
 }
 
 #[test]
+#[ignore = "needs foreign clients"]
 fn redis_run_measures_every_peer() {
     let written = RunOutput::by("redis");
     written.assert_shows(&["SingleKeyLock", "rslock", "redis-py"]);
@@ -100,6 +101,7 @@ fn redis_run_measures_every_peer() {
 }
 
 #[test]
+#[ignore = "needs foreign clients"]
 fn etcd_run_measures_every_peer() {
     let written = RunOutput::by("etcd");
     written.assert_shows(&["etcd's lock call", "Go's concurrency.Mutex"]);
@@ -115,6 +117,7 @@ fn etcd_run_measures_every_peer() {
 
 /// Also checks that a partial run replaces only its own results.
 #[test]
+#[ignore = "needs foreign clients"]
 fn zookeeper_run_measures_every_peer() {
     let written = RunOutput::by("zookeeper");
     written.assert_shows(&["zookeeper-client", "zookeeper-client, release awaited", "Curator", "kazoo"]);
@@ -158,6 +161,7 @@ fn sqlite_run_measures_every_peer() {
 }
 
 #[test]
+#[ignore = "needs kube-apiserver and client-go"]
 fn kubernetes_run_measures_client_go() {
     let written = RunOutput::by("kubernetes");
     assert!(written.row(&["3", "leasehold"]).is_some(), "{}", written.page);

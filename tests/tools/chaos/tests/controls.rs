@@ -28,6 +28,7 @@ fn common(fenced: bool) -> CommonOptions {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root"]
 async fn without_a_fence_pauses_break_the_resource() {
     let options = common(false).options(ServiceKind::Etcd, Scenario::Faults, "pause", 7).unwrap();
     let verdict = run(&options).await.unwrap();

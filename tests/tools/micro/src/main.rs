@@ -1,5 +1,5 @@
-//! `leasehold-micro SCENARIO ROUNDS` repeats a scenario on one thread, so `ci/steps/engine-cost.sh` can
-//! count its cost. With the memory backend, the counts cover little except the engine.
+//! `leasehold-micro SCENARIO ROUNDS` repeats a scenario on one thread, so `ci/steps/engine-cost.sh`
+//! can count its cost. With the memory backend, the counts cover little except the engine.
 
 use std::error::Error;
 use std::sync::Arc;

@@ -63,9 +63,11 @@ impl Program {
 
     /// Starts the peer for Curator's mutex, with `warm` warm-up acquisitions.
     pub(crate) async fn curator(endpoint: &str, warm: usize) -> Result<Self, Failure> {
-        let class_path =
-            run_build_script("ci/peers/curator-peer.sh", &["tests/tools/bench/programs/curator/CuratorMutex.java"])
-                .await?;
+        let class_path = run_build_script(
+            "ci/peers/curator-peer.sh",
+            &["tests/tools/bench/programs/curator/CuratorMutex.java"],
+        )
+        .await?;
         let java = std::env::var("LEASEHOLD_JAVA_BIN").unwrap_or_else(|_| "java".into());
         let line = [&java, "-Xmx256m", "-XX:+UseSerialGC", "-cp", &class_path, "CuratorMutex", endpoint];
         let mut curator = Self::start("Curator", line.map(str::to_owned).to_vec()).await?;

@@ -1,0 +1,32 @@
+#!/usr/bin/env bash
+# Tests the core, the engine and every recipe over memory, and the contract and the mutex on real
+# etcd and ZooKeeper. Installs missing Debian packages, and otherwise edits only the target
+# directory. Needs no root if the servers are present.
+#
+#     ci/test.sh            all steps
+#     ci/test.sh STEP...    only these steps
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+
+. ci/lib/packages.sh
+. ci/lib/steps.sh
+choose "$@"
+
+ci/install.sh test
+
+mapfile -t programs < <(programs_in "${essential_folders[@]}")
+readonly on_servers=(conformance_zookeeper conformance_etcd)
+
+echo 'Building the tests. The first build takes some minutes.'
+cargo test "${essentials[@]}" --no-run --lib "${programs[@]/#/--test=}" "${on_servers[@]/#/--test=}"
+
+echo "Running the tests, after $SECONDS s. The logs are in $logs."
+for program in "${on_servers[@]}"; do
+    concurrent step "$program" cargo test "${essentials[@]}" --test "$program" -- "${essential_suites[@]}"
+done
+for program in "${programs[@]}"; do
+    concurrent step "$program" cargo test "${essentials[@]}" --test "$program"
+done
+concurrent step unit cargo test "${essentials[@]}" --no-fail-fast --lib
+
+finish

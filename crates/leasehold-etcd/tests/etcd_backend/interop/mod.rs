@@ -1,0 +1,7 @@
+//! Locks and elections shared with etcd's own clients: Go's `concurrency` package, `etcdctl`, and
+//! the server's lock and election APIs.
+
+mod deaths;
+mod fixture;
+mod mutex;
+mod others;

@@ -1,0 +1,91 @@
+//! The mutex, with Go's client.
+
+use std::time::Duration;
+
+use leasehold::LossReason;
+use leasehold_fixtures::interop::handover_rounds;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::fixture::*;
+
+const SOON: Duration = Duration::from_secs(20);
+
+#[tokio::test]
+#[ignore = "needs Go's client"]
+async fn clients_exclude_each_other_and_token_is_the_revision() {
+    let (mut met, server, mut go) = start_sharing_with_go("mutex").await;
+    let mutex = foreign_path(&server).await.mutex().unwrap();
+    let mut last = 0;
+    for _ in 0..20 {
+        let guard = mutex.try_lock().await.unwrap().expect("Go has released the lock");
+        assert!(guard.fencing_token().order() > last);
+        last = guard.fencing_token().order();
+        assert_eq!(request(&mut go, &format!("try {PATH}")).await, "busy");
+        guard.release().await.unwrap();
+        let revision: u64 = go.request(&format!("try {PATH}"), "locked ").await.parse().unwrap();
+        assert!(revision > last);
+        last = revision;
+        assert!(mutex.try_lock().await.unwrap().is_none());
+        let [holder] = &mutex.contenders().await.unwrap()[..] else { panic!("expected a single holder") };
+        assert!(holder.holds() && holder.details.is_none());
+        assert_eq!(holder.token.order(), revision);
+        assert_eq!(request(&mut go, &format!("unlock {PATH}")).await, "unlocked");
+        met.add_acquisitions(2);
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs Go's client"]
+async fn no_increment_is_lost_between_both() {
+    let times = handover_rounds() / 2;
+    let mut met = record_go_interop("mutex");
+    let server = server().await;
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("number");
+    std::fs::write(&file, "0").unwrap();
+    let mut peers = Vec::new();
+    for _ in 0..2 {
+        let mut peer = go(&server).await;
+        peer.send(&format!("increment {PATH} {} {times}", file.display())).await;
+        peers.push(peer);
+    }
+    let shared = foreign_path(&server).await;
+    let mut tasks = JoinSet::new();
+    // Two tasks of the same session must also exclude each other.
+    for _ in 0..2 {
+        let (mutex, file) = (shared.mutex().unwrap(), file.clone());
+        tasks.spawn(async move {
+            for _ in 0..times {
+                let guard = mutex.lock().await.unwrap();
+                let number: u64 = std::fs::read_to_string(&file).unwrap().parse().unwrap();
+                tokio::task::yield_now().await;
+                std::fs::write(&file, (number + 1).to_string()).unwrap();
+                guard.release().await.unwrap();
+            }
+        });
+    }
+    tasks.join_all().await;
+    for peer in &mut peers {
+        assert_eq!(peer.line().await.as_deref(), Some("done"));
+    }
+    assert_eq!(std::fs::read_to_string(&file).unwrap(), (4 * times).to_string());
+    met.add_acquisitions(4 * times);
+}
+
+#[tokio::test]
+#[ignore = "needs Go's client"]
+async fn holds_of_both_clients_can_be_removed_by_force() {
+    let (mut met, server, mut go) = start_sharing_with_go("mutex").await;
+    let mutex = foreign_path(&server).await.mutex().unwrap();
+    go.request(&format!("lock {PATH}"), "locked ").await;
+    assert_eq!(request(&mut go, &format!("owner {PATH}")).await, "true");
+    mutex.force_release("ops").await.unwrap();
+    assert_eq!(request(&mut go, &format!("owner {PATH}")).await, "false");
+    let guard = mutex.try_lock().await.unwrap().expect("Go's entry was removed");
+    let deleted = etcdctl(&server, &["del", "--prefix", PATH]).output().await.unwrap();
+    assert!(deleted.status.success());
+    let reason = timeout(SOON, guard.lost()).await.unwrap();
+    assert_eq!(reason, LossReason::EntryRemoved);
+    met.add_acquisitions(2);
+}

@@ -1,9 +1,0 @@
-//! Locks and elections shared with etcd's own clients: Go's `concurrency` package, `etcdctl`, and
-//! the server's lock and election APIs.
-
-#![cfg(target_os = "linux")]
-
-mod deaths;
-mod fixture;
-mod mutex;
-mod others;

@@ -1,0 +1,9 @@
+//! Single-key Redis locks: sharing with redis-py and Redlock clients, and behaviour under faults.
+
+mod blocking;
+mod deaths;
+mod faults;
+mod fixture;
+mod redlock;
+mod sharing;
+mod single_key_worker;

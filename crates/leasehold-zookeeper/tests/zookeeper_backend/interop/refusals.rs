@@ -1,0 +1,144 @@
+//! Directories in which the clients would not exclude each other.
+
+use std::time::Duration;
+
+use leasehold::ErrorKind;
+use leasehold::interop::ClientLayout;
+use leasehold_fixtures::{spawn_lock, until};
+use tokio::time::sleep;
+
+use super::fixture::*;
+use super::peer::Peer;
+
+const CURATOR_NODE: &str = "_c_0f8fad5b-d9cb-469f-a165-70867728950e-lock-0000000000";
+const KAZOO_NODE: &str = "0f8fad5bd9cb469fa16570867728950e__lock__0000000000";
+const NATIVE_NODE: &str = "00000000000000070000000000000001-x-0000000000";
+
+#[tokio::test]
+async fn foreign_node_is_named_in_the_error_and_no_entry_stays() {
+    let endpoint = server().await.endpoint();
+    let (ours, outside) = (coordinator(&endpoint).await, raw_client(&endpoint).await);
+    for (layout, stranger) in [
+        (ClientLayout::Curator, KAZOO_NODE),
+        (ClientLayout::Curator, NATIVE_NODE),
+        (ClientLayout::Curator, "settings"),
+        (ClientLayout::Curator, "_c_0f8fad5b-d9cb-469f-a165-70867728950e-__READ__0000000000"),
+        (ClientLayout::Kazoo, CURATOR_NODE),
+        (ClientLayout::Kazoo, NATIVE_NODE),
+        (ClientLayout::Kazoo, "0f8fad5bd9cb469fa16570867728950e__rlock__0000000000"),
+        (ClientLayout::Kazoo, "somebody__lock__0000000000"),
+    ] {
+        let path = path();
+        directory(&outside, &path).await;
+        create_foreign_node(&outside, &path, stranger).await;
+        let mutex = ours.at(layout, &path).mutex().unwrap();
+        for error in
+            [mutex.lock().await.map(drop).unwrap_err(), mutex.try_lock().await.map(drop).unwrap_err()]
+        {
+            assert_error(&error, ErrorKind::Corrupt, &path, stranger);
+        }
+        assert_eq!(children(&outside, &path).await, [stranger]);
+        // The lock works once the foreign node is deleted.
+        outside.delete(&format!("{path}/{stranger}"), None).await.unwrap();
+        mutex.lock().await.unwrap().release().await.unwrap();
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs Curator or kazoo"]
+async fn nodes_that_kazoo_ignores_are_ignored() {
+    let endpoint = server().await.endpoint();
+    let (ours, outside, path) = (coordinator(&endpoint).await, raw_client(&endpoint).await, path());
+    directory(&outside, &path).await;
+    create_foreign_node(&outside, &path, "settings").await;
+    let mutex = ours.at(ClientLayout::Kazoo, &path).mutex().unwrap();
+    let mut kazoo = Peer::start(ClientLayout::Kazoo, &endpoint).await;
+    let guard = mutex.lock().await.unwrap();
+    assert_eq!(kazoo.request(&format!("acquire mutex {path} 0")).await, "busy");
+    guard.release().await.unwrap();
+    assert_eq!(kazoo.request(&format!("acquire mutex {path} 0")).await, "got");
+}
+
+#[tokio::test]
+#[ignore = "needs Curator or kazoo"]
+async fn real_programs_of_both_libraries_are_not_mixed() {
+    let endpoint = server().await.endpoint();
+    let ours = coordinator(&endpoint).await;
+    for (layout, other) in
+        [(ClientLayout::Curator, ClientLayout::Kazoo), (ClientLayout::Kazoo, ClientLayout::Curator)]
+    {
+        let path = path();
+        let mut peer = Peer::start(other, &endpoint).await;
+        assert_eq!(peer.request(&format!("acquire mutex {path} 0")).await, "got");
+        let error = ours.at(layout, &path).mutex().unwrap().lock().await.map(drop).unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Corrupt, "{error:?}");
+        // Different recipes cannot share a path either, if the library names their nodes
+        // differently.
+        let election = ours.at(other, &path).election().unwrap();
+        let stood = election.try_campaign("ours").await.map(|leadership| leadership.is_some());
+        match other {
+            ClientLayout::Curator => assert_eq!(stood.unwrap_err().kind(), ErrorKind::Corrupt),
+            _ => assert!(!stood.unwrap(), "an election of kazoo is a lock"),
+        }
+    }
+}
+
+/// The late client ignores the existing nodes. The holder keeps its lock, but leasehold makes no
+/// further grants.
+#[tokio::test]
+#[ignore = "needs Curator or kazoo"]
+async fn real_programs_of_another_library_that_come_later_end_the_wait() {
+    let endpoint = server().await.endpoint();
+    let (ours, outside) = (coordinator(&endpoint).await, raw_client(&endpoint).await);
+    for (layout, other) in
+        [(ClientLayout::Curator, ClientLayout::Kazoo), (ClientLayout::Kazoo, ClientLayout::Curator)]
+    {
+        let path = path();
+        let mutex = ours.at(layout, &path).mutex().unwrap();
+        let guard = mutex.lock().await.unwrap();
+        let waiting = spawn_lock(mutex.clone());
+        wait_for_children(&outside, &path, 2).await;
+        let mut peer = Peer::start(other, &endpoint).await;
+        assert_eq!(
+            peer.request(&format!("acquire mutex {path} 0")).await,
+            "got",
+            "the peer ignores leasehold's node"
+        );
+        let error = mutex.try_lock().await.map(drop).unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Corrupt, "{error:?}");
+        guard.release().await.unwrap();
+        let error = soon(waiting).await.unwrap().unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Corrupt, "{error:?}");
+        assert_eq!(peer.request(&format!("release mutex {path}")).await, "released");
+        soon(mutex.lock()).await.unwrap().release().await.unwrap();
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs Curator or kazoo"]
+async fn foreign_node_created_during_a_wait_ends_the_wait() {
+    let endpoint = server().await.endpoint();
+    let (ours, outside, path) = (coordinator(&endpoint).await, raw_client(&endpoint).await, path());
+    let mut curator = Peer::start(ClientLayout::Curator, &endpoint).await;
+    assert_eq!(curator.request(&format!("acquire mutex {path} 0")).await, "got");
+    let mutex = ours.at(ClientLayout::Curator, &path).mutex().unwrap();
+    let waiting = spawn_lock(mutex.clone());
+    sleep(Duration::from_millis(300)).await;
+    assert!(!waiting.is_finished());
+    create_foreign_node(&outside, &path, KAZOO_NODE).await;
+    assert_eq!(curator.request(&format!("release mutex {path}")).await, "released");
+    assert_eq!(soon(waiting).await.unwrap().unwrap_err().kind(), ErrorKind::Corrupt);
+    until(async || children(&outside, &path).await == [KAZOO_NODE]).await;
+}
+
+#[tokio::test]
+async fn unsupported_layout_or_recipe_is_refused() {
+    let endpoint = server().await.endpoint();
+    let (ours, path) = (coordinator(&endpoint).await, path());
+    let mutex = ours.at(ClientLayout::EtcdV3, &path).mutex().map(drop);
+    let semaphore = ours.at(ClientLayout::Kazoo, &path).semaphore(3).map(drop);
+    for refused in [mutex, semaphore] {
+        let error = refused.unwrap_err();
+        assert_eq!((error.kind(), error.name()), (ErrorKind::Unsupported, Some(path.as_str())), "{error:?}");
+    }
+}

@@ -1,0 +1,143 @@
+//! Tests of the blocking election.
+
+use std::future::{pending, ready};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::mpsc;
+use std::thread;
+use std::time::Duration;
+
+use leasehold::ErrorKind;
+use leasehold::blocking::wait;
+use leasehold::election::Candidate;
+use leasehold::memory::MemoryService;
+use tokio::sync::oneshot;
+
+use super::{SHORT_TIMEOUT, TIMEOUT, expire, open, wait_until_empty};
+
+fn values(candidates: &[Candidate]) -> Vec<&[u8]> {
+    candidates.iter().map(Candidate::value).collect()
+}
+
+#[test]
+fn next_candidate_leads_after_the_leader_releases() {
+    let service = MemoryService::new();
+    let (one, two) = (open(&service).election("one"), open(&service).election("one"));
+    assert_eq!(one.leader().unwrap(), None);
+    let first = one.campaign("first").unwrap();
+    assert!(two.try_campaign("second").unwrap().is_none());
+    assert!(two.try_campaign_for("second", SHORT_TIMEOUT).unwrap().is_none());
+    let standing = thread::spawn({
+        let two = two.clone();
+        move || two.campaign("second").unwrap()
+    });
+    while values(&one.candidates().unwrap()) != [&b"first"[..], b"second"] {
+        thread::yield_now();
+    }
+    assert!(one.is_leader() && !two.is_leader() && two.held().is_none());
+    first.set_value("still the first").unwrap();
+    let leader = two.leader().unwrap().unwrap();
+    assert_eq!((leader.value(), leader.fencing_token()), (&b"still the first"[..], first.fencing_token()));
+    let token = first.fencing_token();
+    first.release().unwrap();
+    let held = two.wait_until_leader().unwrap();
+    let second = standing.join().unwrap();
+    assert_eq!(held.fencing_token(), second.fencing_token());
+    assert!(second.is_held() && second.fencing_token() > token);
+    second.release().unwrap();
+    wait_until_empty(&service);
+    let leadership = one.try_campaign_for("again", TIMEOUT).unwrap().unwrap();
+    drop(leadership);
+    wait_until_empty(&service);
+    assert_eq!(open(&service).election("\0").campaign("").unwrap_err().kind(), ErrorKind::InvalidName);
+}
+
+#[test]
+fn leader_stream_reports_changes_until_shutdown() {
+    let service = MemoryService::new();
+    let (watching, candidate) = (open(&service), open(&service).election("one"));
+    let mut leaders = watching.election("one").watch().unwrap();
+    assert_eq!(leaders.name(), "one");
+    assert_eq!(leaders.next(), Some(None), "no leader yet");
+    assert_eq!(leaders.next_for(SHORT_TIMEOUT).unwrap(), None, "nothing has changed");
+    assert_eq!(leaders.next_for(Duration::ZERO).unwrap(), None);
+    let leadership = candidate.campaign("a").unwrap();
+    let leader = leaders.next_for(TIMEOUT).unwrap().expect("in time").expect("a leader");
+    assert_eq!((leader.value(), leader.fencing_token()), (&b"a"[..], leadership.fencing_token()));
+    leadership.set_value("b").unwrap();
+    assert_eq!(leaders.next().unwrap().unwrap().value(), b"b");
+
+    let rest = thread::spawn(move || (leaders.by_ref().collect::<Vec<_>>(), leaders));
+    leadership.release().unwrap();
+    // The watching thread may see the shutdown before the release.
+    watching.shutdown(TIMEOUT).unwrap();
+    let (seen, mut leaders) = rest.join().unwrap();
+    assert!(seen.is_empty() || seen == [None], "{seen:?}");
+    assert_eq!(leaders.next(), None, "the iterator is fused");
+    let error = leaders.next_for(TIMEOUT).unwrap_err();
+    assert_eq!((error.kind(), error.name()), (ErrorKind::Closed, Some("one")));
+    assert_eq!(watching.election("\0").watch().unwrap_err().kind(), ErrorKind::InvalidName);
+}
+
+/// The closure runs again after a loss, but not after a normal return.
+#[test]
+fn lead_campaigns_again_after_a_loss() {
+    let service = MemoryService::new();
+    let coordinator = open(&service);
+    let election = coordinator.election("one").value("me");
+    let mut tokens = Vec::new();
+    let led = election.lead(pending::<()>(), |held| {
+        assert_eq!(election.leader().unwrap().unwrap().value(), b"me");
+        tokens.push(held.fencing_token());
+        if tokens.len() < 3 {
+            expire(&service, &coordinator);
+            wait(held.cancellation_token().cancelled());
+            assert!(!held.is_held());
+        }
+        tokens.len()
+    });
+    assert_eq!(led.unwrap(), Some(3), "the output after a loss is dropped");
+    assert!(tokens.windows(2).all(|pair| pair[0] < pair[1]), "{tokens:?}");
+    assert!(service.keys("").is_empty(), "released");
+
+    let panicked =
+        catch_unwind(AssertUnwindSafe(|| election.lead(pending::<()>(), |_| panic!("on purpose"))));
+    assert!(panicked.is_err());
+    wait_until_empty(&service);
+}
+
+#[test]
+fn lead_ends_on_its_signal_or_on_coordinator_shutdown() {
+    let service = MemoryService::new();
+    let (leader, standing) = (open(&service).election("one"), open(&service));
+    let leadership = leader.campaign("leader").unwrap();
+    let (stop, stopped) = oneshot::channel::<()>();
+    let led = thread::spawn({
+        let election = standing.election("one");
+        move || election.lead(stopped, |_| unreachable!("another candidate leads"))
+    });
+    while leader.candidates().unwrap().len() < 2 {
+        thread::yield_now();
+    }
+    stop.send(()).unwrap();
+    assert_eq!(led.join().unwrap().unwrap(), None::<()>);
+    assert_eq!(standing.election("one").lead(ready(()), |_| ()).unwrap(), None, "the work never started");
+
+    // The coordinator's shutdown notifies the leader's work and ends a candidate's wait.
+    let (working, works) = mpsc::channel();
+    let standing_too = thread::spawn({
+        let election = standing.election("one");
+        move || {
+            election.lead(pending::<()>(), |held| {
+                working.send(()).unwrap();
+                wait(held.cancellation_token().cancelled());
+                held.is_held()
+            })
+        }
+    });
+    leadership.release().unwrap();
+    works.recv_timeout(TIMEOUT).unwrap();
+    standing.shutdown(TIMEOUT).unwrap();
+    assert_eq!(standing_too.join().unwrap().unwrap(), Some(true), "kept until the work had ended");
+    let closed = standing.election("one").lead(pending::<()>(), |_| ());
+    assert_eq!(closed.unwrap_err().kind(), ErrorKind::Closed);
+}

@@ -1,0 +1,39 @@
+//! Tests of the blocking single flight.
+
+use std::sync::OnceLock;
+use std::thread;
+
+use leasehold::ErrorKind;
+use leasehold::memory::MemoryService;
+
+use super::{SHORT_TIMEOUT, expire, open};
+
+#[test]
+fn threads_share_a_load() {
+    let (service, cache) = (MemoryService::new(), OnceLock::new());
+    let (nodes, lookup) = ([open(&service), open(&service)], || Ok(cache.get().copied()));
+    let load = |_held| cache.set(42).map(|()| 42);
+    let guard = nodes[0].mutex("page").lock().unwrap();
+    let flight = nodes[1].single_flight("page");
+    assert_eq!(flight.try_get_or_load_for(SHORT_TIMEOUT, lookup, load).unwrap(), None);
+    thread::scope(|scope| {
+        for node in nodes.iter().cycle().take(8) {
+            scope.spawn(move || {
+                assert_eq!(node.single_flight("page").get_or_load(lookup, load).unwrap(), Ok(42))
+            });
+        }
+        drop(guard);
+    });
+}
+
+#[test]
+fn a_loss_is_reported_after_the_load() {
+    let service = MemoryService::new();
+    let node = open(&service);
+    let load = |held: leasehold::Held| {
+        expire(&service, &node);
+        Ok::<_, ()>(leasehold::blocking::wait_for(held.lost(), crate::blocking::TIMEOUT))
+    };
+    let error = node.single_flight("page").get_or_load(|| Ok(None), load).unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Lost);
+}

@@ -1,0 +1,56 @@
+//! Many tasks of a process waiting for the same lock on a real service.
+//!
+//! This is a separate test program because all coordinators of a process share the driver thread.
+//! In debug builds, these tests keep the thread busy for seconds and would delay other tests'
+//! timeouts.
+
+#![cfg(target_os = "linux")]
+
+use std::time::Duration;
+
+use leasehold_fixtures::servers::{EtcdServer, ServerOptions, ZooKeeperServer};
+use leasehold_testkit::proxy::Proxy;
+use tokio::task::JoinSet;
+
+/// Spawns 1,000 waiters on the same coordinator, which acquire the lock in turn.
+async fn a_thousand_wait(url: &str) -> JoinSet<()> {
+    const WAITERS: usize = 1_000;
+    let coordinator = leasehold::connect(url).await.unwrap();
+    let held = coordinator.mutex("one").lock().await.unwrap();
+    let mut waiters = JoinSet::new();
+    for _ in 0..WAITERS {
+        let mutex = coordinator.mutex("one");
+        waiters.spawn(async move { mutex.lock().await.unwrap().release().await.unwrap() });
+    }
+    // Let all waiters start watching: their requests precede these on the shared connection.
+    let other = coordinator.mutex("another");
+    for _ in 0..10 {
+        other.lock().await.unwrap().release().await.unwrap();
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+    assert!(waiters.try_join_next().is_none(), "a waiter was granted a held lock");
+    waiters.spawn(async move {
+        held.release().await.unwrap();
+        drop(coordinator);
+    });
+    waiters
+}
+
+#[tokio::test]
+async fn a_thousand_tasks_share_one_connection_and_one_watch_stream_of_etcd() {
+    let server = EtcdServer::start(ServerOptions::default()).await;
+    let proxy = Proxy::start(&server.endpoint()).await;
+    let waiters = a_thousand_wait(&format!("etcd://{}", proxy.endpoint())).await;
+    assert_eq!(proxy.connections(), 1);
+    assert_eq!(server.metrics().await.sum("etcd_debugging_mvcc_watch_stream_total"), 1.0);
+    waiters.join_all().await;
+}
+
+#[tokio::test]
+async fn a_thousand_tasks_share_one_connection_to_zookeeper() {
+    let server = ZooKeeperServer::start(ServerOptions::default()).await;
+    let proxy = Proxy::start(&server.endpoint()).await;
+    let waiters = a_thousand_wait(&format!("zookeeper://{}", proxy.endpoint())).await;
+    assert_eq!(proxy.connections(), 1);
+    waiters.join_all().await;
+}

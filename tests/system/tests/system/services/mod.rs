@@ -1,0 +1,10 @@
+//! Application scenarios over several services, through the facade.
+
+mod applications;
+mod data_loss;
+mod fencing_sql;
+mod foreign_guards;
+mod format_version;
+mod mixed;
+mod multi_lock;
+mod stuck_log;

@@ -1,8 +1,0 @@
-//! Tests that isolate a server from its quorum while its clients stay connected. No process is
-//! paused, and all clocks are correct.
-
-#![cfg(target_os = "linux")]
-
-mod etcd;
-mod fixture;
-mod zookeeper;
