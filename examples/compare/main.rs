@@ -1,6 +1,7 @@
 //! A comparison of the speed and the guarantees of all backends.
 //!
 //! ```sh
+//! ci/compare.sh                           # installs and starts etcd and ZooKeeper
 //! cargo run --release --example compare   # memory only, no server
 //! ci/with-servers.sh cargo run --release --example compare \
 //!     --features etcd,zookeeper,redis,postgres

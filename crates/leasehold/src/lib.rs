@@ -30,7 +30,8 @@
 //!   [scheduling](guide::scheduling) and [caching](guide::caching).
 //! - The [`guide`] also covers testing, timeouts, Kubernetes, security and errors.
 //! - [`blocking`] is the API for programs without async.
-//! - [`Connector`] adds third-party backends. Their authors start at [`backend`].
+//! - Each service implements the trait [`LockBackend`](backend::LockBackend), and all share
+//!   [one generic recipe](guide::architecture). [`Connector`] adds third-party backends.
 //!
 //! # Recipes
 //!
