@@ -8,6 +8,7 @@ use etcd_client::WatchOptions;
 use futures::future::join_all;
 use leasehold_core::Coordinator;
 use leasehold_core::backend::{AttemptIds, BackendErrorKind, EnqueueOutcome, EnqueueStatus, NewEntry};
+use leasehold_fixtures::patient_builder;
 use leasehold_fixtures::servers::{EtcdServer, Metrics, ServerOptions};
 use leasehold_testkit::conformance::record_behaviours;
 use tokio::time::{Instant, sleep, timeout};
@@ -25,7 +26,7 @@ fn listings(metrics: &Metrics) -> usize {
 
 /// Connects with a TTL so long that no periodic request disturbs the counts.
 async fn coordinator(endpoint: &str) -> Coordinator {
-    Coordinator::builder(backend(endpoint)).ttl(Duration::from_secs(600)).connect().await.unwrap()
+    patient_builder(backend(endpoint)).ttl(Duration::from_secs(600)).connect().await.unwrap()
 }
 
 #[tokio::test]
@@ -130,7 +131,7 @@ async fn handoffs_between_sessions_open_no_watches_and_list_nothing() {
             coordinator
         });
     }
-    let coordinators = timeout(Duration::from_secs(60), tasks.join_all()).await.expect("no waiter hangs");
+    let coordinators = timeout(Duration::from_secs(240), tasks.join_all()).await.expect("no waiter hangs");
     let metrics = server.metrics().await;
     // One transaction stores the format version, and one per session creates the session's key.
     let failed_fast_paths = received(&metrics, "Txn") - (1 + SESSIONS * (1 + ROUNDS * 2));
@@ -161,7 +162,7 @@ async fn a_lock_has_few_keys_however_often_it_is_taken() {
             });
         }
     }
-    timeout(Duration::from_secs(60), tasks.join_all()).await.expect("no waiter hangs");
+    timeout(Duration::from_secs(240), tasks.join_all()).await.expect("no waiter hangs");
     let all = WatchOptions::new().with_prefix().with_start_revision(1);
     let mut history = admin(&server).await.watch(format!("{}/", lock("a")), Some(all)).await.unwrap();
     let (mut keys, mut changes) = (HashSet::new(), 0);

@@ -10,6 +10,7 @@ use leasehold_core::Coordinator;
 use leasehold_core::backend::{AttemptIds, LockBackend, Queue, Session, SessionOptions};
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
 pub(crate) use leasehold_fixtures::contract::*;
+use leasehold_fixtures::patient_builder;
 use leasehold_fixtures::servers::{EtcdServer, Metrics, ServerOptions};
 use leasehold_testkit::proxy::Proxy;
 
@@ -34,7 +35,7 @@ pub(crate) async fn open(endpoint: &str, ttl: Duration) -> Arc<dyn Session> {
 }
 
 pub(crate) async fn coordinator(endpoint: &str) -> Coordinator {
-    Coordinator::builder(backend(endpoint)).ttl(TTL).connect().await.unwrap()
+    patient_builder(backend(endpoint)).ttl(TTL).connect().await.unwrap()
 }
 
 /// Opens a session, and returns it with the queue of the mutex `a` and new attempt IDs.

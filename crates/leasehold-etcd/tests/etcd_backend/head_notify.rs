@@ -11,7 +11,7 @@ use leasehold_core::backend::{
 use leasehold_core::{Coordinator, ErrorKind};
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
 use leasehold_fixtures::servers::{EtcdServer, Metrics, ServerOptions};
-use leasehold_fixtures::{spawn_lock, until};
+use leasehold_fixtures::{patient_builder, spawn_lock, until};
 use leasehold_testkit::conformance::record_behaviours;
 use leasehold_testkit::soon;
 use tokio::task::JoinSet;
@@ -29,7 +29,7 @@ async fn head_notify_session(endpoint: &str) -> Arc<dyn Session> {
 }
 
 async fn head_notify_coordinator(endpoint: &str) -> Coordinator {
-    Coordinator::builder(head_notify_backend(endpoint)).ttl(TTL).connect().await.unwrap()
+    patient_builder(head_notify_backend(endpoint)).ttl(TTL).connect().await.unwrap()
 }
 
 /// Returns the key of an entry.
@@ -401,7 +401,7 @@ async fn mixed_contenders_exclude_each_other_and_none_starves() {
             1 => head_notify_backend(&server.endpoint()),
             _ => EtcdBackend::new(EtcdConfig::new([server.endpoint()]).copies_up_to(2)).unwrap(),
         };
-        let coordinator = Coordinator::builder(backend).ttl(TTL).connect().await.unwrap();
+        let coordinator = patient_builder(backend).ttl(TTL).connect().await.unwrap();
         let (inside, newest) = (inside.clone(), newest.clone());
         clients.spawn(async move {
             let mutex = coordinator.mutex("a");

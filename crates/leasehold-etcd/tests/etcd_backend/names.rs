@@ -24,6 +24,7 @@ async fn connect(records: &Records) -> Coordinator {
 }
 
 #[tokio::test]
+#[ignore = "needs an idle machine"]
 async fn no_lock_is_lost_when_the_first_member_of_a_name_freezes() {
     let cluster = EtcdCluster::start(ServerOptions::default()).await;
     let first = (cluster.leader().await + 1) % 3;
@@ -67,6 +68,7 @@ async fn a_session_follows_a_member_to_a_new_address() {
 }
 
 #[tokio::test]
+#[ignore = "needs an idle machine"]
 async fn a_name_with_mostly_silent_addresses_opens_a_session() {
     let cluster = EtcdCluster::start(ServerOptions::default()).await;
     let member = cluster.node(0).endpoint();

@@ -9,7 +9,7 @@ use leasehold_core::{Coordinator, ErrorKind, LossReason};
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
 use leasehold_fixtures::backup::{back_up, restore};
 use leasehold_fixtures::servers::{EtcdCluster, EtcdServer, ServerOptions, SyncFault};
-use leasehold_fixtures::until_queued;
+use leasehold_fixtures::{patient_builder, until_queued};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::fixture::*;
@@ -147,7 +147,7 @@ async fn with_root(server: &EtcdServer) -> Client {
 async fn as_root(server: &EtcdServer) -> Coordinator {
     let config = EtcdConfig::new([server.endpoint()]).user("root", "r");
     let backend = EtcdBackend::new(config).unwrap();
-    Coordinator::builder(backend).ttl(Duration::from_secs(6)).connect().await.unwrap()
+    patient_builder(backend).ttl(Duration::from_secs(6)).connect().await.unwrap()
 }
 
 /// Operators first give all clients credentials, then enable authentication.

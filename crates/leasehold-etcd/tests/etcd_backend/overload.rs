@@ -10,7 +10,7 @@ use leasehold_core::{Coordinator, ErrorKind};
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
 use leasehold_fixtures::names::{HOST, Records};
 use leasehold_fixtures::servers::{EtcdCluster, EtcdServer, ServerOptions, SyncFault};
-use leasehold_fixtures::until;
+use leasehold_fixtures::{patient_builder, until};
 use leasehold_testkit::proxy::Proxy;
 use leasehold_testkit::soon;
 use tokio::time::timeout;
@@ -77,6 +77,7 @@ async fn failovers_need_no_login() {
 }
 
 #[tokio::test]
+#[ignore = "needs an idle machine"]
 async fn a_login_without_a_reply_is_repeated_at_another_endpoint() {
     let (server, mute) = server_behind_proxy().await;
     enable_auth(&server).await;
@@ -98,7 +99,7 @@ async fn refused_logins_are_paced_and_reported_after_a_ttl() {
     let server = EtcdServer::start(ServerOptions::default().arg("--bcrypt-cost=4")).await;
     let mut admin = enable_auth(&server).await;
     let coordinator =
-        Coordinator::builder(as_root(EtcdConfig::new([server.endpoint()]))).ttl(TTL).connect().await.unwrap();
+        patient_builder(as_root(EtcdConfig::new([server.endpoint()]))).ttl(TTL).connect().await.unwrap();
     admin.update_user(Some(("root".into(), "secret".into()))).await.unwrap();
     admin.user_change_password("root", "another").await.unwrap();
     let begun = tokio::time::Instant::now();

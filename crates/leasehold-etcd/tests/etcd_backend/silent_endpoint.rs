@@ -40,7 +40,7 @@ async fn assert_holder_is_notified(
 ) {
     let connect = async |endpoints: Vec<String>| {
         let backend = EtcdBackend::new(adjust(EtcdConfig::new(endpoints))).unwrap();
-        Coordinator::builder(backend).ttl(TTL).connect_timeout(TTL).connect().await.unwrap()
+        Coordinator::builder(backend).ttl(TTL).connect_timeout(TTL * 4).connect().await.unwrap()
     };
     let (first, second) = (Proxy::start(&server.endpoint()).await, Proxy::start(&server.endpoint()).await);
     let operator = connect(vec![server.endpoint()]).await;

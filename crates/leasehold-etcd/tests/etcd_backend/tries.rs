@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use etcd_client::{EventType, WatchOptions};
 use futures::future::join_all;
-use leasehold_core::Coordinator;
 use leasehold_core::backend::{AttemptIds, Contender, Contenders, EnqueueOutcome, Mode, NewEntry};
+use leasehold_fixtures::patient_builder;
 use leasehold_fixtures::servers::{EtcdServer, ServerOptions};
 use leasehold_testkit::soon;
 
@@ -35,7 +35,7 @@ async fn concurrent_tries_cost_a_few_commits_each() {
     for sessions in [1, 20] {
         let server = EtcdServer::start(ServerOptions::default()).await;
         let connect = async |_| {
-            let builder = Coordinator::builder(backend(&server.endpoint())).ttl(Duration::from_secs(600));
+            let builder = patient_builder(backend(&server.endpoint())).ttl(Duration::from_secs(600));
             builder.request_timeout(Duration::from_secs(60)).connect().await.unwrap()
         };
         let nodes = join_all((0..sessions).map(connect)).await;

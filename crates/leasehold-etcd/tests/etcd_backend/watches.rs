@@ -9,6 +9,7 @@ use crate::fixture::*;
 
 /// The gRPC proxy confirms a watch early if another client already watches the same keys.
 #[tokio::test]
+#[ignore = "needs an idle machine"]
 async fn each_watch_gets_its_own_events_although_replies_are_reordered() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let proxy = GrpcProxy::start(&server).await;

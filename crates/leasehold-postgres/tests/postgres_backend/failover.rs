@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::service::client;
 use leasehold_core::{Coordinator, LossReason};
+use leasehold_fixtures::patient_builder;
 use leasehold_fixtures::servers::{PostgresServer, ServerOptions};
 use leasehold_postgres::{PostgresBackend, PostgresConfig};
 use leasehold_testkit::proxy::Proxy;
@@ -16,7 +17,7 @@ const TTL: Duration = Duration::from_secs(30);
 async fn coordinator(servers: [&PostgresServer; 2]) -> Coordinator {
     let hosts = servers.map(PostgresServer::endpoint);
     let config = PostgresConfig::new(hosts).user("leasehold", "").database("postgres");
-    Coordinator::builder(PostgresBackend::new(config).unwrap()).ttl(TTL).connect().await.unwrap()
+    patient_builder(PostgresBackend::new(config).unwrap()).ttl(TTL).connect().await.unwrap()
 }
 
 #[tokio::test]

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::service::{client, connect};
 use leasehold_core::{Coordinator, ErrorKind, LossReason};
+use leasehold_fixtures::patient_builder;
 use leasehold_fixtures::servers::{PostgresServer, ServerOptions};
 use leasehold_testkit::soon;
 use tokio::time::Instant;
@@ -12,7 +13,7 @@ use tokio_postgres::error::SqlState;
 const TTL: Duration = Duration::from_secs(1);
 
 async fn coordinator(server: &PostgresServer) -> Coordinator {
-    let builder = Coordinator::builder(connect(&server.endpoint())).ttl(TTL);
+    let builder = patient_builder(connect(&server.endpoint())).ttl(TTL);
     builder.connect().await.unwrap()
 }
 
@@ -72,7 +73,7 @@ async fn a_renewal_corrects_a_distant_session_expiry() {
 async fn sessions_continue_after_edits_of_numbers() {
     let server = PostgresServer::start(ServerOptions::default()).await;
     let start = async || {
-        let builder = Coordinator::builder(connect(&server.endpoint())).ttl(Duration::from_secs(60));
+        let builder = patient_builder(connect(&server.endpoint())).ttl(Duration::from_secs(60));
         builder.connect().await.unwrap()
     };
     let (holder, node, admin) = (start().await, start().await, client(&server.endpoint()).await.unwrap());

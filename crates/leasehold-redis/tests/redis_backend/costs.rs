@@ -3,8 +3,7 @@
 use std::sync::mpsc;
 use std::time::Duration;
 
-use leasehold_core::Coordinator;
-use leasehold_fixtures::until;
+use leasehold_fixtures::{patient_builder, until};
 use leasehold_redis::{RedisBackend, RedisConfig};
 use leasehold_testkit::conformance::record_behaviours;
 use leasehold_testkit::proxy::Proxy;
@@ -30,7 +29,7 @@ async fn an_uncontended_lock_is_two_scripts() {
     let server = server().await;
     let proxy = Proxy::start(&server.endpoint()).await;
     let backend = RedisBackend::new(RedisConfig::new(proxy.endpoint())).unwrap();
-    let builder = Coordinator::builder(backend).ttl(LONG_TTL).runtime(Handle::current());
+    let builder = patient_builder(backend).ttl(LONG_TTL).runtime(Handle::current());
     let coordinator = builder.connect().await.unwrap();
     let _still = freeze_time();
     let cycle = async || coordinator.mutex("a").lock().await.unwrap().release().await.unwrap();

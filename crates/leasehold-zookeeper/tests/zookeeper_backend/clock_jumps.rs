@@ -4,6 +4,7 @@
 use std::time::{Duration, SystemTime};
 
 use leasehold_core::Coordinator;
+use leasehold_fixtures::patient_builder;
 use leasehold_fixtures::servers::{ClockOffset, ServerOptions, WallClock, ZooKeeperServer};
 use leasehold_testkit::proxy::Proxy;
 use zookeeper_client::{Acls, CreateMode};
@@ -13,7 +14,7 @@ use crate::fixture::*;
 const JUMP: Duration = Duration::from_secs(3_600);
 
 async fn coordinator(endpoint: &str) -> Coordinator {
-    Coordinator::builder(backend(endpoint)).ttl(SHORT_TTL).connect().await.unwrap()
+    patient_builder(backend(endpoint)).ttl(SHORT_TTL).connect().await.unwrap()
 }
 
 /// Returns the server's time, taken from a new node's `ctime`.

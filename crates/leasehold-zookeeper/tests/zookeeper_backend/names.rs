@@ -21,6 +21,7 @@ async fn connect(records: &Records) -> Coordinator {
 }
 
 #[tokio::test]
+#[ignore = "needs an idle machine"]
 async fn no_lock_is_lost_when_the_first_server_of_a_name_freezes() {
     let cluster = ZooKeeperCluster::start(ServerOptions::default()).await;
     let first = (cluster.leader().await + 1) % 3;

@@ -8,7 +8,7 @@ use leasehold::{Coordinator, ErrorKind};
 use leasehold_core::backend::AttemptIds;
 use leasehold_fixtures::servers::{ServerOptions, ZooKeeperServer};
 pub(crate) use leasehold_fixtures::until;
-use leasehold_fixtures::until_within;
+use leasehold_fixtures::{patient_builder, until_within};
 pub(crate) use leasehold_testkit::soon;
 use leasehold_zookeeper::ZooKeeperBackend;
 use tokio::sync::OnceCell;
@@ -26,7 +26,7 @@ pub(crate) async fn server() -> &'static ZooKeeperServer {
 /// Returns a coordinator with its own session.
 pub(crate) async fn coordinator(endpoint: &str) -> Coordinator {
     let backend = ZooKeeperBackend::new(ZooKeeperConfig::new([endpoint]).tick(TICK)).unwrap();
-    Coordinator::builder(backend).ttl(TTL).request_timeout(Duration::from_secs(5)).connect().await.unwrap()
+    patient_builder(backend).ttl(TTL).request_timeout(Duration::from_secs(5)).connect().await.unwrap()
 }
 
 /// Returns a unique path.

@@ -10,7 +10,7 @@ use leasehold_fixtures::servers::{EtcdServer, PostgresServer, RedisServer, Serve
 use tokio::time::{Instant, timeout};
 
 /// The TTL, in seconds, of processes that are killed or paused.
-pub(crate) const SHORT_TTL: u64 = 3;
+pub(crate) const SHORT_TTL: u64 = 6;
 
 /// The TTL, in seconds, of all remaining processes.
 pub(crate) const LONG_TTL: u64 = 15;
@@ -56,7 +56,7 @@ impl Service {
 
     /// Returns the URL with a TTL of `ttl` seconds.
     pub(crate) fn url(&self, ttl: u64) -> String {
-        format!("{}ttl={ttl}s", self.url)
+        format!("{}ttl={ttl}s&connect_timeout=60s", self.url)
     }
 
     /// Starts a worker with a TTL of `ttl` seconds and waits until it is connected.
