@@ -24,7 +24,8 @@ done
 # SQLite needs Unix.
 cargo check --locked --package leasehold-sqlite --target aarch64-apple-darwin
 cargo check --locked --package leasehold-cli --no-default-features --target aarch64-apple-darwin
-# The tests must compile without the fixtures' Linux parts. The overrides skip the C code.
+# The tests must compile without the fixtures' Linux parts. A check uses no C code, so `true` can
+# replace the compiler. The build script of aws-lc would notice, and is skipped.
 aws_lc=$(cargo pkgid aws-lc-sys | sed 's/.*@//; s/\./_/g')
-cargo check "${without_tools[@]}" --tests --target aarch64-apple-darwin \
-    --config=target.aarch64-apple-darwin.{"ring_core_${ring}_","aws_lc_$aws_lc",sqlite3}.'rustc-cfg=[]'
+TARGET_CC=true TARGET_AR=true cargo check "${without_tools[@]}" --tests --target aarch64-apple-darwin \
+    --config="target.aarch64-apple-darwin.aws_lc_$aws_lc."{'include=""','rustc-cfg=["universal"]'}

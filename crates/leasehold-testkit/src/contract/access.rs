@@ -27,6 +27,7 @@ impl Access {
         Self { hosts: hosts.into_iter().map(Into::into).collect(), resolver: Resolver::system(), login: None }
     }
 
+    #[cfg(target_os = "linux")]
     pub(crate) fn with_login(self, user: &str, password: impl Into<Secret>) -> Self {
         Self { login: Some((user.to_owned(), password.into())), ..self }
     }
