@@ -118,9 +118,9 @@ if [[ " ${missing[*]} " == *" postgresql "* ]] && ! [ -e "$clusters" ]; then
     echo 'create_main_cluster = false' | "${as_root[@]}" install -m 644 /dev/stdin "$clusters"
 fi
 
-"${as_root[@]}" apt-get update -q
+"${as_root[@]}" apt-get update -qq
 "${as_root[@]}" env DEBIAN_FRONTEND=noninteractive \
-    apt-get install -q -y --no-install-recommends "${missing[@]}"
+    apt-get install -qq --no-install-recommends "${missing[@]}" >/dev/null
 
 # The policy covers only the installation, so also disable the servers for the next boot.
 for service in etcd-server:etcd redis-server:redis-server postgresql:postgresql pgbouncer:pgbouncer \

@@ -70,9 +70,11 @@ behind_a_session_pool() {
 
 # The last two modules check times, so they get the machine for themselves.
 processes() {
-    tests_in tests/system --skip={byte_sweep,recovery,cut_from_quorum}::
-    all_tests --test system -- recovery::
-    all_tests --test system -- cut_from_quorum::
+    local status=0
+    tests_in tests/system --skip={byte_sweep,recovery,cut_from_quorum}:: || status=$?
+    all_tests --test system -- recovery:: || status=$?
+    all_tests --test system -- cut_from_quorum:: || status=$?
+    return "$status"
 }
 
 # kubernetes VERSION

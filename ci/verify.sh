@@ -94,7 +94,7 @@ for package in json.load(sys.stdin)["packages"]:
     for target in package["targets"]:
         if target["kind"] in (["lib"], ["test"]) and not target["test"]:
             print(target["name"], "has test = false")')
-    hidden+=$(git grep --untracked -nF '#[ignore]' -- '*.rs' || true)
+    hidden+=$(grep -rnF --include='*.rs' '#[ignore]' crates tests || true)
     [ -z "$hidden" ] || { printf 'use #[ignore = "the reason"]:\n%s\n' "$hidden" >&2; return 1; }
 }
 
@@ -130,7 +130,10 @@ readonly rest=("${without_tools[@]}" --exclude=leasehold-{core,memory}) units=(-
 # run_program NAME: the tests mostly wait, so they get more threads than there are cores.
 run_program() {
     local skipped=()
-    [[ $1 != conformance_@(etcd|zookeeper) ]] || skipped=("${essential_suites[@]/#/--skip=}")
+    # A program that is chosen by name also repeats the suites of ci/test.sh.
+    if [[ $1 == conformance_@(etcd|zookeeper) && " ${chosen[*]} " != *" $1 "* ]]; then
+        skipped=("${essential_suites[@]/#/--skip=}")
+    fi
     RUST_TEST_THREADS=8 cargo test "${rest[@]}" --test "$1" -- "${skipped[@]}"
 }
 
@@ -162,7 +165,7 @@ for program in "${programs[@]}"; do
     concurrent step "$program" run_program "$program"
 done
 concurrent step doc-tests cargo test "${without_tools[@]}" --no-fail-fast --doc
-concurrent step unit cargo test "${rest[@]}" --no-fail-fast "${units[@]}"
+concurrent step remaining-units cargo test "${rest[@]}" --no-fail-fast "${units[@]}"
 wait
 step examples run_examples
 
