@@ -21,8 +21,9 @@ echo 'Building the tests. The first build takes some minutes.'
 cargo test "${essentials[@]}" --no-run --lib "${programs[@]/#/--test=}" "${on_servers[@]/#/--test=}"
 
 echo "Running the tests, after $SECONDS s. The logs are in $logs."
+# Each of these programs keeps all cores busy.
 for program in "${on_servers[@]}"; do
-    concurrent step "$program" cargo test "${essentials[@]}" --test "$program" -- "${essential_suites[@]}"
+    step "$program" cargo test "${essentials[@]}" --test "$program" -- "${essential_suites[@]}"
 done
 for program in "${programs[@]}"; do
     concurrent step "$program" cargo test "${essentials[@]}" --test "$program"

@@ -161,8 +161,12 @@ step documentation linted documentation
 begin_stage rest
 step build cargo test "${rest[@]}" --no-run "${units[@]}" "${programs[@]/#/--test=}"
 ! has_failed build || finish
+# A conformance program keeps all cores busy. Beside a second program, its connections time out.
 for program in "${programs[@]}"; do
-    concurrent step "$program" run_program "$program"
+    [[ $program != conformance_* ]] || step "$program" run_program "$program"
+done
+for program in "${programs[@]}"; do
+    [[ $program == conformance_* ]] || concurrent step "$program" run_program "$program"
 done
 concurrent step doc-tests cargo test "${without_tools[@]}" --no-fail-fast --doc
 concurrent step remaining-units cargo test "${rest[@]}" --no-fail-fast "${units[@]}"
