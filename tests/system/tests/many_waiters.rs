@@ -37,6 +37,7 @@ async fn a_thousand_wait(url: &str) -> JoinSet<()> {
 }
 
 #[tokio::test]
+#[ignore = "takes too long for the gate"]
 async fn a_thousand_tasks_share_one_connection_and_one_watch_stream_of_etcd() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let proxy = Proxy::start(&server.endpoint()).await;
@@ -47,6 +48,7 @@ async fn a_thousand_tasks_share_one_connection_and_one_watch_stream_of_etcd() {
 }
 
 #[tokio::test]
+#[ignore = "takes too long for the gate"]
 async fn a_thousand_tasks_share_one_connection_to_zookeeper() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     let proxy = Proxy::start(&server.endpoint()).await;

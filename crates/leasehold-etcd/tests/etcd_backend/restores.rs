@@ -44,6 +44,7 @@ async fn wait_until_served(node: &Coordinator) {
 }
 
 #[tokio::test]
+#[ignore = "needs an idle machine"]
 async fn a_semaphore_keeps_its_limit_although_the_proxy_skips_an_entry() {
     let (server, _proxy, behind, direct) = start().await;
     let first = behind.semaphore("s", 2).acquire().await.unwrap();

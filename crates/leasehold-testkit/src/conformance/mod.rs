@@ -26,8 +26,8 @@
 //!   Another case then checks that the backend refuses the operation.
 //! * The case does not apply to a recipe that is [used as a mutex](crate::mutex::adapters).
 //! * The case is not in the sample. On a real service, each mutex case runs with the mutex and
-//!   *one* further recipe, chosen in rotation. With `LEASEHOLD_NIGHTLY=1`, and always on the memory
-//!   backend, each mutex case runs with all recipes.
+//!   at most *one* further recipe, chosen in rotation. With `LEASEHOLD_NIGHTLY=1`, and always on
+//!   the memory backend, each mutex case runs with all recipes.
 //! * The backend states why an [operators' case](crate::operators) does not apply. The backends of
 //!   this repository list such behaviours in `reasons.tsv`. Any test file can name cases and
 //!   reasons in [`main_except`].

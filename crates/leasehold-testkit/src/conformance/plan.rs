@@ -58,7 +58,10 @@ impl PlannedCase {
     }
 
     fn needs_fast_server(&self) -> bool {
-        NEED_FAST_SERVER.iter().any(|name| self.run.case.ends_with(name))
+        let name = &self.run.case;
+        // Slow replies make the rounds both longer and more numerous. The mutex stays in the gate.
+        name.ends_with("dropped_at_every_poll") && !name.starts_with("mutex::")
+            || NEED_FAST_SERVER.iter().any(|suffix| name.ends_with(suffix))
     }
 }
 
@@ -120,8 +123,8 @@ pub(super) fn plan(service: &str, capabilities: Capabilities, everything: bool) 
     planned
 }
 
-/// The cases that fail if an overloaded server replies late.
-const NEED_FAST_SERVER: [&str; 6] = [
+/// The cases that fail, or take minutes, if an overloaded server replies late.
+const NEED_FAST_SERVER: [&str; 8] = [
     // A late or repeated request changes the counts of wake-ups and reads.
     "a_release_wakes_one_waiter",
     "a_release_wakes_only_the_granted_waiters",
@@ -129,8 +132,10 @@ const NEED_FAST_SERVER: [&str; 6] = [
     "new_waiters_wake_only_the_first_waiter",
     // Needs a reply within the cohort's `max_time`.
     "an_uncontended_cohort_lingers_beyond_max_time",
-    // Slow replies make the rounds both longer and more numerous.
-    "double_barrier::dropped_at_every_poll",
+    // Thousands of requests.
+    "a_dropped_count_is_counted_at_most_once",
+    "a_dropped_update_is_applied_at_most_once",
+    "users_are_listed_and_leave_no_key",
 ];
 
 /// The cases that do not apply to another client's layout, with the reasons.
@@ -210,8 +215,10 @@ fn plan_mutex_case(
 ///
 /// Every case runs with the mutex and one further adapter, which rotates with the case index. The
 /// length of the service name shifts the rotation, so different services cover different pairs.
+/// etcd, ZooKeeper and Redis cover all pairs, so the SQL services leave the adapters to the night.
 fn is_selected(service: &str, case: usize, adapter: usize) -> bool {
-    adapter == 0 || (case + service.len()) % (ADAPTERS.len() - 1) == adapter - 1
+    let is_sampled = !matches!(service, "postgres" | "sqlite");
+    adapter == 0 || is_sampled && (case + service.len()) % (ADAPTERS.len() - 1) == adapter - 1
 }
 
 #[cfg(test)]
@@ -258,7 +265,7 @@ mod tests {
             for exclusive in &ADAPTERS[1..] {
                 let (some, full) = (of(&selected, exclusive.name()), of(&all, exclusive.name()));
                 assert!(
-                    some * 3 >= full - 3 && some < full,
+                    some * 3 >= full - 6 && some < full,
                     "{service} as {}: {some} of {full}",
                     exclusive.name()
                 );

@@ -229,6 +229,13 @@ async fn after_a_change_of_leader_the_loss_is_still_signalled_first() {
     let b = open_at(vec![far], &ns, TTL).await;
     let (qa, qb) = (a.queue(&lock(&ns, "a")), b.queue(&lock(&ns, "a")));
     let x = enqueue(&*qa, &ids).await;
+    // The far follower may lag.
+    soon(async {
+        while !attempts(&*qb).await.contains(&x) {
+            sleep(Duration::from_millis(10)).await;
+        }
+    })
+    .await;
     let mut given_away = Box::pin(async {
         while attempts(&*qb).await.contains(&x) {
             qb.changed(entry_target(x)).await.unwrap();
