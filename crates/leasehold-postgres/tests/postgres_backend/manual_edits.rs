@@ -94,7 +94,11 @@ async fn sessions_continue_after_edits_of_numbers() {
                 assert_eq!(error.kind(), ErrorKind::Corrupt, "{error}");
             }
             drop(guard);
-            drop(soon(waiting).await.unwrap().unwrap());
+            // A slow waiter reads the damaged entry.
+            if let Err(error) = soon(waiting).await.unwrap() {
+                assert_eq!(error.kind(), ErrorKind::Corrupt, "{error}");
+                soon(async { while node.mutex(&name).contenders().await.is_err() {} }).await;
+            }
             soon(node.mutex(&name).lock()).await.unwrap().release().await.unwrap();
         }
         let counter = node.counter(number.to_string());

@@ -232,7 +232,7 @@ async fn after_a_change_of_leader_the_loss_is_still_signalled_first() {
     // The far follower may lag.
     soon(async {
         while !attempts(&*qb).await.contains(&x) {
-            sleep(Duration::from_millis(10)).await;
+            tokio::time::sleep(Duration::from_millis(10)).await;
         }
     })
     .await;
