@@ -98,8 +98,9 @@ const SLOW_CASE_THRESHOLD: Duration = Duration::from_secs(60);
 /// The number of concurrent cases per core, unless `--test-threads` is set. Cases mostly wait.
 const CASES_PER_CORE: usize = 10;
 
-/// The number of concurrent cases per core for the memory backend, which needs no servers.
-const CASES_PER_CORE_IN_MEMORY: usize = 100;
+/// The number of concurrent cases per core for the memory backend, which needs no servers. With
+/// more cases, a busy machine starves the renewals on the single driver thread.
+const CASES_PER_CORE_IN_MEMORY: usize = 25;
 
 const CASE_TIMEOUT: Duration = Duration::from_secs(300);
 
