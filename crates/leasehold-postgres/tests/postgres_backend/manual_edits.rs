@@ -97,8 +97,9 @@ async fn sessions_continue_after_edits_of_numbers() {
             // A slow waiter reads the damaged entry.
             if let Err(error) = soon(waiting).await.unwrap() {
                 assert_eq!(error.kind(), ErrorKind::Corrupt, "{error}");
-                soon(async { while node.mutex(&name).contenders().await.is_err() {} }).await;
             }
+            let left = format!("SELECT FROM leasehold.entries WHERE queue LIKE '%/{name}'");
+            soon(async { while admin.execute(&left, &[]).await.unwrap() > 0 {} }).await;
             soon(node.mutex(&name).lock()).await.unwrap().release().await.unwrap();
         }
         let counter = node.counter(number.to_string());
