@@ -14,10 +14,9 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 
     // A server would wait for SIGTERM.
     let shutdown = sleep(Duration::from_secs(1));
-    let mut steps = interval(Duration::from_millis(300));
     // After a loss, `lead` drops the work and campaigns again.
-    let leading = election.lead(shutdown, async move |held| {
-        let stop = held.cancellation_token();
+    let leading = election.lead(shutdown, async |held| {
+        let (stop, mut steps) = (held.cancellation_token(), interval(Duration::from_millis(300)));
         while stop.run_until_cancelled(steps.tick()).await.is_some() {
             println!("leading with token {}", held.fencing_token());
         }

@@ -91,7 +91,7 @@ pub use crate::contract::session::{
 pub use crate::contract::session_deadline::{Liveness, LivenessCell, SessionTasks, local_deadline};
 pub use crate::endpoints::{ATTEMPT_DELAY, Endpoint, Endpoints};
 pub use crate::engine::driver_runtime;
-pub use crate::engine::held::interruption::StopSignal;
+pub use crate::engine::held::work::StopSignal;
 pub use crate::engine::hold::work_while_held;
 pub use crate::url::credential_file::CredentialFile;
 pub use crate::url::scheme::Scheme;

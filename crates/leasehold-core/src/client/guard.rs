@@ -88,7 +88,7 @@ where
     F: FnOnce(G::Target) -> W,
     W: Future,
 {
-    let output = work_while_held(&*guard, async { work(guard.held()).await }).await?;
+    let output = work_while_held(&*guard, work).await?;
     match guard.release().await {
         Err(error) if error.kind() != ErrorKind::Indeterminate => Err(error),
         _ => Ok(output),

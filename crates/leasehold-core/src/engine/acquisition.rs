@@ -72,8 +72,8 @@ use crate::contract::fencing_token::FencingToken;
 use crate::contract::key_path::KeyPath;
 use crate::contract::queue::{EnqueueOutcome, NewEntry, WaitOutcome};
 use crate::contract::session_deadline::LossReason;
-use crate::engine::held::HoldState;
-use crate::engine::hold_task::{Grant, HoldLimits, HoldTask, value_of_new_entry};
+use crate::engine::held::{HoldLimits, HoldState};
+use crate::engine::hold_task::{Grant, HoldTask, value_of_new_entry};
 use crate::engine::local_holds::WARN_AFTER;
 use crate::engine::queue_entry::{EntryValue, QueueEntry, ValueFormat, transient_backoff};
 use crate::engine::{Engine, LiveSession, NoSession};
@@ -275,10 +275,16 @@ impl Acquisition {
         let token = FencingToken::new(self.engine.epoch, order, 0);
         let span = Span::hold(&self.subject(), own.attempt, token);
         let reporter = self.subject().in_span(&span);
-        let state = HoldState::new(&self.engine, reporter, self.request.path.clone(), &own, token);
+        let state = HoldState::new(
+            &self.engine,
+            reporter,
+            self.request.path.clone(),
+            &own,
+            token,
+            self.request.limits,
+        );
         // An entry's initial version is its order.
-        let (grant, mut hold_task) =
-            HoldTask::begin(self.engine.clone(), own, state, (value, order), self.request.limits);
+        let (grant, mut hold_task) = HoldTask::begin(self.engine.clone(), own, state, (value, order));
         caller.respond(Ok(Some(grant)));
         // Let the caller run first. If it releases immediately, the hold needs no watches.
         yield_now().await;

@@ -14,8 +14,8 @@
 //! 6. A guarded write names the *confirmed* mode, which changes only after the service has applied
 //!    the change. So the condition is true from the start of the write, or never.
 
-pub(crate) mod interruption;
 mod local_turn;
+pub(crate) mod work;
 
 use std::fmt;
 use std::future::Future;
@@ -40,9 +40,10 @@ use crate::engine::queue_entry::QueueEntry;
 use crate::engine::{Engine, LiveSession};
 use crate::error::{Error, ErrorKind};
 use crate::observability::Reporter;
+use crate::util::environment::{deadline_after, sleep_until_deadline};
 use crate::util::sync::Mutex;
-use interruption::StopSignal;
 use local_turn::ParentHold;
+use work::StopSignal;
 
 pub(crate) struct HoldState {
     reporter: Reporter,
@@ -64,8 +65,27 @@ pub(crate) struct HoldState {
     /// `true` once the application has received the guard.
     delivered: AtomicBool,
     since: Instant,
+    limits: HoldLimits,
     /// The entry's hold, if this hold is a turn.
     parent: Option<ParentHold>,
+}
+
+/// The minimum and maximum hold time.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct HoldLimits {
+    pub(crate) min: Duration,
+    pub(crate) max: Option<Duration>,
+}
+
+impl HoldLimits {
+    /// Returns the reason if the limits are invalid.
+    pub(crate) fn invalid_reason(&self) -> Option<&'static str> {
+        match self.max {
+            Some(max) if max.is_zero() => Some("the maximum hold must not be zero"),
+            Some(max) if max < self.min => Some("the maximum hold is shorter than the minimum"),
+            _ => None,
+        }
+    }
 }
 
 /// The modes of a held entry. They differ only during a change.
@@ -82,6 +102,7 @@ impl HoldState {
         path: KeyPath,
         own: &QueueEntry,
         token: FencingToken,
+        limits: HoldLimits,
     ) -> Self {
         reporter.hold_began();
         Self {
@@ -98,6 +119,7 @@ impl HoldState {
             release_requested_by: SetOnce::new(),
             delivered: AtomicBool::new(false),
             since: Instant::now(),
+            limits,
             parent: None,
         }
     }
@@ -123,6 +145,10 @@ impl HoldState {
 
     pub(crate) fn reporter(&self) -> &Reporter {
         &self.reporter
+    }
+
+    pub(crate) fn limits(&self) -> HoldLimits {
+        self.limits
     }
 
     pub(crate) fn token(&self) -> FencingToken {
@@ -246,14 +272,27 @@ impl HoldState {
     /// Returns `true` if the hold has ended, or its deadline is nearer than `margin`.
     pub(crate) fn is_expiring(&self, margin: Duration) -> bool {
         self.remaining() <= self.liveness.limit_margin(margin)
+            || self.max_hold_warning(margin).is_some_and(|time| time <= Instant::now())
+    }
+
+    /// Returns the time of the early warning before the end of the maximum hold.
+    fn max_hold_warning(&self, margin: Duration) -> Option<Instant> {
+        let max = self.limits.max?;
+        deadline_after(self.entry_hold().since, max - margin.min(max / 2))
     }
 
     /// Waits until the hold has ended, or its deadline is nearer than `margin`.
     pub(crate) async fn wait_expiring(&self, margin: Duration) {
         // The timer runs on the driver, so the caller needs no tokio runtime.
         let timer = self.engine.upgrade().map(|engine| {
-            let liveness = self.liveness.clone();
-            AbortOnDropHandle::new(engine.driver.spawn(async move { liveness.expiring(margin).await }))
+            let (liveness, warning) = (self.liveness.clone(), self.max_hold_warning(margin));
+            AbortOnDropHandle::new(engine.driver.spawn(async move {
+                tokio::select! {
+                    biased;
+                    () = liveness.expiring(margin) => {}
+                    () = sleep_until_deadline(warning) => {}
+                }
+            }))
         });
         if let Some(timer) = timer {
             tokio::select! {
@@ -262,11 +301,6 @@ impl HoldState {
                 _ = timer => {}
             }
         }
-    }
-
-    /// Asks the work to stop, without ending the hold.
-    pub(crate) fn request_stop(&self) {
-        self.stop_token().cancel();
     }
 
     pub(crate) fn is_in_session(&self, live: &LiveSession) -> bool {
@@ -360,7 +394,7 @@ impl Held {
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
-    pub fn lost(&self) -> impl Future<Output = LossReason> + Send + 'static {
+    pub fn lost(&self) -> impl Future<Output = LossReason> + Send + 'static + use<> {
         let state = self.state.clone();
         async move { state.wait_ended().await }
     }
@@ -374,6 +408,9 @@ impl Held {
     /// The margin is limited to a quarter of the TTL, so a healthy session never comes that near.
     /// On ZooKeeper the limit can be lower if the TTL is below three ticks. A hold that ends for
     /// another reason, such as a revoked session or a paused process, gets no warning in advance.
+    ///
+    /// The warning also precedes the end of a [maximum hold](crate::Mutex::max_hold), by at most
+    /// half of that time.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -390,7 +427,7 @@ impl Held {
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
-    pub fn expiring(&self, margin: Duration) -> impl Future<Output = ()> + Send + 'static {
+    pub fn expiring(&self, margin: Duration) -> impl Future<Output = ()> + Send + 'static + use<> {
         let state = self.state.clone();
         async move {
             state.wait_expiring(margin).await;
@@ -414,7 +451,7 @@ impl Held {
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
-    pub fn asked_to_release(&self) -> impl Future<Output = String> + Send + 'static {
+    pub fn asked_to_release(&self) -> impl Future<Output = String> + Send + 'static + use<> {
         let state = self.state.clone();
         async move {
             let requester = state.entry_hold().release_requested_by.wait().await.to_string();
@@ -426,19 +463,13 @@ impl Held {
     /// Returns a token that is cancelled when the work should stop.
     ///
     /// This happens when the hold ends. It also happens when the coordinator or
-    /// [`Election::lead`](crate::Election::lead) shuts down and waits for the work. Then
-    /// [`Held::is_held`] stays `true`, so the work can finish cleanly.
+    /// [`Election::lead`](crate::Election::lead) shuts down, and when a
+    /// [partition](crate::group::Partition::run) gives up the item. Then [`Held::is_held`] stays
+    /// `true`, so the work can finish cleanly.
+    ///
+    /// Each call returns a new token. Cancelling this token affects only its clones and children.
     pub fn cancellation_token(&self) -> CancellationToken {
         self.state.stop_signal().cancellation_token()
-    }
-
-    /// Calls `work` and runs its future while the hold lasts. Skips the call if the hold has ended.
-    pub(crate) async fn run_work<F, W>(&self, work: F) -> Result<W::Output, Error>
-    where
-        F: FnOnce(Held) -> W,
-        W: Future,
-    {
-        self.while_held(async { work(self.clone()).await }).await
     }
 
     /// Runs `work` while the hold lasts.
@@ -452,8 +483,8 @@ impl Held {
     ///
     /// # Cancel safety
     /// Dropping the future drops `work`.
-    pub async fn while_held<F: Future>(&self, work: F) -> Result<F::Output, Error> {
-        work_while_held(self, work).await
+    pub fn while_held<F: Future>(&self, work: F) -> impl Future<Output = Result<F::Output, Error>> {
+        work_while_held(self, |_| work)
     }
 }
 
@@ -466,11 +497,11 @@ impl Hold for Held {
         self.state.end_reason().map_or(Ok(()), |reason| Err(self.state.error("hold", reason)))
     }
 
-    fn lost(&self) -> impl Future<Output = LossReason> + Send + 'static {
+    fn lost(&self) -> impl Future<Output = LossReason> + Send + 'static + use<> {
         self.lost()
     }
 
-    fn expiring(&self, margin: Duration) -> impl Future<Output = ()> + Send + 'static {
+    fn expiring(&self, margin: Duration) -> impl Future<Output = ()> + Send + 'static + use<> {
         self.expiring(margin)
     }
 

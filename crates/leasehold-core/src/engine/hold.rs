@@ -49,14 +49,14 @@ pub trait Hold: Clone + fmt::Debug + Send + Sync + 'static {
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
-    fn lost(&self) -> impl Future<Output = LossReason> + Send + 'static;
+    fn lost(&self) -> impl Future<Output = LossReason> + Send + 'static + use<Self>;
 
     /// Waits until the hold will end within `margin`, or has ended. See
     /// [`Held::expiring`](crate::Held::expiring).
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
-    fn expiring(&self, margin: Duration) -> impl Future<Output = ()> + Send + 'static;
+    fn expiring(&self, margin: Duration) -> impl Future<Output = ()> + Send + 'static + use<Self>;
 
     /// Returns a token that is cancelled when the work should stop. See
     /// [`Held::cancellation_token`](crate::Held::cancellation_token).
@@ -74,28 +74,46 @@ pub trait Hold: Clone + fmt::Debug + Send + Sync + 'static {
         F: Future<Output = T> + Send + 'a,
         T: 'a,
     {
-        Box::pin(work_while_held(self, work))
+        Box::pin(work_while_held(self, |_| work))
     }
 }
 
-/// Implements [`Hold::while_held`], also for work that is not `Send`. For authors of a [`Hold`].
+/// Calls `work` and polls its future while the hold lasts. Skips the call if the hold has ended.
+/// For authors of a [`Hold`]: implements [`Hold::while_held`], also for work that is not `Send`.
+///
+/// The work is stored on the heap. So nested recipes do not multiply its size on the stack.
 ///
 /// # Errors
 /// Same as [`Hold::while_held`].
 ///
 /// # Cancel safety
 /// Dropping the future drops `work`.
-pub async fn work_while_held<H: Hold, F: Future>(held: &H, work: F) -> Result<F::Output, Error> {
-    let (mut ended, mut work) = (pin!(held.lost()), pin!(work));
-    poll_fn(|cx| {
-        let ended = ended.as_mut().poll(cx);
-        // After a pause, the runtime may poll the work before the task that reports the loss.
+pub fn work_while_held<H, F, W>(held: &H, work: F) -> impl Future<Output = Result<W::Output, Error>>
+where
+    H: Hold,
+    F: FnOnce(H) -> W,
+    W: Future,
+{
+    let work = Box::new(work);
+    async move {
         held.check()?;
-        if let Poll::Ready(reason) = ended {
-            return Poll::Ready(Err(Error::lost("hold", reason)));
-        }
-        // The hold may have ended while the work ran.
-        work.as_mut().poll(cx).map(|output| held.check().map(|()| output))
-    })
-    .await
+        let (mut ended, mut work) = (pin!(held.lost()), start(held, work));
+        poll_fn(|cx| {
+            let ended = ended.as_mut().poll(cx);
+            // After a pause, the runtime may poll the work before the task that reports the loss.
+            held.check()?;
+            if let Poll::Ready(reason) = ended {
+                return Poll::Ready(Err(Error::lost("hold", reason)));
+            }
+            // The hold may have ended while the work ran.
+            work.as_mut().poll(cx).map(|output| held.check().map(|()| output))
+        })
+        .await
+    }
+}
+
+/// A function of its own, so that its copies of the future leave the stack before the first poll.
+#[inline(never)]
+fn start<H: Hold, W>(held: &H, work: impl FnOnce(H) -> W) -> Pin<Box<W>> {
+    Box::pin(work(held.clone()))
 }

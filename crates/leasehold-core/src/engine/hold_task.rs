@@ -87,24 +87,6 @@ pub(crate) struct EntryPatch {
     pub(crate) payload: Option<Bytes>,
 }
 
-/// The minimum and maximum hold time.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct HoldLimits {
-    pub(crate) min: Duration,
-    pub(crate) max: Option<Duration>,
-}
-
-impl HoldLimits {
-    /// Returns the reason if the limits are invalid.
-    pub(crate) fn invalid_reason(&self) -> Option<&'static str> {
-        match self.max {
-            Some(max) if max.is_zero() => Some("the maximum hold must not be zero"),
-            Some(max) if max < self.min => Some("the maximum hold is shorter than the minimum"),
-            _ => None,
-        }
-    }
-}
-
 impl Grant {
     pub(crate) fn held(&self) -> &Held {
         &self.held
@@ -224,10 +206,9 @@ impl HoldTask {
         mut own_entry: QueueEntry,
         state: HoldState,
         (value, version): (EntryValue, u64),
-        limits: HoldLimits,
     ) -> (Grant, Self) {
         own_entry.mark_granted();
-        let state = Arc::new(state);
+        let (limits, state) = (state.limits(), Arc::new(state));
         let (sender, commands) = mpsc::unbounded();
         let grant = Grant { held: Held::new(state.clone()), commands: sender };
         let _fail_closed = EndOnDrop(state.clone());

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use super::{EntryPatch, HoldLimits};
+use super::EntryPatch;
 use crate::client::coordinator::{AcquireOptions, HeldGuard, Resource};
 use crate::contract::backend_error::BackendErrorKind;
 use crate::contract::contenders::Mode;
@@ -13,6 +13,7 @@ use crate::contract::key_path::KeyKind;
 use crate::contract::queue::Entry;
 use crate::contract::session_deadline::LossReason;
 use crate::engine::fake_backend::{FakeBackend, UpdateFault, set_raw_value};
+use crate::engine::held::HoldLimits;
 use crate::engine::queue_entry::EntryValue;
 use crate::error::{Error, ErrorKind};
 use crate::rules::FifoRule;

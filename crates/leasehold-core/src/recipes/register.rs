@@ -350,7 +350,9 @@ impl<T> Register<T> {
     ///
     /// # Cancel safety
     /// Dropping the stream, or the future of its next item, has no effect and loses no item.
-    pub fn watch(&self) -> impl Stream<Item = Result<Option<VersionedValue<T>>, Error>> + Send + 'static
+    pub fn watch(
+        &self,
+    ) -> impl Stream<Item = Result<Option<VersionedValue<T>>, Error>> + Send + 'static + use<T>
     where
         T: Send + 'static,
     {

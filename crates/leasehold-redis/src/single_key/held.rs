@@ -55,7 +55,7 @@ impl SingleKeyHeld {
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
-    pub fn lost(&self) -> impl Future<Output = LossReason> + Send + 'static {
+    pub fn lost(&self) -> impl Future<Output = LossReason> + Send + 'static + use<> {
         let liveness = self.liveness.clone();
         // The hold task enforces the deadline.
         async move { liveness.wait_loss_noticed().await }
@@ -68,7 +68,7 @@ impl SingleKeyHeld {
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
-    pub fn expiring(&self, margin: Duration) -> impl Future<Output = ()> + Send + 'static {
+    pub fn expiring(&self, margin: Duration) -> impl Future<Output = ()> + Send + 'static + use<> {
         let Self { liveness, stop, driver, .. } = self.clone();
         async move {
             // A join error means that the driver is gone, which also ends the hold.
@@ -80,7 +80,7 @@ impl SingleKeyHeld {
 
     /// Returns a token that is cancelled when the hold ends.
     pub fn cancellation_token(&self) -> CancellationToken {
-        self.stop.cancellation_token().child_token()
+        self.stop.cancellation_token()
     }
 
     /// Runs `work` for as long as the hold lasts.
@@ -91,8 +91,8 @@ impl SingleKeyHeld {
     ///
     /// # Cancel safety
     /// Dropping the future drops `work`.
-    pub async fn while_held<F: Future>(&self, work: F) -> Result<F::Output, Error> {
-        work_while_held(self, work).await
+    pub fn while_held<F: Future>(&self, work: F) -> impl Future<Output = Result<F::Output, Error>> {
+        work_while_held(self, |_| work)
     }
 
     pub(super) fn add_context(&self, error: Error) -> Error {
@@ -112,11 +112,11 @@ impl Hold for SingleKeyHeld {
         }
     }
 
-    fn lost(&self) -> impl Future<Output = LossReason> + Send + 'static {
+    fn lost(&self) -> impl Future<Output = LossReason> + Send + 'static + use<> {
         self.lost()
     }
 
-    fn expiring(&self, margin: Duration) -> impl Future<Output = ()> + Send + 'static {
+    fn expiring(&self, margin: Duration) -> impl Future<Output = ()> + Send + 'static + use<> {
         self.expiring(margin)
     }
 

@@ -1,6 +1,7 @@
 //! The blocking election.
 
-use std::future::Future;
+use std::cell::RefCell;
+use std::future::{Future, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -102,12 +103,13 @@ impl Election {
 
     /// Campaigns, runs `work` as the leader, and campaigns again after each loss.
     ///
-    /// Returns the output when `work` returns while still leading. Returns `None` if `shutdown`
+    /// Returns the output when `work` finishes while still leading. Returns `None` if `shutdown`
     /// resolves during a campaign.
     ///
     /// * `work` is never interrupted. It should return soon after [`Held::cancellation_token`]
     ///   signals a loss or the coordinator's shutdown.
-    /// * After a loss, the output is dropped, and `work` runs again in the next leadership.
+    /// * After a loss or a [stop on request](crate::Election::lead), the output is dropped, and
+    ///   `work` runs again in the next leadership.
     /// * `shutdown` is not polled while `work` runs, so `work` must check the stop condition
     ///   itself.
     /// * If `work` panics, the leadership is released.
@@ -131,17 +133,14 @@ impl Election {
     /// ```
     ///
     /// # Errors
-    /// Same as [`Election::campaign`], for each campaign.
+    /// Same as the async method.
     ///
     /// # Panics
     /// Panics in async code; see [the module](crate::blocking#panics).
     #[track_caller]
-    pub fn lead<T>(
-        &self,
-        shutdown: impl Future,
-        mut work: impl FnMut(Held) -> T,
-    ) -> Result<Option<T>, Error> {
-        wait(self.inner.lead(shutdown, async |held| work(held)))
+    pub fn lead<T>(&self, shutdown: impl Future, work: impl FnMut(Held) -> T) -> Result<Option<T>, Error> {
+        let work = RefCell::new(work);
+        wait(self.inner.lead(shutdown, |held| ready(work.borrow_mut()(held))))
     }
 }
 

@@ -124,7 +124,7 @@ impl PersistentMembership {
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
-    pub fn ended(&self) -> impl Future<Output = Error> + Send + 'static {
+    pub fn ended(&self) -> impl Future<Output = Error> + Send + 'static + use<> {
         self.inner.ended()
     }
 

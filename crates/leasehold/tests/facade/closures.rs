@@ -93,25 +93,36 @@ async fn election() -> Result<(MemoryService, Election), Error> {
 #[tokio::test(start_paused = true)]
 async fn borrowed_state_of_lead_survives_a_loss() -> Result<(), Error> {
     let (service, election) = election().await?;
-    let (mut ticks, mut terms) = (interval(Duration::from_secs(1)), 0);
-    let leading = election.lead(pending::<()>(), async |_| {
-        ticks.tick().await;
-        terms += 1;
-        term(&service, terms).await
-    });
-    assert_eq!((leading.await?, terms), (Some(2), 2));
+    #[async_trait::async_trait]
+    trait Service {
+        async fn run(&self, election: &Election) -> Result<Option<u32>, Error>;
+    }
+    #[async_trait::async_trait]
+    impl Service for MemoryService {
+        async fn run(&self, election: &Election) -> Result<Option<u32>, Error> {
+            let state = Mutex::new((interval(Duration::from_secs(1)), 0));
+            let leading = election.lead(pending::<()>(), async |_| {
+                let (ticks, terms) = &mut *state.lock().await;
+                ticks.tick().await;
+                *terms += 1;
+                term(self, *terms).await
+            });
+            leading.await
+        }
+    }
+    assert_eq!(service.run(&election).await?, Some(2));
     Ok(())
 }
 
 #[tokio::test(start_paused = true)]
 async fn moved_state_of_lead_survives_a_loss_in_a_task() -> Result<(), Error> {
     let (service, election) = election().await?;
-    let (service, mut ticks, mut terms) = (Arc::new(service), interval(Duration::from_secs(1)), 0);
+    let (service, terms) = (Arc::new(service), Arc::new(Mutex::new(0)));
     let task = tokio::spawn(async move {
         let leading = election.lead(pending::<()>(), async move |_| {
-            ticks.tick().await;
-            terms += 1;
-            term(&service, terms).await
+            let mut terms = terms.lock().await;
+            *terms += 1;
+            term(&service, *terms).await
         });
         leading.await
     });
@@ -136,15 +147,11 @@ async fn the_work_of_lead_in_a_task_has_several_forms() -> Result<(), Error> {
     let task = tokio::spawn(async move {
         election.lead(pending::<()>(), work).await?;
         election.lead(pending::<()>(), async |held| held.fencing_token()).await?;
-        election.lead(pending::<()>(), |held: Held| async move { held.fencing_token() }).await?;
+        election.lead(pending::<()>(), |held| async move { held.fencing_token() }).await?;
         let state = State { name: "one", log: Arc::new(|_| {}) };
-        election.lead(pending::<()>(), async move |_| state.work().await).await?;
-        let state = State { name: "two", log: Arc::new(|_| {}) };
-        let using_fields = async move |_| {
-            let state = &state;
-            (state.log)(state.name);
-        };
-        election.lead(pending::<()>(), using_fields).await?;
+        election.lead(pending::<()>(), async |_| state.work().await).await?;
+        let State { name, log } = state;
+        election.lead(pending::<()>(), async move |_| log(name)).await?;
         let shared = Arc::new(String::new());
         let cloning = move |_| {
             let shared = shared.clone();
@@ -242,5 +249,17 @@ async fn a_generic_function_with_borrowing_work_can_be_spawned() -> Result<(), E
         Ok::<_, Error>(log)
     });
     assert_eq!(task.await.unwrap()?, "xxx");
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_futures_of_a_hold_can_be_the_work() -> Result<(), Error> {
+    async fn generic<L: Lock>(lock: &L) -> bool {
+        lock.with(|held| held.lost()).await.is_err()
+    }
+    let mutex = leasehold::connect("memory://closures").await?.mutex("g").max_hold(Duration::from_millis(1));
+    assert!(mutex.with(|held| held.asked_to_release()).await.is_err() && generic(&mutex).await);
+    assert!(mutex.with(|held| held.lost()).await.is_err());
+    drop(mutex.with(|held| held.expiring(Duration::ZERO)));
     Ok(())
 }

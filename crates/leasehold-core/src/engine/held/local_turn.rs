@@ -72,6 +72,7 @@ impl Held {
             release_requested_by: SetOnce::new(),
             delivered: AtomicBool::new(true),
             since: Instant::now(),
+            limits: entry.limits,
             parent: Some(ParentHold { entry: entry.clone(), pending_writes: AtomicU32::new(0) }),
         }))
     }

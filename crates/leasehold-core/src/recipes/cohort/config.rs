@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::engine::hold_task::HoldLimits;
+use crate::engine::held::HoldLimits;
 
 /// Settings for sharing a lock among the tasks of a process. See
 /// [`Mutex::cohort`](crate::Mutex::cohort).

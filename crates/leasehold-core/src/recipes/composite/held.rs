@@ -87,7 +87,7 @@ impl CompositeHeld {
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
-    pub fn lost(&self) -> impl Future<Output = LossReason> + Send + 'static {
+    pub fn lost(&self) -> impl Future<Output = LossReason> + Send + 'static + use<> {
         let state = self.state.clone();
         async move { state.wait_ended().await }
     }
@@ -97,7 +97,7 @@ impl CompositeHeld {
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
-    pub fn expiring(&self, margin: Duration) -> impl Future<Output = ()> + Send + 'static {
+    pub fn expiring(&self, margin: Duration) -> impl Future<Output = ()> + Send + 'static + use<> {
         let state = self.state.clone();
         async move {
             state.wait_expiring(margin).await;
@@ -120,8 +120,8 @@ impl CompositeHeld {
     ///
     /// # Cancel safety
     /// Dropping the future drops `work`.
-    pub async fn while_held<F: Future>(&self, work: F) -> Result<F::Output, Error> {
-        work_while_held(self, work).await
+    pub fn while_held<F: Future>(&self, work: F) -> impl Future<Output = Result<F::Output, Error>> {
+        work_while_held(self, |_| work)
     }
 }
 
@@ -134,11 +134,11 @@ impl Hold for CompositeHeld {
         self.state.check_members().map_or(Ok(()), |end| Err(end.error))
     }
 
-    fn lost(&self) -> impl Future<Output = LossReason> + Send + 'static {
+    fn lost(&self) -> impl Future<Output = LossReason> + Send + 'static + use<> {
         self.lost()
     }
 
-    fn expiring(&self, margin: Duration) -> impl Future<Output = ()> + Send + 'static {
+    fn expiring(&self, margin: Duration) -> impl Future<Output = ()> + Send + 'static + use<> {
         self.expiring(margin)
     }
 

@@ -33,7 +33,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::member::CompositeMember;
 use crate::contract::session_deadline::LossReason;
-use crate::engine::held::interruption::StopSignal;
+use crate::engine::held::work::StopSignal;
 use crate::engine::held::{Held, any_lost};
 use crate::error::Error;
 use crate::util::sync::Mutex;

@@ -125,6 +125,7 @@ use crate::client::coordinator::{AcquireOptions, Coordinator, HeldGuard, Resourc
 use crate::contract::key_path::KeyKind;
 use crate::contract::session_deadline::LossReason;
 use crate::engine::held::Held;
+use crate::engine::hold::work_while_held;
 use crate::engine::hold_task::EntryPatch;
 use crate::error::{Error, ErrorKind};
 use crate::rules::AlwaysGranted;
@@ -351,7 +352,7 @@ impl DoubleBarrierGuard {
         F: FnOnce(Held) -> W,
         W: Future,
     {
-        let output = self.run_work(work).await?;
+        let output = work_while_held(&*self, work).await?;
         self.leave().await.map(|()| output)
     }
 

@@ -3,18 +3,26 @@
 use std::future::Future;
 use std::pin::pin;
 
+use futures_util::future::{FusedFuture, FutureExt};
+
 use super::Election;
 use crate::engine::held::Held;
+use crate::engine::held::work::{Ending, Marks};
+use crate::engine::queue_entry::transient_backoff;
 use crate::error::Error;
 
 impl Election {
     /// Campaigns with the handle's [value](Election::value) and runs `work` while leading.
-    /// Campaigns again after each loss, until `work` returns or `shutdown` resolves.
+    /// Campaigns again after each loss, until `work` finishes or `shutdown` resolves.
     ///
     /// * If the leadership is **lost**, `work` is dropped at its current await point and called
     ///   again for the next leadership. Requests already sent can still take effect, so fence them.
     ///   A return at the moment of the loss also counts as a loss.
-    /// * If `work` **returns**, the call releases the leadership and returns the output.
+    /// * If `work` **stops on request**, the call drops the output, releases the leadership and
+    ///   campaigns again. This applies to work that returns after it has seen an [early
+    ///   warning](Held::expiring) or a [release request](Held::asked_to_release), also of [a
+    ///   further lock](crate::Once#interrupted-work), unless it calls [`Held::mark_finished`].
+    /// * If `work` **finishes**, the call releases the leadership and returns the output.
     /// * If `shutdown` **resolves** during a campaign, the call withdraws the candidacy and returns
     ///   `None`.
     /// * If `shutdown` resolves while leading, [`Held::cancellation_token`] is cancelled. The
@@ -24,9 +32,9 @@ impl Election {
     /// The call survives session loss, an unreachable service and manual removal of the entry. A
     /// [coordinator shutdown](crate::Coordinator::shutdown) also cancels the token.
     ///
-    /// Write `work` as `async move |held| { … }`. The closure can change the variables that it
-    /// captures, and their values survive a loss. Variables declared inside the closure do not.
-    /// The form `|held: Held| async move { … }` needs the type of its argument.
+    /// Each leadership calls a clone of `work`, so **changes to moved variables do not survive a
+    /// loss**. Keep lasting state in a `tokio::sync::Mutex` or an atomic, which the closure borrows
+    /// or captures in an `Arc`.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -35,9 +43,9 @@ impl Election {
     /// #     shutdown: tokio_util::sync::CancellationToken,
     /// # ) -> Result<(), leasehold_core::Error> {
     /// let election = coordinator.election("scheduler").value("10.0.0.7:4000");
-    /// let mut interval = tokio::time::interval(Duration::from_secs(1));
-    /// election.lead(shutdown.cancelled(), async move |held| {
-    ///     let stop = held.cancellation_token();
+    /// let interval = tokio::sync::Mutex::new(tokio::time::interval(Duration::from_secs(1)));
+    /// election.lead(shutdown.cancelled(), async |held| {
+    ///     let (stop, mut interval) = (held.cancellation_token(), interval.lock().await);
     ///     while stop.run_until_cancelled(interval.tick()).await.is_some() {
     ///         // Schedule, under held.fencing_token().
     ///     }
@@ -48,33 +56,6 @@ impl Election {
     /// Code after an await in `work` does not run after a loss. So do not track the leadership in a
     /// flag; call [`Election::is_leader`].
     ///
-    /// # In a spawned task
-    ///
-    /// In a future that must be `Send`, as in `tokio::spawn`, the closure must own its state.
-    /// Otherwise the compiler reports "implementation of `Send` is not general enough". Add `move`,
-    /// and capture an `Arc` instead of a reference. Put an `Arc<dyn Trait>` or a `&'static str`
-    /// into a struct, and move the whole struct.
-    ///
-    /// Work that must borrow in a spawned task can use a plain loop:
-    ///
-    /// ```
-    /// # use leasehold_core::{Election, Error, Held};
-    /// # use tokio_util::sync::CancellationToken;
-    /// # async fn schedule(_: &mut Vec<u32>, _: &Held) {}
-    /// # fn example(election: Election, shutdown: CancellationToken, mut jobs: Vec<u32>) {
-    /// tokio::spawn(async move {
-    ///     while let Some(leadership) = shutdown.run_until_cancelled(election.campaign("")).await {
-    ///         let leadership = leadership?;
-    ///         // Unlike in `lead`, the work must check `shutdown` itself.
-    ///         if leadership.while_held(schedule(&mut jobs, &leadership)).await.is_ok() {
-    ///             break;
-    ///         }
-    ///     }
-    ///     Ok::<_, Error>(())
-    /// });
-    /// # }
-    /// ```
-    ///
     /// # Errors
     /// Same as [`Election::campaign`], for each campaign. [`Lost`](crate::ErrorKind::Lost) if the
     /// leadership was lost after `shutdown` resolved and before `work` returned. A release that
@@ -82,40 +63,35 @@ impl Election {
     ///
     /// # Cancel safety
     /// Dropping the future drops `work`, and withdraws the candidacy or releases in the background.
-    pub async fn lead<T>(
-        &self,
-        shutdown: impl Future,
-        // `FnMut(Held) -> impl Future` would allow borrows in a spawned task, but no `async move`
-        // closure and no mutable state.
-        mut work: impl AsyncFnMut(Held) -> T,
-    ) -> Result<Option<T>, Error> {
-        let mut shutdown = pin!(shutdown);
+    pub async fn lead<F, W>(&self, shutdown: impl Future, work: F) -> Result<Option<W::Output>, Error>
+    where
+        // With `AsyncFnMut`, the compiler cannot prove `Send` for work that borrows.
+        F: FnOnce(Held) -> W + Clone,
+        W: Future,
+    {
+        let (mut shutdown, work) = (pin!(shutdown.map(drop).fuse()), Box::new(work));
+        let engine = self.resource.coordinator().engine();
+        let mut backoff = transient_backoff(&engine.random_source);
         loop {
             let leadership = tokio::select! {
                 biased;
-                _ = &mut shutdown => return Ok(None),
+                () = &mut shutdown => return Ok(None),
                 leadership = self.campaign(self.value.clone()) => leadership?,
             };
-            let held = leadership.held();
-            let (outcome, is_last) = {
-                let mut working = pin!(held.while_held(async { work(held.clone()).await }));
-                tokio::select! {
-                    biased;
-                    outcome = &mut working => (outcome, false),
-                    _ = &mut shutdown => {
-                        held.state().request_stop();
-                        (working.await, true)
-                    }
+            let ending = leadership.run_work(Marks::OwnHold, &mut shutdown, work.clone()).await;
+            match ending {
+                Ending::Lost(lost) if shutdown.is_terminated() => return Err(lost),
+                Ending::Lost(_) => {}
+                Ending::Stopped(_) if !shutdown.is_terminated() && !engine.draining.is_cancelled() => {
+                    drop(leadership);
+                    // The next leadership may get the same warning at once.
+                    self.resource.sleep(backoff.next_delay()).await;
                 }
-            };
-            match outcome {
-                Ok(output) => {
-                    // The work finished while leading, so a failed release does not matter.
+                Ending::Stopped(output) | Ending::Finished(output) => {
+                    // The work ended while leading, so a failed release does not matter.
                     let _ = leadership.release().await;
                     return Ok(Some(output));
                 }
-                Err(lost) if is_last => return Err(lost),
-                Err(_) => {}
             }
         }
     }

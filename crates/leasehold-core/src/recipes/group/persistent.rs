@@ -99,7 +99,7 @@ impl PersistentMembership {
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
-    pub fn ended(&self) -> impl Future<Output = Error> + Send + 'static {
+    pub fn ended(&self) -> impl Future<Output = Error> + Send + 'static + use<> {
         let (group, mut state) = (self.group.clone(), self.state.clone());
         async move {
             match state.wait_for(|state| matches!(state, MembershipState::Ended(_))).await.as_deref() {

@@ -265,7 +265,7 @@ impl Once {
                 }
             }
         };
-        self.run_and_release(OPERATION, guard, work).await
+        self.run_and_release(OPERATION, guard, Box::new(work)).await
     }
 
     /// Runs like [`Once::run`], but returns `Ok(None)` immediately if another runner is active.
@@ -287,7 +287,7 @@ impl Once {
             return Ok(Some(Ok(done)));
         }
         match self.acquire_run_lock(OPERATION, AcquireTimeout::Immediate).await? {
-            Some(guard) => self.run_and_release(OPERATION, guard, work).await.map(Some),
+            Some(guard) => self.run_and_release(OPERATION, guard, Box::new(work)).await.map(Some),
             // The runner may have completed without having released yet.
             None => Ok(self.read_completion(OPERATION).await?.map(Ok)),
         }

@@ -13,13 +13,14 @@
 //!    following read prove that nothing was recorded.
 //! 4. Dropping the future drops the work. The service may still apply a write already sent.
 
-use std::future::Future;
+use std::future::{Future, pending};
 
 use super::record::{Completion, Record, stored_time, whole_millis};
 use super::{JobResult, Once};
 use crate::client::coordinator::HeldGuard;
 use crate::contract::session::{RegisterWrite, RegisterWriteOutcome};
 use crate::engine::held::Held;
+use crate::engine::held::work::{Ending, Marks};
 use crate::engine::queue_entry::transient_backoff;
 use crate::error::{Error, ErrorKind};
 
@@ -65,16 +66,16 @@ impl Once {
         }
         let engine = self.resource.coordinator().engine();
         let begun = engine.options.clock.now();
-        let (output, is_interrupted) = held.observe_work(held.run_work(work)).await;
-        let result = match output.map_err(|error| self.resource.add_context(error))? {
-            Ok(result) => result.into_bytes(),
-            Err(error) => return Ok(Err(error)),
+        let result = match held.run_work(Marks::AnyHold, pending::<()>(), work).await {
+            Ending::Finished(Ok(result)) => result.into_bytes(),
+            Ending::Finished(Err(error)) | Ending::Stopped(Err(error)) => return Ok(Err(error)),
+            Ending::Stopped(Ok(_)) => {
+                let detail = "the work was asked to stop, so the job is not recorded as complete; \
+                              work that has finished nevertheless must call `Held::mark_finished`";
+                return Err(self.resource.error(ErrorKind::Interrupted, operation, detail));
+            }
+            Ending::Lost(error) => return Err(self.resource.add_context(error)),
         };
-        if is_interrupted {
-            let detail = "the work was asked to stop, so the job is not recorded as complete; \
-                          work that has finished nevertheless must call `Held::mark_finished`";
-            return Err(self.resource.error(ErrorKind::Interrupted, operation, detail));
-        }
         if result.len() > Self::MAX_RESULT_BYTES {
             let detail = format!(
                 "the result has {} bytes, the limit is {}; store the data elsewhere and return its location",

@@ -4,7 +4,7 @@
 //!
 //! ```text
 //! run_item:  wait for the lock → owned: work → (work ended, item revoked) → release → end
-//!                │      ↑            └ lost: drop the work, retry ──┐
+//!                │      ↑            └ lost or stopped: retry ──────┐
 //!                │      └───────────────────────────────────────────┘
 //!                └ revoked: end
 //! ```
@@ -34,6 +34,7 @@ mod assignment;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::future::Future;
+use std::ops::Deref;
 use std::pin::pin;
 use std::sync::Arc;
 
@@ -47,7 +48,8 @@ use crate::client::coordinator::{AcquireOptions, Resource};
 use crate::contract::contenders::Mode;
 use crate::contract::key_path::{KeyKind, join_names};
 use crate::engine::held::Held;
-use crate::engine::held::interruption::StopSignal;
+use crate::engine::held::work::{Ending, Marks};
+use crate::engine::queue_entry::transient_backoff;
 use crate::error::Error;
 use crate::recipes::group::{Group, Member, MembershipState};
 use crate::rules::FifoRule;
@@ -80,12 +82,11 @@ pub struct Partition {
 
 type Items = Arc<BTreeSet<Arc<str>>>;
 
-/// An item owned by this process, passed to the work.
+/// An item owned by this process, passed to the work. Dereferences to its [`Held`].
 #[derive(Clone)]
 pub struct OwnedItem {
     item: Arc<str>,
     held: Held,
-    stop: StopSignal,
 }
 
 impl OwnedItem {
@@ -98,13 +99,13 @@ impl OwnedItem {
     pub fn held(&self) -> &Held {
         &self.held
     }
+}
 
-    /// Returns a token that is cancelled when the work on the item should stop.
-    ///
-    /// This happens when the item is reassigned, removed or lost, when the run ends, or when the
-    /// coordinator shuts down. Unless lost, the item stays held until the work ends.
-    pub fn cancellation_token(&self) -> CancellationToken {
-        self.stop.cancellation_token()
+impl Deref for OwnedItem {
+    type Target = Held;
+
+    fn deref(&self) -> &Held {
+        &self.held
     }
 }
 
@@ -166,10 +167,14 @@ impl Partition {
 
     /// Joins the group and runs `work` for each owned item, until `shutdown` resolves.
     ///
-    /// When an item's [token](OwnedItem::cancellation_token) is cancelled, `work` should return
-    /// soon, because the next owner waits until then. Work that returns earlier is not restarted
-    /// while this process keeps the item. If the item is lost (with the session or by force),
-    /// `work` is dropped at its current await point, and restarted when the item is owned again.
+    /// An item's [token](Held::cancellation_token) is cancelled when the item is reassigned or
+    /// removed, and at a shutdown. `work` should then return soon, because the next owner waits.
+    ///
+    /// * If the item is **lost**, `work` is dropped at its current await point, and restarted when
+    ///   the item is owned again.
+    /// * If `work` **stops on request** as in [`Election::lead`](crate::Election::lead), the item
+    ///   is released and acquired again, and `work` is restarted.
+    /// * If `work` **finishes**, it is not restarted while this process keeps the item.
     ///
     /// Items run concurrently, so each start calls a clone of `work`. Keep shared, changing state
     /// in an atomic or a mutex, which the closure borrows or captures in an `Arc`.
@@ -208,7 +213,7 @@ impl Partition {
         F: FnOnce(OwnedItem) -> W + Clone,
         W: Future<Output = ()>,
     {
-        let mut shutdown = pin!(shutdown);
+        let (mut shutdown, work) = (pin!(shutdown), Box::new(work));
         let resource = self.group.resource();
         let mut members = self.group.watch()?;
         let membership = tokio::select! {
@@ -279,6 +284,7 @@ impl Partition {
         W: Future<Output = ()>,
     {
         let resource = self.lock_of(&item);
+        let mut backoff = transient_backoff(&resource.coordinator().engine().random_source);
         loop {
             let options = AcquireOptions::new("run", &FifoRule, Mode::Exclusive, AcquireTimeout::Never);
             let acquired = tokio::select! {
@@ -290,20 +296,17 @@ impl Partition {
                 Ok(guard) => guard,
                 Err(error) => return (item, Err(error)),
             };
-            let stop = StopSignal::new(revoked.child_token());
-            let owned = OwnedItem { item: item.clone(), held: guard.held().clone(), stop };
-            // Notify tasks spawned by the work, on every exit path.
-            let _stop = owned.stop.token().clone().drop_guard();
-            let work = work.clone();
-            let worked = async {
-                work(owned).await;
-                revoked.cancelled().await;
-            };
-            if guard.held().while_held(worked).await.is_ok() {
-                // The work ended under the lock. A failed release affects only the next owner.
-                let _released = guard.release().await;
-                return (item, Ok(()));
+            let (held, name, work) = (guard.held(), item.clone(), work.clone());
+            let work = |held| work(OwnedItem { item: name, held });
+            match held.run_work(Marks::OwnHold, revoked.cancelled(), work).await {
+                Ending::Lost(_) => continue,
+                Ending::Stopped(()) => {}
+                Ending::Finished(()) => drop(revoked.run_until_cancelled(held.lost()).await),
             }
+            // The work ended under the lock. A failed release affects only the next owner.
+            let _released = guard.release().await;
+            // The next hold may get the same warning at once.
+            revoked.run_until_cancelled(resource.sleep(backoff.next_delay())).await;
         }
     }
 

@@ -54,6 +54,7 @@ use std::time::Duration;
 use crate::client::coordinator::{Coordinator, Resource};
 use crate::contract::key_path::KeyKind;
 use crate::engine::held::Held;
+use crate::engine::hold::work_while_held;
 use crate::error::{Error, ErrorKind};
 use crate::util::acquire_timeout::AcquireTimeout;
 use caller::{Caller, Step};
@@ -238,7 +239,8 @@ impl SingleFlight {
             }
             load(held).await.inspect_err(|_| caller.record_failed_load())
         };
-        let value = guard.held().run_work(work).await.map_err(|error| error.with_operation(operation))?;
+        let value =
+            work_while_held(guard.held(), work).await.map_err(|error| error.with_operation(operation))?;
         // The value is valid even if the release fails.
         let _ = guard.release().await;
         Ok(Some(value))

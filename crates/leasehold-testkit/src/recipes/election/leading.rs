@@ -1,5 +1,6 @@
 //! Cases for `lead`, the loop that campaigns and runs the leader's work.
 
+use leasehold_core::backend::sync::Mutex;
 use leasehold_core::{ErrorKind, LossReason};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -11,12 +12,10 @@ use crate::fixture::{Fixture, QUIET_PERIOD, TEST_TIMEOUT, assert_fails, joined, 
 fn spawn_lead<W: Future<Output: Send + 'static> + Send + 'static>(
     election: Election,
     stop: &CancellationToken,
-    mut work: impl FnMut(Held) -> W + Send + 'static,
+    work: impl FnMut(Held) -> W + Send + 'static,
 ) -> JoinHandle<Result<Option<W::Output>, Error>> {
-    let stop = stop.clone();
-    // Only a closure, and no generic `FnMut`, implements `AsyncFnMut`.
-    #[allow(clippy::redundant_closure)]
-    spawn(async move { election.lead(stop.cancelled(), move |held| work(held)).await })
+    let (stop, work) = (stop.clone(), Mutex::new(work));
+    spawn(async move { election.lead(stop.cancelled(), |held| work.lock()(held)).await })
 }
 
 pub(super) async fn lead_campaigns_again_after_a_loss(fixture: Fixture) {

@@ -28,10 +28,14 @@ async fn the_early_warning_comes_by_the_margin_and_at_most_a_quarter_of_the_ttl(
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_end_of_a_hold_completes_the_early_warning() {
+async fn the_early_warning_precedes_the_maximum_hold_by_at_most_its_half() {
     let (_service, [node]) = service_with_nodes().await;
-    let guard = node.mutex("one").max_hold(secs(30)).lock().await.unwrap();
-    assert_about(timed(guard.expiring(secs(1))).await.1, secs(30));
+    let mutex = node.mutex("one").max_hold(secs(30));
+    for (margin, expected) in [(0, 30), (1, 29), (100, 15)] {
+        assert_about(timed(mutex.lock().await.unwrap().expiring(secs(margin))).await.1, secs(expected));
+        let guard = MultiLock::new().member("a", mutex.clone()).lock().await.unwrap();
+        assert_about(timed(guard.expiring(secs(margin))).await.1, secs(expected));
+    }
 }
 
 #[tokio::test(start_paused = true)]

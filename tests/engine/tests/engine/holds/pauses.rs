@@ -55,11 +55,10 @@ async fn work_is_not_polled_again_after_a_long_pause() {
     ends_with_its_poll("QuorumLock::with", polls, quorum.with(|_| work(polls))).await;
 
     // The leader campaigns again and restarts the work.
-    let mut terms = 0;
+    let terms = std::cell::Cell::new(0);
     let election = coordinator.election("one");
     let led = election.lead(pending::<()>(), |_| {
-        terms += 1;
-        let is_last = terms == 2;
+        let is_last = terms.replace(terms.get() + 1) == 1;
         async move {
             if !is_last {
                 work(polls).await;

@@ -1,4 +1,4 @@
-//! Detection of work that may have stopped early.
+//! The runner of the application's work, and the signal that stops the work.
 //!
 //! Work that stops on request often returns `Ok`, like finished work. A hold cannot see the
 //! difference, but knows whether the work could have seen a request.
@@ -7,14 +7,17 @@
 //!
 //! 1. Every kind of hold has a [`StopSignal`]. The signal records that its cancellation token was
 //!    taken, and that a release request or an early warning was returned to the application.
+//!    The application gets only children of the token, so it cannot cancel the signal.
 //! 2. Work can also use further locks. So a task-local [`Observer`] exists while the work is
-//!    polled. The observer keeps each signal with a taken token. Any further flag is also set for
-//!    the observed hold.
+//!    polled. The observer keeps each signal with a taken token, and gets a copy of each further
+//!    flag. If nested work has stopped on request, its runner tells the outer observer.
 //! 3. A release cancels the token too, but is no request to stop. So a release first records
 //!    whether the token is already cancelled. A reader checks the token first, and the record next.
 //! 4. The flags are only ever set. They are read after the work has returned, so work that has
 //!    acted on a request has also set its flag.
+//! 5. The caller's future polls the work. A drop or a panic drops the work, and then the guard.
 
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -22,23 +25,49 @@ use tokio_util::sync::CancellationToken;
 
 use super::Held;
 use crate::contract::session_deadline::LossReason;
+use crate::engine::hold::work_while_held;
+use crate::error::Error;
 use crate::util::sync::Mutex;
 
 tokio::task_local! {
     static OBSERVER: Arc<Observer>;
 }
 
+/// The way in which work under a hold has ended.
+pub(crate) enum Ending<T> {
+    Finished(T),
+    /// The work has returned after it could see a request to stop, and may be half done.
+    Stopped(T),
+    /// The hold has ended first. The work was dropped, or never called.
+    Lost(Error),
+}
+
+/// The holds on which [`Held::mark_finished`] counts for the work.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Marks {
+    /// For endless work, in which an inner lock covers a single step.
+    OwnHold,
+    AnyHold,
+}
+
+#[derive(Debug, Default)]
+struct Flags {
+    asked_to_stop: AtomicBool,
+    finished: AtomicBool,
+}
+
+#[derive(Default)]
 struct Observer {
-    observed: StopSignal,
-    /// The signals with a token taken by the work, unless they were released without a request.
+    flags: Flags,
+    /// The signals with a token taken by the work, until their effect is known.
     with_token: Mutex<Vec<StopSignal>>,
 }
 
 /// The cancellation token of a hold, with a record of the requests to stop that the work has seen.
 /// For authors of a [`Hold`](crate::Hold).
 ///
-/// [`Once`](crate::Once#interrupted-work) reads the record, so that work that stops early does not
-/// count as complete. Create a signal per hold. Clones share the record.
+/// The recipes read the record, so that [work that stops early](crate::Once#interrupted-work) does
+/// not count as complete. Create a signal per hold. Clones share the record.
 ///
 /// ```
 /// use leasehold_core::backend::StopSignal;
@@ -58,8 +87,7 @@ pub struct StopSignal(Arc<SignalState>);
 struct SignalState {
     token: CancellationToken,
     token_taken: AtomicBool,
-    asked_to_stop: AtomicBool,
-    finished: AtomicBool,
+    flags: Flags,
     /// Empty until the release.
     cancelled_before_release: OnceLock<bool>,
 }
@@ -70,15 +98,18 @@ impl StopSignal {
         Self(Arc::new(SignalState { token, ..SignalState::default() }))
     }
 
-    /// Returns the token for the application, and records that the work can see a cancellation.
+    /// Returns a child token for the application, and records that the work can see a cancellation.
     pub fn cancellation_token(&self) -> CancellationToken {
         self.0.token_taken.store(true, Ordering::Release);
         let _ = OBSERVER.try_with(|observer| {
             let mut signals = observer.with_token.lock();
+            if signals.extract_if(.., |signal| signal.is_interrupting()).count() > 0 {
+                observer.flags.asked_to_stop.store(true, Ordering::Release);
+            }
             signals.retain(|signal| !Arc::ptr_eq(&signal.0, &self.0) && !signal.is_released_undisturbed());
             signals.push(self.clone());
         });
-        self.0.token.clone()
+        self.0.token.child_token()
     }
 
     /// Records that the guard releases the hold, so a later cancellation is no request to stop.
@@ -97,7 +128,7 @@ impl StopSignal {
 
     /// Records that the application has seen a request to stop.
     pub(super) fn record_request(&self) {
-        self.set(|state| &state.asked_to_stop);
+        self.set(|flags| &flags.asked_to_stop);
     }
 
     /// Returns the token for the library's own use.
@@ -113,9 +144,9 @@ impl StopSignal {
         self.0.token.cancel();
     }
 
-    fn set(&self, flag: fn(&SignalState) -> &AtomicBool) {
-        flag(&self.0).store(true, Ordering::Release);
-        let _ = OBSERVER.try_with(|observer| flag(&observer.observed.0).store(true, Ordering::Release));
+    fn set(&self, flag: fn(&Flags) -> &AtomicBool) {
+        flag(&self.0.flags).store(true, Ordering::Release);
+        let _ = OBSERVER.try_with(|observer| flag(&observer.flags).store(true, Ordering::Release));
     }
 
     fn is_released_undisturbed(&self) -> bool {
@@ -134,20 +165,43 @@ impl Held {
     /// Declares that the work is complete, even after a request to stop. Call this method after the
     /// last step of the work.
     ///
-    /// Only [`Once`](crate::Once#interrupted-work) reads the mark. In the task of its work, the
-    /// `Held` of an inner lock marks the whole run too.
+    /// [`Once`](crate::Once#interrupted-work) then records the run, and neither
+    /// [`lead`](crate::Election::lead) nor a [partition](crate::group::Partition::run) calls the
+    /// work again. In the task of a `Once`, the `Held` of an inner lock marks the whole run too.
     pub fn mark_finished(&self) {
-        self.state.stop_signal().set(|state| &state.finished);
+        self.state.stop_signal().set(|flags| &flags.finished);
     }
 
-    /// Runs `work`. Returns its output, and `true` if the work may have returned because of a
-    /// request to stop.
-    pub(crate) async fn observe_work<F: Future>(&self, work: F) -> (F::Output, bool) {
-        let own = self.state.stop_signal();
-        let observer = Arc::new(Observer { observed: own.clone(), with_token: Mutex::default() });
-        let output = OBSERVER.scope(observer.clone(), work).await;
+    /// Runs `work` while the hold lasts, and asks the work to stop when `stop` resolves.
+    pub(crate) async fn run_work<F, W>(&self, marks: Marks, stop: impl Future, work: F) -> Ending<W::Output>
+    where
+        F: FnOnce(Held) -> W,
+        W: Future,
+    {
+        let (own, observer) = (self.state.stop_signal(), Arc::<Observer>::default());
+        let mut working = pin!(OBSERVER.scope(observer.clone(), work_while_held(self, work)));
+        let outcome = tokio::select! {
+            biased;
+            outcome = &mut working => outcome,
+            _ = stop => {
+                own.token().cancel();
+                working.await
+            }
+        };
         let is_set = |flag: &AtomicBool| flag.load(Ordering::Acquire);
-        let is_cancelled = observer.with_token.lock().iter().chain([own]).any(StopSignal::is_interrupting);
-        (output, (is_cancelled || is_set(&own.0.asked_to_stop)) && !is_set(&own.0.finished))
+        let is_asked = observer.with_token.lock().iter().chain([own]).any(StopSignal::is_interrupting)
+            || is_set(&own.0.flags.asked_to_stop)
+            || is_set(&observer.flags.asked_to_stop);
+        let is_marked =
+            is_set(&own.0.flags.finished) || marks == Marks::AnyHold && is_set(&observer.flags.finished);
+        match outcome {
+            Ok(output) if is_asked && !is_marked => {
+                // Outside the scope, this call reaches the outer observer.
+                own.record_request();
+                Ending::Stopped(output)
+            }
+            Ok(output) => Ending::Finished(output),
+            Err(lost) => Ending::Lost(lost),
+        }
     }
 }
