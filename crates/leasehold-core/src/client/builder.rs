@@ -318,6 +318,7 @@ impl CoordinatorBuilder {
             session: None,
             requested_ttl: self.ttl,
             ttl: None,
+            stalled_loops: 0,
             last_error: None,
         };
         let engine = Arc::new(Engine {

@@ -164,6 +164,8 @@ pub(crate) struct AcquireOptions {
     pub(crate) waiting_flag: Option<Arc<AtomicBool>>,
     /// See [`AcquireRequest::is_step`].
     pub(crate) is_step: bool,
+    /// See [`AcquireRequest::is_persistent`].
+    pub(crate) is_persistent: bool,
 }
 
 impl AcquireOptions {
@@ -184,7 +186,18 @@ impl AcquireOptions {
             limits: HoldLimits::default(),
             waiting_flag: None,
             is_step: false,
+            is_persistent: false,
         }
+    }
+
+    /// Creates the options of an endless loop, which has no timeout and waits out refusals.
+    pub(crate) fn persistent(
+        operation: &'static str,
+        rule: &'static dyn GrantRule,
+        mode: Mode,
+        payload: Bytes,
+    ) -> Self {
+        Self { payload, is_persistent: true, ..Self::new(operation, rule, mode, AcquireTimeout::Never) }
     }
 }
 
@@ -234,6 +247,7 @@ impl Resource {
             limits,
             waiting_flag,
             is_step,
+            is_persistent,
         } = options;
         if let Some(reason) = limits.invalid_reason() {
             return Err(self.error(ErrorKind::InvalidArgument, operation, reason));
@@ -252,6 +266,7 @@ impl Resource {
             limits,
             waiting_flag,
             is_step,
+            is_persistent,
             _keep_alive,
         })
     }

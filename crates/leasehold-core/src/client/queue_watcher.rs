@@ -25,7 +25,9 @@ use crate::contract::key_path::KeyPath;
 use crate::contract::queue::{Entry, Queue, WatchTarget};
 use crate::contract::session_deadline::LossReason;
 use crate::engine::queue_entry::transient_backoff;
+use crate::engine::stall::Stall;
 use crate::engine::{Engine, NoSession};
+use crate::error::Error;
 
 /// The part of a queue to watch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -92,6 +94,7 @@ struct EntriesSnapshot {
 impl QueueWatcher {
     async fn run(self) {
         let mut backoff = transient_backoff(&self.engine.random_source);
+        let mut stall = Stall::new(&self.engine);
         loop {
             let live = tokio::select! {
                 () = self.sender.closed() => return,
@@ -101,7 +104,8 @@ impl QueueWatcher {
             let live = match live {
                 Ok(live) => live,
                 // The stream cannot report errors. Retry, since access may be granted later.
-                Err(NoSession::Refused(_)) => {
+                Err(NoSession::Refused(error)) => {
+                    stall.record(&self.error(error));
                     tokio::select! {
                         () = self.sender.closed() => return,
                         () = self.engine.draining.cancelled() => return,
@@ -115,7 +119,7 @@ impl QueueWatcher {
                 () = self.sender.closed() => return,
                 () = self.engine.draining.cancelled() => return,
                 _ = live.liveness().wait_loss_noticed() => continue,
-                stepped = self.publish_and_wait(&*queue) => stepped,
+                stepped = self.publish_and_wait(&*queue, &mut stall) => stepped,
             };
             match stepped {
                 Ok(()) => backoff = transient_backoff(&self.engine.random_source),
@@ -123,15 +127,21 @@ impl QueueWatcher {
                     if error.kind() == BackendErrorKind::SessionLost {
                         live.liveness().end(LossReason::SessionEnded);
                     }
+                    stall.record(&self.error(Arc::new(error)));
                     sleep(backoff.next_delay()).await;
                 }
             }
         }
     }
 
+    fn error(&self, error: Arc<BackendError>) -> Error {
+        Error::from_backend("watch", error).with_name(self.path.name()).with_backend(self.engine.backend_name)
+    }
+
     /// Reads, publishes, and waits for the next change.
-    async fn publish_and_wait(&self, queue: &dyn Queue) -> Result<(), BackendError> {
+    async fn publish_and_wait(&self, queue: &dyn Queue, stall: &mut Stall) -> Result<(), BackendError> {
         let snapshot = self.read(queue).await?;
+        stall.end();
         self.sender.send_if_modified(|published| {
             let differs = published.as_ref() != Some(&snapshot.entries);
             *published = Some(snapshot.entries.clone());

@@ -52,6 +52,8 @@
 //! 11. **The timeout pauses for a [pending expiry](crate::backend::Queue::pending_expiry)** that
 //!     the caller would miss. The pause precedes the enqueue, and lasts at most the reported time
 //!     and a request timeout.
+//! 12. **A persistent acquisition [waits out refusals](crate::engine::stall).** It withdraws its
+//!     entry before each pause, so a process without rights blocks no contender.
 
 use std::any::Any;
 use std::convert::Infallible;
@@ -76,6 +78,7 @@ use crate::engine::held::{HoldLimits, HoldState};
 use crate::engine::hold_task::{Grant, HoldTask, value_of_new_entry};
 use crate::engine::local_holds::WARN_AFTER;
 use crate::engine::queue_entry::{EntryValue, QueueEntry, ValueFormat, transient_backoff};
+use crate::engine::stall::Stall;
 use crate::engine::{Engine, LiveSession, NoSession};
 use crate::error::{Error, ErrorKind};
 use crate::observability::{AcquireOutcome, Reporter, Span};
@@ -101,6 +104,8 @@ pub(crate) struct AcquireRequest {
     pub(crate) waiting_flag: Option<Arc<AtomicBool>>,
     /// `true` for a step of a larger acquisition. Metrics count the hold, but not the outcome.
     pub(crate) is_step: bool,
+    /// `true` to wait out refusals.
+    pub(crate) is_persistent: bool,
     /// A reference that keeps the session open while the entry outlives its guard.
     pub(crate) _keep_alive: Option<Arc<dyn Any + Send + Sync>>,
 }
@@ -137,6 +142,8 @@ struct Caller {
     attempt: Option<AttemptId>,
     /// The latest transient error of this attempt.
     last_error: Option<BackendError>,
+    /// Present in a persistent acquisition, until the result.
+    stall: Option<Box<Stall>>,
 }
 
 /// The reason why the caller stopped waiting.
@@ -152,6 +159,8 @@ enum AttemptOutcome {
     Done,
     /// The session or the entry was lost before the grant, so a new attempt follows.
     Retry,
+    /// The service has refused, and a new attempt follows after this pause.
+    RetryAfter(Duration),
 }
 
 /// The progress of an attempt, which determines the result of a timeout.
@@ -194,6 +203,7 @@ impl Caller {
     }
 
     fn respond_with_outcome(&mut self, outcome: AcquireOutcome, answer: AcquireResult) {
+        self.stall = None;
         if let Some(reply) = self.reply.take() {
             let token = answer.as_ref().map(|grant| grant.as_ref().map(|grant| grant.held().fencing_token()));
             // Report first, so the acquisition precedes any report of its release.
@@ -201,6 +211,18 @@ impl Caller {
             // If the caller is gone, the grant is dropped here, which releases the lock.
             let _ = reply.send(answer);
         }
+    }
+
+    /// Responds with a refusal, unless the acquisition waits it out.
+    fn refuse(&mut self, error: Error) -> AttemptOutcome {
+        let pause = match &mut self.stall {
+            Some(stall) => stall.pause_after(error),
+            None => Err(error),
+        };
+        pause.map(AttemptOutcome::RetryAfter).unwrap_or_else(|error| {
+            self.respond(Err(error));
+            AttemptOutcome::Done
+        })
     }
 
     fn is_answered(&self) -> bool {
@@ -226,24 +248,37 @@ impl Acquisition {
         let since = Instant::now();
         let deadline = timeout.and_then(|timeout| deadline_after(since, timeout));
         let (phase, reporter) = (AcquirePhase::Enqueuing, self.subject().for_step(self.request.is_step));
-        let mut caller =
-            Caller { reply: Some(reply), since, deadline, phase, reporter, attempt: None, last_error: None };
+        let stall = self.request.is_persistent.then(|| Box::new(Stall::new(&self.engine)));
+        let mut caller = Caller {
+            reply: Some(reply),
+            since,
+            deadline,
+            phase,
+            reporter,
+            attempt: None,
+            last_error: None,
+            stall,
+        };
         loop {
             let live = tokio::select! {
                 biased;
                 reason = caller.wait_stopped(&self.engine) => return self.respond_aborted(&mut caller, reason),
                 live = self.engine.live_session() => live,
             };
-            match live {
-                Ok(live) => {
-                    if let AttemptOutcome::Done = self.attempt(live, &mut caller).await {
-                        return;
-                    }
-                }
-                Err(NoSession::Refused(error)) => return caller.respond(Err(self.backend_error(error))),
+            let outcome = match live {
+                Ok(live) => self.attempt(live, &mut caller).await,
+                Err(NoSession::Refused(error)) => caller.refuse(self.backend_error(error)),
                 Err(NoSession::Closed) => return caller.respond(Err(self.closed_error())),
                 // `acquire` reports the closed reply channel as `DriverGone`.
                 Err(NoSession::DriverGone) => return,
+            };
+            match outcome {
+                AttemptOutcome::Done => return,
+                AttemptOutcome::Retry => {}
+                // The next round responds to a caller that has stopped.
+                AttemptOutcome::RetryAfter(pause) => {
+                    drop(tokio::time::timeout(pause, caller.wait_stopped(&self.engine)).await)
+                }
             }
         }
     }
@@ -318,6 +353,9 @@ impl Acquisition {
 
     fn set_phase(&self, caller: &mut Caller, phase: AcquirePhase) {
         caller.phase = phase;
+        if let (Some(stall), AcquirePhase::Waiting) = (&mut caller.stall, phase) {
+            stall.end();
+        }
         if let Some(waiting_flag) = &self.request.waiting_flag {
             waiting_flag.store(phase == AcquirePhase::Waiting, Ordering::Relaxed);
         }
@@ -513,13 +551,13 @@ impl Acquisition {
             }
             BackendErrorKind::Withdrawn | BackendErrorKind::NoEntry => Err(AttemptOutcome::Retry),
             _ if error.is_transient() => {
+                if let Some(stall) = &mut caller.stall {
+                    stall.record(&self.backend_error(Arc::new(error.duplicate())));
+                }
                 caller.last_error = Some(error);
                 self.unless_stopped(own, caller, pin!(sleep(backoff.next_delay()))).await
             }
-            _ => {
-                caller.respond(Err(self.backend_error(Arc::new(error))));
-                Err(AttemptOutcome::Done)
-            }
+            _ => Err(caller.refuse(self.backend_error(Arc::new(error)))),
         }
     }
 

@@ -10,6 +10,7 @@ mod local_holds;
 pub(crate) mod queue_entry;
 mod reconciliation;
 pub(crate) mod session_manager;
+pub(crate) mod stall;
 
 use std::future::Future;
 use std::sync::Arc;

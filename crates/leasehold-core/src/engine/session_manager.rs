@@ -3,7 +3,7 @@
 //! # Implementation
 //!
 //! 1. Each coordinator has one such task, on the driver. Only this task writes `current_session`
-//!    and the status.
+//!    and the session's part of the status.
 //! 2. The task opens a session, publishes it and monitors its liveness, which also enforces the
 //!    local deadline. After a loss, the task opens a new session, retrying with backoff. Each
 //!    session gets a task for its [reconciliation](crate::engine::reconciliation).

@@ -121,6 +121,13 @@ pub(super) fn cleanup_failed(reporter: &Reporter, error: &Error) {
     });
 }
 
+pub(crate) fn loop_stalled(origin: Origin, error: &Error) {
+    let (backend, error_kind, error) = (origin.backend, error_name(error.kind()), error.to_string());
+    origin
+        .delivery
+        .deliver(&EVENTS, move || warn!(target: TARGET, backend, %error, error_kind, "loop stalled"));
+}
+
 pub(super) fn session_opened(origin: Origin, session: &dyn Session) {
     let ttl = session.ttl().as_secs_f64();
     session_event(origin, session, move |backend, session| {

@@ -95,7 +95,7 @@ pub(crate) use alerts::AlertSink;
 pub use alerts::{Alert, Alerts};
 pub(crate) use delivery::{Delivery, Origin, mark_driver_thread};
 use events::Scope;
-pub(crate) use events::{CallerSpan, Span};
+pub(crate) use events::{CallerSpan, Span, loop_stalled};
 pub use report_queue::dropped_reports;
 pub(crate) use session::{SessionObserver, session_closed, session_refused, ttl_shortened};
 pub use status::{SessionState, Status, StatusReceiver};

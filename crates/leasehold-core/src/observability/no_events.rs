@@ -63,6 +63,8 @@ pub(super) fn held_long(_: &Reporter, _: AttemptId, _: FencingToken, _: Duration
 
 pub(super) fn cleanup_failed(_: &Reporter, _: &Error) {}
 
+pub(crate) fn loop_stalled(_: Origin, _: &Error) {}
+
 pub(super) fn session_opened(_: Origin, _: &dyn Session) {}
 
 pub(super) fn ttl_shortened(_: Origin, _: &dyn Session, _: Duration) {}

@@ -39,14 +39,17 @@ pub struct Status {
     pub requested_ttl: Duration,
     /// The granted TTL, which may differ from the requested TTL.
     pub ttl: Option<Duration>,
-    /// The reason for the latest session loss or failure to open a session.
+    /// The number of leader loops, items of partitions, persistent members and watchers that are
+    /// waiting out an error, such as a refused login, missing rights or a full service.
+    pub stalled_loops: usize,
+    /// The reason for the latest session loss, failure to open a session, or stalled loop.
     pub last_error: Option<String>,
 }
 
 impl Status {
-    /// Returns `true` if the state is [`SessionState::Live`], so acquisitions can be served.
+    /// Returns `true` if the state is [`SessionState::Live`], and no loop is stalled.
     pub fn is_healthy(&self) -> bool {
-        self.state == SessionState::Live
+        self.state == SessionState::Live && self.stalled_loops == 0
     }
 
     /// Returns the granted TTL if the service has shortened the requested TTL, as ZooKeeper does
@@ -133,6 +136,7 @@ mod tests {
                 session: None,
                 requested_ttl: Duration::from_micros(requested_micros),
                 ttl: Some(Duration::from_millis(granted_millis)),
+                stalled_loops: 0,
                 last_error: None,
             };
             status.shortened_ttl().map(|granted| granted.as_millis())

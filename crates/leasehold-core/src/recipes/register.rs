@@ -20,6 +20,7 @@ use crate::client::register_write::{Precondition, Update, UpdateOutcome, WriteOu
 use crate::contract::key_path::KeyKind;
 use crate::contract::session::VersionedValue;
 use crate::engine::held::Held;
+use crate::engine::stall::Stall;
 use crate::error::{Error, ErrorKind};
 use crate::util::acquire_timeout::AcquireTimeout;
 
@@ -346,7 +347,8 @@ impl<T> Register<T> {
     /// Values and deletions overwritten before the stream is polled are skipped.
     ///
     /// # Errors
-    /// The stream yields any error of [`Register::changed`] and then ends.
+    /// The stream waits out refusals like [`Election::lead`](crate::Election::lead). It yields any
+    /// further error of [`Register::changed`], and then ends.
     ///
     /// # Cancel safety
     /// Dropping the stream, or the future of its next item, has no effect and loses no item.
@@ -361,11 +363,28 @@ impl<T> Register<T> {
             let (register, seen) = state?;
             // After a restore, a version can name another value. So compare the whole content.
             let differs = move |now: Option<&VersionedValue>| seen.as_ref().map(Option::as_ref) != Some(now);
-            Some(match register.wait_until("watch", differs).await {
-                Ok((stored, value)) => (Ok(value), Some((register, Some(stored)))),
-                Err(error) => (Err(error), None),
-            })
+            let mut stall = Stall::new(register.resource.coordinator().engine());
+            loop {
+                let error = match register.wait_until("watch", differs.clone()).await {
+                    Ok((stored, value)) => return Some((Ok(value), Some((register, Some(stored))))),
+                    Err(error) => error,
+                };
+                if let Err(error) = register.wait_until_readable(&mut stall, error).await {
+                    return Some((Err(error), None));
+                }
+            }
         })
+    }
+
+    /// Waits out `error`. Sends plain reads, because a wait does not report that it works again.
+    async fn wait_until_readable(&self, stall: &mut Stall, error: Error) -> Result<(), Error> {
+        let mut failure = Some(error);
+        while let Some(error) = failure {
+            self.resource.sleep(stall.pause_after(error)?).await;
+            failure = self.resource.read_record("watch").await.err();
+        }
+        stall.end();
+        Ok(())
     }
 
     /// Waits until `accepts` the stored content. Returns this content and its decoded value.

@@ -216,3 +216,15 @@ async fn a_failed_removal_of_records_is_a_warning() {
     let failed = test_service.trace.event("cleanup failed");
     assert_eq!((failed.level, &*failed.fields["error_kind"]), (Level::WARN, "unavailable"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_stalled_loop_is_a_single_warning() {
+    let test_service = TestService::new();
+    let election = test_service.node().await.election("boss");
+    test_service
+        .service
+        .on_call(|call| if call.operation == Operation::Enqueue { Fault::Deny } else { Fault::None });
+    election.lead(tokio::time::sleep(Duration::from_secs(60)), async |_| ()).await.unwrap();
+    let stalled = test_service.trace.event("loop stalled");
+    assert_eq!((stalled.level, &*stalled.fields["error_kind"]), (Level::WARN, "permission_denied"));
+}

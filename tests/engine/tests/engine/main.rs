@@ -16,4 +16,5 @@ mod reconciliation;
 mod registers;
 mod single_flight;
 mod single_flight_random;
+mod stalls;
 mod timing;

@@ -5,11 +5,14 @@ use std::pin::pin;
 
 use futures_util::future::{FusedFuture, FutureExt};
 
-use super::Election;
+use super::{Election, Leadership};
+use crate::client::coordinator::AcquireOptions;
+use crate::contract::contenders::Mode;
 use crate::engine::held::Held;
 use crate::engine::held::work::{Ending, Marks};
 use crate::engine::queue_entry::transient_backoff;
 use crate::error::Error;
+use crate::rules::FifoRule;
 
 impl Election {
     /// Campaigns with the handle's [value](Election::value) and runs `work` while leading.
@@ -31,6 +34,10 @@ impl Election {
     ///
     /// The call survives session loss, an unreachable service and manual removal of the entry. A
     /// [coordinator shutdown](crate::Coordinator::shutdown) also cancels the token.
+    ///
+    /// Once the coordinator has had a session, the call also waits out a refused login, missing
+    /// rights and a full service. The pauses grow up to 5 s. Meanwhile the
+    /// [status](crate::observability::Status::stalled_loops) is not healthy.
     ///
     /// Each leadership calls a clone of `work`, so **changes to moved variables do not survive a
     /// loss**. Keep lasting state in a `tokio::sync::Mutex` or an atomic, which the closure borrows
@@ -57,9 +64,9 @@ impl Election {
     /// flag; call [`Election::is_leader`].
     ///
     /// # Errors
-    /// Same as [`Election::campaign`], for each campaign. [`Lost`](crate::ErrorKind::Lost) if the
-    /// leadership was lost after `shutdown` resolved and before `work` returned. A release that
-    /// is not confirmed in time, or finds the leadership lost, is not an error.
+    /// Same as [`Election::campaign`], except for these refusals. [`Lost`](crate::ErrorKind::Lost) if
+    /// the leadership was lost after `shutdown` resolved and before `work` returned. A release
+    /// that is not confirmed in time, or finds the leadership lost, is not an error.
     ///
     /// # Cancel safety
     /// Dropping the future drops `work`, and withdraws the candidacy or releases in the background.
@@ -73,10 +80,11 @@ impl Election {
         let engine = self.resource.coordinator().engine();
         let mut backoff = transient_backoff(&engine.random_source);
         loop {
+            let options = AcquireOptions::persistent("lead", &FifoRule, Mode::Exclusive, self.value.clone());
             let leadership = tokio::select! {
                 biased;
                 () = &mut shutdown => return Ok(None),
-                leadership = self.campaign(self.value.clone()) => leadership?,
+                guard = self.resource.acquire_without_timeout(options) => Leadership::new(guard?),
             };
             let ending = leadership.run_work(Marks::OwnHold, &mut shutdown, work.clone()).await;
             match ending {

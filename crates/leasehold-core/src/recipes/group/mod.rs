@@ -96,7 +96,10 @@ impl Group {
     /// a round trip, at the latest when the session ends. This includes an entry created later by a
     /// request in flight. Watchers may see the member until then.
     pub async fn join(&self, value: impl Into<Bytes>) -> Result<Membership, Error> {
-        self.join_as("join", member::PLAIN_MEMBER_MODE, value.into()).await
+        let options =
+            AcquireOptions::new("join", &AlwaysGranted, member::PLAIN_MEMBER_MODE, AcquireTimeout::Never);
+        let options = AcquireOptions { payload: value.into(), ..options };
+        Ok(Membership { inner: self.resource.acquire_without_timeout(options).await? })
     }
 
     /// Joins the group, and rejoins whenever the membership is lost.
@@ -105,7 +108,8 @@ impl Group {
     /// shutdown. A shutdown need not wait for the handle.
     ///
     /// # Errors
-    /// Same as [`Group::join`].
+    /// Same as [`Group::join`], but the call waits out refusals like
+    /// [`Election::lead`](crate::Election::lead).
     ///
     /// # Cancel safety
     /// Same as [`Group::join`].
@@ -172,15 +176,15 @@ impl Group {
         PersistentMembership::join(self, operation, PARTITION_MEMBER_MODE, value).await
     }
 
+    /// Joins for a persistent membership.
     async fn join_as(
         &self,
         operation: &'static str,
         mode: Mode,
         payload: Bytes,
     ) -> Result<Membership, Error> {
-        let options = AcquireOptions::new(operation, &AlwaysGranted, mode, AcquireTimeout::Never);
-        let inner = self.resource.acquire_without_timeout(AcquireOptions { payload, ..options }).await?;
-        Ok(Membership { inner })
+        let options = AcquireOptions::persistent(operation, &AlwaysGranted, mode, payload);
+        Ok(Membership { inner: self.resource.acquire_without_timeout(options).await? })
     }
 }
 

@@ -6,7 +6,7 @@
 //!
 //! ```text
 //! member → (lost) → rejoining → (joined again) → member …
-//!    └────────────────┴→ ended: left, coordinator draining, or refused permanently
+//!    └────────────────┴→ ended: left, coordinator draining, or invalid value
 //! ```
 //!
 //! 1. The task publishes the state in a `watch` channel, as the only writer.
@@ -25,11 +25,13 @@ use std::future::Future;
 
 use bytes::Bytes;
 use tokio::sync::{oneshot, watch};
+use tokio::time::sleep;
 
 use super::member::MemberId;
 use super::{Group, Membership};
 use crate::contract::contenders::Mode;
 use crate::contract::session_deadline::LossReason;
+use crate::engine::stall::Stall;
 use crate::error::{Error, ErrorKind};
 
 /// A group membership that rejoins after each loss. See [`Group::join_persistent`].
@@ -95,7 +97,8 @@ impl PersistentMembership {
     ///
     /// - [`ErrorKind::Lost`] with [`Released`](LossReason::Released) after `release` or a drop.
     /// - [`ErrorKind::Closed`] after a coordinator shutdown.
-    /// - The service's error if it refuses the value or the join.
+    /// - [`ErrorKind::TooLarge`] or a similar error of the service. A refused login, missing rights
+    ///   and a full service do not end the membership.
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
@@ -246,7 +249,13 @@ impl RejoinTask {
         loop {
             let publish = async {
                 match &change {
-                    Some(value) => membership.set_value(Bytes::clone(value)).await,
+                    Some(value) => {
+                        let mut stall = Stall::new(&engine);
+                        while let Err(error) = membership.set_value(Bytes::clone(value)).await {
+                            sleep(stall.pause_after(error)?).await;
+                        }
+                        Ok::<_, Error>(())
+                    }
                     None => std::future::pending().await,
                 }
             };

@@ -53,7 +53,6 @@ use crate::engine::queue_entry::transient_backoff;
 use crate::error::Error;
 use crate::recipes::group::{Group, Member, MembershipState};
 use crate::rules::FifoRule;
-use crate::util::acquire_timeout::AcquireTimeout;
 
 /// A set of items, such as shards, queues or tenants, divided among the members of a [`Group`].
 ///
@@ -201,7 +200,7 @@ impl Partition {
     /// ```
     ///
     /// # Errors
-    /// Same as [`Group::join`], and any permanent refusal of an item's lock.
+    /// Same as [`Group::join_persistent`], for the membership and for each item's lock.
     /// [`Closed`](crate::ErrorKind::Closed) if the coordinator is shut down before `shutdown`
     /// resolves. All work has ended when an error is returned.
     ///
@@ -286,7 +285,7 @@ impl Partition {
         let resource = self.lock_of(&item);
         let mut backoff = transient_backoff(&resource.coordinator().engine().random_source);
         loop {
-            let options = AcquireOptions::new("run", &FifoRule, Mode::Exclusive, AcquireTimeout::Never);
+            let options = AcquireOptions::persistent("run", &FifoRule, Mode::Exclusive, Bytes::new());
             let acquired = tokio::select! {
                 biased;
                 () = revoked.cancelled() => return (item, Ok(())),

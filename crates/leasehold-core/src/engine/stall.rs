@@ -1,0 +1,85 @@
+//! The patience of endless loops: leader loops, partitions, persistent members and watchers.
+//!
+//! # Implementation
+//!
+//! 1. Each loop owns a [`Stall`], and passes every failed request to it.
+//! 2. A coordinator that has had a session was configured correctly. So an operator can undo a
+//!    later refusal, and the loop pauses and tries again.
+//! 3. A refusal is reported at once, and a transient error after [`QUIET_TIME`]. The report is a
+//!    warning, and a count in the status. A success or a drop removes the count.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::engine::Engine;
+use crate::error::{Error, ErrorKind};
+use crate::observability;
+use crate::util::environment::Backoff;
+
+const QUIET_TIME: Duration = Duration::from_secs(1);
+const FIRST_PAUSE: Duration = Duration::from_millis(100);
+const MAX_PAUSE: Duration = Duration::from_secs(5);
+
+/// A loop's current series of failures.
+pub(crate) struct Stall {
+    engine: Arc<Engine>,
+    backoff: Backoff,
+    since: Option<Instant>,
+    is_reported: bool,
+}
+
+impl Stall {
+    pub(crate) fn new(engine: &Arc<Engine>) -> Self {
+        let max_pause = (engine.options.ttl / 3).clamp(FIRST_PAUSE, MAX_PAUSE);
+        let backoff = Backoff::with_random_source(FIRST_PAUSE, max_pause, engine.random_source.clone());
+        Self { engine: engine.clone(), backoff, since: None, is_reported: false }
+    }
+
+    /// Records a failure, and returns the pause before the next try.
+    ///
+    /// # Errors
+    /// `error`, if it ends the loop.
+    pub(crate) fn pause_after(&mut self, error: Error) -> Result<Duration, Error> {
+        use ErrorKind::{InvalidConfig, PermissionDenied, Unauthenticated, Unavailable, Untrusted};
+        let had_session = self.engine.status.borrow().ttl.is_some();
+        match error.kind() {
+            Unauthenticated | PermissionDenied | Untrusted | InvalidConfig | Unavailable if had_session => {
+                self.record(&error);
+                Ok(self.backoff.next_delay())
+            }
+            _ => Err(error),
+        }
+    }
+
+    /// Records a failure that the caller retries in any case.
+    pub(crate) fn record(&mut self, error: &Error) {
+        let is_transient = error.is_retryable() || error.kind() == ErrorKind::Indeterminate;
+        if self.since.get_or_insert_with(Instant::now).elapsed() < QUIET_TIME && is_transient {
+            return;
+        }
+        let is_new = !std::mem::replace(&mut self.is_reported, true);
+        self.engine.update_status(|status| {
+            status.stalled_loops += usize::from(is_new);
+            status.last_error = Some(error.to_string());
+        });
+        if is_new {
+            observability::loop_stalled(self.engine.origin(), error);
+        }
+    }
+
+    /// Records a success. The pauses stay long, because the loop's next request may fail again.
+    pub(crate) fn end(&mut self) {
+        self.since = None;
+        if std::mem::take(&mut self.is_reported) {
+            self.engine.update_status(|status| status.stalled_loops -= 1);
+        }
+    }
+}
+
+impl Drop for Stall {
+    fn drop(&mut self) {
+        self.end();
+    }
+}

@@ -1,0 +1,74 @@
+//! Endless loops on a service that refuses their requests for a while.
+
+use std::future::pending;
+use std::sync::atomic::Ordering::SeqCst;
+
+use futures::{FutureExt, StreamExt};
+use leasehold::memory::{Fault, Operation};
+use leasehold::{Coordinator, ErrorKind};
+use tokio::time::{sleep, timeout};
+
+use crate::fixture::*;
+
+async fn run_loop(node: &Coordinator, kind: &str) {
+    let (election, group) = (node.election("one"), node.group("one"));
+    match kind {
+        "lead" => drop(election.lead(pending::<()>(), |_| pending::<()>()).await),
+        "partition" => drop(group.partition(["a"]).unwrap().run(pending(), |_| pending()).await),
+        "member" => {
+            let member = group.join_persistent("old").await.unwrap();
+            member.set_value("new");
+            member.ended().await;
+        }
+        "leaders" => drop(election.watch().unwrap().count().await),
+        _ => drop(node.register("one").watch().count().await),
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_loop_waits_out_a_refusal_and_shows_it_in_the_status() {
+    for (kind, operation, fault) in [
+        ("lead", Operation::Enqueue, Fault::Deny),
+        ("lead", Operation::Enqueue, Fault::Refuse),
+        ("lead", Operation::Changed, Fault::Deny),
+        ("partition", Operation::Enqueue, Fault::Deny),
+        ("member", Operation::Enqueue, Fault::Refuse),
+        ("member", Operation::UpdateEntry, Fault::Deny),
+        ("leaders", Operation::Contenders, Fault::Deny),
+        ("register", Operation::Read, Fault::Deny),
+        ("register", Operation::RegisterChanged, Fault::Deny),
+    ] {
+        let (service, [node, rival]) = service_with_nodes().await;
+        let _leadership = rival.election("one").campaign("").await.unwrap();
+        sleep(secs(1)).await;
+        let (context, calls) =
+            (format!("{kind}, {operation}, {fault:?}"), inject(&service, operation, fault));
+        let mut running = run_loop(&node, kind).boxed_local();
+        assert!(timeout(secs(100), &mut running).await.is_err(), "{context}");
+        let status = node.status().borrow();
+        assert!(!status.is_healthy() && status.last_error.as_ref().unwrap().contains("one"), "{context}");
+        assert!(calls.load(SeqCst) < 220, "{context}: {calls:?} calls");
+        service.clear_on_call();
+        assert!(timeout(TTL / 2, &mut running).await.is_err(), "{context}");
+        assert!(node.status().borrow().is_healthy(), "{context}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stalled_loop_ends_with_its_shutdown() {
+    let (service, [node]) = service_with_nodes().await;
+    inject(&service, Operation::Enqueue, Fault::Deny);
+    assert_eq!(node.election("one").lead(sleep(TTL), async |_| ()).await.unwrap(), None);
+    wait_until_idle().await;
+    assert!(node.status().borrow().is_healthy());
+    tokio::join!(run_loop(&node, "lead"), sleep(TTL).then(|()| node.shutdown(TICK))).1.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refusal_of_the_first_session_ends_a_loop() {
+    let (service, []) = service_with_nodes().await;
+    inject(&service, Operation::OpenSession, Fault::Deny);
+    let node = builder_for(service.backend()).connect_lazy().unwrap();
+    let led = node.election("one").lead(sleep(TICK), async |_| ()).await;
+    assert_eq!(led.unwrap_err().kind(), ErrorKind::PermissionDenied);
+}
