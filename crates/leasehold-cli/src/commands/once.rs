@@ -10,12 +10,14 @@
 //!    recording, which ends when it succeeds or the lock is lost.
 
 use std::ffi::OsString;
+use std::future::pending;
 use std::pin::pin;
 use std::time::Duration;
 
 use clap::Args;
 use leasehold::config::parse_duration;
 use leasehold::{Held, Once};
+use leasehold_core::backend::Backoff;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
@@ -50,8 +52,8 @@ pub(crate) struct Arguments {
     /// Time to remember a completed occurrence; defaults to 7d
     #[arg(long, value_name = "TIME", value_parser = parse_duration, requires = "occurrence")]
     retention: Option<Duration>,
-    /// Maximum time to wait for another runner, and for the first connection; by default the wait
-    /// for another runner is unlimited
+    /// Maximum time to wait for another runner, and for an unreachable service; by default the
+    /// wait for another runner is unlimited
     #[arg(long, value_name = "TIME", value_parser = parse_duration, conflicts_with = "no_wait")]
     wait: Option<Duration>,
     /// Exit with 75 if another process is running the job
@@ -94,50 +96,86 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
     if let Some(occurrence) = &arguments.occurrence {
         job = job.occurrence(occurrence);
     }
-    // Try first, so that status 75 always means another runner, and never a slow service.
-    let mut outcome = attempt(&job, arguments, AcquireTimeout::Immediate, &mut signals).await;
-    if matches!(outcome, Ok(None)) && !arguments.no_wait {
-        arguments.report("is running in another process; waiting");
-        outcome = attempt(&job, arguments, timeout, &mut signals).await;
-    }
+    let outcome = run_within(&job, arguments, timeout, &mut signals).await;
     close_session(&coordinator).await;
-    outcome?.ok_or_else(|| timeout.error(&arguments.name, arguments.quiet))
+    outcome
 }
 
-/// Returns `None` if another process is still running the job after `timeout`.
-async fn attempt(
+/// The outcome of a call of the job. Only after `Ended` may the command have run.
+enum Attempt {
+    Ended(Exit),
+    Busy,
+    Unavailable(CliError),
+    TimedOut,
+}
+
+/// Waits out other runners and outages, like the wait for a lock.
+async fn run_within(
     job: &Once,
     arguments: &Arguments,
     timeout: AcquireTimeout,
     signals: &mut Signals,
-) -> Result<Option<Exit>, CliError> {
+) -> CliResult {
+    // Try first, so that status 75 always means another runner, and never a slow service.
+    let mut outcome = attempt(job, arguments, false, pending(), signals).await?;
+    let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
+    let mut elapsed = pin!(async {
+        match timeout {
+            AcquireTimeout::After(wait) => sleep(wait.remaining()).await,
+            AcquireTimeout::Never => pending().await,
+            AcquireTimeout::Immediate => {}
+        }
+    });
+    let mut last_error = timeout.error(&arguments.name, arguments.quiet);
+    loop {
+        let is_busy = matches!(outcome, Attempt::Busy);
+        match outcome {
+            Attempt::Ended(exit) => return Ok(exit),
+            Attempt::Busy if !arguments.no_wait => {
+                arguments.report("is running in another process; waiting");
+                last_error = timeout.error(&arguments.name, arguments.quiet);
+            }
+            Attempt::Busy | Attempt::TimedOut => return Err(last_error),
+            Attempt::Unavailable(error) => tokio::select! {
+                biased;
+                () = &mut elapsed => return Err(error),
+                () = sleep(backoff.next_delay()) => last_error = error,
+            },
+        }
+        outcome = attempt(job, arguments, is_busy, &mut elapsed, signals).await?;
+    }
+}
+
+/// Calls the job once. Waits for another runner only if `waits` is `true`.
+async fn attempt(
+    job: &Once,
+    arguments: &Arguments,
+    waits: bool,
+    elapsed: impl Future<Output = ()>,
+    signals: &mut Signals,
+) -> Result<Attempt, CliError> {
     let ((grant, granted), (succeed, succeeded)) = (oneshot::channel(), oneshot::channel());
     let work = |held| async {
         let _ = grant.send(held);
         succeeded.await.map(|()| "")
     };
-    let mut completion = pin!(async {
-        match timeout {
-            AcquireTimeout::Immediate => job.try_run(work).await,
-            _ => job.run(work).await.map(Some),
-        }
-    });
-    let elapsed = async {
-        match timeout {
-            AcquireTimeout::After(wait) => sleep(wait.remaining()).await,
-            _ => std::future::pending().await,
-        }
-    };
+    let mut completion =
+        pin!(async { if waits { job.run(work).await.map(Some) } else { job.try_run(work).await } });
     let held: Held = tokio::select! {
         biased;
-        signal = signals.next_terminating(|| ()) => return Ok(Some(Exit::Signal(signal))),
+        signal = signals.next_terminating(|| ()) => return Ok(Attempt::Ended(Exit::Signal(signal))),
         completion = &mut completion => {
-            let Some(Ok(done)) = completion? else { return Ok(None) };
+            let done = match completion {
+                Ok(Some(Ok(done))) => done,
+                Ok(_) => return Ok(Attempt::Busy),
+                Err(error) if error.is_retryable() => return Ok(Attempt::Unavailable(error.into())),
+                Err(error) => return Err(error.into()),
+            };
             arguments.report(&format!("was completed at {}", format_timestamp(done.completed_at())));
-            return Ok(Some(Exit::SUCCESS));
+            return Ok(Attempt::Ended(Exit::SUCCESS));
         }
         Ok(held) = granted => held,
-        () = elapsed => return Ok(None),
+        () = elapsed => return Ok(Attempt::TimedOut),
     };
     let Arguments { name, command, occurrence, limits, .. } = arguments;
     let guard = AnyGuard::Once(held.clone());
@@ -159,5 +197,5 @@ async fn attempt(
             return Err(CliError::new(status, format!("{problem}: {message}")));
         }
     }
-    Ok(Some(exit))
+    Ok(Attempt::Ended(exit))
 }
