@@ -15,7 +15,7 @@
 //! | Renewals | [`keep_renewed`], [`LivenessCell`], [`SessionTasks`] |
 //! | Local copies of queues | [`replica`] |
 //! | Servers and URLs | [`Endpoints`], [`Scheme`], [`ServiceUrl`], [`CredentialFile`] |
-//! | Locks outside the contract | [`work_while_held`], [`work_and_release`], [`StopSignal`] |
+//! | Further locks | [`work_while_held`], [`work_and_release`], [`StopSignal`], [`Withdrawals`] |
 //! | Reports for `leasehold doctor` | [`ServerReport`] |
 //! | Deterministic tests | [`ManualClock`], [`RandomSource`], [`PollHook`] |
 //!
@@ -98,6 +98,7 @@ pub use crate::url::scheme::Scheme;
 pub use crate::url::service_url::ServiceUrl;
 pub use crate::util::environment::{Backoff, Clock, ManualClock, RandomSource, Timestamp, deadline_after};
 pub use crate::util::poll_hook::PollHook;
+pub use crate::util::withdrawals::{Withdrawal, Withdrawals};
 
 // Applications use these types too.
 #[doc(no_inline)]

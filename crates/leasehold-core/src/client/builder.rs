@@ -338,6 +338,7 @@ impl CoordinatorBuilder {
             random_source: self.random_source,
             alerts: Arc::new(AlertSink { alerts: self.alerts, delivery, runtime: driver.handle().clone() }),
             local_holds: Default::default(),
+            withdrawals: Default::default(),
             current_session,
             status: watch::Sender::new(Arc::new(status)),
             acquisitions: TaskTracker::new(),

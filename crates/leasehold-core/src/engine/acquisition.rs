@@ -54,6 +54,8 @@
 //!     and a request timeout.
 //! 12. **A persistent acquisition [waits out refusals](crate::engine::stall).** It withdraws its
 //!     entry before each pause, so a process without rights blocks no contender.
+//! 13. **A try first waits for the coordinator's [withdrawals](crate::util::withdrawals)** from the
+//!     queue, within its timeout. So a dropped guard never makes the lock look busy.
 
 use std::any::Any;
 use std::convert::Infallible;
@@ -289,6 +291,12 @@ impl Acquisition {
         let queue = live.session.queue(&self.request.path);
         let mut own = QueueEntry::new(live, queue, self.request.mode, self.request.rule);
         caller.attempt = Some(own.attempt);
+        if self.request.only_if_free || caller.deadline.is_some() {
+            let withdrawn = pin!(self.engine.withdrawals.wait(self.request.path.as_str()));
+            if let Err(ended) = self.unless_stopped(&own, caller, withdrawn).await {
+                return ended;
+            }
+        }
         if let Some(time) = caller.deadline.and_then(|_| own.queue.pending_expiry(own.mode))
             && let Err(ended) = Box::pin(self.wait_for_expiry(&own, time, caller)).await
         {
@@ -367,6 +375,9 @@ impl Acquisition {
         if !own.may_exist() {
             return;
         }
+        // The entry of a busy try must not make the next try busy.
+        let _withdrawal =
+            self.request.only_if_free.then(|| self.engine.withdrawals.begin(self.request.path.as_str()));
         let withdrawn = own.withdraw(&self.engine, None);
         tokio::pin!(withdrawn);
         tokio::select! {

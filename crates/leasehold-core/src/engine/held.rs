@@ -42,6 +42,7 @@ use crate::error::{Error, ErrorKind};
 use crate::observability::Reporter;
 use crate::util::environment::{deadline_after, sleep_until_deadline};
 use crate::util::sync::Mutex;
+use crate::util::withdrawals::Withdrawal;
 use local_turn::ParentHold;
 use work::StopSignal;
 
@@ -64,6 +65,7 @@ pub(crate) struct HoldState {
     release_requested_by: SetOnce<Arc<str>>,
     /// `true` once the application has received the guard.
     delivered: AtomicBool,
+    presence: Mutex<Presence>,
     since: Instant,
     limits: HoldLimits,
     /// The entry's hold, if this hold is a turn.
@@ -86,6 +88,13 @@ impl HoldLimits {
             _ => None,
         }
     }
+}
+
+/// The state of a hold's entry, for the coordinator's tries.
+enum Presence {
+    Queued,
+    Leaving { _withdrawal: Withdrawal },
+    Gone,
 }
 
 /// The modes of a held entry. They differ only during a change.
@@ -118,6 +127,7 @@ impl HoldState {
             stop: OnceLock::new(),
             release_requested_by: SetOnce::new(),
             delivered: AtomicBool::new(false),
+            presence: Mutex::new(Presence::Queued),
             since: Instant::now(),
             limits,
             parent: None,
@@ -132,6 +142,23 @@ impl HoldState {
 
     pub(crate) fn is_delivered(&self) -> bool {
         self.delivered.load(Ordering::Relaxed)
+    }
+
+    /// Makes the coordinator's tries wait for the withdrawal, unless a minimum hold keeps the
+    /// entry.
+    pub(crate) fn mark_leaving(&self) {
+        let mut presence = self.presence.lock();
+        if matches!(*presence, Presence::Queued)
+            && !(self.is_delivered() && self.since.elapsed() < self.limits.min)
+            && let Some(engine) = self.engine.upgrade()
+        {
+            *presence = Presence::Leaving { _withdrawal: engine.withdrawals.begin(self.path.as_str()) };
+        }
+    }
+
+    /// Records the end of the withdrawal, and wakes the tries after unlocking.
+    pub(crate) fn mark_gone(&self) {
+        let _former = std::mem::replace(&mut *self.presence.lock(), Presence::Gone);
     }
 
     /// Records a release request. The first requester is kept.

@@ -142,6 +142,7 @@ impl Grant {
 impl Drop for Grant {
     fn drop(&mut self) {
         let state = self.held.state();
+        state.mark_leaving();
         // Check first, so a passed deadline is recorded as a loss and not as a release.
         if state.end_reason().is_none() {
             state.end(LossReason::Released);
@@ -483,6 +484,7 @@ struct EndOnDrop(Arc<HoldState>);
 impl Drop for EndOnDrop {
     fn drop(&mut self) {
         self.0.end(LossReason::DriverGone);
+        self.0.mark_gone();
     }
 }
 

@@ -37,6 +37,7 @@ use crate::observability::{AlertSink, Origin, mark_driver_thread};
 use crate::util::environment::RandomSource;
 use crate::util::poll_hook::PollHook;
 use crate::util::sync::Mutex;
+use crate::util::withdrawals::Withdrawals;
 
 /// The shared state of a coordinator's tasks. It has no coordinator handle, so it does not keep the
 /// coordinator alive.
@@ -51,6 +52,7 @@ pub(crate) struct Engine {
     pub(crate) random_source: RandomSource,
     pub(crate) alerts: Arc<AlertSink>,
     pub(crate) local_holds: LocalHolds,
+    pub(crate) withdrawals: Withdrawals,
     pub(crate) current_session: watch::Receiver<CurrentSession>,
     pub(crate) status: watch::Sender<Arc<Status>>,
     /// The tasks that a shutdown waits for: acquisitions, until their entries are withdrawn, and

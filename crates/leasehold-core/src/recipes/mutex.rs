@@ -234,6 +234,8 @@ impl Mutex {
     /// On Kubernetes, a new session must observe a dead holder for the holder's TTL. So if the
     /// holder looks dead, this call and [`Mutex::try_lock_for`] take up to that TTL longer.
     ///
+    /// The try first waits for the release of this coordinator's dropped guards of the lock.
+    ///
     /// # Errors
     /// Same as [`Mutex::lock`], and [`Unavailable`](crate::ErrorKind::Unavailable) if the service
     /// did not reply within the request timeout.

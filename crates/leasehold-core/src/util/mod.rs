@@ -5,3 +5,4 @@ pub(crate) mod environment;
 pub(crate) mod off_thread;
 pub(crate) mod poll_hook;
 pub(crate) mod sync;
+pub(crate) mod withdrawals;

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use leasehold_core::backend::{BackendError, BackendErrorKind, Backoff, Clock, LivenessCell, deadline_after};
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::guard::SingleKeyGuard;
 use super::hold_task;
@@ -97,7 +97,14 @@ impl Acquisition {
         reply: &mut oneshot::Sender<AcquireResult>,
     ) -> Option<Result<Option<(KeyOwner, Arc<LivenessCell>)>, BackendError>> {
         let _poll_guard = match self.timeout {
-            AcquireTimeout::Immediate => None,
+            AcquireTimeout::Immediate => {
+                let SingleKeyLock { client, key, .. } = &self.lock;
+                if timeout(client.connection.request_timeout(), client.withdrawals.wait(key)).await.is_err() {
+                    let message = "the server has not confirmed the previous release of the key";
+                    return Some(Err(BackendError::new(BackendErrorKind::Unavailable, message)));
+                }
+                None
+            }
             _ => tokio::select! {
                 biased;
                 () = reply.closed() => return None,

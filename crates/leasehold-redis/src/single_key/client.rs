@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_core::backend::{
-    BackendError, BackendErrorKind, LossReason, MAX_SESSION_TIME, Namespace, Scheme, ServiceUrl,
+    BackendError, BackendErrorKind, LossReason, MAX_SESSION_TIME, Namespace, Scheme, ServiceUrl, Withdrawals,
     driver_runtime,
 };
 use leasehold_core::config::DEFAULT_TTL;
@@ -44,6 +44,7 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct SingleKeyClient {
     pub(super) connection: Arc<Connection>,
     pub(super) driver: Handle,
+    pub(super) withdrawals: Withdrawals,
     pub(super) ttl: Duration,
 }
 
@@ -180,7 +181,7 @@ impl SingleKeyClientBuilder {
                 return Err(Error::new(ErrorKind::DriverGone, "connect", LossReason::DriverGone.to_string()));
             }
         }
-        Ok(SingleKeyClient { connection, driver, ttl: self.ttl })
+        Ok(SingleKeyClient { connection, driver, withdrawals: Withdrawals::default(), ttl: self.ttl })
     }
 }
 

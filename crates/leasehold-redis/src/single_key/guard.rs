@@ -4,12 +4,15 @@ use std::fmt;
 use std::future::Future;
 use std::ops::Deref;
 
-use leasehold_core::backend::{Liveness, LossReason, work_and_release};
+use leasehold_core::backend::{Liveness, LossReason, Withdrawal, Withdrawals, work_and_release};
 use leasehold_core::{Error, ErrorKind, Guard, SharedGuard};
 use tokio::sync::oneshot;
 
 use super::held::SingleKeyHeld;
 use super::owner::RemoveOutcome;
+
+/// The guard's request to the hold task, with the reply channel of a release.
+pub(super) type Removal = (Withdrawal, Option<oneshot::Sender<RemoveOutcome>>);
 
 /// A held [`SingleKeyLock`](super::SingleKeyLock). The guard is owned and can move between tasks.
 ///
@@ -19,13 +22,17 @@ use super::owner::RemoveOutcome;
 #[must_use = "dropping the guard releases the lock"]
 pub struct SingleKeyGuard {
     held: SingleKeyHeld,
-    /// Passes a reply channel to the hold task. Closing this channel also starts the removal.
-    release: Option<oneshot::Sender<oneshot::Sender<RemoveOutcome>>>,
+    withdrawals: Withdrawals,
+    release: Option<oneshot::Sender<Removal>>,
 }
 
 impl SingleKeyGuard {
-    pub(super) fn new(held: SingleKeyHeld, release: oneshot::Sender<oneshot::Sender<RemoveOutcome>>) -> Self {
-        Self { held, release: Some(release) }
+    pub(super) fn new(
+        held: SingleKeyHeld,
+        withdrawals: Withdrawals,
+        release: oneshot::Sender<Removal>,
+    ) -> Self {
+        Self { held, withdrawals, release: Some(release) }
     }
 
     /// Returns a cloneable handle to the hold, for tasks that work under the lock.
@@ -64,8 +71,8 @@ impl SingleKeyGuard {
             return Err(self.add_context(Error::lost("release", reason)));
         }
         let (reply, outcome) = oneshot::channel();
-        let sent = self.release.take().is_some_and(|release| release.send(reply).is_ok());
-        let error = match if sent { outcome.await.ok() } else { None } {
+        self.request_removal(Some(reply));
+        let error = match outcome.await.ok() {
             Some(RemoveOutcome::Removed) => return Ok(()),
             Some(RemoveOutcome::NotFound) => Error::lost("release", LossReason::EntryRemoved),
             Some(RemoveOutcome::Unknown) | None => Error::new(
@@ -80,6 +87,12 @@ impl SingleKeyGuard {
     /// Converts this guard into a cloneable guard. The last clone releases the lock.
     pub fn share(self) -> SharedGuard<Self> {
         Guard::share(self)
+    }
+
+    fn request_removal(&mut self, reply: Option<oneshot::Sender<RemoveOutcome>>) {
+        if let Some(release) = self.release.take() {
+            let _ = release.send((self.withdrawals.begin(self.key()), reply));
+        }
     }
 
     /// Marks the hold as released. Returns the reason if it was already lost.
@@ -111,8 +124,9 @@ impl Deref for SingleKeyGuard {
 
 impl Drop for SingleKeyGuard {
     fn drop(&mut self) {
-        // Must run before the channel closes. An unnoticed loss still counts as a loss.
+        // Must run before the request. An unnoticed loss still counts as a loss.
         self.end();
+        self.request_removal(None);
     }
 }
 

@@ -3,9 +3,8 @@
 //! # Implementation
 //!
 //! 1. The task renews the key until the lock is released or lost.
-//! 2. To release, the guard ends the liveness. Without an await in between, it then sends a reply
-//!    channel or closes its sender. So after `Released`, the task's wait for the channel always
-//!    ends.
+//! 2. To release, the guard ends the liveness. Without an await in between, it then sends a
+//!    [`Removal`]. So after `Released`, the task's wait for the channel always ends.
 //! 3. After a missed deadline, the key may still exist, and a renewal in flight may extend it
 //!    without a holder. So the task removes the key.
 
@@ -16,7 +15,7 @@ use leasehold_core::backend::{Liveness, LivenessCell, LossReason, keep_renewed, 
 use tokio::sync::{Notify, oneshot};
 use tokio::time::timeout;
 
-use super::guard::SingleKeyGuard;
+use super::guard::{Removal, SingleKeyGuard};
 use super::held::SingleKeyHeld;
 use super::lock::SingleKeyLock;
 use super::owner::{KeyOwner, RemoveOutcome};
@@ -25,7 +24,7 @@ pub(super) struct HoldTask {
     owner: KeyOwner,
     lock: SingleKeyLock,
     liveness: FailClosed,
-    released: oneshot::Receiver<oneshot::Sender<RemoveOutcome>>,
+    released: oneshot::Receiver<Removal>,
 }
 
 /// Ends the hold when the task is dropped.
@@ -45,7 +44,7 @@ pub(super) fn begin(
 ) -> (SingleKeyGuard, HoldTask) {
     let (release, released) = oneshot::channel();
     let held = SingleKeyHeld::new(lock.key.clone(), liveness.clone(), lock.client.driver.clone());
-    let guard = SingleKeyGuard::new(held, release);
+    let guard = SingleKeyGuard::new(held, lock.client.withdrawals.clone(), release);
     (guard, HoldTask { owner, lock, liveness: FailClosed(liveness), released })
 }
 
@@ -60,8 +59,8 @@ impl HoldTask {
         }
         match liveness.current() {
             Liveness::Lost(LossReason::Released) => {
-                let reply = (&mut self.released).await.ok();
-                self.remove(reply).await;
+                let (_withdrawal, reply) = (&mut self.released).await.ok().unzip();
+                self.remove(reply.flatten()).await;
             }
             Liveness::Lost(LossReason::EntryRemoved) => {}
             _ => self.owner.clean_up().await,

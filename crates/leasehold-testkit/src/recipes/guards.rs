@@ -5,6 +5,7 @@
 //! * `with` returns the output of its work, and releases.
 //! * A loss during the work and a loss before the release both give `Lost`, with a reason.
 //! * An unconfirmed release is no error for `with`, and is `Indeterminate` for `release`.
+//! * A try succeeds directly after the drop of a guard.
 //! * Locks of different kinds with the same name are independent.
 
 use std::any::type_name;
@@ -24,6 +25,7 @@ table! {
     every_guard_runs_work_and_releases
     every_guard_reports_a_loss
     every_guard_reports_an_unconfirmed_release
+    a_try_succeeds_after_a_drop
     kinds_of_locks_with_the_same_name_are_independent
 }
 
@@ -177,6 +179,29 @@ async fn every_guard_reports_an_unconfirmed_release(fixture: Fixture) {
     fixture.service.cut().await;
     trial.finish().await;
     fixture.service.heal().await;
+    fixture.wait_until_empty().await;
+}
+
+/// Asserts that `try_acquire` succeeds again and again, directly after the drop of its guard.
+///
+/// # Panics
+/// If a try fails or finds the lock busy.
+pub async fn assert_free_after_each_drop<G>(try_acquire: impl AsyncFn() -> Result<Option<G>, Error>) {
+    for round in 0..10 {
+        assert!(try_acquire().await.expect("answered").is_some(), "{} in round {round}", type_name::<G>());
+    }
+}
+
+async fn a_try_succeeds_after_a_drop(fixture: Fixture) {
+    let node = fixture.node().await;
+    let (mutex, multi) = (node.mutex("one"), MultiLock::new().member("a", node.mutex("one")));
+    assert_free_after_each_drop(async || mutex.try_lock().await).await;
+    assert_free_after_each_drop(async || mutex.cohort(CohortConfig::default()).try_lock().await).await;
+    assert_free_after_each_drop(async || multi.try_lock().await).await;
+    assert_free_after_each_drop(async || node.rw_lock("one").try_read().await).await;
+    assert_free_after_each_drop(async || node.rw_lock("one").try_write().await).await;
+    assert_free_after_each_drop(async || node.semaphore("one", 1).try_acquire().await).await;
+    assert_free_after_each_drop(async || node.election("one").try_campaign("").await).await;
     fixture.wait_until_empty().await;
 }
 

@@ -21,7 +21,7 @@ use std::sync::{Arc, OnceLock};
 use tokio::sync::SetOnce;
 use tokio::time::Instant;
 
-use super::{Held, HoldState};
+use super::{Held, HoldState, Presence};
 use crate::contract::fencing_token::FencingToken;
 use crate::util::sync::Mutex;
 
@@ -71,6 +71,7 @@ impl Held {
             stop: OnceLock::new(),
             release_requested_by: SetOnce::new(),
             delivered: AtomicBool::new(true),
+            presence: Mutex::new(Presence::Gone),
             since: Instant::now(),
             limits: entry.limits,
             parent: Some(ParentHold { entry: entry.clone(), pending_writes: AtomicU32::new(0) }),

@@ -90,6 +90,8 @@ impl Drop for Acquired {
     fn drop(&mut self) {
         // An unnoticed loss stays a loss. The members are released after this call.
         self.held.state.end(LossReason::Released);
+        // A task may own the members, and drop them later.
+        self.held.state.holds(|_| true).iter().for_each(|member| member.state().mark_leaving());
     }
 }
 

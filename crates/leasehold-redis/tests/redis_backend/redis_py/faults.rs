@@ -8,7 +8,7 @@ use leasehold_fixtures::servers::RedisServer;
 use leasehold_redis::SingleKeyLock;
 use leasehold_testkit::polls::drop_at_every_poll;
 use leasehold_testkit::proxy::Proxy;
-use leasehold_testkit::recipes::guards::{Disturbance, GuardTrial};
+use leasehold_testkit::recipes::guards::{Disturbance, GuardTrial, assert_free_after_each_drop};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -181,7 +181,9 @@ async fn the_guard_behaves_like_every_guard() {
         let mut trial = GuardTrial::new(disturbance);
         trial.add(async |name| Lock::lock(&client.lock(name).ttl(ttl)).await).await;
         match disturbance {
-            Disturbance::None => {}
+            Disturbance::None => {
+                assert_free_after_each_drop(async || client.lock("tried").try_lock().await).await
+            }
             Disturbance::Loss => drop(server.command(&["FLUSHALL"]).await),
             Disturbance::Silence => proxy.black_hole(),
         }

@@ -1,5 +1,6 @@
 //! Hold limits and forced release, on paused time over the memory service with injected faults.
 
+mod drops;
 mod endings;
 mod force_release;
 mod interruptions;
