@@ -124,6 +124,11 @@ impl RegisterRecord {
         }
     }
 
+    /// Counts the writes in the header that replaced `version` or a later version.
+    pub(crate) fn writes_since(&self, version: u64) -> usize {
+        self.write_ids.iter().filter(|write_id| write_id.base_version >= Some(version)).count()
+    }
+
     /// Returns `true` if the header shows that a write replaced `version`.
     pub(crate) fn is_successor_of(&self, version: u64) -> bool {
         self.write_ids.iter().any(|write_id| write_id.base_version == Some(version))

@@ -28,8 +28,8 @@ pub(crate) trait RegisterCheck: Send + 'static {
     /// The result of the wait.
     type Output: Send + 'static;
 
-    /// Returns `Some` to end the wait. `session` has read `stored`.
-    fn check(&mut self, session: &dyn Session, stored: Option<&VersionedValue>) -> Option<Self::Output>;
+    /// Returns `Some` to end the wait.
+    fn check(&mut self, stored: Option<&VersionedValue>) -> Option<Self::Output>;
 
     /// Creates the register if necessary, after `check` has returned `None` for `stored`.
     /// Returns `true` to read again. May be dropped at any await, like a [`Condition`].
@@ -50,7 +50,7 @@ where
 {
     type Output = T;
 
-    fn check(&mut self, _session: &dyn Session, stored: Option<&VersionedValue>) -> Option<T> {
+    fn check(&mut self, stored: Option<&VersionedValue>) -> Option<T> {
         self(stored)
     }
 }
@@ -133,7 +133,7 @@ impl<C: RegisterCheck> Condition for RegisterCondition<C> {
     async fn check_or_wait(&mut self, live: &LiveSession) -> Result<Option<Self::Output>, BackendError> {
         let stored = live.session.read(&self.register).await?;
         self.was_read = true;
-        if let Some(output) = self.check.check(&*live.session, stored.as_ref()) {
+        if let Some(output) = self.check.check(stored.as_ref()) {
             return Ok(Some(Some(output)));
         }
         if self.check.create(&*live.session, &self.register, stored.as_ref()).await? {

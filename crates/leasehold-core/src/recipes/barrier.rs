@@ -9,8 +9,9 @@
 //!    ([`crate::client::register_wait`]). Only a read ends the wait, never a wake-up alone. A
 //!    single event per process wakes all waiters.
 //! 4. Only a lifted barrier is deleted ([`crate::client::register_delete`]).
-//! 5. A slow waiter may find the barrier set again. By steps 2 and 4, a higher version with another
-//!    header proves that the barrier was lifted in between. A restore gives a lower version.
+//! 5. A waiter that has seen the barrier set needs proof of a later lift. By step 2, the writes
+//!    alternate. So the proof is a later write in the header of a lifted barrier, or two in the
+//!    header of a set barrier. A deletion, a restore and a loss of data leave no such proof.
 //!
 //! The linked modules handle dropped futures.
 
@@ -50,8 +51,12 @@ const LIFTED: &[u8] = b"lifted";
 /// # Guarantees and limits
 ///
 /// [`Barrier::wait`] returns if the barrier was lifted at some time after the call. A waiter that
-/// has read the set barrier misses no lift, even if the barrier is deleted or set again before the
-/// next read. Reads are as fresh as [`Register`](crate::Register) reads.
+/// has read the set barrier misses no lift, even if the barrier is set again before the next read.
+/// Reads are as fresh as [`Register`](crate::Register) reads.
+///
+/// A lost barrier looks like a deleted barrier. So a waiter fails with
+/// [`ErrorKind::Indeterminate`] if the set barrier vanishes. **A later wait returns immediately**,
+/// because an absent barrier is lifted.
 #[derive(Clone)]
 pub struct Barrier {
     resource: Resource,
@@ -111,7 +116,8 @@ impl Barrier {
     /// The wait survives disconnections, service restarts and session loss.
     ///
     /// # Errors
-    /// Same as [`Register::changed`](crate::Register::changed).
+    /// Same as [`Register::changed`](crate::Register::changed). [`ErrorKind::Indeterminate`] if the
+    /// barrier was deleted, lost or restored during the wait. It may have been lifted, or not.
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
@@ -134,6 +140,8 @@ impl Barrier {
 
     /// Deletes a lifted or damaged barrier from the service. Returns `false` if nothing was stored.
     /// The barrier stays lifted, and can be set again.
+    ///
+    /// A waiter that has not yet read the lift fails. So delete only after all waits have ended.
     ///
     /// # Errors
     /// Same as [`Register::delete`](crate::Register::delete), and [`ErrorKind::InUse`] if the
@@ -158,16 +166,27 @@ impl Barrier {
     ) -> Result<bool, Error> {
         let path = self.resource.path(operation)?;
         let mut last_set = None::<VersionedValue>;
-        let check = move |stored: Option<&VersionedValue>| match (decode_state(stored), stored) {
-            (Some(true), Some(set)) => {
-                let last = last_set.replace(set.clone())?;
-                (set.version > last.version && set.value != last.value).then_some(true)
+        let check = move |stored: Option<&VersionedValue>| {
+            let record = RegisterRecord::decode(stored);
+            let Some((is_set, record)) = record.as_ref().and_then(parse_state).zip(record) else {
+                return Some(WaitEnd::Corrupt);
+            };
+            match std::mem::replace(&mut last_set, stored.cloned()) {
+                None => (!is_set).then_some(WaitEnd::Lifted),
+                Some(last) if stored.is_some_and(|now| now.value == last.value) => None,
+                Some(last) if record.writes_since(last.version) > usize::from(is_set) => {
+                    Some(WaitEnd::Lifted)
+                }
+                Some(_) => Some(WaitEnd::Vanished),
             }
-            (state, _) => Some(state.is_some()),
         };
         match self.resource.wait_for_register_within(operation, &path, timeout, check).await? {
-            Some(true) => Ok(true),
-            Some(false) => Err(self.resource.corrupt_register(operation)),
+            Some(WaitEnd::Lifted) => Ok(true),
+            Some(WaitEnd::Corrupt) => Err(self.resource.corrupt_register(operation)),
+            Some(WaitEnd::Vanished) => {
+                let detail = "the barrier has vanished, so it is unknown whether the barrier was lifted";
+                Err(self.resource.error(ErrorKind::Indeterminate, operation, detail))
+            }
             None => Ok(false),
         }
     }
@@ -181,6 +200,12 @@ impl Barrier {
             })
             .await
     }
+}
+
+enum WaitEnd {
+    Lifted,
+    Vanished,
+    Corrupt,
 }
 
 /// Returns `true` if the barrier is set, or `None` if the value is invalid.

@@ -7,7 +7,7 @@
 //! * Concurrent deletions lose no increment of a counter, and count none twice.
 //! * A deletion is not fenced, but guarded writes stay fenced afterwards.
 //! * A set barrier, a latch above zero and a double barrier with parties are not deleted.
-//! * A slow waiter passes a latch or barrier that was deleted, or deleted and created again.
+//! * A slow waiter fails at a latch or barrier that was deleted, or deleted and created again.
 //! * Damaged values and interrupted first writes can be deleted.
 
 use std::pin::pin;
@@ -32,7 +32,7 @@ table! {
     refused_first_writes_leave_no_key {if conditional_writes}
     barriers_and_latches_in_use_are_not_deleted
     a_double_barrier_is_deleted_only_without_parties {if conditional_writes}
-    slow_waiters_pass_after_a_deletion
+    slow_waiters_fail_after_a_deletion
     damaged_values_and_placeholders_are_deleted
 }
 
@@ -185,8 +185,8 @@ async fn barriers_and_latches_in_use_are_not_deleted(fixture: Fixture) {
         assert!(!waiting.is_finished());
         assert_eq!(latch.count_down().await.expect("counted"), remaining);
     }
-    assert!(latch.delete().await.expect("deleted"));
     granted("the waiter passes", waiting).await;
+    assert!(latch.delete().await.expect("deleted"));
     assert_eq!(other.latch("one", 7).count_down().await.expect("a new latch"), 6);
 }
 
@@ -217,10 +217,10 @@ async fn a_double_barrier_is_deleted_only_without_parties(fixture: Fixture) {
     }
 }
 
-async fn slow_waiters_pass_after_a_deletion(fixture: Fixture) {
+async fn slow_waiters_fail_after_a_deletion(fixture: Fixture) {
     let fixture = fixture.with_cuts();
     let ((node, calls), other) = (fixture.counting_node().await, fixture.direct_node().await);
-    let mut waiting = Vec::new();
+    let (editor, mut waiting) = (fixture.direct_session().await, Vec::new());
     for name in ["deleted", "recreated"] {
         other.barrier(name).set().await.expect("set");
         let (barrier, latch) = (node.barrier(name), node.latch(name, 1));
@@ -229,17 +229,18 @@ async fn slow_waiters_pass_after_a_deletion(fixture: Fixture) {
     }
     wait_until("all waits have begun", async || calls.register_waits() >= 4).await;
     fixture.service.cut().await;
+    // The registers vanish unopened, as in a loss of data.
     for name in ["deleted", "recreated"] {
-        other.barrier(name).lift().await.expect("lifted");
-        other.latch(name, 1).count_down().await.expect("counted");
-        assert!(other.barrier(name).delete().await.expect("deleted"));
-        assert!(other.latch(name, 1).delete().await.expect("deleted"));
+        for path in [KeyKind::Barrier, KeyKind::Latch].map(|kind| fixture.path_of(kind, name)) {
+            let version = editor.read(&path).await.expect("read").expect("stored").version;
+            editor.delete(&path, version).await.expect("deleted");
+        }
     }
     other.barrier("recreated").set().await.expect("set");
     other.latch("recreated", 3).count_down().await.expect("counted");
     fixture.service.heal().await;
     for waiting in waiting {
-        granted("the waiter passes", waiting).await;
+        assert_fails(joined("the wait ends", waiting).await, ErrorKind::Indeterminate);
     }
     for stored in [Stored::Barrier, Stored::Latch] {
         assert_eq!(other.admin().stored(stored, "").await.expect("listed"), ["recreated"]);

@@ -9,7 +9,7 @@
 //! 4. The first round's number is the version of the replaced placeholder
 //!    ([`crate::client::register_create`]). A reset adds 1. So the number is below the register's
 //!    version, and rises even across a deletion.
-//! 5. So a later round or an absent register proves that a round reached zero. The module
+//! 5. So a later round of the same latch proves that a round reached zero. The module
 //!    [`waiter`] relies on this proof.
 //!
 //! The linked modules handle dropped futures.
@@ -58,13 +58,11 @@ use crate::util::acquire_timeout::AcquireTimeout;
 ///
 /// If a participant crashes before counting down, the waiters keep waiting. Use a lock or a group
 /// if participants may crash. Like a [`Register`](crate::Register), the latch is durable unless the
-/// service loses confirmed writes. If the service returns to an earlier count above zero, the
+/// service loses confirmed writes. If the service returns to an earlier count of the round, the
 /// waiters keep waiting.
 ///
 /// A lost latch looks like a deleted latch. So a waiter fails with [`ErrorKind::Indeterminate`] if
-/// both its session and its latch are gone, as after a restart without data. **If the service loses
-/// only the latch, its waiters continue.** Causes are a failover or a restore to a state before the
-/// latch's creation, an eviction, and a deletion with the service's own tools.
+/// its latch vanishes: by a restart without data, a failover, a restore, an eviction or a deletion.
 #[derive(Clone)]
 pub struct CountDownLatch {
     resource: Resource,
@@ -134,8 +132,7 @@ impl CountDownLatch {
     /// # Errors
     /// Same as [`Register::changed`](crate::Register::changed), and the errors of
     /// [`CountDownLatch::count`] for a wrong count. [`ErrorKind::Indeterminate`] if the latch is
-    /// gone after a lost session, or is deleted while this call creates the latch. The count may
-    /// then have reached zero, or not.
+    /// deleted or lost during the wait. The count may then have reached zero, or not.
     ///
     /// # Cancel safety
     /// Dropping the future has no effect, but the latch may have been created.
@@ -185,9 +182,8 @@ impl CountDownLatch {
     /// Deletes a latch at zero, or a damaged latch, from the service. Returns `false` if nothing
     /// was stored. The count of this handle does not matter.
     ///
-    /// All waiters that have read or created the latch continue, even if they have not yet read the
-    /// zero. **A later wait or count-down creates a new latch with the full count.** So delete a
-    /// latch only after all its waits have begun.
+    /// A waiter that has not yet read the zero fails. **A later wait or count-down creates a new
+    /// latch with the full count.** So delete a latch only after all its waits have ended.
     ///
     /// # Errors
     /// Same as [`Register::delete`](crate::Register::delete), and [`ErrorKind::InUse`] if the

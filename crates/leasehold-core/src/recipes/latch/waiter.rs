@@ -4,20 +4,15 @@
 //!
 //! 1. A waiter *joins* a round by reading or creating the round, and reads again after each change
 //!    ([`crate::client::register_wait`]).
-//! 2. The wait ends at zero, or when the joined round is *over*: the register is absent, or has a
-//!    higher round number. A placeholder counts with its version. So a waiter never creates a
-//!    deleted latch again.
-//! 3. After a restore, the number can be lower, and the waiter joins this round. A loss of the
-//!    register cannot be told from a deletion. A service without its data has also lost the
-//!    sessions, so the wait fails if the latch's first round has changed together with the session.
+//! 2. The wait succeeds if the joined round is at zero, or if the same latch has a later round.
+//! 3. A loss of the register cannot be told from a deletion. So the wait fails if the register has
+//!    no latch, a different latch, or an earlier round. A waiter never creates its latch again.
 //! 4. A waiter creates a missing latch, which protects the count and refuses deletions. The waiter
 //!    uses the two steps of [`crate::client::register_create`], so a late request creates no latch
 //!    after a deletion.
 //! 5. If the second step is refused or gets no reply, the next read normally shows the placeholder
 //!    or a round of this latch. Otherwise either the round is over, or only the placeholder was
 //!    deleted. To continue could be too early, and to wait could last for ever. So the wait fails.
-
-use std::sync::Arc;
 
 use async_trait::async_trait;
 
@@ -28,7 +23,6 @@ use crate::client::register_wait::RegisterCheck;
 use crate::contract::backend_error::BackendError;
 use crate::contract::key_path::KeyPath;
 use crate::contract::session::{RegisterWrite, RegisterWriteOutcome, Session, VersionedValue};
-use crate::contract::session_deadline::LivenessCell;
 
 pub(super) enum LatchWaitOutcome {
     Opened,
@@ -42,9 +36,8 @@ pub(super) struct LatchWaiter {
     count: u32,
     /// The nonce of the latch's creation.
     nonce: u64,
-    /// The joined round, and the session that has last seen this round.
-    joined: Option<(LatchRound, Arc<LivenessCell>)>,
-    /// The number of a round that this waiter has tried to create, until a round is joined.
+    joined: Option<LatchRound>,
+    /// The number of a round that this waiter has tried to create.
     reserved: Option<u64>,
 }
 
@@ -58,14 +51,20 @@ impl LatchWaiter {
 impl RegisterCheck for LatchWaiter {
     type Output = LatchWaitOutcome;
 
-    fn check(&mut self, session: &dyn Session, stored: Option<&VersionedValue>) -> Option<LatchWaitOutcome> {
+    fn check(&mut self, stored: Option<&VersionedValue>) -> Option<LatchWaitOutcome> {
         let round =
             RegisterRecord::decode(stored).and_then(|record| LatchRound::from_record(&record, self.count));
         let Some(round) = round else { return Some(LatchWaitOutcome::Conflict(LatchConflict::Foreign)) };
         let is_over = |number| stored.is_none() || round.number > number;
-        if let Some((joined, seen_in)) = self.joined.as_ref().filter(|(joined, _)| is_over(joined.number)) {
-            let is_proven = round.first == joined.first || Arc::ptr_eq(seen_in, session.liveness());
-            return Some(if is_proven { LatchWaitOutcome::Opened } else { LatchWaitOutcome::Unknown });
+        if let Some(joined) = self.joined {
+            if without_placeholder(stored).is_none()
+                || round.first != joined.first
+                || round.number < joined.number
+            {
+                return Some(LatchWaitOutcome::Unknown);
+            }
+            return (round.remaining == 0 || round.number > joined.number)
+                .then_some(LatchWaitOutcome::Opened);
         }
         match round.check_count(self.count) {
             Ok(round) if round.remaining == 0 => Some(LatchWaitOutcome::Opened),
@@ -74,8 +73,7 @@ impl RegisterCheck for LatchWaiter {
             }
             _ if self.reserved.is_some_and(is_over) => Some(LatchWaitOutcome::Unknown),
             Ok(round) => {
-                self.joined = without_placeholder(stored).map(|_| (round, session.liveness().clone()));
-                self.reserved = self.reserved.filter(|_| self.joined.is_none());
+                self.joined = without_placeholder(stored).map(|_| round);
                 None
             }
             Err(conflict) => Some(LatchWaitOutcome::Conflict(conflict)),
@@ -102,7 +100,7 @@ impl RegisterCheck for LatchWaiter {
         self.reserved = Some(base);
         let write = RegisterWrite { value, if_version: Some(base), if_held: None };
         if let RegisterWriteOutcome::Written { .. } = session.write(register, write).await? {
-            self.joined = Some((round, session.liveness().clone()));
+            self.joined = Some(round);
         }
         Ok(true)
     }

@@ -3,10 +3,14 @@
 use std::pin::pin;
 use std::sync::Arc;
 
+use leasehold_core::ErrorKind;
+
 use super::scenario::{Scenario, run_scenarios};
 use super::{NAME, expect_entry_removed, wait_for_leader, wait_for_members};
 use crate::contract::TestService;
-use crate::fixture::{Fixture, granted, joined, next_matching, spawn, write_after_outage};
+use crate::fixture::{
+    Fixture, assert_fails, granted, joined, next_matching, spawn, wait_until, write_after_outage,
+};
 use crate::recipes::common::{spawn_lock, spawn_read};
 
 pub(super) async fn waits_after_a_restore(service: Arc<dyn TestService>) {
@@ -18,8 +22,8 @@ pub(super) async fn waits_after_a_restore(service: Arc<dyn TestService>) {
             a_forgotten_reader_enqueues_again,
             a_register_watch_shows_the_older_value,
             a_register_watch_shows_a_new_value_with_a_repeated_version,
-            a_forgotten_barrier_is_open,
-            a_latch_is_open_after_a_forgotten_reset,
+            a_forgotten_barrier_fails_its_waiter,
+            a_forgotten_reset_fails_the_waiter_of_a_latch,
             a_watcher_sees_the_older_value,
             an_observer_sees_the_older_members,
         ]
@@ -90,23 +94,27 @@ async fn a_register_watch_shows_the_older_value(scenario: &Scenario) {
     assert_eq!(changed.expect("the register exists").value, "old");
 }
 
-async fn a_forgotten_barrier_is_open(scenario: &Scenario) {
-    let barrier = scenario.node().await.barrier(NAME);
+async fn a_forgotten_barrier_fails_its_waiter(scenario: &Scenario) {
+    let (node, calls) = scenario.counting_node().await;
+    let barrier = scenario.track(node).barrier(NAME);
     scenario.back_up().await;
     barrier.set().await.expect("set");
     let waiting = spawn(async move { barrier.wait().await });
+    wait_until("the wait has begun", async || calls.register_waits() > 0).await;
     scenario.restore().await;
-    granted("the barrier is open", waiting).await;
+    assert_fails(joined("the wait ends", waiting).await, ErrorKind::Indeterminate);
 }
 
-async fn a_latch_is_open_after_a_forgotten_reset(scenario: &Scenario) {
-    let latch = scenario.node().await.latch(NAME, 1);
+async fn a_forgotten_reset_fails_the_waiter_of_a_latch(scenario: &Scenario) {
+    let (node, calls) = scenario.counting_node().await;
+    let latch = scenario.track(node).latch(NAME, 1);
     latch.count_down().await.expect("counted");
     scenario.back_up().await;
     assert!(latch.reset().await.expect("reset"));
     let waiting = spawn(async move { latch.wait().await });
+    wait_until("the wait has begun", async || calls.register_waits() > 0).await;
     scenario.restore().await;
-    granted("the latch is open", waiting).await;
+    assert_fails(joined("the wait ends", waiting).await, ErrorKind::Indeterminate);
 }
 
 async fn a_watcher_sees_the_older_value(scenario: &Scenario) {

@@ -96,7 +96,7 @@ impl Scenario {
         self.track(self.fixture.direct_node().await)
     }
 
-    fn track(&self, node: Coordinator) -> Coordinator {
+    pub(super) fn track(&self, node: Coordinator) -> Coordinator {
         let session = node.status().borrow().session.clone();
         self.sessions.borrow_mut().push((node.clone(), session));
         node

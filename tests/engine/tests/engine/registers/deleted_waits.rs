@@ -15,7 +15,7 @@ use crate::fixture::{
 
 /// The rival opens the latch as soon as the waiter has created it.
 #[tokio::test(start_paused = true)]
-async fn a_waiter_passes_its_deleted_latch_whatever_is_lost() {
+async fn a_wait_ends_with_its_deleted_latch_whatever_is_lost() {
     for race in Race::all(6).filter(|race| race.fault != Fault::Deny) {
         for afterwards in ["nothing", "a count-down", "a wait"] {
             let (service, [mine, theirs]) = service_with_ttl(TTL).await;
@@ -36,10 +36,7 @@ async fn a_waiter_passes_its_deleted_latch_whatever_is_lost() {
             let context = format!("{race:?}, then {afterwards}: {passed:?}");
             match passed {
                 Ok(passed) => assert!(passed, "{context}"),
-                // The third call writes the count.
-                Err(error) => {
-                    assert_eq!((error.kind(), race.nth), (ErrorKind::Indeterminate, 3), "{context}")
-                }
+                Err(error) => assert_eq!(error.kind(), ErrorKind::Indeterminate, "{context}"),
             }
             if afterwards == "nothing" {
                 assert!(!theirs.latch("one", 1).delete().await.unwrap(), "{context}");
@@ -66,35 +63,35 @@ async fn deleting_an_unused_latch_lets_no_waiter_pass() {
     }
 }
 
-/// The backup has an earlier latch and barrier of the same name, both still closed.
+/// The backup has no latch and barrier, or their earlier use in a closed or an open state.
 #[tokio::test(start_paused = true)]
-async fn a_restore_of_an_earlier_incarnation_lets_no_waiter_pass() {
-    let (service, [mine, theirs]) = service_with_ttl(TTL).await;
-    let (barrier, latch) = (theirs.barrier("one"), theirs.latch("one", 2));
-    barrier.set().await.unwrap();
-    latch.count_down().await.unwrap();
-    let backup = service.backup();
-    let open_and_recreate = async || {
-        barrier.lift().await.unwrap();
-        latch.count_down().await.unwrap();
-        assert!(barrier.delete().await.unwrap() && latch.delete().await.unwrap());
-        barrier.set().await.unwrap();
-        latch.count_down().await.unwrap();
-    };
-    open_and_recreate().await;
-    let (my_barrier, my_latch) = (mine.barrier("one"), mine.latch("one", 2));
-    let waits = [
-        tokio::spawn(async move { my_barrier.wait().await }),
-        tokio::spawn(async move { my_latch.wait().await }),
-    ];
-    wait_until_idle().await;
-    disturb(&service, &mine, |_| Fault::Delay(millis(10)));
-    service.restore(&backup);
-    sleep(2 * TTL).await;
-    assert!(waits.iter().all(|wait| !wait.is_finished()));
-    open_and_recreate().await;
-    for wait in waits {
-        timeout(TTL, wait).await.unwrap().unwrap().unwrap();
+async fn a_restore_to_before_the_closing_lets_no_waiter_pass() {
+    for (backup, deletes) in (0..3).flat_map(|backup| [(backup, false), (backup, true)]) {
+        let (service, [mine, theirs]) = service_with_ttl(TTL).await;
+        let (barrier, latch, mut backups) =
+            (theirs.barrier("one"), theirs.latch("one", 2), vec![service.backup()]);
+        tokio::try_join!(barrier.set(), latch.count_down()).unwrap();
+        backups.push(service.backup());
+        tokio::try_join!(barrier.lift(), latch.count_down()).unwrap();
+        backups.push(service.backup());
+        if deletes {
+            tokio::try_join!(barrier.delete(), latch.delete()).unwrap();
+        }
+        tokio::try_join!(barrier.set(), latch.reset()).unwrap();
+        let (barrier, latch) = (mine.barrier("one"), mine.latch("one", 2));
+        let restore = async {
+            sleep(secs(1)).await;
+            service.restore(&backups[backup]);
+        };
+        let (at_barrier, at_latch, ()) =
+            tokio::join!(barrier.wait_for(TTL * 2), latch.wait_for(TTL * 2), restore);
+        for passed in [at_barrier, at_latch] {
+            assert_eq!(
+                passed.map_err(|error| error.kind()),
+                Err(ErrorKind::Indeterminate),
+                "backup {backup}"
+            );
+        }
     }
 }
 
