@@ -49,7 +49,8 @@ pub(crate) struct Arguments {
     /// a completed job never runs again
     #[arg(long, value_name = "TEXT")]
     occurrence: Option<String>,
-    /// Time to remember a completed occurrence; defaults to 7d
+    /// Time to remember a completed occurrence; by default until 7d after the job's next
+    /// completion. Set it for backfills, and for occurrences that run side by side
     #[arg(long, value_name = "TIME", value_parser = parse_duration, requires = "occurrence")]
     retention: Option<Duration>,
     /// Maximum time to wait for another runner, and for an unreachable service; by default the
@@ -91,8 +92,10 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
         connected = timeout.open_session(connection, arguments.ttl, &purpose) => connected?,
         signal = signals.next_terminating(|| ()) => return Ok(Exit::Signal(signal)),
     };
-    let mut job =
-        coordinator.once(&arguments.name).retention(arguments.retention.unwrap_or(Once::DEFAULT_RETENTION));
+    let mut job = coordinator.once(&arguments.name);
+    if let Some(retention) = arguments.retention {
+        job = job.retention(retention);
+    }
     if let Some(occurrence) = &arguments.occurrence {
         job = job.occurrence(occurrence);
     }

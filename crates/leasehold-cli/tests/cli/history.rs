@@ -55,7 +55,7 @@ async fn check_the_life_of_a_record(url: &str) {
     let host = json!(HolderInfo::this_process().host);
     assert_eq!([&done["name"], &done["host"], &running["host"]], [&json!("a/b"), &host, &host]);
     assert!(done["duration_seconds"].as_f64().unwrap() >= 0.1, "{done}");
-    assert!(done["completed_at"].as_str().unwrap() < done["expires_at"].as_str().unwrap(), "{done}");
+    assert!(done["completed_at"].is_string() && done["expires_at"].is_null(), "{done}");
     assert!(running["pid"] == runner.pid().unwrap() && running["since"].is_string(), "{running}");
     for (occurrence, code) in [("z", 0), ("m", 75), ("failed", 1)] {
         check(url, &format!("history a/b --occurrence {occurrence}"), code).await;

@@ -103,7 +103,7 @@ pub enum KeyKind {
     DoubleBarrierRound,
     /// The registers of count-down latches.
     Latch,
-    /// The records of `Once`: a register for each completed occurrence.
+    /// The records of `Once`: a register for each completed occurrence, and a pointer per job.
     ///
     /// The last segment starts with eight hexadecimal digits of the name's hash, and `!`. So the
     /// records after any path are a random sample, and a backend can split by the first digits.

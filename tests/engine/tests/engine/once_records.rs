@@ -51,6 +51,45 @@ async fn an_hourly_job_with_a_large_result_runs_for_weeks() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_monthly_job_runs_once_a_month_beside_a_daily_job_and_a_backfill() {
+    let service = MemoryService::with_tokio_time();
+    let ran = async |name, number: u32| {
+        ran_in_new_process(&service, |node| node.once(name).occurrence(number.to_string())).await
+    };
+    for day in 0..120 {
+        assert_eq!(ran("billing", day / 30).await, day % 30 == 0, "day {day}");
+        assert!(!ran("billing", day.saturating_sub(6) / 30).await, "a late caller on day {day}");
+        assert!(ran("report", day).await);
+        ran_in_new_process(&service, |node| node.once("billing").occurrence("old").retention(DAY)).await;
+        sleep(DAY).await;
+    }
+    assert_eq!(node(&service).await.once("billing").history().await.unwrap().len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn concurrent_occurrences_leave_a_single_record_without_an_expiry() {
+    let (service, [node]) = service_with_nodes().await;
+    let delays = SeededRng::new(1);
+    service.on_call(move |_| Fault::Delay(delays.millis(20)));
+    let jobs: Vec<_> = (0..50).map(|number| node.once("a/b").occurrence(number.to_string())).collect();
+    join_all(jobs.iter().map(|job| complete(job, ""))).await;
+    let records = join_all(jobs.iter().map(async |job| job.completion().await.unwrap().unwrap())).await;
+    assert_eq!(records.iter().filter(|record| record.expires_at().is_none()).count(), 1);
+    join_all(jobs.iter().map(Once::delete)).await;
+    assert_eq!(service.registers().len(), 1, "only the times remain");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_record_that_gets_its_expiry_during_a_deletion_is_deleted() {
+    let (service, [node]) = service_with_nodes().await;
+    let [first, second] = ["1", "2"].map(|name| node.once("billing").occurrence(name));
+    complete(&first, "").await;
+    inject(&service, Operation::Delete, Fault::Delay(millis(100)));
+    assert!(tokio::join!(first.delete(), complete(&second, "")).0.unwrap());
+    assert_eq!(first.completion().await.unwrap(), None);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_shorter_retention_does_not_affect_existing_records() {
     let service = MemoryService::with_tokio_time();
     let bill = |day: u32| {
@@ -79,8 +118,9 @@ async fn the_cost_of_a_run_does_not_grow_with_the_records() {
     for minute in 0..2000 {
         calls.store(0, Ordering::SeqCst);
         complete(&node.once("sync").occurrence(minute.to_string()), "").await;
-        // Two reads, the lock and the write; then the times, two listings and the sample.
-        assert!(calls.load(Ordering::SeqCst) <= 5 + 3 + 8, "run {minute}: {calls:?} calls");
+        // Two reads, the lock and the write; the pointer and the previous record; then the times,
+        // two listings and the sample.
+        assert!(calls.load(Ordering::SeqCst) <= 5 + 4 + 3 + 8, "run {minute}: {calls:?} calls");
     }
 }
 
@@ -106,7 +146,7 @@ async fn a_clock_far_ahead_removes_no_record_until_ten_completions_confirm_it() 
     let service = MemoryService::with_tokio_time();
     let (sound, wrong) = (node(&service).await, HookedBackend::new(service.backend(), ahead));
     let wrong = builder_for(wrong).connect().await.unwrap();
-    let today = sound.once("billing").occurrence("today");
+    let today = sound.once("billing").occurrence("today").retention(DAY * 7);
     complete(&today, "").await;
     let run_ahead = async |times: u32| {
         for _ in 0..times {
@@ -140,7 +180,10 @@ async fn the_record_of_another_host_is_removed_only_if_two_hosts_agree() {
         assert!(node.admin().stored(Stored::Record, host).await.unwrap().len() < 4, "own records expire");
         node.admin().stored(Stored::Record, "billing").await.unwrap().len()
     };
-    assert!(ran_in_new_process(&service, |node| node.once("billing").occurrence("today")).await);
+    assert!(
+        ran_in_new_process(&service, |node| node.once("billing").occurrence("today").retention(DAY * 7))
+            .await
+    );
     assert_eq!(run_minutes("wrong", ahead).await, 1);
     assert_eq!(run_minutes("first", service.backend().clock()).await, 1);
     sleep(DAY * 8).await;

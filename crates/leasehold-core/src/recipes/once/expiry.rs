@@ -18,7 +18,7 @@
 
 use std::time::SystemTime;
 
-use futures_util::future::{join_all, try_join};
+use futures_util::future::{join, join_all, try_join};
 
 use super::Once;
 use super::recent_times::RecentTimes;
@@ -31,8 +31,8 @@ use crate::error::{Error, ErrorKind};
 const SAMPLE_SIZE: usize = 8;
 
 impl Once {
-    /// Deletes the expired records in a sample of the namespace.
-    pub(super) async fn remove_expired(&self, operation: &'static str) -> Result<(), Error> {
+    /// Replaces the job's latest record, and deletes the expired records in a sample.
+    pub(super) async fn clean_up(&self, operation: &'static str, own: &Record) -> Result<(), Error> {
         let removal = async {
             let (sample, times) = try_join(self.sample(operation), self.recent_times(operation)).await?;
             let removals = sample.iter().map(|path| self.remove_if_expired(operation, path, &times));
@@ -42,7 +42,7 @@ impl Once {
         tokio::select! {
             biased;
             () = engine.draining.cancelled() => Ok(()),
-            removed = removal => removed,
+            (replaced, removed) = join(self.replace_latest(operation, own), removal) => replaced.and(removed),
             () = self.resource.sleep(engine.request_timeout) => {
                 Err(self.resource.error(ErrorKind::Unavailable, operation, "the service did not answer in time"))
             }

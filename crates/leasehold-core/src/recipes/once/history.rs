@@ -6,7 +6,8 @@
 //!    appears in either listing, and its record takes precedence.
 //! 2. `delete` reads the record, checks the run lock, and deletes by version. The record's runner
 //!    has then no entry any more, and cannot write the record again. A new record has another
-//!    version, so the deletion is safe to repeat.
+//!    version, so the deletion is safe to repeat. So has a record with a new expiry, which a second
+//!    read recognises by its attempt.
 //! 3. `delete` does not take the run lock, because callers would then see a runner.
 //! 4. Dropping a future leaves at most a deletion in flight.
 
@@ -22,6 +23,7 @@ use crate::client::requests::request_idempotent;
 use crate::contract::contenders::Mode;
 use crate::contract::key_path::{KeyKind, KeyPath, join_names};
 use crate::contract::recipe::Recipe;
+use crate::contract::session::DeleteOutcome;
 use crate::error::{Error, ErrorKind};
 
 const HISTORY: &str = "history";
@@ -125,13 +127,26 @@ impl Once {
             return Err(self.resource.error(ErrorKind::InUse, OPERATION, &detail));
         }
         let Some(stored) = stored else { return Ok(false) };
+        if self.occurrence.is_some() {
+            self.delete_pointer(OPERATION).await?;
+        }
         let engine = self.resource.coordinator().engine().clone();
+        let attempt_of = |value: &_| Record::decode(value).map(|record| record.attempt);
+        let (version, attempt) = (stored.version, attempt_of(&stored.value));
         let deletion = async move {
             let path = &path;
-            request_idempotent(&engine, |live| async move { live.session.delete(path, stored.version).await })
-                .await
+            request_idempotent(&engine, |live| async move {
+                if live.session.delete(path, version).await? == DeleteOutcome::VersionDiffers
+                    && let Some(now) = live.session.read(path).await?
+                    && attempt_of(&now.value) == attempt
+                {
+                    live.session.delete(path, now.version).await?;
+                }
+                Ok(())
+            })
+            .await
         };
-        self.resource.run_to_completion(OPERATION, deletion).await.map(|_| true)
+        self.resource.run_to_completion(OPERATION, deletion).await.map(|()| true)
     }
 
     /// Returns a handle for each occurrence that may have a run lock or a record.

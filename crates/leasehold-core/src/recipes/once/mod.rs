@@ -12,7 +12,7 @@
 //! ```
 //!
 //! 1. **Recorded at most once.** See [`runner`]. An expired record counts as absent. Only
-//!    [`expiry`] and [`history`] delete records.
+//!    [`expiry`] and [`history`] delete records. Only [`latest`] changes a record: its expiry.
 //! 2. **Run at least once.** A crashed runner's entry expires with its session. The next waiter
 //!    finds no record and runs. The crashed runner's effects remain.
 //! 3. **Never run after being recorded.** A runner records before releasing. The next holder's
@@ -28,6 +28,7 @@
 mod expiry;
 mod history;
 mod job_result;
+mod latest;
 mod recent_times;
 pub(crate) mod record;
 mod runner;
@@ -92,7 +93,12 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// names of about 1/256 of the records. [`Once::history`] lists the records, and [`Once::delete`]
 /// deletes a record.
 ///
-/// A record expires after the [retention](Once::retention) set by its runner. A caller with a later
+/// By default, **a job's last completed record never expires**, and each earlier record expires 7
+/// days after the next completion. If a runner dies directly after its completion, its record stays
+/// until it is deleted. Set a [retention](Once::retention) for backfills and for occurrences that
+/// run side by side, because the last completed occurrence is then not the current occurrence.
+///
+/// A record with a retention expires after this time, even as the last. A caller with a later
 /// wall clock ignores the record, and runs the occurrence again. So the retention must be **longer
 /// than the largest clock difference between nodes plus the largest scheduling delay**.
 ///
@@ -148,7 +154,7 @@ pub struct Once {
     runs: Resource,
     /// `None` for a non-recurring job.
     occurrence: Option<Arc<str>>,
-    retention: Duration,
+    retention: Option<Duration>,
 }
 
 impl Coordinator {
@@ -160,7 +166,7 @@ impl Coordinator {
             resource: Resource::new(self.clone(), KeyKind::Once, name),
             runs: Resource::new(self.clone(), KeyKind::OnceRun, &join_names(name, "")),
             occurrence: None,
-            retention: Once::DEFAULT_RETENTION,
+            retention: None,
         }
     }
 }
@@ -169,7 +175,7 @@ impl Once {
     /// The maximum size of a result, in bytes.
     pub const MAX_RESULT_BYTES: usize = 4096;
 
-    /// The default retention of completed occurrences: 7 days.
+    /// The default retention of a record, counted from the job's next completion: 7 days.
     pub const DEFAULT_RETENTION: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
     /// Returns a handle to an occurrence of the job, such as a date.
@@ -193,7 +199,7 @@ impl Once {
     /// forever, as with [`Duration::MAX`].
     #[must_use]
     pub fn retention(mut self, time: Duration) -> Self {
-        self.retention = time;
+        self.retention = Some(time);
         self
     }
 

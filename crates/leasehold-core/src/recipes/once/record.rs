@@ -45,8 +45,8 @@ impl Completion {
         &self.record.host
     }
 
-    /// Returns the end of the [retention](crate::Once::retention), or `None` if the record never
-    /// expires.
+    /// Returns the end of the [retention](crate::Once::retention), or `None` if the record has no
+    /// expiry. A job's last record gets its default expiry with the next completion.
     pub fn expires_at(&self) -> Option<SystemTime> {
         self.record.expires_at
     }

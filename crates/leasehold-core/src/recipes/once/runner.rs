@@ -41,8 +41,8 @@ impl Once {
         let held = guard.held().clone();
         let outcome = self.run_and_record(operation, &held, work).await;
         let _ = guard.release().await;
-        if matches!(&outcome, Ok(Ok(completion)) if completion.ran_here())
-            && let Err(error) = self.remove_expired(operation).await
+        if let Ok(Ok(Completion { record, ran_here: true })) = &outcome
+            && let Err(error) = self.clean_up(operation, record).await
         {
             held.state().reporter().cleanup_failed(&error);
         }
@@ -86,7 +86,8 @@ impl Once {
         }
         let (clock, now) = (&engine.options.clock, engine.options.clock.wall_time());
         // A retention beyond the range of the clock never ends.
-        let expires_at = self.occurrence.as_ref().and_then(|_| stored_time(now.checked_add(self.retention)?));
+        let expires_at =
+            self.occurrence.as_ref().and_then(|_| stored_time(now.checked_add(self.retention?)?));
         let record = Record {
             completed_at: stored_time(now).unwrap_or(now),
             duration: whole_millis(clock.now().saturating_since(begun)).unwrap_or_default(),

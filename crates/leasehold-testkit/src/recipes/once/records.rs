@@ -32,6 +32,7 @@ pub(super) async fn a_completion_removes_the_expired_records_of_any_job(fixture:
     let kept = [
         node.once("billing").retention(Duration::ZERO),
         node.once("billing").occurrence("default"),
+        node.once("billing").occurrence("last"),
         node.once("billing").occurrence("forever").retention(Duration::MAX),
     ];
     for job in &kept {
@@ -48,7 +49,7 @@ pub(super) async fn a_completion_removes_the_expired_records_of_any_job(fixture:
         node.admin().stored(Stored::Record, "order-").await.expect("listed").is_empty()
     })
     .await;
-    for (job, expires) in kept.iter().zip([false, true, false]) {
+    for (job, expires) in kept.iter().zip([false, true, false, false]) {
         assert_eq!(expect_completed(job).await.expires_at().is_some(), expires, "{job:?}");
     }
     assert!(run(&order(0), async { "" }).await.expect("done").ran_here(), "an expired occurrence runs again");
@@ -74,7 +75,7 @@ pub(super) async fn the_history_shows_completed_and_running_occurrences(fixture:
     };
     assert_eq!((completed.host(), completed.result()), ("hôte 7", done.result()));
     assert_eq!((completed.completed_at(), completed.duration()), (done.completed_at(), done.duration()));
-    assert_eq!(completed.expires_at(), Some(done.completed_at() + Once::DEFAULT_RETENTION));
+    assert_eq!(completed.expires_at(), None);
     assert_eq!(running.details.as_ref().expect("leasehold's entry").holder.host, "hôte 7");
     assert_eq!(history_of(&job.occurrence("a/b")).await, ["a/b completed"]);
     assert_eq!(history_of(&job.occurrence("a")).await, [""; 0]);

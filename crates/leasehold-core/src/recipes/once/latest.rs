@@ -1,0 +1,87 @@
+//! The default retention, which begins only when the job completes again.
+//!
+//! # Implementation
+//!
+//! 1. A runner without a retention writes its record without an expiry. A register per job, the
+//!    *pointer*, has the attempt and the occurrence of the latest such record. The pointer lies
+//!    among the records, and its name has no slash.
+//! 2. After its release, the runner gives the record at the pointer an expiry, and moves the
+//!    pointer to its own record. Both writes require the version that was read.
+//! 3. If a concurrent runner has moved the pointer first, the own record gets the expiry.
+//! 4. So a record gets an expiry only beside a later or concurrent record without an expiry. After
+//!    a drop, a crash or an error, at most the runner's own record stays for ever.
+
+use std::time::SystemTime;
+
+use super::Once;
+use super::record::{Record, stored_time};
+use crate::contract::contenders::AttemptId;
+use crate::contract::key_path::{KeyKind, KeyPath, join_names};
+use crate::contract::session::{RegisterWrite, RegisterWriteOutcome};
+use crate::error::{Error, ErrorKind};
+
+struct Pointer {
+    path: KeyPath,
+    version: u64,
+    /// `None` for an absent or damaged pointer.
+    target: Option<(AttemptId, Once)>,
+}
+
+impl Once {
+    /// Makes `own` the job's latest record, unless the handle has a retention or no occurrence.
+    pub(super) async fn replace_latest(&self, operation: &'static str, own: &Record) -> Result<(), Error> {
+        let (Some(occurrence), None) = (&self.occurrence, self.retention) else { return Ok(()) };
+        let Pointer { path, version, target } = self.read_pointer(operation).await?;
+        if let Some((attempt, previous)) = target {
+            previous.begin_retention(operation, attempt, own.completed_at).await?;
+        }
+        let value = format!("{} {occurrence}", own.attempt).into();
+        let write = RegisterWrite { value, if_version: Some(version), if_held: None };
+        if self.resource.write_register(operation, &path, write).await?
+            == RegisterWriteOutcome::VersionDiffers
+            && self.read_pointer(operation).await?.target.is_some_and(|(attempt, _)| attempt != own.attempt)
+        {
+            self.begin_retention(operation, own.attempt, own.completed_at).await?;
+        }
+        Ok(())
+    }
+
+    /// Deletes the pointer if it names this occurrence.
+    pub(super) async fn delete_pointer(&self, operation: &'static str) -> Result<(), Error> {
+        let Pointer { path, version, target } = self.read_pointer(operation).await?;
+        if target.is_some_and(|(_, latest)| latest.occurrence == self.occurrence) {
+            self.resource.delete_register(operation, &path, version).await?;
+        }
+        Ok(())
+    }
+
+    async fn read_pointer(&self, operation: &'static str) -> Result<Pointer, Error> {
+        let (namespace, name) = (self.resource.coordinator().namespace(), join_names(self.name(), ""));
+        let path = KeyPath::new(namespace, KeyKind::Once, name.trim_end_matches('/'))
+            .map_err(|error| self.resource.error(ErrorKind::InvalidName, operation, &error.to_string()))?;
+        let stored = self.resource.read_register(operation, &path).await?;
+        let target = stored.as_ref().and_then(|stored| {
+            let (attempt, occurrence) = std::str::from_utf8(&stored.value).ok()?.split_once(' ')?;
+            Some((attempt.parse().ok()?, self.occurrence(occurrence)))
+        });
+        let target = target.filter(|(_, latest)| latest.record_path(operation).is_ok());
+        Ok(Pointer { path, version: stored.map_or(0, |stored| stored.version), target })
+    }
+
+    /// Gives the record of `attempt` the default retention from `now`, unless it has an expiry.
+    async fn begin_retention(
+        &self,
+        operation: &'static str,
+        attempt: AttemptId,
+        now: SystemTime,
+    ) -> Result<(), Error> {
+        let path = self.record_path(operation)?;
+        let Some(stored) = self.resource.read_register(operation, &path).await? else { return Ok(()) };
+        let is_open = |record: &Record| record.attempt == attempt && record.expires_at.is_none();
+        let Some(mut record) = Record::decode(&stored.value).filter(is_open) else { return Ok(()) };
+        record.expires_at =
+            now.max(record.completed_at).checked_add(Self::DEFAULT_RETENTION).and_then(stored_time);
+        let write = RegisterWrite { value: record.encode(), if_version: Some(stored.version), if_held: None };
+        self.resource.write_register(operation, &path, write).await.map(drop)
+    }
+}
