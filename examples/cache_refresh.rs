@@ -8,21 +8,22 @@ use tokio::time::{Instant, sleep};
 
 const LIFETIME: Duration = Duration::from_millis(500);
 
+/// A stand-in for a cache that all processes share: a value and its expiry.
+static CACHE: RwLock<Option<(u32, Instant)>> = RwLock::const_new(None);
+
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn Error>> {
+async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
     let url = std::env::args().nth(1).unwrap_or("memory://".into());
     let coordinator = leasehold::connect(&url).await?;
-    // A stand-in for a cache that all processes share: a value and its expiry.
-    let cache = RwLock::new(None::<(u32, Instant)>);
 
     let lookup = async || {
-        let fresh = cache.read().await.filter(|(_, expiry)| Instant::now() < *expiry);
-        Ok::<_, Box<dyn Error>>(fresh.map(|(users, _)| users))
+        let fresh = CACHE.read().await.filter(|(_, expiry)| Instant::now() < *expiry);
+        Ok::<_, Box<dyn Error + Send + Sync>>(fresh.map(|(users, _)| users))
     };
     let load = async |_held| {
         println!("counting the users in the database");
         sleep(Duration::from_millis(50)).await;
-        *cache.write().await = Some((42, Instant::now() + LIFETIME));
+        *CACHE.write().await = Some((42, Instant::now() + LIFETIME));
         Ok(42)
     };
     let get = async || coordinator.single_flight("cache/users").get_or_load(lookup, load).await?;

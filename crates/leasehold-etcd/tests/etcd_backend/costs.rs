@@ -268,13 +268,13 @@ async fn concurrent_cache_misses_cost_one_acquisition_and_one_release() {
             let revision = admin.get("any", None).await.unwrap().header().unwrap().revision();
             (revision, server.metrics().await.sum("etcd_server_proposals_committed_total") as usize)
         };
-        let (before, cache) = (counts().await, OnceLock::new());
+        let (before, cache) = (counts().await, &*Box::leak(Box::new(OnceLock::new())));
         let get = async |node: &Coordinator| {
-            let load = async |_| {
+            let load = async move |_| {
                 sleep(Duration::from_millis(200)).await;
                 cache.set(42).map(|()| 42)
             };
-            node.single_flight("a").get_or_load(async || Ok(cache.get().copied()), load).await.unwrap()
+            node.single_flight("a").get_or_load(async move || Ok(cache.get().copied()), load).await.unwrap()
         };
         let values = join_all(nodes.iter().cycle().take(processes * callers).map(get)).await;
         assert!(values.iter().all(|value| *value == Ok(42)), "{values:?}");

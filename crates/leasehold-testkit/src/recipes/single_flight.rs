@@ -10,7 +10,7 @@
 //! * Every call ends even if no value is ever stored, or if each process has its own cache.
 //! * A timeout ends only the wait, and the name is the name of a mutex.
 
-use std::future::ready;
+use std::future::{Ready, ready};
 use std::panic::resume_unwind;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, OnceLock};
@@ -55,22 +55,24 @@ struct Cache {
 }
 
 impl Cache {
-    async fn lookup(&self) -> Result<Option<u32>, &'static str> {
-        Ok(self.value.get().copied())
+    fn lookup(self: &Arc<Self>) -> impl FnOnce() -> Ready<Result<Option<u32>, &'static str>> + Clone + use<> {
+        let cache = self.clone();
+        move || ready(Ok(cache.value.get().copied()))
     }
 
     /// Calls with a new handle, and stores the result of `compute` in a load.
     async fn get(
-        &self,
+        self: &Arc<Self>,
         node: &Coordinator,
-        compute: impl Future<Output = Result<u32, &'static str>>,
+        compute: impl Future<Output = Result<u32, &'static str>> + Send + 'static,
     ) -> Outcome {
+        let cache = self.clone();
         let load = |_held| async move {
-            self.loads.fetch_add(1, SeqCst);
+            cache.loads.fetch_add(1, SeqCst);
             let value = compute.await?;
-            Ok(*self.value.get_or_init(|| value))
+            Ok(*cache.value.get_or_init(|| value))
         };
-        node.single_flight("page").get_or_load(|| self.lookup(), load).await
+        node.single_flight("page").get_or_load(self.lookup(), load).await
     }
 }
 
@@ -123,18 +125,18 @@ async fn assert_all_get(value: u32, waiters: JoinHandle<Vec<Outcome>>) {
 
 async fn a_hit_needs_no_service(fixture: Fixture) {
     let ((node, calls), cache) =
-        (fixture.counting_node().await, Cache { value: 1.into(), ..Cache::default() });
+        (fixture.counting_node().await, Arc::new(Cache { value: 1.into(), ..Cache::default() }));
     assert_eq!(cache.get(&node, async { Ok(2) }).await.expect("a hit"), Ok(1));
     assert_eq!((calls.enqueues(), calls.reads()), (0, 0));
     node.shutdown(QUIET_PERIOD).await.expect("nothing is held");
     assert_eq!(cache.get(&node, async { Ok(2) }).await.expect("a hit"), Ok(1));
-    assert_fails_for(Cache::default().get(&node, async { Ok(2) }).await, ErrorKind::Closed, "page");
-    let unnamed = node.single_flight("").get_or_load(|| cache.lookup(), async |_| Ok(2)).await;
+    assert_fails_for(Arc::<Cache>::default().get(&node, async { Ok(2) }).await, ErrorKind::Closed, "page");
+    let unnamed = node.single_flight("").get_or_load(cache.lookup(), async |_| Ok(2)).await;
     assert_fails(unnamed, ErrorKind::InvalidName);
 }
 
 async fn concurrent_misses_cause_a_single_load(fixture: Fixture) {
-    let (nodes, cache) = (join_all((0..3).map(|_| fixture.counting_node())).await, Cache::default());
+    let (nodes, cache) = (join_all((0..3).map(|_| fixture.counting_node())).await, Arc::<Cache>::default());
     let calls = (0..300).map(|at| cache.get(&nodes[at % 3].0, async { Ok(1) }));
     for outcome in soon("all are served", join_all(calls)).await {
         assert_eq!(outcome.expect("answered"), Ok(1));
@@ -162,7 +164,7 @@ async fn processes_do_not_take_the_lock_in_turn(fixture: Fixture) {
 }
 
 async fn a_wait_outlasts_its_first_caller(fixture: Fixture) {
-    let ((node, calls), cache) = (fixture.counting_node().await, Cache::default());
+    let ((node, calls), cache) = (fixture.counting_node().await, Arc::<Cache>::default());
     let guard = soon("granted", fixture.node().await.mutex("page").lock()).await.expect("granted");
     let mut caller = Box::pin(cache.get(&node, ready(Ok(1))));
     tokio::select! {
@@ -228,12 +230,13 @@ async fn a_waiter_takes_over_after_a_crash(fixture: Fixture) {
 }
 
 async fn a_failed_lookup_ends_only_its_own_call(fixture: Fixture) {
-    let (node, cache) = (fixture.node().await, Cache::default());
+    let (node, cache) = (fixture.node().await, Arc::<Cache>::default());
     let flight = node.single_flight("page");
     // The oldest caller gets the lock, and its second lookup fails.
     let broken = (0..3).map(|_| {
-        let mut results = [Ok(None)].into_iter();
-        flight.get_or_load(move || ready(results.next().unwrap_or(Err("no cache"))), async |_| Ok(2))
+        let lookups = Arc::new(AtomicUsize::new(0));
+        let lookup = async move || if lookups.fetch_add(1, SeqCst) == 0 { Ok(None) } else { Err("no cache") };
+        flight.get_or_load(lookup, async |_| Ok(2))
     });
     let all = async { tokio::join!(biased; join_all(broken), cache.get(&node, async { Ok(1) })) };
     let (broken, healthy) = soon("all end", all).await;
@@ -243,7 +246,7 @@ async fn a_failed_lookup_ends_only_its_own_call(fixture: Fixture) {
 }
 
 async fn each_process_loads_into_its_own_cache(fixture: Fixture) {
-    let nodes = join_all((0..5).map(async |_| (fixture.node().await, Cache::default()))).await;
+    let nodes = join_all((0..5).map(async |_| (fixture.node().await, Arc::<Cache>::default()))).await;
     let calls = nodes.iter().cycle().take(50).map(|(node, cache)| cache.get(node, async { Ok(1) }));
     for outcome in soon("all are served", join_all(calls)).await {
         assert_eq!(outcome.expect("answered"), Ok(1));
@@ -253,7 +256,7 @@ async fn each_process_loads_into_its_own_cache(fixture: Fixture) {
 }
 
 async fn failing_loads_end_the_waits(fixture: Fixture) {
-    let (nodes, cache) = (join_all((0..3).map(|_| fixture.node())).await, Cache::default());
+    let (nodes, cache) = (join_all((0..3).map(|_| fixture.node())).await, Arc::<Cache>::default());
     // Hold the lock until all callers have missed.
     let guard = soon("granted", nodes[0].mutex("page").lock()).await.expect("granted");
     let mut calls = join_all((0..300).map(|at| cache.get(&nodes[at % 3], async { Err("no luck") })));
@@ -269,7 +272,8 @@ async fn failing_loads_end_the_waits(fixture: Fixture) {
 async fn every_call_ends_without_a_stored_value(fixture: Fixture) {
     let (nodes, checker) = (&join_all((0..3).map(|_| fixture.node())).await, &ExclusionChecker::default());
     let calls = (0..15).map(|at| async move {
-        let load = |held| async move {
+        let checker = checker.clone();
+        let load = move |held| async move {
             checker.hold_briefly(&held).await;
             Ok::<_, ()>(at)
         };
@@ -281,10 +285,10 @@ async fn every_call_ends_without_a_stored_value(fixture: Fixture) {
 }
 
 async fn a_holder_of_the_mutex_delays_the_load(fixture: Fixture) {
-    let (node, cache) = (fixture.node().await, Cache::default());
+    let (node, cache) = (fixture.node().await, Arc::<Cache>::default());
     let guard = soon("granted", node.mutex("page").lock()).await.expect("granted");
     let flight = node.single_flight("page");
-    let get = |timeout| flight.try_get_or_load_for(timeout, || cache.lookup(), async |_| Ok(1));
+    let get = |timeout| flight.try_get_or_load_for(timeout, cache.lookup(), async |_| Ok(1));
     assert_eq!(soon("a try ends", get(Duration::ZERO)).await.expect("answered"), None);
     assert_timed_out(soon("the wait ends", get(QUIET_PERIOD)).await);
     guard.expect_released().await;

@@ -35,7 +35,9 @@ impl SingleFlight {
         mut lookup: impl FnMut() -> Result<Option<T>, E>,
         load: impl FnOnce(Held) -> Result<T, E>,
     ) -> Result<Result<T, E>, Error> {
-        wait(self.inner.get_or_load(|| ready(lookup()), |held| ready(load(held))))
+        let value =
+            wait(self.inner.get_or_load_in_place(None, || ready(lookup()), |held| ready(load(held))))?;
+        Ok(value.expect("only a timeout gives no value"))
     }
 
     /// Works like [`SingleFlight::get_or_load`], but returns `Ok(None)` if a different caller is
@@ -53,6 +55,6 @@ impl SingleFlight {
         mut lookup: impl FnMut() -> Result<Option<T>, E>,
         load: impl FnOnce(Held) -> Result<T, E>,
     ) -> Result<Option<Result<T, E>>, Error> {
-        wait(self.inner.try_get_or_load_for(timeout, || ready(lookup()), |held| ready(load(held))))
+        wait(self.inner.get_or_load_in_place(Some(timeout), || ready(lookup()), |held| ready(load(held))))
     }
 }

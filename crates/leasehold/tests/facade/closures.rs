@@ -163,21 +163,26 @@ async fn the_work_of_lead_in_a_task_has_several_forms() -> Result<(), Error> {
 }
 
 #[tokio::test]
-async fn the_closures_of_a_single_flight_borrow_and_use_the_question_mark() -> Result<(), Error> {
-    async fn handler(node: &leasehold::Coordinator, cache: &Mutex<String>, key: &str) -> Result<u32, Error> {
+async fn the_closures_of_a_single_flight_move_and_use_the_question_mark() -> Result<(), Error> {
+    async fn handler(
+        node: &leasehold::Coordinator,
+        cache: Arc<Mutex<String>>,
+        key: &str,
+    ) -> Result<u32, Error> {
         let (flight, mut log) = (node.single_flight(key), String::new());
-        let lookup = async || Ok::<_, Error>(cache.lock().await.parse().ok());
-        let load = async |held: leasehold::Held| {
+        let (same_cache, counter) = (cache.clone(), node.counter(key));
+        let lookup = async move || Ok::<_, Error>(same_cache.lock().await.parse().ok());
+        let load = async move |held: leasehold::Held| {
             append(&mut log, held.name()).await;
-            append(&mut *cache.lock().await, &node.counter(key).add(7).await?.to_string()).await;
+            append(&mut *cache.lock().await, &counter.add(7).await?.to_string()).await;
             Ok(7)
         };
-        assert_eq!(flight.get_or_load(lookup, load).await??, 7);
+        assert_eq!(flight.get_or_load(lookup.clone(), load).await??, 7);
         let again = flight.try_get_or_load_for(std::time::Duration::ZERO, lookup, async |_| Ok(0));
         again.await?.expect("a hit")
     }
     let node = leasehold::connect("memory://closures").await?;
-    let task = tokio::spawn(async move { handler(&node, &Mutex::default(), "c").await });
+    let task = tokio::spawn(async move { handler(&node, Arc::default(), "c").await });
     assert_eq!(task.await.unwrap()?, 7);
     Ok(())
 }

@@ -26,8 +26,8 @@ struct Cache {
 }
 
 impl Cache {
-    fn new(lookup_time: Duration, load_time: Duration) -> Self {
-        Self { lookup_time, load_time, ..Self::default() }
+    fn new(lookup_time: Duration, load_time: Duration) -> &'static Self {
+        Box::leak(Box::new(Self { lookup_time, load_time, ..Self::default() }))
     }
 
     async fn lookup(&self) -> Result<Option<u32>, ()> {
@@ -44,11 +44,11 @@ impl Cache {
         Ok(number)
     }
 
-    async fn get(&self, node: &Coordinator) -> Result<u32, Error> {
+    async fn get(&'static self, node: &Coordinator) -> Result<u32, Error> {
         node.single_flight("one").get_or_load(|| self.lookup(), |_| self.load()).await.map(Result::unwrap)
     }
 
-    async fn get_within(&self, node: &Coordinator, limit: Duration) -> Result<Option<u32>, Error> {
+    async fn get_within(&'static self, node: &Coordinator, limit: Duration) -> Result<Option<u32>, Error> {
         let flight = node.single_flight("one");
         Ok(flight.try_get_or_load_for(limit, || self.lookup(), |_| self.load()).await?.map(Result::unwrap))
     }
@@ -126,7 +126,11 @@ async fn a_slow_process_does_not_starve_without_a_stored_value() {
     disturb(&service, &slow, |_| Fault::Delay(millis(5)));
     let cache = Cache::new(millis(0), millis(50));
     let get = async |node: &Coordinator| {
-        node.single_flight("one").get_or_load(async || Ok(None), |_| cache.load()).await.unwrap().unwrap()
+        node.single_flight("one")
+            .get_or_load(async || Ok(None), move |_| cache.load())
+            .await
+            .unwrap()
+            .unwrap()
     };
     let (numbers, late) = tokio::join!(join_all((0..20).map(|_| get(&fast))), after(millis(1), get(&slow)));
     assert!(numbers.is_sorted() && late <= 6, "{late} among {numbers:?}");
@@ -135,11 +139,11 @@ async fn a_slow_process_does_not_starve_without_a_stored_value() {
 #[tokio::test(start_paused = true)]
 async fn panics_count_as_failed_loads() {
     let (_service, [node]) = service_with_nodes().await;
-    let cache = Arc::new(Cache::new(millis(1), millis(50)));
+    let cache = Cache::new(millis(1), millis(50));
     let calls = (0..20).map(|_| {
-        let (flight, cache) = (node.single_flight("one"), cache.clone());
+        let flight = node.single_flight("one");
         tokio::spawn(async move {
-            flight.get_or_load(|| cache.lookup(), async |_| resume_unwind(Box::new(()))).await
+            flight.get_or_load(move || cache.lookup(), async |_| resume_unwind(Box::new(()))).await
         })
     });
     let outcomes: Vec<_> = join_all(calls).await.into_iter().flatten().collect();
@@ -150,7 +154,7 @@ async fn panics_count_as_failed_loads() {
 #[tokio::test(start_paused = true)]
 async fn an_outage_fails_all_misses_together_and_no_hit() {
     let (service, [node]) = service_with_nodes().await;
-    let cache = Cache::default();
+    let cache = Cache::new(millis(0), millis(0));
     service.pause();
     assert_eq!(cache.get_within(&node, millis(100)).await.unwrap_err().kind(), ErrorKind::Unavailable);
     let calls = join_all((0..100).map(|_| cache.get(&node)));
@@ -200,8 +204,9 @@ async fn a_timeout_ends_the_wait_but_not_the_load() {
 async fn a_load_can_use_a_different_name_but_not_its_own() {
     let (_service, [node]) = service_with_nodes().await;
     for (name, expected) in [("two", Some(1)), ("one", None)] {
-        let cache = Cache::default();
-        let load = async |_| cache.get_within(&node, secs(60)).await;
+        let cache = Cache::new(millis(0), millis(0));
+        let inner = node.clone();
+        let load = async move |_| cache.get_within(&inner, secs(60)).await;
         let outer = node.single_flight(name).get_or_load(async || Ok(None), load).await;
         assert_eq!(outer.unwrap().unwrap(), expected);
     }
@@ -213,7 +218,7 @@ async fn a_waiter_with_a_timeout_takes_over_under_steady_traffic() {
     for (at, limit) in [(0, 500), (1, 500), (0, 0), (1, 0)] {
         let (_service, nodes) = service_with_nodes::<2>().await;
         let (cache, flight) = (Cache::new(millis(5), millis(20)), nodes[at].single_flight("one"));
-        let failing = flight.get_or_load(|| cache.lookup(), |_| after(secs(1), async { Err(()) }));
+        let failing = flight.get_or_load(move || cache.lookup(), |_| after(secs(1), async { Err(()) }));
         let traffic = (50..600).map(|at| after(millis(2 * at), cache.get_within(&nodes[0], millis(limit))));
         let (failed, outcomes) = tokio::join!(failing, join_all(traffic));
         assert_eq!(failed.unwrap(), Err(()));
@@ -248,16 +253,16 @@ async fn staggered_misses_share_a_try_and_few_reads() {
 async fn a_hanging_lookup_outside_the_lock_blocks_only_its_own_caller() {
     for (at, first_load) in [(0, Ok(())), (1, Ok(())), (0, Err(())), (1, Err(()))] {
         let (_service, nodes) = service_with_nodes::<2>().await;
-        let (cache, lookups) = (Cache::new(millis(1), millis(100)), AtomicU32::new(0));
+        let (cache, lookups) = (Cache::new(millis(1), millis(100)), Arc::new(AtomicU32::new(0)));
         let (flight, loading) = (nodes[0].single_flight("one"), nodes[at].single_flight("one"));
-        let load = async |_| {
+        let load = async move |_| {
             after(millis(50), async { first_load }).await?;
             cache.load().await
         };
-        let lookup = async || if lookups.fetch_add(1, SeqCst) == 0 { Ok(None) } else { pending().await };
-        let hanging = after(millis(10), flight.get_or_load(lookup, |_| cache.load()));
+        let lookup = async move || if lookups.fetch_add(1, SeqCst) == 0 { Ok(None) } else { pending().await };
+        let hanging = after(millis(10), flight.get_or_load(lookup, move |_| cache.load()));
         let waiters = after(millis(20), join_all((0..100).map(|_| cache.get(&nodes[0]))));
-        let rest = async { tokio::join!(loading.get_or_load(|| cache.lookup(), load), waiters).1 };
+        let rest = async { tokio::join!(loading.get_or_load(move || cache.lookup(), load), waiters).1 };
         tokio::select! {
             _ = hanging => unreachable!(),
             values = timeout(secs(1), rest) => assert!(values.unwrap().into_iter().all(|value| value.unwrap() == 1)),
@@ -270,8 +275,8 @@ async fn a_slow_lookup_does_not_starve_without_a_stored_value() {
     let (_service, [node]) = service_with_nodes().await;
     let (cache, flight) = (Cache::new(millis(0), millis(10)), node.single_flight("one"));
     let get = async |lookup_time| {
-        let lookup = || after(lookup_time, async { Ok(None) });
-        flight.get_or_load(lookup, |_| cache.load()).await.unwrap().unwrap()
+        let lookup = move || after(lookup_time, async { Ok(None) });
+        flight.get_or_load(lookup, move |_| cache.load()).await.unwrap().unwrap()
     };
     let traffic = join_all((0..100).map(|at| after(millis(8 * at), get(millis(0)))));
     let (_, slow) = tokio::join!(traffic, get(millis(35)));
@@ -282,17 +287,17 @@ async fn a_slow_lookup_does_not_starve_without_a_stored_value() {
 async fn time_among_hits(lookup_time: Duration, request_delay: Option<Duration>) -> Duration {
     let (service, nodes) = service_with_nodes::<2>().await;
     disturb(&service, &nodes[1], move |_| request_delay.map_or(Fault::None, Fault::Delay));
-    let (cache, start) = (&Cache::new(millis(0), millis(50)), Instant::now());
+    let (cache, start) = (Cache::new(millis(0), millis(50)), Instant::now());
     let get_next = async |node: &Coordinator| {
         let old = cache.value.load(SeqCst);
-        let lookup = async || Ok(Some(cache.value.load(SeqCst)).filter(|value| *value > old));
-        node.single_flight("one").get_or_load(lookup, |_| cache.load()).await.unwrap().unwrap()
+        let lookup = async move || Ok(Some(cache.value.load(SeqCst)).filter(|value| *value > old));
+        node.single_flight("one").get_or_load(lookup, move |_| cache.load()).await.unwrap().unwrap()
     };
     let first = usize::from(request_delay.is_none());
     let traffic = (0..1500).map(|at| after(millis(2 * at), join_all(nodes[first..].iter().map(get_next))));
     let rejecting = after(millis(10), async {
-        let lookup = || after(lookup_time, async { Ok(None) });
-        nodes[1].single_flight("one").get_or_load(lookup, |_| cache.load()).await.unwrap().unwrap();
+        let lookup = move || after(lookup_time, async { Ok(None) });
+        nodes[1].single_flight("one").get_or_load(lookup, move |_| cache.load()).await.unwrap().unwrap();
         start.elapsed()
     });
     tokio::join!(join_all(traffic), rejecting).1
@@ -330,13 +335,63 @@ async fn a_new_miss_beside_an_earlier_waiter_notices_an_outage() {
 #[test]
 fn a_stopped_driver_ends_the_waits() {
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
-    let (driver, cache) = (runtime(), Cache::default());
+    let (driver, cache) = (runtime(), Cache::new(millis(0), millis(0)));
     let (_service, [node]) = driver.block_on(service_with_nodes());
     let _guard = driver.block_on(node.mutex("one").lock()).unwrap();
     let flight = node.single_flight("one");
-    let mut call = std::pin::pin!(flight.get_or_load(async || Ok(None), |_| cache.load()));
+    let mut call = std::pin::pin!(flight.get_or_load(async || Ok(None), move |_| cache.load()));
     assert!(driver.block_on(async { timeout(millis(10), &mut call).await }).is_err());
     drop(driver);
     let outcome = runtime().block_on(async { timeout(secs(60), call).await });
     assert_eq!(outcome.unwrap().unwrap_err().kind(), ErrorKind::DriverGone);
+}
+
+/// Sends a request each `interval`, with a timeout of `patience(number)`. Returns the number of
+/// requests that were not served.
+async fn unserved(
+    nodes: &[Coordinator],
+    cache: &'static Cache,
+    first_load: Duration,
+    (count, interval): (u32, Duration),
+    patience: impl Fn(u32) -> Duration,
+) -> usize {
+    let load = async move |_| {
+        if cache.loads.fetch_add(1, SeqCst) == 0 {
+            sleep(first_load).await;
+        }
+        cache.load().await
+    };
+    let requests = (0..count).zip(nodes.iter().cycle()).map(async |(number, node)| {
+        sleep(interval * number).await;
+        timeout(patience(number), node.single_flight("one").get_or_load(move || cache.lookup(), load)).await
+    });
+    join_all(requests).await.into_iter().filter(|outcome| !matches!(outcome, Ok(Ok(Ok(_))))).count()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hot_key_is_served_after_a_slow_or_endless_first_load() {
+    let mixed = |number| millis(1000 + u64::from(number).pow(2) * 7919 % 2003);
+    for (replicas, first_load) in [(1, secs(3)), (3, secs(3)), (1, Duration::MAX), (3, Duration::MAX)] {
+        for patience in [|_| secs(2), mixed] {
+            let ((service, nodes), cache) =
+                (service_with_nodes::<3>().await, Cache::new(millis(5), millis(300)));
+            let lost = unserved(&nodes[..replicas], cache, first_load, (600, millis(50)), patience).await;
+            assert!(lost <= 20 && entries(&service) == 0, "{lost} of 600 on {replicas} replicas");
+        }
+    }
+}
+
+/// The load and a lookup just fit into the timeout. The slowest link alone exceeds the timeout.
+#[tokio::test(start_paused = true)]
+async fn the_cache_is_filled_at_any_rate_of_requests() {
+    for interval in [2, 30, 100, 190, 210, 1000] {
+        for link in [0, 20, 300] {
+            let ((service, nodes), cache) =
+                (service_with_nodes::<2>().await, Cache::new(millis(20), millis(170)));
+            service.on_call(move |_| Fault::Delay(millis(link)));
+            let traffic = (4000 / interval, millis(interval.into()));
+            let lost = unserved(&nodes, cache, Duration::MAX, traffic, |_| millis(200)).await;
+            assert!(lost <= traffic.0 as usize / 2, "{lost} of {traffic:?} over a link of {link} ms");
+        }
+    }
 }

@@ -97,10 +97,7 @@ impl Run {
         };
         let limit = rng.pick(&[None, Some(Duration::ZERO), Some(SLACK + rng.millis(300))]);
         let (flight, failed_before) = (node.single_flight("one"), process.failed_loads.get());
-        let outcome = match limit {
-            Some(limit) => flight.try_get_or_load_for(limit, &lookup, load).await.map(|_| ()),
-            None => flight.get_or_load(&lookup, load).await.map(|_| ()),
-        };
+        let outcome = flight.get_or_load_in_place(limit, &lookup, load).await;
         if let Err(error) = outcome {
             assert_eq!(error.kind(), ErrorKind::LoadFailed, "seed {seed}");
             assert!(process.failed_loads.get() >= failed_before + 2, "seed {seed}");

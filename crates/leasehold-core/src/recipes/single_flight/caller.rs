@@ -4,6 +4,7 @@ use std::future::pending;
 use std::pin::pin;
 use std::time::Duration;
 
+use super::patience::Patience;
 use super::requests::{Requests, Task};
 use crate::client::coordinator::{HeldGuard, Resource};
 use crate::client::flights::{Events, Flight, Phase, Seat};
@@ -29,7 +30,7 @@ pub(super) enum Step {
     LookUp,
     /// Reads the cache under the lock, and loads after a miss.
     Load(HeldGuard),
-    /// Reads the cache a last time, because the timeout has expired.
+    /// Reads the cache a last time, because the timeout has expired. Also ends a dropped call.
     GiveUp,
 }
 
@@ -38,6 +39,7 @@ pub(super) struct Caller<'a> {
     resource: &'a Resource,
     operation: &'static str,
     deadline: Deadline,
+    patience: &'a Patience,
     seat: Seat<'a>,
     ticket: u64,
     has_recent_reply: bool,
@@ -54,6 +56,7 @@ impl<'a> Caller<'a> {
         operation: &'static str,
         path: KeyPath,
         timeout: AcquireTimeout,
+        patience: &'a Patience,
     ) -> Self {
         let seat = resource.coordinator().flights().join(path);
         let (mut ticket, mut at_start, mut last_reply) = Default::default();
@@ -66,6 +69,7 @@ impl<'a> Caller<'a> {
             resource,
             operation,
             deadline: Deadline::new(timeout),
+            patience,
             seat,
             ticket,
             has_recent_reply: last_reply.is_some_and(|reply| reply.elapsed() < MAX_REPLY_AGE),
@@ -94,6 +98,7 @@ impl<'a> Caller<'a> {
         let mut is_expired = self.deadline.remaining().is_none();
         while !engine.draining.is_cancelled() {
             let (mut step, mut task, mut events) = (None, None, Events::default());
+            let is_dropped = self.patience.initialized();
             self.seat.changes.mark_unchanged();
             self.seat.flight.send_if_modified(|flight| {
                 (step, events) = (self.decide(flight, is_expired), flight.events);
@@ -121,6 +126,7 @@ impl<'a> Caller<'a> {
                 () = engine.draining.cancelled() => {}
                 // A stopped driver has dropped the flight's tasks, and closed this channel.
                 changed = sessions.changed() => if changed.is_err() { break },
+                _ = self.patience.wait(), if !is_dropped => {}
                 () = &mut timer => is_expired = true,
                 _ = self.seat.changes.changed() => {}
             }
@@ -142,6 +148,9 @@ impl<'a> Caller<'a> {
         let is_oldest = flight.waiters.first().is_none_or(|first| self.ticket <= *first);
         if let Some(guard) = flight.grant.take_if(|_| is_oldest) {
             return Some(Ok(Step::Load(guard)));
+        }
+        if self.patience.initialized() && !(is_oldest && flight.phase == Phase::Trying) {
+            return Some(Ok(Step::GiveUp));
         }
         let is_try = self.deadline.remaining() == Some(AcquireTimeout::Immediate);
         if self.has_reply(flight) && (is_expired || is_try && flight.phase == Phase::Held) {

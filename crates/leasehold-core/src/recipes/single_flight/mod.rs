@@ -39,25 +39,35 @@
 //! 7. **A new caller notices an outage.** A wait at the service is silent in an outage. So a caller
 //!    without a recent reply starts a *probe*, which is a single read for the whole flight. A
 //!    timeout without any such reply is an error.
-//! 8. **Cancellation.** A dropped waiter leaves an offered grant to the next waiter. A dropped
-//!    loader releases the lock, which ends the round. The last caller's drop ends the requests, and
-//!    withdraws their entry as in the mutex. The timeout applies only to the waits.
+//! 8. **A load has as much time as without the lock.** The oldest waiter has the least time left,
+//!    so under request timeouts every load would die with its caller. Therefore a dropped call
+//!    moves to a task ([`patience`]). Its *patience* is the time from its start to the drop. The
+//!    last lookup and the load get this time again, counted from the grant.
+//! 9. **Cancellation.** A dropped call without the lock ends at once, but the oldest waiter first
+//!    awaits the reply to a running try. A loader releases at the end of its patience, which ends
+//!    the round. The end of the last call ends the requests, and withdraws their entry as in the
+//!    mutex. The timeout applies only to the waits.
 
 mod caller;
 mod hold_end;
+mod patience;
 mod requests;
 
 use std::fmt;
 use std::future::Future;
+use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::time::Instant;
+
 use crate::client::coordinator::{Coordinator, Resource};
-use crate::contract::key_path::KeyKind;
+use crate::contract::key_path::{KeyKind, KeyPath};
 use crate::engine::held::Held;
 use crate::engine::hold::work_while_held;
 use crate::error::{Error, ErrorKind};
 use crate::util::acquire_timeout::AcquireTimeout;
 use caller::{Caller, Step};
+use patience::{Patience, detach_on_drop};
 
 /// A single load for the concurrent cache misses of all processes.
 ///
@@ -94,10 +104,17 @@ use caller::{Caller, Step};
 /// - A load can use a single flight with a different name. With its own name, or in a cycle of
 ///   names, the call deadlocks like a mutex.
 ///
+/// # Callers that give up
+///
+/// A request timeout may drop a call just after its wait has ended. Its load then continues in a
+/// task of the caller's runtime. **The load gets as much time as the caller has spent in the
+/// call**, counted from the grant, and is then dropped. So a load that fits into the request
+/// timeout fills the cache, and a load that hangs keeps the lock for a single request timeout.
+///
 /// # Failed loads
 ///
 /// If a load ends without a value, a single waiter takes over with its own `load`. The causes are
-/// an error, a panic, a dropped call, a lost lock and a dead process.
+/// an error, a panic, a dropped load, a lost lock and a dead process.
 ///
 /// An error or a panic reaches only the caller of the load. A waiter gives up with
 /// [`ErrorKind::LoadFailed`] after two such failures in its coordinator. So any number of
@@ -126,7 +143,8 @@ impl SingleFlight {
     /// Returns the cached value. After a miss, loads the value or waits for a running load.
     ///
     /// `lookup` reads the cache, and returns `None` for a missing or expired value. It runs several
-    /// times after a miss, so an `async` closure must borrow immutably, without `move`.
+    /// times after a miss, each time as a clone. Both closures can [outlive the
+    /// call](SingleFlight#callers-that-give-up), so write them with `async move`.
     ///
     /// `load` computes the value, **stores the value in the cache**, and returns the value. It runs
     /// at most once, with the [`Held`] of the lock. If the lock is lost, `load` is dropped at its
@@ -146,14 +164,17 @@ impl SingleFlight {
     /// - [`ErrorKind::Lost`] if this call lost the lock. Only in this case may `load` have run.
     ///
     /// # Cancel safety
-    /// Dropping the future drops `lookup` or `load`, and releases the lock in the background. A
-    /// waiter takes over. To limit only the wait, use [`SingleFlight::try_get_or_load_for`].
+    /// If the call has the lock, or gets it from a try in flight, `load` [runs on for a limited
+    /// time](SingleFlight#callers-that-give-up). Otherwise, and outside a Tokio runtime, dropping
+    /// the future drops both closures. A waiter takes over from an unfinished load.
     pub async fn get_or_load<T, E, L, R, F, W>(&self, lookup: L, load: F) -> Result<Result<T, E>, Error>
     where
-        L: FnMut() -> R,
-        R: Future<Output = Result<Option<T>, E>>,
-        F: FnOnce(Held) -> W,
-        W: Future<Output = Result<T, E>>,
+        T: Send + 'static,
+        E: Send + 'static,
+        L: FnOnce() -> R + Clone + Send + 'static,
+        R: Future<Output = Result<Option<T>, E>> + Send + 'static,
+        F: FnOnce(Held) -> W + Send + 'static,
+        W: Future<Output = Result<T, E>> + Send + 'static,
     {
         const OPERATION: &str = "get_or_load";
         let value = self.run(OPERATION, AcquireTimeout::Never, lookup, load).await?;
@@ -192,10 +213,12 @@ impl SingleFlight {
         load: F,
     ) -> Result<Option<Result<T, E>>, Error>
     where
-        L: FnMut() -> R,
-        R: Future<Output = Result<Option<T>, E>>,
-        F: FnOnce(Held) -> W,
-        W: Future<Output = Result<T, E>>,
+        T: Send + 'static,
+        E: Send + 'static,
+        L: FnOnce() -> R + Clone + Send + 'static,
+        R: Future<Output = Result<Option<T>, E>> + Send + 'static,
+        F: FnOnce(Held) -> W + Send + 'static,
+        W: Future<Output = Result<T, E>> + Send + 'static,
     {
         self.run("try_get_or_load_for", timeout.into(), lookup, load).await
     }
@@ -204,6 +227,33 @@ impl SingleFlight {
         &self,
         operation: &'static str,
         timeout: AcquireTimeout,
+        lookup: L,
+        load: F,
+    ) -> Result<Option<Result<T, E>>, Error>
+    where
+        T: Send + 'static,
+        E: Send + 'static,
+        L: FnOnce() -> R + Clone + Send + 'static,
+        R: Future<Output = Result<Option<T>, E>> + Send + 'static,
+        F: FnOnce(Held) -> W + Send + 'static,
+        W: Future<Output = Result<T, E>> + Send + 'static,
+    {
+        let (path, begun) = (self.resource.path(operation)?, Instant::now());
+        if let Some(found) = lookup.clone()().await.transpose() {
+            return Ok(Some(found));
+        }
+        let (flight, patience) = (self.clone(), Arc::<Patience>::default());
+        let call =
+            flight.after_miss(operation, path, timeout, patience.clone(), move || lookup.clone()(), load);
+        detach_on_drop(Box::pin(call), patience, begun).await
+    }
+
+    /// Works like [`SingleFlight::try_get_or_load_for`], but a drop ends both closures, which can
+    /// therefore borrow. For the blocking API, which drops no call.
+    #[doc(hidden)]
+    pub async fn get_or_load_in_place<T, E, L, R, F, W>(
+        &self,
+        timeout: Option<Duration>,
         mut lookup: L,
         load: F,
     ) -> Result<Option<Result<T, E>>, Error>
@@ -213,11 +263,31 @@ impl SingleFlight {
         F: FnOnce(Held) -> W,
         W: Future<Output = Result<T, E>>,
     {
-        let path = self.resource.path(operation)?;
+        const OPERATION: &str = "get_or_load";
+        let (path, timeout) =
+            (self.resource.path(OPERATION)?, timeout.map_or(AcquireTimeout::Never, Into::into));
         if let Some(found) = lookup().await.transpose() {
             return Ok(Some(found));
         }
-        let mut caller = Caller::join(&self.resource, operation, path, timeout);
+        self.clone().after_miss(OPERATION, path, timeout, Arc::default(), lookup, load).await
+    }
+
+    async fn after_miss<T, E, L, R, F, W>(
+        self,
+        operation: &'static str,
+        path: KeyPath,
+        timeout: AcquireTimeout,
+        patience: Arc<Patience>,
+        mut lookup: L,
+        load: F,
+    ) -> Result<Option<Result<T, E>>, Error>
+    where
+        L: FnMut() -> R,
+        R: Future<Output = Result<Option<T>, E>>,
+        F: FnOnce(Held) -> W,
+        W: Future<Output = Result<T, E>>,
+    {
+        let mut caller = Caller::join(&self.resource, operation, path, timeout, &patience);
         let guard = loop {
             let end = match caller.next_step().await {
                 Ok(Step::Load(guard)) => break guard,
@@ -225,7 +295,12 @@ impl SingleFlight {
                 Ok(Step::GiveUp) => Some(Ok(())),
                 Err(error) => Some(Err(error)),
             };
-            if let Some(found) = lookup().await.transpose() {
+            let found = tokio::select! {
+                biased;
+                _ = patience.wait() => return Ok(None),
+                found = async { lookup().await } => found,
+            };
+            if let Some(found) = found.transpose() {
                 return Ok(Some(found.inspect(|_| caller.record_hit())));
             }
             if let Some(end) = end {
@@ -239,8 +314,16 @@ impl SingleFlight {
             }
             load(held).await.inspect_err(|_| caller.record_failed_load())
         };
-        let value =
-            work_while_held(guard.held(), work).await.map_err(|error| error.with_operation(operation))?;
+        let granted = Instant::now();
+        let exhausted = async {
+            let limit = *patience.wait().await;
+            self.resource.sleep(limit.saturating_sub(granted.elapsed())).await;
+        };
+        let value = tokio::select! {
+            biased;
+            value = work_while_held(guard.held(), work) => value.map_err(|error| error.with_operation(operation))?,
+            () = exhausted => return Ok(None),
+        };
         // The value is valid even if the release fails.
         let _ = guard.release().await;
         Ok(Some(value))
