@@ -12,7 +12,8 @@ use tokio::time::sleep;
 
 use super::{BusyLock, PASSWORD, access, assert_new_coordinator_locks, assert_short_error};
 use crate::contract::Access;
-use crate::fixture::{Fixture, QUIET_PERIOD, SHORT_TIMEOUT, retry_on, soon};
+use crate::fixture::{Fixture, QUIET_PERIOD, SHORT_TIMEOUT, retry_on, soon, wait_until};
+use crate::recipes::application::assert_resumes;
 
 const NEW_PASSWORD: &str = "second-hunter2";
 
@@ -106,6 +107,31 @@ pub(super) async fn an_outdated_password_is_reported_until_the_file_changes(fixt
         mutex.lock().await
     };
     drop(retry_on(&kinds, "the new password is used", lock).await);
+}
+
+pub(super) async fn the_work_resumes_after_a_late_password(fixture: Fixture) {
+    let deployment = Deployment::start(fixture).await;
+    let nodes = [deployment.holder.clone(), deployment.waiter.clone()];
+    assert_resumes(&nodes, async |_| {
+        deployment.fixture.service.change_password(NEW_PASSWORD).await;
+        deployment.fixture.service.cut().await;
+        wait_until("the sessions are lost", async || {
+            nodes.iter().all(|node| node.status().borrow().session.is_none())
+        })
+        .await;
+        deployment.fixture.service.heal().await;
+        let is_refused = async |node: &Coordinator| {
+            node.register("any").read().await.is_err_and(|error| !error.is_retryable())
+        };
+        for node in &nodes {
+            wait_until("the loops stall", async || {
+                is_refused(node).await && node.status().borrow().stalled_loops > 0
+            })
+            .await;
+        }
+        deployment.write_file(NEW_PASSWORD);
+    })
+    .await;
 }
 
 pub(super) async fn a_missing_password_file_costs_no_lock(fixture: Fixture) {

@@ -7,6 +7,7 @@
 //! The table in [`conformance`](crate::conformance#behaviours) lists the proven behaviours.
 
 pub mod admin;
+pub mod application;
 pub mod bad_input;
 pub mod barriers;
 pub mod cohort;
@@ -30,8 +31,9 @@ pub mod single_flight;
 use crate::conformance::Case;
 
 /// The suites by name.
-pub static SUITES: [(&str, &[Case]); 19] = [
+pub static SUITES: [(&str, &[Case]); 20] = [
     ("admin", admin::CASES),
+    ("application", application::CASES),
     ("bad_input", bad_input::CASES),
     ("barriers", barriers::CASES),
     ("cohort", cohort::CASES),

@@ -1,0 +1,214 @@
+//! The conformance suite for a whole application: the work goes on after faults.
+//!
+//! Each replica runs the guide's programs: a leader loop, a partition, a schedule, a hot cache
+//! behind a request timeout, and a persistent member with its watchers.
+
+use std::collections::BTreeMap;
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::select_all;
+use futures::{FutureExt, StreamExt};
+use leasehold_core::backend::sync::Mutex;
+use leasehold_core::{Coordinator, Error, Held};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::table;
+use crate::fixture::{Fixture, TEST_TIMEOUT, wait_until};
+
+table! {
+    the_work_resumes_after_outages [90] {if conditional_writes}
+}
+
+const LEADER: &str = "leader";
+const ITEMS: [&str; 3] = ["item a", "item b", "item c"];
+
+/// An application with several replicas, and a record of its progress. Clones share the record.
+#[derive(Debug, Clone)]
+pub struct Application {
+    request_timeout: Duration,
+    state: Arc<Mutex<State>>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// The role and the hold of each work that has not returned.
+    workers: Vec<(String, Held)>,
+    warnings: usize,
+    /// The number of the due occurrence, and of the valid cached value.
+    period: u64,
+    is_next_load_slow: bool,
+    cached: Option<u64>,
+    replicas: BTreeMap<usize, Progress>,
+}
+
+/// The latest results of a replica.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Progress {
+    recorded: Option<u64>,
+    served: Option<u64>,
+    members: usize,
+}
+
+impl Application {
+    /// Creates an application. Each replica gets 4 requests per `request_timeout`, and a load or a
+    /// job takes half of this time.
+    pub fn new(request_timeout: Duration) -> Self {
+        Self { request_timeout, state: Arc::default() }
+    }
+
+    /// Makes a new occurrence due, and lets the cached value expire. With `is_slow`, the next load
+    /// never returns.
+    pub fn begin_period(&self, is_slow: bool) {
+        let mut state = self.state.lock();
+        (state.period, state.is_next_load_slow) = (state.period + 1, is_slow);
+    }
+
+    /// Returns the number of times that work has stopped after an early warning.
+    pub fn warnings(&self) -> usize {
+        self.state.lock().warnings
+    }
+
+    /// Describes the missing progress, if any.
+    pub fn problem(&self) -> Option<String> {
+        let State { workers, period, replicas, .. } = &*self.state.lock();
+        for role in ITEMS.into_iter().chain([LEADER]) {
+            let count = workers.iter().filter(|(name, held)| name == role && held.is_held()).count();
+            if count != 1 {
+                return Some(format!("{role} has {count} workers"));
+            }
+        }
+        let expected = Progress { recorded: Some(*period), served: Some(*period), members: replicas.len() };
+        let late = replicas.iter().find(|(_, progress)| **progress != expected);
+        late.map(|(replica, progress)| format!("replica {replica} has {progress:?} in period {period}"))
+    }
+
+    /// Runs the replica number `replica`. Returns a description if one of its loops ends.
+    pub async fn run(self, replica: usize, node: Coordinator) -> String {
+        self.update(replica, |progress| *progress = Progress::default());
+        let (election, settings) = (node.election("scheduler"), node.register("settings").watch());
+        let partition = node.group("indexers").partition(ITEMS).expect("valid names");
+        let led = election.lead(pending::<()>(), async |held| self.work(LEADER, &held).await);
+        let indexed = partition.run(pending(), async |item| self.work(item.item(), &item).await);
+        let loops = [
+            led.map(|end| format!("the leader loop has ended: {end:?}")).boxed(),
+            indexed.map(|end| format!("the partition has ended: {end:?}")).boxed(),
+            self.be_member(replica, &node).map(|end| format!("the member has ended: {end:?}")).boxed(),
+            settings.collect().map(|seen: Vec<_>| format!("the watch has ended: {seen:?}")).boxed(),
+            self.run_schedule(replica, &node).boxed(),
+            self.serve(replica, &node).boxed(),
+        ];
+        select_all(loops).await.0
+    }
+
+    fn update(&self, replica: usize, change: impl FnOnce(&mut Progress)) {
+        change(self.state.lock().replicas.entry(replica).or_default());
+    }
+
+    async fn work(&self, role: &str, held: &Held) {
+        self.state.lock().workers.push((role.to_owned(), held.clone()));
+        if held.cancellation_token().run_until_cancelled(held.expiring(Duration::MAX)).await.is_some() {
+            self.state.lock().warnings += 1;
+        }
+        self.state.lock().workers.retain(|(_, other)| other.attempt() != held.attempt());
+    }
+
+    async fn be_member(&self, replica: usize, node: &Coordinator) -> Result<(), Error> {
+        let group = node.group("servers");
+        let watching = group.watch()?.for_each(|members| {
+            self.update(replica, |progress| progress.members = members.len());
+            std::future::ready(())
+        });
+        let membership = group.join_persistent("address").await?;
+        tokio::select! {
+            cause = membership.ended() => Err(cause),
+            () = watching => Ok(()),
+        }
+    }
+
+    async fn run_schedule(&self, replica: usize, node: &Coordinator) -> String {
+        loop {
+            let period = self.state.lock().period;
+            let job = node.once("report").occurrence(period.to_string());
+            if job.run(|_| sleep(self.request_timeout / 2).map(Ok::<_, ()>)).await.is_ok() {
+                self.update(replica, |progress| progress.recorded = Some(period));
+            }
+            sleep(self.request_timeout).await;
+        }
+    }
+
+    async fn serve(&self, replica: usize, node: &Coordinator) -> String {
+        let mut requests = JoinSet::new();
+        loop {
+            requests.spawn(timeout(self.request_timeout, self.clone().request(replica, node.clone())));
+            while requests.try_join_next().is_some() {}
+            sleep(self.request_timeout / 4).await;
+        }
+    }
+
+    async fn request(self, replica: usize, node: Coordinator) {
+        let (cache, Self { request_timeout, state }) = (self.state.clone(), self.clone());
+        let lookup = async move || {
+            let state = cache.lock();
+            Ok::<_, ()>(state.cached.filter(|cached| *cached == state.period))
+        };
+        let load = async move |_| {
+            if std::mem::take(&mut state.lock().is_next_load_slow) {
+                pending::<()>().await;
+            }
+            sleep(request_timeout / 2).await;
+            let State { period, cached, .. } = &mut *state.lock();
+            Ok(*cached.insert(*period))
+        };
+        if let Ok(Ok(value)) = node.single_flight("page").get_or_load(lookup, load).await {
+            self.update(replica, |progress| progress.served = progress.served.max(Some(value)));
+        }
+    }
+}
+
+/// Runs a replica on each node, and asserts that the work goes on before and after `faults`.
+pub(crate) async fn assert_resumes(nodes: &[Coordinator], faults: impl AsyncFnOnce(&Application)) {
+    let application = Application::new(Duration::from_secs(1));
+    let replicas =
+        nodes.iter().enumerate().map(|(at, node)| application.clone().run(at, node.clone()).boxed());
+    let wait_for_progress = async || {
+        let deadline = Instant::now() + TEST_TIMEOUT;
+        while let Some(problem) = application.problem() {
+            assert!(Instant::now() < deadline, "{problem}");
+            sleep(Duration::from_millis(50)).await;
+        }
+    };
+    let script = async {
+        wait_for_progress().await;
+        faults(&application).await;
+        application.begin_period(true);
+        wait_for_progress().await;
+        wait_until("all are healthy", async || nodes.iter().all(|node| node.status().borrow().is_healthy()))
+            .await;
+    };
+    tokio::select! {
+        (ended, ..) = select_all(replicas) => panic!("{ended}"),
+        () = script => {}
+    }
+}
+
+async fn the_work_resumes_after_outages(fixture: Fixture) {
+    let fixture = fixture.with_expiry();
+    let nodes = [fixture.node().await, fixture.node().await];
+    let have_no_session = || nodes.iter().all(|node| node.status().borrow().session.is_none());
+    // The first outage ends at the early warning, and the second after the TTL.
+    assert_resumes(&nodes, async |application| {
+        fixture.service.cut().await;
+        wait_until("the work is warned", async || application.warnings() > 0 || have_no_session()).await;
+        fixture.service.heal().await;
+    })
+    .await;
+    assert_resumes(&nodes, async |_| {
+        fixture.service.cut().await;
+        wait_until("the sessions are lost", async || have_no_session()).await;
+        fixture.service.heal().await;
+    })
+    .await;
+}
