@@ -74,7 +74,7 @@ build() {
     local targets=(--workspace --lib) library
     # These crates have no mutant's case. The rest are needed, or affect the features of shared
     # dependencies.
-    for library in chaos fixtures history simulation testkit tls; do
+    for library in chaos fixtures history testkit tls; do
         targets+=(--exclude "leasehold-$library")
     done
     executables=$(for name in $(names); do header "$name" Killed-by; done | cut -d' ' -f1 | sort -u)

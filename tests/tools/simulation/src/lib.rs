@@ -18,6 +18,7 @@
 //!
 //! In every run, a session must catch up with the service within one TTL.
 
+mod applications;
 mod calls;
 mod cancellation;
 mod convergence;
@@ -43,6 +44,7 @@ mod step;
 mod verdict;
 mod worker;
 
+pub use applications::run_application;
 pub use cancellation::{CancellationReport, enumerate_a_leak, enumerate_cancellations};
 pub use log::{Counts, Violation};
 pub use minimise::{Minimised, minimise};

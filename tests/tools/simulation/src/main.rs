@@ -6,11 +6,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use leasehold_core::backend::sync::Mutex;
-use leasehold_simulation::{Counts, Outcome, Plan, Violation, minimise, run};
+use leasehold_simulation::{Counts, Outcome, Plan, Violation, minimise, run, run_application};
 use lexopt::{Arg, Parser, ValueExt};
 
 /// Every n-th seed runs twice, to check determinism.
 const RERUN_EVERY: u64 = 32;
+
+/// Every n-th seed also simulates a whole application.
+const APPLICATION_EVERY: u64 = 20;
 
 /// The maximum number of runs to minimise a plan.
 const MINIMISING_RUNS: usize = 3000;
@@ -43,7 +46,7 @@ fn main() -> ExitCode {
         violations.iter().for_each(|violation| eprintln!("seed {seed}: {violation}"));
     }
     if let Some((seed, violations)) = total.failed.first()
-        && violations[0].promise != REPEATABLE
+        && ![REPEATABLE, PROGRESS].contains(&&*violations[0].promise)
     {
         explain(*seed);
     }
@@ -102,6 +105,9 @@ fn options() -> Result<Options, lexopt::Error> {
 /// The promise that a nondeterministic seed breaks.
 const REPEATABLE: &str = "repeatable";
 
+/// The promise that a stuck application breaks.
+const PROGRESS: &str = "progress";
+
 fn run_all(options: &Options) -> Total {
     let (next, total) = (AtomicU64::new(options.from), Mutex::new(Total::default()));
     std::thread::scope(|scope| {
@@ -138,6 +144,12 @@ fn run_seed(seed: u64, verbose: bool) -> Outcome {
     if seed.is_multiple_of(RERUN_EVERY) && run(&plan, false).hash != outcome.hash {
         let what = "a second run of the seed differed".to_owned();
         outcome.violations.push(Violation { promise: REPEATABLE.to_owned(), description: what });
+    }
+    if seed.is_multiple_of(APPLICATION_EVERY) {
+        outcome.counts.insert("applications", 1);
+        if let Err(description) = run_application(seed) {
+            outcome.violations.push(Violation { promise: PROGRESS.to_owned(), description });
+        }
     }
     outcome
 }

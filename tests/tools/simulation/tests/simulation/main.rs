@@ -3,7 +3,14 @@
 
 mod cancellation;
 
-use leasehold_simulation::{Counts, Plan, Violation, minimise, run};
+use leasehold_simulation::{Counts, Plan, Violation, minimise, run, run_application};
+
+#[test]
+fn applications_make_progress_after_the_last_fault() {
+    for seed in 0..40 {
+        assert_eq!(run_application(seed), Ok(()), "seed {seed}");
+    }
+}
 
 #[test]
 #[cfg_attr(not(tokio_unstable), ignore = "needs the flags of ci/simulation.sh")]

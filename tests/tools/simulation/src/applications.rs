@@ -1,0 +1,179 @@
+//! Simulation of whole applications, with a check of their progress.
+//!
+//! Replicas run the programs of [`Application`] under a series of faults. Three TTLs after the last
+//! fault, the application must have no problem, and each replica must be healthy.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use leasehold_core::Coordinator;
+use leasehold_core::backend::{BackendError, BackendErrorKind, Session};
+use leasehold_memory::{Fault, MemoryBackend, MemoryService, Operation};
+use leasehold_testkit::SeededRng;
+use leasehold_testkit::hooks::{BackendHooks, HookedBackend};
+use leasehold_testkit::recipes::application::Application;
+use tokio::runtime::Handle;
+use tokio::task::JoinHandle;
+use tokio::time::sleep;
+
+use crate::run::runtime;
+
+const TTL: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Clone, Copy)]
+enum Trouble {
+    Cut,
+    LostReplies,
+    Outage,
+    SlowLink,
+    LatePassword,
+    MissingRights,
+    FullService,
+    SlowLoad,
+    ServiceRestart,
+    DataLoss,
+    ReplicaRestart,
+    ReplicaCrash,
+}
+
+/// Refuses each new session while the flag is set.
+#[derive(Clone, Default)]
+struct WrongPassword(Arc<AtomicBool>);
+
+#[async_trait]
+impl BackendHooks for WrongPassword {
+    async fn on_session_opened(&self, _session: &Arc<dyn Session>) -> Result<(), BackendError> {
+        match self.0.load(SeqCst) {
+            true => Err(BackendError::new(BackendErrorKind::Unauthenticated, "wrong password")),
+            false => Ok(()),
+        }
+    }
+}
+
+struct Replica {
+    link: MemoryBackend,
+    node: Coordinator,
+    task: JoinHandle<String>,
+}
+
+struct Deployment {
+    rng: SeededRng,
+    service: MemoryService,
+    password: WrongPassword,
+    application: Application,
+    replicas: Vec<Replica>,
+}
+
+/// Simulates the application of `seed`.
+///
+/// # Errors
+/// A description of the missing progress, and of the faults before.
+pub fn run_application(seed: u64) -> Result<(), String> {
+    use Trouble::*;
+    runtime(seed).block_on(async {
+        let (rng, service) = (SeededRng::new(seed), MemoryService::with_tokio_time());
+        let (application, count) = (Application::new(rng.millis_in(1000..=3000)), 1 + rng.index(4));
+        let kinds = [
+            Cut,
+            LostReplies,
+            Outage,
+            SlowLink,
+            LatePassword,
+            MissingRights,
+            FullService,
+            SlowLoad,
+            ServiceRestart,
+            DataLoss,
+            ReplicaRestart,
+            ReplicaCrash,
+        ];
+        let troubles: Vec<_> = (0..rng.between(1, 5))
+            .map(|_| (rng.pick(&kinds), rng.index(count), rng.millis(25_000)))
+            .collect();
+        let mut deployment = Deployment {
+            rng,
+            service,
+            password: WrongPassword::default(),
+            application,
+            replicas: Vec::new(),
+        };
+        for number in 0..count {
+            deployment.replicas.push(deployment.start(number).await);
+        }
+        for (trouble, replica, time) in &troubles {
+            sleep(deployment.rng.millis(8_000)).await;
+            deployment.suffer(*trouble, *replica, *time).await;
+        }
+        sleep(TTL * 3).await;
+        deployment.check().await.map_err(|problem| format!("{problem}, after {troubles:?}"))
+    })
+}
+
+impl Deployment {
+    async fn start(&self, number: usize) -> Replica {
+        let link = self.service.backend();
+        let builder = Coordinator::builder(HookedBackend::new(link.clone(), self.password.clone()));
+        let builder = builder.ttl(TTL).runtime(Handle::current()).random_source(self.rng.random_source());
+        let node = builder.connect().await.expect("no fault is active");
+        Replica { link, task: tokio::spawn(self.application.clone().run(number, node.clone())), node }
+    }
+
+    /// Applies `trouble` for `time`, while a job is due and the cache is empty.
+    async fn suffer(&mut self, trouble: Trouble, number: usize, time: Duration) {
+        let (service, replica) = (&self.service, &self.replicas[number]);
+        self.application.begin_period(matches!(trouble, Trouble::SlowLoad));
+        sleep(self.rng.millis(2_000)).await;
+        let rng = SeededRng::new(self.rng.below(u64::MAX));
+        match trouble {
+            Trouble::Cut => replica.link.cut(),
+            Trouble::LostReplies => replica.link.cut_replies(),
+            Trouble::Outage => service.pause(),
+            Trouble::SlowLink => service.on_call(move |_| Fault::Delay(rng.millis(6_000))),
+            Trouble::LatePassword => {
+                self.password.0.store(true, SeqCst);
+                service.expire_sessions();
+            }
+            Trouble::MissingRights => {
+                let permille = rng.pick(&[300, 1000]);
+                service.on_call(move |_| if rng.chance(permille) { Fault::Deny } else { Fault::None });
+            }
+            Trouble::FullService => {
+                service.on_call(|call| match call.operation {
+                    Operation::Enqueue | Operation::Write => Fault::Refuse,
+                    _ => Fault::None,
+                });
+                service.expire_sessions();
+            }
+            Trouble::SlowLoad => {}
+            Trouble::ServiceRestart => service.restart(),
+            Trouble::DataLoss => service.restart_without_data(),
+            Trouble::ReplicaRestart | Trouble::ReplicaCrash => {
+                if matches!(trouble, Trouble::ReplicaCrash) {
+                    replica.link.cut();
+                }
+                replica.task.abort();
+                self.replicas[number] = self.start(number).await;
+                return;
+            }
+        }
+        sleep(time).await;
+        replica.link.heal();
+        service.resume();
+        service.clear_on_call();
+        self.password.0.store(false, SeqCst);
+    }
+
+    async fn check(self) -> Result<(), String> {
+        for Replica { node, task, .. } in self.replicas {
+            if task.is_finished() {
+                return Err(task.await.unwrap_or_else(|panic| panic.to_string()));
+            }
+            if !node.status().borrow().is_healthy() {
+                return Err(format!("{:?}", node.status().borrow()));
+            }
+        }
+        self.application.problem().map_or(Ok(()), Err)
+    }
+}
