@@ -298,8 +298,11 @@ impl HoldState {
 
     /// Returns `true` if the hold has ended, or its deadline is nearer than `margin`.
     pub(crate) fn is_expiring(&self, margin: Duration) -> bool {
-        self.remaining() <= self.liveness.limit_margin(margin)
-            || self.max_hold_warning(margin).is_some_and(|time| time <= Instant::now())
+        self.remaining() <= self.liveness.limit_margin(margin) || self.is_near_max_hold(margin)
+    }
+
+    fn is_near_max_hold(&self, margin: Duration) -> bool {
+        self.max_hold_warning(margin).is_some_and(|time| time <= Instant::now())
     }
 
     /// Returns the time of the early warning before the end of the maximum hold.
@@ -458,7 +461,12 @@ impl Held {
         let state = self.state.clone();
         async move {
             state.wait_expiring(margin).await;
-            state.stop_signal().record_warning();
+            // A maximum hold endangers no outer hold.
+            if state.is_near_max_hold(margin) && state.end_reason() != Some(LossReason::Released) {
+                state.stop_signal().record_request();
+            } else {
+                state.stop_signal().record_warning();
+            }
         }
     }
 

@@ -10,11 +10,12 @@
 //!    The application gets only children of the token, so it cannot cancel the signal.
 //! 2. Work can also use further locks. So a task-local [`Observer`] exists while the work is
 //!    polled. The observer keeps each signal with a taken token, and gets a copy of each further
-//!    flag. If nested work has stopped on request, its runner tells the outer observer.
+//!    flag. If nested work has stopped on request, its runner tells the outer observer. Failing
+//!    renewals endanger the outer holds too, so their warning counts as a warning of these holds.
 //! 3. A release cancels the token too, but is no request to stop. So a release first records
 //!    whether the token is already cancelled. A reader checks the token first, and the record next.
-//! 4. The flags are only ever set. They are read after the work has returned, so work that has
-//!    acted on a request has also set its flag.
+//! 4. The flags are read after the work has returned, so work that has acted on a request has also
+//!    set its flag. A request clears an earlier mark as finished.
 //! 5. The caller's future polls the work. A drop or a panic drops the work, and then the guard.
 
 use std::pin::pin;
@@ -42,9 +43,9 @@ pub(crate) enum Ending<T> {
     Lost(Error),
 }
 
-/// The holds on which [`Held::mark_finished`] counts for the work.
+/// The holds with requests and marks that count for the work.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Marks {
+pub(crate) enum Scope {
     /// For endless work, in which an inner lock covers a single step.
     OwnHold,
     AnyHold,
@@ -56,8 +57,16 @@ struct Flags {
     finished: AtomicBool,
 }
 
-#[derive(Default)]
+impl Flags {
+    fn record_request(&self) {
+        self.finished.store(false, Ordering::Release);
+        self.asked_to_stop.store(true, Ordering::Release);
+    }
+}
+
 struct Observer {
+    own: StopSignal,
+    outer: Option<Arc<Observer>>,
     flags: Flags,
     /// The signals with a token taken by the work, until their effect is known.
     with_token: Mutex<Vec<StopSignal>>,
@@ -123,12 +132,17 @@ impl StopSignal {
     pub fn record_warning(&self) {
         if self.0.cancelled_before_release.get().is_none() {
             self.record_request();
+            let _ = OBSERVER.try_with(|observer| {
+                for each in std::iter::successors(Some(observer), |inner| inner.outer.as_ref()) {
+                    each.own.0.flags.record_request();
+                }
+            });
         }
     }
 
     /// Records that the application has seen a request to stop.
     pub(super) fn record_request(&self) {
-        self.set(|flags| &flags.asked_to_stop);
+        self.update(Flags::record_request);
     }
 
     /// Returns the token for the library's own use.
@@ -144,9 +158,9 @@ impl StopSignal {
         self.0.token.cancel();
     }
 
-    fn set(&self, flag: fn(&Flags) -> &AtomicBool) {
-        flag(&self.0.flags).store(true, Ordering::Release);
-        let _ = OBSERVER.try_with(|observer| flag(&observer.flags).store(true, Ordering::Release));
+    fn update(&self, change: fn(&Flags)) {
+        change(&self.0.flags);
+        let _ = OBSERVER.try_with(|observer| change(&observer.flags));
     }
 
     fn is_released_undisturbed(&self) -> bool {
@@ -163,22 +177,28 @@ impl StopSignal {
 
 impl Held {
     /// Declares that the work is complete, even after a request to stop. Call this method after the
-    /// last step of the work.
+    /// last step of the work. If the work sees a further warning or request, the mark is void.
     ///
     /// [`Once`](crate::Once#interrupted-work) then records the run, and neither
     /// [`lead`](crate::Election::lead) nor a [partition](crate::group::Partition::run) calls the
     /// work again. In the task of a `Once`, the `Held` of an inner lock marks the whole run too.
     pub fn mark_finished(&self) {
-        self.state.stop_signal().set(|flags| &flags.finished);
+        self.state.stop_signal().update(|flags| flags.finished.store(true, Ordering::Release));
     }
 
     /// Runs `work` while the hold lasts, and asks the work to stop when `stop` resolves.
-    pub(crate) async fn run_work<F, W>(&self, marks: Marks, stop: impl Future, work: F) -> Ending<W::Output>
+    pub(crate) async fn run_work<F, W>(&self, scope: Scope, stop: impl Future, work: F) -> Ending<W::Output>
     where
         F: FnOnce(Held) -> W,
         W: Future,
     {
-        let (own, observer) = (self.state.stop_signal(), Arc::<Observer>::default());
+        let (own, outer) = (self.state.stop_signal(), OBSERVER.try_with(Arc::clone).ok());
+        let observer = Arc::new(Observer {
+            own: own.clone(),
+            outer,
+            flags: Flags::default(),
+            with_token: Mutex::default(),
+        });
         let mut working = pin!(OBSERVER.scope(observer.clone(), work_while_held(self, work)));
         let outcome = tokio::select! {
             biased;
@@ -189,11 +209,13 @@ impl Held {
             }
         };
         let is_set = |flag: &AtomicBool| flag.load(Ordering::Acquire);
-        let is_asked = observer.with_token.lock().iter().chain([own]).any(StopSignal::is_interrupting)
-            || is_set(&own.0.flags.asked_to_stop)
-            || is_set(&observer.flags.asked_to_stop);
-        let is_marked =
-            is_set(&own.0.flags.finished) || marks == Marks::AnyHold && is_set(&observer.flags.finished);
+        let mut is_asked = own.is_interrupting() || is_set(&own.0.flags.asked_to_stop);
+        let mut is_marked = is_set(&own.0.flags.finished);
+        if scope == Scope::AnyHold {
+            is_asked |= is_set(&observer.flags.asked_to_stop)
+                || observer.with_token.lock().iter().any(StopSignal::is_interrupting);
+            is_marked |= is_set(&observer.flags.finished);
+        }
         match outcome {
             Ok(output) if is_asked && !is_marked => {
                 // Outside the scope, this call reaches the outer observer.

@@ -9,7 +9,7 @@ use super::{Election, Leadership};
 use crate::client::coordinator::AcquireOptions;
 use crate::contract::contenders::Mode;
 use crate::engine::held::Held;
-use crate::engine::held::work::{Ending, Marks};
+use crate::engine::held::work::{Ending, Scope};
 use crate::engine::queue_entry::transient_backoff;
 use crate::error::Error;
 use crate::rules::FifoRule;
@@ -23,8 +23,8 @@ impl Election {
     ///   A return at the moment of the loss also counts as a loss.
     /// * If `work` **stops on request**, the call drops the output, releases the leadership and
     ///   campaigns again. This applies to work that returns after it has seen an [early
-    ///   warning](Held::expiring) or a [release request](Held::asked_to_release), also of [a
-    ///   further lock](crate::Once#interrupted-work), unless it calls [`Held::mark_finished`].
+    ///   warning](Held::expiring) or a [release request](Held::asked_to_release), unless it then
+    ///   calls [`Held::mark_finished`]. An inner lock's warning of failing renewals counts too.
     /// * If `work` **finishes**, the call releases the leadership and returns the output.
     /// * If `shutdown` **resolves** during a campaign, the call withdraws the candidacy and returns
     ///   `None`.
@@ -64,8 +64,8 @@ impl Election {
     /// flag; call [`Election::is_leader`].
     ///
     /// # Errors
-    /// Same as [`Election::campaign`], except for these refusals. [`Lost`](crate::ErrorKind::Lost) if
-    /// the leadership was lost after `shutdown` resolved and before `work` returned. A release
+    /// Same as [`Election::campaign`], except for these refusals. [`Lost`](crate::ErrorKind::Lost)
+    /// if the leadership was lost after `shutdown` resolved and before `work` returned. A release
     /// that is not confirmed in time, or finds the leadership lost, is not an error.
     ///
     /// # Cancel safety
@@ -86,7 +86,7 @@ impl Election {
                 () = &mut shutdown => return Ok(None),
                 guard = self.resource.acquire_without_timeout(options) => Leadership::new(guard?),
             };
-            let ending = leadership.run_work(Marks::OwnHold, &mut shutdown, work.clone()).await;
+            let ending = leadership.run_work(Scope::OwnHold, &mut shutdown, work.clone()).await;
             match ending {
                 Ending::Lost(lost) if shutdown.is_terminated() => return Err(lost),
                 Ending::Lost(_) => {}

@@ -20,7 +20,7 @@ use super::{JobResult, Once};
 use crate::client::coordinator::HeldGuard;
 use crate::contract::session::{RegisterWrite, RegisterWriteOutcome};
 use crate::engine::held::Held;
-use crate::engine::held::work::{Ending, Marks};
+use crate::engine::held::work::{Ending, Scope};
 use crate::engine::queue_entry::transient_backoff;
 use crate::error::{Error, ErrorKind};
 
@@ -66,7 +66,7 @@ impl Once {
         }
         let engine = self.resource.coordinator().engine();
         let begun = engine.options.clock.now();
-        let result = match held.run_work(Marks::AnyHold, pending::<()>(), work).await {
+        let result = match held.run_work(Scope::AnyHold, pending::<()>(), work).await {
             Ending::Finished(Ok(result)) => result.into_bytes(),
             Ending::Finished(Err(error)) | Ending::Stopped(Err(error)) => return Ok(Err(error)),
             Ending::Stopped(Ok(_)) => {

@@ -48,7 +48,7 @@ use crate::client::coordinator::{AcquireOptions, Resource};
 use crate::contract::contenders::Mode;
 use crate::contract::key_path::{KeyKind, join_names};
 use crate::engine::held::Held;
-use crate::engine::held::work::{Ending, Marks};
+use crate::engine::held::work::{Ending, Scope};
 use crate::engine::queue_entry::transient_backoff;
 use crate::error::Error;
 use crate::recipes::group::{Group, Member, MembershipState};
@@ -297,7 +297,7 @@ impl Partition {
             };
             let (held, name, work) = (guard.held(), item.clone(), work.clone());
             let work = |held| work(OwnedItem { item: name, held });
-            match held.run_work(Marks::OwnHold, revoked.cancelled(), work).await {
+            match held.run_work(Scope::OwnHold, revoked.cancelled(), work).await {
                 Ending::Lost(_) => continue,
                 Ending::Stopped(()) => {}
                 Ending::Finished(()) => drop(revoked.run_until_cancelled(held.lost()).await),

@@ -74,7 +74,8 @@ async fn a_release_request_restarts_only_unfinished_work_that_saw_it() {
         held.asked_to_release().await;
         held.mark_finished();
     };
-    let finishes_a_step = async |held| {
+    let finishes_a_step = async |held: Held| {
+        held.mark_finished();
         node.mutex("step").with(async |inner| inner.mark_finished()).await.unwrap();
         serve(held).await;
     };
@@ -82,6 +83,16 @@ async fn a_release_request_restarts_only_unfinished_work_that_saw_it() {
     assert_eq!(calls(&node, finishes_a_step, ask()).await, [2, 2]);
     assert_eq!(calls(&node, finishes, ask()).await, [1, 1]);
     assert_eq!(calls(&node, |_| sleep(secs(5)), ask()).await, [1, 1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_planned_stop_of_inner_work_restarts_no_loop() {
+    let (_service, [node]) = service_with_nodes().await;
+    let work = async |outer: Held| {
+        node.mutex(outer.name()).max_hold(secs(5)).with(serve).await.unwrap();
+        node.election("inner").lead(sleep(secs(1)), serve).await.unwrap();
+    };
+    assert_eq!(calls(&node, work, async {}).await, [1, 1]);
 }
 
 #[tokio::test(start_paused = true)]
