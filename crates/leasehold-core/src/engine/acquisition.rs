@@ -53,7 +53,7 @@
 //!     the caller would miss. The pause precedes the enqueue, and lasts at most the reported time
 //!     and a request timeout.
 //! 12. **A persistent acquisition [waits out refusals](crate::engine::stall).** It withdraws its
-//!     entry before each pause, so a process without rights blocks no contender.
+//!     entry before each pause, because it could not notice its grant.
 //! 13. **A try first waits for the coordinator's [withdrawals](crate::util::withdrawals)** from the
 //!     queue, within its timeout. So a dropped guard never makes the lock look busy.
 

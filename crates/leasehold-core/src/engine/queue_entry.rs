@@ -13,6 +13,8 @@
 //!    when the outcome no longer matters.
 //! 5. After the [`QueueEntry`] is dropped, any entry of its attempt is an orphan, which the
 //!    session's [reconciliation](crate::engine::reconciliation) removes.
+//! 6. A session can outlive its rights, and its entry would then block all contenders. So after a
+//!    TTL of denied withdrawals, the owner ends the session. All holders are told first.
 //!
 //! The value is a list of percent-encoded `name=value` pairs, readable with the service's own
 //! tools. Unknown fields are preserved, because an entry's writers may run different versions of
@@ -287,7 +289,7 @@ impl QueueEntry {
 
     async fn confirm_removal(&self, last_error: &Mutex<Option<Box<BackendError>>>) -> ReleaseOutcome {
         let mut backoff = transient_backoff(&self.live.random_source);
-        let mut unanswered = false;
+        let (mut unanswered, mut denied_since) = (false, None);
         loop {
             match self.queue.withdraw(self.attempt, self.enqueue_status).await {
                 Ok(WithdrawOutcome::Removed) => return ReleaseOutcome::Done,
@@ -298,6 +300,12 @@ impl QueueEntry {
                     return ReleaseOutcome::Lost(self.live.mark_ended());
                 }
                 Err(error) => {
+                    if error.kind() == BackendErrorKind::PermissionDenied
+                        && denied_since.get_or_insert_with(Instant::now).elapsed() >= self.live.session.ttl()
+                    {
+                        self.live.mark_ended();
+                        return ReleaseOutcome::Unknown(Some(Box::new(error)));
+                    }
                     unanswered |= error.kind() == BackendErrorKind::Indeterminate;
                     *last_error.lock() = Some(Box::new(error));
                 }

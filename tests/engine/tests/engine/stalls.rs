@@ -72,3 +72,16 @@ async fn a_refusal_of_the_first_session_ends_a_loop() {
     let led = node.election("one").lead(sleep(TICK), async |_| ()).await;
     assert_eq!(led.unwrap_err().kind(), ErrorKind::PermissionDenied);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_without_rights_does_not_block_the_election() {
+    let (service, [leader, denied, healthy]) = service_with_nodes().await;
+    let (leadership, session) = (leader.election("one").campaign("").await.unwrap(), session_of(&denied));
+    let mut following = run_loop(&denied, "lead").boxed_local();
+    assert!(timeout(TTL, &mut following).await.is_err());
+    service.on_call(move |call| {
+        if call.session == session && call.operation != Operation::Renew { Fault::Deny } else { Fault::None }
+    });
+    drop(leadership);
+    assert!(healthy.election("one").try_campaign_for("", TTL * 3).await.unwrap().is_some());
+}

@@ -71,7 +71,8 @@ use crate::rules::FifoRule;
 ///
 /// Every item gets an owner once the group is stable and the former owners' work has ended. Shares
 /// are only statistically even. With many items, each member gets about 1/*n*. With few items, a
-/// member may get twice as many as another.
+/// member may get twice as many as another. If only one member loses its rights, it keeps its share
+/// until its session ends, and cannot acquire further items.
 #[derive(Clone)]
 pub struct Partition {
     group: Group,
