@@ -54,7 +54,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "TIME", value_parser = parse_duration, requires = "occurrence")]
     retention: Option<Duration>,
     /// Maximum time to wait for another runner, and for an unreachable service; by default the
-    /// wait for another runner is unlimited
+    /// wait for another runner is unlimited. The first try always gets the request timeout
     #[arg(long, value_name = "TIME", value_parser = parse_duration, conflicts_with = "no_wait")]
     wait: Option<Duration>,
     /// Exit with 75 if another process is running the job

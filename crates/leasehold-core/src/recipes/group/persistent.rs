@@ -88,7 +88,8 @@ impl PersistentMembership {
 
     /// Publishes a new value as soon as the service is reachable. Later memberships use the value
     /// too. A value too large for the service [ends](PersistentMembership::ended) the membership
-    /// permanently.
+    /// permanently. While the service is full, the old value stays, and the status does not show
+    /// the delay.
     pub fn set_value(&self, value: impl Into<Bytes>) {
         self.value.send_replace(value.into());
     }

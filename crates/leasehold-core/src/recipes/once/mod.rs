@@ -94,9 +94,11 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// deletes a record.
 ///
 /// By default, **a job's last completed record never expires**, and each earlier record expires 7
-/// days after the next completion. If a runner dies directly after its completion, its record stays
-/// until it is deleted. Set a [retention](Once::retention) for backfills and for occurrences that
-/// run side by side, because the last completed occurrence is then not the current occurrence.
+/// days after the next completion. If a runner dies or shuts down directly after its completion,
+/// its record stays until it is deleted.
+///
+/// Set a [retention](Once::retention) for backfills and for occurrences that run side by side,
+/// because the last completed occurrence is then not the current occurrence.
 ///
 /// A record with a retention expires after this time, even as the last. A caller with a later
 /// wall clock ignores the record, and runs the occurrence again. So the retention must be **longer
