@@ -138,7 +138,11 @@ async fn a_large_buffer_under_nested_recipes_fits_the_stack_of_a_task() {
     }
     let (_service, [node]) = service_with_ttl(TTL * 60).await;
     let task = async move {
-        let with = async |_| node.mutex("one").with(async |held| held.while_held(job()).await).await?;
+        let with = async |_| {
+            let captured = job();
+            node.mutex("one").with(|_| captured).await?;
+            node.mutex("one").with(async |held| held.while_held(job()).await).await?
+        };
         let once = async |_| node.once("one").run(with).await;
         node.election("one").lead(pending::<()>(), once).await
     };
