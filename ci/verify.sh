@@ -116,9 +116,10 @@ linted() {
 
 documentation() {
     local doc=${CARGO_TARGET_DIR:-target}/doc crate
-    # rustdoc links only to the crates that already have a folder.
+    # rustdoc links only to the crates that already have a folder. Cargo removes the folder of a
+    # crate while it documents the crate, so it must not run two jobs.
     for crate in crates/*; do mkdir -p "$doc/$(basename "${crate//-/_}")"; done
-    RUSTDOCFLAGS='--deny warnings' cargo doc "${without_tools[@]}" --lib --no-deps
+    RUSTDOCFLAGS='--deny warnings' cargo doc "${without_tools[@]}" --lib --no-deps --jobs 1
     ci/steps/links.py "$doc"
 }
 
