@@ -389,7 +389,7 @@ async fn entry_change_is_reported_to_its_owner() {
 
 /// Mixes sessions with and without replicas, tries, timeouts and cancellations.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "takes too long for the gate"]
+#[ignore = "needs an idle machine"]
 async fn mixed_contenders_exclude_each_other_and_none_starves() {
     const CLIENTS: u64 = 24;
     const ROUNDS: u64 = 40;
