@@ -265,7 +265,7 @@ mod tests {
             for exclusive in &ADAPTERS[1..] {
                 let (some, full) = (of(&selected, exclusive.name()), of(&all, exclusive.name()));
                 assert!(
-                    some * 3 >= full - 6 && some < full,
+                    some * 3 >= full - 3 && some < full,
                     "{service} as {}: {some} of {full}",
                     exclusive.name()
                 );
