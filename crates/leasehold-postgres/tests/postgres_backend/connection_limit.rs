@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use leasehold_core::{Coordinator, ErrorKind};
+use leasehold_core::{Coordinator, Error, ErrorKind};
 use leasehold_fixtures::servers::{PgBouncerServer, PoolMode};
-use leasehold_fixtures::{spawn_lock, until_queued};
+use leasehold_fixtures::{spawn_lock, until, until_queued};
 use leasehold_testkit::proxy::Proxy;
 use leasehold_testkit::soon;
 use tokio_postgres::NoTls;
@@ -41,13 +41,22 @@ async fn a_session_is_refused_with_one_free_connection_and_works_with_two() {
         application.push(tokio_postgres::connect(&url, NoTls).await.unwrap());
     }
     let node = || builder(config(&[server.endpoint()]).user("app", "")).ttl(SHORT_TTL);
+    let assert_full = |refused: Error| {
+        assert_eq!(refused.kind(), ErrorKind::Unavailable, "{refused}");
+        assert!(refused.to_string().contains("max_connections"), "{refused}");
+    };
+    assert_full(node().connect_timeout(CONNECT_TIMEOUT).connect().await.unwrap_err());
 
-    let refused = node().connect_timeout(CONNECT_TIMEOUT).connect().await.unwrap_err();
-    assert_eq!(refused.kind(), ErrorKind::Unavailable, "{refused}");
-    assert!(refused.to_string().contains("max_connections"), "{refused}");
-
+    // A closed connection keeps its place until its server process exits. No view shows this
+    // moment: the process leaves `pg_stat_activity` earlier.
     application.pop();
-    hold_beyond_the_ttl(&admin, &node().connect().await.unwrap()).await;
+    let mut connected = None;
+    until(async || {
+        connected = node().connect().await.map_err(assert_full).ok();
+        connected.is_some()
+    })
+    .await;
+    hold_beyond_the_ttl(&admin, &connected.unwrap()).await;
 }
 
 #[tokio::test]
