@@ -395,7 +395,7 @@ impl Connection {
         }
     }
 
-    fn not_connected_error(&self, what: &str) -> BackendError {
+    pub(crate) fn not_connected_error(&self, what: &str) -> BackendError {
         let message = format!("{what}: no connection to Redis at {} in time", self.name);
         let error = BackendError::new(BackendErrorKind::Unavailable, message);
         // A server without TLS waits for the end of a line.

@@ -166,14 +166,11 @@ impl SingleKeyClientBuilder {
             return Err(config_error("a timeout must not be zero"));
         }
         let driver = driver_runtime()?;
-        let endpoint = dialer.config().endpoint();
         let connection = Arc::new(Connection::new(dialer, &Namespace::default(), limit, request_timeout));
         let looking = connection.clone();
         let looked = driver.spawn(async move {
-            timeout(limit, looking.check_server()).await.unwrap_or_else(|_| {
-                let message = format!("Redis at {endpoint} did not answer within {limit:?}");
-                Err(BackendError::new(BackendErrorKind::Unavailable, message))
-            })
+            let checked = timeout(limit, looking.check_server()).await;
+            checked.unwrap_or_else(|_| Err(looking.not_connected_error("opening of a session")))
         });
         match looked.await {
             Ok(checked) => checked.map_err(connect_error)?,

@@ -88,10 +88,17 @@ where
         store.open().await?;
         Ok((Arc::new(store), task, sent_at))
     };
-    let (store, task, sent_at) = timeout(limit, opening).await.unwrap_or_else(|_| {
-        let message = format!("{server} did not answer within {limit:?}");
-        Err(BackendError::new(BackendErrorKind::Unavailable, message))
-    })?;
+    // This timer starts after the first poll of `opening`. A timeout of the same length in the
+    // store then always ends first, and its error can name a remedy.
+    let timer = async { sleep(limit).await };
+    let (store, task, sent_at) = tokio::select! {
+        biased;
+        opened = opening => opened?,
+        () = timer => {
+            let message = format!("{server} did not answer within {limit:?}");
+            return Err(BackendError::new(BackendErrorKind::Unavailable, message));
+        }
+    };
     let liveness = Arc::new(LivenessCell::new(options.clock.clone(), sent_at, ttl));
     let tasks = SessionTasks::new(&liveness);
     let state = Arc::new(SessionState {
