@@ -16,6 +16,8 @@
 //!    They wake only when another task notices the loss.
 //! 6. [`LivenessCell::expiring`] sleeps until the deadline would be near, and then reads the state
 //!    again. The deadline only moves later, so a renewal need not wake the task.
+//! 7. The engine gives up a live session only by ignoring its renewals. So the holders get their
+//!    early warning, and keep their locks until the deadline.
 
 use std::fmt;
 use std::sync::Arc;
@@ -97,6 +99,8 @@ pub struct LivenessCell {
     reconnected: Notify,
     /// The largest margin of [`LivenessCell::expiring`].
     max_margin: Duration,
+    /// Renewals do not count while a clone exists.
+    ignoring: Arc<()>,
 }
 
 impl LivenessCell {
@@ -105,7 +109,14 @@ impl LivenessCell {
     pub fn new(clock: Clock, sent_at: Timestamp, ttl: Duration) -> Self {
         let until = local_deadline(sent_at, ttl);
         let (state, ended) = (watch::Sender::new(Liveness::Live { until }), CancellationToken::new());
-        Self { clock, state, ended, reconnected: Notify::new(), max_margin: ttl / 4 }
+        Self {
+            clock,
+            state,
+            ended,
+            reconnected: Notify::new(),
+            max_margin: ttl / 4,
+            ignoring: Arc::default(),
+        }
     }
 
     /// Declares that a healthy session's deadline can come as near as `remaining`. The early
@@ -128,12 +139,20 @@ impl LivenessCell {
     /// Returns `true` if the session is alive. A reply after the deadline does not revive it.
     pub fn record_renewal(&self, sent_at: Timestamp, ttl: Duration) -> bool {
         self.transition(|state| match *state {
+            _ if Arc::strong_count(&self.ignoring) > 1 => {}
             Liveness::Live { until } | Liveness::Suspect { until } => {
                 *state = Liveness::Live { until: until.max(local_deadline(sent_at, ttl)) };
             }
             Liveness::Lost(_) => {}
         });
         !matches!(*self.state.borrow(), Liveness::Lost(_))
+    }
+
+    /// Lets the deadline pass, unless the result is dropped in time for a further renewal.
+    pub(crate) fn ignore_renewals(&self) -> impl Sized + use<> {
+        let ignoring = self.ignoring.clone();
+        self.mark_suspect();
+        ignoring
     }
 
     /// Records that the service stopped replying.

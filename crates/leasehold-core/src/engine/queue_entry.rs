@@ -14,7 +14,8 @@
 //! 5. After the [`QueueEntry`] is dropped, any entry of its attempt is an orphan, which the
 //!    session's [reconciliation](crate::engine::reconciliation) removes.
 //! 6. A session can outlive its rights, and its entry would then block all contenders. So after a
-//!    TTL of denied withdrawals, the owner ends the session. All holders are told first.
+//!    TTL of denied withdrawals, the owner lets the session's deadline pass. Closing the session at
+//!    once would give its remaining locks away under running work.
 //!
 //! The value is a list of percent-encoded `name=value` pairs, readable with the service's own
 //! tools. Unknown fields are preserved, because an entry's writers may run different versions of
@@ -289,7 +290,7 @@ impl QueueEntry {
 
     async fn confirm_removal(&self, last_error: &Mutex<Option<Box<BackendError>>>) -> ReleaseOutcome {
         let mut backoff = transient_backoff(&self.live.random_source);
-        let (mut unanswered, mut denied_since) = (false, None);
+        let (mut unanswered, mut denied_since, mut ignoring) = (false, None, None);
         loop {
             match self.queue.withdraw(self.attempt, self.enqueue_status).await {
                 Ok(WithdrawOutcome::Removed) => return ReleaseOutcome::Done,
@@ -303,8 +304,7 @@ impl QueueEntry {
                     if error.kind() == BackendErrorKind::PermissionDenied
                         && denied_since.get_or_insert_with(Instant::now).elapsed() >= self.live.session.ttl()
                     {
-                        self.live.mark_ended();
-                        return ReleaseOutcome::Unknown(Some(Box::new(error)));
+                        ignoring.get_or_insert_with(|| self.live.liveness().ignore_renewals());
                     }
                     unanswered |= error.kind() == BackendErrorKind::Indeterminate;
                     *last_error.lock() = Some(Box::new(error));

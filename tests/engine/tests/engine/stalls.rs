@@ -85,3 +85,22 @@ async fn a_follower_without_rights_does_not_block_the_election() {
     drop(leadership);
     assert!(healthy.election("one").try_campaign_for("", TTL * 3).await.unwrap().is_some());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_denied_release_ends_further_holds_only_at_their_deadline() {
+    for is_allowed_in_time in [false, true] {
+        let (service, [node, rival]) = service_with_nodes().await;
+        let (kept, released) = (node.mutex("kept").lock().await.unwrap(), node.mutex("one").lock().await);
+        inject(&service, Operation::Withdraw, Fault::Deny);
+        drop(released);
+        if is_allowed_in_time {
+            sleep(TTL + secs(2)).await;
+            service.clear_on_call();
+            assert!(timeout(TTL * 3, kept.lost()).await.is_err());
+            continue;
+        }
+        kept.expiring(secs(2)).await;
+        assert!(rival.mutex("kept").try_lock_for(secs(2) - TICK).await.unwrap().is_none());
+        assert!(rival.mutex("one").try_lock_for(secs(1)).await.unwrap().is_some() && !kept.is_held());
+    }
+}
