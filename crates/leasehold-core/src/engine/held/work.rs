@@ -9,8 +9,9 @@
 //!    taken, and that a release request or an early warning was returned to the application.
 //!    The application gets only children of the token, so it cannot cancel the signal.
 //! 2. Work can also use further locks. So a task-local [`Observer`] exists while the work is
-//!    polled. The observer keeps each signal with a taken token, and gets a copy of each further
-//!    flag. If nested work has stopped on request, its runner tells the outer observer. Failing
+//!    polled. The observer records a [`Use`] of each signal, so a mark covers only its own hold.
+//!    The work may have got the token of an enclosing runner, so these signals count from the
+//!    start. If nested work has stopped on request, its runner tells the outer observer. Failing
 //!    renewals endanger the outer holds too, so their warning counts as a warning of these holds.
 //! 3. A release cancels the token too, but is no request to stop. So a release first records
 //!    whether the token is already cancelled. A reader checks the token first, and the record next.
@@ -43,7 +44,7 @@ pub(crate) enum Ending<T> {
     Lost(Error),
 }
 
-/// The holds with requests and marks that count for the work.
+/// The holds with requests that count for the work.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Scope {
     /// For endless work, in which an inner lock covers a single step.
@@ -67,9 +68,34 @@ impl Flags {
 struct Observer {
     own: StopSignal,
     outer: Option<Arc<Observer>>,
-    flags: Flags,
-    /// The signals with a token taken by the work, until their effect is known.
-    with_token: Mutex<Vec<StopSignal>>,
+    uses: Mutex<Vec<Use>>,
+    /// Set if a use that has left `uses` has stopped the work.
+    was_stopped: AtomicBool,
+}
+
+impl Observer {
+    /// Returns this observer and the enclosing observers.
+    fn chain(&self) -> impl Iterator<Item = &Self> {
+        std::iter::successors(Some(self), |inner| inner.outer.as_deref())
+    }
+}
+
+/// The dealings of the work with a single hold.
+struct Use {
+    signal: StopSignal,
+    has_token: bool,
+    is_asked: bool,
+    is_marked: bool,
+}
+
+impl Use {
+    fn new(signal: &StopSignal) -> Self {
+        Self { signal: signal.clone(), has_token: false, is_asked: false, is_marked: false }
+    }
+
+    fn stops_work(&self) -> bool {
+        !self.is_marked && (self.is_asked || self.has_token && self.signal.is_interrupting())
+    }
 }
 
 /// The cancellation token of a hold, with a record of the requests to stop that the work has seen.
@@ -110,14 +136,7 @@ impl StopSignal {
     /// Returns a child token for the application, and records that the work can see a cancellation.
     pub fn cancellation_token(&self) -> CancellationToken {
         self.0.token_taken.store(true, Ordering::Release);
-        let _ = OBSERVER.try_with(|observer| {
-            let mut signals = observer.with_token.lock();
-            if signals.extract_if(.., |signal| signal.is_interrupting()).count() > 0 {
-                observer.flags.asked_to_stop.store(true, Ordering::Release);
-            }
-            signals.retain(|signal| !Arc::ptr_eq(&signal.0, &self.0) && !signal.is_released_undisturbed());
-            signals.push(self.clone());
-        });
+        self.observe(|used| used.has_token = true);
         self.0.token.child_token()
     }
 
@@ -132,17 +151,15 @@ impl StopSignal {
     pub fn record_warning(&self) {
         if self.0.cancelled_before_release.get().is_none() {
             self.record_request();
-            let _ = OBSERVER.try_with(|observer| {
-                for each in std::iter::successors(Some(observer), |inner| inner.outer.as_ref()) {
-                    each.own.0.flags.record_request();
-                }
-            });
+            let _ = OBSERVER
+                .try_with(|observer| observer.chain().for_each(|each| each.own.0.flags.record_request()));
         }
     }
 
     /// Records that the application has seen a request to stop.
     pub(super) fn record_request(&self) {
-        self.update(Flags::record_request);
+        self.0.flags.record_request();
+        self.observe(|used| (used.is_asked, used.is_marked) = (true, false));
     }
 
     /// Returns the token for the library's own use.
@@ -158,20 +175,28 @@ impl StopSignal {
         self.0.token.cancel();
     }
 
-    fn update(&self, change: fn(&Flags)) {
-        change(&self.0.flags);
-        let _ = OBSERVER.try_with(|observer| change(&observer.flags));
-    }
-
-    fn is_released_undisturbed(&self) -> bool {
-        self.0.cancelled_before_release.get() == Some(&false)
+    /// Changes the use of this signal by the work that is being polled, if any.
+    fn observe(&self, change: fn(&mut Use)) {
+        let _ = OBSERVER.try_with(|observer| {
+            let mut uses = observer.uses.lock();
+            // A signal without its hold cannot change, and endless work must not collect them.
+            for ended in uses.extract_if(.., |used| Arc::strong_count(&used.signal.0) == 1) {
+                observer.was_stopped.fetch_or(ended.stops_work(), Ordering::Release);
+            }
+            let known = uses.iter().position(|used| Arc::ptr_eq(&used.signal.0, &self.0));
+            let index = known.unwrap_or_else(|| {
+                uses.push(Use::new(self));
+                uses.len() - 1
+            });
+            change(&mut uses[index]);
+        });
     }
 
     /// Returns `true` if the token was taken, and cancelled for any reason but the release.
     fn is_interrupting(&self) -> bool {
         self.0.token_taken.load(Ordering::Acquire)
             && self.0.token.is_cancelled()
-            && !self.is_released_undisturbed()
+            && self.0.cancelled_before_release.get() != Some(&false)
     }
 }
 
@@ -181,9 +206,12 @@ impl Held {
     ///
     /// [`Once`](crate::Once#interrupted-work) then records the run, and neither
     /// [`lead`](crate::Election::lead) nor a [partition](crate::group::Partition::run) calls the
-    /// work again. In the task of a `Once`, the `Held` of an inner lock marks the whole run too.
+    /// work again. In the task of a `Once`, the mark of an inner lock covers only the token and
+    /// the release requests of that lock.
     pub fn mark_finished(&self) {
-        self.state.stop_signal().update(|flags| flags.finished.store(true, Ordering::Release));
+        let signal = self.state.stop_signal();
+        signal.0.flags.finished.store(true, Ordering::Release);
+        signal.observe(|used| used.is_marked = true);
     }
 
     /// Runs `work` while the hold lasts, and asks the work to stop when `stop` resolves.
@@ -193,12 +221,10 @@ impl Held {
         W: Future,
     {
         let (own, outer) = (self.state.stop_signal(), OBSERVER.try_with(Arc::clone).ok());
-        let observer = Arc::new(Observer {
-            own: own.clone(),
-            outer,
-            flags: Flags::default(),
-            with_token: Mutex::default(),
-        });
+        let enclosing = outer.iter().flat_map(|outer| outer.chain());
+        let uses = Mutex::new(enclosing.map(|each| Use { has_token: true, ..Use::new(&each.own) }).collect());
+        let observer =
+            Arc::new(Observer { own: own.clone(), outer, uses, was_stopped: AtomicBool::default() });
         let mut working = pin!(OBSERVER.scope(observer.clone(), work_while_held(self, work)));
         let outcome = tokio::select! {
             biased;
@@ -210,11 +236,9 @@ impl Held {
         };
         let is_set = |flag: &AtomicBool| flag.load(Ordering::Acquire);
         let mut is_asked = own.is_interrupting() || is_set(&own.0.flags.asked_to_stop);
-        let mut is_marked = is_set(&own.0.flags.finished);
+        let is_marked = is_set(&own.0.flags.finished);
         if scope == Scope::AnyHold {
-            is_asked |= is_set(&observer.flags.asked_to_stop)
-                || observer.with_token.lock().iter().any(StopSignal::is_interrupting);
-            is_marked |= is_set(&observer.flags.finished);
+            is_asked |= is_set(&observer.was_stopped) || observer.uses.lock().iter().any(Use::stops_work);
         }
         match outcome {
             Ok(output) if is_asked && !is_marked => {

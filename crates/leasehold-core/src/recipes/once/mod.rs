@@ -126,7 +126,9 @@ use crate::util::acquire_timeout::AcquireTimeout;
 ///   [early warning](Held::expiring).
 ///
 /// Both count for the job's own `Held` in any task, and for any further lock in the work's task.
-/// A further lock can be of any kind, or an item of a partition. Its release does not count.
+/// A further lock can be of any kind, or an item of a partition. Its release does not count. A
+/// token that was taken before the run counts only if it belongs to an enclosing `lead`, partition
+/// or `Once`, and then even if the work has not looked at the token.
 ///
 /// Work that has finished nevertheless calls [`Held::mark_finished`]. Work that stops for any
 /// further reason, such as a token of the application, must return an error.

@@ -130,12 +130,44 @@ async fn a_token_counts_whatever_has_cancelled_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_inner_lock_can_mark_the_run_as_finished() {
+async fn the_mark_of_an_inner_lock_covers_only_this_lock() {
     let finishing = async |held: Held| {
         held.cancellation_token().cancelled().await;
         held.mark_finished();
     };
     assert!(is_recorded_in_shutdown(async |node, _| node.mutex("a").with(finishing).await.unwrap()).await);
+    for step_time in [Duration::ZERO, secs(2)] {
+        let stops_after_a_step = async |node: &Coordinator, held: Held| {
+            let step = async |inner: Held| {
+                sleep(step_time).await;
+                inner.mark_finished();
+            };
+            node.mutex("a").with(step).await.unwrap();
+            held.cancellation_token().cancelled().await;
+        };
+        assert!(!is_recorded_in_shutdown(stops_after_a_step).await);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_token_of_an_enclosing_loop_counts_if_it_was_taken() {
+    let (_service, [node, reader]) = service_with_nodes().await;
+    for (takes_token, marks, expected) in [(true, false, false), (true, true, true), (false, false, true)] {
+        let recorded = std::cell::RefCell::new(Vec::new());
+        let work = async |outer: Held| {
+            let _stop = takes_token.then(|| outer.cancellation_token());
+            let job = async |held: Held| {
+                sleep(secs(2)).await;
+                marks.then(|| held.mark_finished());
+            };
+            let is_recorded = is_recorded(&node, &reader, job).await;
+            recorded.borrow_mut().push(is_recorded);
+        };
+        node.election("boss").lead(sleep(secs(1)), work).await.unwrap();
+        let partition = node.group("workers").partition(["a"]).unwrap();
+        partition.run(sleep(secs(1)), |item| work(item.held().clone())).await.unwrap();
+        assert_eq!(recorded.into_inner(), [expected; 2]);
+    }
 }
 
 #[tokio::test(start_paused = true)]
