@@ -10,6 +10,7 @@
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -37,6 +38,10 @@ pub(crate) struct Flight {
     pub(crate) next_ticket: u64,
     /// The number of busy tries since the last grant, or the last hit without an overdue waiter.
     pub(crate) busy_tries: u32,
+    /// The time of the first of `busy_tries`.
+    pub(crate) busy_since: Option<Instant>,
+    /// The time from `busy_since` to the last grant.
+    pub(crate) waited: Duration,
     pub(crate) events: Events,
     pub(crate) last_reply: Option<Instant>,
     pub(crate) last_error: Option<Error>,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::join_all;
 use leasehold::memory::{Fault, Operation};
 use leasehold::{Coordinator, Error, ErrorKind};
@@ -394,4 +395,63 @@ async fn the_cache_is_filled_at_any_rate_of_requests() {
             assert!(lost <= traffic.0 as usize / 2, "{lost} of {traffic:?} over a link of {link} ms");
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn impatient_processes_do_not_keep_the_cache_empty_by_taking_turns() {
+    let (service, nodes) = service_with_nodes::<12>().await;
+    service.on_call(|call| Fault::Delay(millis(1 + call.nth % 4)));
+    let (cache, begun) = (Cache::new(Duration::ZERO, millis(1500)), Instant::now());
+    while cache.value.load(SeqCst) == 0 {
+        assert!(begun.elapsed() < TTL, "{} loads have died", cache.loads.load(SeqCst));
+        for node in nodes.clone() {
+            tokio::spawn(async move { timeout(secs(1), cache.get(&node)).await });
+        }
+        sleep(millis(200)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_load_that_hangs_after_a_long_wait_keeps_the_lock_for_a_ttl() {
+    let (_service, [node, rival]) = service_with_nodes().await;
+    let (cache, guard) = (Cache::new(Duration::ZERO, TTL * 100), rival.mutex("one").lock().await.unwrap());
+    for _ in 0..300 {
+        let node = node.clone();
+        tokio::spawn(async move { timeout(secs(1), cache.get(&node)).await });
+        sleep(millis(200)).await;
+    }
+    drop(guard);
+    wait_until_idle().await;
+    let released = Instant::now();
+    let _guard = rival.mutex("one").lock().await.unwrap();
+    assert_eq!((released.elapsed() + TICK).as_secs(), TTL.as_secs());
+}
+
+/// Drops a call that belongs to a runtime without a running thread. A further call must load.
+async fn drop_a_call_of_an_idle_runtime(is_loader: bool) {
+    let (_service, [node, rival]) = service_with_nodes().await;
+    let guard = if is_loader { None } else { Some(rival.mutex("one").lock().await.unwrap()) };
+    let idle = tokio::runtime::Builder::new_current_thread().build().unwrap();
+    let flight = node.single_flight("one");
+    let mut call = Box::pin(flight.get_or_load(async || Ok::<Option<()>, ()>(None), |_| pending()));
+    for _ in 0..3 {
+        let entered = idle.enter();
+        assert!((&mut call).now_or_never().is_none());
+        drop(entered);
+        wait_until_idle().await;
+    }
+    drop((call, guard));
+    let value = timeout(TTL * 2, Cache::new(Duration::ZERO, Duration::ZERO).get(&node)).await;
+    idle.shutdown_background();
+    assert_eq!(value.unwrap().unwrap(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dropped_load_ends_although_its_runtime_is_idle() {
+    drop_a_call_of_an_idle_runtime(true).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dropped_wait_ends_although_its_runtime_is_idle() {
+    drop_a_call_of_an_idle_runtime(false).await;
 }

@@ -198,6 +198,11 @@ impl<'a> Caller<'a> {
         });
     }
 
+    /// Returns how long the flight has waited for its last grant.
+    pub(super) fn waited(&self) -> Duration {
+        self.seat.flight.borrow().waited
+    }
+
     /// Makes the waiters read the cache.
     pub(super) fn record_hit(&self) {
         self.seat.flight.send_if_modified(|flight| {

@@ -42,11 +42,14 @@
 //! 8. **A load has as much time as without the lock.** The oldest waiter has the least time left,
 //!    so under request timeouts every load would die with its caller. Therefore a dropped call
 //!    moves to a task ([`patience`]). Its *patience* is the time from its start to the drop. The
-//!    last lookup and the load get this time again, counted from the grant.
+//!    last lookup and the load get this time again, counted from the grant. A more patient caller
+//!    may time out in the queue, behind processes with loads that die. But then each flight waits
+//!    longer than that caller. So a load also gets the time of its flight's wait, up to a TTL.
 //! 9. **Cancellation.** A dropped call without the lock ends at once, but the oldest waiter first
 //!    awaits the reply to a running try. A loader releases at the end of its patience, which ends
 //!    the round. The end of the last call ends the requests, and withdraws their entry as in the
-//!    mutex. The timeout applies only to the waits.
+//!    mutex. The timeout applies only to the waits. If the caller's runtime does not poll a
+//!    dropped call, the driver drops the call after the longest time that it can need.
 
 mod caller;
 mod hold_end;
@@ -110,6 +113,14 @@ use patience::{Patience, detach_on_drop};
 /// task of the caller's runtime. **The load gets as much time as the caller has spent in the
 /// call**, counted from the grant, and is then dropped. So a load that fits into the request
 /// timeout fills the cache, and a load that hangs keeps the lock for a single request timeout.
+///
+/// If the coordinator has waited longer for the lock, the load gets this time instead, up to a TTL.
+/// So many impatient processes do not keep the cache empty by taking turns. A load that exceeds
+/// both the TTL and the usual request timeout needs a caller without a timeout.
+///
+/// A runtime that is not running, such as a current-thread runtime after `block_on`, cannot
+/// continue a dropped call. The call then blocks its name for the longer of the two times above,
+/// plus twice the coordinator's request timeout.
 ///
 /// # Failed loads
 ///
@@ -245,7 +256,7 @@ impl SingleFlight {
         let (flight, patience) = (self.clone(), Arc::<Patience>::default());
         let call =
             flight.after_miss(operation, path, timeout, patience.clone(), move || lookup.clone()(), load);
-        detach_on_drop(Box::pin(call), patience, begun).await
+        detach_on_drop(self.resource.coordinator().engine(), Box::pin(call), patience, begun).await
     }
 
     /// Works like [`SingleFlight::try_get_or_load_for`], but a drop ends both closures, which can
@@ -307,6 +318,7 @@ impl SingleFlight {
                 return end.map(|()| None);
             }
         };
+        let min_time = caller.waited().min(self.resource.coordinator().engine().options.ttl);
         // The work owns the caller, so a panic is counted before the release.
         let work = move |held| async move {
             if let Some(found) = lookup().await.transpose() {
@@ -316,7 +328,7 @@ impl SingleFlight {
         };
         let granted = Instant::now();
         let exhausted = async {
-            let limit = *patience.wait().await;
+            let limit = min_time.max(*patience.wait().await);
             self.resource.sleep(limit.saturating_sub(granted.elapsed())).await;
         };
         let value = tokio::select! {

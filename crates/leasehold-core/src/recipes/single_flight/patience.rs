@@ -2,17 +2,23 @@
 
 use std::future::poll_fn;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, FutureExt};
 use tokio::runtime::Handle;
 use tokio::sync::SetOnce;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::engine::Engine;
+use crate::util::sync::Mutex;
 
 /// The time from the start of a call to its drop. Empty while the caller waits.
 pub(super) type Patience = SetOnce<Duration>;
 
-struct DetachOnDrop<T: 'static> {
+struct DetachOnDrop<'a, T: 'static> {
+    engine: &'a Engine,
     /// `None` during a poll and after the end, so a panic detaches nothing.
     call: Option<BoxFuture<'static, T>>,
     patience: Arc<Patience>,
@@ -22,11 +28,13 @@ struct DetachOnDrop<T: 'static> {
 
 /// Polls `call`. A drop sets `patience`, and moves `call` to a task of the caller's runtime.
 pub(super) async fn detach_on_drop<T: 'static>(
+    engine: &Engine,
     call: BoxFuture<'static, T>,
     patience: Arc<Patience>,
     begun: Instant,
 ) -> T {
-    let mut owner = DetachOnDrop { call: Some(call), patience, begun, runtime: Handle::try_current().ok() };
+    let mut owner =
+        DetachOnDrop { engine, call: Some(call), patience, begun, runtime: Handle::try_current().ok() };
     poll_fn(|context| {
         let mut call = owner.call.take().expect("an ended call is not polled");
         let poll = call.poll_unpin(context);
@@ -36,11 +44,26 @@ pub(super) async fn detach_on_drop<T: 'static>(
     .await
 }
 
-impl<T> Drop for DetachOnDrop<T> {
+impl<T> Drop for DetachOnDrop<'_, T> {
     fn drop(&mut self) {
         if let (Some(call), Some(runtime)) = (self.call.take(), &self.runtime) {
-            let _ = self.patience.set(self.begun.elapsed());
-            runtime.spawn(call.map(drop));
+            let (engine, patience) = (self.engine, self.begun.elapsed());
+            let _ = self.patience.set(patience);
+            // The slot is empty during a poll, so the driver never waits for the application.
+            let slot = Arc::new(Mutex::new(Some(call)));
+            let limit = patience.max(engine.options.ttl) + engine.request_timeout * 2;
+            let unpolled = Arc::downgrade(&slot);
+            let timer = AbortOnDropHandle::new(engine.driver.spawn(async move {
+                sleep(limit).await;
+                drop(unpolled.upgrade().and_then(|slot| slot.lock().take()));
+            }));
+            runtime.spawn(poll_fn(move |context| {
+                let _owned = &timer;
+                let Some(mut call) = slot.lock().take() else { return Poll::Ready(()) };
+                let poll = call.poll_unpin(context).map(drop);
+                *slot.lock() = poll.is_pending().then_some(call);
+                poll
+            }));
         }
     }
 }

@@ -76,6 +76,9 @@ impl Requests {
             self.flight.send_modify(|flight| {
                 record_reply(flight);
                 flight.phase = Phase::Held;
+                if flight.busy_tries == 0 {
+                    flight.busy_since = Some(Instant::now());
+                }
                 flight.busy_tries += 1;
                 busy_tries = flight.busy_tries;
             });
@@ -91,6 +94,8 @@ impl Requests {
         self.flight.send_modify(|flight| {
             record_reply(flight);
             flight.phase = Phase::Held;
+            let since = flight.busy_since.filter(|_| flight.busy_tries > 0);
+            flight.waited = since.map(|since| since.elapsed()).unwrap_or_default();
             flight.busy_tries = 0;
             if !flight.waiters.is_empty() {
                 flight.grant = grant.take();
