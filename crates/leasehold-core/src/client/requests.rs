@@ -152,6 +152,17 @@ impl Resource {
         self.map_request_error(operation, answer)
     }
 
+    /// Waits until the entries of this coordinator's dropped guards have left the queue, or for the
+    /// request timeout.
+    pub(crate) async fn wait_for_withdrawals(&self, queue: &KeyPath) {
+        let engine = self.coordinator().engine();
+        tokio::select! {
+            biased;
+            () = engine.withdrawals.wait(queue.as_str()) => {}
+            () = self.sleep(engine.request_timeout) => {}
+        }
+    }
+
     /// Sleeps on the driver, so the caller needs no tokio runtime.
     pub(crate) async fn sleep(&self, time: Duration) {
         let driver = &self.coordinator().engine().driver;

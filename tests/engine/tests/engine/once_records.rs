@@ -291,3 +291,15 @@ async fn a_long_history_is_complete_and_sorted_by_time() {
     let names = job.history().await.unwrap().into_iter().map(|occurrence| occurrence.name.unwrap());
     assert!(names.eq((0..1100).map(|number| number.to_string())));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_dropped_guard_does_not_make_a_deletion_fail() {
+    let (service, [node]) = service_with_nodes().await;
+    inject(&service, Operation::Withdraw, Fault::Delay(millis(50)));
+    let (job, barrier) = (node.once("job"), node.double_barrier("round", 1));
+    let run = job.run(|_| std::future::pending::<Result<(), ()>>());
+    assert!(tokio::time::timeout(secs(1), run).await.is_err());
+    assert!(!job.delete().await.unwrap());
+    drop(barrier.enter().await.unwrap());
+    assert!(barrier.delete().await.unwrap());
+}

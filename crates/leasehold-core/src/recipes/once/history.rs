@@ -105,6 +105,8 @@ impl Once {
     /// record. A damaged or expired record is deleted too.
     ///
     /// A handle without an occurrence deletes only the record of the job without occurrences.
+    /// Repeat an earlier occurrence with a [retention](Once::retention), so that the record of the
+    /// current occurrence stays.
     ///
     /// # Errors
     /// - [`ErrorKind::InUse`] if the occurrence is running.
@@ -116,6 +118,7 @@ impl Once {
     pub async fn delete(&self) -> Result<bool, Error> {
         const OPERATION: &str = "delete";
         let path = self.record_path(OPERATION)?;
+        self.runs.wait_for_withdrawals(&self.runs.path(OPERATION)?).await;
         let stored = self.resource.read_register(OPERATION, &path).await?;
         let record = stored.as_ref().and_then(|stored| Record::decode(&stored.value));
         let record = record.filter(|record| !self.is_expired(record));
