@@ -11,6 +11,9 @@ use crate::output;
 ///
 /// Deletes a single record of leasehold once, also a damaged record. The next caller then runs the
 /// job. The exit status is 1 if there is no record, and 75 if the occurrence is running.
+///
+/// Repeat an earlier occurrence with --retention. Otherwise the record of the current occurrence
+/// expires after 7 days.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     /// The name of the job

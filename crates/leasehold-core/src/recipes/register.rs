@@ -348,7 +348,8 @@ impl<T> Register<T> {
     ///
     /// # Errors
     /// The stream waits out refusals like [`Election::lead`](crate::Election::lead). It yields any
-    /// further error of [`Register::changed`], and then ends.
+    /// further error of [`Register::changed`], and then ends. The stream retries only while
+    /// it is polled, so until then the status shows the last refusal.
     ///
     /// # Cancel safety
     /// Dropping the stream, or the future of its next item, has no effect and loses no item.
