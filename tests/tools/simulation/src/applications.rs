@@ -18,7 +18,7 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use crate::run::runtime;
+use crate::run::runtime_of_any_build;
 
 const TTL: Duration = Duration::from_secs(10);
 
@@ -66,13 +66,14 @@ struct Deployment {
     replicas: Vec<Replica>,
 }
 
-/// Simulates the application of `seed`.
+/// Simulates the application of `seed`. Without `--cfg tokio_unstable`, as in the build of the
+/// mutants, the seed does not fix the order of the tasks.
 ///
 /// # Errors
 /// A description of the missing progress, and of the faults before.
 pub fn run_application(seed: u64) -> Result<(), String> {
     use Trouble::*;
-    runtime(seed).block_on(async {
+    runtime_of_any_build(seed).block_on(async {
         let (rng, service) = (SeededRng::new(seed), MemoryService::with_tokio_time());
         let (application, count) = (Application::new(rng.millis_in(1000..=3000)), 1 + rng.index(4));
         let kinds = [

@@ -100,6 +100,11 @@ pub(crate) fn runtime(seed: u64) -> Runtime {
     if !DETERMINISTIC {
         panic!("built without --cfg tokio_unstable, which ci/simulation.sh sets: tokio cannot be seeded");
     }
+    runtime_of_any_build(seed)
+}
+
+/// Returns a runtime on paused time, which is seeded only if the build is [`DETERMINISTIC`].
+pub(crate) fn runtime_of_any_build(seed: u64) -> Runtime {
     let mut builder = Builder::new_current_thread();
     builder.enable_time().start_paused(true);
     #[cfg(tokio_unstable)]
