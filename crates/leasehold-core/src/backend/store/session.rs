@@ -88,8 +88,8 @@ where
         store.open().await?;
         Ok((Arc::new(store), task, sent_at))
     };
-    // This timer starts after the first poll of `opening`. A timeout of the same length in the
-    // store then always ends first, and its error can name a remedy.
+    // This timer starts after the first poll of `opening`. If that poll starts a timeout of the
+    // same length in the store, that timeout ends first, and its error can name a remedy.
     let timer = async { sleep(limit).await };
     let (store, task, sent_at) = tokio::select! {
         biased;

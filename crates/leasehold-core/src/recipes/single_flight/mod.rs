@@ -112,15 +112,15 @@ use patience::{Patience, detach_on_drop};
 /// A request timeout may drop a call just after its wait has ended. Its load then continues in a
 /// task of the caller's runtime. **The load gets as much time as the caller has spent in the
 /// call**, counted from the grant, and is then dropped. So a load that fits into the request
-/// timeout fills the cache, and a load that hangs keeps the lock for a single request timeout.
+/// timeout fills the cache, and a first load that hangs keeps the lock for a request timeout.
 ///
 /// If the coordinator has waited longer for the lock, the load gets this time instead, up to a TTL.
 /// So many impatient processes do not keep the cache empty by taking turns. A load that exceeds
 /// both the TTL and the usual request timeout needs a caller without a timeout.
 ///
 /// A runtime that is not running, such as a current-thread runtime after `block_on`, cannot
-/// continue a dropped call. The call then blocks its name for the longer of the two times above,
-/// plus twice the coordinator's request timeout.
+/// continue a dropped call. The call then blocks its name for a TTL, or for the caller's time in
+/// the call if that is longer, plus twice the coordinator's request timeout.
 ///
 /// # Failed loads
 ///
