@@ -1,11 +1,13 @@
 //! A session's handle to a queue of the memory service.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use leasehold_core::backend::{
-    AttemptId, BackendError, EnqueueOutcome, EnqueueStatus, Entry, KeyPath, NewEntry, Queue, UpdateEntry,
-    UpdateEntryOutcome, VisitContenders, WatchTarget, WithdrawOutcome,
+    AttemptId, BackendError, EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation, KeyPath, Mode,
+    NewEntry, Queue, QueueScope, UpdateEntry, UpdateEntryOutcome, VisitContenders, WaitOutcome, WatchTarget,
+    WithdrawOutcome,
 };
 use tokio_util::sync::CancellationToken;
 
@@ -47,7 +49,7 @@ impl Queue for MemoryQueue {
             .await
     }
 
-    async fn contenders(&self, visit: VisitContenders<'_>) -> Result<(), BackendError> {
+    async fn view(&self, _scope: QueueScope, visit: VisitContenders<'_>) -> Result<(), BackendError> {
         let call_context = self.call_context(Operation::Contenders, None);
         self.connection
             .call_inline(call_context, |state, _, staleness| {
@@ -64,7 +66,7 @@ impl Queue for MemoryQueue {
             .await
     }
 
-    async fn changed(&self, target: WatchTarget) -> Result<(), BackendError> {
+    async fn wait(&self, _scope: QueueScope, target: WatchTarget) -> Result<WaitOutcome, BackendError> {
         let path = Arc::clone(&self.path);
         let (attempt, topic) = match target {
             WatchTarget::Entry { attempt, .. } => (Some(attempt), Topic::Entry(path, attempt)),
@@ -74,7 +76,7 @@ impl Queue for MemoryQueue {
         let differs = |state: &ServiceState| differs(state, &self.path, target);
         self.connection.wait_until_changed(call_context, topic, &self.closing, differs).await?;
         self.connection.service.transact(|state, _| state.mark_seen(self.session, &self.path));
-        Ok(())
+        Ok(WaitOutcome::ReadAgain)
     }
 
     async fn withdraw(
@@ -122,6 +124,14 @@ impl Queue for MemoryQueue {
     async fn reload(&self) {
         // Later reads are not stale.
         self.connection.service.transact(|state, _| state.mark_seen(self.session, &self.path));
+    }
+
+    fn confirm_grant(&self, _attempt: AttemptId) -> Option<GrantConfirmation<'_>> {
+        None
+    }
+
+    fn pending_expiry(&self, _mode: Mode) -> Option<Duration> {
+        None
     }
 }
 

@@ -25,12 +25,12 @@ use std::time::Duration;
 use futures::{Stream, StreamExt};
 use leasehold_core::backend::replica::{EntryChange, RegisterState, Subscriptions, WatchEvent};
 use leasehold_core::backend::store::{
-    EnqueueReply, EntryRevision, LoadedQueue, NewSession, QueueScope, Store, UpdateReply,
+    EnqueueReply, EntryRevision, LoadedQueue, NewSession, ReplicaScope, Store, UpdateReply,
 };
 use leasehold_core::backend::{
     AttemptId, BackendError, BackendErrorKind, DeleteOutcome, EnqueueStatus, Entry, GrantConfirmation,
-    KeyKind, KeyPath, NewEntry, OwnEntry, RegisterWrite, RegisterWriteOutcome, SessionOptions, UpdateEntry,
-    VersionedValue, renewal_timeout,
+    KeyKind, KeyPath, Mode, NewEntry, OwnEntry, RegisterWrite, RegisterWriteOutcome, SessionOptions,
+    UpdateEntry, VersionedValue, renewal_timeout,
 };
 use redis::Script;
 
@@ -226,24 +226,30 @@ impl Store for RedisStore {
         }
     }
 
-    async fn load_queue(&self, queue: &KeyPath, scope: QueueScope) -> Result<LoadedQueue, BackendError> {
+    async fn load_queue(&self, queue: &KeyPath, scope: ReplicaScope) -> Result<LoadedQueue, BackendError> {
         const WHAT: &str = "listing of a queue";
         let script = match scope {
-            QueueScope::Queue => &scripts::LOAD,
-            QueueScope::Predecessors => &scripts::PREDECESSOR,
+            ReplicaScope::Whole => &scripts::LOAD,
+            ReplicaScope::Own => &scripts::PREDECESSOR,
         };
         let reply = self.run(WHAT, ReadOnly, script, &[self.name(queue)]).await?;
         reply::parse_load(&reply).ok_or_else(|| corrupt(WHAT))
     }
 
+    async fn reload(&self) {}
+
+    fn pending_expiry(&self, _queue: &KeyPath, _mode: Mode) -> Option<Duration> {
+        None
+    }
+
     fn watch_queue(
         &self,
         queue: &KeyPath,
-        scope: QueueScope,
+        scope: ReplicaScope,
     ) -> impl Stream<Item = WatchEvent<Vec<EntryChange>>> + Send {
         let channel = match scope {
-            QueueScope::Queue => self.keyspace.queue_channel(self.keyspace.name(queue)),
-            QueueScope::Predecessors => self.keyspace.predecessor_channel(self.keyspace.name(queue)),
+            ReplicaScope::Whole => self.keyspace.queue_channel(self.keyspace.name(queue)),
+            ReplicaScope::Own => self.keyspace.predecessor_channel(self.keyspace.name(queue)),
         };
         self.subscriptions.subscribe(channel).map(|event| event.map(|message| codec::parse_changes(&message)))
     }

@@ -16,12 +16,12 @@ use futures_util::Stream;
 use leasehold_core::Bytes;
 use leasehold_core::backend::replica::{EntryChange, ListedEntry, QueueSnapshot, RegisterState, WatchEvent};
 use leasehold_core::backend::store::{
-    EnqueueReply, EntryRevision, LoadedQueue, NewSession, QueueScope, Store, UpdateReply,
+    EnqueueReply, EntryRevision, LoadedQueue, NewSession, ReplicaScope, Store, UpdateReply,
 };
 use leasehold_core::backend::{
     AttemptId, BackendError, BackendErrorKind, Contender, Contenders, DeleteOutcome, EnqueueStatus, Entry,
-    Idempotency, KeyKind, KeyPath, Namespace, NewEntry, OwnEntry, RegisterWrite, RegisterWriteOutcome,
-    SessionOptions, UpdateEntry, VersionedValue,
+    GrantConfirmation, Idempotency, KeyKind, KeyPath, Mode, Namespace, NewEntry, OwnEntry, RegisterWrite,
+    RegisterWriteOutcome, SessionOptions, UpdateEntry, VersionedValue,
 };
 use rustix::io::{FdFlags, fcntl_setfd};
 use tokio::net::unix::pipe;
@@ -280,13 +280,13 @@ impl Store for SqliteStore {
         self.select("listing of entries", read).await
     }
 
-    async fn load_queue(&self, queue: &KeyPath, scope: QueueScope) -> Result<LoadedQueue> {
+    async fn load_queue(&self, queue: &KeyPath, scope: ReplicaScope) -> Result<LoadedQueue> {
         let (queue, watches) = (queue.clone(), self.watches.clone());
         let load = move |tx: &Transaction<'_>| {
             let rows = queue_rows(tx, &queue)?;
             let is_own = |at: usize| rows.get(at).is_some_and(|row| row.session == tx.session);
             let awaited =
-                (0..rows.len()).filter(|at| !is_own(*at) && (scope == QueueScope::Queue || is_own(at + 1)));
+                (0..rows.len()).filter(|at| !is_own(*at) && (scope == ReplicaScope::Whole || is_own(at + 1)));
             watches.set_awaited(&queue, scope, awaited.map(|at| rows[at].session.clone()).collect());
             let entries =
                 rows.iter().map(|row| ListedEntry { contender: row.contender, version: row.version });
@@ -299,10 +299,24 @@ impl Store for SqliteStore {
         })
     }
 
+    async fn reload(&self) {}
+
+    fn pending_expiry(&self, _queue: &KeyPath, _mode: Mode) -> Option<Duration> {
+        None
+    }
+
+    fn confirm_grant<'a>(
+        &'a self,
+        _queue: &'a KeyPath,
+        _attempt: AttemptId,
+    ) -> Option<GrantConfirmation<'a>> {
+        None
+    }
+
     fn watch_queue(
         &self,
         queue: &KeyPath,
-        scope: QueueScope,
+        scope: ReplicaScope,
     ) -> impl Stream<Item = WatchEvent<Vec<EntryChange>>> + Send {
         self.watches.watch(queue, scope)
     }
@@ -391,6 +405,6 @@ impl Store for SqliteStore {
         &self,
         register: &KeyPath,
     ) -> impl Stream<Item = WatchEvent<Vec<RegisterState>>> + Send {
-        self.watches.watch(register, QueueScope::Queue)
+        self.watches.watch(register, ReplicaScope::Whole)
     }
 }

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use futures_util::{Stream, stream};
 use leasehold_core::backend::replica::WatchEvent;
-use leasehold_core::backend::store::QueueScope;
+use leasehold_core::backend::store::ReplicaScope;
 use leasehold_core::backend::sync::Mutex;
 use leasehold_core::backend::{BackendError, BackendErrorKind, KeyPath};
 use tokio::net::unix::pipe;
@@ -57,15 +57,15 @@ struct Seen {
     schema_version: u64,
 }
 
-fn key(path: &KeyPath, scope: QueueScope) -> Key {
-    (path.as_str().to_owned(), scope == QueueScope::Queue)
+fn key(path: &KeyPath, scope: ReplicaScope) -> Key {
+    (path.as_str().to_owned(), scope == ReplicaScope::Whole)
 }
 
 impl Watches {
     pub(crate) fn watch<T>(
         &self,
         path: &KeyPath,
-        scope: QueueScope,
+        scope: ReplicaScope,
     ) -> impl Stream<Item = WatchEvent<T>> + use<T> {
         let mut all = self.all.lock();
         let watch = all.entry(key(path, scope)).or_default();
@@ -78,7 +78,7 @@ impl Watches {
         })
     }
 
-    pub(crate) fn set_awaited(&self, path: &KeyPath, scope: QueueScope, sessions: Vec<String>) {
+    pub(crate) fn set_awaited(&self, path: &KeyPath, scope: ReplicaScope, sessions: Vec<String>) {
         if let Some(watch) = self.all.lock().get_mut(&key(path, scope)) {
             watch.awaited = sessions;
         }

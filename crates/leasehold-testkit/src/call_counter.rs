@@ -37,7 +37,7 @@ impl CallCounter {
         self.enqueues.load(Ordering::SeqCst)
     }
 
-    /// Returns the number of calls of `contenders` and `predecessor`.
+    /// Returns the number of calls of `view`.
     pub(crate) fn reads(&self) -> usize {
         self.reads.load(Ordering::SeqCst)
     }

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use futures::future::BoxFuture;
 use leasehold_core::backend::{
     AttemptId, BackendError, Contenders, EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation, Mode,
-    NewEntry, Queue, UpdateEntry, UpdateEntryOutcome, VisitContenders, WaitOutcome, WatchTarget,
+    NewEntry, Queue, QueueScope, UpdateEntry, UpdateEntryOutcome, VisitContenders, WaitOutcome, WatchTarget,
     WithdrawOutcome,
 };
 
@@ -18,16 +18,16 @@ pub(crate) trait QueueHooks: Send + Sync + 'static {
 
     async fn after_enqueue(&self, _reply: &Result<EnqueueOutcome, BackendError>) {}
 
-    /// Called before `contenders` and `predecessor`.
+    /// Called before `view`.
     fn on_read(&self) {}
 
     /// Called after the caller has visited the contenders.
     fn after_visit(&self, _contenders: &Contenders) {}
 
-    /// Called before `changed`.
+    /// Called before `wait`.
     fn on_watch(&self, _target: &WatchTarget) {}
 
-    /// Runs a call of `changed`, `predecessor_changed` or `wait_until_first`.
+    /// Runs a call of `wait`.
     async fn wait<T: Send>(&self, change: BoxFuture<'_, T>) -> T {
         change.await
     }
@@ -41,16 +41,6 @@ pub(crate) struct HookedQueue<H> {
     pub(crate) hooks: H,
 }
 
-impl<H: QueueHooks> HookedQueue<H> {
-    fn begin_read<'a>(&'a self, visit: VisitContenders<'a>) -> impl FnMut(&Contenders) + Send + 'a {
-        self.hooks.on_read();
-        |contenders| {
-            visit(contenders);
-            self.hooks.after_visit(contenders);
-        }
-    }
-}
-
 #[async_trait]
 impl<H: QueueHooks> Queue for HookedQueue<H> {
     async fn enqueue(&self, entry: NewEntry) -> Result<EnqueueOutcome, BackendError> {
@@ -60,29 +50,18 @@ impl<H: QueueHooks> Queue for HookedQueue<H> {
         reply
     }
 
-    async fn contenders(&self, visit: VisitContenders<'_>) -> Result<(), BackendError> {
-        self.inner.contenders(&mut self.begin_read(visit)).await
+    async fn view(&self, scope: QueueScope, visit: VisitContenders<'_>) -> Result<(), BackendError> {
+        self.hooks.on_read();
+        let visit = &mut |contenders: &Contenders| {
+            visit(contenders);
+            self.hooks.after_visit(contenders);
+        };
+        self.inner.view(scope, visit).await
     }
 
-    async fn changed(&self, target: WatchTarget) -> Result<(), BackendError> {
+    async fn wait(&self, scope: QueueScope, target: WatchTarget) -> Result<WaitOutcome, BackendError> {
         self.hooks.on_watch(&target);
-        self.hooks.wait(self.inner.changed(target)).await
-    }
-
-    async fn predecessor(&self, visit: VisitContenders<'_>) -> Result<(), BackendError> {
-        self.inner.predecessor(&mut self.begin_read(visit)).await
-    }
-
-    async fn predecessor_changed(&self, target: WatchTarget) -> Result<(), BackendError> {
-        self.hooks.wait(self.inner.predecessor_changed(target)).await
-    }
-
-    async fn wait_until_first(
-        &self,
-        attempt: AttemptId,
-        target: WatchTarget,
-    ) -> Result<WaitOutcome, BackendError> {
-        self.hooks.wait(self.inner.wait_until_first(attempt, target)).await
+        self.hooks.wait(self.inner.wait(scope, target)).await
     }
 
     async fn withdraw(

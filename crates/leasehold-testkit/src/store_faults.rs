@@ -17,7 +17,7 @@ use futures::{Stream, StreamExt};
 use leasehold_core::backend::Idempotency::{AtMostOnce, ReadOnly};
 use leasehold_core::backend::replica::{EntryChange, RegisterState, WatchEvent};
 use leasehold_core::backend::store::{
-    EnqueueReply, EntryRevision, LoadedQueue, NewSession, QueueScope, Request, Store, UpdateReply,
+    EnqueueReply, EntryRevision, LoadedQueue, NewSession, ReplicaScope, Request, Store, UpdateReply,
 };
 use leasehold_core::backend::{
     AttemptId, BackendError, BackendErrorKind, DeleteOutcome, EnqueueStatus, Entry, GrantConfirmation,
@@ -139,7 +139,7 @@ impl<S: Store> Store for FaultyStore<S> {
         AtMostOnce update_entry(queue: &KeyPath, change: &UpdateEntry) -> UpdateReply;
         ReadOnly entry(queue: &KeyPath, attempt: AttemptId) -> Option<Entry>;
         ReadOnly entries(queue: &KeyPath) -> Vec<Entry>;
-        ReadOnly load_queue(queue: &KeyPath, scope: QueueScope) -> LoadedQueue;
+        ReadOnly load_queue(queue: &KeyPath, scope: ReplicaScope) -> LoadedQueue;
         ReadOnly queues(kind: KeyKind) -> Vec<String>;
         ReadOnly own_entries() -> Vec<OwnEntry>;
         ReadOnly read(register: &KeyPath) -> Option<VersionedValue>;
@@ -176,7 +176,7 @@ impl<S: Store> Store for FaultyStore<S> {
     fn watch_queue(
         &self,
         queue: &KeyPath,
-        scope: QueueScope,
+        scope: ReplicaScope,
     ) -> impl Stream<Item = WatchEvent<Vec<EntryChange>>> + Send {
         self.filter(self.store.watch_queue(queue, scope))
     }

@@ -44,7 +44,7 @@ use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::contenders::AttemptId;
 use crate::contract::key_path::KeyPath;
 use crate::contract::queue::{
-    EnqueueStatus, Entry, Queue, UpdateEntry, UpdateEntryOutcome, WatchTarget, WithdrawOutcome,
+    EnqueueStatus, Entry, Queue, QueueScope, UpdateEntry, UpdateEntryOutcome, WatchTarget, WithdrawOutcome,
 };
 use crate::contract::recipe::Recipe;
 use crate::engine::Engine;
@@ -339,7 +339,9 @@ impl QueueAdmin {
             let queue = live.session.queue(&self.path);
             let changed = async {
                 let Some(entry) = queue.entry(attempt).await? else { return Ok(true) };
-                queue.changed(WatchTarget::Entry { attempt, mode: entry.mode, version: None }).await?;
+                queue
+                    .wait(QueueScope::Whole, WatchTarget::Entry { attempt, mode: entry.mode, version: None })
+                    .await?;
                 Ok::<_, BackendError>(false)
             };
             let looked = tokio::select! {

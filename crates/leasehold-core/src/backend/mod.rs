@@ -79,7 +79,7 @@ pub use crate::contract::contenders::{
 pub use crate::contract::format::{check_deletable, check_format};
 pub use crate::contract::key_path::{KeyKind, KeyPath, join_names, split_names};
 pub use crate::contract::queue::{
-    EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation, NewEntry, Queue, UpdateEntry,
+    EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation, NewEntry, Queue, QueueScope, UpdateEntry,
     UpdateEntryOutcome, VisitContenders, WaitOutcome, WatchTarget, WithdrawOutcome,
 };
 pub use crate::contract::register_scan::scan_registers;

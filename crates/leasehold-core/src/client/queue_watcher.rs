@@ -22,7 +22,7 @@ use tokio_util::sync::ReusableBoxFuture;
 
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::key_path::KeyPath;
-use crate::contract::queue::{Entry, Queue, WatchTarget};
+use crate::contract::queue::{Entry, Queue, QueueScope, WatchTarget};
 use crate::contract::session_deadline::LossReason;
 use crate::engine::queue_entry::transient_backoff;
 use crate::engine::stall::Stall;
@@ -149,24 +149,25 @@ impl QueueWatcher {
         });
         let of_entry = |entry: &Entry| {
             let (attempt, mode, version) = (entry.attempt, entry.mode, Some(entry.version));
-            queue.changed(WatchTarget::Entry { attempt, mode, version })
+            queue.wait(QueueScope::Whole, WatchTarget::Entry { attempt, mode, version })
         };
-        let of_queue = || queue.changed(WatchTarget::Queue { revision: snapshot.revision });
-        match (self.scope, snapshot.entries.first()) {
+        let of_queue = || queue.wait(QueueScope::Whole, WatchTarget::Queue { revision: snapshot.revision });
+        let changed = match (self.scope, snapshot.entries.first()) {
             (WatchScope::First, Some(first)) => of_entry(first).await,
             (WatchScope::First, None) => of_queue().await,
             (WatchScope::All, _) => {
                 let changes = snapshot.entries.iter().map(of_entry).chain([of_queue()]);
                 select_all(changes.map(FutureExt::boxed)).await.0
             }
-        }
+        };
+        changed.map(drop)
     }
 
     async fn read(&self, queue: &dyn Queue) -> Result<EntriesSnapshot, BackendError> {
         loop {
             let (mut revision, mut first) = (0, None);
             queue
-                .contenders(&mut |contenders| {
+                .view(QueueScope::Whole, &mut |contenders| {
                     revision = contenders.revision();
                     first = contenders.first().map(|contender| (contender.attempt, contender.mode));
                 })
@@ -178,7 +179,12 @@ impl QueueWatcher {
                     Some(entry) => Arc::new([entry]),
                     // The entry was just removed. Wait until the local view shows the removal.
                     None => {
-                        queue.changed(WatchTarget::Entry { attempt: first, mode, version: None }).await?;
+                        queue
+                            .wait(
+                                QueueScope::Whole,
+                                WatchTarget::Entry { attempt: first, mode, version: None },
+                            )
+                            .await?;
                         continue;
                     }
                 },

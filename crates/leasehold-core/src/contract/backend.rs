@@ -23,8 +23,8 @@ use crate::util::environment::{Clock, RandomSource};
 /// 2. `open_session` returns within the connect timeout. If it fails or is dropped, it leaves only
 ///    the format version, and state that expires after a TTL.
 /// 3. Every operation ends within the request timeout. The result is done, certainly not applied,
-///    or [`Indeterminate`](crate::backend::BackendErrorKind::Indeterminate). Only `changed`,
-///    `predecessor_changed`, `wait_until_first`, `register_changed` and the reloads wait longer.
+///    or [`Indeterminate`](crate::backend::BackendErrorKind::Indeterminate). Only `wait`,
+///    `register_changed` and the reloads wait longer.
 /// 4. `Debug` output and errors never contain a secret.
 /// 5. If different builds can reach the service, `open_session` ends with
 ///    [`check_format`](crate::backend::check_format).

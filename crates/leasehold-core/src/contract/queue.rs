@@ -24,16 +24,15 @@ use crate::contract::contenders::{AttemptId, Contenders, Mode};
 /// 2. With `only_if_free`, `enqueue` returns [`EnqueueOutcome::Busy`] and leaves no entry, unless
 ///    the existing contenders [admit](Contenders::admits) the mode. If the service can check this
 ///    in a transaction, nothing is written to a busy queue.
-/// 3. `contenders` shows a state at least as new as every completed `enqueue`, `withdraw`,
-///    `update_entry` and `changed` of this session. It sends no request if the backend keeps a
-///    [replica](crate::backend::replica) of the queue. A state that shows a removal also shows
-///    every earlier removal of this session's entries.
-/// 4. `changed` never misses a change: it registers first and then checks. It may return early. It
+/// 3. `view` shows a state at least as new as every completed `enqueue`, `withdraw` and
+///    `update_entry` of this session, and as every completed `wait` in the same scope. It sends no
+///    request if the backend keeps a [replica](crate::backend::replica) of the queue. A state that
+///    shows a removal also shows every earlier removal of this session's entries.
+/// 4. `wait` never misses a change: it registers first and then checks. It may return early. It
 ///    survives disconnections, compaction and one-shot watches, and fails only if further waiting
 ///    cannot succeed. A change wakes only the waiters that watch it, and costs the service O(1)
-///    events per process. `predecessor` and `predecessor_changed` give the same guarantees for the
-///    entries they show. `wait_until_first` may also watch the entry two ahead, so a release may
-///    cost the second waiter an event and a read.
+///    events per process. In [`QueueScope::Own`], a backend may also watch the entry two ahead, so
+///    a release may cost the second waiter an event and a read.
 /// 5. `withdraw` removes exactly the given attempt's entry, even from another session. A withdrawal
 ///    is final: with [`EnqueueStatus::Unknown`], the backend also prevents an enqueue still in
 ///    flight from creating the entry later. No request affects the entry of another attempt, even
@@ -77,47 +76,12 @@ pub trait Queue: Send + Sync + 'static {
     /// general kinds.
     async fn enqueue(&self, entry: NewEntry) -> Result<EnqueueOutcome, BackendError>;
 
-    /// Passes the contenders to `visit`. On `Ok`, `visit` was called exactly once.
-    async fn contenders(&self, visit: VisitContenders<'_>) -> Result<(), BackendError>;
+    /// Passes the contenders in `scope` to `visit`. On `Ok`, `visit` was called exactly once.
+    async fn view(&self, scope: QueueScope, visit: VisitContenders<'_>) -> Result<(), BackendError>;
 
-    /// Waits until the queue or entry differs from the state in `target`.
-    async fn changed(&self, target: WatchTarget) -> Result<(), BackendError>;
-
-    /// Works like [`Queue::contenders`], but may show only part of the queue. For callers with an
-    /// exclusive entry that need only their predecessor.
-    ///
-    /// Every entry created through this handle is shown. Such an entry comes first if no entry is
-    /// ahead of it. Otherwise it directly follows an entry that is or was ahead. The remaining
-    /// entries may be missing, or may be shown after their removal.
-    ///
-    /// This lets a service notify each session only about its own entries, which is cheaper than a
-    /// full replica per session.
-    async fn predecessor(&self, visit: VisitContenders<'_>) -> Result<(), BackendError> {
-        self.contenders(visit).await
-    }
-
-    /// Works like [`Queue::changed`], for an entry shown by [`Queue::predecessor`].
-    ///
-    /// For another session's entry, returning only means that the caller should read again. This
-    /// happens at the latest when no entry is ahead any more.
-    async fn predecessor_changed(&self, target: WatchTarget) -> Result<(), BackendError> {
-        self.changed(target).await
-    }
-
-    /// Works like [`Queue::predecessor_changed`], for the `predecessor` of this session's exclusive
-    /// entry `attempt`. If reads cost a request, a backend overrides this method to save the
-    /// read before the grant.
-    ///
-    /// [`WaitOutcome::First`] replaces that read, so the backend must know that the entry has
-    /// outlived all entries ahead. A cached state without the predecessor is no such proof: another
-    /// client may have removed the entry first.
-    async fn wait_until_first(
-        &self,
-        _attempt: AttemptId,
-        predecessor: WatchTarget,
-    ) -> Result<WaitOutcome, BackendError> {
-        self.predecessor_changed(predecessor).await.map(|()| WaitOutcome::ReadAgain)
-    }
+    /// Waits until the queue or entry differs from the state in `target`, which the caller has seen
+    /// in `scope`.
+    async fn wait(&self, scope: QueueScope, target: WatchTarget) -> Result<WaitOutcome, BackendError>;
 
     /// Removes the entry of an attempt.
     ///
@@ -151,23 +115,18 @@ pub trait Queue: Send + Sync + 'static {
     async fn reload(&self);
 
     /// Returns a request that must succeed before the engine reports the grant of `attempt`, or
-    /// `None` if grants need no confirmation. A wrapper of a queue must forward this method.
+    /// `None` if grants need no confirmation.
     ///
     /// The request asks the service for the attempt's entry and all entries ahead, with their
     /// orders as positions. It returns when enough servers have this state. The engine then applies
     /// the rule again. After a transient error the entry stays, and the engine asks again.
-    fn confirm_grant(&self, _attempt: AttemptId) -> Option<GrantConfirmation<'_>> {
-        None
-    }
+    fn confirm_grant(&self, attempt: AttemptId) -> Option<GrantConfirmation<'_>>;
 
     /// Returns the time until this session can remove the sessions that look dead, if they have
-    /// entries and the queue does not admit `mode`. Sends no request. A wrapper of a queue must
-    /// forward this method.
+    /// entries and the queue does not admit `mode`. Sends no request.
     ///
     /// An acquisition that would give up earlier first waits until the result is `None`.
-    fn pending_expiry(&self, _mode: Mode) -> Option<Duration> {
-        None
-    }
+    fn pending_expiry(&self, mode: Mode) -> Option<Duration>;
 }
 
 /// The request of [`Queue::confirm_grant`].
@@ -204,6 +163,23 @@ pub enum EnqueueOutcome {
     Busy,
 }
 
+/// The part of a queue that a caller depends on. A backend may serve any scope like
+/// [`Whole`](QueueScope::Whole). The smaller scopes let it save events and requests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum QueueScope {
+    /// All entries.
+    Whole,
+    /// The entry of this attempt, which was created through this handle. So the service can notify
+    /// each session only about its own entries. An entry of any mode can wait for its own changes.
+    /// Only an exclusive entry uses views and other targets.
+    ///
+    /// In a view, the entry comes first if no entry is ahead of it. Otherwise it directly follows
+    /// an entry that is or was ahead. The remaining entries may be missing, or may be shown after
+    /// their removal. A wait for that predecessor ends at the latest when no entry is ahead any
+    /// more.
+    Own(AttemptId),
+}
+
 /// The object to watch, with the state the caller last saw.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WatchTarget {
@@ -224,10 +200,14 @@ pub enum WatchTarget {
     },
 }
 
-/// The outcome of [`Queue::wait_until_first`].
+/// The outcome of [`Queue::wait`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum WaitOutcome {
-    /// The entry still existed, with its mode, when no entry was ahead any more.
+    /// The exclusive entry of [`QueueScope::Own`] still existed, with its mode, when no entry was
+    /// ahead any more. If views cost a request, this outcome saves the view before the grant.
+    ///
+    /// A cached state without the predecessor is no such proof: another client may have removed the
+    /// entry first.
     First,
     /// The queue may have changed.
     #[default]

@@ -13,11 +13,11 @@ use crate::client::coordinator::Coordinator;
 use crate::contract::backend::{Capabilities, LockBackend, SessionOptions};
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::client_layout::ClientLayout;
-use crate::contract::contenders::{AttemptId, Contender, Contenders};
+use crate::contract::contenders::{AttemptId, Contender, Contenders, Mode};
 use crate::contract::key_path::{KeyKind, KeyPath};
 use crate::contract::queue::{
-    EnqueueOutcome, EnqueueStatus, Entry, NewEntry, Queue, UpdateEntry, UpdateEntryOutcome, VisitContenders,
-    WatchTarget, WithdrawOutcome,
+    EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation, NewEntry, Queue, QueueScope, UpdateEntry,
+    UpdateEntryOutcome, VisitContenders, WaitOutcome, WatchTarget, WithdrawOutcome,
 };
 use crate::contract::session::{
     DeleteOutcome, OwnEntry, RegisterWrite, RegisterWriteOutcome, Session, VersionedValue,
@@ -242,12 +242,12 @@ impl Queue for FakeBackend {
         Ok(EnqueueOutcome::Placed { order, contenders: Some(state.contenders()) })
     }
 
-    async fn contenders(&self, visit: VisitContenders<'_>) -> Result<(), BackendError> {
+    async fn view(&self, _scope: QueueScope, visit: VisitContenders<'_>) -> Result<(), BackendError> {
         visit(&self.0.state.lock().contenders());
         Ok(())
     }
 
-    async fn changed(&self, target: WatchTarget) -> Result<(), BackendError> {
+    async fn wait(&self, _scope: QueueScope, target: WatchTarget) -> Result<WaitOutcome, BackendError> {
         let mut changes = self.0.changed.subscribe();
         loop {
             changes.borrow_and_update();
@@ -260,7 +260,7 @@ impl Queue for FakeBackend {
                 WatchTarget::Queue { revision } => self.0.state.lock().revision == revision,
             };
             if !same {
-                return Ok(());
+                return Ok(WaitOutcome::ReadAgain);
             }
             // The sender is in `self`.
             let _ = changes.changed().await;
@@ -315,6 +315,14 @@ impl Queue for FakeBackend {
     }
 
     async fn reload(&self) {}
+
+    fn confirm_grant(&self, _attempt: AttemptId) -> Option<GrantConfirmation<'_>> {
+        None
+    }
+
+    fn pending_expiry(&self, _mode: Mode) -> Option<Duration> {
+        None
+    }
 }
 
 pub(crate) fn set_raw_value(value: &'static [u8]) -> impl FnOnce(&mut Entry) + Send {

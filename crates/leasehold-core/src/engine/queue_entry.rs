@@ -35,7 +35,7 @@ use crate::contract::contenders::{AttemptId, Contenders, Mode};
 use crate::contract::holder_info::HolderInfo;
 use crate::contract::key_path::KeyPath;
 use crate::contract::queue::{
-    EnqueueStatus, Entry, GrantConfirmation, Queue, WaitOutcome, WatchTarget, WithdrawOutcome,
+    EnqueueStatus, Entry, GrantConfirmation, Queue, QueueScope, WaitOutcome, WatchTarget, WithdrawOutcome,
 };
 use crate::contract::session_deadline::{Liveness, LossReason};
 use crate::engine::reconciliation::{Awaited, Ownership};
@@ -130,10 +130,7 @@ impl QueueEntry {
                 _ => Decision::NotQueued,
             }
         };
-        match self.needs_only_predecessor {
-            true => self.queue.predecessor(visit).await?,
-            false => self.queue.contenders(visit).await?,
-        }
+        self.queue.view(self.scope(), visit).await?;
         match decision {
             // The entry may have been recreated. Orders are never reused, so a matching order
             // proves that the read above saw the original entry.
@@ -172,37 +169,28 @@ impl QueueEntry {
         Ok(decision)
     }
 
-    /// Waits until the waiter's entry is removed or changes mode. Starts watching at `watch_from`.
-    async fn wait_own_changed(&self) -> Result<(), BackendError> {
-        sleep_until(self.watch_from).await;
-        self.wait_changed(WatchTarget::Entry { attempt: self.attempt, mode: self.mode, version: None }).await
+    /// Returns the part of the queue that the rule depends on.
+    fn scope(&self) -> QueueScope {
+        if self.needs_only_predecessor { QueueScope::Own(self.attempt) } else { QueueScope::Whole }
     }
 
-    /// Waits until `target` changes in the view that the rule uses.
-    async fn wait_changed(&self, target: WatchTarget) -> Result<(), BackendError> {
-        match self.needs_only_predecessor {
-            true => self.queue.predecessor_changed(target).await,
-            false => self.queue.changed(target).await,
-        }
-    }
-
-    /// Waits until the rule's target or this entry changes.
+    /// Waits until the rule's target changes, or this entry is removed or changes mode. Starts
+    /// watching this entry at `watch_from`.
     pub(crate) async fn wait_target_or_own_changed(
         &self,
         target: WatchTarget,
     ) -> Result<WaitOutcome, BackendError> {
-        let target_changed = async {
-            // An entry that may have been recreated needs the read of `evaluate`.
-            if self.needs_only_predecessor && self.enqueue_status == EnqueueStatus::Confirmed {
-                self.queue.wait_until_first(self.attempt, target).await
-            } else {
-                self.wait_changed(target).await.map(|()| WaitOutcome::ReadAgain)
-            }
+        let own_changed = async {
+            sleep_until(self.watch_from).await;
+            let own = WatchTarget::Entry { attempt: self.attempt, mode: self.mode, version: None };
+            self.queue.wait(self.scope(), own).await
         };
-        tokio::select! {
-            outcome = target_changed => outcome,
-            changed = self.wait_own_changed() => changed.map(|()| WaitOutcome::ReadAgain),
-        }
+        let outcome = tokio::select! {
+            outcome = self.queue.wait(self.scope(), target) => outcome?,
+            outcome = own_changed => outcome?,
+        };
+        // An entry that may have been recreated needs the read of `evaluate`.
+        Ok(if self.enqueue_status == EnqueueStatus::Confirmed { outcome } else { WaitOutcome::ReadAgain })
     }
 
     /// Waits until the session's reconciliation has reloaded the queue at `path`.
@@ -218,7 +206,7 @@ impl QueueEntry {
         let mut backoff = transient_backoff(&self.live.random_source);
         loop {
             // Read even after an error: a refused watch must not hide the loss of the entry.
-            let changed = self.wait_changed(target).await;
+            let changed = self.queue.wait(QueueScope::Own(self.attempt), target).await;
             match self.read_own_entry().await {
                 Ok(entry) if entry.as_ref().is_none_or(|entry| entry.version != seen) => return entry,
                 // A spurious wake-up.

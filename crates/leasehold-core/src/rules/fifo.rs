@@ -19,7 +19,7 @@
 //!    entry.
 //! 3. So a release wakes one waiter. A withdrawal from the middle wakes the successor, which then
 //!    watches its new predecessor. A backend may also let the second waiter
-//!    [prepare its grant](crate::backend::Queue::wait_until_first).
+//!    [prepare its grant](crate::backend::WaitOutcome::First).
 
 use super::{Decision, GrantRule};
 use crate::contract::contenders::{AttemptId, Contenders};

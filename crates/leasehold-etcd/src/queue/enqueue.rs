@@ -39,6 +39,7 @@ use crate::error::corrupt;
 use crate::queue::head_notify::PendingEnqueue;
 use crate::queue::head_notify::notification::{self, EntryRef};
 use crate::queue::keys::{self, MAX_VALUE_BYTES};
+use crate::queue::wait_mode::EnqueuePlan;
 use crate::queue::{EtcdQueue, entry_class};
 
 const WHAT: &str = "creation of an entry";
@@ -80,12 +81,12 @@ enum CreateOutcome {
 pub(crate) async fn enqueue(queue: &EtcdQueue, entry: NewEntry) -> Result<EnqueueOutcome, BackendError> {
     queue.context.liveness.check_alive(WHAT)?;
     BackendError::check_size(WHAT, &entry.value, MAX_VALUE_BYTES)?;
+    let plan = queue.chooser.plan(&entry, queue.replica_task.is_running());
     let enqueued = if entry.only_if_free {
-        queue.use_replica();
         let limit = queue.context.connection.request_timeout();
         timeout(limit, enqueue_if_free(queue, &entry)).await.unwrap_or_else(|_| Err(no_reply_error(limit)))
     } else {
-        enqueue_to_wait(queue, &entry).await
+        enqueue_to_wait(queue, &entry, plan).await
     };
     match &enqueued {
         Ok(EnqueueOutcome::Placed { order, .. }) => {
@@ -139,21 +140,24 @@ async fn enqueue_if_free(queue: &EtcdQueue, entry: &NewEntry) -> Result<EnqueueO
 }
 
 /// Creates a waiter's entry. In a long queue, also registers the waiter for a notification.
-async fn enqueue_to_wait(queue: &EtcdQueue, entry: &NewEntry) -> Result<EnqueueOutcome, BackendError> {
+async fn enqueue_to_wait(
+    queue: &EtcdQueue,
+    entry: &NewEntry,
+    plan: EnqueuePlan,
+) -> Result<EnqueueOutcome, BackendError> {
     let (head_waiters, limit, since) =
         (&queue.head_waiters, queue.context.connection.request_timeout(), Instant::now());
-    if !queue.try_use_notification(entry.attempt, entry.mode) {
+    if plan == EnqueuePlan::Replica {
         return require_placed(try_create_entry(queue, entry, QueueCondition::Nothing, None).await?.outcome);
     }
     let slot = queue.context.key_pool.allocate(entry.attempt, entry.mode);
-    let pending = head_waiters.is_long().then(|| {
+    let pending = (plan == EnqueuePlan::Notification).then(|| {
         queue.replica_task.stop_if_unused();
         head_waiters.begin_enqueue(entry.attempt, slot)
     });
     let waits = pending.is_some();
-    let seems_free = !waits && head_waiters.handle_count() == 1 && !queue.replica_task.is_running();
     let create = || try_create_entry(queue, entry, QueueCondition::Nothing, pending);
-    let CreateResponse { outcome, keys, is_new } = if !seems_free {
+    let CreateResponse { outcome, keys, is_new } = if plan != EnqueuePlan::FastPath {
         create().await?
     } else if let Some(created) = create_if_empty(queue, entry).await? {
         created
@@ -164,7 +168,7 @@ async fn enqueue_to_wait(queue: &EtcdQueue, entry: &NewEntry) -> Result<EnqueueO
     };
     let enqueued = require_placed(outcome)?;
     if waits && is_new {
-        head_waiters.set_long(head_waiters.exceeds_replica_limit(keys, queue.replica_limit()));
+        queue.chooser.record_keys(keys);
     } else if let EnqueueOutcome::Placed { order, .. } = enqueued {
         let joined = async {
             let joins = !is_new || update_is_long(queue, keys).await?;
@@ -176,7 +180,7 @@ async fn enqueue_to_wait(queue: &EtcdQueue, entry: &NewEntry) -> Result<EnqueueO
         // The entry exists even if this fails. Stay within the request timeout.
         let left = limit.saturating_sub(since.elapsed());
         if !matches!(timeout(left, joined).await, Ok(Ok(true))) {
-            queue.use_replica();
+            queue.chooser.use_replica();
         }
     }
     Ok(enqueued)
@@ -193,14 +197,12 @@ fn require_placed(outcome: CreateOutcome) -> Result<EnqueueOutcome, BackendError
 /// Records and returns whether a queue with `keys` keys is long. Before marking the queue as long,
 /// lists it to exclude keys that are not entries.
 async fn update_is_long(queue: &EtcdQueue, keys: usize) -> Result<bool, BackendError> {
-    let (head_waiters, layout) = (&queue.head_waiters, queue.layout());
-    if head_waiters.exceeds_replica_limit(keys, queue.replica_limit()) && !head_waiters.is_long() {
+    let (chooser, layout) = (&queue.chooser, queue.layout());
+    if chooser.needs_foreign_count(keys) {
         let listing = listing::list(&queue.context.connection, WHAT, layout.prefix()).await?;
-        head_waiters.set_foreign_keys(listing.kvs.iter().filter(|kv| layout.read(kv).is_none()).count());
+        chooser.set_foreign_keys(listing.kvs.iter().filter(|kv| layout.read(kv).is_none()).count());
     }
-    let is_long = head_waiters.exceeds_replica_limit(keys, queue.replica_limit());
-    head_waiters.set_long(is_long);
-    Ok(is_long)
+    Ok(chooser.record_keys(keys))
 }
 
 /// Returns the operations that create the flag and, if needed, the notification key.

@@ -23,16 +23,17 @@ use crate::queue::replica_source::ReplicaContext;
 
 const WHAT: &str = "watch on an entry";
 
-/// Waits until the entry is deleted. Calls `on_version` whenever its version may have changed.
+/// Waits until the entry is deleted, or `keeps_waiting` returns `false`. It is called whenever the
+/// entry's version may have changed.
 ///
 /// # Errors
 /// Fails if the session has ended or the service rejects a request.
-pub(crate) async fn wait_deleted(
+pub(crate) async fn watch(
     replica_context: &ReplicaContext,
     key: &str,
     order: u64,
     is_urgent: bool,
-    mut on_version: impl FnMut(u64),
+    mut keeps_waiting: impl FnMut(u64) -> bool,
 ) -> Result<(), BackendError> {
     let range = KeyRange { from: key.to_owned(), to: None, with_previous: false };
     loop {
@@ -46,17 +47,16 @@ pub(crate) async fn wait_deleted(
         loop {
             match subscription.next().await {
                 Some(WatchEvent::Resync) => {
-                    match read_version(&replica_context.connection, key, order).await? {
-                        Some(version) => on_version(version),
-                        None => return Ok(()),
+                    let version = read_version(&replica_context.connection, key, order).await?;
+                    if !version.is_some_and(&mut keeps_waiting) {
+                        return Ok(());
                     }
                     drop(turn.take());
                 }
                 Some(WatchEvent::Changed(response)) => {
                     for kv in response.events().iter().filter_map(|event| event.kv()) {
-                        match version_of(kv, order) {
-                            Some(version) => on_version(version),
-                            None => return Ok(()),
+                        if !version_of(kv, order).is_some_and(&mut keeps_waiting) {
+                            return Ok(());
                         }
                     }
                 }

@@ -9,16 +9,18 @@ pub(crate) mod head_notify;
 pub(crate) mod key_pool;
 pub(crate) mod keys;
 pub(crate) mod replica_source;
+mod wait_mode;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use etcd_client::{Compare, CompareOp, KeyValue, PutOptions, TxnOp, TxnOpResponse};
-use leasehold_core::backend::sync::Mutex;
 use leasehold_core::backend::{
-    AttemptId, BackendError, BackendErrorKind, EnqueueOutcome, EnqueueStatus, Entry, KeyPath, Mode, NewEntry,
-    Queue, UpdateEntry, UpdateEntryOutcome, VisitContenders, WatchTarget, WithdrawOutcome,
+    AttemptId, BackendError, BackendErrorKind, EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation,
+    KeyPath, Mode, NewEntry, Queue, QueueScope, UpdateEntry, UpdateEntryOutcome, VisitContenders,
+    WaitOutcome, WatchTarget, WithdrawOutcome,
 };
 use tokio::time::timeout;
 
@@ -27,6 +29,7 @@ pub(crate) use self::entry_key::EntryKey;
 use self::head_notify::{HeadWaiters, ObservedEntry};
 use self::keys::{Layout, MAX_VALUE_BYTES, StoredEntry};
 use self::replica_source::QueueReplicaTask;
+use self::wait_mode::{WaitChooser, WaitMode};
 use crate::connection::listing;
 use crate::connection::txn_batcher::TxnOutcome;
 use crate::error::{Idempotency, corrupt};
@@ -38,19 +41,7 @@ pub(crate) struct EtcdQueue {
     /// Shared by all handles of the queue, like `head_waiters`.
     pub(crate) replica_task: Arc<QueueReplicaTask>,
     pub(crate) head_waiters: Arc<HeadWaiters>,
-    wait_mode: Mutex<WaitMode>,
-    _handle: Arc<()>,
-}
-
-/// The way a handle's entries wait. Outside of tests, a handle creates only one entry.
-#[derive(Debug, Clone, Copy, Default)]
-enum WaitMode {
-    #[default]
-    Undecided,
-    /// The handle's only entry waits for a notification.
-    Notification(AttemptId),
-    /// The entries use the replica.
-    Replica,
+    chooser: WaitChooser,
 }
 
 impl EtcdQueue {
@@ -60,14 +51,9 @@ impl EtcdQueue {
         replica_task: Arc<QueueReplicaTask>,
         head_waiters: Arc<HeadWaiters>,
     ) -> Self {
-        Self {
-            context,
-            path,
-            replica_task,
-            wait_mode: Mutex::default(),
-            _handle: head_waiters.handle(),
-            head_waiters,
-        }
+        let is_foreign = path.foreign_layout().is_some();
+        let chooser = WaitChooser::new(head_waiters.load.clone(), context.replica_limit, is_foreign);
+        Self { context, path, replica_task, head_waiters, chooser }
     }
 
     pub(crate) fn layout(&self) -> &Layout {
@@ -82,34 +68,24 @@ impl EtcdQueue {
         }
     }
 
-    /// Selects the wait mode. Returns `true` if the attempt can wait for a notification.
-    pub(crate) fn try_use_notification(&self, attempt: AttemptId, mode: Mode) -> bool {
-        let mut wait_mode = self.wait_mode.lock();
-        let may_wait = match *wait_mode {
-            WaitMode::Undecided => true,
-            WaitMode::Notification(other) => other == attempt,
-            WaitMode::Replica => false,
+    /// Waits until a holder's entry differs from `target`.
+    ///
+    /// The watch of a single key costs three requests. So the holder uses the replica as long as
+    /// other callers keep it running.
+    async fn wait_on_own_key(&self, target: WatchTarget) -> Result<(), BackendError> {
+        let WatchTarget::Entry { attempt, version: Some(seen), .. } = target else {
+            return self.replica_task.changed(target).await;
         };
-        let may_wait = may_wait && mode == Mode::Exclusive && !self.layout().is_foreign();
-        *wait_mode = if may_wait { WaitMode::Notification(attempt) } else { WaitMode::Replica };
-        may_wait
-    }
-
-    pub(crate) fn use_replica(&self) {
-        *self.wait_mode.lock() = WaitMode::Replica;
-    }
-
-    /// Returns the maximum queue length for using a replica.
-    pub(crate) fn replica_limit(&self) -> usize {
-        // All handles of this session share the replica.
-        self.context.replica_limit.saturating_mul(self.head_waiters.handle_count())
-    }
-
-    fn notified_attempt(&self) -> Option<AttemptId> {
-        match *self.wait_mode.lock() {
-            WaitMode::Notification(attempt) => Some(attempt),
-            WaitMode::Undecided | WaitMode::Replica => None,
+        let Some((slot, Some(order))) = self.context.key_pool.get(attempt) else {
+            return self.replica_task.changed(target).await;
+        };
+        tokio::select! {
+            biased;
+            () = self.replica_task.wait_stopped() => {}
+            changed = self.replica_task.replica().changed(target) => return changed,
         }
+        let (context, key) = (self.replica_task.source().context(), self.layout().entry_key(slot));
+        entry_watch::watch(context, &key, order, false, |version| version == seen).await
     }
 
     /// See [`SessionContext::txn`].
@@ -237,32 +213,31 @@ impl Queue for EtcdQueue {
         enqueue::enqueue(self, entry).await
     }
 
-    async fn contenders(&self, look: VisitContenders<'_>) -> Result<(), BackendError> {
-        self.read_with_timeout(self.replica_task.handle().visit_contenders(look)).await
-    }
-
-    async fn changed(&self, target: WatchTarget) -> Result<(), BackendError> {
-        // A holder that watches its own entry tolerates a late event, and needs no health checks.
-        let is_own = matches!(target, WatchTarget::Entry { attempt, .. } if self.context.key_pool.get(attempt).is_some());
-        let _listening = (!is_own).then(|| self.context.connection.register_listener());
-        self.replica_task.changed(target).await
-    }
-
-    async fn predecessor(&self, look: VisitContenders<'_>) -> Result<(), BackendError> {
-        match self.notified_attempt() {
-            Some(attempt) => self.read_with_timeout(self.head_waiters.visit_contenders(attempt, look)).await,
-            None => self.contenders(look).await,
-        }
-    }
-
-    async fn predecessor_changed(&self, target: WatchTarget) -> Result<(), BackendError> {
-        match (self.notified_attempt(), target) {
-            (Some(own), WatchTarget::Entry { attempt, mode, version }) => {
-                let _listening = (attempt != own).then(|| self.context.connection.register_listener());
-                self.head_waiters.changed(own, ObservedEntry { attempt, mode, version }).await
+    async fn view(&self, scope: QueueScope, visit: VisitContenders<'_>) -> Result<(), BackendError> {
+        match self.chooser.choose(scope, None) {
+            WaitMode::Notification(own) => {
+                self.read_with_timeout(self.head_waiters.visit_contenders(own, visit)).await
             }
-            _ => self.changed(target).await,
+            WaitMode::Replica | WaitMode::OwnKey => {
+                self.read_with_timeout(self.replica_task.handle().visit_contenders(visit)).await
+            }
         }
+    }
+
+    async fn wait(&self, scope: QueueScope, target: WatchTarget) -> Result<WaitOutcome, BackendError> {
+        // A wait for an own entry tolerates a late event, and needs no health checks.
+        let is_own =
+            matches!(target, WatchTarget::Entry { attempt, .. } if scope == QueueScope::Own(attempt));
+        let _listening = (!is_own).then(|| self.context.connection.register_listener());
+        match (self.chooser.choose(scope, Some(target)), target) {
+            (WaitMode::Notification(own), WatchTarget::Entry { attempt, mode, version }) => {
+                self.head_waiters.changed(own, ObservedEntry { attempt, mode, version }).await?;
+            }
+            // Boxed, because the future would enlarge every waiter.
+            (WaitMode::OwnKey, _) => Box::pin(self.wait_on_own_key(target)).await?,
+            _ => self.replica_task.changed(target).await?,
+        }
+        Ok(WaitOutcome::ReadAgain)
     }
 
     async fn withdraw(
@@ -388,5 +363,13 @@ impl Queue for EtcdQueue {
     async fn reload(&self) {
         self.head_waiters.forget_predecessors();
         self.replica_task.reload().await;
+    }
+
+    fn confirm_grant(&self, _attempt: AttemptId) -> Option<GrantConfirmation<'_>> {
+        None
+    }
+
+    fn pending_expiry(&self, _mode: Mode) -> Option<Duration> {
+        None
     }
 }

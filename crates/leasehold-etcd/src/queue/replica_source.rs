@@ -49,6 +49,10 @@ pub(crate) struct QueueSource {
 }
 
 impl QueueSource {
+    pub(crate) fn context(&self) -> &ReplicaContext {
+        &self.replica_context
+    }
+
     pub(crate) fn layout(&self) -> &Layout {
         &self.layout
     }

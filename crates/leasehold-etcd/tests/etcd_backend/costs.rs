@@ -7,7 +7,9 @@ use std::time::Duration;
 use etcd_client::WatchOptions;
 use futures::future::join_all;
 use leasehold_core::Coordinator;
-use leasehold_core::backend::{AttemptIds, BackendErrorKind, EnqueueOutcome, EnqueueStatus, NewEntry};
+use leasehold_core::backend::{
+    AttemptIds, BackendErrorKind, EnqueueOutcome, EnqueueStatus, NewEntry, QueueScope,
+};
 use leasehold_fixtures::patient_builder;
 use leasehold_fixtures::servers::{EtcdServer, Metrics, ServerOptions};
 use leasehold_testkit::conformance::record_behaviours;
@@ -95,7 +97,7 @@ async fn a_thousand_waiters_share_one_connection_one_stream_and_one_watch() {
         let (ahead, own, granted) = (pair[0], pair[1], granted.clone());
         let queue = session.queue(&lock("a"));
         tokio::spawn(async move {
-            queue.changed(entry_target(ahead)).await.unwrap();
+            queue.wait(QueueScope::Whole, entry_target(ahead)).await.unwrap();
             granted.send(own).unwrap();
         });
     }

@@ -6,7 +6,7 @@ use etcd_client::Permission;
 use leasehold_core::LossReason;
 use leasehold_core::backend::{
     AttemptIds, BackendErrorKind, EnqueueOutcome, EnqueueStatus, KeyKind, Liveness, LockBackend, NewEntry,
-    RegisterWrite, SessionOptions, WithdrawOutcome,
+    QueueScope, RegisterWrite, SessionOptions, WithdrawOutcome,
 };
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
 use leasehold_fixtures::servers::{EtcdCluster, EtcdServer, ServerOptions};
@@ -94,7 +94,8 @@ async fn users_and_passwords() {
     let outsider = open(Some(("visitor", "v"))).await.unwrap();
     let queue = outsider.queue(&lock("a"));
     assert_eq!(kind(queue.enqueue(entry(ids.next())).await), BackendErrorKind::PermissionDenied);
-    let waited = timeout(SOON, queue.changed(entry_target(attempt))).await.expect("the wait ends");
+    let waited =
+        timeout(SOON, queue.wait(QueueScope::Whole, entry_target(attempt))).await.expect("the wait ends");
     assert_eq!(kind(waited), BackendErrorKind::PermissionDenied);
     outsider.close().await;
     session.close().await;
@@ -149,7 +150,10 @@ async fn changes_during_a_broken_watch_are_not_missed() {
         withdraw(&*held, ahead).await;
         compact(&server).await;
         proxy.heal();
-        timeout(SOON, waiting.changed(entry_target(ahead))).await.expect("the removal was missed").unwrap();
+        timeout(SOON, waiting.wait(QueueScope::Whole, entry_target(ahead)))
+            .await
+            .expect("the removal was missed")
+            .unwrap();
         until_live(&*waiter).await;
         assert_eq!(withdraw(&*waiting, own).await, WithdrawOutcome::Removed);
     }
@@ -203,7 +207,7 @@ async fn a_revoked_lease_ends_the_session() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let (session, queue, ids) = open_queue(&server.endpoint(), Duration::from_secs(3)).await;
     let attempt = enqueue(&*queue, &ids).await;
-    let (removed, ()) = tokio::join!(queue.changed(entry_target(attempt)), async {
+    let (removed, ()) = tokio::join!(queue.wait(QueueScope::Whole, entry_target(attempt)), async {
         // The watch is open once the replica can be read.
         assert_eq!(contenders(&*queue).await, [attempt]);
         revoke(&server, &*session).await;
@@ -256,7 +260,10 @@ async fn a_silent_connection_is_left_for_a_new_one() {
     assert!(lost.is_err(), "a new connection renews: {lost:?}");
     // The watch moved too.
     withdraw(&*rival.queue(&name), ahead).await;
-    timeout(SOON, queue.changed(entry_target(ahead))).await.expect("the removal was missed").unwrap();
+    timeout(SOON, queue.wait(QueueScope::Whole, entry_target(ahead)))
+        .await
+        .expect("the removal was missed")
+        .unwrap();
 }
 
 /// In a rolling restart, a starting member accepts connections long before it replies.
@@ -316,7 +323,8 @@ async fn the_loss_is_signalled_before_the_entry_is_gone() {
     let seen = observer.queue(&name);
     assert_eq!(contenders(&*seen).await, [attempt]);
     proxy.black_hole();
-    let ordered = assert_lost_before(session.liveness().lost(), seen.changed(entry_target(attempt)));
+    let ordered =
+        assert_lost_before(session.liveness().lost(), seen.wait(QueueScope::Whole, entry_target(attempt)));
     timeout(Duration::from_secs(10), ordered).await.expect("the entry expires").unwrap();
 }
 
@@ -409,7 +417,8 @@ async fn after_a_change_of_leader_the_loss_is_still_signalled_first() {
     assert_eq!(contenders(&*seen).await, [attempt]);
     cluster.node(leader).kill().await;
     proxy.cut();
-    let ordered = assert_lost_before(session.liveness().lost(), seen.changed(entry_target(attempt)));
+    let ordered =
+        assert_lost_before(session.liveness().lost(), seen.wait(QueueScope::Whole, entry_target(attempt)));
     timeout(SOON, ordered).await.expect("the entry expires").unwrap();
 }
 

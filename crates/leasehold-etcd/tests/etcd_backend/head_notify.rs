@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use etcd_client::GetOptions;
 use leasehold_core::backend::{
-    AttemptId, AttemptIds, LockBackend, Mode, Queue, Session, UpdateEntry, UpdateEntryOutcome, WatchTarget,
+    AttemptId, AttemptIds, LockBackend, Mode, Queue, QueueScope, Session, UpdateEntry, UpdateEntryOutcome,
+    WatchTarget,
 };
 use leasehold_core::{Coordinator, ErrorKind};
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
@@ -63,7 +64,7 @@ impl Waiter {
         let mut seen = Vec::new();
         let look =
             &mut |c: &leasehold_core::backend::Contenders| seen = c.iter().map(|c| c.attempt).collect();
-        soon(self.queue.predecessor(look)).await.unwrap();
+        soon(self.queue.view(QueueScope::Own(self.attempt), look)).await.unwrap();
         assert_eq!(seen.last(), Some(&self.attempt), "the waiter's view ends with its own entry");
         seen.len().checked_sub(2).map(|at| seen[at])
     }
@@ -73,7 +74,7 @@ impl Waiter {
         let begun = Instant::now();
         let first = async {
             while let Some(ahead) = self.predecessor().await {
-                self.queue.predecessor_changed(entry_target(ahead)).await.unwrap();
+                self.queue.wait(QueueScope::Own(self.attempt), entry_target(ahead)).await.unwrap();
             }
         };
         soon(first).await;
@@ -150,7 +151,7 @@ async fn next_waiter_detects_a_dead_head() {
     // A dead waiter in the middle of the queue has no effect yet.
     revoke(&server, &*waiters[2].session).await;
     let ahead = waiters[3].predecessor().await.unwrap();
-    let mut waits = Box::pin(waiters[3].queue.predecessor_changed(entry_target(ahead)));
+    let mut waits = Box::pin(waiters[3].queue.wait(QueueScope::Own(waiters[3].attempt), entry_target(ahead)));
     assert!(timeout(Duration::from_millis(300), &mut waits).await.is_err());
     waiters[1].leave().await;
     soon(waits).await.unwrap();
@@ -166,17 +167,17 @@ async fn entry_deleted_by_an_administrator_is_detected() {
     let a_key = key_of(&server, a.attempt).await;
     let c_key = key_of(&server, c.attempt).await;
     // The holder is notified of the deletion, and the next waiter becomes the head.
-    let mut own = Box::pin(a.queue.predecessor_changed(entry_target(a.attempt)));
+    let mut own = Box::pin(a.queue.wait(QueueScope::Own(a.attempt), entry_target(a.attempt)));
     assert!(timeout(Duration::from_millis(100), &mut own).await.is_err());
     admin.delete(a_key, None).await.unwrap();
     soon(own).await.unwrap();
     let mut seen = 1;
-    a.queue.predecessor(&mut |contenders| seen = contenders.len()).await.unwrap();
+    a.queue.view(QueueScope::Own(a.attempt), &mut |contenders| seen = contenders.len()).await.unwrap();
     assert_eq!(seen, 0);
     b.wait_until_first().await;
     // A waiter is also notified when its entry is deleted.
     assert!(c.predecessor().await.is_some());
-    let waits = c.queue.predecessor_changed(entry_target(c.attempt));
+    let waits = c.queue.wait(QueueScope::Own(c.attempt), entry_target(c.attempt));
     admin.delete(c_key, None).await.unwrap();
     soon(waits).await.unwrap();
     // `b` has no successor now.
@@ -370,7 +371,7 @@ async fn entry_change_is_reported_to_its_owner() {
     let order = a.queue.entry(a.attempt).await.unwrap().unwrap().version;
     let seen =
         |version| WatchTarget::Entry { attempt: a.attempt, mode: Mode::Exclusive, version: Some(version) };
-    let waits = a.queue.predecessor_changed(seen(order));
+    let waits = a.queue.wait(QueueScope::Own(a.attempt), seen(order));
     let change =
         UpdateEntry { attempt: a.attempt, mode: Mode::Exclusive, value: "new".into(), if_version: None };
     // Another session updates the entry.
@@ -379,8 +380,8 @@ async fn entry_change_is_reported_to_its_owner() {
     let Ok(UpdateEntryOutcome::Done { version }) = published else { panic!("{published:?}") };
     // `a` still holds the lock.
     assert_eq!(a.predecessor().await, None);
-    soon(a.queue.predecessor_changed(seen(order))).await.unwrap();
-    let mut waits = Box::pin(a.queue.predecessor_changed(seen(version)));
+    soon(a.queue.wait(QueueScope::Own(a.attempt), seen(order))).await.unwrap();
+    let mut waits = Box::pin(a.queue.wait(QueueScope::Own(a.attempt), seen(version)));
     assert!(timeout(Duration::from_millis(700), &mut waits).await.is_err());
     let own = a.queue.update_entry(change).await;
     assert!(matches!(own, Ok(UpdateEntryOutcome::Done { version: newer }) if newer > version), "{own:?}");

@@ -1,7 +1,7 @@
 //! Watches that are created at the same time.
 
 use futures::future::join_all;
-use leasehold_core::backend::AttemptIds;
+use leasehold_core::backend::{AttemptIds, QueueScope};
 use leasehold_fixtures::servers::{EtcdServer, ServerOptions};
 use leasehold_testkit::soon;
 
@@ -22,7 +22,7 @@ async fn each_watch_gets_its_own_events_although_replies_are_reordered() {
         let queue = later.queue(path);
         assert_eq!(contenders(&*queue).await, [attempt]);
         withdraw(&*writer.queue(path), attempt).await;
-        queue.changed(entry_target(attempt)).await.unwrap();
+        queue.wait(QueueScope::Whole, entry_target(attempt)).await.unwrap();
     });
     soon(join_all(handoffs)).await;
 }

@@ -12,11 +12,12 @@ use std::time::Duration;
 use futures_util::{Stream, stream};
 use leasehold_core::backend::replica::{EntryChange, ListedEntry, QueueSnapshot, RegisterState, WatchEvent};
 use leasehold_core::backend::store::{
-    EnqueueReply, EntryRevision, LoadedQueue, NewSession, QueueScope, Store, UpdateReply,
+    EnqueueReply, EntryRevision, LoadedQueue, NewSession, ReplicaScope, Store, UpdateReply,
 };
 use leasehold_core::backend::{
-    AttemptId, BackendError, BackendErrorKind, DeleteOutcome, EnqueueStatus, Entry, KeyKind, KeyPath, Mode,
-    NewEntry, OwnEntry, RegisterWrite, RegisterWriteOutcome, SessionOptions, UpdateEntry, VersionedValue,
+    AttemptId, BackendError, BackendErrorKind, DeleteOutcome, EnqueueStatus, Entry, GrantConfirmation,
+    KeyKind, KeyPath, Mode, NewEntry, OwnEntry, RegisterWrite, RegisterWriteOutcome, SessionOptions,
+    UpdateEntry, VersionedValue,
 };
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -116,7 +117,7 @@ impl Store for KubernetesStore {
     }
 
     /// Fails after the end of the session, because its entries outlive it and must not be granted.
-    async fn load_queue(&self, queue: &KeyPath, _scope: QueueScope) -> Result<LoadedQueue> {
+    async fn load_queue(&self, queue: &KeyPath, _scope: ReplicaScope) -> Result<LoadedQueue> {
         self.0.cache.check_access()?;
         let (state, now) = (self.0.cache.state.lock(), Instant::now());
         self.0.check_alive(&state, "listing of a queue")?;
@@ -141,10 +142,18 @@ impl Store for KubernetesStore {
         self.0.pending_expiry(queue, mode)
     }
 
+    fn confirm_grant<'a>(
+        &'a self,
+        _queue: &'a KeyPath,
+        _attempt: AttemptId,
+    ) -> Option<GrantConfirmation<'a>> {
+        None
+    }
+
     fn watch_queue(
         &self,
         queue: &KeyPath,
-        _scope: QueueScope,
+        _scope: ReplicaScope,
     ) -> impl Stream<Item = WatchEvent<Vec<EntryChange>>> + Send {
         resyncs(self.0.cache.state.lock().queue_signals.subscribe(queue.to_string()))
     }

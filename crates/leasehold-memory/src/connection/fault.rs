@@ -19,9 +19,9 @@ pub enum Operation {
     CloseSession,
     /// `Queue::enqueue`.
     Enqueue,
-    /// `Queue::contenders` or `Queue::predecessor`.
+    /// `Queue::view`.
     Contenders,
-    /// `Queue::changed` or `Queue::predecessor_changed`.
+    /// `Queue::wait`.
     Changed,
     /// `Queue::withdraw`.
     Withdraw,

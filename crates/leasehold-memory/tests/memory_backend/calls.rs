@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use crate::common::*;
 use leasehold_core::backend::{
-    AttemptIds, BackendErrorKind, EnqueueStatus, LockBackend, Mode, RegisterWrite, RegisterWriteOutcome,
-    WatchTarget, WithdrawOutcome,
+    AttemptIds, BackendErrorKind, EnqueueStatus, LockBackend, Mode, QueueScope, RegisterWrite,
+    RegisterWriteOutcome, WatchTarget, WithdrawOutcome,
 };
 use leasehold_memory::{Fault, MemoryService, Operation};
 use tokio::time::Instant;
@@ -113,7 +113,7 @@ async fn the_hook_sees_every_call_and_counts_from_when_it_was_set() {
     enqueue(&queue, attempt).await.unwrap();
     snapshot(&queue).await;
     withdraw(&queue, attempt).await;
-    queue.changed(until_deleted(attempt)).await.unwrap();
+    queue.wait(QueueScope::Whole, until_deleted(attempt)).await.unwrap();
     session.close().await;
     let calls = calls.lock().unwrap();
     let seen: Vec<_> = calls.iter().map(|call| (call.nth, call.operation)).collect();
@@ -136,7 +136,10 @@ async fn a_paused_service_is_silent_and_applies_requests_on_resume() {
     service.pause();
     let start = Instant::now();
     assert_eq!(enqueue(&queue, first).await.unwrap_err().kind(), BackendErrorKind::Indeterminate);
-    assert_eq!(queue.contenders(&mut |_| {}).await.unwrap_err().kind(), BackendErrorKind::Indeterminate);
+    assert_eq!(
+        queue.view(QueueScope::Whole, &mut |_| {}).await.unwrap_err().kind(),
+        BackendErrorKind::Indeterminate
+    );
     assert_eq!(start.elapsed(), REQUEST_TIMEOUT * 2);
     let resumed = async {
         tokio::time::sleep(SECOND).await;
@@ -170,7 +173,7 @@ async fn a_cut_ends_requests_at_once_and_waits_survive_it() {
 
     let start = Instant::now();
     let waited = async {
-        queue.changed(until_deleted(theirs)).await.unwrap();
+        queue.wait(QueueScope::Whole, until_deleted(theirs)).await.unwrap();
         start.elapsed()
     };
     let meanwhile = async {
@@ -225,7 +228,10 @@ async fn a_dropped_call_is_still_delivered() {
     service.on_call(fault_on_each(Operation::Enqueue, Fault::Delay(SECOND)));
     tokio::time::timeout(SECOND / 2, enqueue(&queue, attempt)).await.unwrap_err();
     assert!(service.entries(&path("q")).is_empty());
-    queue.changed(WatchTarget::Queue { revision: snapshot(&queue).await.revision() }).await.unwrap();
+    queue
+        .wait(QueueScope::Whole, WatchTarget::Queue { revision: snapshot(&queue).await.revision() })
+        .await
+        .unwrap();
     assert_eq!(service.entries(&path("q")).len(), 1);
 }
 
@@ -235,14 +241,14 @@ async fn faults_of_waits_are_early_and_late_reports_and_refusals() {
     let [attempt] = attempts();
     enqueue(&queue, attempt).await.unwrap();
     service.on_call(fault_on_each(Operation::Changed, Fault::Refuse));
-    queue.changed(until_deleted(attempt)).await.unwrap();
+    queue.wait(QueueScope::Whole, until_deleted(attempt)).await.unwrap();
     service.on_call(fault_on_each(Operation::Changed, Fault::Deny));
-    let denied = queue.changed(until_deleted(attempt)).await.unwrap_err();
+    let denied = queue.wait(QueueScope::Whole, until_deleted(attempt)).await.unwrap_err();
     assert_eq!(denied.kind(), BackendErrorKind::PermissionDenied);
     service.on_call(fault_on_each(Operation::Changed, Fault::Delay(SECOND)));
     withdraw(&queue, attempt).await;
     let start = Instant::now();
-    queue.changed(until_deleted(attempt)).await.unwrap();
+    queue.wait(QueueScope::Whole, until_deleted(attempt)).await.unwrap();
     assert_eq!(start.elapsed().as_secs(), 1);
 }
 
@@ -259,7 +265,7 @@ async fn a_release_wakes_one_of_ten_thousand_waiters() {
     for (place, attempt) in all.iter().copied().take(10_000).enumerate() {
         let (queue, woken) = (session.queue(&path("q")), Arc::clone(&woken));
         waiters.spawn(async move {
-            queue.changed(until_deleted(attempt)).await.unwrap();
+            queue.wait(QueueScope::Whole, until_deleted(attempt)).await.unwrap();
             woken.lock().unwrap().push(place);
         });
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use leasehold_core::backend::{
     AttemptId, AttemptIds, BackendError, Contenders, EnqueueOutcome, EnqueueStatus, KeyKind, KeyPath,
-    LockBackend, Mode, NewEntry, Queue, Session, SessionOptions, WatchTarget,
+    LockBackend, Mode, NewEntry, Queue, QueueScope, Session, SessionOptions, WatchTarget,
 };
 use leasehold_core::config::Namespace;
 use leasehold_memory::{Call, Fault, MemoryBackend, MemoryService, Operation};
@@ -53,7 +53,7 @@ pub(crate) async fn enqueue(queue: &Arc<dyn Queue>, attempt: AttemptId) -> Resul
 
 pub(crate) async fn snapshot(queue: &Arc<dyn Queue>) -> Contenders {
     let mut seen = None;
-    queue.contenders(&mut |contenders| seen = Some(contenders.clone())).await.unwrap();
+    queue.view(QueueScope::Whole, &mut |contenders| seen = Some(contenders.clone())).await.unwrap();
     seen.unwrap()
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold_core::backend::BackendErrorKind::{Indeterminate, Unavailable};
-use leasehold_core::backend::LockBackend;
+use leasehold_core::backend::{LockBackend, QueueScope};
 use leasehold_memory::{Fault, MemoryBackend, MemoryService, Operation};
 use tokio::time::{sleep, timeout};
 
@@ -20,7 +20,8 @@ async fn no_fault_carries_a_request_across_a_cut() {
         let (queue, [attempt]) = (session.queue(&path("q")), attempts());
         service.on_call(move |_| fault);
         backend.cut();
-        let errors = [enqueue(&queue, attempt).await.err(), queue.contenders(&mut |_| {}).await.err()];
+        let errors =
+            [enqueue(&queue, attempt).await.err(), queue.view(QueueScope::Whole, &mut |_| {}).await.err()];
         sleep(SECOND * 2).await;
         assert!(service.entries(&path("q")).is_empty(), "{fault:?}");
         assert_eq!(errors.map(|error| error.map(|error| error.kind())), [Some(Unavailable); 2], "{fault:?}");
@@ -39,8 +40,8 @@ async fn a_cut_loses_delayed_replies_and_holds_delayed_events_back() {
             _ => Fault::DelayReply(SECOND),
         });
         service.after(SECOND / 2, move |_| cut(&backend));
-        let read = async { queue.contenders(&mut |_| {}).await };
-        let event = timeout(SECOND * 3, queue.changed(until_deleted(absent)));
+        let read = async { queue.view(QueueScope::Whole, &mut |_| {}).await };
+        let event = timeout(SECOND * 3, queue.wait(QueueScope::Whole, until_deleted(absent)));
         let (written, read, event) = tokio::join!(enqueue(&queue, attempt), read, event);
         assert_eq!([written.unwrap_err().kind(), read.unwrap_err().kind()], [Indeterminate; 2]);
         assert!(event.is_err(), "{event:?}");
@@ -54,5 +55,8 @@ async fn a_paused_service_sends_no_delayed_reply() {
     let session = open(&service).await;
     service.on_call(|_| Fault::DelayReply(SECOND));
     service.pause();
-    assert_eq!(session.queue(&path("q")).contenders(&mut |_| {}).await.unwrap_err().kind(), Indeterminate);
+    assert_eq!(
+        session.queue(&path("q")).view(QueueScope::Whole, &mut |_| {}).await.unwrap_err().kind(),
+        Indeterminate
+    );
 }

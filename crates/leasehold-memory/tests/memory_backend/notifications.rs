@@ -1,7 +1,7 @@
 //! A connection that drops notifications.
 
 use leasehold_core::LossReason;
-use leasehold_core::backend::{LockBackend, RegisterWrite};
+use leasehold_core::backend::{LockBackend, QueueScope, RegisterWrite};
 use leasehold_memory::MemoryService;
 use tokio::time::{Instant, timeout};
 
@@ -14,7 +14,7 @@ async fn requests_work_but_no_wait_ends_until_the_connection_is_healed() {
     let session = backend.open_session(options(&backend)).await.unwrap();
     let (queue, register, [attempt]) = (session.queue(&path("q")), path("r"), attempts());
     enqueue(&queue, attempt).await.unwrap();
-    let mut early = queue.changed(until_deleted(attempt));
+    let mut early = queue.wait(QueueScope::Whole, until_deleted(attempt));
     assert!(timeout(TTL, &mut early).await.is_err());
 
     backend.drop_notifications();

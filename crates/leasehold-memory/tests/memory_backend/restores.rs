@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use leasehold_core::LossReason;
-use leasehold_core::backend::{BackendErrorKind, EnqueueStatus, Mode, RegisterWrite};
+use leasehold_core::backend::{BackendErrorKind, EnqueueStatus, Mode, QueueScope, RegisterWrite};
 use leasehold_memory::{EntryEventKind, Fault, MemoryService, Operation, RemovalReason};
 use tokio::time::{sleep, timeout};
 
@@ -66,7 +66,7 @@ async fn a_restore_wakes_no_waiter_but_the_next_change_does() {
     enqueue(&queue, attempt).await.unwrap();
     session.write(&register, write("forgotten")).await.unwrap();
     let seen = session.read(&register).await.unwrap().unwrap().version;
-    let mut entry_gone = queue.changed(until_deleted(attempt));
+    let mut entry_gone = queue.wait(QueueScope::Whole, until_deleted(attempt));
     let mut register_changed = session.register_changed(&register, seen);
     service.after(TTL, move |service| service.restore(&backup));
     let waits = tokio::join!(timeout(TTL * 3, &mut entry_gone), timeout(TTL * 3, &mut register_changed));

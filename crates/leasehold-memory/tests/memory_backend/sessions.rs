@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use crate::common::*;
 use leasehold_core::LossReason;
-use leasehold_core::backend::{BackendErrorKind, Liveness, LivenessCell, LockBackend, SessionOptions};
+use leasehold_core::backend::{
+    BackendErrorKind, Liveness, LivenessCell, LockBackend, QueueScope, SessionOptions,
+};
 use leasehold_memory::{Fault, MemoryService, Operation};
 use tokio::time::Instant;
 
@@ -29,7 +31,7 @@ async fn a_dropped_session_expires_exactly_a_ttl_after_its_last_renewal() {
     enqueue(&a.queue(&path("q")), attempt).await.unwrap();
     let renewed = Instant::now();
     drop(a);
-    b.queue(&path("q")).changed(until_deleted(attempt)).await.unwrap();
+    b.queue(&path("q")).wait(QueueScope::Whole, until_deleted(attempt)).await.unwrap();
     let late = renewed.elapsed() - TTL;
     assert!(late <= Duration::from_millis(2), "{late:?}");
     assert_eq!(service.sessions(), [b.id()]);
@@ -49,7 +51,7 @@ async fn the_local_deadline_passes_before_the_session_expires() {
     assert!(matches!(a.liveness().current(), Liveness::Suspect { .. }));
     let (b_queue, seen) = (b.queue(&path("q")), until_deleted(attempt));
     let handed_on = async {
-        b_queue.changed(seen).await.unwrap();
+        b_queue.wait(QueueScope::Whole, seen).await.unwrap();
         assert!(!a.liveness().is_alive());
         Instant::now()
     };
@@ -83,7 +85,8 @@ async fn expiry_wakes_a_waiter_after_the_holder_runtime_is_dropped() {
     .unwrap();
     let session = open(&service).await;
     let queue = session.queue(&path("q"));
-    let waited = tokio::time::timeout(Duration::from_secs(5), queue.changed(until_deleted(attempt)));
+    let waited =
+        tokio::time::timeout(Duration::from_secs(5), queue.wait(QueueScope::Whole, until_deleted(attempt)));
     waited.await.expect("woken by the expiry").unwrap();
     assert!(service.entries(&path("q")).is_empty());
 }
@@ -96,7 +99,7 @@ async fn an_ended_session_is_reported_at_once_and_its_waits_fail() {
     let queue = a.queue(&path("q"));
     enqueue(&b.queue(&path("q")), theirs).await.unwrap();
     enqueue(&queue, mine).await.unwrap();
-    let waiting = queue.changed(until_deleted(theirs));
+    let waiting = queue.wait(QueueScope::Whole, until_deleted(theirs));
     let ended = async {
         run_ready_tasks().await;
         assert!(service.expire_session(&a.id()) && !service.expire_session(&a.id()));

@@ -27,13 +27,13 @@ use leasehold_core::backend::replica::{
     EntryChange, QueueSnapshot, RegisterState, Subscriptions, WatchEvent,
 };
 use leasehold_core::backend::store::{
-    EnqueueReply, EntryRevision, LoadedQueue, NewSession, QueueScope, Store, UpdateReply,
+    EnqueueReply, EntryRevision, LoadedQueue, NewSession, ReplicaScope, Store, UpdateReply,
 };
 use leasehold_core::backend::sync::Mutex;
 use leasehold_core::backend::{
     AttemptId, BackendError, BackendErrorKind, Contenders, DeleteOutcome, EnqueueStatus, Entry,
-    GrantConfirmation, KeyKind, KeyPath, Namespace, NewEntry, OwnEntry, RegisterWrite, RegisterWriteOutcome,
-    SessionOptions, UpdateEntry, VersionedValue, random_id,
+    GrantConfirmation, KeyKind, KeyPath, Mode, Namespace, NewEntry, OwnEntry, RegisterWrite,
+    RegisterWriteOutcome, SessionOptions, UpdateEntry, VersionedValue, random_id,
 };
 use tokio::time::Instant;
 
@@ -344,8 +344,8 @@ impl Store for PostgresStore {
         self.select_entries("listing of entries", conditions).await
     }
 
-    async fn load_queue(&self, queue: &KeyPath, scope: QueueScope) -> Result<LoadedQueue, BackendError> {
-        let (only_own, hint) = (scope == QueueScope::Predecessors, self.batcher.hint(queue));
+    async fn load_queue(&self, queue: &KeyPath, scope: ReplicaScope) -> Result<LoadedQueue, BackendError> {
+        let (only_own, hint) = (scope == ReplicaScope::Own, self.batcher.hint(queue));
         let statement = sql!("SELECT leasehold.load_queue({}, {}, {}, {})", self.id, queue, only_own, hint);
         let call = Call::read("listing of a queue", statement);
         loop {
@@ -364,14 +364,20 @@ impl Store for PostgresStore {
         }
     }
 
+    async fn reload(&self) {}
+
+    fn pending_expiry(&self, _queue: &KeyPath, _mode: Mode) -> Option<Duration> {
+        None
+    }
+
     fn watch_queue(
         &self,
         queue: &KeyPath,
-        scope: QueueScope,
+        scope: ReplicaScope,
     ) -> impl Stream<Item = WatchEvent<Vec<EntryChange>>> + Send {
         let channel = match scope {
-            QueueScope::Queue => watch_channel(queue),
-            QueueScope::Predecessors => owner_channel(queue),
+            ReplicaScope::Whole => watch_channel(queue),
+            ReplicaScope::Own => owner_channel(queue),
         };
         self.subscriptions.subscribe(channel).map(|event| parse_event(event, reply::parse_change))
     }

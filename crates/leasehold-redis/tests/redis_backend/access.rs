@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_core::backend::{AttemptIds, BackendErrorKind, LockBackend, SessionOptions};
+use leasehold_core::backend::{AttemptIds, BackendErrorKind, LockBackend, QueueScope, SessionOptions};
 use leasehold_fixtures::servers::RedisServer;
 use leasehold_redis::{RedisBackend, RedisConfig};
 use leasehold_testkit::conformance::record_behaviours;
@@ -94,7 +94,9 @@ async fn the_documented_rights_are_enough() {
     let (first, second) = (enqueue(&*queue, &ids).await, enqueue(&*theirs, &ids).await);
     assert_eq!(contenders(&*theirs).await, [first, second]);
     let withdrawal = queue.withdraw(first, leasehold_core::backend::EnqueueStatus::Unknown);
-    soon(async { tokio::try_join!(theirs.changed(entry_target(first)), withdrawal) }).await.unwrap();
+    soon(async { tokio::try_join!(theirs.wait(QueueScope::Whole, entry_target(first)), withdrawal) })
+        .await
+        .unwrap();
     session.write(&register("r"), write("v")).await.unwrap();
     assert_eq!(other.read(&register("r")).await.unwrap().unwrap().value, "v");
     assert_eq!(other.queues(leasehold_core::backend::KeyKind::Mutex).await.unwrap(), [lock("a")]);
@@ -121,8 +123,14 @@ async fn missing_subscribe_permission_fails_the_wait() {
     let session = try_open(user(&server, "app", &rights).await).await.unwrap();
     let (queue, ids) = (session.queue(&lock("a")), AttemptIds::new().unwrap());
     let attempt = enqueue(&*queue, &ids).await;
-    assert_eq!(kind(soon(queue.contenders(&mut |_| {})).await), BackendErrorKind::PermissionDenied);
-    assert_eq!(kind(soon(queue.changed(entry_target(attempt))).await), BackendErrorKind::PermissionDenied);
+    assert_eq!(
+        kind(soon(queue.view(QueueScope::Whole, &mut |_| {})).await),
+        BackendErrorKind::PermissionDenied
+    );
+    assert_eq!(
+        kind(soon(queue.wait(QueueScope::Whole, entry_target(attempt))).await),
+        BackendErrorKind::PermissionDenied
+    );
     let wait = soon(session.register_changed(&register("r"), 0)).await;
     assert_eq!(kind(wait), BackendErrorKind::PermissionDenied);
     // Reading works once the permission is granted.

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use leasehold_core::backend::{AttemptIds, BackendErrorKind, EnqueueStatus, UpdateEntry, WithdrawOutcome};
+use leasehold_core::backend::{
+    AttemptIds, BackendErrorKind, EnqueueStatus, QueueScope, UpdateEntry, WithdrawOutcome,
+};
 use leasehold_core::{Coordinator, LossReason};
 use leasehold_fixtures::servers::RedisServer;
 use leasehold_fixtures::{spawn_lock, until_queued};
@@ -197,7 +199,7 @@ async fn a_queue_still_changes_after_the_largest_revision() {
     let server = server().await;
     let (_session, queue, ids) = open_queue(&server.endpoint(), LONG_TTL).await;
     let (first, forged, most) = (enqueue(&*queue, &ids).await, ids.next(), u64::MAX);
-    let changed = queue.changed(entry_target(first));
+    let changed = queue.wait(QueueScope::Whole, entry_target(first));
     let forging = async {
         assert_eq!(contenders(&*queue).await, [first]);
         let message = format!("+ {most} {forged} {most} x\n- {most} {forged}");

@@ -3,6 +3,7 @@
 use std::sync::mpsc;
 use std::time::Duration;
 
+use leasehold_core::backend::QueueScope;
 use leasehold_fixtures::{patient_builder, until};
 use leasehold_redis::{RedisBackend, RedisConfig};
 use leasehold_testkit::conformance::record_behaviours;
@@ -67,10 +68,10 @@ async fn fast_and_full_scripts_undo_each_other_and_notify_observers() {
         select_path(fast_enqueue).await;
         let attempt = enqueue(&*queue, &ids).await;
         until(async || contenders(&*observed).await == [attempt]).await;
-        queue.predecessor(&mut |own| assert_eq!(own.len(), 1)).await.unwrap();
+        queue.view(QueueScope::Own(attempt), &mut |own| assert_eq!(own.len(), 1)).await.unwrap();
         select_path(fast_withdrawal).await;
         withdraw(&*queue, attempt).await;
-        queue.predecessor(&mut |own| assert!(own.is_empty())).await.unwrap();
+        queue.view(QueueScope::Own(attempt), &mut |own| assert!(own.is_empty())).await.unwrap();
         until(async || contenders(&*observed).await.is_empty()).await;
         assert_eq!(stored().await, empty);
     }
@@ -93,7 +94,7 @@ async fn a_thousand_waiters_share_two_connections_and_one_subscription() {
         let (ahead, own, granted) = (pair[0], pair[1], granted.clone());
         let queue = session.queue(&lock("a"));
         tokio::spawn(async move {
-            queue.changed(entry_target(ahead)).await.unwrap();
+            queue.wait(QueueScope::Whole, entry_target(ahead)).await.unwrap();
             granted.send(own).unwrap();
         });
     }

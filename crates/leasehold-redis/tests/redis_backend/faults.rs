@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_core::backend::{AttemptIds, BackendErrorKind, EnqueueStatus};
+use leasehold_core::backend::{AttemptIds, BackendErrorKind, EnqueueStatus, QueueScope};
 use leasehold_fixtures::until;
 use leasehold_testkit::conformance::record_behaviours;
 use leasehold_testkit::proxy::Proxy;
@@ -90,7 +90,7 @@ async fn a_silent_connection_is_left_for_a_new_one() {
     // The subscription reconnects too, at the latest when its ping gets no reply.
     withdraw(&*rival.queue(&lock("a")), ahead).await;
     rival.write(&register("r"), write("second")).await.unwrap();
-    soon(queue.changed(entry_target(ahead))).await.unwrap();
+    soon(queue.wait(QueueScope::Whole, entry_target(ahead))).await.unwrap();
     soon(waiting).await.unwrap().unwrap();
     assert_eq!(contenders(&*queue).await, [own]);
 }
@@ -115,8 +115,10 @@ async fn a_subscription_that_breaks_misses_nothing() {
             sleep(Duration::from_micros(round % 5 * 500)).await;
             withdraw(&*theirs, attempt).await;
         };
-        let (changed, (), ()) =
-            soon(async { tokio::join!(queue.changed(entry_target(attempt)), break_it, leave) }).await;
+        let (changed, (), ()) = soon(async {
+            tokio::join!(queue.wait(QueueScope::Whole, entry_target(attempt)), break_it, leave)
+        })
+        .await;
         changed.unwrap();
         assert!(!contenders(&*queue).await.contains(&attempt));
     }
@@ -133,7 +135,9 @@ async fn the_loss_is_signalled_before_the_entry_is_gone() {
     let seen = observer.queue(&lock("a"));
     assert_eq!(contenders(&*seen).await, [attempt]);
     proxy.black_hole();
-    soon(assert_lost_before(session.liveness().lost(), seen.changed(entry_target(attempt)))).await.unwrap();
+    soon(assert_lost_before(session.liveness().lost(), seen.wait(QueueScope::Whole, entry_target(attempt))))
+        .await
+        .unwrap();
 }
 
 #[tokio::test]

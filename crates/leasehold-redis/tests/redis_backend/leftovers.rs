@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_core::backend::{AttemptIds, EnqueueStatus};
+use leasehold_core::backend::{AttemptIds, EnqueueStatus, QueueScope};
 use leasehold_fixtures::until;
 use tokio::time::sleep;
 
@@ -78,6 +78,6 @@ async fn session_expiry_wakes_the_next_waiter() {
     sleep(TTL * 2).await;
     assert!(session.liveness().is_alive());
     drop(session);
-    soon(queue.changed(entry_target(attempt))).await.unwrap();
+    soon(queue.wait(QueueScope::Whole, entry_target(attempt))).await.unwrap();
     assert_eq!(contenders(&*queue).await.len(), 1);
 }

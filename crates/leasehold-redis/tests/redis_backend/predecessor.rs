@@ -1,14 +1,22 @@
 //! Sessions that track only the predecessors of their own entries.
 
-use leasehold_core::backend::{AttemptId, AttemptIds, Mode, Queue, UpdateEntry};
+use leasehold_core::backend::{AttemptId, AttemptIds, Mode, Queue, QueueScope, UpdateEntry};
 use leasehold_fixtures::until;
 use tokio::task::JoinSet;
 
 use crate::fixture::*;
 
+/// On Redis, this scope covers all entries of the session, whatever the attempt.
+fn own_scope() -> QueueScope {
+    QueueScope::Own(AttemptIds::new().unwrap().next())
+}
+
 async fn predecessor_view(queue: &dyn Queue) -> Vec<AttemptId> {
     let mut seen = Vec::new();
-    queue.predecessor(&mut |contenders| seen = contenders.iter().map(|c| c.attempt).collect()).await.unwrap();
+    queue
+        .view(own_scope(), &mut |contenders| seen = contenders.iter().map(|c| c.attempt).collect())
+        .await
+        .unwrap();
     seen
 }
 
@@ -26,15 +34,15 @@ async fn predecessor_is_correct_after_any_withdrawal() {
     assert_eq!(predecessor_view(&*theirs).await, [a, b, c, d]);
     // Both sessions withdraw entries from the middle of the queue.
     withdraw(&*theirs, b).await;
-    soon(ours.predecessor_changed(entry_target(b))).await.unwrap();
+    soon(ours.wait(own_scope(), entry_target(b))).await.unwrap();
     assert_eq!(predecessor_view(&*ours).await, [a, c, d, e]);
     withdraw(&*ours, c).await;
     withdraw(&*theirs, d).await;
-    soon(ours.predecessor_changed(entry_target(d))).await.unwrap();
+    soon(ours.wait(own_scope(), entry_target(d))).await.unwrap();
     assert_eq!(predecessor_view(&*ours).await, [a, e]);
     // An entry without a predecessor is first.
     withdraw(&*theirs, a).await;
-    soon(ours.predecessor_changed(entry_target(a))).await.unwrap();
+    soon(ours.wait(own_scope(), entry_target(a))).await.unwrap();
     assert_eq!((predecessor_view(&*ours).await, contenders(&*ours).await), (vec![e], vec![e]));
     // Another session updates and then withdraws this session's entry.
     let change = UpdateEntry { attempt: e, mode: Mode::Exclusive, value: "asked".into(), if_version: None };
@@ -45,9 +53,9 @@ async fn predecessor_is_correct_after_any_withdrawal() {
         mode: Mode::Exclusive,
         version: Some(version),
     };
-    soon(ours.predecessor_changed(target)).await.unwrap();
+    soon(ours.wait(own_scope(), target)).await.unwrap();
     withdraw(&*theirs, e).await;
-    soon(ours.predecessor_changed(entry_target(e))).await.unwrap();
+    soon(ours.wait(own_scope(), entry_target(e))).await.unwrap();
     assert!(predecessor_view(&*ours).await.is_empty());
 }
 
@@ -83,13 +91,13 @@ async fn deleted_or_dead_predecessor_is_skipped() {
     server.command(&["HDEL", &entries, &c.to_string()]).await;
     // Redis publishes nothing. A coordinator reloads when it finds the entry missing.
     ours.reload().await;
-    soon(ours.predecessor_changed(entry_target(c))).await.unwrap();
+    soon(ours.wait(own_scope(), entry_target(c))).await.unwrap();
     assert_eq!(predecessor_view(&*ours).await, [b, d], "losing its predecessor does not make an entry first");
     drop(mortal);
-    soon(ours.predecessor_changed(entry_target(b))).await.unwrap();
+    soon(ours.wait(own_scope(), entry_target(b))).await.unwrap();
     assert_eq!(predecessor_view(&*ours).await, [a, d]);
     withdraw(&*firsts, a).await;
-    soon(ours.predecessor_changed(entry_target(a))).await.unwrap();
+    soon(ours.wait(own_scope(), entry_target(a))).await.unwrap();
     assert_eq!(predecessor_view(&*ours).await, [d]);
 }
 
@@ -137,7 +145,7 @@ async fn predecessor_matches_the_full_queue_under_churn() {
                         return;
                     }
                     let outdated = entry_target(seen.expect("a predecessor exists"));
-                    queue.predecessor_changed(outdated).await.unwrap();
+                    queue.wait(own_scope(), outdated).await.unwrap();
                 }
             })
             .await;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use leasehold_core::backend::{AttemptIds, BackendErrorKind, LockBackend, SessionOptions};
+use leasehold_core::backend::{AttemptIds, BackendErrorKind, LockBackend, QueueScope, SessionOptions};
 use leasehold_fixtures::certificates::{Authority, Flaw, Identity, LOCAL_HOSTS};
 use leasehold_fixtures::servers::{RedisServer, ServerOptions, ServerTls};
 use leasehold_redis::{RedisBackend, RedisConfig, Tls};
@@ -53,7 +53,7 @@ async fn a_server_with_the_right_certificate_is_used_for_everything() {
     let (first, second) = (enqueue(&*queue, &ids).await, enqueue(&*theirs, &ids).await);
     assert_eq!(contenders(&*theirs).await, [first, second], "subscriptions are secured too");
     withdraw(&*queue, first).await;
-    soon(theirs.changed(entry_target(first))).await.unwrap();
+    soon(theirs.wait(QueueScope::Whole, entry_target(first))).await.unwrap();
     // All connections except this query's use TLS.
     let clients = server.command(&["CLIENT", "LIST"]).await.text();
     let by_tls = clients.lines().filter(|line| line.contains(&format!("laddr={}", server.tls_endpoint())));

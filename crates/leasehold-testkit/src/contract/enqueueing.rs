@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::join_all;
 use leasehold_core::backend::{
-    AttemptId, BackendErrorKind, EnqueueOutcome, EnqueueStatus, Mode, NewEntry, UpdateEntry,
+    AttemptId, BackendErrorKind, EnqueueOutcome, EnqueueStatus, Mode, NewEntry, QueueScope, UpdateEntry,
 };
 
 use super::queue_client::*;
@@ -166,7 +166,7 @@ pub(super) async fn a_session_reads_its_own_writes(fixture: Fixture) {
 
         let theirs = other.enqueue_new().await;
         client.wait_for_entry(theirs, "the other session's entry appears", |mode| mode.is_some()).await;
-        let wait = soon("the wait ends", client.queue.changed(deletion_of(theirs)));
+        let wait = soon("the wait ends", client.queue.wait(QueueScope::Whole, deletion_of(theirs)));
         let (gone, _) = futures::join!(wait, other.withdraw(theirs));
         gone.expect("the wait succeeds");
         // A wait may end early, so read again, as every waiter does.

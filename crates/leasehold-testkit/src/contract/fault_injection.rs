@@ -1,6 +1,8 @@
 //! Cases with cuts, restarts and lost replies.
 
-use leasehold_core::backend::{BackendErrorKind, EnqueueStatus, Mode, WatchTarget, WithdrawOutcome};
+use leasehold_core::backend::{
+    BackendErrorKind, EnqueueStatus, Mode, QueueScope, WatchTarget, WithdrawOutcome,
+};
 use tokio::time::sleep;
 
 use super::queue_client::*;
@@ -12,7 +14,8 @@ pub(super) async fn a_change_during_a_cut_is_not_missed(fixture: Fixture) {
     let second = other.enqueue_new().await;
     client.wait_for_attempts("both entries are visible", &[first, second]).await;
     let revision = client.contenders().await.revision();
-    let wait = async |target| soon("the wait survives the cut", client.queue.changed(target)).await;
+    let wait =
+        async |target| soon("the wait survives the cut", client.queue.wait(QueueScope::Whole, target)).await;
     let second_s = WatchTarget::Entry { attempt: second, mode: Mode::Exclusive, version: None };
     let (by_entry, by_mode, by_queue, ()) = futures::join!(
         wait(deletion_of(first)),
@@ -90,7 +93,7 @@ pub(super) async fn a_restart_loses_nothing(fixture: Fixture) {
     let waits = soon("the entry is deleted", async {
         while other.try_contenders().await.map_or(true, |seen| seen.get(first).is_some()) {
             // A wait may fail while the service is down.
-            let _ = other.queue.changed(deletion_of(first)).await;
+            let _ = other.queue.wait(QueueScope::Whole, deletion_of(first)).await;
             sleep(QUIET_PERIOD / 50).await;
         }
     });

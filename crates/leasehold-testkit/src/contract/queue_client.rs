@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use leasehold_core::backend::{
     AttemptId, BackendError, BackendErrorKind, Contenders, EnqueueOutcome, EnqueueStatus, Entry, KeyKind,
-    KeyPath, Mode, NewEntry, Queue, RegisterWrite, Session, SessionOptions, UpdateEntry, UpdateEntryOutcome,
-    WatchTarget, WithdrawOutcome,
+    KeyPath, Mode, NewEntry, Queue, QueueScope, RegisterWrite, Session, SessionOptions, UpdateEntry,
+    UpdateEntryOutcome, WatchTarget, WithdrawOutcome,
 };
 use tokio::time::{Instant, sleep};
 
@@ -149,7 +149,7 @@ impl QueueClient {
     pub(super) async fn try_contenders(&self) -> Result<Contenders, BackendError> {
         let mut looks = Vec::new();
         // The boxed `soon` is not `Send`, and spawned waiters call this method too.
-        crate::soon(self.queue.contenders(&mut |queue| looks.push(queue.clone()))).await?;
+        crate::soon(self.queue.view(QueueScope::Whole, &mut |queue| looks.push(queue.clone()))).await?;
         assert_eq!(looks.len(), 1, "a successful read calls the visitor exactly once");
         Ok(looks.remove(0))
     }
@@ -184,7 +184,7 @@ impl QueueClient {
     }
 
     pub(super) async fn changed(&self, target: WatchTarget) {
-        let waited = soon(&format!("{target:?} resolves"), self.queue.changed(target)).await;
+        let waited = soon(&format!("{target:?} resolves"), self.queue.wait(QueueScope::Whole, target)).await;
         waited.unwrap_or_else(|error| panic!("{target:?}: {error:?}"));
     }
 

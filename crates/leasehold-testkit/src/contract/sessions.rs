@@ -6,8 +6,8 @@ use std::time::Duration;
 use futures::future::join_all;
 use leasehold_core::LossReason;
 use leasehold_core::backend::{
-    BackendError, BackendErrorKind, Contenders, EnqueueStatus, KeyKind, Liveness, Mode, OwnEntry, Session,
-    SessionOptions, UpdateEntry, WatchTarget,
+    BackendError, BackendErrorKind, Contenders, EnqueueStatus, KeyKind, Liveness, Mode, OwnEntry, QueueScope,
+    Session, SessionOptions, UpdateEntry, WatchTarget,
 };
 use tokio::time::{Instant, sleep};
 
@@ -45,7 +45,7 @@ pub(super) async fn waits_fail_when_the_session_ends(fixture: Fixture) {
         // A wait may end early, but must eventually fail.
         soon("the wait ends with its session", async {
             loop {
-                if let Err(error) = client.queue.changed(target).await {
+                if let Err(error) = client.queue.wait(QueueScope::Whole, target).await {
                     return error.kind();
                 }
                 sleep(QUIET_PERIOD / 50).await;
@@ -229,7 +229,7 @@ pub(super) async fn every_operation_ends_in_time(fixture: Fixture) {
     let withdraw = client.queue.withdraw(attempt, EnqueueStatus::Confirmed);
     futures::join!(
         assert_ends_in_time(limit, "enqueue", client.queue.enqueue(new)),
-        assert_ends_in_time(limit, "contenders", client.queue.contenders(&mut look)),
+        assert_ends_in_time(limit, "contenders", client.queue.view(QueueScope::Whole, &mut look)),
         assert_ends_in_time(limit, "entries", client.queue.entries()),
         assert_ends_in_time(limit, "publish", client.queue.update_entry(change)),
         assert_ends_in_time(limit, "withdraw", withdraw),

@@ -4,7 +4,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use futures::future::{join, join_all, select};
-use leasehold_core::backend::{AttemptId, Contender, Contenders, Mode, WatchTarget, WithdrawOutcome};
+use leasehold_core::backend::{
+    AttemptId, Contender, Contenders, Mode, QueueScope, WatchTarget, WithdrawOutcome,
+};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -103,7 +105,11 @@ pub(super) async fn a_change_wakes_only_interested_waiters(fixture: Fixture) {
         let (client, woken) = (client.clone(), Arc::clone(&woken));
         waiters.spawn(async move {
             while client.contenders().await.get(predecessor).is_some() {
-                client.queue.changed(deletion_of(predecessor)).await.expect("the wait succeeds");
+                client
+                    .queue
+                    .wait(QueueScope::Whole, deletion_of(predecessor))
+                    .await
+                    .expect("the wait succeeds");
                 woken.fetch_add(1, Ordering::SeqCst);
             }
         });
@@ -188,7 +194,7 @@ pub(super) async fn predecessor_lets_waiters_reach_the_head_in_order(fixture: Fi
             let ahead = queue.ahead_of(attempt).next();
             seen = queue.get(attempt).map(|_| ahead);
         };
-        client.queue.predecessor(look).await.expect("the read succeeds");
+        client.queue.view(QueueScope::Own(attempt), look).await.expect("the read succeeds");
         match seen {
             None => return,
             Some(None) => {
@@ -200,8 +206,8 @@ pub(super) async fn predecessor_lets_waiters_reach_the_head_in_order(fixture: Fi
             Some(Some(Contender { attempt: ahead, mode, .. })) => {
                 let ahead = WatchTarget::Entry { attempt: ahead, mode, version: None };
                 let own = WatchTarget::Entry { attempt, mode: Mode::Exclusive, version: None };
-                let (ahead, own) =
-                    (client.queue.predecessor_changed(ahead), client.queue.predecessor_changed(own));
+                let [ahead, own] =
+                    [ahead, own].map(|target| client.queue.wait(QueueScope::Own(attempt), target));
                 select(ahead, own).await.factor_first().0.expect("the wait succeeds");
             }
         }

@@ -8,7 +8,8 @@ use bytes::Bytes;
 use futures::future::join_all;
 use leasehold_core::backend::sync::Mutex;
 use leasehold_core::backend::{
-    AttemptId, Contenders, EnqueueOutcome, EnqueueStatus, Mode, NewEntry, Queue, WatchTarget, WithdrawOutcome,
+    AttemptId, Contenders, EnqueueOutcome, EnqueueStatus, Mode, NewEntry, Queue, QueueScope, WatchTarget,
+    WithdrawOutcome,
 };
 use leasehold_core::{Error, ErrorKind, Held, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::task::JoinHandle;
@@ -143,12 +144,12 @@ impl ForeignEntry {
                 let first = contenders.first().is_some_and(|first| first.attempt == self.attempt);
                 seen = (first, contenders.revision());
             };
-            self.queue.contenders(look).await.expect("the service is reached");
+            self.queue.view(QueueScope::Whole, look).await.expect("the service is reached");
             if seen.0 {
                 return;
             }
             self.queue
-                .changed(WatchTarget::Queue { revision: seen.1 })
+                .wait(QueueScope::Whole, WatchTarget::Queue { revision: seen.1 })
                 .await
                 .expect("the service is reached");
         }

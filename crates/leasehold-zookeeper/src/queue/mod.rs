@@ -16,14 +16,16 @@ mod update_entry;
 mod wait;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::OptionFuture;
 use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, join, stream};
 use leasehold_core::backend::{
-    AttemptId, BackendError, BackendErrorKind, EnqueueOutcome, EnqueueStatus, Entry, KeyPath, NewEntry,
-    Queue, UpdateEntry, UpdateEntryOutcome, VisitContenders, WaitOutcome, WatchTarget, WithdrawOutcome,
+    AttemptId, BackendError, BackendErrorKind, EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation,
+    KeyPath, Mode, NewEntry, Queue, QueueScope, UpdateEntry, UpdateEntryOutcome, VisitContenders,
+    WaitOutcome, WatchTarget, WithdrawOutcome,
 };
 use zookeeper_client::{CreateMode, Error};
 
@@ -354,7 +356,7 @@ impl Queue for ZooKeeperQueue {
         outcome
     }
 
-    async fn contenders(&self, visit: VisitContenders<'_>) -> Result<(), BackendError> {
+    async fn view(&self, _scope: QueueScope, visit: VisitContenders<'_>) -> Result<(), BackendError> {
         let request = self.connection.request("checking the queue")?;
         let listing = request.run(request.read(self.reader.list_shared())).await?;
         listing.check_no_foreign_node(&self.directory)?;
@@ -362,26 +364,21 @@ impl Queue for ZooKeeperQueue {
         Ok(())
     }
 
-    async fn changed(&self, target: WatchTarget) -> Result<(), BackendError> {
+    async fn wait(&self, scope: QueueScope, target: WatchTarget) -> Result<WaitOutcome, BackendError> {
+        if let QueueScope::Own(attempt) = scope
+            && let Some(handoff) = Handoff::begin(self, attempt, target)
+        {
+            return handoff.wait().await;
+        }
         match target {
             WatchTarget::Entry { attempt, mode, version } => {
-                wait::entry_changed(&self.connection, &self.reader, attempt, mode, version).await.map(drop)
+                wait::entry_changed(&self.connection, &self.reader, attempt, mode, version).await?;
             }
             WatchTarget::Queue { revision } => {
-                wait::queue_changed(&self.connection, &self.reader, revision).await
+                wait::queue_changed(&self.connection, &self.reader, revision).await?;
             }
         }
-    }
-
-    async fn wait_until_first(
-        &self,
-        attempt: AttemptId,
-        target: WatchTarget,
-    ) -> Result<WaitOutcome, BackendError> {
-        match Handoff::begin(self, attempt, target) {
-            Some(handoff) => handoff.wait().await,
-            None => self.changed(target).await.map(|()| WaitOutcome::ReadAgain),
-        }
+        Ok(WaitOutcome::ReadAgain)
     }
 
     async fn withdraw(
@@ -415,5 +412,13 @@ impl Queue for ZooKeeperQueue {
 
     async fn reload(&self) {
         self.reader.forget_last_listing();
+    }
+
+    fn confirm_grant(&self, _attempt: AttemptId) -> Option<GrantConfirmation<'_>> {
+        None
+    }
+
+    fn pending_expiry(&self, _mode: Mode) -> Option<Duration> {
+        None
     }
 }

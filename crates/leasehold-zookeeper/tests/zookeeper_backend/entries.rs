@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 use leasehold_core::backend::{
-    AttemptIds, BackendErrorKind, EnqueueOutcome, KeyKind, KeyPath, Mode, UpdateEntry, UpdateEntryOutcome,
-    WatchTarget, WithdrawOutcome,
+    AttemptIds, BackendErrorKind, EnqueueOutcome, KeyKind, KeyPath, Mode, QueueScope, UpdateEntry,
+    UpdateEntryOutcome, WatchTarget, WithdrawOutcome,
 };
 use leasehold_fixtures::servers::{ServerOptions, ZooKeeperServer};
 use leasehold_fixtures::until;
@@ -119,9 +119,9 @@ async fn entry_changes_are_reported_and_leave_no_watch() {
     let version = enqueue_exclusive(&*qa, x).await;
     attempts(&*qb).await;
     let target = |version| WatchTarget::Entry { attempt: x, mode: Mode::Exclusive, version };
-    let mut gone = Box::pin(qb.changed(target(None)));
-    let mut again = Box::pin(qb.changed(target(None)));
-    let mut value = Box::pin(qb.changed(target(Some(version))));
+    let mut gone = Box::pin(qb.wait(QueueScope::Whole, target(None)));
+    let mut again = Box::pin(qb.wait(QueueScope::Whole, target(None)));
+    let mut value = Box::pin(qb.wait(QueueScope::Whole, target(Some(version))));
     assert!(
         stays_pending(&mut gone).await && stays_pending(&mut again).await && stays_pending(&mut value).await
     );
@@ -129,9 +129,9 @@ async fn entry_changes_are_reported_and_leave_no_watch() {
     let change = UpdateEntry { attempt: x, mode: Mode::Exclusive, value: "new".into(), if_version: None };
     let newer = updated(qa.update_entry(change).await.unwrap());
     soon(value).await.unwrap();
-    soon(qb.changed(target(Some(version)))).await.unwrap();
+    soon(qb.wait(QueueScope::Whole, target(Some(version)))).await.unwrap();
     assert!(newer > version);
-    let mut value = Box::pin(qb.changed(target(Some(newer))));
+    let mut value = Box::pin(qb.wait(QueueScope::Whole, target(Some(newer))));
     assert!(
         stays_pending(&mut value).await && stays_pending(&mut gone).await,
         "a value change does not wake a watch without a version"
@@ -139,11 +139,11 @@ async fn entry_changes_are_reported_and_leave_no_watch() {
     drop((value, again));
     withdraw(&*qa, x).await;
     soon(gone).await.unwrap();
-    soon(qb.changed(target(None))).await.unwrap();
+    soon(qb.wait(QueueScope::Whole, target(None))).await.unwrap();
     // Dropping a wait removes its watch.
     let y = enqueue(&*qa, &ids).await;
     attempts(&*qb).await;
-    let mut dropped = Box::pin(qb.changed(entry_target(y)));
+    let mut dropped = Box::pin(qb.wait(QueueScope::Whole, entry_target(y)));
     assert!(stays_pending(&mut dropped).await);
     assert_eq!(watches(&server).await, 1);
     drop(dropped);
@@ -157,21 +157,21 @@ async fn queue_changes_are_reported() {
     let (qa, qb) = (a.queue(&lock(&ns, "a")), b.queue(&lock(&ns, "a")));
     let (none, absent) = read_queue(&*qb).await;
     assert!(none.is_empty());
-    let mut changed = Box::pin(qb.changed(WatchTarget::Queue { revision: absent }));
+    let mut changed = Box::pin(qb.wait(QueueScope::Whole, WatchTarget::Queue { revision: absent }));
     assert!(stays_pending(&mut changed).await);
     let x = enqueue(&*qa, &ids).await;
     soon(changed).await.unwrap();
     let (_, one) = read_queue(&*qb).await;
-    let mut changed = Box::pin(qb.changed(WatchTarget::Queue { revision: one }));
+    let mut changed = Box::pin(qb.wait(QueueScope::Whole, WatchTarget::Queue { revision: one }));
     assert!(stays_pending(&mut changed).await);
     let change = |mode| UpdateEntry { attempt: x, mode, value: Bytes::new(), if_version: None };
     qa.update_entry(change(Mode::Exclusive)).await.unwrap();
     assert!(stays_pending(&mut changed).await, "a value changes no membership");
     qa.update_entry(change(Mode::Shared)).await.unwrap();
     soon(changed).await.unwrap();
-    soon(qb.changed(WatchTarget::Queue { revision: one })).await.unwrap();
+    soon(qb.wait(QueueScope::Whole, WatchTarget::Queue { revision: one })).await.unwrap();
     let (_, two) = read_queue(&*qb).await;
-    let changed = qb.changed(WatchTarget::Queue { revision: two });
+    let changed = qb.wait(QueueScope::Whole, WatchTarget::Queue { revision: two });
     withdraw(&*qa, x).await;
     soon(changed).await.unwrap();
     assert!(absent < one && one < two && two < read_queue(&*qb).await.1);
@@ -187,12 +187,12 @@ async fn a_change_of_mode_keeps_place_and_order() {
     attempts(&*qb).await;
     let change =
         |mode, value, if_version| UpdateEntry { attempt: x, mode, value: Bytes::from(value), if_version };
-    let mut waiting = Box::pin(qb.changed(entry_target(x)));
+    let mut waiting = Box::pin(qb.wait(QueueScope::Whole, entry_target(x)));
     assert!(stays_pending(&mut waiting).await);
     let version = updated(qa.update_entry(change(Mode::Shared, "s", Some(first))).await.unwrap());
     soon(waiting).await.unwrap();
     let mut seen = None;
-    qb.contenders(&mut |contenders| seen = contenders.get(x)).await.unwrap();
+    qb.view(QueueScope::Whole, &mut |contenders| seen = contenders.get(x)).await.unwrap();
     assert_eq!(seen.map(|contender| contender.mode), Some(Mode::Shared), "replaced, not departed");
     for (queue, mode) in [(&qb, Mode::Shared), (&qa, Mode::Exclusive)] {
         let stale = queue.update_entry(change(mode, "t", Some(first))).await;
@@ -258,7 +258,7 @@ async fn a_reaped_directory_is_made_again_and_orders_rise() {
         if stat.is_some() {
             soon(watcher.changed()).await;
         }
-        soon(queue.changed(WatchTarget::Queue { revision })).await.unwrap();
+        soon(queue.wait(QueueScope::Whole, WatchTarget::Queue { revision })).await.unwrap();
         assert_eq!(read_queue(&*queue).await.0, []);
     }
 }

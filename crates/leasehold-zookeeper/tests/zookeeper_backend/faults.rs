@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use leasehold_core::backend::{
-    AttemptIds, BackendErrorKind, EnqueueOutcome, EnqueueStatus, LockBackend, Mode, SessionOptions,
-    WatchTarget, WithdrawOutcome,
+    AttemptIds, BackendErrorKind, EnqueueOutcome, EnqueueStatus, LockBackend, Mode, QueueScope,
+    SessionOptions, WatchTarget, WithdrawOutcome,
 };
 use leasehold_fixtures::servers::{ServerOptions, ZooKeeperServer};
 use leasehold_testkit::conformance::record_behaviours;
@@ -173,10 +173,10 @@ async fn a_thousand_waiters() {
             let order = enqueue_exclusive(&*queue, x).await;
             loop {
                 let mut ahead = None;
-                queue.contenders(&mut |all| ahead = all.ahead_of(x).next()).await.unwrap();
+                queue.view(QueueScope::Whole, &mut |all| ahead = all.ahead_of(x).next()).await.unwrap();
                 let Some(ahead) = ahead else { break };
                 let gone = WatchTarget::Entry { attempt: ahead.attempt, mode: ahead.mode, version: None };
-                queue.changed(gone).await.unwrap();
+                queue.wait(QueueScope::Whole, gone).await.unwrap();
             }
             granted.send(order).unwrap();
             withdraw(&*queue, x).await;
@@ -213,7 +213,7 @@ async fn try_with_lost_reply_is_decided_by_the_retry() {
     let revision = read_queue(&*qb).await.1;
     proxy.drop_replies();
     let (outcome, _) = futures::join!(qa.enqueue(entry(x)), async {
-        soon(qb.changed(WatchTarget::Queue { revision })).await.unwrap();
+        soon(qb.wait(QueueScope::Whole, WatchTarget::Queue { revision })).await.unwrap();
         wait_for_lost_reply(&proxy).await;
         proxy.heal();
     });

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use leasehold_core::backend::{
     AttemptId, AttemptIds, BackendErrorKind, Contender, EnqueueOutcome, ForeignQueueLayout, KeyKind, KeyPath,
-    LockBackend, Mode, NewEntry, Queue, Session, SessionOptions,
+    LockBackend, Mode, NewEntry, Queue, QueueScope, Session, SessionOptions,
 };
 use leasehold_core::config::Namespace;
 use leasehold_core::interop::ClientLayout;
@@ -112,7 +112,10 @@ pub(crate) async fn create_directory(queue: &dyn Queue, ids: &AttemptIds) {
 /// Returns the server's current contenders, in order, and the queue's revision.
 pub(crate) async fn read_queue(queue: &dyn Queue) -> (Vec<Contender>, u64) {
     let mut seen = None;
-    queue.contenders(&mut |all| seen = Some((all.iter().collect(), all.revision()))).await.unwrap();
+    queue
+        .view(QueueScope::Whole, &mut |all| seen = Some((all.iter().collect(), all.revision())))
+        .await
+        .unwrap();
     seen.unwrap()
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::future::{BoxFuture, join_all};
 use futures::{FutureExt, join};
 use leasehold_core::backend::{
-    AttemptId, AttemptIds, EnqueueStatus, KeyPath, Mode, Queue, Session, UpdateEntry, WaitOutcome,
+    AttemptId, AttemptIds, EnqueueStatus, KeyPath, Mode, Queue, QueueScope, Session, UpdateEntry, WaitOutcome,
 };
 use leasehold_core::config::Namespace;
 use leasehold_core::{Coordinator, Held};
@@ -64,7 +64,9 @@ impl<const AHEAD: usize> Scenario<AHEAD> {
         }
         let waiter = enqueue(&*own, &ids).await;
         let wait =
-            tokio::spawn(async move { own.wait_until_first(waiter, entry_target(ahead[AHEAD - 1])).await });
+            tokio::spawn(
+                async move { own.wait(QueueScope::Own(waiter), entry_target(ahead[AHEAD - 1])).await },
+            );
         wait_for_watches(&sessions[0].id(), watches).await;
         Self {
             proxy,
@@ -118,7 +120,7 @@ async fn an_unreadable_entry_two_ahead_is_no_error() {
     let nodes = operator.list_children(&format!("/{path}")).await.unwrap();
     operator.set_acl(&format!("/{path}/{}", nodes[0]), &Acls::creator_all(), None).await.unwrap();
     let (predecessor, waiter) = (enqueue(&*queue, &ids).await, enqueue(&*queue, &ids).await);
-    let mut wait = queue.wait_until_first(waiter, entry_target(predecessor));
+    let mut wait = queue.wait(QueueScope::Own(waiter), entry_target(predecessor));
     assert!(stays_pending(&mut wait).await);
     withdraw(&*queue, predecessor).await;
     assert_eq!(soon(wait).await.unwrap(), WaitOutcome::ReadAgain);
@@ -196,7 +198,7 @@ async fn a_predecessor_of_the_same_session_must_be_withdrawn_by_it() {
     let queue = own.queue(&path);
     for (remover, expected) in [(&own, WaitOutcome::First), (&other, WaitOutcome::ReadAgain)] {
         let (holder, waiter) = (enqueue(&*queue, &ids).await, enqueue(&*queue, &ids).await);
-        let (outcome, _) = join!(soon(queue.wait_until_first(waiter, entry_target(holder))), async {
+        let (outcome, _) = join!(soon(queue.wait(QueueScope::Own(waiter), entry_target(holder))), async {
             wait_for_watches(&own.id(), 2).await;
             withdraw(&*remover.queue(&path), holder).await
         });

@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use leasehold_core::LossReason;
 use leasehold_core::backend::{
-    AttemptIds, BackendErrorKind, EnqueueStatus, Liveness, LockBackend, Session, SessionOptions, WatchTarget,
+    AttemptIds, BackendErrorKind, EnqueueStatus, Liveness, LockBackend, QueueScope, Session, SessionOptions,
+    WatchTarget,
 };
 use leasehold_core::config::Namespace;
 use leasehold_fixtures::servers::{ServerOptions, ZooKeeperCluster, ZooKeeperServer};
@@ -49,7 +50,7 @@ async fn closing_a_session_deletes_its_entries() {
     let (a, b) = (open(&server.endpoint(), &ns).await, open(&server.endpoint(), &ns).await);
     let (qa, qb) = (a.queue(&lock(&ns, "a")), b.queue(&lock(&ns, "a")));
     let x = enqueue(&*qa, &ids).await;
-    let mut waiting = Box::pin(qa.changed(entry_target(x)));
+    let mut waiting = Box::pin(qa.wait(QueueScope::Whole, entry_target(x)));
     assert!(stays_pending(&mut waiting).await);
     a.close().await;
     assert_eq!(attempts(&*qb).await, []);
@@ -60,7 +61,7 @@ async fn closing_a_session_deletes_its_entries() {
     let c = open(&server.endpoint(), &ns).await;
     let y = enqueue(&*c.queue(&lock(&ns, "a")), &ids).await;
     attempts(&*qb).await;
-    let gone = qb.changed(entry_target(y));
+    let gone = qb.wait(QueueScope::Whole, entry_target(y));
     let began = Instant::now();
     drop(c);
     soon(gone).await.unwrap();
@@ -75,7 +76,7 @@ async fn session_ended_by_the_service_is_lost() {
     let session = backend.open_session(options(&ns)).await.unwrap();
     let (queue, x) = (session.queue(&lock(&ns, "a")), ids.next());
     enqueue_exclusive(&*queue, x).await;
-    let waiting = queue.changed(entry_target(x));
+    let waiting = queue.wait(QueueScope::Whole, entry_target(x));
     end_zookeeper_session(&endpoint, &session.id()).await.unwrap();
     assert_eq!(soon(session.liveness().lost()).await, LossReason::SessionEnded);
     assert_eq!(kind(soon(waiting).await), BackendErrorKind::SessionLost);
@@ -96,7 +97,7 @@ async fn cut_off_session_is_lost_before_the_service_expires_it() {
         let given_away = tokio::spawn({
             let (qb, clock) = (qb.clone(), b.liveness().clock().clone());
             async move {
-                qb.changed(entry_target(x)).await.unwrap();
+                qb.wait(QueueScope::Whole, entry_target(x)).await.unwrap();
                 clock.now()
             }
         });
@@ -115,7 +116,7 @@ async fn cut_off_session_is_lost_before_the_service_expires_it() {
         assert!(a.liveness().clock().now() >= until, "the session was lost before its deadline");
         assert!(until < soon(given_away).await.unwrap());
         proxy.heal();
-        let outcome = soon(qa.changed(entry_target(x))).await;
+        let outcome = soon(qa.wait(QueueScope::Whole, entry_target(x))).await;
         assert_eq!(kind(outcome), BackendErrorKind::SessionLost, "the loss is permanent");
     }
 }
@@ -167,8 +168,8 @@ async fn a_restart_while_waiting() {
     enqueue_exclusive(&*qa, x).await;
     enqueue_exclusive(&*qb, y).await;
     let revision = read_queue(&*qb).await.1;
-    let mut entry_changed = Box::pin(qb.changed(entry_target(x)));
-    let mut queue_changed = Box::pin(qb.changed(WatchTarget::Queue { revision }));
+    let mut entry_changed = Box::pin(qb.wait(QueueScope::Whole, entry_target(x)));
+    let mut queue_changed = Box::pin(qb.wait(QueueScope::Whole, WatchTarget::Queue { revision }));
     let register = lock(&ns, "register");
     let mut register_changed = Box::pin(b.register_changed(&register, 0));
     assert!(stays_pending(&mut entry_changed).await && stays_pending(&mut queue_changed).await);
@@ -205,7 +206,7 @@ async fn a_leader_is_killed() {
     let [x, y] = [ids.next(), ids.next()];
     let first = enqueue_exclusive(&*qa, x).await;
     let second = enqueue_exclusive(&*qb, y).await;
-    let mut gone = Box::pin(qb.changed(entry_target(x)));
+    let mut gone = Box::pin(qb.wait(QueueScope::Whole, entry_target(x)));
     assert!(stays_pending(&mut gone).await);
     cluster.node(cluster.leader().await).kill().await;
     soon(retry_transient(async || qa.withdraw(x, EnqueueStatus::Confirmed).await)).await;
@@ -238,7 +239,7 @@ async fn after_a_change_of_leader_the_loss_is_still_signalled_first() {
     .await;
     let mut given_away = Box::pin(async {
         while attempts(&*qb).await.contains(&x) {
-            qb.changed(entry_target(x)).await.unwrap();
+            qb.wait(QueueScope::Whole, entry_target(x)).await.unwrap();
         }
     });
     assert!(stays_pending(&mut given_away).await);

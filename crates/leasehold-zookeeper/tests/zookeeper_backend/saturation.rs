@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use leasehold_core::backend::{AttemptIds, KeyPath, Mode, UpdateEntry, WatchTarget};
+use leasehold_core::backend::{AttemptIds, KeyPath, Mode, QueueScope, UpdateEntry, WatchTarget};
 use leasehold_fixtures::servers::{ServerOptions, ZooKeeperServer};
 use leasehold_fixtures::{PLAIN_SNAPSHOTS, set_counter};
 use leasehold_testkit::proxy::Proxy;
@@ -83,14 +83,14 @@ async fn the_queue_goes_on_in_order_when_the_counter_is_stuck() {
 
     // A creation no longer changes `pzxid`, but a queue watch must still fire.
     let revision = read_queue(&*qb).await.1;
-    let mut changed = Box::pin(qb.changed(WatchTarget::Queue { revision }));
+    let mut changed = Box::pin(qb.wait(QueueScope::Whole, WatchTarget::Queue { revision }));
     assert!(stays_pending(&mut changed).await);
     let late = ids.next();
     expected.push(late);
     assert_eq!(enqueue_and_list(&*qa, late).await.1, expected);
     soon(changed).await.unwrap();
     assert!(read_queue(&*qb).await.1 > revision);
-    soon(qb.changed(WatchTarget::Queue { revision })).await.unwrap();
+    soon(qb.wait(QueueScope::Whole, WatchTarget::Queue { revision })).await.unwrap();
 
     // A mode change still keeps the position.
     let change =

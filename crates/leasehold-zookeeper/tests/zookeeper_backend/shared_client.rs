@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_core::backend::{AttemptIds, BackendErrorKind, Liveness, LockBackend};
+use leasehold_core::backend::{AttemptIds, BackendErrorKind, Liveness, LockBackend, QueueScope};
 use leasehold_core::interop::ClientLayout;
 use leasehold_core::{Coordinator, LossReason};
 use leasehold_fixtures::{spawn_lock, until_queued};
@@ -113,7 +113,7 @@ async fn access_is_that_of_the_clients_user() {
         Err(error) => return assert_eq!(error.kind(), BackendErrorKind::PermissionDenied, "{error}"),
     };
     let (elsewhere, theirs) = (stranger.queue(&lock(&ns, "b")), stranger.queue(&path));
-    assert_eq!(kind(theirs.contenders(&mut |_| {}).await), BackendErrorKind::PermissionDenied);
+    assert_eq!(kind(theirs.view(QueueScope::Whole, &mut |_| {}).await), BackendErrorKind::PermissionDenied);
     for queue in [theirs, elsewhere] {
         let entered = queue.enqueue(entry(ids.next())).await;
         assert_eq!(kind(entered), BackendErrorKind::PermissionDenied);
@@ -167,7 +167,7 @@ async fn sessions_share_the_watch_budget_of_the_client() {
         for name in 0..230 {
             let queue = session.queue(&lock(&ns, &format!("{name:0>250}")));
             let attempt = enqueue(&*queue, &ids).await;
-            waits.spawn(async move { queue.changed(entry_target(attempt)).await });
+            waits.spawn(async move { queue.wait(QueueScope::Whole, entry_target(attempt)).await });
         }
         sessions.push(session);
     }

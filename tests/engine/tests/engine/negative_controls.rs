@@ -14,7 +14,9 @@ use std::time::Duration;
 use leasehold::FencingToken;
 use leasehold::fencing::Fence;
 use leasehold::memory::{MemoryBackend, MemoryService};
-use leasehold_core::backend::{AttemptId, AttemptIds, EnqueueStatus, KeyPath, LockBackend, Mode, Session};
+use leasehold_core::backend::{
+    AttemptId, AttemptIds, EnqueueStatus, KeyPath, LockBackend, Mode, QueueScope, Session,
+};
 use leasehold_fixtures::contract::{contenders, entry_target, lock, try_enqueue, withdraw};
 use leasehold_history::{
     Call, Checker, EventKind, History, OpId, Outcome, Recorder, RemovalCause, Report, STALE, ViolationKind,
@@ -168,7 +170,7 @@ impl RawClient {
 
     async fn wait(&self, hold: &Hold, rule: GrantCondition) {
         while let (Some(attempt), _) = self.read_queue(hold.attempt).await {
-            self.session.queue(&self.path).changed(entry_target(attempt)).await.unwrap();
+            self.session.queue(&self.path).wait(QueueScope::Whole, entry_target(attempt)).await.unwrap();
             if rule == GrantCondition::PredecessorGone {
                 break;
             }

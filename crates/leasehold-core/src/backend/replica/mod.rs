@@ -1,8 +1,8 @@
 //! Local copies (replicas) of queues and registers, for backend authors.
 //!
 //! All waiters of a session share a replica, which serves
-//! [`Queue::contenders`](crate::backend::Queue::contenders) and
-//! [`Queue::changed`](crate::backend::Queue::changed). So a handoff costs the service one event per
+//! [`Queue::view`](crate::backend::Queue::view) and
+//! [`Queue::wait`](crate::backend::Queue::wait). So a handoff costs the service one event per
 //! process and wakes only the affected waiters, however long the queue is. If the service reports
 //! changes, by a watch or a subscription, the backend only has to implement [`ReplicaSource`].
 //!

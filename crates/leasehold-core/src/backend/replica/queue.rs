@@ -32,14 +32,14 @@ use tokio::sync::futures::OwnedNotified;
 
 use super::{Registration, Replica, ReplicaSource, ReplicaTask, Waiters, WakeList};
 use crate::contract::backend_error::BackendError;
-use crate::contract::contenders::{AttemptId, Contender, Contenders};
+use crate::contract::contenders::{AttemptId, Contender, Contenders, Mode};
 use crate::contract::queue::{VisitContenders, WatchTarget};
 use crate::util::sync::Mutex;
 
 /// A local copy of a queue's contenders, with change notifications.
 ///
-/// It implements [`Queue::contenders`](crate::backend::Queue::contenders) and
-/// [`Queue::changed`](crate::backend::Queue::changed). To meet their contract, the backend must
+/// It implements [`Queue::view`](crate::backend::Queue::view) and
+/// [`Queue::wait`](crate::backend::Queue::wait). To meet their contract, the backend must
 /// report everything the session learns outside the watch:
 ///
 /// - [`QueueReplica::require_revision`] after the session's own changes, and with the version of
@@ -83,7 +83,7 @@ pub enum EntryChange {
         /// The revision of the removal.
         revision: u64,
     },
-    /// The predecessor of an entry, for a [partial replica](crate::backend::Queue::predecessor).
+    /// The predecessor of an entry, for a [partial replica](crate::backend::QueueScope::Own).
     /// The replica removes all entries between the two, or all entries ahead if there is no
     /// predecessor.
     Predecessor {
@@ -330,8 +330,9 @@ impl QueueReplicaState {
                 let between = self.contenders.ahead_of(of).take_while(|shown| shown.position > from);
                 let gone: Vec<AttemptId> = between.map(|shown| shown.attempt).collect();
                 gone.into_iter().for_each(|attempt| self.remove(attempt, revision, wake_list));
+                // Any further entry may leave without reaching the head, which clears the replica.
                 if let Some(listed) = ahead
-                    && self.contenders.get(of).is_some()
+                    && self.contenders.get(of).is_some_and(|own| own.mode == Mode::Exclusive)
                     && self
                         .versions
                         .get(&listed.contender.attempt)

@@ -53,6 +53,7 @@ pub struct ReplicaTask<S: ReplicaSource> {
     pacer: WatchPacer,
     usage: Mutex<Usage>,
     stop_signal: Notify,
+    stopped: Notify,
     reload_signal: Notify,
     urgent_signal: Notify,
 }
@@ -122,6 +123,7 @@ impl<S: ReplicaSource> ReplicaTask<S> {
             pacer,
             usage: Mutex::new(usage),
             stop_signal: Notify::new(),
+            stopped: Notify::new(),
             reload_signal: Notify::new(),
             urgent_signal: Notify::new(),
         }
@@ -213,7 +215,24 @@ impl<S: ReplicaSource> ReplicaTask<S> {
         self.usage.lock().running
     }
 
+    /// Waits until the replica is no longer updated. So a caller can use the replica without a
+    /// handle, while other callers keep it running.
+    ///
+    /// # Cancel safety
+    /// Dropping the future has no effect.
+    pub async fn wait_stopped(&self) {
+        let stopped = self.stopped.notified();
+        if self.is_running() {
+            stopped.await;
+        }
+    }
+
     async fn run(self: Arc<Self>) {
+        self.update().await;
+        self.stopped.notify_waiters();
+    }
+
+    async fn update(&self) {
         let failure = tokio::select! {
             biased;
             () = self.closing.cancelled() => BackendError::session_ended("watch"),

@@ -20,12 +20,11 @@ mod replicas;
 mod reply;
 mod session;
 
-use std::future::{pending, ready};
 use std::time::Duration;
 
 use futures_util::Stream;
 
-pub use self::reply::{EnqueueReply, EntryRevision, LoadedQueue, QueueScope, UpdateReply};
+pub use self::reply::{EnqueueReply, EntryRevision, LoadedQueue, ReplicaScope, UpdateReply};
 pub use self::session::{NewSession, open_session};
 use super::replica::{EntryChange, RegisterState, WatchEvent};
 use crate::contract::backend_error::BackendError;
@@ -73,9 +72,7 @@ pub trait Store: Send + Sync + 'static {
     fn sweep(&self, is_awaited: bool) -> impl Request<Option<Duration>>;
 
     /// Waits for a reconnection since the previous wait ended. Only a single task calls this.
-    fn wait_reconnected(&self) -> impl Future<Output = ()> + Send {
-        pending()
-    }
+    fn wait_reconnected(&self) -> impl Future<Output = ()> + Send;
 
     /// Returns `true` if the watches [omit changes](super::replica::ReplicaSource::needs_polling).
     fn needs_polling(&self) -> bool {
@@ -104,35 +101,25 @@ pub trait Store: Send + Sync + 'static {
     fn entries(&self, queue: &KeyPath) -> impl Request<Vec<Entry>>;
 
     /// Loads a snapshot for a [replica](super::replica::ReplicaSource::load).
-    fn load_queue(&self, queue: &KeyPath, scope: QueueScope) -> impl Request<LoadedQueue>;
+    fn load_queue(&self, queue: &KeyPath, scope: ReplicaScope) -> impl Request<LoadedQueue>;
 
     /// Replaces the store's own cache, if `load_queue` reads a cache instead of the service.
-    fn reload(&self) -> impl Future<Output = ()> + Send {
-        ready(())
-    }
+    fn reload(&self) -> impl Future<Output = ()> + Send;
 
-    /// Returns the time until sessions that look dead stop blocking `mode`. Only a store without a
-    /// trusted clock needs this method.
-    fn pending_expiry(&self, _queue: &KeyPath, _mode: Mode) -> Option<Duration> {
-        None
-    }
+    /// Returns the time until sessions that look dead stop blocking `mode`. A store with a
+    /// trusted clock returns `None`.
+    fn pending_expiry(&self, queue: &KeyPath, mode: Mode) -> Option<Duration>;
 
     /// Opens the watch of a [replica](super::replica::ReplicaSource::watch). The watch also reports
     /// this session's own changes.
     fn watch_queue(
         &self,
         queue: &KeyPath,
-        scope: QueueScope,
+        scope: ReplicaScope,
     ) -> impl Stream<Item = WatchEvent<Vec<EntryChange>>> + Send;
 
     /// Returns the request that confirms a grant, if grants need a confirmation.
-    fn confirm_grant<'a>(
-        &'a self,
-        _queue: &'a KeyPath,
-        _attempt: AttemptId,
-    ) -> Option<GrantConfirmation<'a>> {
-        None
-    }
+    fn confirm_grant<'a>(&'a self, queue: &'a KeyPath, attempt: AttemptId) -> Option<GrantConfirmation<'a>>;
 
     /// Lists the [last segments](KeyPath::last_segment) of the non-empty queues, in any order.
     fn queues(&self, kind: KeyKind) -> impl Request<Vec<String>>;

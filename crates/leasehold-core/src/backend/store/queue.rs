@@ -2,11 +2,11 @@
 //!
 //! # Implementation
 //!
-//! 1. Changes and reads with values go to the store. Reads of contenders and waits use a replica.
-//! 2. Each reply raises the revision that later reads of the replicas wait for. The replica of
-//!    predecessors is raised only for changes of own entries, because it receives no others.
+//! 1. Changes and reads with values go to the store. Views and waits use a replica.
+//! 2. Each reply raises the revision that later reads of the replicas wait for. The replica of own
+//!    entries is raised only for changes of own entries, because it receives no others.
 //! 3. An entry that the store lacks is removed only from the replica of the whole queue. The
-//!    replica of predecessors must learn the new predecessor in the same step.
+//!    replica of own entries must learn the new predecessor in the same step.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,14 +15,15 @@ use async_trait::async_trait;
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
+use super::replicas::QueueTask;
 use super::session::SessionState;
-use super::{EnqueueReply, EntryRevision, QueueScope, Store, UpdateReply};
+use super::{EnqueueReply, EntryRevision, ReplicaScope, Store, UpdateReply};
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::contenders::{AttemptId, Mode};
 use crate::contract::key_path::KeyPath;
 use crate::contract::queue::{
-    EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation, NewEntry, Queue, UpdateEntry,
-    UpdateEntryOutcome, VisitContenders, WatchTarget, WithdrawOutcome,
+    EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation, NewEntry, Queue, QueueScope, UpdateEntry,
+    UpdateEntryOutcome, VisitContenders, WaitOutcome, WatchTarget, WithdrawOutcome,
 };
 
 pub(super) struct StoreQueue<S: Store> {
@@ -32,7 +33,7 @@ pub(super) struct StoreQueue<S: Store> {
 
 impl<S: Store> StoreQueue<S> {
     fn mark_changed(&self, EntryRevision { revision, is_own }: EntryRevision) {
-        let scopes = [QueueScope::Queue].into_iter().chain(is_own.then_some(QueueScope::Predecessors));
+        let scopes = [ReplicaScope::Whole].into_iter().chain(is_own.then_some(ReplicaScope::Own));
         for task in scopes.filter_map(|scope| self.session.replicas.find_queue(&self.path, scope)) {
             task.replica().require_revision(revision);
             task.poll_soon();
@@ -40,24 +41,23 @@ impl<S: Store> StoreQueue<S> {
     }
 
     fn mark_read(&self, entry: &Entry) {
-        if let Some(task) = self.session.replicas.find_queue(&self.path, QueueScope::Queue) {
+        if let Some(task) = self.session.replicas.find_queue(&self.path, ReplicaScope::Whole) {
             task.replica().require_revision(entry.version);
         }
     }
 
     fn mark_missing(&self, attempt: AttemptId) {
-        if let Some(task) = self.session.replicas.find_queue(&self.path, QueueScope::Queue) {
+        if let Some(task) = self.session.replicas.find_queue(&self.path, ReplicaScope::Whole) {
             task.replica().remove_entry(attempt);
         }
     }
 
-    async fn visit(&self, scope: QueueScope, visit: VisitContenders<'_>) -> Result<(), BackendError> {
-        let (task, limit) = (self.session.replicas.queue(&self.path, scope), self.session.request_timeout);
-        timeout(limit, task.handle().visit_contenders(visit)).await.unwrap_or_else(|_| {
-            let server = &self.session.server;
-            let message = format!("read of a queue: {server} did not return the queue within {limit:?}");
-            Err(BackendError::new(BackendErrorKind::Unavailable, message))
-        })
+    fn replica(&self, scope: QueueScope) -> QueueTask<S> {
+        let scope = match scope {
+            QueueScope::Whole => ReplicaScope::Whole,
+            QueueScope::Own(_) => ReplicaScope::Own,
+        };
+        self.session.replicas.queue(&self.path, scope)
     }
 }
 
@@ -70,7 +70,7 @@ impl<S: Store> Queue for StoreQueue<S> {
             EnqueueReply::Placed { order, version, len, contenders } => {
                 self.mark_changed(EntryRevision { revision: version, is_own: true });
                 if let Some(len) = len
-                    && let Some(task) = self.session.replicas.find_queue(&self.path, QueueScope::Queue)
+                    && let Some(task) = self.session.replicas.find_queue(&self.path, ReplicaScope::Whole)
                 {
                     task.require_len(order, len);
                 }
@@ -84,20 +84,17 @@ impl<S: Store> Queue for StoreQueue<S> {
         }
     }
 
-    async fn contenders(&self, visit: VisitContenders<'_>) -> Result<(), BackendError> {
-        self.visit(QueueScope::Queue, visit).await
+    async fn view(&self, scope: QueueScope, visit: VisitContenders<'_>) -> Result<(), BackendError> {
+        let (task, limit) = (self.replica(scope), self.session.request_timeout);
+        timeout(limit, task.handle().visit_contenders(visit)).await.unwrap_or_else(|_| {
+            let server = &self.session.server;
+            let message = format!("read of a queue: {server} did not return the queue within {limit:?}");
+            Err(BackendError::new(BackendErrorKind::Unavailable, message))
+        })
     }
 
-    async fn changed(&self, target: WatchTarget) -> Result<(), BackendError> {
-        self.session.replicas.queue(&self.path, QueueScope::Queue).changed(target).await
-    }
-
-    async fn predecessor(&self, visit: VisitContenders<'_>) -> Result<(), BackendError> {
-        self.visit(QueueScope::Predecessors, visit).await
-    }
-
-    async fn predecessor_changed(&self, target: WatchTarget) -> Result<(), BackendError> {
-        self.session.replicas.queue(&self.path, QueueScope::Predecessors).changed(target).await
+    async fn wait(&self, scope: QueueScope, target: WatchTarget) -> Result<WaitOutcome, BackendError> {
+        self.replica(scope).changed(target).await.map(|()| WaitOutcome::ReadAgain)
     }
 
     async fn withdraw(
@@ -153,7 +150,7 @@ impl<S: Store> Queue for StoreQueue<S> {
 
     async fn reload(&self) {
         self.session.store.reload().await;
-        let scopes = [QueueScope::Queue, QueueScope::Predecessors];
+        let scopes = [ReplicaScope::Whole, ReplicaScope::Own];
         let tasks = scopes.map(|scope| self.session.replicas.find_queue(&self.path, scope));
         join_all(tasks.iter().flatten().map(|task| task.reload())).await;
     }

@@ -7,7 +7,7 @@ use futures_util::Stream;
 use tokio_util::sync::CancellationToken;
 
 use super::expiry_sweeper::ExpirySweeper;
-use super::{QueueScope, Store};
+use super::{ReplicaScope, Store};
 use crate::backend::replica::{
     EntryChange, PathCache, QueueReplica, QueueSnapshot, RegisterReplica, RegisterState, ReplicaSource,
     ReplicaTask, WatchEvent, WatchPacer,
@@ -26,7 +26,7 @@ pub(super) struct Replicas<S: Store> {
     sweeper: Arc<ExpirySweeper>,
     closing: CancellationToken,
     pacer: WatchPacer,
-    /// Indexed by [`QueueScope`].
+    /// Indexed by [`ReplicaScope`].
     queues: [PathCache<ReplicaTask<QueueSource<S>>>; 2],
     registers: PathCache<ReplicaTask<RegisterSource<S>>>,
 }
@@ -42,7 +42,7 @@ impl<S: Store> Replicas<S> {
     }
 
     /// Returns the replica of a queue, and creates it if needed.
-    pub(super) fn queue(&self, path: &KeyPath, scope: QueueScope) -> QueueTask<S> {
+    pub(super) fn queue(&self, path: &KeyPath, scope: ReplicaScope) -> QueueTask<S> {
         self.queues[scope as usize].get_or_insert_with(path, || {
             let (store, sweeper) = (self.store.clone(), self.sweeper.clone());
             let source =
@@ -51,7 +51,7 @@ impl<S: Store> Replicas<S> {
         })
     }
 
-    pub(super) fn find_queue(&self, path: &KeyPath, scope: QueueScope) -> Option<QueueTask<S>> {
+    pub(super) fn find_queue(&self, path: &KeyPath, scope: ReplicaScope) -> Option<QueueTask<S>> {
         self.queues[scope as usize].find(path)
     }
 
@@ -78,7 +78,7 @@ pub(super) struct QueueSource<S> {
     store: Arc<S>,
     sweeper: Arc<ExpirySweeper>,
     path: KeyPath,
-    scope: QueueScope,
+    scope: ReplicaScope,
     entries_ahead: AtomicUsize,
 }
 

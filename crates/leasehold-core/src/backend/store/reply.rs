@@ -7,12 +7,13 @@ use crate::contract::contenders::Contenders;
 
 /// The part of a queue in a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum QueueScope {
+pub enum ReplicaScope {
     /// The whole queue.
-    Queue,
-    /// This session's entries and their [predecessors](crate::backend::Queue::predecessor). A store
-    /// may serve the whole queue instead.
-    Predecessors,
+    Whole,
+    /// This session's entries, in any mode, and their predecessors, as for
+    /// [`QueueScope::Own`](crate::backend::QueueScope::Own). A store may serve the whole queue
+    /// instead.
+    Own,
 }
 
 /// The reply to [`Store::enqueue`](super::Store::enqueue).

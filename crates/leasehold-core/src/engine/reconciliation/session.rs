@@ -23,7 +23,7 @@ use crate::contract::backend_error::BackendError;
 use crate::contract::contenders::{AttemptId, Mode};
 use crate::contract::key_path::{KeyKind, KeyPath};
 use crate::contract::queue::{
-    EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation, NewEntry, Queue, UpdateEntry,
+    EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation, NewEntry, Queue, QueueScope, UpdateEntry,
     UpdateEntryOutcome, VisitContenders, WaitOutcome, WatchTarget, WithdrawOutcome,
 };
 use crate::contract::session::{
@@ -176,34 +176,12 @@ impl Queue for ReconciledQueue {
         self.logins.tolerate(self.inner.enqueue(entry).await)
     }
 
-    async fn contenders(&self, visit: VisitContenders<'_>) -> Result<(), BackendError> {
-        self.logins.tolerate(self.reload_if_slow(self.inner.contenders(visit)).await)
+    async fn view(&self, scope: QueueScope, visit: VisitContenders<'_>) -> Result<(), BackendError> {
+        self.logins.tolerate(self.reload_if_slow(self.inner.view(scope, visit)).await)
     }
 
-    async fn changed(&self, target: WatchTarget) -> Result<(), BackendError> {
-        let notified = self.inner.changed(target);
-        self.logins.tolerate(
-            notified_or_outdated(notified, &self.beliefs, self.path.clone(), self.awaited(target)).await,
-        )
-    }
-
-    async fn predecessor(&self, visit: VisitContenders<'_>) -> Result<(), BackendError> {
-        self.logins.tolerate(self.reload_if_slow(self.inner.predecessor(visit)).await)
-    }
-
-    async fn predecessor_changed(&self, target: WatchTarget) -> Result<(), BackendError> {
-        let notified = self.inner.predecessor_changed(target);
-        self.logins.tolerate(
-            notified_or_outdated(notified, &self.beliefs, self.path.clone(), self.awaited(target)).await,
-        )
-    }
-
-    async fn wait_until_first(
-        &self,
-        attempt: AttemptId,
-        target: WatchTarget,
-    ) -> Result<WaitOutcome, BackendError> {
-        let notified = self.inner.wait_until_first(attempt, target);
+    async fn wait(&self, scope: QueueScope, target: WatchTarget) -> Result<WaitOutcome, BackendError> {
+        let notified = self.inner.wait(scope, target);
         self.logins.tolerate(
             notified_or_outdated(notified, &self.beliefs, self.path.clone(), self.awaited(target)).await,
         )

@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use super::state::{Contention, Idle};
 use crate::contract::backend_error::BackendError;
 use crate::contract::contenders::{AttemptId, Contenders};
-use crate::contract::queue::{Queue, UpdateEntry, UpdateEntryOutcome, WatchTarget};
+use crate::contract::queue::{Queue, QueueScope, UpdateEntry, UpdateEntryOutcome, WatchTarget};
 use crate::engine::Engine;
 use crate::engine::held::Held;
 use crate::engine::queue_entry::transient_backoff;
@@ -55,11 +55,11 @@ async fn wait_for_contender(engine: &Engine, queue: &dyn Queue, own: AttemptId) 
     loop {
         let changed = match read_contention(queue, own).await {
             Ok((true, _)) => return,
-            Ok((false, revision)) => queue.changed(WatchTarget::Queue { revision }).await,
+            Ok((false, revision)) => queue.wait(QueueScope::Whole, WatchTarget::Queue { revision }).await,
             Err(error) => Err(error),
         };
         match changed {
-            Ok(()) => backoff = transient_backoff(&engine.random_source),
+            Ok(_) => backoff = transient_backoff(&engine.random_source),
             Err(_) => sleep(backoff.next_delay()).await,
         }
     }
@@ -84,6 +84,6 @@ async fn read_contention(queue: &dyn Queue, own: AttemptId) -> Result<(bool, u64
         let others = contenders.iter().any(|contender| contender.attempt != own);
         seen = (others, contenders.revision());
     };
-    queue.contenders(visit).await?;
+    queue.view(QueueScope::Whole, visit).await?;
     Ok(seen)
 }

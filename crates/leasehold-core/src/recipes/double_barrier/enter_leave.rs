@@ -9,7 +9,7 @@ use crate::client::requests::Condition;
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::contenders::{AttemptId, Mode};
 use crate::contract::key_path::KeyPath;
-use crate::contract::queue::{Queue, UpdateEntry, WatchTarget};
+use crate::contract::queue::{Queue, QueueScope, UpdateEntry, WatchTarget};
 use crate::contract::session::{HeldEntry, RegisterWrite, RegisterWriteOutcome};
 use crate::engine::LiveSession;
 
@@ -58,7 +58,7 @@ impl PartySnapshot {
             snapshot.entries =
                 contenders.iter().map(|contender| (contender.attempt, contender.mode)).collect();
         };
-        queue.contenders(visit).await?;
+        queue.view(QueueScope::Whole, visit).await?;
         Ok(snapshot)
     }
 
@@ -146,7 +146,7 @@ impl PartyView {
                 self.cached_round = None;
                 changed
             }
-            changed = queue.changed(WatchTarget::Queue { revision }) => changed,
+            changed = queue.wait(QueueScope::Whole, WatchTarget::Queue { revision }) => changed.map(drop),
         }
     }
 }

@@ -24,7 +24,7 @@ use crate::client::coordinator::Coordinator;
 use crate::client::queue_watcher::{QueueStates, WatchScope, watch_queue};
 use crate::contract::fencing_token::FencingToken;
 use crate::contract::holder_info::HolderInfo;
-use crate::contract::queue::Entry;
+use crate::contract::queue::{Entry, QueueScope};
 use crate::engine::queue_entry::{EntryValue, ValueFormat};
 use crate::error::Error;
 
@@ -92,7 +92,7 @@ impl Election {
             let queue = live.session.queue(&path);
             async move {
                 let mut first = None;
-                queue.contenders(&mut |contenders| first = contenders.first()).await?;
+                queue.view(QueueScope::Whole, &mut |contenders| first = contenders.first()).await?;
                 let Some(first) = first else { return Ok(None) };
                 match queue.entry(first.attempt).await? {
                     Some(entry) => Ok(Some(entry)),

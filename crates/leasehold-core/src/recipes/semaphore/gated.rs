@@ -42,7 +42,7 @@ use crate::client::requests::Condition;
 use crate::contract::backend_error::BackendError;
 use crate::contract::contenders::Mode;
 use crate::contract::key_path::KeyPath;
-use crate::contract::queue::WatchTarget;
+use crate::contract::queue::{QueueScope, WatchTarget};
 use crate::contract::session_deadline::LossReason;
 use crate::engine::LiveSession;
 use crate::error::{Error, ErrorKind};
@@ -174,7 +174,7 @@ impl Condition for WaitForPermit {
         let queue = live.session.queue(&self.permits);
         let (mut admitted, mut revision) = (false, 0);
         queue
-            .contenders(&mut |contenders| {
+            .view(QueueScope::Whole, &mut |contenders| {
                 admitted = contenders.admits(self.mode);
                 revision = contenders.revision();
             })
@@ -182,7 +182,7 @@ impl Condition for WaitForPermit {
         if admitted {
             return Ok(Some(()));
         }
-        queue.changed(WatchTarget::Queue { revision }).await.map(|()| None)
+        queue.wait(QueueScope::Whole, WatchTarget::Queue { revision }).await.map(|_| None)
     }
 }
 

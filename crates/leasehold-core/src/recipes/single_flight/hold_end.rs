@@ -16,7 +16,7 @@ use crate::client::requests::Condition;
 use crate::contract::backend_error::BackendError;
 use crate::contract::contenders::{AttemptId, Contenders};
 use crate::contract::key_path::KeyPath;
-use crate::contract::queue::WatchTarget;
+use crate::contract::queue::{QueueScope, WatchTarget};
 use crate::engine::LiveSession;
 
 /// The condition that the first entry at the start of the wait is gone.
@@ -39,7 +39,7 @@ impl Condition for HoldEnd {
         let queue = live.session.queue(&self.path);
         let (mut revision, mut first) = (0, None);
         let mut visit = |view: &Contenders| (revision, first) = (view.revision(), view.first());
-        queue.contenders(&mut visit).await?;
+        queue.view(QueueScope::Whole, &mut visit).await?;
         let holder = match self.holder {
             Some(attempt) => queue.entry(attempt).await?,
             None => queue.entries().await?.into_iter().next(),
@@ -50,6 +50,6 @@ impl Condition for HoldEnd {
             Some(first) => WatchTarget::Entry { attempt: first.attempt, mode: first.mode, version: None },
             None => WatchTarget::Queue { revision },
         };
-        queue.changed(target).await.map(|()| None)
+        queue.wait(QueueScope::Whole, target).await.map(|_| None)
     }
 }

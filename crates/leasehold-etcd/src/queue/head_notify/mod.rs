@@ -1,8 +1,8 @@
 //! Direct notification of the waiter that reaches the head of a long queue.
 //!
 //! A replica receives every change of its queue. So each handoff costs two events per waiting
-//! session, although only one waiter is affected. If the queue is longer than four times a
-//! session's own entries, the session drops its replica and watches only its notification key.
+//! session, although only one waiter is affected. In a [long](super::wait_mode) queue, a
+//! session drops its replica and watches only its notification key.
 //!
 //! **Benefit.** On a machine with two cores, handoffs are 1.4 times as frequent as with replicas
 //! for 8 sessions, 3.4 times for 32, and 11 times for 128. Measured on 2026-12-23 with
@@ -57,7 +57,7 @@ pub(crate) mod notification;
 mod notification_key;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use leasehold_core::backend::replica::{Registration, WakeList};
@@ -74,6 +74,7 @@ use crate::queue::entry_watch;
 use crate::queue::key_pool::KeySlot;
 use crate::queue::keys::{self, Layout};
 use crate::queue::replica_source::ReplicaContext;
+use crate::queue::wait_mode::QueueLoad;
 
 const READ_QUEUE: &str = "read of a queue";
 
@@ -87,12 +88,8 @@ const NOTIFICATION_GRACE: Duration = Duration::from_millis(10);
 pub(crate) struct HeadWaiters {
     replica_context: ReplicaContext,
     layout: Layout,
-    /// Cloned by each handle of the queue, to count the handles.
-    handles: Arc<()>,
-    /// `true` if the queue was long at the last enqueue.
-    is_long: AtomicBool,
-    /// The last known number of keys that are not entries.
-    foreign_keys: AtomicUsize,
+    /// Kept here, because the watch task outlives the handles of a busy lock.
+    pub(super) load: Arc<QueueLoad>,
     /// `true` if the queue's flag was set when last seen.
     is_flagged: AtomicBool,
     /// `true` if the last deletion with a handoff failed.
@@ -135,46 +132,13 @@ impl HeadWaiters {
         Self {
             replica_context,
             layout,
-            handles: Arc::default(),
-            is_long: AtomicBool::new(false),
-            foreign_keys: AtomicUsize::new(0),
+            load: Arc::default(),
             is_flagged: AtomicBool::new(false),
             delete_failed: AtomicBool::new(false),
             state: Mutex::default(),
             entry_added: Notify::new(),
             listing_lock: tokio::sync::Mutex::default(),
         }
-    }
-
-    /// Returns the counter reference that each handle of the queue must keep.
-    pub(crate) fn handle(&self) -> Arc<()> {
-        self.handles.clone()
-    }
-
-    pub(crate) fn handle_count(&self) -> usize {
-        Arc::strong_count(&self.handles) - 1
-    }
-
-    /// Returns `true` if new waiters should use notifications.
-    pub(crate) fn is_long(&self) -> bool {
-        self.is_long.load(Ordering::Relaxed)
-    }
-
-    pub(crate) fn set_long(&self, is_long: bool) {
-        self.is_long.store(is_long, Ordering::Relaxed);
-    }
-
-    /// Returns `true` if a queue with `keys` keys, including the new entry, is long.
-    pub(crate) fn exceeds_replica_limit(&self, keys: usize, replica_limit: usize) -> bool {
-        // Foreign keys may have been deleted since they were counted.
-        let most = keys.saturating_sub(1);
-        let foreign_keys = self.foreign_keys.fetch_min(most, Ordering::Relaxed).min(most);
-        let limit = if self.is_long() { replica_limit / 2 } else { replica_limit };
-        keys - foreign_keys > limit
-    }
-
-    pub(crate) fn set_foreign_keys(&self, keys: usize) {
-        self.foreign_keys.store(keys, Ordering::Relaxed);
     }
 
     pub(crate) fn set_delete_failed(&self) {
@@ -312,13 +276,10 @@ impl HeadWaiters {
                 return Ok(());
             };
             let key = self.layout.entry_key(slot);
-            entry_watch::wait_deleted(
-                &self.replica_context,
-                &key,
-                order,
-                seen.version.is_none(),
-                |version| self.on_version_seen(seen.attempt, version),
-            )
+            entry_watch::watch(&self.replica_context, &key, order, seen.version.is_none(), |version| {
+                self.on_version_seen(seen.attempt, version);
+                true
+            })
             .await?;
             // The same transaction may have written a notification, and the two events can arrive
             // in either order.
