@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""Checks leasehold-core's imports: none points up a layer, and no cycle exceeds five files.
+"""Checks that no crate has an import cycle above five files, and no core import points up a layer.
 
-The table in the crate's lib.rs defines the layers and their order. A path counts as an import of
+The table in the core's lib.rs defines the layers and their order. A path counts as an import of
 the file that defines the item, also behind a re-export. Comments and tests do not count.
 The check does not see method calls: `coordinator.mutex(..)` needs no import of `recipes`.
 
@@ -17,17 +17,17 @@ SUPERVISE = SOURCES.parents[2] / "leasehold-cli/src/supervise"
 BELOW_SUPERVISE = {"exit", "output"}
 MAX_CYCLE = 5
 USE = re.compile(r"^ *(?:pub(?:\(.*?\))? )?use ([^;]+);", re.M)
-TEST_MODULE = re.compile(r"^#\[cfg\((?:any\()?test\b.*\n(?:#.*\n)*(?:pub\S* )?mod \w+(?:;| \{(?s:.*?)^\})", re.M)
+TEST_MODULE = re.compile(r"^#\[cfg\((?:(?:any|all)\()?test\b.*\n(?:#.*\n)*(?:pub\S* )?mod \w+(?:;| \{(?s:.*?)^\})", re.M)
 
 
-def read_modules(module=()):
+def read_modules(sources, module=()):
     """Yields the path and the code of a module, and of each module below it."""
-    base = SOURCES.joinpath(*module)
-    file = next(file for file in (base / "lib.rs", base / "mod.rs", base.with_suffix(".rs")) if file.exists())
+    base = sources.joinpath(*module)
+    file = next(file for file in (base / "lib.rs", base / "main.rs", base / "mod.rs", base.with_suffix(".rs")) if file.exists())
     code = TEST_MODULE.sub("", re.sub(r"(?m)^ *//.*\n", "", file.read_text()))
     yield module, code
     for child in re.findall(r"\bmod (\w+);", code):
-        yield from read_modules((*module, child))
+        yield from read_modules(sources, (*module, child))
 
 
 def used_paths(code):
@@ -72,10 +72,19 @@ def reachable(imports, start):
     return found
 
 
+def read_imports(sources):
+    modules = dict(read_modules(sources))
+    return {module: imports_of(modules, module) for module in modules if module}
+
+
+def cycles_in(imports):
+    reach = {module: reachable(imports, module) for module in imports}
+    return {frozenset(other for other in reach[module] if module in reach[other]) for module in imports}
+
+
 def main():
     layers = re.findall(r"(?m)^//! \| `(\w+)` \|", (SOURCES / "lib.rs").read_text())
-    modules = dict(read_modules())
-    imports = {module: imports_of(modules, module) for module in modules if module}
+    imports = read_imports(SOURCES)
     if unknown := {module[0] for module in imports} - set(layers):
         sys.exit(f"missing in the table of layers in lib.rs: {', '.join(sorted(unknown))}")
 
@@ -86,11 +95,11 @@ def main():
         for target in targets
         if layers.index(target[0]) > layers.index(module[0])
     ]
-    reach = {module: reachable(imports, module) for module in imports}
-    cycles = {frozenset(other for other in reach[module] if module in reach[other]) for module in imports}
+    crates = sorted(SOURCES.parents[1].iterdir())
+    cycles = [(crate.name, cycle) for crate in crates for cycle in cycles_in(read_imports(crate / "src"))]
     problems += [
-        f"{len(cycle)} files import each other: {', '.join(sorted(map(name, cycle)))}"
-        for cycle in cycles
+        f"{len(cycle)} files of {crate} import each other: {', '.join(sorted(map(name, cycle)))}"
+        for crate, cycle in cycles
         if len(cycle) > MAX_CYCLE
     ]
     problems += [
@@ -100,7 +109,8 @@ def main():
     ]
     if problems:
         sys.exit("\n".join(sorted(problems)))
-    print(f"{len(imports)} files, no import points up, the largest cycle has {max(map(len, cycles))} files")
+    largest = max(len(cycle) for _, cycle in cycles)
+    print(f"{len(crates)} crates, no import points up, the largest cycle has {largest} files")
 
 
 if __name__ == "__main__":

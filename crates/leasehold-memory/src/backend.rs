@@ -16,14 +16,11 @@ use crate::connection::network::Network;
 use crate::connection::{CallContext, Connection};
 use crate::error::unavailable;
 use crate::service::shared::SharedService;
-use crate::service::state::ServiceState;
+use crate::service::state::{MAX_VALUE_BYTES, ServiceState};
 use crate::session::{MemorySession, RenewalTask};
 
 /// The shortest TTL. Below this, the local deadline's margin would leave too little time.
 pub(crate) const MIN_TTL: Duration = Duration::from_millis(100);
-
-/// The largest value of an entry or a register.
-pub(crate) const MAX_VALUE_BYTES: usize = 1024 * 1024;
 
 /// A connection to a [`MemoryService`](crate::MemoryService).
 ///

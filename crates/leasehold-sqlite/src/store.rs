@@ -49,7 +49,7 @@ pub struct SqliteStore {
 
 impl SqliteStore {
     /// The version of the stored data.
-    pub const FORMAT: u32 = 1;
+    pub const FORMAT: u32 = crate::database::FORMAT;
 
     /// Opens the file. Returns the store and its task, for
     /// [`open_session`](leasehold_core::backend::store::open_session).

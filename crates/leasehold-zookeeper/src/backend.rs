@@ -15,7 +15,7 @@ use zookeeper_client::{Client, CreateMode, Error};
 use crate::config::{self, Sharing, ZooKeeperConfig};
 use crate::connection::acl::AclPolicy;
 use crate::connection::ensemble::Ensemble;
-use crate::connection::{self, ClientOwnership, Connection};
+use crate::connection::{self, ClientOwnership, Connection, MAX_VALUE_BYTES};
 use crate::diagnostics;
 use crate::error::{self, Idempotency};
 use crate::queue::layout;
@@ -23,10 +23,6 @@ use crate::session::ZooKeeperSession;
 use crate::session::extra_client::Dialer;
 use crate::session::renewal;
 use crate::session::renewal_window::RenewalWindow;
-
-/// The default request limit (`jute.maxbuffer`, 1 MiB minus a byte), minus room for paths and ACLs.
-/// A server silently closes the connection on a larger request.
-pub(crate) const MAX_VALUE_BYTES: usize = 0xf_ffff - 8 * 1024;
 
 /// The maximum time to diagnose a failure to open a session.
 const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(1);

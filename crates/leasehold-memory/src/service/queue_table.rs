@@ -9,9 +9,8 @@ use leasehold_core::backend::{
     HeldEntry, KeyPath, NewEntry, UpdateEntry, UpdateEntryOutcome, WithdrawOutcome,
 };
 
-use crate::backend::MAX_VALUE_BYTES;
 use crate::service::events::{EntryEventKind, RemovalReason};
-use crate::service::state::{ServiceState, Topic};
+use crate::service::state::{MAX_VALUE_BYTES, ServiceState, Topic};
 
 /// A non-empty queue. Empty queues have no record.
 #[derive(Debug, Default, Clone)]

@@ -6,8 +6,7 @@ use leasehold_core::backend::{
     BackendError, DeleteOutcome, KeyPath, RegisterWrite, RegisterWriteOutcome, VersionedValue,
 };
 
-use crate::backend::MAX_VALUE_BYTES;
-use crate::service::state::{ServiceState, Topic};
+use crate::service::state::{MAX_VALUE_BYTES, ServiceState, Topic};
 
 impl ServiceState {
     /// Returns a register's version, or 0 if the register is absent.

@@ -21,6 +21,9 @@ use crate::service::events::{EntryEvent, RemovalReason};
 use crate::service::queue_table::QueueRecord;
 use crate::service::undo_log::UndoLog;
 
+/// The largest value of an entry or a register.
+pub(crate) const MAX_VALUE_BYTES: usize = 1024 * 1024;
+
 #[derive(Clone)]
 pub(crate) struct SessionRecord {
     pub(crate) ttl: Duration,

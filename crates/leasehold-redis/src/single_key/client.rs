@@ -13,7 +13,8 @@ use leasehold_core::{Error, ErrorKind};
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 
-use super::lock::{BACKEND, SingleKeyLock};
+use super::held::BACKEND;
+use super::lock::SingleKeyLock;
 use crate::config::{RedisConfig, Servers};
 use crate::connection::Connection;
 use crate::connection::dialer::Dialer;

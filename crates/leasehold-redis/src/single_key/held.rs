@@ -11,7 +11,7 @@ use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::lock::BACKEND;
+pub(super) const BACKEND: &str = "redis";
 
 /// A handle for observing the hold of a [`SingleKeyLock`](super::SingleKeyLock). Owned, `'static`
 /// and cheap to clone. Its methods need no runtime.

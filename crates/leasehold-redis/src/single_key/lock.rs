@@ -11,10 +11,8 @@ use tokio::sync::{Mutex, Notify, oneshot};
 use super::acquisition::{AcquireTimeout, Acquisition};
 use super::client::SingleKeyClient;
 use super::guard::SingleKeyGuard;
-use super::held::SingleKeyHeld;
+use super::held::{BACKEND, SingleKeyHeld};
 use crate::backend::MIN_TTL;
-
-pub(super) const BACKEND: &str = "redis";
 
 /// The same interval as in redis-py.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -29,8 +29,10 @@ use rusqlite::{Connection, ErrorCode, OpenFlags};
 
 use super::location;
 use super::session_files::{FileId, SessionFiles};
-use crate::SqliteStore;
 use crate::error::{DAMAGED, Failure, Result};
+
+/// The version of `schema.sql`.
+pub(crate) const FORMAT: u32 = 1;
 
 /// The mark of our files in SQLite's header.
 const APPLICATION_ID: i64 = u32::from_be_bytes(*b"Lhld") as i64;
@@ -230,7 +232,7 @@ fn connect(path: &Path, has_log: bool) -> Result<Connection> {
     connection.execute_batch("PRAGMA fullfsync = ON; PRAGMA synchronous = FULL")?;
     // A long read of another program inflates the log.
     connection.query_row("PRAGMA journal_size_limit = 4194304", [], |_| Ok(()))?;
-    let (schema, format) = (include_str!("../schema.sql"), SqliteStore::FORMAT);
+    let (schema, format) = (include_str!("../schema.sql"), FORMAT);
     match connection.query_row("PRAGMA user_version", [], |row| row.get::<_, i64>(0))? {
         // The header is written before there is a log, so `is_ours` finds the id.
         0 => connection.execute_batch(&format!(

@@ -28,6 +28,7 @@ use tokio::sync::{Mutex, oneshot};
 use tokio::time::timeout;
 
 use self::file::DatabaseFile;
+pub(crate) use self::file::FORMAT;
 pub(crate) use self::transaction::Transaction;
 use crate::error::{Failure, Result};
 

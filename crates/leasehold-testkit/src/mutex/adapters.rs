@@ -9,7 +9,10 @@ use leasehold_core::cohort::CohortConfig;
 use leasehold_core::{Coordinator, Error, Guard, Held};
 
 use self::MutexAdapter::{AsCohort, AsElection, AsMutex, AsSemaphore, AsWriteLock};
-use crate::fixture::Release;
+use crate::fixture::{Fixture, Release};
+
+/// A fixture with nodes that lock through the adapter.
+pub(super) type MutexFixture = Fixture<MutexNode>;
 
 /// A recipe that grants a name to one holder at a time, in FIFO order. The mutex suite runs with
 /// each adapter.

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::MutexFixture;
+use super::adapters::MutexFixture;
 use crate::fixture::{
     SHORT_TIMEOUT, acquire_and_release, assert_timed_out, joined, release_when_granted, soon, spawn,
 };

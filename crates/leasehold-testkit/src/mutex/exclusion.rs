@@ -6,7 +6,7 @@ use leasehold_core::{FencingToken, LossReason};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::MutexFixture;
+use super::adapters::MutexFixture;
 use crate::fixture::{ExclusionChecker, WATCH_SETUP_TIME, release_when_granted, soon, spawn, wait_until};
 
 pub(super) async fn many_contenders_one_holder(fixture: MutexFixture) {

@@ -5,8 +5,7 @@ use leasehold_core::{Error, ErrorKind, LossReason};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-use super::MutexFixture;
-use super::adapters::{AdapterGuard, MutexNode};
+use super::adapters::{AdapterGuard, MutexFixture, MutexNode};
 use crate::fixture::{
     ExclusionChecker, TEST_TIMEOUT, acquire_and_release, assert_fails, granted, joined, release_when_granted,
     soon, spawn, wait_until,

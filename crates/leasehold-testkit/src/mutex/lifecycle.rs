@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasehold_core::observability::SessionState;
 use leasehold_core::{ErrorKind, LossReason};
 
-use super::MutexFixture;
+use super::adapters::MutexFixture;
 use crate::fixture::{assert_fails, granted, join_thread, release_when_granted, soon, spawn};
 
 pub(super) async fn a_shutdown_waits_for_the_work_and_hands_over(fixture: MutexFixture) {

@@ -6,7 +6,7 @@ use leasehold_core::backend::EnqueueStatus;
 use leasehold_core::{ErrorKind, LossReason};
 use tokio::time::sleep;
 
-use super::MutexFixture;
+use super::adapters::MutexFixture;
 use crate::fixture::{
     acquire_and_release, assert_fails, assert_lost_with_session, granted, join_thread, joined,
     release_when_granted, soon, spawn,

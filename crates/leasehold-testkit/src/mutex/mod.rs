@@ -25,10 +25,7 @@ use futures::future::LocalBoxFuture;
 
 use crate::contract::TestService;
 use crate::fixture::Fixture;
-use adapters::{MutexAdapter, MutexNode};
-
-/// A fixture with nodes that lock through the adapter.
-type MutexFixture = Fixture<MutexNode>;
+use adapters::{MutexAdapter, MutexFixture, MutexNode};
 
 /// A case of the mutex suite.
 pub struct MutexCase {

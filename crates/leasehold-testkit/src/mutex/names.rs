@@ -2,7 +2,7 @@
 
 use leasehold_core::ErrorKind;
 
-use super::MutexFixture;
+use super::adapters::MutexFixture;
 
 pub(super) async fn bad_names_are_refused(fixture: MutexFixture) {
     let node = fixture.node().await;

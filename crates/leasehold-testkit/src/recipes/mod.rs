@@ -27,8 +27,10 @@ pub mod rw_lock;
 pub mod semaphore;
 pub mod shared_guard;
 pub mod single_flight;
+mod table;
 
 use crate::conformance::Case;
+pub(crate) use table::table;
 
 /// The suites by name.
 pub static SUITES: [(&str, &[Case]); 20] = [
@@ -53,24 +55,3 @@ pub static SUITES: [(&str, &[Case]); 20] = [
     ("shared_guard", shared_guard::CASES),
     ("single_flight", single_flight::CASES),
 ];
-
-/// Defines a recipe's `CASES`. Each name may be followed by the proven behaviours in brackets and a
-/// required capability in braces. A module in front of the name is not part of the case's name.
-macro_rules! table {
-    ($($module:ident::$case:ident $([$($behaviour:literal),*])? $({$($requirement:tt)*})?)+) => {
-        $(use $module::$case;)+
-        $crate::recipes::table! { $($case $([$($behaviour),*])? $({$($requirement)*})?)+ }
-    };
-    ($($case:ident $([$($behaviour:literal),*])? $({$($requirement:tt)*})?)*) => {
-        /// All cases.
-        pub const CASES: &[$crate::conformance::Case] = &[$($crate::conformance::Case {
-            name: stringify!($case),
-            clauses: "",
-            behaviours: &[$($($behaviour),*)?],
-            requires: $crate::conformance::requirement!($($($requirement)*)?),
-            run: $crate::conformance::body!($case, Into::into),
-        }),*];
-    };
-}
-
-pub(crate) use table;

@@ -18,6 +18,7 @@
 //!    [`Indeterminate`](BackendErrorKind::Indeterminate).
 
 pub(crate) mod acl;
+mod continuity;
 pub(crate) mod ensemble;
 #[cfg(feature = "tls")]
 pub(crate) mod tls;
@@ -29,19 +30,26 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures::FutureExt;
 use leasehold_core::backend::sync::Mutex;
 use leasehold_core::backend::{BackendError, BackendErrorKind, LivenessCell, LossReason};
 use tokio_util::sync::CancellationToken;
 use zookeeper_client::{Acls, Client, CreateMode, CreateOptions, Error, SessionState, StateWatcher};
 
 use self::acl::AclPolicy;
+pub(crate) use self::continuity::Continuity;
 use self::watches::Watches;
 use crate::error::{self, Idempotency};
 use crate::queue::attempts::AttemptTable;
 use crate::queue::layout::{Directory, Layout};
 use crate::session::cleanup;
 use crate::session::extra_client::{self, Dialer, SessionCloser};
+
+/// The default request limit (`jute.maxbuffer`, 1 MiB minus a byte), minus room for paths and ACLs.
+/// A server silently closes the connection on a larger request.
+pub(crate) const MAX_VALUE_BYTES: usize = 0xf_ffff - 8 * 1024;
+
+/// The maximum number of concurrent requests for a single listing.
+pub(crate) const MAX_IN_FLIGHT: usize = 64;
 
 pub(crate) enum ClientOwnership {
     /// Created by the backend, and closed with the session.
@@ -184,21 +192,6 @@ impl Connection {
         {
             *unfinished() = None;
         }
-    }
-}
-
-/// Tells whether a client has kept its connection since a moment.
-#[derive(Debug, Clone)]
-pub(crate) struct Continuity(StateWatcher);
-
-impl Continuity {
-    pub(crate) fn from_now(client: &Client) -> Self {
-        Self(client.state_watcher())
-    }
-
-    /// The client reports a disconnection before any reply or event of the next connection.
-    pub(crate) fn is_unbroken(&self) -> bool {
-        self.0.clone().changed().now_or_never().is_none()
     }
 }
 

@@ -35,9 +35,8 @@ use self::handoff::Handoff;
 use self::layout::{Directory, Layout, NodeName};
 use self::listing::{Listing, as_unsigned, order};
 use self::reader::QueueReader;
-use crate::backend::MAX_VALUE_BYTES;
-use crate::connection::{Connection, Request};
-use crate::session::{MAX_IN_FLIGHT, cleanup};
+use crate::connection::{Connection, MAX_IN_FLIGHT, MAX_VALUE_BYTES, Request};
+use crate::session::cleanup;
 
 pub(crate) struct ZooKeeperQueue {
     pub(crate) connection: Arc<Connection>,

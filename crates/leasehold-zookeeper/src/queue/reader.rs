@@ -21,11 +21,10 @@ use leasehold_core::backend::sync::Mutex;
 use tokio::sync::oneshot;
 use zookeeper_client::{Client, Error};
 
-use crate::connection::{Connection, Continuity};
+use crate::connection::{Connection, Continuity, MAX_IN_FLIGHT};
 use crate::queue::attempts::CreateStatus;
 use crate::queue::layout::{Directory, Layout, NodeName};
 use crate::queue::listing::{Children, Listing};
-use crate::session::MAX_IN_FLIGHT;
 
 type ListResult = Result<Arc<Listing>, Error>;
 

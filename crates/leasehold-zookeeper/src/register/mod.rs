@@ -30,9 +30,8 @@ use leasehold_core::backend::{
 };
 use zookeeper_client::Error;
 
-use crate::backend::MAX_VALUE_BYTES;
 use crate::connection::watches::{InitialState, NodeEvent, WatchKind};
-use crate::connection::{Connection, Request, watch_retry};
+use crate::connection::{Connection, MAX_VALUE_BYTES, Request, watch_retry};
 use crate::queue::enqueue::commit;
 use crate::queue::listing::as_unsigned;
 use layout::RegisterNode;

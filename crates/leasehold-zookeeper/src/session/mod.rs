@@ -18,14 +18,11 @@ use leasehold_core::backend::{
 };
 use zookeeper_client::Error;
 
-use crate::connection::{Connection, Request};
+use crate::connection::{Connection, MAX_IN_FLIGHT, Request};
 use crate::queue::ZooKeeperQueue;
 use crate::queue::layout::{Directory, parse_node};
 use crate::queue::listing::Children;
 use crate::register::{self, Registers};
-
-/// The maximum number of concurrent requests for a single listing.
-pub(crate) const MAX_IN_FLIGHT: usize = 64;
 
 pub(crate) struct ZooKeeperSession {
     connection: Arc<Connection>,

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use leasehold_core::backend::KeyKind;
 use leasehold_core::{ErrorKind, LossReason};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::*;
+use super::helpers::*;
 use crate::fixture::{
     Fixture, SHORT_TIMEOUT, TEST_TIMEOUT, assert_fails, assert_fails_for, assert_lost_with_session,
     assert_timed_out, soon, spawn,

@@ -1,11 +1,13 @@
 //! Cases for `lead`, the loop that campaigns and runs the leader's work.
 
+use leasehold_core::backend::KeyKind;
 use leasehold_core::backend::sync::Mutex;
-use leasehold_core::{ErrorKind, LossReason};
+use leasehold_core::{Election, Error, ErrorKind, Held, LossReason};
 use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use super::*;
+use super::helpers::*;
 use crate::fixture::{Fixture, QUIET_PERIOD, TEST_TIMEOUT, assert_fails, joined, soon, spawn};
 
 /// Spawns a `lead` that shuts down when `stop` is cancelled.

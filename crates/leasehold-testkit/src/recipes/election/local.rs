@@ -4,10 +4,11 @@ use std::future::pending;
 use std::pin::pin;
 
 use futures::poll;
-use leasehold_core::{ErrorKind, FencingToken, LossReason};
+use leasehold_core::backend::KeyKind;
+use leasehold_core::{Coordinator, ErrorKind, FencingToken, LossReason};
 
-use super::*;
-use crate::fixture::{Fixture, TEST_TIMEOUT, assert_fails, assert_pending, joined};
+use super::helpers::*;
+use crate::fixture::{Fixture, TEST_TIMEOUT, assert_fails, assert_pending, joined, soon, spawn};
 
 /// Returns the token of the leadership of `node`, as a new handle reports it.
 fn own_token(node: &Coordinator) -> Option<FencingToken> {

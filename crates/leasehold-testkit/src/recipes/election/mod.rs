@@ -18,21 +18,13 @@
 //! * Every handle of a coordinator knows whether the coordinator leads, and can wait until then.
 
 mod campaigning;
+mod helpers;
 mod leading;
 mod local;
 mod values;
 mod watching;
 
-use std::sync::Arc;
-
-use leasehold_core::backend::KeyKind;
-use leasehold_core::backend::sync::Mutex as SyncMutex;
-use leasehold_core::election::{Candidate, LeaderStream};
-use leasehold_core::{Coordinator, Election, Error, Held, Leadership};
-use tokio::task::JoinHandle;
-
 use super::table;
-use crate::fixture::{Observer, granted, next_matching, soon, spawn};
 
 table! {
     campaigning::next_candidate_leads_after_crash_expiry_or_release [50]
@@ -62,62 +54,4 @@ table! {
     local::a_lost_guard_does_not_hide_the_next_leadership
     local::an_unfinished_campaign_does_not_lead
     local::the_wait_for_the_leadership_ends_at_a_shutdown
-}
-
-/// The name of the election in all cases.
-const NAME: &str = "one";
-
-fn election(node: &Coordinator) -> Election {
-    node.election(NAME)
-}
-
-async fn become_leader(node: &Coordinator, value: &'static str) -> Leadership {
-    soon("the candidate is elected", election(node).campaign(value)).await.expect("elected")
-}
-
-fn spawn_campaign(node: &Coordinator, value: &'static str) -> JoinHandle<Result<Leadership, Error>> {
-    let election = election(node);
-    spawn(async move { election.campaign(value).await })
-}
-
-async fn wait_until_elected(standing: JoinHandle<Result<Leadership, Error>>) -> Leadership {
-    granted("the next leads", standing).await
-}
-
-async fn wait_for_candidates(observer: &Observer, count: usize) {
-    observer.wait_for_len_of(KeyKind::Election, NAME, count).await;
-}
-
-/// Returns the next state. Panics if the stream has ended.
-async fn next(stream: &mut LeaderStream) -> Option<Candidate> {
-    soon("a state is delivered", stream.next()).await.expect("the stream goes on")
-}
-
-/// Waits until the stream yields a leader with `value`, or no leader if `value` is `None`.
-async fn wait_for_leader(stream: &mut LeaderStream, value: Option<&str>) -> Option<Candidate> {
-    let has_value =
-        |state: &Option<Candidate>| state.as_ref().map(Candidate::value) == value.map(str::as_bytes);
-    next_matching(stream, &format!("{value:?} is shown"), has_value).await
-}
-
-/// All leaderships so far, in order.
-///
-/// A leadership becomes held only at its grant. So if no earlier leadership is held at any grant,
-/// two leaderships are never held at once.
-#[derive(Clone, Default)]
-struct LeaderHistory(Arc<SyncMutex<Vec<Held>>>);
-
-impl LeaderHistory {
-    fn record(&self, leadership: &Leadership) {
-        let mut before = self.0.lock();
-        for (nth, held) in before.iter().enumerate() {
-            assert!(!held.is_held(), "leadership {nth} of {} is still held", before.len());
-            assert!(leadership.fencing_token() > held.fencing_token(), "tokens rise");
-        }
-        before.push(leadership.held());
-    }
-
-    fn count(&self) -> usize {
-        self.0.lock().len()
-    }
 }

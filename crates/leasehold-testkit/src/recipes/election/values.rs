@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use leasehold_core::{ErrorKind, LossReason};
+use leasehold_core::election::LeaderStream;
+use leasehold_core::{Coordinator, ErrorKind, LossReason};
 use tokio::time::sleep;
 
-use super::*;
+use super::helpers::*;
 use crate::fixture::{Fixture, assert_fails, joined, soon, spawn};
 use crate::polls::{poll_counts, poll_times};
 

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use leasehold_core::{ErrorKind, FencingToken};
+use leasehold_core::election::Candidate;
+use leasehold_core::{Coordinator, ErrorKind, FencingToken};
 use tokio::time::sleep;
 
-use super::*;
+use super::helpers::*;
 use crate::fixture::{Fixture, TEST_TIMEOUT, assert_fails, joined, soon, spawn};
 use crate::polls::poll_times;
 

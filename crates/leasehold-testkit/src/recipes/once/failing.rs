@@ -9,7 +9,7 @@ use leasehold_core::backend::KeyKind;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
-use super::{Runner, expect_completed, run};
+use super::helpers::{Runner, expect_completed, run};
 use crate::fixture::{Fixture, assert_fails_for, assert_pending, joined, soon, spawn};
 use crate::polls::{poll_counts, poll_times};
 

@@ -7,7 +7,7 @@ use leasehold_core::{Coordinator, ErrorKind};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::sleep;
 
-use super::{Runner, expect_completed, run};
+use super::helpers::{Runner, expect_completed, run};
 use crate::fixture::{Fixture, TEST_TIMEOUT, assert_fails, joined, soon, spawn};
 
 /// The errors of a run that a fault interrupts.

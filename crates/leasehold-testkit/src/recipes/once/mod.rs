@@ -19,19 +19,12 @@
 
 mod failing;
 mod fault_injection;
+mod helpers;
 mod occurrences;
 mod records;
 mod running;
 
-use std::convert::Infallible;
-
-use bytes::Bytes;
-use leasehold_core::once::{Completion, JobResult};
-use leasehold_core::{Coordinator, Once};
-use tokio::sync::oneshot;
-
 use super::table;
-use crate::fixture::{joined, soon, spawn};
 
 table! {
     running::one_of_many_callers_runs_the_work {if conditional_writes}
@@ -54,54 +47,4 @@ table! {
     fault_injection::a_shutdown_waits_for_the_run {if conditional_writes}
     fault_injection::a_completion_over_lost_replies {if conditional_writes}
     running::bad_names_and_results_are_refused {if conditional_writes}
-}
-
-type RunResult = Result<Completion, leasehold_core::Error>;
-
-/// Runs work that cannot fail.
-async fn run<R: JobResult>(once: &Once, work: impl Future<Output = R>) -> RunResult {
-    let Ok(completion) = once.run(|_held| async { Ok::<_, Infallible>(work.await) }).await?;
-    Ok(completion)
-}
-
-/// Asserts that `once` is already completed, and returns the completion.
-async fn expect_completed(once: &Once) -> Completion {
-    let done = run::<Bytes>(once, async { panic!("completed work ran again") });
-    let done = soon("the result is handed over", done).await.expect("done");
-    assert!(!done.ran_here());
-    assert_eq!(once.completion().await.expect("read").as_ref(), Some(&done));
-    done
-}
-
-/// A run of `billing` that waits until the case supplies the result.
-struct Runner {
-    begun: oneshot::Receiver<leasehold_core::Held>,
-    finish: oneshot::Sender<&'static str>,
-    running: tokio::task::JoinHandle<RunResult>,
-}
-
-impl Runner {
-    fn start(node: &Coordinator) -> Self {
-        let once = node.once("billing");
-        let (begun, beginning) = oneshot::channel();
-        let (go_on, going_on) = oneshot::channel::<&str>();
-        let running = spawn(async move {
-            let ran = once.run(|held| async move {
-                let _ = begun.send(held);
-                Ok::<_, Infallible>(going_on.await.expect("the case goes on"))
-            });
-            ran.await.map(|Ok(done)| done)
-        });
-        Self { begun: beginning, finish: go_on, running }
-    }
-
-    async fn wait_until_started(&mut self) -> leasehold_core::Held {
-        soon("the work begins", &mut self.begun).await.expect("begun")
-    }
-
-    /// Lets the work return `with`, and waits for the run to end.
-    async fn finish_with(self, with: &'static str) -> RunResult {
-        let _ = self.finish.send(with);
-        joined("the run ends", self.running).await
-    }
 }

@@ -2,7 +2,7 @@
 
 use futures::future::join_all;
 
-use super::{expect_completed, run};
+use super::helpers::{expect_completed, run};
 use crate::fixture::{Fixture, soon};
 
 pub(super) async fn occurrences_do_not_block_each_other(fixture: Fixture) {

@@ -10,7 +10,7 @@ use leasehold_core::config::HolderInfo;
 use leasehold_core::once::OccurrenceState;
 use leasehold_core::{ErrorKind, Once};
 
-use super::{Runner, expect_completed, run};
+use super::helpers::{Runner, expect_completed, run};
 use crate::fixture::{Fixture, assert_fails_for, soon, wait_until, write_raw};
 
 /// Returns the name of each occurrence, and a word for its state.

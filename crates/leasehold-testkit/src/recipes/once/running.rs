@@ -9,7 +9,7 @@ use futures::future::join_all;
 use leasehold_core::{ErrorKind, Once};
 use tokio::time::sleep;
 
-use super::{Runner, expect_completed, run};
+use super::helpers::{Runner, expect_completed, run};
 use crate::fixture::{Fixture, TEST_TIMEOUT, assert_fails_for, joined, soon, spawn};
 
 pub(super) async fn one_of_many_callers_runs_the_work(fixture: Fixture) {

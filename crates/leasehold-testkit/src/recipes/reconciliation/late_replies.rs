@@ -10,7 +10,7 @@ use leasehold_core::{Coordinator, Held};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-use super::NAME;
+use super::helpers::NAME;
 use super::scenario::{Scenario, run_scenarios};
 use crate::contract::TestService;
 use crate::fixture::{Fixture, WATCH_SETUP_TIME, granted, joined, soon, spawn};

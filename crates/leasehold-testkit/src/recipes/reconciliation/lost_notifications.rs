@@ -7,8 +7,8 @@ use leasehold_core::admin::Recipe;
 use leasehold_core::backend::KeyKind;
 use tokio::time::sleep;
 
+use super::helpers::{NAME, expect_entry_removed, lingering_cohort, wait_for_leader, wait_for_members};
 use super::scenario::{Scenario, run_scenarios};
-use super::{NAME, expect_entry_removed, lingering_cohort, wait_for_leader, wait_for_members};
 use crate::contract::TestService;
 use crate::fixture::{
     Fixture, WATCH_SETUP_TIME, acquire_and_release, granted, release_when_granted, soon, spawn,

@@ -18,6 +18,7 @@
 //! A case runs several *scenarios* concurrently, so that they share a fault and its waiting time.
 //! The workspace's tests check the limit of one TTL with a paused clock.
 
+mod helpers;
 mod late_replies;
 mod lost_notifications;
 mod ownership;
@@ -27,15 +28,7 @@ mod scenario;
 mod skipped_events;
 mod slow_enqueue;
 
-use std::time::Duration;
-
-use leasehold_core::cohort::CohortConfig;
-use leasehold_core::election::LeaderStream;
-use leasehold_core::group::MemberStream;
-use leasehold_core::{Held, LossReason};
-
 use super::table;
-use crate::fixture::{next_matching, soon};
 
 table! {
     restored_holds::holds_after_a_restore [77, 78]
@@ -45,34 +38,4 @@ table! {
     late_replies::late_replies_of_the_former_server [77, 80, 81]
     ownership::owned_entries_stay [79]
     skipped_events::grants_after_skipped_events
-}
-
-/// The name of the lock or register in all scenarios.
-const NAME: &str = "one";
-
-/// Longer than any case.
-const LONG: Duration = Duration::from_secs(3600);
-
-fn lingering_cohort() -> CohortConfig {
-    CohortConfig::new().max_time(LONG).linger(LONG)
-}
-
-async fn expect_entry_removed(held: &Held) {
-    assert_eq!(soon("the holder is notified", held.lost()).await, LossReason::EntryRemoved);
-}
-
-/// Waits until the stream shows a leader with `value`, or no leader if `value` is `None`.
-async fn wait_for_leader(stream: &mut LeaderStream, value: Option<&str>) {
-    next_matching(stream, &format!("the leader is {value:?}"), |leader| {
-        leader.as_ref().map(|leader| leader.value()) == value.map(str::as_bytes)
-    })
-    .await;
-}
-
-/// Waits until the stream shows members with these values, in this order.
-async fn wait_for_members(stream: &mut MemberStream, values: &[&str]) {
-    next_matching(stream, &format!("the members are {values:?}"), |members| {
-        members.iter().map(|member| &member.value).eq(values)
-    })
-    .await;
 }

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
 
+use super::helpers::{LONG, NAME, lingering_cohort};
 use super::scenario::{Scenario, run_scenarios};
 use super::slow_enqueue::SlowEnqueues;
-use super::{LONG, NAME, lingering_cohort};
 use crate::contract::TestService;
 use crate::fixture::{Fixture, acquire_and_release, release_when_granted, soon, spawn};
 use crate::hooks::HookedBackend;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use futures::future::{join_all, try_join_all};
 use leasehold_core::{Mutex, MutexGuard};
 
+use super::helpers::{NAME, expect_entry_removed, lingering_cohort};
 use super::scenario::{Scenario, run_scenarios};
-use super::{NAME, expect_entry_removed, lingering_cohort};
 use crate::contract::TestService;
 use crate::fixture::{Fixture, soon};
 use crate::recipes::common::spawn_lock;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use leasehold_core::ErrorKind;
 
+use super::helpers::{NAME, expect_entry_removed, wait_for_leader, wait_for_members};
 use super::scenario::{Scenario, run_scenarios};
-use super::{NAME, expect_entry_removed, wait_for_leader, wait_for_members};
 use crate::contract::TestService;
 use crate::fixture::{
     Fixture, assert_fails, granted, joined, next_matching, spawn, wait_until, write_after_outage,

@@ -21,7 +21,7 @@ use leasehold_core::{Coordinator, CoordinatorBuilder, Mutex};
 use tokio::sync::Barrier;
 use tokio::time::sleep;
 
-use super::NAME;
+use super::helpers::NAME;
 use crate::contract::TestService;
 use crate::fixture::{Fixture, WATCH_SETUP_TIME, soon};
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::time::sleep;
 
-use super::NAME;
+use super::helpers::NAME;
 use super::scenario::{Scenario, run_scenarios};
 use crate::contract::TestService;
 use crate::fixture::{Fixture, QUIET_PERIOD, SHORT_TIMEOUT, assert_timed_out};

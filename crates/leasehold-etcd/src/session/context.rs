@@ -1,0 +1,54 @@
+//! The part of a session that its queues and registers use.
+
+use std::sync::Arc;
+
+use etcd_client::{Compare, Txn, TxnOp};
+use leasehold_core::backend::{BackendError, BackendErrorKind, LivenessCell, LossReason, Namespace};
+
+use super::key::SessionKey;
+use super::lease::Lease;
+use crate::connection::Connection;
+use crate::connection::txn_batcher::{TxnBatcher, TxnOutcome};
+use crate::queue::key_pool::KeyPool;
+
+/// The state shared by a session's queues.
+pub(crate) struct SessionContext {
+    pub(crate) connection: Arc<Connection>,
+    pub(crate) batcher: Arc<TxnBatcher>,
+    pub(crate) lease: Lease,
+    pub(crate) liveness: Arc<LivenessCell>,
+    pub(crate) key: SessionKey,
+    pub(crate) key_pool: KeyPool,
+    pub(crate) namespace: Namespace,
+    /// The maximum queue length for using a replica, per entry of this session.
+    pub(crate) replica_limit: usize,
+}
+
+impl SessionContext {
+    /// Runs a transaction on a single queue, or on a register if `queue` is `None`.
+    ///
+    /// # Errors
+    /// `SessionLost` if the transaction attaches a key to the session's lease, and the lease has
+    /// ended.
+    pub(crate) async fn txn(
+        &self,
+        what: &'static str,
+        queue: Option<&str>,
+        conditions: Vec<Compare>,
+        then: Vec<TxnOp>,
+        otherwise: Vec<TxnOp>,
+    ) -> Result<TxnOutcome, BackendError> {
+        let txn = Txn::new().when(conditions).and_then(then).or_else(otherwise);
+        self.end_session_if_lost(self.batcher.transact(what, queue, txn).await)
+    }
+
+    /// Ends the liveness if `outcome` is a `SessionLost` error.
+    pub(crate) fn end_session_if_lost<T>(&self, outcome: Result<T, BackendError>) -> Result<T, BackendError> {
+        if let Err(error) = &outcome
+            && error.kind() == BackendErrorKind::SessionLost
+        {
+            self.liveness.end(LossReason::SessionEnded);
+        }
+        outcome
+    }
+}

@@ -1,0 +1,72 @@
+//! The helpers of the cases.
+
+use std::sync::Arc;
+
+use leasehold_core::backend::KeyKind;
+use leasehold_core::backend::sync::Mutex as SyncMutex;
+use leasehold_core::election::{Candidate, LeaderStream};
+use leasehold_core::{Coordinator, Election, Error, Held, Leadership};
+use tokio::task::JoinHandle;
+
+use crate::fixture::{Observer, granted, next_matching, soon, spawn};
+
+/// The name of the election in all cases.
+pub(super) const NAME: &str = "one";
+
+pub(super) fn election(node: &Coordinator) -> Election {
+    node.election(NAME)
+}
+
+pub(super) async fn become_leader(node: &Coordinator, value: &'static str) -> Leadership {
+    soon("the candidate is elected", election(node).campaign(value)).await.expect("elected")
+}
+
+pub(super) fn spawn_campaign(
+    node: &Coordinator,
+    value: &'static str,
+) -> JoinHandle<Result<Leadership, Error>> {
+    let election = election(node);
+    spawn(async move { election.campaign(value).await })
+}
+
+pub(super) async fn wait_until_elected(standing: JoinHandle<Result<Leadership, Error>>) -> Leadership {
+    granted("the next leads", standing).await
+}
+
+pub(super) async fn wait_for_candidates(observer: &Observer, count: usize) {
+    observer.wait_for_len_of(KeyKind::Election, NAME, count).await;
+}
+
+/// Returns the next state. Panics if the stream has ended.
+pub(super) async fn next(stream: &mut LeaderStream) -> Option<Candidate> {
+    soon("a state is delivered", stream.next()).await.expect("the stream goes on")
+}
+
+/// Waits until the stream yields a leader with `value`, or no leader if `value` is `None`.
+pub(super) async fn wait_for_leader(stream: &mut LeaderStream, value: Option<&str>) -> Option<Candidate> {
+    let has_value =
+        |state: &Option<Candidate>| state.as_ref().map(Candidate::value) == value.map(str::as_bytes);
+    next_matching(stream, &format!("{value:?} is shown"), has_value).await
+}
+
+/// All leaderships so far, in order.
+///
+/// A leadership becomes held only at its grant. So if no earlier leadership is held at any grant,
+/// two leaderships are never held at once.
+#[derive(Clone, Default)]
+pub(super) struct LeaderHistory(Arc<SyncMutex<Vec<Held>>>);
+
+impl LeaderHistory {
+    pub(super) fn record(&self, leadership: &Leadership) {
+        let mut before = self.0.lock();
+        for (nth, held) in before.iter().enumerate() {
+            assert!(!held.is_held(), "leadership {nth} of {} is still held", before.len());
+            assert!(leadership.fencing_token() > held.fencing_token(), "tokens rise");
+        }
+        before.push(leadership.held());
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.0.lock().len()
+    }
+}

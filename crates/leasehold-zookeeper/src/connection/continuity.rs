@@ -1,0 +1,19 @@
+//! The proof that a connection has lasted.
+
+use futures::FutureExt;
+use zookeeper_client::{Client, StateWatcher};
+
+/// Tells whether a client has kept its connection since a moment.
+#[derive(Debug, Clone)]
+pub(crate) struct Continuity(StateWatcher);
+
+impl Continuity {
+    pub(crate) fn from_now(client: &Client) -> Self {
+        Self(client.state_watcher())
+    }
+
+    /// The client reports a disconnection before any reply or event of the next connection.
+    pub(crate) fn is_unbroken(&self) -> bool {
+        self.0.clone().changed().now_or_never().is_none()
+    }
+}
