@@ -112,7 +112,7 @@ impl Admin {
     ///
     /// Intermediate states may be skipped, but the latest state is always delivered eventually. The
     /// stream pauses while the connection or session is lost, and ends when the coordinator is shut
-    /// down. It may cost a watch per entry, so use it for inspection, not in locking code.
+    /// down. Each change costs a read, so use it for inspection, not in locking code.
     ///
     /// # Errors
     /// [`ErrorKind::InvalidName`], or [`ErrorKind::Unsupported`] (see [`Admin::layout`]).

@@ -3,7 +3,7 @@
 //! # Implementation
 //!
 //! 1. A [`QueueStream`] receives states from a queue watcher on the driver (see
-//!    [`crate::client::queue_watcher`]). Dropping the stream stops the watcher.
+//!    [`crate::client::queue_watcher`]). Dropping the last stream stops the watcher.
 //! 2. The stream applies the recipe's rule to each state, to separate holders from waiters.
 //! 3. The stream owns a coordinator handle, which keeps the session alive.
 
@@ -18,7 +18,7 @@ use futures_util::Stream;
 use super::contender_info::ContenderInfo;
 use super::contender_state::contender_states;
 use crate::client::coordinator::{Coordinator, Resource};
-use crate::client::queue_watcher::{QueueStates, WatchScope, watch_queue};
+use crate::client::queue_watcher::{QueueStates, WatchScope};
 use crate::contract::recipe::Recipe;
 use crate::engine::queue_entry::ValueFormat;
 use crate::error::Error;
@@ -38,7 +38,7 @@ impl QueueStream {
         let path = resource.path("watch")?;
         let value_format = ValueFormat::of(&path);
         let coordinator = resource.coordinator().clone();
-        let states = watch_queue(coordinator.engine(), path, WatchScope::All);
+        let states = coordinator.watch_queue(path, WatchScope::All);
         Ok(Self { name: resource.name().clone(), coordinator, recipe, value_format, states })
     }
 

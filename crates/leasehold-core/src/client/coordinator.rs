@@ -11,6 +11,7 @@ use tokio::sync::oneshot;
 
 use crate::client::flights::Flights;
 use crate::client::local_leaders::LocalLeaders;
+use crate::client::queue_watcher::{QueueStates, QueueViews, WatchScope};
 use crate::contract::backend::Capabilities;
 use crate::contract::contenders::Mode;
 use crate::contract::key_path::{KeyKind, KeyPath, NameError, Namespace};
@@ -45,6 +46,7 @@ struct CoordinatorShared {
     commands: mpsc::UnboundedSender<Shutdown>,
     local_leaders: LocalLeaders,
     flights: Flights,
+    queue_views: QueueViews,
 }
 
 impl Coordinator {
@@ -55,6 +57,7 @@ impl Coordinator {
                 commands,
                 local_leaders: LocalLeaders::default(),
                 flights: Flights::default(),
+                queue_views: QueueViews::default(),
             }),
         }
     }
@@ -128,6 +131,11 @@ impl Coordinator {
 
     pub(crate) fn flights(&self) -> &Flights {
         &self.shared.flights
+    }
+
+    /// Watches a queue until the returned value is dropped.
+    pub(crate) fn watch_queue(&self, path: KeyPath, scope: WatchScope) -> QueueStates {
+        self.shared.queue_views.subscribe(&self.shared.engine, path, scope)
     }
 
     pub(crate) async fn acquire(&self, request: AcquireRequest) -> Result<Option<Grant>, Error> {

@@ -1,61 +1,117 @@
-//! A watcher of a queue's entries and values without joining the queue.
+//! A coordinator's view of a queue's entries and values, shared by all its watchers.
 //!
 //! # Implementation
 //!
-//! 1. Each watcher has a task on the driver. The task reads the queue, publishes a changed state in
-//!    a `watch` channel, and waits for the next change.
-//! 2. After a lost session or connection, the task reads again. So the channel may skip states, but
+//! 1. Each view has a task on the driver. The task keeps the entries, reads only those that are new
+//!    or changed, and publishes each state in a `watch` channel. The channel may skip states, but
 //!    always reaches the newest state.
-//! 3. No change is missed. The task waits on the revision and versions of the published state. It
-//!    reads the revision before the entries, so a change in between fires immediately.
-//! 4. [`QueueStates`] returns the newest unseen state, even if the channel is already closed.
-//! 5. The task ends when the receiver is dropped or the coordinator shuts down. It is dropped only
+//! 2. No change is missed. The task waits on the version of each entry, and on the revision of the
+//!    listing. It lists before it reads, so a change in between fires immediately.
+//! 3. The task reads everything again in a new session, after an error or a reconnection, and for
+//!    new watchers. Each watcher takes a *ticket*, and ignores the states from before its ticket.
+//! 4. Notifications can be lost without a reconnection. The session's
+//!    [reconciliation](crate::engine::reconciliation) then repairs the listing. The task also reads
+//!    one entry in rotation, three times per TTL, which finds a new value or a removed leader.
+//! 5. [`QueueStates`] returns the newest unseen state, even if the channel is already closed.
+//! 6. The task ends with the last watcher or when the coordinator shuts down. It is dropped only
 //!    with its runtime. In all cases the channel closes.
 
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
-use futures_util::future::{FutureExt, select_all};
+use futures_util::future::{AbortHandle, Abortable, BoxFuture, FutureExt, abortable, try_join_all};
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::watch;
-use tokio::time::sleep;
-use tokio_util::sync::ReusableBoxFuture;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio_util::sync::{CancellationToken, DropGuard, ReusableBoxFuture};
 
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
+use crate::contract::contenders::{AttemptId, Contender, Contenders};
 use crate::contract::key_path::KeyPath;
+use crate::contract::path_cache::PathCache;
 use crate::contract::queue::{Entry, Queue, QueueScope, WatchTarget};
 use crate::contract::session_deadline::LossReason;
 use crate::engine::queue_entry::transient_backoff;
+use crate::engine::reconciliation::period;
 use crate::engine::stall::Stall;
-use crate::engine::{Engine, NoSession};
+use crate::engine::{Engine, LiveSession, NoSession};
 use crate::error::Error;
+use crate::util::environment::Backoff;
+
+/// A single listing replaces the reads of more entries than this, unless they are a small share.
+const MAX_SINGLE_READS: usize = 4;
+
+/// The time without an error after which the waits count as working again.
+const RECOVERY_TIME: Duration = Duration::from_millis(500);
 
 /// The part of a queue to watch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WatchScope {
-    /// Only the first entry. Later entries cost nothing.
+    /// Only the first entry. Later entries are not read.
     First,
-    /// All entries. Each costs a watch if the service watches entries individually.
+    /// All entries.
     All,
 }
 
-/// A state of the queue, or `None` before the first read.
-type LatestEntries = Option<Arc<[Entry]>>;
+/// The views of a coordinator, indexed by [`WatchScope`].
+#[derive(Default)]
+pub(crate) struct QueueViews([PathCache<QueueView>; 2]);
 
-/// Watches a queue until the returned value is dropped.
-pub(crate) fn watch_queue(engine: &Arc<Engine>, path: KeyPath, scope: WatchScope) -> QueueStates {
-    let (sender, receiver) = watch::channel(None);
-    let watcher = QueueWatcher { engine: engine.clone(), path, scope, sender };
-    engine.driver.spawn(watcher.run());
-    QueueStates { next: ReusableBoxFuture::new(next(receiver)) }
+/// The watchers' side of a task.
+struct QueueView {
+    last_ticket: watch::Sender<u64>,
+    states: watch::Receiver<State>,
+    _stop: DropGuard,
+}
+
+#[derive(Clone, Default)]
+struct State {
+    /// The last ticket from before the latest complete read.
+    ticket: u64,
+    entries: Arc<[Entry]>,
+}
+
+impl QueueViews {
+    pub(crate) fn subscribe(&self, engine: &Arc<Engine>, path: KeyPath, scope: WatchScope) -> QueueStates {
+        let mut new_task = None;
+        let view = self.0[scope as usize].get_or_insert_with(&path, || {
+            let ((last_ticket, tickets), (sender, states)) =
+                (watch::channel(0), watch::channel(State::default()));
+            let (stop, stall) = (CancellationToken::new(), Stall::new(engine));
+            let (engine, path, backoff) =
+                (engine.clone(), path.clone(), transient_backoff(&engine.random_source));
+            let task = QueueWatcher { engine, path, scope, tickets, sender, stall, backoff };
+            new_task = Some(stop.clone().run_until_cancelled_owned(task.run()));
+            QueueView { last_ticket, states, _stop: stop.drop_guard() }
+        });
+        let mut ticket = 0;
+        view.last_ticket.send_modify(|last| (*last, ticket) = (*last + 1, *last + 1));
+        if let Some(task) = new_task {
+            engine.driver.spawn(task);
+        }
+        QueueStates {
+            next: ReusableBoxFuture::new(next(view.states.clone())),
+            ticket,
+            last: None,
+            _view: view,
+        }
+    }
 }
 
 /// A stream of queue states. It may skip states, but never the newest.
 pub(crate) struct QueueStates {
-    next: ReusableBoxFuture<'static, (bool, watch::Receiver<LatestEntries>)>,
+    next: ReusableBoxFuture<'static, (bool, watch::Receiver<State>)>,
+    ticket: u64,
+    last: Option<Arc<[Entry]>>,
+    _view: Arc<QueueView>,
 }
 
 /// Waits for the next state. Returns `false` if the channel is closed.
-async fn next(mut states: watch::Receiver<LatestEntries>) -> (bool, watch::Receiver<LatestEntries>) {
+async fn next(mut states: watch::Receiver<State>) -> (bool, watch::Receiver<State>) {
     let changed = states.changed().await;
     (changed.is_ok(), states)
 }
@@ -65,14 +121,13 @@ impl QueueStates {
     pub(crate) fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Arc<[Entry]>>> {
         loop {
             let (changed, mut states) = ready!(self.next.poll(context));
-            let snapshot = states.borrow_and_update().clone();
+            let State { ticket, entries } = states.borrow_and_update().clone();
             self.next.set(next(states));
             if !changed {
                 return Poll::Ready(None);
             }
-            // Otherwise nothing has been read yet.
-            if snapshot.is_some() {
-                return Poll::Ready(snapshot);
+            if ticket >= self.ticket && self.last.as_ref().is_none_or(|last| !Arc::ptr_eq(last, &entries)) {
+                return Poll::Ready(Some(self.last.insert(entries).clone()));
             }
         }
     }
@@ -82,114 +137,227 @@ struct QueueWatcher {
     engine: Arc<Engine>,
     path: KeyPath,
     scope: WatchScope,
-    sender: watch::Sender<LatestEntries>,
-}
-
-/// The entries of a queue, with the revision read before them.
-struct EntriesSnapshot {
-    revision: u64,
-    entries: Arc<[Entry]>,
+    tickets: watch::Receiver<u64>,
+    sender: watch::Sender<State>,
+    stall: Stall,
+    backoff: Backoff,
 }
 
 impl QueueWatcher {
-    async fn run(self) {
-        let mut backoff = transient_backoff(&self.engine.random_source);
-        let mut stall = Stall::new(&self.engine);
-        loop {
-            let live = tokio::select! {
-                () = self.sender.closed() => return,
-                () = self.engine.draining.cancelled() => return,
-                live = self.engine.live_session() => live,
-            };
-            let live = match live {
-                Ok(live) => live,
-                // The stream cannot report errors. Retry, since access may be granted later.
-                Err(NoSession::Refused(error)) => {
-                    stall.record(&self.error(error));
-                    tokio::select! {
-                        () = self.sender.closed() => return,
-                        () = self.engine.draining.cancelled() => return,
-                        () = sleep(backoff.next_delay()) => continue,
-                    }
+    async fn run(mut self) {
+        let engine = self.engine.clone();
+        engine
+            .draining
+            .run_until_cancelled(async {
+                loop {
+                    let error = match engine.live_session().await {
+                        Ok(live) => tokio::select! {
+                            biased;
+                            _ = live.liveness().wait_loss_noticed() => continue,
+                            Err(error) = self.follow(&live) => {
+                                if error.kind() == BackendErrorKind::SessionLost {
+                                    live.liveness().end(LossReason::SessionEnded);
+                                }
+                                Arc::new(error)
+                            }
+                        },
+                        // The stream cannot report errors. Retry, since access may be granted later.
+                        Err(NoSession::Refused(error)) => error,
+                        Err(NoSession::Closed | NoSession::DriverGone) => return,
+                    };
+                    let error = Error::from_backend("watch", error).with_name(self.path.name());
+                    self.stall.record(&error.with_backend(engine.backend_name));
+                    sleep(self.backoff.next_delay()).await;
                 }
-                Err(NoSession::Closed | NoSession::DriverGone) => return,
-            };
-            let queue = live.session.queue(&self.path);
-            let stepped = tokio::select! {
-                () = self.sender.closed() => return,
-                () = self.engine.draining.cancelled() => return,
-                _ = live.liveness().wait_loss_noticed() => continue,
-                stepped = self.publish_and_wait(&*queue, &mut stall) => stepped,
-            };
-            match stepped {
-                Ok(()) => backoff = transient_backoff(&self.engine.random_source),
-                Err(error) => {
-                    if error.kind() == BackendErrorKind::SessionLost {
-                        live.liveness().end(LossReason::SessionEnded);
-                    }
-                    stall.record(&self.error(Arc::new(error)));
-                    sleep(backoff.next_delay()).await;
-                }
-            }
-        }
+            })
+            .await;
     }
 
-    fn error(&self, error: Arc<BackendError>) -> Error {
-        Error::from_backend("watch", error).with_name(self.path.name()).with_backend(self.engine.backend_name)
-    }
-
-    /// Reads, publishes, and waits for the next change.
-    async fn publish_and_wait(&self, queue: &dyn Queue, stall: &mut Stall) -> Result<(), BackendError> {
-        let snapshot = self.read(queue).await?;
-        stall.end();
-        self.sender.send_if_modified(|published| {
-            let differs = published.as_ref() != Some(&snapshot.entries);
-            *published = Some(snapshot.entries.clone());
-            differs
-        });
-        let of_entry = |entry: &Entry| {
-            let (attempt, mode, version) = (entry.attempt, entry.mode, Some(entry.version));
-            queue.wait(QueueScope::Whole, WatchTarget::Entry { attempt, mode, version })
-        };
-        let of_queue = || queue.wait(QueueScope::Whole, WatchTarget::Queue { revision: snapshot.revision });
-        let changed = match (self.scope, snapshot.entries.first()) {
-            (WatchScope::First, Some(first)) => of_entry(first).await,
-            (WatchScope::First, None) => of_queue().await,
-            (WatchScope::All, _) => {
-                let changes = snapshot.entries.iter().map(of_entry).chain([of_queue()]);
-                select_all(changes.map(FutureExt::boxed)).await.0
-            }
-        };
-        changed.map(drop)
-    }
-
-    async fn read(&self, queue: &dyn Queue) -> Result<EntriesSnapshot, BackendError> {
+    /// Publishes the states of the queue, until a request fails.
+    async fn follow(&mut self, live: &LiveSession) -> Result<Infallible, BackendError> {
+        let (queue, period) = (live.session.queue(&self.path), period(live.session.ttl()));
+        let mut known = KnownEntries::new(&*queue, self.scope, self.engine.request_timeout.min(period));
+        let mut reconnections = live.beliefs.reconnections();
+        let (mut ticket, mut rotate_at, mut recovered_at) = (None, Instant::now() + period, None);
+        let mut is_recovering = true;
         loop {
-            let (mut revision, mut first) = (0, None);
-            queue
-                .view(QueueScope::Whole, &mut |contenders| {
-                    revision = contenders.revision();
-                    first = contenders.first().map(|contender| (contender.attempt, contender.mode));
-                })
-                .await?;
-            let entries: Arc<[Entry]> = match (self.scope, first) {
-                (WatchScope::All, _) => queue.entries().await?.into(),
-                (WatchScope::First, None) => Arc::new([]),
-                (WatchScope::First, Some((first, mode))) => match queue.entry(first).await? {
-                    Some(entry) => Arc::new([entry]),
-                    // The entry was just removed. Wait until the local view shows the removal.
-                    None => {
-                        queue
-                            .wait(
-                                QueueScope::Whole,
-                                WatchTarget::Entry { attempt: first, mode, version: None },
-                            )
-                            .await?;
+            let served = match ticket {
+                Some(served) => served,
+                None => {
+                    reconnections.mark_unchanged();
+                    let served = *ticket.insert(*self.tickets.borrow_and_update());
+                    known.forget_all().await;
+                    served
+                }
+            };
+            let (revision, entries) = known.update().await?;
+            let needs_listing = self.scope == WatchScope::All || entries.is_empty();
+            self.publish(served, entries);
+            let recovered_at = *recovered_at.get_or_insert(Instant::now() + RECOVERY_TIME);
+            let mut listing_changed =
+                pin!(async { queue.wait(QueueScope::Observed, WatchTarget::Queue { revision }).await });
+            loop {
+                tokio::select! {
+                    biased;
+                    Ok(()) = self.tickets.changed() => ticket = None,
+                    Ok(()) = reconnections.changed() => ticket = None,
+                    () = sleep_until(recovered_at), if is_recovering => {
+                        (is_recovering, self.backoff) = (false, transient_backoff(&self.engine.random_source));
+                        self.stall.end();
                         continue;
                     }
-                },
-            };
-            return Ok(EntriesSnapshot { revision, entries });
+                    () = sleep_until(rotate_at) => {
+                        rotate_at = Instant::now() + period;
+                        if !known.forget_next_in_rotation() {
+                            continue;
+                        }
+                    }
+                    changed = known.wait_changed() => changed?,
+                    changed = &mut listing_changed, if needs_listing => drop(changed?),
+                }
+                break;
+            }
         }
+    }
+
+    fn publish(&self, ticket: u64, entries: Vec<Entry>) {
+        self.sender.send_if_modified(|state| {
+            let differs = *state.entries != *entries;
+            if differs {
+                state.entries = entries.into();
+            }
+            std::mem::replace(&mut state.ticket, ticket) != ticket || differs
+        });
+    }
+}
+
+/// The entries that need no further read, each with its wait.
+struct KnownEntries<'a> {
+    queue: &'a dyn Queue,
+    scope: WatchScope,
+    reload_timeout: Duration,
+    entries: BTreeMap<AttemptId, KnownEntry>,
+    waits: FuturesUnordered<Abortable<BoxFuture<'a, Result<AttemptId, BackendError>>>>,
+    last_in_rotation: Option<AttemptId>,
+}
+
+struct KnownEntry {
+    entry: Entry,
+    wait: AbortHandle,
+}
+
+impl Drop for KnownEntry {
+    fn drop(&mut self) {
+        self.wait.abort();
+    }
+}
+
+impl<'a> KnownEntries<'a> {
+    fn new(queue: &'a dyn Queue, scope: WatchScope, reload_timeout: Duration) -> Self {
+        let (entries, waits) = Default::default();
+        Self { queue, scope, reload_timeout, entries, waits, last_in_rotation: None }
+    }
+
+    async fn forget_all(&mut self) {
+        self.entries.clear();
+        self.waits.clear();
+        self.reload().await;
+    }
+
+    /// After a timeout, the reload continues, and ends the waits that it affects.
+    async fn reload(&mut self) {
+        let _ = timeout(self.reload_timeout, self.queue.reload()).await;
+    }
+
+    /// Returns `false` if there is no entry. Goes backwards, like the rotation over held entries.
+    fn forget_next_in_rotation(&mut self) -> bool {
+        let earlier = self.last_in_rotation.and_then(|last| self.entries.range(..last).next_back());
+        self.last_in_rotation = earlier.or(self.entries.last_key_value()).map(|(attempt, _)| *attempt);
+        self.last_in_rotation.is_some_and(|attempt| self.entries.remove(&attempt).is_some())
+    }
+
+    /// Waits until an entry changes, and forgets all entries that have changed.
+    async fn wait_changed(&mut self) -> Result<(), BackendError> {
+        let mut changed = loop {
+            match self.waits.next().await {
+                Some(Ok(changed)) => break Some(Ok(changed)),
+                Some(Err(_aborted)) => {}
+                None => std::future::pending().await,
+            }
+        };
+        while let Some(outcome) = changed {
+            if let Ok(attempt) = outcome {
+                self.entries.remove(&attempt?);
+            }
+            changed = self.waits.next().now_or_never().flatten();
+        }
+        Ok(())
+    }
+
+    /// Lists the queue and reads the unknown entries. Returns the revision and all entries.
+    async fn update(&mut self) -> Result<(u64, Vec<Entry>), BackendError> {
+        let mut may_skip_removed = false;
+        loop {
+            let (mut revision, mut listed) = (0, Vec::new());
+            let count = if self.scope == WatchScope::First { 1 } else { usize::MAX };
+            let visit = &mut |all: &Contenders| {
+                (revision, listed) = (all.revision(), all.iter().take(count).collect())
+            };
+            self.queue.view(QueueScope::Observed, visit).await?;
+            self.read_unknown(&listed).await?;
+            let found = |listed: &Contender| Some(self.entries.get(&listed.attempt)?.entry.clone());
+            let Some(&Contender { attempt, mode, .. }) = listed
+                .iter()
+                .find(|listed| !self.entries.contains_key(&listed.attempt))
+                .filter(|_| !may_skip_removed)
+            else {
+                return Ok((revision, listed.iter().filter_map(found).collect()));
+            };
+            // The listing is outdated. A busy queue must not delay a list for ever, but an election
+            // without its first entry would seem to have no leader.
+            self.reload().await;
+            match self.scope {
+                WatchScope::All => may_skip_removed = true,
+                WatchScope::First => {
+                    let removed = self
+                        .queue
+                        .wait(QueueScope::Observed, WatchTarget::Entry { attempt, mode, version: None });
+                    timeout(self.reload_timeout, removed).await.ok().transpose()?;
+                }
+            }
+        }
+    }
+
+    /// Makes the known entries equal to `listed`, except for those that have been removed since.
+    async fn read_unknown(&mut self, listed: &[Contender]) -> Result<(), BackendError> {
+        let (queue, mut before, mut unknown) = (self.queue, std::mem::take(&mut self.entries), Vec::new());
+        for &Contender { attempt, mode, .. } in listed {
+            match before.remove(&attempt).filter(|known| known.entry.mode == mode) {
+                Some(known) => drop(self.entries.insert(attempt, known)),
+                None => unknown.push(attempt),
+            }
+        }
+        let read = if unknown.len() > MAX_SINGLE_READS.max(listed.len() / 4) {
+            unknown.sort_unstable();
+            let mut all = queue.entries().await?;
+            all.retain(|entry| unknown.binary_search(&entry.attempt).is_ok());
+            all
+        } else {
+            try_join_all(unknown.into_iter().map(|attempt| queue.entry(attempt)))
+                .await?
+                .into_iter()
+                .flatten()
+                .collect()
+        };
+        for entry in read {
+            let Entry { attempt, mode, version, .. } = entry;
+            let target = WatchTarget::Entry { attempt, mode, version: Some(version) };
+            let (changed, wait) = abortable(
+                async move { queue.wait(QueueScope::Observed, target).await.map(|_| attempt) }.boxed(),
+            );
+            self.waits.push(changed);
+            self.entries.insert(attempt, KnownEntry { entry, wait });
+        }
+        Ok(())
     }
 }

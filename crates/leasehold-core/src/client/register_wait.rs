@@ -3,7 +3,7 @@
 //! # Implementation
 //!
 //! 1. A wait reads the register, and then waits for a different version. So no lasting change is
-//!    missed, and a spurious wake-up only costs another read.
+//!    missed. The waits of a session [share](crate::engine::register_view) these requests.
 //! 2. A deletion changes the version to 0. A new register of the same name has a higher version
 //!    (`Session` contract, clause 5). So both end the wait for a different version.
 //! 3. [`crate::client::requests`] continues the wait after outages, and handles dropped futures.
@@ -18,6 +18,7 @@ use crate::contract::backend_error::BackendError;
 use crate::contract::key_path::KeyPath;
 use crate::contract::session::{Session, VersionedValue};
 use crate::engine::LiveSession;
+use crate::engine::register_view::{RegisterReader, RegisterView};
 use crate::error::{Error, ErrorKind};
 use crate::util::acquire_timeout::AcquireTimeout;
 use crate::util::environment::{deadline_after, sleep_until_deadline};
@@ -56,7 +57,8 @@ where
 }
 
 impl Resource {
-    /// Waits until `check` returns `Some` for the register's value.
+    /// Waits until `check` returns `Some` for the register's value. Unless `is_fresh`, the first
+    /// value may be the latest that any wait of this session has read.
     ///
     /// # Errors
     /// As [`Resource::wait_for`].
@@ -64,14 +66,17 @@ impl Resource {
         &self,
         operation: &'static str,
         register: &KeyPath,
+        is_fresh: bool,
         check: impl FnMut(Option<&VersionedValue>) -> Option<T> + Send + 'static,
     ) -> Result<T, Error>
     where
         T: Send + 'static,
     {
-        match self.wait_for_register_within(operation, register, AcquireTimeout::Never, check).await? {
+        let condition =
+            RegisterCondition { register: register.clone(), check, is_fresh, once: false, was_read: false };
+        match self.wait_for(operation, condition).await? {
             Some(check) => Ok(check),
-            // Only a timeout gives `None`.
+            // Only a single check gives `None`.
             None => Err(self.error(ErrorKind::Closed, operation, "the wait was given up")),
         }
     }
@@ -100,7 +105,7 @@ impl Resource {
             };
             let deadline = limit.and_then(|timeout| deadline_after(Instant::now(), timeout));
             let once = timeout == AcquireTimeout::Immediate;
-            let mut condition = RegisterCondition { register, check, once, was_read: false };
+            let mut condition = RegisterCondition { register, check, is_fresh: true, once, was_read: false };
             let outcome = tokio::select! {
                 outcome = poll_condition(&engine, &mut condition) => Some(outcome),
                 () = sleep_until_deadline(deadline) => None,
@@ -120,6 +125,7 @@ impl Resource {
 struct RegisterCondition<C> {
     register: KeyPath,
     check: C,
+    is_fresh: bool,
     /// `true` to check once, without waiting.
     once: bool,
     /// `true` once a read has succeeded.
@@ -131,18 +137,21 @@ impl<C: RegisterCheck> Condition for RegisterCondition<C> {
     type Output = Option<C::Output>;
 
     async fn check_or_wait(&mut self, live: &LiveSession) -> Result<Option<Self::Output>, BackendError> {
-        let stored = live.session.read(&self.register).await?;
+        let view = live.register_views.get_or_insert_with(&self.register, RegisterView::default);
+        let mut reader = RegisterReader::new(&*live.session, &self.register, view);
+        let mut stored = reader.read(self.is_fresh).await?;
         self.was_read = true;
-        if let Some(output) = self.check.check(stored.as_ref()) {
-            return Ok(Some(Some(output)));
+        loop {
+            if let Some(output) = self.check.check(stored.as_ref()) {
+                return Ok(Some(Some(output)));
+            }
+            if self.check.create(&*live.session, &self.register, stored.as_ref()).await? {
+                return Ok(None);
+            }
+            if self.once {
+                return Ok(Some(None));
+            }
+            stored = reader.changed().await?;
         }
-        if self.check.create(&*live.session, &self.register, stored.as_ref()).await? {
-            return Ok(None);
-        }
-        if self.once {
-            return Ok(Some(None));
-        }
-        let seen = stored.map_or(0, |stored| stored.version);
-        live.session.register_changed(&self.register, seen).await.map(|()| None)
     }
 }

@@ -10,6 +10,7 @@ pub(crate) mod fencing_token;
 pub(crate) mod format;
 pub(crate) mod holder_info;
 pub(crate) mod key_path;
+pub(crate) mod path_cache;
 pub(crate) mod queue;
 pub(crate) mod recipe;
 pub(crate) mod register_scan;

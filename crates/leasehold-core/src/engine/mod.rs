@@ -8,7 +8,8 @@ pub(crate) mod hold;
 pub(crate) mod hold_task;
 mod local_holds;
 pub(crate) mod queue_entry;
-mod reconciliation;
+pub(crate) mod reconciliation;
+pub(crate) mod register_view;
 pub(crate) mod session_manager;
 pub(crate) mod stall;
 
@@ -27,10 +28,12 @@ use tokio_util::task::TaskTracker;
 use crate::contract::backend::{LockBackend, SessionOptions};
 use crate::contract::backend_error::BackendError;
 use crate::contract::holder_info::HolderInfo;
+use crate::contract::path_cache::PathCache;
 use crate::contract::session::Session;
 use crate::contract::session_deadline::{Liveness, LivenessCell, LossReason};
 use crate::engine::local_holds::LocalHolds;
 use crate::engine::reconciliation::Beliefs;
+use crate::engine::register_view::RegisterView;
 use crate::error::{Error, ErrorKind};
 use crate::observability::status::{SessionState, Status};
 use crate::observability::{AlertSink, Origin, mark_driver_thread};
@@ -67,7 +70,8 @@ pub(crate) struct Engine {
 /// A session in use.
 pub(crate) struct LiveSession {
     pub(crate) session: Arc<dyn Session>,
-    beliefs: Arc<Beliefs>,
+    pub(crate) beliefs: Arc<Beliefs>,
+    pub(crate) register_views: PathCache<RegisterView>,
     pub(crate) random_source: RandomSource,
 }
 

@@ -31,6 +31,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::contenders::AttemptIds;
+use crate::contract::path_cache::PathCache;
 use crate::contract::session_deadline::{Liveness, LossReason};
 use crate::engine::reconciliation::{Beliefs, ReconciledSession, Reconciler};
 use crate::engine::{CurrentSession, Engine, LiveSession};
@@ -249,5 +250,10 @@ async fn open(engine: &Engine) -> Result<Arc<LiveSession>, BackendError> {
         Reconciler::new(session.clone(), beliefs.clone(), request_timeout, engine.abandon.clone());
     engine.driver.spawn(reconciler.run());
     let session = Arc::new(ReconciledSession::new(session, beliefs.clone(), request_timeout));
-    Ok(Arc::new(LiveSession { session, beliefs, random_source: engine.random_source.clone() }))
+    Ok(Arc::new(LiveSession {
+        session,
+        beliefs,
+        register_views: PathCache::default(),
+        random_source: engine.random_source.clone(),
+    }))
 }

@@ -338,13 +338,14 @@ impl<T> Register<T> {
     /// Dropping the future has no effect.
     pub async fn changed(&self, version: u64) -> Result<Option<VersionedValue<T>>, Error> {
         let differs = move |now: Option<&VersionedValue>| now.map_or(0, |now| now.version) != version;
-        Ok(self.wait_until("changed", differs).await?.1)
+        Ok(self.wait_until("changed", true, differs).await?.1)
     }
 
     /// Returns a stream of the current value, then the value after each change. A deletion yields
     /// `None`.
     ///
-    /// Values and deletions overwritten before the stream is polled are skipped.
+    /// A value or deletion may be skipped if it is overwritten, but the latest is always delivered.
+    /// The streams of a coordinator share their reads, so a further stream costs a single read.
     ///
     /// # Errors
     /// The stream waits out refusals like [`Election::lead`](crate::Election::lead). It yields any
@@ -362,11 +363,12 @@ impl<T> Register<T> {
         let register = self.clone();
         futures_util::stream::unfold(Some((register, None::<Option<VersionedValue>>)), |state| async {
             let (register, seen) = state?;
+            let is_first = seen.is_none();
             // After a restore, a version can name another value. So compare the whole content.
             let differs = move |now: Option<&VersionedValue>| seen.as_ref().map(Option::as_ref) != Some(now);
             let mut stall = Stall::new(register.resource.coordinator().engine());
             loop {
-                let error = match register.wait_until("watch", differs.clone()).await {
+                let error = match register.wait_until("watch", is_first, differs.clone()).await {
                     Ok((stored, value)) => return Some((Ok(value), Some((register, Some(stored))))),
                     Err(error) => error,
                 };
@@ -392,6 +394,7 @@ impl<T> Register<T> {
     async fn wait_until(
         &self,
         operation: &'static str,
+        is_fresh: bool,
         accepts: impl Fn(Option<&VersionedValue>) -> bool + Send + 'static,
     ) -> Result<(Option<VersionedValue>, Option<VersionedValue<T>>), Error> {
         let path = self.resource.path(operation)?;
@@ -399,7 +402,7 @@ impl<T> Register<T> {
             let now = without_placeholder(now);
             accepts(now).then(|| now.cloned())
         };
-        let stored = self.resource.wait_for_register(operation, &path, check).await?;
+        let stored = self.resource.wait_for_register(operation, &path, is_fresh, check).await?;
         let record = RegisterRecord::decode(stored.as_ref());
         let record = record.ok_or_else(|| self.resource.corrupt_register(operation))?;
         Ok((stored, self.decoded(operation, &record)?))

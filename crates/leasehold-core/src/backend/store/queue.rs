@@ -54,7 +54,7 @@ impl<S: Store> StoreQueue<S> {
 
     fn replica(&self, scope: QueueScope) -> QueueTask<S> {
         let scope = match scope {
-            QueueScope::Whole => ReplicaScope::Whole,
+            QueueScope::Whole | QueueScope::Observed => ReplicaScope::Whole,
             QueueScope::Own(_) => ReplicaScope::Own,
         };
         self.session.replicas.queue(&self.path, scope)

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use crate::contract::contenders::{AttemptId, AttemptIds, Mode};
 use crate::contract::key_path::KeyPath;
@@ -57,6 +57,8 @@ pub(super) struct Wait {
 pub(crate) struct Beliefs {
     attempts: AttemptIds,
     table: Mutex<BeliefTable>,
+    /// Changed by the first round after a reconnection.
+    pub(super) reconnections: watch::Sender<()>,
 }
 
 #[derive(Default)]
@@ -77,7 +79,12 @@ pub(super) struct BeliefSnapshot {
 
 impl Beliefs {
     pub(crate) fn new(attempts: AttemptIds) -> Self {
-        Self { attempts, table: Mutex::default() }
+        Self { attempts, table: Mutex::default(), reconnections: watch::Sender::default() }
+    }
+
+    /// Subscribes to reconnections. After each, a version can name another value.
+    pub(crate) fn reconnections(&self) -> watch::Receiver<()> {
+        self.reconnections.subscribe()
     }
 
     /// Starts a new attempt, which owns its entry until the returned value is dropped.

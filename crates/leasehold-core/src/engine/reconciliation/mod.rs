@@ -27,7 +27,8 @@
 //!    [`Reconciler::plan`] for the remaining reads.
 //! 6. A wait for a whole queue or a register ends in every round. After a restore, a version can
 //!    name a different state, so only the caller can compare. Registers come first: a double
-//!    barrier waits for both, and reads its register again only if that wait has ended.
+//!    barrier waits for both, and reads its register again only if that wait has ended. The
+//!    observers of a path share a single wait.
 //! 7. A request can wait on a dead connection for longer than the TTL. So a second round may start
 //!    while the first is running. By steps 3 and 4, rounds do not disturb each other.
 //! 8. The task ends with the session or the shutdown. A dropped round leaves at most a withdrawal
@@ -65,7 +66,7 @@ const MAX_CONCURRENT_PATHS: usize = 32;
 const MAX_CONCURRENT_ROUNDS: usize = 2;
 
 /// Returns the time between two rounds.
-fn period(ttl: Duration) -> Duration {
+pub(crate) fn period(ttl: Duration) -> Duration {
     // The upper limit keeps the arithmetic on instants from overflowing.
     (ttl / 3).min(Duration::from_secs(3_600))
 }
@@ -105,7 +106,7 @@ impl Reconciler {
         let (liveness, period) = (self.session.liveness(), period(self.session.ttl()));
         // The pause limits the rate of rounds while connections keep breaking.
         let min_pause = period / 16;
-        let (mut started, mut due) = (None, Instant::now() + period);
+        let (mut started, mut due, mut has_reconnected) = (None, Instant::now() + period, false);
         let mut rounds = FuturesUnordered::new();
         loop {
             tokio::select! {
@@ -121,10 +122,14 @@ impl Reconciler {
                     Ok(()) | Err(_) => {}
                 },
                 () = liveness.wait_reconnected() => {
+                    has_reconnected = true;
                     due = due.min(started.map_or_else(Instant::now, |started| started + min_pause));
                 }
                 () = sleep_until(due), if rounds.len() < MAX_CONCURRENT_ROUNDS => {
                     (started, due) = (Some(Instant::now()), Instant::now() + period);
+                    if std::mem::take(&mut has_reconnected) {
+                        self.beliefs.reconnections.send_replace(());
+                    }
                     rounds.push(self.run_round());
                 }
             }

@@ -3,7 +3,8 @@
 //! # Implementation
 //!
 //! 1. Each wait is recorded in the [`Beliefs`], and ends when the backend or a round reports a
-//!    change. No recipe can reach the backend's own session, so no wait is left out.
+//!    change. No recipe can reach the backend's own session, so no wait is left out. Only the
+//!    entries of an observer are left to the [observer](crate::client::queue_watcher).
 //! 2. A read of a cache can wait for a notification that never comes. So a slow read reloads the
 //!    cache, once.
 //! 3. Every error passes through [`RefusedLogins`].
@@ -182,6 +183,9 @@ impl Queue for ReconciledQueue {
 
     async fn wait(&self, scope: QueueScope, target: WatchTarget) -> Result<WaitOutcome, BackendError> {
         let notified = self.inner.wait(scope, target);
+        if let (QueueScope::Observed, WatchTarget::Entry { .. }) = (scope, target) {
+            return self.logins.tolerate(notified.await);
+        }
         self.logins.tolerate(
             notified_or_outdated(notified, &self.beliefs, self.path.clone(), self.awaited(target)).await,
         )

@@ -5,8 +5,8 @@
 //! 1. [`Election::leader`] and [`Election::candidates`] are plain reads.
 //! 2. A [`LeaderStream`] receives the latest state from a queue watcher's task (see
 //!    [`crate::client::queue_watcher`]), and skips states with an unchanged leader.
-//! 3. Dropping the stream stops the task. When the task ends, on shutdown or with its runtime, the
-//!    stream ends.
+//! 3. Dropping the last stream stops the task. When the task ends, on shutdown or with its runtime,
+//!    the stream ends.
 //! 4. The stream owns a coordinator handle, which keeps the session alive.
 
 use std::fmt;
@@ -21,7 +21,7 @@ use futures_util::Stream;
 
 use super::Election;
 use crate::client::coordinator::Coordinator;
-use crate::client::queue_watcher::{QueueStates, WatchScope, watch_queue};
+use crate::client::queue_watcher::{QueueStates, WatchScope};
 use crate::contract::fencing_token::FencingToken;
 use crate::contract::holder_info::HolderInfo;
 use crate::contract::queue::{Entry, QueueScope};
@@ -141,7 +141,7 @@ impl Election {
         let path = self.resource.path("watch")?;
         let value_format = ValueFormat::of(&path);
         let coordinator = self.resource.coordinator().clone();
-        let states = watch_queue(coordinator.engine(), path, WatchScope::First);
+        let states = coordinator.watch_queue(path, WatchScope::First);
         let name = self.resource.name().clone();
         Ok(LeaderStream { name, value_format, coordinator, states, last: None })
     }

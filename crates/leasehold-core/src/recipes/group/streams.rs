@@ -4,12 +4,12 @@
 //!
 //! 1. A [`MemberStream`] receives states from a [queue watcher](crate::client::queue_watcher),
 //!    which may skip any state except the latest. This module runs only when a stream is polled.
-//!    Dropping the stream stops the watcher.
+//!    Dropping the last stream stops the watcher.
 //! 2. [`MemberEvents`] delivers the whole difference between two states before taking another
 //!    state. So after the last event of a difference, the events add up to exactly the newer state.
 //! 3. Member ids are never reused, so no event undoes an earlier event of the same difference.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -18,7 +18,7 @@ use futures_util::stream::{Stream, StreamExt};
 
 use super::member::{Member, members};
 use crate::client::coordinator::Resource;
-use crate::client::queue_watcher::{QueueStates, WatchScope, watch_queue};
+use crate::client::queue_watcher::{QueueStates, WatchScope};
 use crate::error::Error;
 
 /// A stream of a group's member lists. See [`Group::watch`](crate::group::Group::watch).
@@ -37,7 +37,7 @@ pub struct MemberStream {
 impl MemberStream {
     pub(super) fn new(resource: Resource, operation: &'static str) -> Result<Self, Error> {
         let path = resource.path(operation)?;
-        let states = watch_queue(resource.coordinator().engine(), path, WatchScope::All);
+        let states = resource.coordinator().watch_queue(path, WatchScope::All);
         Ok(Self { states, resource, last: None })
     }
 
@@ -136,16 +136,17 @@ impl Stream for MemberEvents {
 
 /// Returns the events from `before` to `after`: `Left`, then `Changed`, then `Joined`, each in join
 /// order.
-fn difference(before: &[Member], after: &[Member]) -> VecDeque<GroupEvent> {
-    let find = |members: &[Member], member: &Member| members.iter().find(|m| m.id == member.id).cloned();
-    let left = before.iter().filter(|member| find(after, member).is_none()).cloned().map(GroupEvent::Left);
+fn difference<'a>(before: &'a [Member], after: &'a [Member]) -> VecDeque<GroupEvent> {
+    let by_id =
+        |members: &'a [Member]| members.iter().map(|member| (member.id, member)).collect::<BTreeMap<_, _>>();
+    let (was, is) = (by_id(before), by_id(after));
+    let left = before.iter().filter(|member| !is.contains_key(&member.id)).cloned().map(GroupEvent::Left);
     let changed = after
         .iter()
-        .filter(|member| find(before, member).is_some_and(|was| was != **member))
+        .filter(|member| was.get(&member.id).is_some_and(|was| was != member))
         .cloned()
         .map(GroupEvent::Changed);
-    let joined =
-        after.iter().filter(|member| find(before, member).is_none()).cloned().map(GroupEvent::Joined);
+    let joined = after.iter().filter(|member| !was.contains_key(&member.id)).cloned().map(GroupEvent::Joined);
     left.chain(changed).chain(joined).collect()
 }
 

@@ -1,0 +1,97 @@
+//! The content of a register, shared by all waits of a session.
+//!
+//! # Implementation
+//!
+//! 1. The view has no task. Its waits take turns to *follow* the register: to wait for another
+//!    version, read, and publish. All waits run on the driver, so the follower is always polled.
+//! 2. Only the follower reads, so the published content never goes back in time.
+//! 3. A caller that needs a fresh read takes a ticket. A read serves the tickets from before its
+//!    start. The end of a wait takes a ticket too, so the read is not lost with its follower.
+//! 4. An error or a drop ends only the follower's wait, and the next wait takes the turn.
+//! 5. The view ends with its last user.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use tokio::sync::{Mutex, watch};
+use tokio::task::yield_now;
+
+use crate::contract::backend_error::BackendError;
+use crate::contract::key_path::KeyPath;
+use crate::contract::session::{Session, VersionedValue};
+
+/// The state that the waits for a register share.
+#[derive(Default)]
+pub(crate) struct RegisterView {
+    /// Valid once a ticket has been served.
+    content: watch::Sender<Option<VersionedValue>>,
+    last_ticket: watch::Sender<u64>,
+    last_served: watch::Sender<u64>,
+    turn: Mutex<()>,
+}
+
+impl RegisterView {
+    fn take_ticket(&self) -> u64 {
+        self.last_ticket.send_modify(|last| *last += 1);
+        *self.last_ticket.borrow()
+    }
+
+    async fn follow(&self, session: &dyn Session, path: &KeyPath) -> Result<Infallible, BackendError> {
+        let _turn = self.turn.lock().await;
+        let mut tickets = self.last_ticket.subscribe();
+        loop {
+            let ticket = *tickets.borrow_and_update();
+            if ticket > *self.last_served.borrow() {
+                let read = session.read(path).await?;
+                self.content.send_if_modified(|content| std::mem::replace(content, read) != *content);
+                self.last_served.send_replace(ticket);
+                // The caller may be done, and then needs no watch.
+                yield_now().await;
+                continue;
+            }
+            let seen = self.content.borrow().as_ref().map_or(0, |content| content.version);
+            tokio::select! {
+                biased;
+                _ = tickets.changed() => {}
+                changed = session.register_changed(path, seen) => drop(changed.map(|()| self.take_ticket())?),
+            }
+        }
+    }
+}
+
+/// A single wait's use of a [`RegisterView`].
+pub(crate) struct RegisterReader<'a> {
+    session: &'a dyn Session,
+    path: &'a KeyPath,
+    view: Arc<RegisterView>,
+    content: watch::Receiver<Option<VersionedValue>>,
+}
+
+impl<'a> RegisterReader<'a> {
+    pub(crate) fn new(session: &'a dyn Session, path: &'a KeyPath, view: Arc<RegisterView>) -> Self {
+        Self { session, path, content: view.content.subscribe(), view }
+    }
+
+    /// Returns the content. If `is_fresh`, the content is from a read that starts after the call.
+    pub(crate) async fn read(&mut self, is_fresh: bool) -> Result<Option<VersionedValue>, BackendError> {
+        let mut served = self.view.last_served.subscribe();
+        if is_fresh || *served.borrow() == 0 {
+            let ticket = self.view.take_ticket();
+            tokio::select! {
+                biased;
+                _ = served.wait_for(|served| *served >= ticket) => {}
+                Err(error) = self.view.follow(self.session, self.path) => return Err(error),
+            }
+        }
+        Ok(self.content.borrow_and_update().clone())
+    }
+
+    /// Waits for content that this reader has not seen.
+    pub(crate) async fn changed(&mut self) -> Result<Option<VersionedValue>, BackendError> {
+        tokio::select! {
+            biased;
+            _ = self.content.changed() => Ok(self.content.borrow_and_update().clone()),
+            Err(error) = self.view.follow(self.session, self.path) => Err(error),
+        }
+    }
+}
