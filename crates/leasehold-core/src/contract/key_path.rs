@@ -248,6 +248,11 @@ impl KeyPath {
         known.find(|known| known.as_bytes() == segment).unwrap_or("others")
     }
 
+    /// Returns `true` if this is a path of `kind` in leasehold's own layout.
+    pub fn is_native(&self, kind: KeyKind) -> bool {
+        self.foreign_layout.is_none() && self.text.rsplit('/').nth(1) == Some(kind.segment())
+    }
+
     /// Returns the common prefix of all paths of a kind, including the trailing slash.
     pub fn prefix(namespace: &Namespace, kind: KeyKind) -> String {
         format!("{}/{}/", namespace.as_str(), kind.segment())

@@ -18,6 +18,24 @@ pub(crate) struct Listing {
 
 /// Lists the keys under `prefix`, which ends with a slash. The read is linearizable.
 pub(crate) async fn list(connection: &Connection, what: &str, prefix: &str) -> Result<Listing, BackendError> {
+    list_with(connection, what, prefix, GetOptions::new()).await
+}
+
+/// Works like [`list`], but omits the values.
+pub(crate) async fn list_keys(
+    connection: &Connection,
+    what: &str,
+    prefix: &str,
+) -> Result<Listing, BackendError> {
+    list_with(connection, what, prefix, GetOptions::new().with_keys_only()).await
+}
+
+async fn list_with(
+    connection: &Connection,
+    what: &str,
+    prefix: &str,
+    options: GetOptions,
+) -> Result<Listing, BackendError> {
     let end = keys::prefix_end(prefix);
     let mut kvs = Vec::new();
     let mut revision = 0;
@@ -27,7 +45,7 @@ pub(crate) async fn list(connection: &Connection, what: &str, prefix: &str) -> R
             .call(what, Idempotency::ReadOnly, |server| {
                 let mut kv = server.kv.clone();
                 let options =
-                    GetOptions::new().with_range(end.as_str()).with_limit(PAGE_SIZE).with_revision(revision);
+                    options.clone().with_range(end.as_str()).with_limit(PAGE_SIZE).with_revision(revision);
                 let from = from.clone();
                 async move { kv.get(from, Some(options)).await }
             })

@@ -326,6 +326,7 @@ impl Queue for EtcdQueue {
             None => self.head_waiters.slot_of_predecessor(attempt).map(|slot| layout.entry_key(slot).into()),
         };
         let is_certain = key.is_some() && !layout.is_foreign();
+        let key = if is_certain { key } else { self.replica_task.source().key_of(attempt).or(key) };
         let mut found = match key {
             Some(key) => context
                 .connection

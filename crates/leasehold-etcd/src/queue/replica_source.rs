@@ -1,20 +1,24 @@
 //! The watches and listings that feed the replicas of queues and registers.
 
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use etcd_client::{Event, EventType, GetOptions, WatchResponse};
+use etcd_client::{Event, EventType, GetOptions, KeyValue, WatchResponse};
 use futures_util::{Stream, StreamExt};
 use leasehold_core::backend::replica::{
     EntryChange, ListedEntry, QueueReplica, QueueSnapshot, RegisterReplica, RegisterState, ReplicaSource,
     ReplicaTask, WatchEvent, WatchPacer,
 };
-use leasehold_core::backend::{BackendError, Contender};
+use leasehold_core::backend::sync::Mutex;
+use leasehold_core::backend::{AttemptId, BackendError, Contender};
 use tokio_util::sync::CancellationToken;
 
 use crate::connection::watch_mux::{KeyRange, WatchMux};
 use crate::connection::{Connection, listing};
 use crate::error::{Idempotency, corrupt};
 use crate::queue::keys::{self, Layout, StoredEntry};
+
+const LISTING: &str = "listing of a queue";
 
 pub(crate) type QueueReplicaTask = ReplicaTask<QueueSource>;
 pub(crate) type RegisterReplicaTask = ReplicaTask<RegisterSource>;
@@ -30,8 +34,9 @@ pub(crate) struct ReplicaContext {
 }
 
 impl ReplicaContext {
-    pub(crate) fn queue(&self, layout: Layout) -> QueueReplicaTask {
-        let entries = QueueSource { replica_context: self.clone(), layout };
+    pub(crate) fn queue(&self, layout: Layout, is_group: bool) -> QueueReplicaTask {
+        let entries =
+            QueueSource { replica_context: self.clone(), layout, is_group, known: Mutex::default() };
         ReplicaTask::new(entries, self.closing.clone(), self.pacer.clone())
     }
 
@@ -46,6 +51,9 @@ impl ReplicaContext {
 pub(crate) struct QueueSource {
     replica_context: ReplicaContext,
     layout: Layout,
+    is_group: bool,
+    /// The entries from the listings and events since the watch opened, with their keys.
+    known: Mutex<HashMap<AttemptId, (Vec<u8>, ListedEntry)>>,
 }
 
 impl QueueSource {
@@ -55,6 +63,37 @@ impl QueueSource {
 
     pub(crate) fn layout(&self) -> &Layout {
         &self.layout
+    }
+
+    /// Returns the last known key of an entry, so that reading the entry needs no listing.
+    pub(crate) fn key_of(&self, attempt: AttemptId) -> Option<Vec<u8>> {
+        self.known.lock().get(&attempt).map(|(key, _)| key.clone())
+    }
+
+    fn record(&self, kv: &KeyValue) -> Option<ListedEntry> {
+        let listed = ListedEntry::from(self.layout.read(kv)?);
+        self.known.lock().insert(listed.contender.attempt, (kv.key().to_vec(), listed));
+        Some(listed)
+    }
+
+    /// Lists only the keys. Returns the known entries if the keys and their revisions are the same.
+    ///
+    /// After a restore, the same revisions can belong to other entries. So this is only for a
+    /// group, where no grant depends on the replica.
+    async fn load_if_unchanged(&self) -> Result<Option<QueueSnapshot>, BackendError> {
+        if !self.is_group || self.known.lock().is_empty() {
+            return Ok(None);
+        }
+        let listing =
+            listing::list_keys(&self.replica_context.connection, LISTING, self.layout.prefix()).await?;
+        let known = self.known.lock();
+        let expected: HashSet<_> =
+            known.values().map(|(key, listed)| (&key[..], Some(listed.version))).collect();
+        let is_expected = |kv: &KeyValue| expected.contains(&(kv.key(), keys::revision(kv.mod_revision())));
+        Ok((listing.kvs.len() == known.len() && listing.kvs.iter().all(is_expected)).then(|| QueueSnapshot {
+            revision: keys::revision(listing.revision).unwrap_or_default(),
+            entries: known.values().map(|(_, listed)| *listed).collect(),
+        }))
     }
 
     /// Converts events to entry changes. Returns `Resync` if a compaction has removed the previous
@@ -74,9 +113,9 @@ impl QueueSource {
     fn change(&self, event: &Event) -> Result<Option<EntryChange>, KeyHistoryLost> {
         let Some(kv) = event.kv() else { return Ok(None) };
         if event.event_type() == EventType::Put
-            && let Some(entry) = self.layout.read(kv)
+            && let Some(listed) = self.record(kv)
         {
-            return Ok(Some(EntryChange::Put(entry.into())));
+            return Ok(Some(EntryChange::Put(listed)));
         }
         // The key was deleted or has an invalid value. Only the previous value names the attempt.
         let gone = match event.prev_kv() {
@@ -86,7 +125,9 @@ impl QueueSource {
             None => return Err(KeyHistoryLost),
         };
         let removed = self.layout.attempt_of(gone).zip(keys::revision(kv.mod_revision()));
-        Ok(removed.map(|(attempt, revision)| EntryChange::Removed { attempt, revision }))
+        let Some((attempt, revision)) = removed else { return Ok(None) };
+        self.known.lock().remove(&attempt);
+        Ok(Some(EntryChange::Removed { attempt, revision }))
     }
 }
 
@@ -102,18 +143,22 @@ impl ReplicaSource for QueueSource {
             KeyRange { from: prefix.to_owned(), to: Some(keys::prefix_end(prefix)), with_previous: true };
         self.replica_context.watch_mux.watch(range).map(move |event| match event {
             WatchEvent::Changed(response) => self.changes(response.events()),
-            WatchEvent::Resync => WatchEvent::Resync,
+            WatchEvent::Resync => {
+                self.known.lock().clear();
+                WatchEvent::Resync
+            }
             WatchEvent::Interrupted => WatchEvent::Interrupted,
             WatchEvent::Denied(error) => WatchEvent::Denied(error),
         })
     }
 
     async fn load(&self) -> Result<QueueSnapshot, BackendError> {
-        let listing =
-            listing::list(&self.replica_context.connection, "listing of a queue", self.layout.prefix())
-                .await?;
-        let stored = listing.kvs.iter().filter_map(|kv| self.layout.read(kv));
-        let entries = stored.map(ListedEntry::from).collect();
+        if let Some(unchanged) = self.load_if_unchanged().await? {
+            return Ok(unchanged);
+        }
+        let listing = listing::list(&self.replica_context.connection, LISTING, self.layout.prefix()).await?;
+        self.known.lock().clear();
+        let entries = listing.kvs.iter().filter_map(|kv| self.record(kv)).collect();
         Ok(QueueSnapshot { revision: keys::revision(listing.revision).unwrap_or_default(), entries })
     }
 }

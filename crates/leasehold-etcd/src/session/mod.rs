@@ -101,7 +101,9 @@ impl Session for EtcdSession {
 
     fn queue(&self, path: &KeyPath) -> Arc<dyn Queue> {
         let layout = || Layout::of(&self.context.namespace, path);
-        let replica_task = self.queues.get_or_insert_with(path, || self.replica_context.queue(layout()));
+        let replica_task = self.queues.get_or_insert_with(path, || {
+            self.replica_context.queue(layout(), path.is_native(KeyKind::Group))
+        });
         let head_waiters = self
             .head_waiters
             .get_or_insert_with(path, || HeadWaiters::new(self.replica_context.clone(), layout()));
