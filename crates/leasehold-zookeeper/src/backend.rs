@@ -197,7 +197,7 @@ async fn acl_for_client(client: &Client, sharing: &Sharing) -> Result<AclPolicy,
     })
 }
 
-/// Creates the namespace's root node if missing. This also detects missing permissions early.
+/// Creates the namespace's root node if missing. Also detects missing rights and an old server.
 async fn create_namespace(
     client: &Client,
     namespace: &Namespace,
@@ -213,7 +213,13 @@ async fn create_namespace(
                 .with_remedy(BackendErrorKind::PermissionDenied, &remedy)
         }
     };
-    if client.check_stat(&path).await.map_err(refused)?.is_some() {
+    // Older servers do not know this request, nor persistent watches.
+    let (probed, found) = (client.list_ephemerals(&path), client.check_stat(&path));
+    if probed.await == Err(Error::Unimplemented) {
+        let message = format!("{OPENING}: the server is too old; use ZooKeeper 3.6 or later");
+        return Err(BackendError::new(BackendErrorKind::Unsupported, message));
+    }
+    if found.await.map_err(refused)?.is_some() {
         return Ok(());
     }
     let own = CreateMode::Persistent.with_acls(acl.for_namespace());

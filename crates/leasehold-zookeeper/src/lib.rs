@@ -129,9 +129,7 @@
 //!
 //! # Requirements and limits
 //!
-//! * ZooKeeper 3.5 or later, with container nodes. Use 3.6 or later if you may restore a backup:
-//!   3.5 cannot list a session's nodes, so a restored entry stays until its session ends. 3.5 also
-//!   closes the connection once per session, when it refuses the listing.
+//! * ZooKeeper 3.6 or later, with container nodes. An older server is refused.
 //! * The servers grant a TTL between `minSessionTimeout` and `maxSessionTimeout`. The defaults are
 //!   2 ticks and 20 ticks.
 //! * A value is limited to about 1 MB, or less if the servers' `jute.maxbuffer` was lowered.
@@ -149,6 +147,8 @@
 //!   its predecessor holds. So a contended acquisition costs about 7 requests and 3 events.
 //! * Every other handoff adds a listing: for read/write locks and semaphores, in a foreign layout,
 //!   after a reconnection, and in a session that watches more than about 300 nodes.
+//! * A watched group or election costs a persistent watch. A change costs each watching session an
+//!   event, and a read unless an entry has left. Listing the members reads 64 values per request.
 //! * A register read is a `sync` and two pipelined reads, for the value and for the marker.
 //! * A register write or deletion is one transaction. With an expected version, a `sync` and a read
 //!   come first, unless the session has recently read or conditionally written this version.

@@ -30,6 +30,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use leasehold_core::backend::replica::WatchPacer;
 use leasehold_core::backend::sync::Mutex;
 use leasehold_core::backend::{BackendError, BackendErrorKind, LivenessCell, LossReason};
 use tokio_util::sync::CancellationToken;
@@ -62,7 +63,7 @@ pub(crate) enum ClientOwnership {
 pub(crate) struct Connection {
     client: Mutex<Option<Arc<Client>>>,
     states: StateWatcher,
-    closing: CancellationToken,
+    pub(crate) closing: CancellationToken,
     /// Cancelled when the cleanup at the service has finished or failed.
     closed: CancellationToken,
     /// Set if `shut_down` could not reach the service to close the session.
@@ -74,6 +75,7 @@ pub(crate) struct Connection {
     pub(crate) liveness: Arc<LivenessCell>,
     pub(crate) attempts: AttemptTable,
     pub(crate) watches: Arc<Watches>,
+    pub(crate) pacer: WatchPacer,
 }
 
 impl Connection {
@@ -97,6 +99,7 @@ impl Connection {
             acl,
             liveness,
             attempts: AttemptTable::default(),
+            pacer: WatchPacer::default(),
         }
     }
 

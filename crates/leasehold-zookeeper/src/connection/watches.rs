@@ -11,7 +11,7 @@
 //! 4. When the last waiter is dropped, the client removes the watch at the server, even if the
 //!    registration is still pending.
 //! 5. The client restores one-shot watches after a reconnect, and fires them when the session ends.
-//!    Persistent watches are not restored, so they are not used.
+//!    Persistent watches are not restored, so only [observers](crate::queue::observer) use them.
 //! 6. A shared future looks pending while another thread polls it. So `fired` is polled under a
 //!    mutex, and [`RegisteredWatch::is_pending`] sees every event that the client has delivered.
 //!
@@ -37,24 +37,26 @@ use crate::connection::Continuity;
 use crate::queue::layout::Layout;
 use crate::queue::listing::{Children, as_unsigned};
 
-/// The maximum total length of a client's watched paths.
+/// The maximum total length of the paths in a client's one-shot watches.
 const MAX_PATH_BYTES: usize = 96 * 1024;
 
-/// The budget for held or observed entries. The rest is reserved for waiters, which need events
-/// sooner.
+/// The budget with the directories of observers. A session at its limit of locks can still observe.
+const MAX_PERSISTENT_PATH_BYTES: usize = 112 * 1024;
+
+/// The budget for held entries. The rest is reserved for waiters, which need events sooner.
 const MAX_HOLDER_PATH_BYTES: usize = 64 * 1024;
 
 /// The length of the watched paths from which a session adds no watches that only save time.
 const MAX_OPTIONAL_PATH_BYTES: usize = 32 * 1024;
 
 /// The polling interval for watches over the budget.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum WatchKind {
     /// The data of a node. Sets no watch if the node is absent.
     Data,
-    /// Like `Data`, for a held or observed entry with a known version.
+    /// Like `Data`, for a held entry with a known version.
     KnownEntry,
     /// The children of a node, parsed with a layout. Sets no watch if the node is absent.
     Children(Layout),
@@ -132,10 +134,22 @@ pub(crate) struct Watches {
 /// A watch, shared by its waiters.
 pub(crate) struct Watch {
     key: WatchKey,
-    /// The length of the path, or zero if polling.
-    bytes: usize,
+    /// `None` if polling.
+    _reservation: Option<Reservation>,
     watches: Arc<Watches>,
     registered: Shared<BoxFuture<'static, Result<RegisteredWatch, Error>>>,
+}
+
+/// A path's share of the budget.
+pub(crate) struct Reservation {
+    bytes: usize,
+    total: Arc<AtomicUsize>,
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.total.fetch_sub(self.bytes, Relaxed);
+    }
 }
 
 impl Watches {
@@ -153,6 +167,18 @@ impl Watches {
         self.bytes.load(Relaxed) < MAX_OPTIONAL_PATH_BYTES
     }
 
+    pub(crate) fn reserve_persistent(&self, client: &Client, path: &str) -> Option<Reservation> {
+        self.reserve(client, path, MAX_PERSISTENT_PATH_BYTES)
+    }
+
+    fn reserve(&self, client: &Client, path: &str, budget: usize) -> Option<Reservation> {
+        let bytes = client.path().len() + path.len();
+        self.bytes
+            .fetch_update(Relaxed, Relaxed, |used| Some(used + bytes).filter(|total| *total <= budget))
+            .ok()?;
+        Some(Reservation { bytes, total: self.bytes.clone() })
+    }
+
     /// Returns the existing watch for `kind` and `path` if not known to have fired, or a new watch.
     pub(crate) fn watch(self: &Arc<Self>, client: &Arc<Client>, kind: WatchKind, path: &str) -> Arc<Watch> {
         let key = (kind, path.to_owned());
@@ -165,12 +191,15 @@ impl Watches {
             WatchKind::KnownEntry => MAX_HOLDER_PATH_BYTES,
             _ => MAX_PATH_BYTES,
         };
-        let bytes = client.path().len() + path.len();
-        let reserve = |used| Some(used + bytes).filter(|total| *total <= budget);
-        let is_watched = self.bytes.fetch_update(Relaxed, Relaxed, reserve).is_ok();
-        let bytes = if is_watched { bytes } else { 0 };
+        let reservation = self.reserve(client, path, budget);
+        let is_watched = reservation.is_some();
         let registered = register_watch(client.clone(), kind, path.to_owned(), is_watched).boxed().shared();
-        let watch = Arc::new(Watch { key: key.clone(), bytes, watches: self.clone(), registered });
+        let watch = Arc::new(Watch {
+            key: key.clone(),
+            _reservation: reservation,
+            watches: self.clone(),
+            registered,
+        });
         table.insert(key, Arc::downgrade(&watch));
         drop(table);
         // Unlock first: dropping the last reference to a watch locks the table.
@@ -196,7 +225,6 @@ impl Watch {
 
 impl Drop for Watch {
     fn drop(&mut self) {
-        self.watches.bytes.fetch_sub(self.bytes, Relaxed);
         let mut table = self.watches.table.lock();
         if table.get(&self.key).is_some_and(|entry| entry.strong_count() == 0) {
             table.remove(&self.key);

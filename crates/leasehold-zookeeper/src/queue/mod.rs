@@ -2,46 +2,56 @@
 //!
 //! # Implementation
 //!
-//! A queue's only state is its [`QueueReader`]. The session's own attempts are in the
-//! [`AttemptTable`](crate::queue::attempts). A dropped future leaves at most a creation with an
-//! unknown outcome there. Withdrawing the attempt or ending the session cleans this up.
+//! A queue's state is its [`QueueReader`] and its [`Observer`]. The session's own attempts are in
+//! the [`AttemptTable`](crate::queue::attempts). A dropped future leaves at most a creation with
+//! an unknown outcome there. Withdrawing the attempt or ending the session cleans this up.
 
 pub(crate) mod attempts;
 pub(crate) mod enqueue;
 pub(crate) mod handoff;
 pub(crate) mod layout;
 pub(crate) mod listing;
+pub(crate) mod observer;
 mod reader;
 mod update_entry;
 mod wait;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::OptionFuture;
 use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, join, stream};
+use leasehold_core::backend::replica::ReplicaTask;
 use leasehold_core::backend::{
     AttemptId, BackendError, BackendErrorKind, EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation,
     KeyPath, Mode, NewEntry, Queue, QueueScope, UpdateEntry, UpdateEntryOutcome, VisitContenders,
     WaitOutcome, WatchTarget, WithdrawOutcome,
 };
-use zookeeper_client::{CreateMode, Error};
+use zookeeper_client::{CreateMode, Error, MultiReadResult, Stat};
 
 use self::attempts::CreateStatus;
 use self::enqueue::CreatedEntry;
 use self::handoff::Handoff;
 use self::layout::{Directory, Layout, NodeName};
 use self::listing::{Listing, as_unsigned, order};
+use self::observer::Observer;
 use self::reader::QueueReader;
-use crate::connection::{Connection, MAX_IN_FLIGHT, MAX_VALUE_BYTES, Request};
+use crate::connection::{Connection, MAX_VALUE_BYTES, Request};
 use crate::session::cleanup;
+
+/// The number of entries per request. The server has a whole reply in memory.
+const ENTRIES_PER_READ: usize = 64;
+
+/// The number of such requests in flight.
+const CONCURRENT_READS: usize = 4;
 
 pub(crate) struct ZooKeeperQueue {
     pub(crate) connection: Arc<Connection>,
     pub(crate) directory: Directory,
     pub(crate) reader: Arc<QueueReader>,
+    observer: OnceLock<Arc<ReplicaTask<Observer>>>,
 }
 
 impl ZooKeeperQueue {
@@ -51,7 +61,37 @@ impl ZooKeeperQueue {
             reader: Arc::new(QueueReader::new(connection.clone(), directory.clone())),
             connection,
             directory,
+            observer: OnceLock::new(),
         }
+    }
+
+    fn observer(&self) -> &Arc<ReplicaTask<Observer>> {
+        self.observer.get_or_init(|| {
+            let Connection { closing, pacer, .. } = &*self.connection;
+            let observer = Observer::new(self.connection.clone(), self.reader.clone());
+            Arc::new(ReplicaTask::new(observer, closing.clone(), pacer.clone()))
+        })
+    }
+
+    /// Runs a read of entries, and passes their versions to the observer.
+    async fn record_versions(
+        &self,
+        read: impl Future<Output = Result<Vec<Entry>, BackendError>>,
+    ) -> Result<Vec<Entry>, BackendError> {
+        let observer = self.observer.get().map(|task| (task.source(), task.source().last_stamp()));
+        let entries = read.await?;
+        if let Some((observer, sent_after)) = observer {
+            entries.iter().for_each(|entry| observer.record_read(entry, sent_after));
+        }
+        Ok(entries)
+    }
+
+    async fn wait_observed(&self, mut target: WatchTarget) -> Result<(), BackendError> {
+        if let WatchTarget::Entry { attempt, version: Some(version), .. } = &mut target {
+            let Some(stamp) = self.observer().source().stamp_of(*attempt, *version) else { return Ok(()) };
+            *version = stamp;
+        }
+        self.observer().changed(target).await
     }
 
     pub(crate) fn path_of(&self, name: &NodeName) -> String {
@@ -278,8 +318,10 @@ impl ZooKeeperQueue {
     async fn entries_within(&self, request: &Request<'_>) -> Result<Vec<Entry>, BackendError> {
         loop {
             let listing = self.list(request).await?;
-            let reads: Vec<_> = listing.names().map(|name| self.read_entry(request, name)).collect();
-            let entries: Vec<_> = stream::iter(reads).buffered(MAX_IN_FLIGHT).try_collect().await?;
+            let names: Vec<_> = listing.names().collect();
+            let reads: Vec<_> =
+                names.chunks(ENTRIES_PER_READ).map(|names| self.read_entries(request, names)).collect();
+            let entries: Vec<_> = stream::iter(reads).buffered(CONCURRENT_READS).try_concat().await?;
             if entries.iter().all(Result::is_ok) {
                 return Ok(entries.into_iter().flatten().collect());
             }
@@ -301,39 +343,46 @@ impl ZooKeeperQueue {
         request: &Request<'_>,
         attempt: AttemptId,
     ) -> Result<Option<Entry>, BackendError> {
-        let mut found = match self.reader.known_name(attempt) {
+        let observed = || self.observer.get()?.source().name_of(attempt);
+        let mut found = match self.reader.known_name(attempt).or_else(observed) {
             None => self.list(request).await?.name_of(attempt),
             known => known,
         };
         loop {
             let Some(name) = found else { return Ok(None) };
-            if let Ok(entry) = self.read_entry(request, name).await? {
-                return Ok(Some(entry));
+            match request.client().get_data(&self.path_of(&name)).await {
+                Ok((value, stat)) => return Ok(Some(as_entry(&name, value, &stat))),
+                Err(Error::NoNode) => {}
+                Err(error) => return Err(request.read_error(error)),
             }
             // Deleted, or replaced by a mode change.
             found = self.list(request).await?.name_of(attempt).filter(|now| *now != name);
         }
     }
 
-    /// Reads an entry. The inner `Err` means that the node no longer exists.
-    async fn read_entry(
+    /// Reads entries in a single request. An inner `Err` means that the node no longer exists.
+    async fn read_entries(
         &self,
         request: &Request<'_>,
-        name: NodeName,
-    ) -> Result<Result<Entry, AttemptId>, BackendError> {
-        let path = self.path_of(&name);
-        match request.client().get_data(&path).await {
-            Ok((value, stat)) => Ok(Ok(Entry {
-                attempt: name.attempt,
-                order: order(&name, stat.czxid),
-                mode: name.mode,
-                value: Bytes::from(value),
-                version: as_unsigned(stat.mzxid),
-            })),
-            Err(Error::NoNode) => Ok(Err(name.attempt)),
-            Err(error) => Err(request.read_error(error)),
-        }
+        names: &[NodeName],
+    ) -> Result<Vec<Result<Entry, AttemptId>>, BackendError> {
+        let mut reader = request.client().new_multi_reader();
+        let added = names.iter().try_for_each(|name| reader.add_get_data(&self.path_of(name)));
+        added.map_err(|error| request.read_error(error))?;
+        let mut results = request.read(reader.commit()).await?.into_iter();
+        let entries = names.iter().map(|name| match results.next() {
+            Some(MultiReadResult::Data { data, stat }) => Ok(Ok(as_entry(name, data, &stat))),
+            Some(MultiReadResult::Error { err: Error::NoNode }) => Ok(Err(name.attempt)),
+            Some(MultiReadResult::Error { err }) => Err(request.read_error(err)),
+            _ => Err(request.read_error(enqueue::incomplete_response_error())),
+        });
+        entries.collect()
     }
+}
+
+fn as_entry(name: &NodeName, value: Vec<u8>, stat: &Stat) -> Entry {
+    let (order, version) = (order(name, stat.czxid), as_unsigned(stat.mzxid));
+    Entry { attempt: name.attempt, order, mode: name.mode, value: Bytes::from(value), version }
 }
 
 struct PlacedEntry {
@@ -355,8 +404,11 @@ impl Queue for ZooKeeperQueue {
         outcome
     }
 
-    async fn view(&self, _scope: QueueScope, visit: VisitContenders<'_>) -> Result<(), BackendError> {
+    async fn view(&self, scope: QueueScope, visit: VisitContenders<'_>) -> Result<(), BackendError> {
         let request = self.connection.request("checking the queue")?;
+        if scope == QueueScope::Observed {
+            return request.run(self.observer().handle().visit_contenders(visit)).await;
+        }
         let listing = request.run(request.read(self.reader.list_shared())).await?;
         listing.check_no_foreign_node(&self.directory)?;
         visit(&listing.contenders);
@@ -370,6 +422,7 @@ impl Queue for ZooKeeperQueue {
             return handoff.wait().await;
         }
         match target {
+            _ if scope == QueueScope::Observed => self.wait_observed(target).await?,
             WatchTarget::Entry { attempt, mode, version } => {
                 wait::entry_changed(&self.connection, &self.reader, attempt, mode, version).await?;
             }
@@ -401,16 +454,18 @@ impl Queue for ZooKeeperQueue {
 
     async fn entry(&self, attempt: AttemptId) -> Result<Option<Entry>, BackendError> {
         let request = self.connection.request("reading an entry")?;
-        request.run(self.entry_within(&request, attempt)).await
+        let read = request.run(self.entry_within(&request, attempt)).map_ok(Vec::from_iter);
+        Ok(self.record_versions(read).await?.pop())
     }
 
     async fn entries(&self) -> Result<Vec<Entry>, BackendError> {
         let request = self.connection.request("reading the queue")?;
-        request.run(self.entries_within(&request)).await
+        self.record_versions(request.run(self.entries_within(&request))).await
     }
 
     async fn reload(&self) {
         self.reader.forget_last_listing();
+        OptionFuture::from(self.observer.get().map(|observer| observer.reload())).await;
     }
 
     fn confirm_grant(&self, _attempt: AttemptId) -> Option<GrantConfirmation<'_>> {

@@ -6,15 +6,14 @@ pub(crate) mod renewal;
 pub(crate) mod renewal_window;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::{StreamExt, TryStreamExt, stream};
 use leasehold_core::backend::replica::PathCache;
 use leasehold_core::backend::{
-    BackendError, BackendErrorKind, DeleteOutcome, KeyKind, KeyPath, LivenessCell, LossReason, Namespace,
-    OwnEntry, Queue, RegisterWrite, RegisterWriteOutcome, Session, VersionedValue,
+    BackendError, DeleteOutcome, KeyKind, KeyPath, LivenessCell, LossReason, Namespace, OwnEntry, Queue,
+    RegisterWrite, RegisterWriteOutcome, Session, VersionedValue,
 };
 use zookeeper_client::Error;
 
@@ -30,8 +29,6 @@ pub(crate) struct ZooKeeperSession {
     ttl: Duration,
     queues: PathCache<ZooKeeperQueue>,
     registers: Registers,
-    /// `false` once the server has refused the listing. ZooKeeper 3.5 then also disconnects.
-    lists_ephemerals: AtomicBool,
 }
 
 impl ZooKeeperSession {
@@ -42,7 +39,6 @@ impl ZooKeeperSession {
             namespace,
             ttl,
             queues: PathCache::default(),
-            lists_ephemerals: AtomicBool::new(true),
         }
     }
 }
@@ -90,18 +86,8 @@ impl Session for ZooKeeperSession {
     }
 
     async fn own_entries(&self) -> Result<Vec<OwnEntry>, BackendError> {
-        const WHAT: &str = "listing the session's entries";
-        if !self.lists_ephemerals.load(Ordering::Relaxed) {
-            return Err(BackendError::new(
-                BackendErrorKind::Unsupported,
-                format!("{WHAT}: needs ZooKeeper 3.6"),
-            ));
-        }
-        let request = self.connection.request(WHAT)?;
+        let request = self.connection.request("listing the session's entries")?;
         let nodes = request.run(async { request.read(request.client().list_ephemerals("/")).await }).await;
-        if nodes.as_ref().is_err_and(|error| error.kind() == BackendErrorKind::Unsupported) {
-            self.lists_ephemerals.store(false, Ordering::Relaxed);
-        }
         Ok(nodes?.iter().filter_map(|node| parse_node(&self.namespace, node)).collect())
     }
 

@@ -1,0 +1,258 @@
+//! The replica of an observed queue, from a persistent recursive watch on its directory.
+//!
+//! The watch names each node that is created, changed or deleted. So a change needs neither a new
+//! watch nor a listing. No grant depends on this replica.
+//!
+//! # Implementation
+//!
+//! 1. Events have no zxid before ZooKeeper 3.9, and listings have no versions. So the replica's
+//!    revisions and versions are local *stamps*. Each event gives its node a new stamp.
+//! 2. A read records the node's real version, unless the node got a stamp after the request was
+//!    sent. A new stamp erases the version. A wait needs the recorded version, and then waits for
+//!    the next stamp. So a race costs a read, and never hides a change.
+//! 3. The events from before a listing arrive before its reply. They are applied together, so the
+//!    replica does not go back in time.
+//! 4. A listing replaces the events that cannot be placed. These are the events of a foreign node,
+//!    a saturated directory, or a [mode change](super::update_entry), which looks like a removal.
+//! 5. zookeeper-client 0.11.2 does not restore a persistent watch after a reconnection. Before
+//!    ZooKeeper 3.9, a one-shot data watch on the directory also replaces it. So each listing adds
+//!    the watch again. After a reconnection, all nodes get new stamps.
+//! 6. Without room in the [path budget](crate::connection::watches), the replica polls.
+
+use std::collections::HashMap;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+
+use futures::future::OptionFuture;
+use futures::{FutureExt, Stream, stream, try_join};
+use leasehold_core::backend::replica::{
+    EntryChange, ListedEntry, QueueReplica, QueueSnapshot, ReplicaSource, WatchEvent,
+};
+use leasehold_core::backend::sync::Mutex;
+use leasehold_core::backend::{AttemptId, BackendError, Contender, Entry};
+use zookeeper_client::{AddWatchMode, EventType, PersistentWatcher, SessionState, WatchedEvent};
+
+use crate::connection::watches::{POLL_INTERVAL, Reservation};
+use crate::connection::{Connection, watch_retry};
+use crate::error::{self, Idempotency};
+use crate::queue::layout::{Child, NodeName};
+use crate::queue::reader::QueueReader;
+
+pub(crate) struct Observer {
+    connection: Arc<Connection>,
+    reader: Arc<QueueReader>,
+    nodes: Mutex<Nodes>,
+}
+
+#[derive(Default)]
+struct Nodes {
+    by_attempt: HashMap<AttemptId, Node>,
+    last_stamp: u64,
+    /// The node of the previous event, if its data changed.
+    last_changed: Option<NodeName>,
+    is_watched: bool,
+    is_saturated: bool,
+}
+
+#[derive(Clone, Copy)]
+struct Node {
+    name: NodeName,
+    position: u64,
+    stamp: u64,
+    /// The real version, if a read has found it since the last stamp.
+    version: Option<u64>,
+}
+
+impl Node {
+    fn listed(&self) -> ListedEntry {
+        let NodeName { attempt, mode, .. } = self.name;
+        ListedEntry { contender: Contender { attempt, position: self.position, mode }, version: self.stamp }
+    }
+}
+
+/// An event that only a listing can place.
+struct NeedsListing;
+
+impl Nodes {
+    fn next_stamp(&mut self) -> u64 {
+        self.last_stamp += 1;
+        self.last_stamp
+    }
+
+    fn put(&mut self, name: NodeName, position: u64) -> ListedEntry {
+        let node = Node { name, position, stamp: self.next_stamp(), version: None };
+        self.by_attempt.insert(name.attempt, node);
+        node.listed()
+    }
+
+    fn apply(&mut self, event: EventType, name: NodeName) -> Result<Option<EntryChange>, NeedsListing> {
+        let was_changed = self.last_changed.take() == Some(name);
+        let known = self.by_attempt.get(&name.attempt).copied();
+        match (event, known) {
+            (_, Some(known)) if known.name != name => Err(NeedsListing),
+            (EventType::NodeCreated, None) if self.is_saturated || name.is_sequence_saturated() => {
+                Err(NeedsListing)
+            }
+            (EventType::NodeCreated, None) => {
+                Ok(Some(EntryChange::Put(self.put(name, name.sequence.unsigned_abs().into()))))
+            }
+            (EventType::NodeDataChanged, Some(known)) => {
+                self.last_changed = Some(name);
+                Ok(Some(EntryChange::Put(self.put(name, known.position))))
+            }
+            (EventType::NodeDeleted, Some(_)) if was_changed => Err(NeedsListing),
+            (EventType::NodeDeleted, Some(_)) => {
+                self.by_attempt.remove(&name.attempt);
+                Ok(Some(EntryChange::Removed { attempt: name.attempt, revision: self.next_stamp() }))
+            }
+            _ => Ok(None),
+        }
+    }
+}
+
+enum WatchState {
+    Closed,
+    Open(PersistentWatcher, Reservation),
+    Polling,
+}
+
+impl Observer {
+    pub(crate) fn new(connection: Arc<Connection>, reader: Arc<QueueReader>) -> Self {
+        Self { connection, reader, nodes: Mutex::default() }
+    }
+
+    pub(crate) fn name_of(&self, attempt: AttemptId) -> Option<NodeName> {
+        self.nodes.lock().by_attempt.get(&attempt).map(|node| node.name)
+    }
+
+    pub(crate) fn last_stamp(&self) -> u64 {
+        self.nodes.lock().last_stamp
+    }
+
+    /// Records an entry from a read that was sent after the stamp `sent_after`.
+    pub(crate) fn record_read(&self, entry: &Entry, sent_after: u64) {
+        if let Some(node) =
+            self.nodes.lock().by_attempt.get_mut(&entry.attempt).filter(|node| node.stamp <= sent_after)
+        {
+            node.version = Some(entry.version);
+        }
+    }
+
+    /// Returns the stamp of an entry, unless the entry may no longer have `version`.
+    pub(crate) fn stamp_of(&self, attempt: AttemptId, version: u64) -> Option<u64> {
+        self.nodes
+            .lock()
+            .by_attempt
+            .get(&attempt)
+            .filter(|node| node.version == Some(version))
+            .map(|node| node.stamp)
+    }
+
+    async fn open(&self) -> Result<WatchState, BackendError> {
+        let (path, mut backoff) = (&self.reader.directory().path, watch_retry::new_backoff());
+        let last_stamp = self.last_stamp();
+        *self.nodes.lock() = Nodes { last_stamp, ..Nodes::default() };
+        loop {
+            let client = self.connection.client()?;
+            let Some(reservation) = self.connection.watches.reserve_persistent(&client, path) else {
+                return Ok(WatchState::Polling);
+            };
+            match client.watch(path, AddWatchMode::PersistentRecursive).await {
+                Ok(watcher) => {
+                    self.nodes.lock().is_watched = true;
+                    return Ok(WatchState::Open(watcher, reservation));
+                }
+                Err(error) => watch_retry::wait_before_retry(&self.connection, error, &mut backoff).await?,
+            }
+        }
+    }
+
+    /// Waits for events, and converts all that have arrived. Returns `None` after the session.
+    async fn next_events(&self, watcher: &mut PersistentWatcher) -> Option<WatchEvent<Vec<EntryChange>>> {
+        let (mut changes, mut needs_listing) = (Vec::new(), false);
+        let mut arrived = Some(next_event(watcher).await);
+        while let Some(event) = arrived {
+            match self.convert(&event?) {
+                Ok(change) => changes.extend(change),
+                Err(NeedsListing) => needs_listing = true,
+            }
+            arrived = next_event(watcher).now_or_never();
+        }
+        Some(if needs_listing { WatchEvent::Resync } else { WatchEvent::Changed(changes) })
+    }
+
+    fn convert(&self, event: &WatchedEvent) -> Result<Option<EntryChange>, NeedsListing> {
+        if event.event_type == EventType::Session && event.session_state == SessionState::SyncConnected {
+            self.nodes.lock().by_attempt.clear();
+            return Err(NeedsListing);
+        }
+        let directory = self.reader.directory();
+        let Some((_, child)) = event.path.rsplit_once('/').filter(|(parent, _)| **parent == *directory.path)
+        else {
+            return Ok(None);
+        };
+        match directory.layout.parse_name(child) {
+            Child::Entry(name) => self.nodes.lock().apply(event.event_type, name),
+            Child::Ignored => Ok(None),
+            Child::Foreign => Err(NeedsListing),
+        }
+    }
+}
+
+/// Returns `None` after the session. The watcher panics if the client's task was dropped.
+async fn next_event(watcher: &mut PersistentWatcher) -> Option<WatchedEvent> {
+    AssertUnwindSafe(watcher.changed())
+        .catch_unwind()
+        .await
+        .ok()
+        .filter(|event| !event.session_state.is_terminated())
+}
+
+impl ReplicaSource for Observer {
+    type Replica = QueueReplica;
+
+    fn watch(&self) -> impl Stream<Item = WatchEvent<Vec<EntryChange>>> + Send {
+        stream::unfold(WatchState::Closed, move |state| async move {
+            Some(match state {
+                WatchState::Closed => match self.open().await {
+                    Ok(state) => (WatchEvent::Resync, state),
+                    Err(error) => (WatchEvent::Denied(error), WatchState::Closed),
+                },
+                WatchState::Open(mut watcher, reservation) => {
+                    (self.next_events(&mut watcher).await?, WatchState::Open(watcher, reservation))
+                }
+                WatchState::Polling => {
+                    tokio::time::sleep(POLL_INTERVAL).await;
+                    (WatchEvent::Resync, WatchState::Polling)
+                }
+            })
+        })
+    }
+
+    async fn load(&self) -> Result<QueueSnapshot, BackendError> {
+        let (client, directory) = (self.connection.client()?, self.reader.directory());
+        // The first watcher gets the events, so the second is dropped.
+        let added = self
+            .nodes
+            .lock()
+            .is_watched
+            .then(|| client.watch(&directory.path, AddWatchMode::PersistentRecursive));
+        let (_, listing) =
+            try_join!(OptionFuture::from(added).map(Option::transpose), self.reader.list(&client))
+                .map_err(|error| error::backend_error("watching the queue", Idempotency::ReadOnly, error))?;
+        listing.check_no_foreign_node(directory)?;
+        let mut nodes = self.nodes.lock();
+        let before = std::mem::take(&mut nodes.by_attempt);
+        for (name, Contender { attempt, position, .. }) in listing.names().zip(listing.contenders.iter()) {
+            match before.get(&attempt).filter(|node| node.name == name) {
+                Some(node) => drop(nodes.by_attempt.insert(attempt, Node { position, ..*node })),
+                None => drop(nodes.put(name, position)),
+            }
+        }
+        nodes.is_saturated = listing.names().any(|name| name.is_sequence_saturated());
+        Ok(QueueSnapshot {
+            revision: nodes.next_stamp(),
+            entries: nodes.by_attempt.values().map(Node::listed).collect(),
+        })
+    }
+}
