@@ -10,7 +10,7 @@ use leasehold_core::backend::{
 };
 
 use crate::config::KubernetesConfig;
-use crate::connection::{Api, Connector};
+use crate::connection::{Api, Connector, MAX_CALLS};
 use crate::diagnostics;
 use crate::layout::FORMAT;
 use crate::store::KubernetesStore;
@@ -93,7 +93,9 @@ impl LockBackend for KubernetesBackend {
     }
 
     fn capabilities(&self) -> Capabilities {
-        Capabilities::full(MIN_TTL, MAX_VALUE_BYTES)
+        let mut capabilities = Capabilities::full(MIN_TTL, MAX_VALUE_BYTES);
+        capabilities.max_concurrent_requests = MAX_CALLS;
+        capabilities
     }
 
     async fn server_reports(&self, limit: Duration) -> Result<Vec<ServerReport>, BackendError> {

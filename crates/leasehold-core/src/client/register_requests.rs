@@ -37,9 +37,9 @@ impl Resource {
         register: &KeyPath,
         write: RegisterWrite,
     ) -> Result<RegisterWriteOutcome, Error> {
-        self.write_with_retry(operation, register, move |live, register| {
+        self.write_with_retry(operation, register, move |session, register| {
             let write = write.clone();
-            async move { live.session.write(&register, write).await }
+            async move { session.write(&register, write).await }
         })
         .await
     }
@@ -55,11 +55,11 @@ impl Resource {
         register: &KeyPath,
         write: RegisterWrite,
     ) -> Result<(Option<RegisterWriteOutcome>, Option<VersionedValue>), Error> {
-        self.write_with_retry(operation, register, move |live, register| {
+        self.write_with_retry(operation, register, move |session, register| {
             let write = write.clone();
             async move {
-                let written = live.session.write(&register, write).await?;
-                let value = live.session.read(&register).await?;
+                let written = session.write(&register, write).await?;
+                let value = session.read(&register).await?;
                 Ok((Some(written), value))
             }
         })
@@ -76,8 +76,8 @@ impl Resource {
         register: &KeyPath,
         version: u64,
     ) -> Result<DeleteOutcome, Error> {
-        self.write_with_retry(operation, register, move |live, register| async move {
-            live.session.delete(&register, version).await
+        self.write_with_retry(operation, register, move |session, register| async move {
+            session.delete(&register, version).await
         })
         .await
     }

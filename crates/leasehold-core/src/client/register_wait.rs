@@ -8,17 +8,20 @@
 //!    (`Session` contract, clause 5). So both end the wait for a different version.
 //! 3. [`crate::client::requests`] continues the wait after outages, and handles dropped futures.
 
+use std::sync::Arc;
+
 use async_trait::async_trait;
+use tokio::sync::Mutex;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::client::coordinator::Resource;
-use crate::client::requests::{Condition, RequestError, poll_condition};
-use crate::contract::backend_error::BackendError;
+use crate::client::requests::{Condition, RequestError, poll_condition, request};
+use crate::contract::backend_error::{BackendError, Idempotency};
 use crate::contract::key_path::KeyPath;
 use crate::contract::session::{Session, VersionedValue};
-use crate::engine::LiveSession;
 use crate::engine::register_view::{RegisterReader, RegisterView};
+use crate::engine::{Engine, LiveSession};
 use crate::error::{Error, ErrorKind};
 use crate::util::acquire_timeout::AcquireTimeout;
 use crate::util::environment::{deadline_after, sleep_until_deadline};
@@ -98,26 +101,37 @@ impl Resource {
     ) -> Result<Option<C::Output>, Error> {
         let (engine, register) = (self.coordinator().engine().clone(), register.clone());
         let task = async move {
-            let limit = match timeout {
-                AcquireTimeout::Immediate => Some(engine.request_timeout),
-                AcquireTimeout::After(timeout) => Some(timeout),
-                AcquireTimeout::Never => None,
-            };
-            let deadline = limit.and_then(|timeout| deadline_after(Instant::now(), timeout));
             let once = timeout == AcquireTimeout::Immediate;
             let mut condition = RegisterCondition { register, check, is_fresh: true, once, was_read: false };
-            let outcome = tokio::select! {
-                outcome = poll_condition(&engine, &mut condition) => Some(outcome),
-                () = sleep_until_deadline(deadline) => None,
+            let deadline = match timeout {
+                AcquireTimeout::After(timeout) => deadline_after(Instant::now(), timeout),
+                AcquireTimeout::Immediate | AcquireTimeout::Never => None,
+            };
+            let outcome = match once {
+                true => check_once(&engine, &mut condition).await,
+                false => tokio::select! {
+                    outcome = poll_condition(&engine, &mut condition) => outcome,
+                    () = sleep_until_deadline(deadline) => Err(RequestError::TimedOut),
+                },
             };
             match outcome {
-                Some(outcome) => outcome,
-                None if condition.was_read => Ok(None),
-                None => Err(RequestError::TimedOut),
+                Err(error) if error.is_transient() && condition.was_read => Ok(None),
+                outcome => outcome,
             }
         };
         let answer = AbortOnDropHandle::new(self.spawn(task)).await.ok();
         self.map_request_error(operation, answer)
+    }
+}
+
+/// Checks a condition that never waits, with the timeout of a read.
+async fn check_once<S: Condition>(engine: &Engine, condition: &mut S) -> Result<S::Output, RequestError> {
+    let condition = &Mutex::new(condition);
+    loop {
+        let check = |live: Arc<LiveSession>| async move { condition.lock().await.check_or_wait(&live).await };
+        if let Some(output) = request(engine, Idempotency::ReadOnly, engine.request_timeout, check).await? {
+            return Ok(output);
+        }
     }
 }
 
@@ -138,7 +152,7 @@ impl<C: RegisterCheck> Condition for RegisterCondition<C> {
 
     async fn check_or_wait(&mut self, live: &LiveSession) -> Result<Option<Self::Output>, BackendError> {
         let view = live.register_views.get_or_insert_with(&self.register, RegisterView::default);
-        let mut reader = RegisterReader::new(&*live.session, &self.register, view);
+        let mut reader = RegisterReader::new(&*live.admitted, &live.window, &self.register, view);
         let mut stored = reader.read(self.is_fresh).await?;
         self.was_read = true;
         loop {

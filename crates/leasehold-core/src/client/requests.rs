@@ -8,13 +8,14 @@
 //! 2. A *read* is also retried after a lost reply. Dropping the caller's future aborts the task.
 //! 3. A *write* is retried only if it was certainly not applied. A lost reply gives
 //!    [`ErrorKind::Indeterminate`]. If the caller's future is dropped, the write continues until
-//!    its timeout, with an unknown outcome. A shutdown waits for it.
+//!    its timeout, with an unknown outcome. A shutdown waits for it. Only a write that waits for
+//!    the [window](crate::engine::window) is given up, so a backlog has no abandoned writes.
 //! 4. A *wait* lasts until its condition is met, its timeout expires, the caller drops it, or the
 //!    coordinator drains. It survives outages.
 //! 5. A draining coordinator serves reads and writes while its session lasts, so work under a guard
 //!    can write its final state. It opens no new session.
-//! 6. No request starts after the timeout. A read in flight is then dropped. A write in flight is
-//!    awaited, so a write takes at most two request timeouts.
+//! 6. No retry starts after the timeout, and the retry of a read is then dropped. The first try is
+//!    awaited: it may wait for the window or need several requests, and each has its own timeout.
 //! 7. A dropped read or wait leaves nothing behind. A write task is dropped only with its runtime,
 //!    and its outcome is then unknown.
 
@@ -25,13 +26,16 @@ use std::time::Duration;
 use async_trait::async_trait;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::client::coordinator::Resource;
 use crate::contract::backend_error::{BackendError, BackendErrorKind, Idempotency};
 use crate::contract::key_path::KeyPath;
+use crate::contract::session::Session;
 use crate::contract::session_deadline::LossReason;
 use crate::engine::queue_entry::transient_backoff;
+use crate::engine::window::Lane;
 use crate::engine::{Engine, LiveSession, NoSession};
 use crate::error::{Error, ErrorKind};
 use crate::util::environment::{deadline_after, sleep_until_deadline};
@@ -47,6 +51,10 @@ pub(crate) enum RequestError {
 impl RequestError {
     fn is_indeterminate(&self) -> bool {
         matches!(self, Self::Backend(error) if error.kind() == BackendErrorKind::Indeterminate)
+    }
+
+    pub(super) fn is_transient(&self) -> bool {
+        matches!(self, Self::TimedOut) || matches!(self, Self::Backend(error) if error.is_transient())
     }
 
     /// Replaces `Indeterminate` with `TimedOut`, because a read has no uncertain effect.
@@ -87,7 +95,7 @@ impl Resource {
         &self,
         operation: &'static str,
         register: &KeyPath,
-        send: impl Fn(Arc<LiveSession>, KeyPath) -> F + Send + Sync + 'static,
+        send: impl Fn(Arc<dyn Session>, KeyPath) -> F + Send + Sync + 'static,
     ) -> Result<T, Error>
     where
         F: Future<Output = Result<T, BackendError>> + Send,
@@ -95,8 +103,21 @@ impl Resource {
     {
         let (engine, register) = (self.coordinator().engine().clone(), register.clone());
         let timeout = engine.request_timeout;
+        let caller_gone = CancellationToken::new();
+        let _caller = caller_gone.clone().drop_guard();
         let task = async move {
-            request(&engine, Idempotency::AtMostOnce, timeout, |live| send(live, register.clone())).await
+            let (send, register, caller_gone) = (&send, &register, &caller_gone);
+            let send = |live: Arc<LiveSession>| async move {
+                let slot = tokio::select! {
+                    biased;
+                    slot = live.window.admit(Lane::New) => slot?,
+                    () = caller_gone.cancelled() => {
+                        return Err(BackendError::new(BackendErrorKind::Withdrawn, "the caller is gone"));
+                    }
+                };
+                slot.run(send(live.admitted.clone(), register.clone())).await
+            };
+            request(&engine, Idempotency::AtMostOnce, timeout, send).await
         };
         let answer = self.spawn(task).await.ok();
         self.map_request_error(operation, answer)
@@ -277,7 +298,7 @@ where
 }
 
 /// Sends a request, retrying until `timeout`.
-async fn request<T, F>(
+pub(super) async fn request<T, F>(
     engine: &Engine,
     idempotency: Idempotency,
     timeout: Duration,
@@ -290,6 +311,7 @@ where
     let mut backoff = transient_backoff(&engine.random_source);
     // The error to report at the timeout.
     let mut last = RequestError::TimedOut;
+    let mut is_retry = false;
     loop {
         let live = tokio::select! {
             biased;
@@ -297,13 +319,11 @@ where
             () = sleep_until_deadline(deadline) => return Err(last),
         };
         let response = send(live.clone());
-        let answer = match idempotency {
-            Idempotency::AtMostOnce | Idempotency::Idempotent => response.await,
-            Idempotency::ReadOnly => tokio::select! {
-                biased;
-                answer = response => answer,
-                () = sleep_until_deadline(deadline) => return Err(last),
-            },
+        let may_drop = std::mem::replace(&mut is_retry, true) && idempotency == Idempotency::ReadOnly;
+        let answer = tokio::select! {
+            biased;
+            answer = response => answer,
+            () = sleep_until_deadline(deadline), if may_drop => return Err(last),
         };
         match answer {
             Ok(answer) => return Ok(answer),

@@ -22,9 +22,10 @@ use crate::util::environment::{Clock, RandomSource};
 ///    `tokio::spawn`, and must assume nothing else about the caller.
 /// 2. `open_session` returns within the connect timeout. If it fails or is dropped, it leaves only
 ///    the format version, and state that expires after a TTL.
-/// 3. Every operation ends within the request timeout. The result is done, certainly not applied,
-///    or [`Indeterminate`](crate::backend::BackendErrorKind::Indeterminate). Only `wait`,
-///    `register_changed` and the reloads wait longer.
+/// 3. Every operation ends once the service has not answered it for the request timeout. An
+///    operation of several requests may take longer in all. The result is done, certainly not
+///    applied, or [`Indeterminate`](crate::backend::BackendErrorKind::Indeterminate). Only `wait`,
+///    `register_changed` and the reloads wait longer. The engine limits the operations in flight.
 /// 4. `Debug` output and errors never contain a secret.
 /// 5. If different builds can reach the service, `open_session` ends with
 ///    [`check_format`](crate::backend::check_format).
@@ -154,6 +155,9 @@ pub struct Capabilities {
     pub min_ttl: Duration,
     /// The largest value of an entry or a register, in bytes.
     pub max_value_bytes: usize,
+    /// The most requests of each kind that a coordinator has in flight: new work, upkeep and
+    /// releases. It sends fewer while the service is slow.
+    pub max_concurrent_requests: usize,
     /// The supported layouts of third-party clients. See
     /// [`Coordinator::at`](crate::Coordinator::at).
     pub client_layouts: &'static [(ClientLayout, KeyKind)],
@@ -171,6 +175,7 @@ impl Capabilities {
             conditional_writes: true,
             min_ttl,
             max_value_bytes,
+            max_concurrent_requests: 1024,
             client_layouts: &[],
         }
     }

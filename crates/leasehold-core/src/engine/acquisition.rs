@@ -56,6 +56,9 @@
 //!     entry before each pause, because it could not notice its grant.
 //! 13. **A try first waits for the coordinator's [withdrawals](crate::util::withdrawals)** from the
 //!     queue, within its timeout. So a dropped guard never makes the lock look busy.
+//! 14. **An enqueue waits for the [window](crate::engine::window).** A caller that stops meanwhile
+//!     has sent nothing. A try has no timeout of its own, so it awaits its first requests, which
+//!     the window and the backend bound. After an error, the request timeout ends the try.
 
 use std::any::Any;
 use std::convert::Infallible;
@@ -81,6 +84,7 @@ use crate::engine::hold_task::{Grant, HoldTask, value_of_new_entry};
 use crate::engine::local_holds::WARN_AFTER;
 use crate::engine::queue_entry::{EntryValue, QueueEntry, ValueFormat, transient_backoff};
 use crate::engine::stall::Stall;
+use crate::engine::window::Lane;
 use crate::engine::{Engine, LiveSession, NoSession};
 use crate::error::{Error, ErrorKind};
 use crate::observability::{AcquireOutcome, Reporter, Span};
@@ -139,6 +143,8 @@ struct Caller {
     reply: Option<oneshot::Sender<AcquireResult>>,
     since: Instant,
     deadline: Option<Instant>,
+    /// `true` during the first requests of a try, which the deadline does not interrupt.
+    ignores_deadline: bool,
     phase: AcquirePhase,
     reporter: Reporter,
     attempt: Option<AttemptId>,
@@ -189,7 +195,7 @@ impl Caller {
         tokio::select! {
             () = reply.closed() => AbortReason::Cancelled,
             () = engine.draining.cancelled() => AbortReason::Draining,
-            () = sleep_until_deadline(self.deadline) => AbortReason::TimedOut,
+            () = sleep_until_deadline(self.deadline), if !self.ignores_deadline => AbortReason::TimedOut,
         }
     }
 
@@ -255,6 +261,7 @@ impl Acquisition {
             reply: Some(reply),
             since,
             deadline,
+            ignores_deadline: false,
             phase,
             reporter,
             attempt: None,
@@ -290,7 +297,7 @@ impl Acquisition {
         caller.last_error = None;
         let queue = live.session.queue(&self.request.path);
         let mut own = QueueEntry::new(live, queue, self.request.mode, self.request.rule);
-        caller.attempt = Some(own.attempt);
+        let is_first_attempt = caller.attempt.replace(own.attempt).is_none();
         if self.request.only_if_free || caller.deadline.is_some() {
             let withdrawn = pin!(self.engine.withdrawals.wait(self.request.path.as_str()));
             if let Err(ended) = self.unless_stopped(&own, caller, withdrawn).await {
@@ -303,10 +310,12 @@ impl Acquisition {
             return ended;
         }
         let value = value_of_new_entry(&self.engine, &self.request.payload);
+        caller.ignores_deadline = is_first_attempt && self.request.timeout == AcquireTimeout::Immediate;
         let waited = match self.enqueue(&mut own, &value, caller).await {
             Ok(contenders) => self.wait_for_grant(&own, contenders, caller).await,
             Err(ended) => Err(ended),
         };
+        caller.ignores_deadline = false;
         let announce = match waited {
             Ok(announce) => announce,
             Err(ended) => {
@@ -406,8 +415,12 @@ impl Acquisition {
                 value: value.clone(),
                 only_if_free: self.request.only_if_free,
             };
-            let queue = own.queue.clone();
-            let mut enqueue = queue.enqueue(entry);
+            let (queue, window) = (own.queue.clone(), own.live.window.clone());
+            let slot = match window.try_admit(Lane::New) {
+                Some(slot) => Ok(slot),
+                None => self.unless_stopped(own, caller, pin!(window.admit(Lane::New))).await?,
+            };
+            let mut enqueue = pin!(async { slot?.run(queue.enqueue(entry)).await });
             let enqueued = tokio::select! {
                 biased;
                 enqueued = &mut enqueue => enqueued,
@@ -482,6 +495,7 @@ impl Acquisition {
             };
             let changed = match target {
                 Ok((target, polls)) => {
+                    caller.ignores_deadline = false;
                     self.set_phase(caller, AcquirePhase::Waiting);
                     let changed = pin!(async {
                         tokio::select! {
@@ -555,6 +569,7 @@ impl Acquisition {
         backoff: &mut Backoff,
         caller: &mut Caller,
     ) -> Result<(), AttemptOutcome> {
+        caller.ignores_deadline = false;
         match error.kind() {
             BackendErrorKind::SessionLost => {
                 own.live.liveness().end(LossReason::SessionEnded);

@@ -12,6 +12,7 @@ pub(crate) mod reconciliation;
 pub(crate) mod register_view;
 pub(crate) mod session_manager;
 pub(crate) mod stall;
+pub(crate) mod window;
 
 use std::future::Future;
 use std::sync::Arc;
@@ -34,6 +35,7 @@ use crate::contract::session_deadline::{Liveness, LivenessCell, LossReason};
 use crate::engine::local_holds::LocalHolds;
 use crate::engine::reconciliation::Beliefs;
 use crate::engine::register_view::RegisterView;
+use crate::engine::window::Window;
 use crate::error::{Error, ErrorKind};
 use crate::observability::status::{SessionState, Status};
 use crate::observability::{AlertSink, Origin, mark_driver_thread};
@@ -69,7 +71,11 @@ pub(crate) struct Engine {
 
 /// A session in use.
 pub(crate) struct LiveSession {
+    /// Takes a slot of the window for each request, except for an enqueue.
     pub(crate) session: Arc<dyn Session>,
+    /// The same session, for callers that have taken a slot themselves.
+    pub(crate) admitted: Arc<dyn Session>,
+    pub(crate) window: Arc<Window>,
     pub(crate) beliefs: Arc<Beliefs>,
     pub(crate) register_views: PathCache<RegisterView>,
     pub(crate) random_source: RandomSource,

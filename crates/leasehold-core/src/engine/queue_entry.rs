@@ -27,7 +27,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, percent_encode};
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
@@ -234,7 +234,8 @@ impl QueueEntry {
         self.order > 0 || self.enqueue_status == EnqueueStatus::Unknown
     }
 
-    /// Withdraws the entry, and sends an outcome to `reply` within the request timeout.
+    /// Withdraws the entry, and sends an outcome to `reply`: at the latest when a try has failed
+    /// and the request timeout has passed.
     ///
     /// Retries until the service confirms, the session is lost, or a shutdown abandons the entry.
     /// In the last two cases, the entry ends with the session.
@@ -245,7 +246,7 @@ impl QueueEntry {
                 let _ = reply.send(outcome);
             }
         };
-        let last_error = Mutex::new(None);
+        let (last_error, failed) = (Mutex::new(None), Notify::new());
         let unknown = || ReleaseOutcome::Unknown(last_error.lock().take());
         let after_loss = |reason| match reason {
             // The lock was held when the release began, and the service reported no loss.
@@ -257,9 +258,12 @@ impl QueueEntry {
         }
         let _pending = observability::track_withdrawal(engine.origin());
         tokio::pin! {
-            let confirmed = self.confirm_removal(&last_error);
+            let confirmed = self.confirm_removal(&last_error, &failed);
             let lost = self.live.liveness().wait_loss_noticed();
-            let timeout = sleep(engine.request_timeout);
+            let timeout = async {
+                sleep(engine.request_timeout).await;
+                failed.notified().await;
+            };
         }
         let mut in_time = true;
         loop {
@@ -276,7 +280,11 @@ impl QueueEntry {
         }
     }
 
-    async fn confirm_removal(&self, last_error: &Mutex<Option<Box<BackendError>>>) -> ReleaseOutcome {
+    async fn confirm_removal(
+        &self,
+        last_error: &Mutex<Option<Box<BackendError>>>,
+        failed: &Notify,
+    ) -> ReleaseOutcome {
         let mut backoff = transient_backoff(&self.live.random_source);
         let (mut unanswered, mut denied_since, mut ignoring) = (false, None, None);
         loop {
@@ -296,6 +304,7 @@ impl QueueEntry {
                     }
                     unanswered |= error.kind() == BackendErrorKind::Indeterminate;
                     *last_error.lock() = Some(Box::new(error));
+                    failed.notify_one();
                 }
             }
             sleep(backoff.next_delay()).await;

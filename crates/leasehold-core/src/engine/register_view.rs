@@ -19,6 +19,7 @@ use tokio::task::yield_now;
 use crate::contract::backend_error::BackendError;
 use crate::contract::key_path::KeyPath;
 use crate::contract::session::{Session, VersionedValue};
+use crate::engine::window::{Lane, Window};
 
 /// The state that the waits for a register share.
 #[derive(Default)]
@@ -36,13 +37,19 @@ impl RegisterView {
         *self.last_ticket.borrow()
     }
 
-    async fn follow(&self, session: &dyn Session, path: &KeyPath) -> Result<Infallible, BackendError> {
+    async fn follow(
+        &self,
+        session: &dyn Session,
+        window: &Window,
+        path: &KeyPath,
+    ) -> Result<Infallible, BackendError> {
         let _turn = self.turn.lock().await;
         let mut tickets = self.last_ticket.subscribe();
         loop {
             let ticket = *tickets.borrow_and_update();
             if ticket > *self.last_served.borrow() {
-                let read = session.read(path).await?;
+                let lane = if *self.last_served.borrow() == 0 { Lane::New } else { Lane::Upkeep };
+                let read = window.run(lane, session.read(path)).await?;
                 self.content.send_if_modified(|content| std::mem::replace(content, read) != *content);
                 self.last_served.send_replace(ticket);
                 // The caller may be done, and then needs no watch.
@@ -62,14 +69,21 @@ impl RegisterView {
 /// A single wait's use of a [`RegisterView`].
 pub(crate) struct RegisterReader<'a> {
     session: &'a dyn Session,
+    window: &'a Window,
     path: &'a KeyPath,
     view: Arc<RegisterView>,
     content: watch::Receiver<Option<VersionedValue>>,
 }
 
 impl<'a> RegisterReader<'a> {
-    pub(crate) fn new(session: &'a dyn Session, path: &'a KeyPath, view: Arc<RegisterView>) -> Self {
-        Self { session, path, content: view.content.subscribe(), view }
+    /// `session` must take no slots of `window` itself.
+    pub(crate) fn new(
+        session: &'a dyn Session,
+        window: &'a Window,
+        path: &'a KeyPath,
+        view: Arc<RegisterView>,
+    ) -> Self {
+        Self { session, window, path, content: view.content.subscribe(), view }
     }
 
     /// Returns the content. If `is_fresh`, the content is from a read that starts after the call.
@@ -80,7 +94,7 @@ impl<'a> RegisterReader<'a> {
             tokio::select! {
                 biased;
                 _ = served.wait_for(|served| *served >= ticket) => {}
-                Err(error) = self.view.follow(self.session, self.path) => return Err(error),
+                Err(error) = self.view.follow(self.session, self.window, self.path) => return Err(error),
             }
         }
         Ok(self.content.borrow_and_update().clone())
@@ -91,7 +105,7 @@ impl<'a> RegisterReader<'a> {
         tokio::select! {
             biased;
             _ = self.content.changed() => Ok(self.content.borrow_and_update().clone()),
-            Err(error) = self.view.follow(self.session, self.path) => Err(error),
+            Err(error) = self.view.follow(self.session, self.window, self.path) => Err(error),
         }
     }
 }

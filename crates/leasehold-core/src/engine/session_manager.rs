@@ -34,6 +34,7 @@ use crate::contract::contenders::AttemptIds;
 use crate::contract::path_cache::PathCache;
 use crate::contract::session_deadline::{Liveness, LossReason};
 use crate::engine::reconciliation::{Beliefs, ReconciledSession, Reconciler};
+use crate::engine::window::Window;
 use crate::engine::{CurrentSession, Engine, LiveSession};
 use crate::observability::status::SessionState;
 use crate::observability::{self, SessionObserver};
@@ -249,9 +250,13 @@ async fn open(engine: &Engine) -> Result<Arc<LiveSession>, BackendError> {
     let reconciler =
         Reconciler::new(session.clone(), beliefs.clone(), request_timeout, engine.abandon.clone());
     engine.driver.spawn(reconciler.run());
-    let session = Arc::new(ReconciledSession::new(session, beliefs.clone(), request_timeout));
+    let max_size = engine.backend.capabilities().max_concurrent_requests;
+    let window = Arc::new(Window::new(request_timeout, session.ttl(), max_size));
+    let session = ReconciledSession::new(session, beliefs.clone(), window.clone(), request_timeout);
     Ok(Arc::new(LiveSession {
-        session,
+        admitted: Arc::new(session.admitted()),
+        session: Arc::new(session),
+        window,
         beliefs,
         register_views: PathCache::default(),
         random_source: engine.random_source.clone(),

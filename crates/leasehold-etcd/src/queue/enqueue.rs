@@ -32,7 +32,7 @@ use etcd_client::{
 use leasehold_core::backend::{
     AttemptId, BackendError, BackendErrorKind, Backoff, Contender, Contenders, EnqueueOutcome, Mode, NewEntry,
 };
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::sleep;
 
 use crate::connection::listing;
 use crate::error::corrupt;
@@ -83,8 +83,7 @@ pub(crate) async fn enqueue(queue: &EtcdQueue, entry: NewEntry) -> Result<Enqueu
     BackendError::check_size(WHAT, &entry.value, MAX_VALUE_BYTES)?;
     let plan = queue.chooser.plan(&entry, queue.replica_task.is_running());
     let enqueued = if entry.only_if_free {
-        let limit = queue.context.connection.request_timeout();
-        timeout(limit, enqueue_if_free(queue, &entry)).await.unwrap_or_else(|_| Err(no_reply_error(limit)))
+        enqueue_if_free(queue, &entry).await
     } else {
         enqueue_to_wait(queue, &entry, plan).await
     };
@@ -145,8 +144,7 @@ async fn enqueue_to_wait(
     entry: &NewEntry,
     plan: EnqueuePlan,
 ) -> Result<EnqueueOutcome, BackendError> {
-    let (head_waiters, limit, since) =
-        (&queue.head_waiters, queue.context.connection.request_timeout(), Instant::now());
+    let head_waiters = &queue.head_waiters;
     if plan == EnqueuePlan::Replica {
         return require_placed(try_create_entry(queue, entry, QueueCondition::Nothing, None).await?.outcome);
     }
@@ -156,15 +154,10 @@ async fn enqueue_to_wait(
         head_waiters.begin_enqueue(entry.attempt, slot)
     });
     let waits = pending.is_some();
-    let create = || try_create_entry(queue, entry, QueueCondition::Nothing, pending);
-    let CreateResponse { outcome, keys, is_new } = if plan != EnqueuePlan::FastPath {
-        create().await?
-    } else if let Some(created) = create_if_empty(queue, entry).await? {
-        created
-    } else {
-        timeout(limit.saturating_sub(since.elapsed()), create())
-            .await
-            .map_err(|_| no_reply_error(limit))??
+    let alone = if plan == EnqueuePlan::FastPath { create_if_empty(queue, entry).await? } else { None };
+    let CreateResponse { outcome, keys, is_new } = match alone {
+        Some(created) => created,
+        None => try_create_entry(queue, entry, QueueCondition::Nothing, pending).await?,
     };
     let enqueued = require_placed(outcome)?;
     if waits && is_new {
@@ -177,9 +170,8 @@ async fn enqueue_to_wait(
             }
             Ok::<_, BackendError>(joins)
         };
-        // The entry exists even if this fails. Stay within the request timeout.
-        let left = limit.saturating_sub(since.elapsed());
-        if !matches!(timeout(left, joined).await, Ok(Ok(true))) {
+        // The entry exists even if this fails.
+        if !matches!(joined.await, Ok(true)) {
             queue.chooser.use_replica();
         }
     }
@@ -362,11 +354,6 @@ fn contender_from_key(prefix: &str, kv: &KeyValue) -> Option<Contender> {
         position,
         mode: Mode::Exclusive,
     })
-}
-
-/// A pending request may have been applied, so the outcome is unknown.
-fn no_reply_error(limit: Duration) -> BackendError {
-    BackendError::new(BackendErrorKind::Indeterminate, format!("{WHAT}: no reply within {limit:?}"))
 }
 
 fn withdrawn_error(attempt: AttemptId) -> BackendError {

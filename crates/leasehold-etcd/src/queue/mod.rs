@@ -245,26 +245,17 @@ impl Queue for EtcdQueue {
         attempt: AttemptId,
         enqueue_status: EnqueueStatus,
     ) -> Result<WithdrawOutcome, BackendError> {
-        let limit = self.context.connection.request_timeout();
         let is_own = own_entry_key(&self.context, self.layout(), attempt).is_some();
         if enqueue_status == EnqueueStatus::Unknown {
             // The enqueue may still arrive, so make sure that the attempt has a key.
             self.new_key(attempt, Mode::Exclusive);
         }
-        let removed = timeout(limit, async {
+        let removed = async {
             match enqueue_status {
                 EnqueueStatus::Confirmed => self.delete(attempt).await,
                 EnqueueStatus::Unknown => self.delete_with_tombstone(attempt, is_own).await,
             }
-        });
-        // A pending request may have been applied.
-        let late = || {
-            BackendError::new(
-                BackendErrorKind::Indeterminate,
-                format!("{WITHDRAW}: no reply within {limit:?}"),
-            )
         };
-        let removed = async { removed.await.unwrap_or_else(|_| Err(late())) };
         let (deleted, revision) = self.context.key_pool.track_request(attempt, removed).await?;
         self.context.key_pool.release(attempt);
         self.head_waiters.forget(attempt);

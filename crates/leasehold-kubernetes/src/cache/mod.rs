@@ -95,7 +95,7 @@ impl Cache {
     /// Waits until the state shows a change that the server has made, or is newer than this call.
     pub(crate) async fn catch_up(&self, call: &Call<'_>, is_shown: impl Fn(&State) -> bool) -> Result<()> {
         let shown = || self.wait_until(|| is_shown(&self.state.lock()));
-        if timeout(MAX_LAG.min((call.deadline - Instant::now()) / 2), shown()).await.is_ok() {
+        if timeout(MAX_LAG.min((call.deadline() - Instant::now()) / 2), shown()).await.is_ok() {
             return Ok(());
         }
         tokio::select! {
@@ -143,8 +143,8 @@ impl Cache {
         };
         self.listing_wanted.notify_one();
         let is_applied = || self.progress.lock().applied >= number;
-        let _ =
-            timeout_at(call.deadline, self.wait_until(|| is_applied() || self.check_access().is_err())).await;
+        let _ = timeout_at(call.deadline(), self.wait_until(|| is_applied() || self.check_access().is_err()))
+            .await;
         if is_applied() {
             return Ok(());
         }

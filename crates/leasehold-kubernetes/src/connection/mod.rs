@@ -3,8 +3,8 @@
 //! # Implementation
 //!
 //! 1. A session has its own pool of HTTP/1.1 connections, with a connection per running request.
-//! 2. A [`Call`] is an operation of several requests with a common deadline. The application's
-//!    calls take turns. Upkeep needs no turn, so a renewal never queues behind them.
+//! 2. A [`Call`] is an operation of several requests. In a call of the application, each success
+//!    restarts the timeout. The engine limits these calls.
 //! 3. A request is repeated only after a refusal that proves that nothing was applied.
 //! 4. Idle connections can die silently. So after a timeout, a slow renewal or a server's error,
 //!    the pool is discarded. Running requests keep their connections.
@@ -28,8 +28,7 @@ use leasehold_core::backend::{BackendError, BackendErrorKind, renewal_timeout};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 pub(crate) use self::connector::Connector;
 use self::connector::Pool;
@@ -38,7 +37,7 @@ pub(crate) use self::watch::{Event, Watch};
 use crate::Result;
 use crate::lease::{Lease, Object};
 
-/// The number of the application's calls that run at the same time.
+/// The number of calls of a kind that run at the same time. Each needs a connection.
 pub(crate) const MAX_CALLS: usize = 16;
 
 /// The verbs that a session needs on Leases.
@@ -51,8 +50,6 @@ pub(crate) struct Api {
     leases: String,
     pool: Mutex<Option<Arc<Pool>>>,
     connecting: tokio::sync::Mutex<()>,
-    turns: Semaphore,
-    removal_turns: Semaphore,
     pub(crate) request_timeout: Duration,
 }
 
@@ -61,10 +58,11 @@ pub(crate) struct Api {
 pub(crate) struct Call<'a> {
     api: &'a Api,
     pub(crate) what: &'static str,
-    pub(crate) deadline: Instant,
+    deadline: Mutex<Instant>,
     /// The time after which a renewal discards its pool, but keeps waiting.
     slow_after: Option<Duration>,
-    _turn: Option<SemaphorePermit<'a>>,
+    /// `true` if each success restarts the request timeout.
+    is_patient: bool,
 }
 
 /// A page of a consistent listing.
@@ -97,47 +95,31 @@ impl Api {
     pub(crate) fn new(connector: Arc<Connector>, request_timeout: Duration) -> Self {
         let leases = format!("/apis/coordination.k8s.io/v1/namespaces/{}/leases", connector.config.namespace);
         let (pool, connecting) = Default::default();
-        Self {
-            connector,
-            leases,
-            pool,
-            connecting,
-            turns: Semaphore::new(MAX_CALLS),
-            removal_turns: Semaphore::new(MAX_CALLS),
-            request_timeout,
-        }
+        Self { connector, leases, pool, connecting, request_timeout }
     }
 
     pub(crate) fn server(&self) -> String {
         self.connector.server()
     }
 
-    /// Starts a call of the application. Half of the timeout remains for the requests, so a burst
-    /// does not end in writes with unknown outcomes.
-    pub(crate) async fn call(&self, what: &'static str) -> Result<Call<'_>> {
-        self.call_in_turn(what, &self.turns).await
+    /// Starts a call of the application.
+    pub(crate) fn call(&self, what: &'static str) -> Call<'_> {
+        Call { is_patient: true, ..self.upkeep(what) }
     }
 
-    /// Starts a removal, which does not queue behind a burst of acquisitions.
-    pub(crate) async fn removal(&self) -> Result<Call<'_>> {
-        self.call_in_turn("removal of an entry", &self.removal_turns).await
-    }
-
-    async fn call_in_turn<'a>(&'a self, what: &'static str, turns: &'a Semaphore) -> Result<Call<'a>> {
-        let call = self.upkeep(what);
-        match timeout(self.request_timeout / 2, turns.acquire()).await {
-            Ok(turn) => Ok(Call { _turn: turn.ok(), ..call }),
-            Err(_) => Err(call.error(Unavailable, "too many requests are waiting for replies")),
-        }
-    }
-
-    /// Starts a call that needs no turn.
+    /// Starts a call with a single timeout for all its requests.
     pub(crate) fn upkeep(&self, what: &'static str) -> Call<'_> {
         self.upkeep_within(what, self.request_timeout)
     }
 
     pub(crate) fn upkeep_within(&self, what: &'static str, limit: Duration) -> Call<'_> {
-        Call { api: self, what, deadline: Instant::now() + limit, slow_after: None, _turn: None }
+        Call {
+            api: self,
+            what,
+            deadline: Mutex::new(Instant::now() + limit),
+            slow_after: None,
+            is_patient: false,
+        }
     }
 
     pub(crate) fn renewal(&self, ttl: Duration) -> Call<'_> {
@@ -166,6 +148,10 @@ impl Api {
 }
 
 impl Call<'_> {
+    pub(crate) fn deadline(&self) -> Instant {
+        *self.deadline.lock()
+    }
+
     pub(crate) fn error(&self, kind: BackendErrorKind, cause: &str) -> BackendError {
         self.describe(BackendError::new(kind, cause))
     }
@@ -264,7 +250,7 @@ impl Call<'_> {
     }
 
     async fn read_body(&self, method: &Method, response: Response<Body>) -> Result<Bytes> {
-        let read = timeout_at(self.deadline, response.into_body().collect_bytes()).await;
+        let read = timeout_at(self.deadline(), response.into_body().collect_bytes()).await;
         read.ok()
             .and_then(|read| read.ok())
             .ok_or_else(|| self.error(no_reply_kind(method), "the reply is incomplete"))
@@ -279,7 +265,12 @@ impl Call<'_> {
                 Err(error) if error.kind() == Unauthenticated && std::mem::take(&mut may_be_outdated) => {
                     continue;
                 }
-                Ok(response) if response.status().is_success() => return Ok(Ok(response)),
+                Ok(response) if response.status().is_success() => {
+                    if self.is_patient {
+                        *self.deadline.lock() = Instant::now() + self.api.request_timeout;
+                    }
+                    return Ok(Ok(response));
+                }
                 response => response?,
             };
             let seconds =
@@ -287,7 +278,7 @@ impl Call<'_> {
             let pause = Duration::from_secs(seconds.unwrap_or(1_u32).max(1).into());
             let refusal = Refusal::new(response.status(), &self.read_body(request.method(), response).await?);
             let error = refusal.to_error(request.method());
-            if refusal.code == StatusCode::TOO_MANY_REQUESTS && Instant::now() + pause * 2 < self.deadline {
+            if refusal.code == StatusCode::TOO_MANY_REQUESTS && Instant::now() + pause * 2 < self.deadline() {
                 sleep(pause).await;
             } else if error.kind() == PermissionDenied && !is_ready {
                 // A starting server denies everything until it has loaded the roles.
@@ -304,15 +295,15 @@ impl Call<'_> {
     }
 
     async fn send_once(&self, request: &Request<Bytes>) -> Result<Response<Body>> {
-        let pool = timeout_at(self.deadline, self.api.pool(self.slow_after.is_some())).await;
-        let Some(pool) = pool.ok().filter(|_| Instant::now() < self.deadline) else {
+        let pool = timeout_at(self.deadline(), self.api.pool(self.slow_after.is_some())).await;
+        let Some(pool) = pool.ok().filter(|_| Instant::now() < self.deadline()) else {
             return Err(self.error(
                 Unavailable,
                 "no time was left after the address lookup, the credential plugin or earlier requests",
             ));
         };
         let pool = pool.map_err(|error| self.describe(error))?;
-        let mut sending = std::pin::pin!(timeout_at(self.deadline, pool.send(request)));
+        let mut sending = std::pin::pin!(timeout_at(self.deadline(), pool.send(request)));
         let sent = tokio::select! {
             sent = &mut sending => sent,
             () = sleep(self.slow_after.unwrap_or_default()), if self.slow_after.is_some() => {

@@ -79,7 +79,7 @@ impl LeaseSession {
 
     /// Sweeps before a read. After a failure, the read shows the remaining entries.
     pub(super) async fn sweep_during(&self, call: &Call<'_>) {
-        let _ = timeout((call.deadline - Instant::now()) / 2, Box::pin(self.sweep())).await;
+        let _ = timeout((call.deadline() - Instant::now()) / 2, Box::pin(self.sweep())).await;
     }
 
     async fn remove_if_ended(&self, owner: String, leases: Vec<Lease>) -> Result<()> {

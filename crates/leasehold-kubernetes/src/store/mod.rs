@@ -86,7 +86,7 @@ impl Store for KubernetesStore {
     }
 
     async fn enqueue(&self, queue: &KeyPath, entry: &NewEntry) -> Result<EnqueueReply> {
-        self.0.enqueue(&self.0.call("creation of an entry").await?, queue, entry).await
+        self.0.enqueue(&self.0.call("creation of an entry")?, queue, entry).await
     }
 
     async fn withdraw(
@@ -95,22 +95,22 @@ impl Store for KubernetesStore {
         attempt: AttemptId,
         status: EnqueueStatus,
     ) -> Result<Option<EntryRevision>> {
-        let call = self.0.api.removal().await?;
+        let call = self.0.api.call("removal of an entry");
         self.0.check_alive(&self.0.cache.state.lock(), call.what)?;
         self.0.withdraw(&call, queue, attempt, status).await
     }
 
     async fn update_entry(&self, queue: &KeyPath, change: &UpdateEntry) -> Result<UpdateReply> {
-        self.0.update_entry(&self.0.call("change of an entry").await?, queue, change).await
+        self.0.update_entry(&self.0.call("change of an entry")?, queue, change).await
     }
 
     async fn entry(&self, queue: &KeyPath, attempt: AttemptId) -> Result<Option<Entry>> {
-        let call = self.0.call("read of an entry").await?;
+        let call = self.0.call("read of an entry")?;
         Ok(self.0.read_entry(&call, &entry_name(queue, attempt)).await?.and_then(|lease| lease.entry()))
     }
 
     async fn entries(&self, queue: &KeyPath) -> Result<Vec<Entry>> {
-        let leases = self.0.read_queue(&self.0.call("listing of entries").await?, queue).await?;
+        let leases = self.0.read_queue(&self.0.call("listing of entries")?, queue).await?;
         let mut entries: Vec<_> = leases.iter().filter_map(Lease::entry).collect();
         entries.sort_by_key(|entry| entry.order);
         Ok(entries)
@@ -159,7 +159,7 @@ impl Store for KubernetesStore {
     }
 
     async fn queues(&self, kind: KeyKind) -> Result<Vec<String>> {
-        let call = self.0.call("listing of queues").await?;
+        let call = self.0.call("listing of queues")?;
         self.0.cache.refresh(&call).await?;
         self.0.sweep_during(&call).await;
         let (state, prefix) = (self.0.cache.state.lock(), KeyPath::prefix(&self.0.layout.namespace, kind));
@@ -177,7 +177,7 @@ impl Store for KubernetesStore {
     }
 
     async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>> {
-        let call = self.0.api.call("read of a register").await?;
+        let call = self.0.api.call("read of a register");
         let lease = self.0.read_register(&call, &register_name(register)).await?;
         Ok(lease.and_then(|lease| {
             Some(VersionedValue {
@@ -188,7 +188,7 @@ impl Store for KubernetesStore {
     }
 
     async fn write(&self, register: &KeyPath, write: RegisterWrite) -> Result<RegisterWriteOutcome> {
-        let call = self.0.call("write of a register").await?;
+        let call = self.0.call("write of a register")?;
         match &write.if_held {
             Some(held) => self.0.write_if_held(&call, register, &write, held).await,
             None => self.0.write(&call, register, &write).await,
@@ -196,7 +196,7 @@ impl Store for KubernetesStore {
     }
 
     async fn delete(&self, register: &KeyPath, version: u64) -> Result<DeleteOutcome> {
-        let (call, name) = (self.0.call("deletion of a register").await?, register_name(register));
+        let (call, name) = (self.0.call("deletion of a register")?, register_name(register));
         while let Some(lease) =
             self.0.read_register(&call, &name).await?.filter(|lease| lease.version() == version)
         {
@@ -208,7 +208,7 @@ impl Store for KubernetesStore {
     }
 
     async fn register_keys(&self, kind: KeyKind, after: Vec<u8>, limit: usize) -> Result<Vec<Vec<u8>>> {
-        self.0.register_keys(&self.0.api.call("listing of registers").await?, kind, &after, limit).await
+        self.0.register_keys(&self.0.api.call("listing of registers"), kind, &after, limit).await
     }
 
     async fn load_register(&self, register: &KeyPath) -> Result<RegisterState> {

@@ -72,8 +72,8 @@ impl LeaseSession {
     }
 
     /// Starts a call, unless the session is known to have ended.
-    pub(super) async fn call(&self, what: &'static str) -> Result<Call<'_>> {
-        let call = self.api.call(what).await?;
+    pub(super) fn call(&self, what: &'static str) -> Result<Call<'_>> {
+        let call = self.api.call(what);
         self.check_alive(&self.cache.state.lock(), what).map(|()| call)
     }
 

@@ -33,6 +33,7 @@ use std::time::Duration;
 use leasehold_core::backend::replica::WatchPacer;
 use leasehold_core::backend::sync::Mutex;
 use leasehold_core::backend::{BackendError, BackendErrorKind, LivenessCell, LossReason};
+use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use zookeeper_client::{Acls, Client, CreateMode, CreateOptions, Error, SessionState, StateWatcher};
 
@@ -142,6 +143,7 @@ impl Connection {
             what,
             persistent: false,
             indeterminate: AtomicBool::new(false),
+            replied_at: Mutex::new(Instant::now()),
         })
     }
 
@@ -225,6 +227,8 @@ pub(crate) struct Request<'a> {
     what: &'static str,
     persistent: bool,
     indeterminate: AtomicBool,
+    /// The time of the last reply, or of the start.
+    replied_at: Mutex<Instant>,
 }
 
 impl Request<'_> {
@@ -232,7 +236,7 @@ impl Request<'_> {
         &self.client
     }
 
-    /// Runs `work` within the request timeout.
+    /// Runs `work` until it has had no [reply](Request::reply) for the request timeout.
     ///
     /// # Errors
     /// Any error of `work`. `SessionLost` if the session ends. After the timeout, `Indeterminate`
@@ -254,7 +258,7 @@ impl Request<'_> {
             } else {
                 session_lost()
             }),
-            () = tokio::time::sleep(self.connection.request_timeout) => Err(if self.is_indeterminate() {
+            () = self.wait_timed_out() => Err(if self.is_indeterminate() {
                 BackendError::new(BackendErrorKind::Indeterminate, format!("{what}: no reply in time"))
             } else {
                 BackendError::new(BackendErrorKind::Unavailable, format!("{what}: no ZooKeeper server answered in time"))
@@ -262,19 +266,33 @@ impl Request<'_> {
         }
     }
 
+    async fn wait_timed_out(&self) {
+        let deadline = || *self.replied_at.lock() + self.connection.request_timeout;
+        while Instant::now() < deadline() {
+            sleep_until(deadline()).await;
+        }
+    }
+
+    /// Waits for a reply, which restarts the timeout.
+    pub(crate) async fn reply<T>(&self, reply: impl Future<Output = T>) -> T {
+        let reply = reply.await;
+        *self.replied_at.lock() = Instant::now();
+        reply
+    }
+
     /// Waits for the reply to a read.
     pub(crate) async fn read<T>(
         &self,
         reply: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, BackendError> {
-        reply.await.map_err(|error| self.read_error(error))
+        self.reply(reply).await.map_err(|error| self.read_error(error))
     }
 
     /// Waits for the reply to a write. The operation is indeterminate until the server decides.
     /// Returns the client's error unchanged, so the caller can match expected errors.
     pub(crate) async fn write<T>(&self, reply: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
         self.set_indeterminate(true);
-        let outcome = reply.await;
+        let outcome = self.reply(reply).await;
         self.set_indeterminate(outcome.as_ref().is_err_and(|error| !error::is_definite(error)));
         outcome
     }
@@ -327,7 +345,8 @@ impl Request<'_> {
     ) -> Result<(), BackendError> {
         let missing = |error| error::backend_error(self.what, Idempotency::ReadOnly, error);
         loop {
-            match self.client.create(directory, &[], &self.connection.create_options(mode)).await {
+            let options = self.connection.create_options(mode);
+            match self.reply(self.client.create(directory, &[], &options)).await {
                 Ok(_) | Err(Error::NodeExists) => return Ok(()),
                 Err(Error::NoNode) => {
                     let end = directory.rfind('/').unwrap_or(0);
@@ -335,7 +354,7 @@ impl Request<'_> {
                     let parent =
                         directory.get(1..end).map(|_| &directory[..end]).ok_or_else(missing_chroot_error)?;
                     let options = CreateMode::Persistent.with_acls(above);
-                    self.client.mkdir(parent, &options).await.map_err(missing)?;
+                    self.reply(self.client.mkdir(parent, &options)).await.map_err(missing)?;
                 }
                 Err(error) => return Err(missing(error)),
             }

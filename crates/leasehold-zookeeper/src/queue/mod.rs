@@ -255,7 +255,7 @@ impl ZooKeeperQueue {
                 };
                 (created, OptionFuture::from((!counts).then(|| self.reader.list(client))))
             })?;
-            match join!(created, listed) {
+            match join!(request.reply(created), listed) {
                 // The request stays indeterminate: after a timeout, the caller must still find the
                 // entry.
                 (Ok(created), listed) => {
@@ -350,7 +350,7 @@ impl ZooKeeperQueue {
         };
         loop {
             let Some(name) = found else { return Ok(None) };
-            match request.client().get_data(&self.path_of(&name)).await {
+            match request.reply(request.client().get_data(&self.path_of(&name))).await {
                 Ok((value, stat)) => return Ok(Some(as_entry(&name, value, &stat))),
                 Err(Error::NoNode) => {}
                 Err(error) => return Err(request.read_error(error)),

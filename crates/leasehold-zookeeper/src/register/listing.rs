@@ -78,7 +78,7 @@ impl Listing<'_> {
     }
 
     async fn children(&self, directory: String) -> Result<Vec<String>, BackendError> {
-        match self.request.client().list_children(&directory).await {
+        match self.request.reply(self.request.client().list_children(&directory)).await {
             Err(Error::NoNode) => Ok(Vec::new()),
             names => names.map_err(|error| self.request.read_error(error)),
         }

@@ -8,7 +8,9 @@
 //! 2. A read of a cache can wait for a notification that never comes. So a slow read reloads the
 //!    cache, once.
 //! 3. Every error passes through [`RefusedLogins`].
-//! 4. Dropping a future removes its record, and drops the backend's future.
+//! 4. Each request takes a slot of the [`Window`]. An acquisition takes the slot for its enqueue
+//!    itself, because it must not drop an enqueue that was sent.
+//! 5. Dropping a future removes its record, and drops the backend's future.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -31,22 +33,55 @@ use crate::contract::session::{
     DeleteOutcome, OwnEntry, RegisterWrite, RegisterWriteOutcome, Session, VersionedValue,
 };
 use crate::contract::session_deadline::LivenessCell;
+use crate::engine::window::{Lane, Window};
 use crate::util::sync::Mutex;
 
 /// The longest time that a read waits before it reloads the cache.
 const MAX_RELOAD_DELAY: Duration = Duration::from_secs(1);
 
+#[derive(Clone)]
 pub(crate) struct ReconciledSession {
     inner: Arc<dyn Session>,
     beliefs: Arc<Beliefs>,
     logins: Arc<RefusedLogins>,
+    window: Arc<Window>,
+    /// `true` if the callers take the slots for the session's own methods.
+    is_admitted: bool,
     reload_delay: Duration,
 }
 
 impl ReconciledSession {
-    pub(crate) fn new(inner: Arc<dyn Session>, beliefs: Arc<Beliefs>, request_timeout: Duration) -> Self {
+    pub(crate) fn new(
+        inner: Arc<dyn Session>,
+        beliefs: Arc<Beliefs>,
+        window: Arc<Window>,
+        request_timeout: Duration,
+    ) -> Self {
         let reload_delay = MAX_RELOAD_DELAY.min(period(inner.ttl()).min(request_timeout) / 2);
-        Self { logins: Arc::new(RefusedLogins::new(inner.ttl())), inner, beliefs, reload_delay }
+        Self {
+            logins: Arc::new(RefusedLogins::new(inner.ttl())),
+            inner,
+            beliefs,
+            window,
+            is_admitted: false,
+            reload_delay,
+        }
+    }
+
+    /// Returns the session for callers that have a slot.
+    pub(crate) fn admitted(&self) -> Self {
+        Self { is_admitted: true, ..self.clone() }
+    }
+
+    async fn send<T>(
+        &self,
+        request: impl Future<Output = Result<T, BackendError>>,
+    ) -> Result<T, BackendError> {
+        self.logins.tolerate(if self.is_admitted {
+            request.await
+        } else {
+            self.window.run(Lane::New, request).await
+        })
     }
 }
 
@@ -83,6 +118,7 @@ impl Session for ReconciledSession {
             inner: self.inner.queue(path),
             beliefs: self.beliefs.clone(),
             logins: self.logins.clone(),
+            window: self.window.clone(),
             path: Arc::new(path.clone()),
             reload_delay: self.reload_delay,
             last_read: Mutex::default(),
@@ -90,15 +126,15 @@ impl Session for ReconciledSession {
     }
 
     async fn queues(&self, kind: KeyKind) -> Result<Vec<KeyPath>, BackendError> {
-        self.logins.tolerate(self.inner.queues(kind).await)
+        self.send(self.inner.queues(kind)).await
     }
 
     async fn own_entries(&self) -> Result<Vec<OwnEntry>, BackendError> {
-        self.logins.tolerate(self.inner.own_entries().await)
+        self.send(self.inner.own_entries()).await
     }
 
     async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
-        self.logins.tolerate(self.inner.read(register).await)
+        self.send(self.inner.read(register)).await
     }
 
     async fn write(
@@ -106,11 +142,11 @@ impl Session for ReconciledSession {
         register: &KeyPath,
         write: RegisterWrite,
     ) -> Result<RegisterWriteOutcome, BackendError> {
-        self.logins.tolerate(self.inner.write(register, write).await)
+        self.send(self.inner.write(register, write)).await
     }
 
     async fn delete(&self, register: &KeyPath, version: u64) -> Result<DeleteOutcome, BackendError> {
-        self.logins.tolerate(self.inner.delete(register, version).await)
+        self.send(self.inner.delete(register, version)).await
     }
 
     async fn registers(
@@ -119,7 +155,7 @@ impl Session for ReconciledSession {
         after: &str,
         count: usize,
     ) -> Result<Vec<KeyPath>, BackendError> {
-        self.logins.tolerate(self.inner.registers(kind, after, count).await)
+        self.send(self.inner.registers(kind, after, count)).await
     }
 
     async fn register_changed(&self, register: &KeyPath, seen: u64) -> Result<(), BackendError> {
@@ -140,6 +176,7 @@ struct ReconciledQueue {
     inner: Arc<dyn Queue>,
     beliefs: Arc<Beliefs>,
     logins: Arc<RefusedLogins>,
+    window: Arc<Window>,
     path: Arc<KeyPath>,
     reload_delay: Duration,
     /// The last result of `entry`. After a restore, its version can name another value.
@@ -147,6 +184,14 @@ struct ReconciledQueue {
 }
 
 impl ReconciledQueue {
+    async fn send<T>(
+        &self,
+        lane: Lane,
+        request: impl Future<Output = Result<T, BackendError>>,
+    ) -> Result<T, BackendError> {
+        self.logins.tolerate(self.window.run(lane, request).await)
+    }
+
     fn awaited(&self, target: WatchTarget) -> Awaited {
         let WatchTarget::Entry { attempt, mode, version } = target else { return Awaited::Queue };
         let last_read = self.last_read.lock();
@@ -178,7 +223,8 @@ impl Queue for ReconciledQueue {
     }
 
     async fn view(&self, scope: QueueScope, visit: VisitContenders<'_>) -> Result<(), BackendError> {
-        self.logins.tolerate(self.reload_if_slow(self.inner.view(scope, visit)).await)
+        let slot = self.window.admit(Lane::Upkeep).await?.maybe_cached();
+        self.logins.tolerate(slot.run(self.reload_if_slow(self.inner.view(scope, visit))).await)
     }
 
     async fn wait(&self, scope: QueueScope, target: WatchTarget) -> Result<WaitOutcome, BackendError> {
@@ -196,21 +242,21 @@ impl Queue for ReconciledQueue {
         attempt: AttemptId,
         enqueue_status: EnqueueStatus,
     ) -> Result<WithdrawOutcome, BackendError> {
-        self.logins.tolerate(self.inner.withdraw(attempt, enqueue_status).await)
+        self.send(Lane::Release, self.inner.withdraw(attempt, enqueue_status)).await
     }
 
     async fn update_entry(&self, change: UpdateEntry) -> Result<UpdateEntryOutcome, BackendError> {
-        self.logins.tolerate(self.inner.update_entry(change).await)
+        self.send(Lane::Upkeep, self.inner.update_entry(change)).await
     }
 
     async fn entry(&self, attempt: AttemptId) -> Result<Option<Entry>, BackendError> {
-        let entry = self.logins.tolerate(self.inner.entry(attempt).await)?;
+        let entry = self.send(Lane::Upkeep, self.inner.entry(attempt)).await?;
         *self.last_read.lock() = entry.clone().map(Box::new);
         Ok(entry)
     }
 
     async fn entries(&self) -> Result<Vec<Entry>, BackendError> {
-        self.logins.tolerate(self.inner.entries().await)
+        self.send(Lane::New, self.inner.entries()).await
     }
 
     async fn reload(&self) {
@@ -223,6 +269,6 @@ impl Queue for ReconciledQueue {
 
     fn confirm_grant(&self, attempt: AttemptId) -> Option<GrantConfirmation<'_>> {
         let confirmation = self.inner.confirm_grant(attempt)?;
-        Some(Box::pin(async { self.logins.tolerate(confirmation.await) }))
+        Some(Box::pin(async { self.send(Lane::Upkeep, confirmation).await }))
     }
 }

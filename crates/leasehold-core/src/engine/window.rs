@@ -1,0 +1,295 @@
+//! The limit on a session's requests in flight.
+//!
+//! Without a limit, a burst waits in the network and at the service. The wait counts towards the
+//! request timeout, and each retry joins the same backlog. So excess requests wait here instead.
+//!
+//! # Implementation
+//!
+//! 1. A request needs a [`Slot`] in its [`Lane`]. Each lane has `size` slots, so a burst in one
+//!    lane does not starve the others. Renewals, the reconciliation and waits need no slot.
+//! 2. The waiters of a lane pass a fair lock, and only the first waits for a slot. All waiters run
+//!    on the driver. A dropped waiter leaves nothing, and a dropped slot wakes the first waiter.
+//! 3. Each fast reply adds a slot, which doubles a busy window per round trip. A slow reply removes
+//!    a slot, but not below [`INITIAL_SIZE`], because the service may be slow without any backlog.
+//! 4. A timeout halves the window, once for all requests that were in flight together.
+//! 5. An idle window returns to its initial size, because the service may be slower by now.
+//! 6. A waiter fails once its lane has made no progress for a request timeout. So a backlog only
+//!    delays a call, and an outage fails it after at most two timeouts.
+
+use std::time::Duration;
+
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout_at};
+
+use crate::contract::backend_error::{BackendError, BackendErrorKind};
+use crate::util::sync::Mutex;
+
+const MIN_SIZE: usize = 4;
+const INITIAL_SIZE: usize = 32;
+
+/// The time after which a window counts as idle, if no lane was half full.
+const IDLE_TIME: Duration = Duration::from_secs(1);
+
+/// The purpose of a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Lane {
+    /// Starts new work: an enqueue, a listing, or an access to a register.
+    New,
+    /// Continues an acquisition, a hold or a wait.
+    Upkeep,
+    /// Withdraws an entry.
+    Release,
+}
+
+pub(crate) struct Window {
+    request_timeout: Duration,
+    /// The latency below which a window above its initial size grows.
+    fast: Duration,
+    initial_size: usize,
+    max_size: usize,
+    state: Mutex<State>,
+    waiters: [Waiters; 3],
+}
+
+#[derive(Default)]
+struct Waiters {
+    first: tokio::sync::Mutex<()>,
+    slot_freed: Notify,
+}
+
+struct State {
+    size: usize,
+    in_flight: [usize; 3],
+    /// The last end of a request in each lane, except by a timeout.
+    progress_at: [Instant; 3],
+    busy_at: Instant,
+    halved_at: Option<Instant>,
+}
+
+impl State {
+    fn is_busy(&self) -> bool {
+        self.in_flight.iter().any(|in_flight| in_flight * 2 >= self.size)
+    }
+}
+
+impl Window {
+    pub(crate) fn new(request_timeout: Duration, ttl: Duration, max_size: usize) -> Self {
+        let (now, max_size) = (Instant::now(), max_size.max(1));
+        let size = INITIAL_SIZE.min(max_size);
+        Self {
+            request_timeout,
+            // The latency can double once more. A renewal may share the connection, and should get
+            // its reply within a sixth of the TTL.
+            fast: (request_timeout / 8).min(ttl / 24),
+            initial_size: size,
+            max_size,
+            state: Mutex::new(State {
+                size,
+                in_flight: [0; 3],
+                progress_at: [now; 3],
+                busy_at: now,
+                halved_at: None,
+            }),
+            waiters: Default::default(),
+        }
+    }
+
+    /// Waits for a slot, and runs `request` in it.
+    pub(crate) async fn run<T>(
+        &self,
+        lane: Lane,
+        request: impl Future<Output = Result<T, BackendError>>,
+    ) -> Result<T, BackendError> {
+        self.admit(lane).await?.run(request).await
+    }
+
+    /// Waits for a slot. Fails with `Unavailable` during an outage.
+    pub(crate) async fn admit(&self, lane: Lane) -> Result<Slot<'_>, BackendError> {
+        match self.try_admit(lane) {
+            Some(slot) => Ok(slot),
+            // Boxed, because the future would enlarge every request.
+            None => Box::pin(self.wait_for_slot(lane)).await,
+        }
+    }
+
+    /// Returns a free slot, unless other requests are waiting.
+    pub(crate) fn try_admit(&self, lane: Lane) -> Option<Slot<'_>> {
+        let _first = self.waiters[lane as usize].first.try_lock().ok()?;
+        self.take_slot(lane)
+    }
+
+    async fn wait_for_slot(&self, lane: Lane) -> Result<Slot<'_>, BackendError> {
+        let (since, waiters) = (Instant::now(), &self.waiters[lane as usize]);
+        let _first = waiters.first.lock().await;
+        loop {
+            let deadline = since.max(self.state.lock().progress_at[lane as usize]) + self.request_timeout;
+            if Instant::now() >= deadline {
+                let message =
+                    format!("the service has answered no earlier request within {:?}", self.request_timeout);
+                return Err(BackendError::new(BackendErrorKind::Unavailable, message));
+            }
+            if let Some(slot) = self.take_slot(lane) {
+                return Ok(slot);
+            }
+            let _ = timeout_at(deadline, waiters.slot_freed.notified()).await;
+        }
+    }
+
+    fn take_slot(&self, lane: Lane) -> Option<Slot<'_>> {
+        let (now, mut state) = (Instant::now(), self.state.lock());
+        if !state.is_busy() && now - state.busy_at >= IDLE_TIME {
+            state.size = self.initial_size;
+        }
+        if state.in_flight[lane as usize] >= state.size {
+            return None;
+        }
+        state.in_flight[lane as usize] += 1;
+        Some(Slot { window: self, lane, since: now, is_sample: true, outcome: Outcome::Abandoned })
+    }
+}
+
+/// The permission to have a request in flight.
+pub(crate) struct Slot<'a> {
+    window: &'a Window,
+    lane: Lane,
+    since: Instant,
+    is_sample: bool,
+    outcome: Outcome,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Outcome {
+    Answered,
+    Failed,
+    Abandoned,
+}
+
+impl Slot<'_> {
+    /// Declares that a cache may answer, so that a fast reply says nothing about the service.
+    pub(crate) fn maybe_cached(mut self) -> Self {
+        self.is_sample = false;
+        self
+    }
+
+    pub(crate) async fn run<T>(
+        mut self,
+        request: impl Future<Output = Result<T, BackendError>>,
+    ) -> Result<T, BackendError> {
+        let reply = request.await;
+        self.outcome = if reply.is_ok() { Outcome::Answered } else { Outcome::Failed };
+        reply
+    }
+}
+
+impl Drop for Slot<'_> {
+    fn drop(&mut self) {
+        let (window, lane, now) = (self.window, self.lane as usize, Instant::now());
+        let (latency, mut state) = (now - self.since, window.state.lock());
+        let was_busy = state.is_busy();
+        if was_busy {
+            state.busy_at = now;
+        }
+        let (size, is_small) = (state.size, state.size < window.initial_size);
+        let has_timed_out = self.outcome == Outcome::Failed && latency >= window.request_timeout / 2;
+        match self.outcome {
+            Outcome::Failed if has_timed_out && state.halved_at <= Some(self.since) => {
+                (state.size, state.halved_at) =
+                    ((size / 2).max(MIN_SIZE).min(window.initial_size), Some(now));
+            }
+            Outcome::Answered if latency > window.fast * 2 && size > window.initial_size => state.size -= 1,
+            Outcome::Answered if self.is_sample => {
+                let is_fast = if is_small {
+                    latency < window.request_timeout / 4
+                } else {
+                    was_busy && latency < window.fast
+                };
+                state.size = window.max_size.min(size + usize::from(is_fast));
+            }
+            _ => {}
+        }
+        if !has_timed_out && self.outcome != Outcome::Abandoned {
+            state.progress_at[lane] = now;
+        }
+        state.in_flight[lane] -= 1;
+        drop(state);
+        window.waiters[lane].slot_freed.notify_one();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use futures_util::future::{FutureExt, join_all};
+    use tokio::time::{sleep, sleep_until, timeout};
+
+    use super::*;
+
+    const TIMEOUT: Duration = Duration::from_secs(5);
+
+    fn window() -> Window {
+        Window::new(TIMEOUT, TIMEOUT * 3, 1024)
+    }
+
+    /// Sends requests to a service that needs `cost` for each in turn, and answers `latency` later.
+    /// It also serves abandoned requests. Returns the numbers of requests and of the most in flight.
+    async fn burst(window: &Window, count: usize, cost: Duration, latency: Duration) -> (usize, usize) {
+        let (free_at, sent, most) = (Cell::new(Instant::now()), Cell::new(0), Cell::new(0));
+        let request = async || {
+            sent.set(sent.get() + 1);
+            most.set(most.get().max(window.state.lock().in_flight[0]));
+            free_at.set(free_at.get().max(Instant::now()) + cost);
+            let reply = timeout(TIMEOUT, sleep_until(free_at.get() + latency)).await;
+            reply.map_err(|_| BackendError::new(BackendErrorKind::Indeterminate, "no reply"))
+        };
+        let until_answered = |_| async { while window.run(Lane::New, request()).await.is_err() {} };
+        timeout(TIMEOUT * 1000, join_all((0..count).map(until_answered))).await.expect("the burst ends");
+        (sent.get(), most.get())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_burst_needs_few_retries_at_any_speed_of_the_service() {
+        let window = window();
+        for millis in [1, 10, 100, 1, 300, 1000] {
+            let (sent, _) = burst(&window, 600, Duration::from_millis(millis), Duration::ZERO).await;
+            assert!(sent <= if millis <= 100 { 600 } else { 900 }, "{sent} requests of {millis} ms");
+            sleep(IDLE_TIME).await;
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn latency_without_a_backlog_does_not_narrow_the_window() {
+        for (millis, expected) in [(200, 1024), (3_000, INITIAL_SIZE)] {
+            let (_, most) = burst(&window(), 3_000, Duration::ZERO, Duration::from_millis(millis)).await;
+            assert_eq!(most, expected);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_outage_fails_all_waiters_in_time_and_the_window_grows_again() {
+        let (window, begun) = (window(), Instant::now());
+        let silence = async || {
+            sleep(TIMEOUT).await;
+            Err::<(), _>(BackendError::new(BackendErrorKind::Indeterminate, "no reply"))
+        };
+        assert!(
+            join_all((0..1_000).map(|_| window.run(Lane::New, silence()))).await.iter().all(Result::is_err)
+        );
+        assert!(begun.elapsed() <= TIMEOUT * 2 && window.state.lock().size < INITIAL_SIZE);
+        assert_eq!(burst(&window, 3_000, Duration::ZERO, Duration::from_millis(1)).await.1, 1024);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_full_lane_blocks_no_other_lane_and_a_dropped_waiter_leaves_nothing() {
+        let window = window();
+        let mut slots: Vec<_> = std::iter::from_fn(|| window.try_admit(Lane::New)).collect();
+        assert!(window.admit(Lane::New).now_or_never().is_none());
+        assert!(window.try_admit(Lane::Release).is_some() && window.try_admit(Lane::Upkeep).is_some());
+        let mut waiter = Box::pin(window.admit(Lane::New));
+        assert!((&mut waiter).now_or_never().is_none());
+        slots.pop();
+        assert!(window.try_admit(Lane::New).is_none(), "a waiter comes first");
+        drop(waiter);
+        assert!(window.try_admit(Lane::New).is_some());
+    }
+}
