@@ -8,10 +8,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_channel::mpsc;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use crate::client::flights::Flights;
 use crate::client::local_leaders::LocalLeaders;
 use crate::client::queue_watcher::{QueueStates, QueueViews, WatchScope};
+use crate::client::update_turns::{Active, Activity, Turn, UpdateTurns};
 use crate::contract::backend::Capabilities;
 use crate::contract::contenders::Mode;
 use crate::contract::key_path::{KeyKind, KeyPath, NameError, Namespace};
@@ -47,6 +49,7 @@ struct CoordinatorShared {
     local_leaders: LocalLeaders,
     flights: Flights,
     queue_views: QueueViews,
+    update_turns: UpdateTurns,
 }
 
 impl Coordinator {
@@ -58,6 +61,7 @@ impl Coordinator {
                 local_leaders: LocalLeaders::default(),
                 flights: Flights::default(),
                 queue_views: QueueViews::default(),
+                update_turns: UpdateTurns::default(),
             }),
         }
     }
@@ -156,6 +160,8 @@ pub(crate) struct Resource {
     coordinator: Coordinator,
     name: Arc<str>,
     path: Result<KeyPath, NameError>,
+    /// Set in a handle for the requests of a [`Turn`].
+    activity: Option<Activity>,
 }
 
 /// The options for acquiring a resource.
@@ -212,16 +218,30 @@ impl AcquireOptions {
 impl Resource {
     pub(crate) fn new(coordinator: Coordinator, kind: KeyKind, name: &str) -> Self {
         let path = KeyPath::new(coordinator.namespace(), kind, name);
-        Self { coordinator, name: name.into(), path }
+        Self { coordinator, name: name.into(), path, activity: None }
     }
 
     /// Creates a resource at a validated path.
     pub(crate) fn at_path(coordinator: Coordinator, name: Arc<str>, path: KeyPath) -> Self {
-        Self { coordinator, name, path: Ok(path) }
+        Self { coordinator, name, path: Ok(path), activity: None }
     }
 
     pub(crate) fn coordinator(&self) -> &Coordinator {
         &self.coordinator
+    }
+
+    /// Waits for the turn to update the register at `path`. Also returns the handle through which
+    /// the requests count as the turn's activity.
+    pub(super) async fn take_turn(&self, path: &KeyPath, deadline: Option<Instant>) -> (Turn, Self) {
+        let CoordinatorShared { engine, update_turns, .. } = &*self.coordinator.shared;
+        let turn = update_turns.take(&engine.driver, path, deadline).await;
+        let resource = Self { activity: Some(turn.activity.clone()), ..self.clone() };
+        (turn, resource)
+    }
+
+    /// Keeps the handle's turn, if any, until the result is dropped.
+    pub(super) fn keep_turn(&self) -> Option<Active> {
+        self.activity.as_ref().map(Activity::begin)
     }
 
     /// Returns the unescaped name.

@@ -16,3 +16,4 @@ mod register_requests;
 pub(crate) mod register_wait;
 pub(crate) mod register_write;
 pub(crate) mod requests;
+mod update_turns;

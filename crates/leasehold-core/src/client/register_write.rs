@@ -26,7 +26,7 @@
 //! 4. An update ([`Resource::update_within`]) reads, computes, and writes if the version is
 //!    unchanged. After a conflict it starts again, with exponential backoff and jitter to spread
 //!    the writers. Some caller always succeeds, because only an applied write or deletion causes a
-//!    conflict.
+//!    conflict. The updates of a coordinator [take turns](super::update_turns).
 //! 5. An update with nothing to write ends after the read, which is never stale (`Session`
 //!    contract, clause 5).
 //! 6. A guarded write is registered with its hold until the outcome is known
@@ -277,26 +277,53 @@ impl Resource {
             AcquireTimeout::After(timeout) => deadline_after(Instant::now(), timeout),
             AcquireTimeout::Never => None,
         };
-        let mut backoff = self.conflict_backoff();
+        let (path, mut backoff) = (self.path(operation)?, self.conflict_backoff());
+        let (mut turn, mut in_turn) = self.take_turn(&path, deadline).await;
+        loop {
+            match in_turn.try_update(operation, held, &mut compute).await {
+                Ok(Some(outcome)) => return Ok(outcome),
+                Ok(None) => {}
+                Err(error) => {
+                    if matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Indeterminate) {
+                        turn.dissolve_line();
+                    }
+                    return Err(error);
+                }
+            }
+            let delay = backoff.next_delay();
+            if deadline.is_some_and(|deadline| Instant::now() + delay >= deadline) {
+                return Ok(UpdateOutcome::TimedOut);
+            }
+            in_turn.sleep(delay).await;
+            if turn.is_over() {
+                (turn, in_turn) = self.take_turn(&path, deadline).await;
+            }
+        }
+    }
+
+    /// Reads, computes and writes once. Returns `None` after a conflict.
+    async fn try_update<T>(
+        &self,
+        operation: &'static str,
+        held: Option<&Held>,
+        compute: &mut impl FnMut(&RegisterRecord) -> Result<Update<T>, Error>,
+    ) -> Result<Option<UpdateOutcome<T>>, Error> {
         loop {
             let seen = self.read_record(operation).await?;
             let (value, output) = match compute(&seen)? {
-                Update::Keep(output) => return Ok(UpdateOutcome::Kept(output)),
+                Update::Keep(output) => return Ok(Some(UpdateOutcome::Kept(output))),
                 Update::Write(value, output) => (value, output),
                 Update::Reserve => {
                     self.reserve(operation, held).await?;
                     continue;
                 }
             };
-            match self.write_record(operation, Precondition::Unchanged(&seen), &value, held).await? {
-                WriteOutcome::Written { version } => return Ok(UpdateOutcome::Written(version, output)),
-                WriteOutcome::VersionDiffers => {}
-            }
-            let delay = backoff.next_delay();
-            if deadline.is_some_and(|deadline| Instant::now() + delay >= deadline) {
-                return Ok(UpdateOutcome::TimedOut);
-            }
-            self.sleep(delay).await;
+            return Ok(
+                match self.write_record(operation, Precondition::Unchanged(&seen), &value, held).await? {
+                    WriteOutcome::Written { version } => Some(UpdateOutcome::Written(version, output)),
+                    WriteOutcome::VersionDiffers => None,
+                },
+            );
         }
     }
 

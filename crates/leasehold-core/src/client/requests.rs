@@ -24,6 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use futures_util::FutureExt;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -186,17 +187,21 @@ impl Resource {
 
     /// Sleeps on the driver, so the caller needs no tokio runtime.
     pub(crate) async fn sleep(&self, time: Duration) {
-        let driver = &self.coordinator().engine().driver;
+        let (driver, active) = (&self.coordinator().engine().driver, self.keep_turn());
         // If the driver is gone, the next request reports the error.
-        let _ = AbortOnDropHandle::new(driver.spawn(async move { sleep(time).await })).await;
+        let _ = AbortOnDropHandle::new(driver.spawn(async move {
+            let _active = active;
+            sleep(time).await;
+        }))
+        .await;
     }
 
     pub(super) fn spawn<T: Send + 'static>(
         &self,
         task: impl Future<Output = Result<T, RequestError>> + Send + 'static,
     ) -> JoinHandle<Result<T, RequestError>> {
-        let engine = self.coordinator().engine();
-        engine.spawn(task)
+        let active = self.keep_turn();
+        self.coordinator().engine().spawn(task.inspect(move |_| drop(active)))
     }
 
     /// Converts a task's result. `None` means that the driver's runtime has shut down.

@@ -251,6 +251,9 @@ impl<T> Register<T> {
     /// effects. Each run gets the latest value, and only the last result is written. An update is
     /// applied at most once, even if replies are lost.
     ///
+    /// The updates of a coordinator take turns, so they do not conflict with each other. A caller
+    /// that blocks in `compute`, or is no longer polled, delays the others by 250 ms.
+    ///
     /// # Errors
     /// Same as [`Register::read`] and [`Register::compare_and_set`].
     ///
@@ -263,8 +266,8 @@ impl<T> Register<T> {
         self.update_within("update", AcquireTimeout::Never, compute).await
     }
 
-    /// Updates like [`Register::update`], but stops retrying conflicts after `timeout`. A zero
-    /// timeout tries once.
+    /// Updates like [`Register::update`], but stops waiting for its turn and retrying conflicts
+    /// after `timeout`. Every call tries at least once.
     ///
     /// A started try always finishes, so its requests can exceed `timeout`, each by up to the
     /// request timeout.

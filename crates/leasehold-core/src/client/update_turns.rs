@@ -1,0 +1,124 @@
+//! The turns in which the tasks of a coordinator update a register.
+//!
+//! Concurrent updates conflict, and each conflict costs the service a commit. Turns only save this
+//! cost: compare-and-set still protects every update.
+//!
+//! # Implementation
+//!
+//! 1. The callers for a path form a [`Line`], which is a fair lock. A task on the driver holds the
+//!    lock for each caller, because the caller's own future may never be polled again.
+//! 2. The caller's requests count as its [`Activity`]. The turn ends when the caller is gone and
+//!    its last request has ended.
+//! 3. A caller that is inactive for [`MAX_IDLE_TIME`], or gets no reply, *dissolves* the line. All
+//!    its callers then try at once, and join a new line after a conflict. So any number of blocked
+//!    callers or failed requests delays the others only once.
+//! 4. A waiting task ends with its caller, at the caller's deadline, or with the driver. The caller
+//!    then tries without a turn. The last task removes the line.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{oneshot, watch};
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+
+use crate::contract::key_path::KeyPath;
+use crate::contract::path_cache::PathCache;
+use crate::engine::Driver;
+use crate::util::environment::sleep_until_deadline;
+use crate::util::sync::Mutex;
+
+const MAX_IDLE_TIME: Duration = Duration::from_millis(250);
+
+/// The current line of each register.
+#[derive(Default)]
+pub(crate) struct UpdateTurns(PathCache<Mutex<Arc<Line>>>);
+
+#[derive(Default)]
+struct Line {
+    lock: Arc<tokio::sync::Mutex<()>>,
+    dissolved: CancellationToken,
+}
+
+/// The number of a caller's running requests and pauses.
+#[derive(Clone)]
+pub(crate) struct Activity(watch::Sender<usize>);
+
+/// A part of an [`Activity`], until dropped.
+pub(crate) struct Active(Activity);
+
+impl Activity {
+    pub(crate) fn begin(&self) -> Active {
+        self.0.send_modify(|count| *count += 1);
+        Active(self.clone())
+    }
+}
+
+impl Drop for Active {
+    fn drop(&mut self) {
+        self.0.0.send_modify(|count| *count -= 1);
+    }
+}
+
+/// A caller's turn.
+pub(crate) struct Turn {
+    line: Arc<Line>,
+    pub(crate) activity: Activity,
+}
+
+impl Turn {
+    pub(crate) fn dissolve_line(&self) {
+        self.line.dissolved.cancel();
+    }
+
+    pub(crate) fn is_over(&self) -> bool {
+        self.line.dissolved.is_cancelled()
+    }
+}
+
+impl UpdateTurns {
+    /// Waits for a turn, but not beyond `deadline`.
+    pub(crate) async fn take(&self, driver: &Driver, path: &KeyPath, deadline: Option<Instant>) -> Turn {
+        let current = self.0.get_or_insert_with(path, Mutex::default);
+        let line = {
+            let mut line = current.lock();
+            if line.dissolved.is_cancelled() {
+                *line = Arc::default();
+            }
+            line.clone()
+        };
+        let ((activity, mut counts), (mut go, may_go)) = (watch::channel(0), oneshot::channel::<()>());
+        let (turn, free) =
+            (Turn { line: line.clone(), activity: Activity(activity) }, line.lock.clone().try_lock_owned());
+        let must_wait = free.is_err();
+        driver.spawn(async move {
+            let _current = current;
+            let _turn = match free {
+                Ok(turn) => turn,
+                Err(_) => tokio::select! {
+                    biased;
+                    () = go.closed() => return,
+                    () = line.dissolved.cancelled() => return,
+                    () = sleep_until_deadline(deadline) => return,
+                    turn = line.lock.clone().lock_owned() => turn,
+                },
+            };
+            drop(go);
+            loop {
+                let is_idle = *counts.borrow_and_update() == 0;
+                tokio::select! {
+                    biased;
+                    changed = counts.changed() => if changed.is_err() {
+                        return;
+                    },
+                    () = sleep(MAX_IDLE_TIME), if is_idle => return line.dissolved.cancel(),
+                }
+            }
+        });
+        if must_wait {
+            // Dropping the sender is the signal.
+            let _ = may_go.await;
+        }
+        turn
+    }
+}
