@@ -43,6 +43,15 @@ pub enum Alert {
         /// The reason for the loss.
         reason: LossReason,
     },
+    /// The session has no room for all items of a [`Partition`](crate::Partition) member, so some
+    /// items have no owner. Raised when the first item is refused.
+    #[non_exhaustive]
+    PartitionFull {
+        /// The name of the group.
+        name: Arc<str>,
+        /// The backend name.
+        backend: &'static str,
+    },
 }
 
 impl fmt::Display for Alert {
@@ -55,6 +64,12 @@ impl fmt::Display for Alert {
                 write!(f, "{backend} does not answer; all locks will be lost in {remaining:?}")
             }
             Alert::SessionLost { backend, reason } => write!(f, "the session on {backend} is lost: {reason}"),
+            Alert::PartitionFull { name, backend } => {
+                write!(
+                    f,
+                    "items of {name:?} have no owner, because the session on {backend} is full; add members"
+                )
+            }
         }
     }
 }
@@ -116,7 +131,7 @@ pub(crate) struct AlertSink {
 }
 
 impl AlertSink {
-    pub(super) fn raise(&self, alert: Alert) {
+    pub(crate) fn raise(&self, alert: Alert) {
         let Some(hook) = self.alerts.as_ref().map(|alerts| alerts.hook.clone()) else { return };
         match self.delivery {
             // Not the driver's blocking pool: reconnecting needs this pool to resolve host names.

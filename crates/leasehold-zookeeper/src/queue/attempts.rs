@@ -41,6 +41,10 @@ const MAX_WITHDRAWALS: usize = 1 << 16;
 /// The maximum total length of a session's entry paths, without the chroot.
 const MAX_PATH_BYTES: usize = 256 * 1024;
 
+/// The part of [`MAX_PATH_BYTES`] that the items of partitions leave free. They take all room that
+/// they get, and the session still needs memberships and other locks.
+pub(crate) const RESERVED_PATH_BYTES: usize = 16 * 1024;
+
 /// The maximum length of an entry's name, plus a slash and the 4-byte length prefix of the path.
 /// The announced grant of a semaphore has the longest name.
 const NAME_BYTES: usize = 91;
@@ -119,11 +123,12 @@ pub(crate) struct AttemptTable {
 }
 
 impl AttemptTable {
-    /// Creates the attempt's record if missing, and returns its lock.
+    /// Creates the attempt's record if missing, and returns its lock. Leaves `reserved` bytes free.
     pub(crate) fn register(
         &self,
         attempt: AttemptId,
         directory: &Directory,
+        reserved: usize,
     ) -> Result<AttemptLock, BackendError> {
         let mut state = self.state.lock();
         state.check_may_create(attempt)?;
@@ -136,7 +141,7 @@ impl AttemptTable {
             status: None,
             watch: None,
         };
-        if state.bytes + record.bytes() > MAX_PATH_BYTES {
+        if state.bytes + record.bytes() + reserved > MAX_PATH_BYTES {
             let message = format!(
                 "the session has {} entries, and the paths of all entries of a session may have {} KiB; \
                  take further locks in another session, by coordinator.to_builder().connect()",
@@ -259,7 +264,7 @@ mod tests {
     fn status_is_unknown_from_send_until_creation_is_confirmed() {
         let attempts = AttemptTable::default();
         let attempt = AttemptIds::new().unwrap().next();
-        attempts.register(attempt, &directory()).unwrap();
+        attempts.register(attempt, &directory(), 0).unwrap();
         assert_eq!(attempts.status(attempt), None);
         attempts.send_create(attempt, || ()).unwrap();
         assert_eq!(attempts.status(attempt), Some(CreateStatus::Unknown));
@@ -274,7 +279,7 @@ mod tests {
     fn a_withdrawn_attempt_stays_withdrawn() {
         let attempts = AttemptTable::default();
         let attempt = AttemptIds::new().unwrap().next();
-        attempts.register(attempt, &directory()).unwrap();
+        attempts.register(attempt, &directory(), 0).unwrap();
         attempts.send_create(attempt, || ()).unwrap();
         attempts.mark_withdrawn(attempt);
         let mut sent = false;
@@ -287,7 +292,10 @@ mod tests {
         assert_eq!(attempts.set_created(name, 1).unwrap_err().kind(), BackendErrorKind::Withdrawn);
         assert_eq!(attempts.status(attempt), Some(CreateStatus::Unknown), "the withdrawal is pending");
         attempts.remove(attempt);
-        assert_eq!(attempts.register(attempt, &directory()).unwrap_err().kind(), BackendErrorKind::Withdrawn);
+        assert_eq!(
+            attempts.register(attempt, &directory(), 0).unwrap_err().kind(),
+            BackendErrorKind::Withdrawn
+        );
     }
 
     #[test]
@@ -314,14 +322,14 @@ mod tests {
         let (attempts, ids) = (AttemptTable::default(), AttemptIds::new().unwrap());
         let opened: Vec<_> = (0..MAX_PATH_BYTES)
             .map(|_| ids.next())
-            .take_while(|id| attempts.register(*id, &directory()).is_ok())
+            .take_while(|id| attempts.register(*id, &directory(), 0).is_ok())
             .collect();
         assert!((2_500..3_000).contains(&opened.len()), "{}", opened.len());
-        let error = attempts.register(ids.next(), &directory()).unwrap_err();
+        let error = attempts.register(ids.next(), &directory(), 0).unwrap_err();
         assert_eq!(error.kind(), BackendErrorKind::TooLarge);
-        assert!(attempts.register(opened[0], &directory()).is_ok(), "already registered");
+        assert!(attempts.register(opened[0], &directory(), 0).is_ok(), "already registered");
         attempts.remove(opened[0]);
-        attempts.register(ids.next(), &directory()).unwrap();
+        attempts.register(ids.next(), &directory(), 0).unwrap();
         opened[1..].iter().for_each(|id| attempts.remove(*id));
         assert_eq!(attempts.state.lock().bytes, directory().path.len() + NAME_BYTES);
     }

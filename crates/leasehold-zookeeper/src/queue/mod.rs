@@ -26,12 +26,12 @@ use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, join, stream};
 use leasehold_core::backend::replica::ReplicaTask;
 use leasehold_core::backend::{
     AttemptId, BackendError, BackendErrorKind, EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation,
-    KeyPath, Mode, NewEntry, Queue, QueueScope, UpdateEntry, UpdateEntryOutcome, VisitContenders,
+    KeyKind, KeyPath, Mode, NewEntry, Queue, QueueScope, UpdateEntry, UpdateEntryOutcome, VisitContenders,
     WaitOutcome, WatchTarget, WithdrawOutcome,
 };
 use zookeeper_client::{CreateMode, Error, MultiReadResult, Stat};
 
-use self::attempts::CreateStatus;
+use self::attempts::{CreateStatus, RESERVED_PATH_BYTES};
 use self::enqueue::CreatedEntry;
 use self::handoff::Handoff;
 use self::layout::{Directory, Layout, NodeName};
@@ -51,6 +51,7 @@ pub(crate) struct ZooKeeperQueue {
     pub(crate) connection: Arc<Connection>,
     pub(crate) directory: Directory,
     pub(crate) reader: Arc<QueueReader>,
+    reserved_path_bytes: usize,
     observer: OnceLock<Arc<ReplicaTask<Observer>>>,
 }
 
@@ -61,6 +62,7 @@ impl ZooKeeperQueue {
             reader: Arc::new(QueueReader::new(connection.clone(), directory.clone())),
             connection,
             directory,
+            reserved_path_bytes: if path.is_native(KeyKind::Partition) { RESERVED_PATH_BYTES } else { 0 },
             observer: OnceLock::new(),
         }
     }
@@ -121,7 +123,7 @@ impl ZooKeeperQueue {
         entry: &NewEntry,
     ) -> Result<EnqueueOutcome, BackendError> {
         let attempts = &self.connection.attempts;
-        let attempt_lock = attempts.register(entry.attempt, &self.directory)?;
+        let attempt_lock = attempts.register(entry.attempt, &self.directory, self.reserved_path_bytes)?;
         let _attempt_guard = attempt_lock.lock().await;
         let recovered = match attempts.status(entry.attempt) {
             None => None,

@@ -15,13 +15,20 @@ use std::sync::Arc;
 
 use siphasher::sip::SipHasher24;
 
-use crate::recipes::group::{Member, MemberId};
+use crate::recipes::group::MemberId;
 
 /// Returns the items assigned to `own`, or none if `own` is not in `members`.
-pub(super) fn assigned(items: &BTreeSet<Arc<str>>, members: &[Member], own: MemberId) -> BTreeSet<Arc<str>> {
-    let eligible: Vec<_> =
-        members.iter().filter(|member| member.takes_items).map(|m| EligibleMember::new(m.id)).collect();
-    items.iter().filter(|item| owner(item, &eligible) == Some(own)).cloned().collect()
+pub(super) fn assigned(
+    items: &BTreeSet<Arc<str>>,
+    members: &[MemberId],
+    own: MemberId,
+) -> BTreeSet<Arc<str>> {
+    if !members.contains(&own) {
+        return BTreeSet::new();
+    }
+    let rivals: Vec<_> = members.iter().filter(|id| **id != own).map(|id| EligibleMember::new(*id)).collect();
+    let own = EligibleMember::new(own);
+    items.iter().filter(|item| own.beats(item, &rivals)).cloned().collect()
 }
 
 /// A member that takes items, and the text of its id.
@@ -42,13 +49,12 @@ impl EligibleMember {
         hasher.write(item.as_bytes());
         hasher.finish()
     }
-}
 
-fn owner(item: &str, eligible: &[EligibleMember]) -> Option<MemberId> {
-    eligible
-        .iter()
-        .max_by_key(|candidate| (candidate.weight(item), candidate.id))
-        .map(|candidate| candidate.id)
+    /// Stops at the first heavier rival, so it needs O(log n) hashes on average.
+    fn beats(&self, item: &str, rivals: &[Self]) -> bool {
+        let own = (self.weight(item), self.id);
+        rivals.iter().all(|rival| (rival.weight(item), rival.id) <= own)
+    }
 }
 
 #[cfg(test)]
@@ -68,7 +74,10 @@ mod tests {
     }
 
     fn owners(items: &[String], members: &[EligibleMember]) -> Vec<MemberId> {
-        items.iter().map(|item| owner(item, members).unwrap()).collect()
+        items
+            .iter()
+            .map(|item| members.iter().find(|member| member.beats(item, members)).unwrap().id)
+            .collect()
     }
 
     #[test]
@@ -105,6 +114,6 @@ mod tests {
         let forward = owners(&items, &members);
         members.reverse();
         assert_eq!(forward, owners(&items, &members));
-        assert_eq!(owner("a", &[]), None);
+        assert!(assigned(&["a".into()].into(), &[], members[0].id).is_empty());
     }
 }

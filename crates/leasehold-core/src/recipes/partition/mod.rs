@@ -17,10 +17,10 @@
 //!    [`PersistentMembership`](crate::group::PersistentMembership), and a `run_item` future for
 //!    each item that is owned, awaited or being released. `active` has a token per item, cancelled
 //!    to revoke the item.
-//! 3. **Wake-ups.** `reconcile` runs when the members, the items or the run's membership change,
-//!    and when a `run_item` ends. It revokes unassigned items and starts assigned, inactive items.
-//!    An item reassigned during its release restarts afterwards. The engine wakes the next owner of
-//!    a released lock.
+//! 3. **Wake-ups.** `reconcile` runs only when the members, the items or the run's membership
+//!    change. It revokes unassigned items and starts assigned, inactive items. An item reassigned
+//!    during its release restarts when its `run_item` ends. The engine wakes the next owner of a
+//!    released lock.
 //! 4. **Progress.** Once all views agree, each item is assigned to a single member. The rest have
 //!    revoked the item: they stop waiting, or release after their work ends. A lost member's locks
 //!    and membership end with the same session.
@@ -28,8 +28,10 @@
 //!    engine withdraws their entries.
 //! 6. **Normal end.** The run first leaves the group, so the remaining members queue for its items.
 //!    It returns when all work has ended.
+//! 7. **A full session.** An item that does not fit waits in the [`Overflow`], and the run goes on.
 
 mod assignment;
+mod overflow;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -44,15 +46,14 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use self::assignment::assigned;
-use crate::client::coordinator::{AcquireOptions, Resource};
-use crate::contract::contenders::Mode;
+use self::overflow::Overflow;
+use crate::client::coordinator::Resource;
 use crate::contract::key_path::{KeyKind, join_names};
 use crate::engine::held::Held;
 use crate::engine::held::work::{Ending, Scope};
 use crate::engine::queue_entry::transient_backoff;
 use crate::error::Error;
-use crate::recipes::group::{Group, Member, MembershipState};
-use crate::rules::FifoRule;
+use crate::recipes::group::{Group, MemberId, MembershipState};
 
 /// A set of items, such as shards, queues or tenants, divided among the members of a [`Group`].
 ///
@@ -73,6 +74,10 @@ use crate::rules::FifoRule;
 /// are only statistically even. With many items, each member gets about 1/*n*. With few items, a
 /// member may get twice as many as another. If only one member loses its rights, it keeps its share
 /// until its session ends, and cannot acquire further items.
+///
+/// A ZooKeeper session has room for about 2,000 items. A member keeps the items that fit, raises
+/// [`Alert::PartitionFull`](crate::observability::Alert::PartitionFull), and retries the rest. These
+/// items have no owner until further members join, and the status is unhealthy meanwhile.
 #[derive(Clone)]
 pub struct Partition {
     group: Group,
@@ -201,7 +206,8 @@ impl Partition {
     /// ```
     ///
     /// # Errors
-    /// Same as [`Group::join_persistent`], for the membership and for each item's lock.
+    /// Same as [`Group::join_persistent`], for the membership and for each item's lock. An item
+    /// that is [`TooLarge`](crate::ErrorKind::TooLarge) for the session is retried instead.
     /// [`Closed`](crate::ErrorKind::Closed) if the coordinator is shut down before `shutdown`
     /// resolves. All work has ended when an error is returned.
     ///
@@ -223,28 +229,35 @@ impl Partition {
         };
         let (mut items, mut membership_state) = (self.items.subscribe(), membership.state());
         let draining = &resource.coordinator().engine().draining;
-        let mut known: Vec<Member> = Vec::new();
-        let mut active = ActiveItems::default();
+        let (mut known, mut is_outdated) = (Vec::<MemberId>::new(), true);
+        let (mut active, overflow) = (ActiveItems::default(), Overflow::new(resource));
         let mut item_tasks = FuturesUnordered::new();
         let mut outcome = loop {
-            let own = membership_state.borrow_and_update().id();
-            let items_now = items.borrow_and_update().clone();
-            let wanted = own.map(|own| assigned(&items_now, &known, own)).unwrap_or_default();
-            for (item, revoked) in active.reconcile(wanted) {
-                item_tasks.push(self.run_item(item, revoked, work.clone()));
+            if std::mem::take(&mut is_outdated) {
+                let own = membership_state.borrow_and_update().id();
+                let items_now = items.borrow_and_update().clone();
+                let wanted = own.map(|own| assigned(&items_now, &known, own)).unwrap_or_default();
+                for (item, revoked) in active.reconcile(wanted) {
+                    item_tasks.push(self.run_item(item, revoked, &overflow, work.clone()));
+                }
             }
             tokio::select! {
                 biased;
                 () = &mut shutdown => break Ok(()),
                 () = draining.cancelled() => break Err(resource.closed_error("run")),
                 Some((item, ended)) = item_tasks.next() => {
-                    active.0.remove(&item);
                     if let Err(error) = ended {
                         break Err(error);
                     }
+                    if let Some(revoked) = active.end(&item) {
+                        item_tasks.push(self.run_item(item, revoked, &overflow, work.clone()));
+                    }
                 }
                 seen = members.next() => match seen {
-                    Some(seen) => known = seen,
+                    Some(seen) => {
+                        let eligible = seen.iter().filter(|member| member.takes_items).map(|member| member.id);
+                        is_outdated = std::mem::replace(&mut known, eligible.collect()) != known;
+                    }
                     None => break Err(resource.closed_error("run")),
                 },
                 changed = membership_state.changed() => {
@@ -256,9 +269,10 @@ impl Partition {
                     if let Some(error) = ended {
                         break Err(error);
                     }
+                    is_outdated = true;
                 }
                 // `self` has the sender, so this does not fail.
-                Ok(()) = items.changed() => {}
+                Ok(()) = items.changed() => is_outdated = true,
             }
         };
         active.reconcile(BTreeSet::new());
@@ -277,6 +291,7 @@ impl Partition {
         &self,
         item: Arc<str>,
         revoked: CancellationToken,
+        overflow: &Overflow<'_>,
         work: F,
     ) -> (Arc<str>, Result<(), Error>)
     where
@@ -286,11 +301,10 @@ impl Partition {
         let resource = self.lock_of(&item);
         let mut backoff = transient_backoff(&resource.coordinator().engine().random_source);
         loop {
-            let options = AcquireOptions::persistent("run", &FifoRule, Mode::Exclusive, Bytes::new());
             let acquired = tokio::select! {
                 biased;
                 () = revoked.cancelled() => return (item, Ok(())),
-                acquired = resource.acquire_without_timeout(options) => acquired,
+                acquired = overflow.acquire(&resource) => acquired,
             };
             let guard = match acquired {
                 Ok(guard) => guard,
@@ -324,24 +338,31 @@ impl fmt::Debug for Partition {
     }
 }
 
-/// The items that are owned, awaited or being released, each with its revocation token.
 #[derive(Default)]
-struct ActiveItems(BTreeMap<Arc<str>, CancellationToken>);
+struct ActiveItems {
+    wanted: BTreeSet<Arc<str>>,
+    /// The items that are owned, awaited or being released, each with its revocation token.
+    running: BTreeMap<Arc<str>, CancellationToken>,
+}
 
 impl ActiveItems {
     /// Revokes the items not in `wanted`, and returns the items to start.
     fn reconcile(&mut self, wanted: BTreeSet<Arc<str>>) -> Vec<(Arc<str>, CancellationToken)> {
-        self.0.iter().filter(|(item, _)| !wanted.contains(*item)).for_each(|(_, revoked)| revoked.cancel());
-        let mut begun = Vec::new();
-        for item in wanted {
-            // An item still being released restarts after its `run_item` ends.
-            if !self.0.contains_key(&item) {
-                let revoked = CancellationToken::new();
-                self.0.insert(item.clone(), revoked.clone());
-                begun.push((item, revoked));
-            }
-        }
+        self.running
+            .iter()
+            .filter(|(item, _)| !wanted.contains(*item))
+            .for_each(|(_, revoked)| revoked.cancel());
+        let new = wanted.iter().filter(|item| !self.running.contains_key(*item));
+        let begun: Vec<_> = new.map(|item| (item.clone(), CancellationToken::new())).collect();
+        self.running.extend(begun.iter().cloned());
+        self.wanted = wanted;
         begun
+    }
+
+    /// Records the end of a `run_item`. Returns a new token if the item has been assigned again.
+    fn end(&mut self, item: &Arc<str>) -> Option<CancellationToken> {
+        self.running.remove(item);
+        self.wanted.contains(item).then(|| self.running.entry(item.clone()).or_default().clone())
     }
 }
 
