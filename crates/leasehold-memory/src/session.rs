@@ -96,12 +96,16 @@ impl Session for MemorySession {
         Arc::new(MemoryQueue::new(self.connection.clone(), self.session, path.clone(), self.closing.clone()))
     }
 
-    async fn queues(&self, kind: KeyKind) -> Result<Vec<KeyPath>, BackendError> {
-        let (session, prefix) = (self.session, KeyPath::prefix(&self.namespace, kind));
+    async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<KeyPath>, BackendError> {
+        let (session, start) = (self.session, prefix.to_owned());
+        let prefix = KeyPath::prefix(&self.namespace, kind);
         self.connection
             .call(CallContext::new(Operation::Queues), move |state, _| {
                 state.session(session)?;
-                let paths = state.queues.keys().filter(|path| is_below(path, &prefix));
+                let paths = state
+                    .queues
+                    .keys()
+                    .filter(|path| is_below(path, &prefix) && path.last_segment().starts_with(&start));
                 Ok(paths.map(|path| KeyPath::clone(path)).collect())
             })
             .await

@@ -48,6 +48,9 @@ use crate::{register, scripts};
 /// The entries per script when listing the session's entries. A script blocks the server.
 const OWN_ENTRIES_PAGE_SIZE: &[u8] = b"500";
 
+/// The queues per script when listing their names.
+const QUEUES_PAGE_SIZE: &[u8] = b"250";
+
 /// The entries per script when listing a queue with values.
 const ENTRIES_PAGE_SIZE: &[u8] = b"64";
 
@@ -271,13 +274,18 @@ impl Store for RedisStore {
         }))
     }
 
-    async fn queues(&self, kind: KeyKind) -> Result<Vec<String>, BackendError> {
-        let (keys, args) = (&self.keyspace.script_keys(), &self.args(&[kind.segment().as_bytes()]));
-        let call =
-            Call { what: "listing of queues", idempotency: ReadOnly, script: &scripts::QUEUES, keys, args };
-        // The reply has no status word, and the first queue may have the name `lost`.
-        let names = self.connection.run(&call).await?;
-        Ok(names.into_iter().filter_map(|name| String::from_utf8(name).ok()).collect())
+    async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<String>, BackendError> {
+        const WHAT: &str = "listing of queues";
+        let (mut found, mut cursor) = (Vec::new(), Vec::new());
+        loop {
+            let more = [kind.segment().as_bytes(), prefix.as_bytes(), &cursor, QUEUES_PAGE_SIZE];
+            let mut reply = self.run(WHAT, ReadOnly, &scripts::QUEUES, &more).await?.into_iter();
+            cursor = reply.next().ok_or_else(|| corrupt(WHAT))?;
+            found.extend(reply.filter_map(|name| String::from_utf8(name).ok()));
+            if cursor.is_empty() {
+                return Ok(found);
+            }
+        }
     }
 
     async fn own_entries(&self) -> Result<Vec<OwnEntry>, BackendError> {

@@ -321,11 +321,10 @@ impl Store for SqliteStore {
         self.watches.watch(queue, scope)
     }
 
-    async fn queues(&self, kind: KeyKind) -> Result<Vec<String>> {
+    async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<String>> {
         self.sweep(true).await?;
-        let sql =
-            "SELECT DISTINCT queue FROM entries JOIN sessions ON id = session WHERE queue > ? AND queue < ?";
-        self.keys("listing of queues", kind, "", sql.into()).await
+        let sql = "SELECT DISTINCT queue FROM entries JOIN sessions ON id = session WHERE queue >= ?1 AND queue < min(?1 || char(127), ?2)";
+        self.keys("listing of queues", kind, prefix, sql.into()).await
     }
 
     async fn own_entries(&self) -> Result<Vec<OwnEntry>> {

@@ -131,8 +131,8 @@ impl<A: BackendHooks> Session for HookedSession<A> {
         self.hooks.queue(&self.session, path)
     }
 
-    async fn queues(&self, kind: KeyKind) -> Result<Vec<KeyPath>, BackendError> {
-        self.session.queues(kind).await
+    async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<KeyPath>, BackendError> {
+        self.session.queues(kind, prefix).await
     }
 
     async fn own_entries(&self) -> Result<Vec<OwnEntry>, BackendError> {

@@ -140,7 +140,7 @@ impl<S: Store> Store for FaultyStore<S> {
         ReadOnly entry(queue: &KeyPath, attempt: AttemptId) -> Option<Entry>;
         ReadOnly entries(queue: &KeyPath) -> Vec<Entry>;
         ReadOnly load_queue(queue: &KeyPath, scope: ReplicaScope) -> LoadedQueue;
-        ReadOnly queues(kind: KeyKind) -> Vec<String>;
+        ReadOnly queues(kind: KeyKind, prefix: &str) -> Vec<String>;
         ReadOnly own_entries() -> Vec<OwnEntry>;
         ReadOnly read(register: &KeyPath) -> Option<VersionedValue>;
         AtMostOnce write(register: &KeyPath, write: RegisterWrite) -> RegisterWriteOutcome;

@@ -122,7 +122,9 @@ impl Admin {
 
     /// Returns the sorted names of `recipe` that start with `prefix` and have contenders.
     ///
-    /// The prefix is plain text: `cache` matches `cachet`, but `cache/` does not.
+    /// The prefix is plain text: `cache` matches `cachet`, but `cache/` does not. The service
+    /// is read in pages, so the list is no snapshot. Only on ZooKeeper and Kubernetes do other names
+    /// add to the cost: all names are transferred once.
     ///
     /// # Errors
     /// Same as [`Admin::contenders`].
@@ -138,11 +140,8 @@ impl Admin {
             let detail = format!("the paths of the {layout} layout cannot be listed");
             return Err(resource.error(ErrorKind::Unsupported, "list", &detail));
         }
-        let paths = resource
-            .read_with_retry("list", move |live| async move { live.session.queues(kind).await })
-            .await?;
+        let paths = resource.list_queues("list", kind, prefix).await?;
         let mut names: Vec<_> = paths.iter().map(|path| path.name()).collect();
-        names.retain(|name| name.starts_with(prefix));
         names.sort_unstable();
         Ok(names)
     }

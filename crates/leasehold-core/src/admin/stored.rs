@@ -59,7 +59,7 @@ impl Admin {
     /// Returns the sorted names of `stored` data that start with `prefix`, which is plain text.
     ///
     /// The list is no snapshot: a name created or deleted during the call may be missing or
-    /// listed. The call costs a request per 1,000 names of this kind, whatever the prefix.
+    /// listed. The call costs a request per 1,000 matching names, or per 1,000 records of all jobs.
     ///
     /// After an interrupted first write, a name can be listed without a value. The
     /// recipe's `delete` removes the name, for example

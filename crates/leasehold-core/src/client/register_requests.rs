@@ -1,5 +1,5 @@
-//! Single requests for registers. [`crate::client::requests`] retries them, and handles dropped
-//! futures.
+//! Single requests for registers, and listings. [`crate::client::requests`] retries them, and
+//! handles dropped futures.
 
 use std::sync::Arc;
 
@@ -102,6 +102,24 @@ impl Resource {
         .await
     }
 
+    /// Lists the non-empty queues of a kind with the name prefix `prefix`.
+    ///
+    /// # Errors
+    /// As [`Resource::read_with_retry`].
+    pub(crate) async fn list_queues(
+        &self,
+        operation: &'static str,
+        kind: KeyKind,
+        prefix: &str,
+    ) -> Result<Vec<KeyPath>, Error> {
+        let start = Arc::<str>::from(KeyPath::segment_prefix(kind, prefix));
+        let listed = self.read_with_retry(operation, move |live| {
+            let start = start.clone();
+            async move { live.session.queues(kind, &start).await }
+        });
+        Ok(listed.await?.into_iter().filter(|path| path.name().starts_with(prefix)).collect())
+    }
+
     /// Lists the registers of a kind with the name prefix `prefix`, in the order of their paths.
     /// Each page has its own request timeout.
     ///
@@ -114,11 +132,16 @@ impl Resource {
         prefix: &str,
     ) -> Result<Vec<KeyPath>, Error> {
         const PAGE_SIZE: usize = 1000;
-        let (mut found, mut after) = (Vec::new(), String::new());
+        let (mut found, start) = (Vec::new(), KeyPath::segment_prefix(kind, prefix));
+        // Begin just below the prefix. Segments are printable ASCII.
+        let mut after = start.clone();
+        if let Some(last) = after.pop() {
+            after.extend([char::from(last as u8 - 1), '\x7f']);
+        }
         loop {
             let page = self.list_registers_after(operation, kind, &after, PAGE_SIZE).await?;
-            let next =
-                page.last().filter(|_| page.len() >= PAGE_SIZE).map(|last| last.last_segment().to_owned());
+            let last = page.last().filter(|_| page.len() >= PAGE_SIZE).map(KeyPath::last_segment);
+            let next = last.filter(|last| last.starts_with(&start)).map(str::to_owned);
             found.extend(page.into_iter().filter(|path| path.name().starts_with(prefix)));
             let Some(next) = next else { return Ok(found) };
             after = next;

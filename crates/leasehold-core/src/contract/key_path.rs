@@ -248,6 +248,17 @@ impl KeyPath {
         known.find(|known| known.as_bytes() == segment).unwrap_or("others")
     }
 
+    /// Returns the text with which the last segment of a path starts, if its name starts with
+    /// `name_prefix`. Further names may match too.
+    pub(crate) fn segment_prefix(kind: KeyKind, name_prefix: &str) -> String {
+        // A record starts with a hash, and a name of only dots has another escape.
+        if kind == KeyKind::Once || name_prefix.bytes().all(|byte| byte == b'.') {
+            String::new()
+        } else {
+            escape(name_prefix)
+        }
+    }
+
     /// Returns `true` if this is a path of `kind` in leasehold's own layout.
     pub fn is_native(&self, kind: KeyKind) -> bool {
         self.foreign_layout.is_none() && self.text.rsplit('/').nth(1) == Some(kind.segment())

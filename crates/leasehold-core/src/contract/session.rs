@@ -76,8 +76,12 @@ pub trait Session: Send + Sync + 'static {
     /// cached state, which is kept for some seconds after the last handle is dropped.
     fn queue(&self, path: &KeyPath) -> Arc<dyn Queue>;
 
-    /// Lists the non-empty queues of a kind in the session's namespace, sorted by path.
-    async fn queues(&self, kind: KeyKind) -> Result<Vec<KeyPath>, BackendError>;
+    /// Lists the non-empty queues of a kind in the session's namespace, sorted by path. Their
+    /// [last segments](KeyPath::last_segment) start with `prefix`, which is printable ASCII.
+    ///
+    /// The listing need not be atomic. Each of its requests must occupy the service only briefly,
+    /// and other names should cost no requests.
+    async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<KeyPath>, BackendError>;
 
     /// Asks the service for this session's entries, in any order.
     ///

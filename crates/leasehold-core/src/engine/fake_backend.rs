@@ -188,7 +188,7 @@ impl Session for FakeSession {
         Arc::new(self.fake.clone())
     }
 
-    async fn queues(&self, _kind: KeyKind) -> Result<Vec<KeyPath>, BackendError> {
+    async fn queues(&self, _kind: KeyKind, _prefix: &str) -> Result<Vec<KeyPath>, BackendError> {
         unsupported()
     }
 

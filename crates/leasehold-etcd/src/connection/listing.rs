@@ -5,7 +5,6 @@ use leasehold_core::backend::BackendError;
 
 use crate::connection::Connection;
 use crate::error::{Idempotency, corrupt};
-use crate::queue::keys;
 
 /// The number of keys per request.
 const PAGE_SIZE: i64 = 2_000;
@@ -16,7 +15,7 @@ pub(crate) struct Listing {
     pub(crate) kvs: Vec<KeyValue>,
 }
 
-/// Lists the keys under `prefix`, which ends with a slash. The read is linearizable.
+/// Lists the keys that start with `prefix`, which is printable ASCII. The read is linearizable.
 pub(crate) async fn list(connection: &Connection, what: &str, prefix: &str) -> Result<Listing, BackendError> {
     list_with(connection, what, prefix, GetOptions::new()).await
 }
@@ -36,7 +35,10 @@ async fn list_with(
     prefix: &str,
     options: GetOptions,
 ) -> Result<Listing, BackendError> {
-    let end = keys::prefix_end(prefix);
+    let mut end = prefix.as_bytes().to_vec();
+    if let Some(last) = end.last_mut() {
+        *last += 1;
+    }
     let mut kvs = Vec::new();
     let mut revision = 0;
     let mut from = prefix.as_bytes().to_vec();
@@ -45,7 +47,7 @@ async fn list_with(
             .call(what, Idempotency::ReadOnly, |server| {
                 let mut kv = server.kv.clone();
                 let options =
-                    options.clone().with_range(end.as_str()).with_limit(PAGE_SIZE).with_revision(revision);
+                    options.clone().with_range(end.as_slice()).with_limit(PAGE_SIZE).with_revision(revision);
                 let from = from.clone();
                 async move { kv.get(from, Some(options)).await }
             })

@@ -110,9 +110,9 @@ impl Session for EtcdSession {
         Arc::new(EtcdQueue::new(self.context.clone(), path.clone(), replica_task, head_waiters))
     }
 
-    async fn queues(&self, kind: KeyKind) -> Result<Vec<KeyPath>, BackendError> {
+    async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<KeyPath>, BackendError> {
         let namespace = &self.context.namespace;
-        let prefix = KeyPath::prefix(namespace, kind);
+        let prefix = KeyPath::prefix(namespace, kind) + prefix;
         let listing = listing::list(&self.context.connection, "listing of queues", &prefix).await?;
         let mut paths: Vec<KeyPath> = Vec::new();
         for kv in &listing.kvs {

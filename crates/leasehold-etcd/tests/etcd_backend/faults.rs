@@ -183,7 +183,7 @@ async fn a_late_enqueue_of_a_withdrawn_attempt_leaves_nothing() {
     assert_eq!(queue.entries().await.unwrap().len(), 1);
     assert_eq!(kind(queue.enqueue(entry(attempt)).await), BackendErrorKind::Withdrawn);
     assert_eq!(queue.withdraw(attempt, EnqueueStatus::Unknown).await.unwrap(), WithdrawOutcome::NotFound);
-    assert_eq!(session.queues(KeyKind::Mutex).await.unwrap(), [lock("a")]);
+    assert_eq!(session.queues(KeyKind::Mutex, "").await.unwrap(), [lock("a")]);
     session.close().await;
     assert_eq!(keys(&server).await, 0, "entry and tombstone are deleted with the session");
 }

@@ -158,12 +158,13 @@ impl Store for KubernetesStore {
         resyncs(self.0.cache.state.lock().queue_signals.subscribe(queue.to_string()))
     }
 
-    async fn queues(&self, kind: KeyKind) -> Result<Vec<String>> {
+    async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<String>> {
         let call = self.0.call("listing of queues")?;
         self.0.cache.refresh(&call).await?;
         self.0.sweep_during(&call).await;
-        let (state, prefix) = (self.0.cache.state.lock(), KeyPath::prefix(&self.0.layout.namespace, kind));
-        Ok(state.queues.keys().filter_map(|path| Some(path.strip_prefix(&prefix)?.to_owned())).collect())
+        let (state, start) = (self.0.cache.state.lock(), KeyPath::prefix(&self.0.layout.namespace, kind));
+        let segments = state.queues.keys().filter_map(|path| path.strip_prefix(&start));
+        Ok(segments.filter(|segment| segment.starts_with(prefix)).map(str::to_owned).collect())
     }
 
     async fn own_entries(&self) -> Result<Vec<OwnEntry>> {

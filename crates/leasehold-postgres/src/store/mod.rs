@@ -56,6 +56,9 @@ const SELECT_ENTRIES: &str = "SELECT concat_ws(' ', attempt, entry_order, versio
 /// The longest wait for a second primary. Each new session waits this long for a silent server.
 const RIVAL_TIMEOUT: Duration = Duration::from_millis(1500);
 
+/// The queues per statement of a listing.
+const QUEUES_PAGE_SIZE: usize = 2_000;
+
 /// The pause after a failed removal of a queue's expired entries.
 const SWEEP_PAUSE: Duration = Duration::from_secs(1);
 
@@ -394,11 +397,26 @@ impl Store for PostgresStore {
         }))
     }
 
-    async fn queues(&self, kind: KeyKind) -> Result<Vec<String>, BackendError> {
-        let query = |start: &str, end: &str| {
-            sql!("SELECT DISTINCT queue FROM leasehold.entries WHERE queue >= {} AND queue < {}", start, end)
-        };
-        self.select_keys("listing of queues", kind, query).await
+    async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<String>, BackendError> {
+        let mut found = Vec::<String>::new();
+        loop {
+            // No path contains a space, so this is the first text above the last path.
+            let from = found.last().map_or_else(|| prefix.to_owned(), |last| format!("{last} "));
+            let query = |start: &str, _: &str| {
+                sql!(
+                    "SELECT DISTINCT queue FROM leasehold.entries WHERE queue >= {} AND queue < {} ORDER BY queue LIMIT {}",
+                    format!("{start}{from}"),
+                    format!("{start}{prefix}\x7f"),
+                    QUEUES_PAGE_SIZE as u64
+                )
+            };
+            let page = self.select_keys("listing of queues", kind, query).await?;
+            let is_last = page.len() < QUEUES_PAGE_SIZE;
+            found.extend(page);
+            if is_last {
+                return Ok(found);
+            }
+        }
     }
 
     async fn own_entries(&self) -> Result<Vec<OwnEntry>, BackendError> {

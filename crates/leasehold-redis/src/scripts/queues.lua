@@ -1,18 +1,24 @@
--- Lists the queues of a kind that have entries. ARGV: id, kind.
-local kind = ARGV[2]
-local found = {}
-sweep()
-local from = '[' .. kind .. '/'
-repeat
-    local member = redis.call('ZRANGEBYLEX', index, from, '(' .. kind .. '0', 'LIMIT', 0, 1)[1]
-    local queue = member and string.match(member, '^' .. string.gsub(kind, '%-', '%%-') .. '/[^/]+')
-    if queue then
-        if #list(queue, 1) == 1 then
-            found[#found + 1] = string.sub(queue, #kind + 2)
-        end
-        from = '[' .. queue .. '0'
-    elseif member then
-        from = '(' .. member
+-- Lists a page of the queues that have entries. ARGV: id, kind, prefix of the name, cursor or '',
+-- page size. Returns the next cursor, or '' after the last page. The names follow.
+local kind, from = ARGV[2], ARGV[4]
+local first = kind .. '/' .. ARGV[3]
+local pattern = '^' .. string.gsub(kind, '%-', '%%-') .. '/[^/]+'
+local found = { '' }
+if from == '' then
+    sweep()
+    from = '[' .. first
+end
+for _ = 1, tonumber(ARGV[5]) do
+    local member = redis.call('ZRANGEBYLEX', index, from, '(' .. first .. '\127', 'LIMIT', 0, 1)[1]
+    if not member then
+        return found
     end
-until not member
+    local queue = string.match(member, pattern)
+    if queue and #list(queue, 1) == 1 then
+        found[#found + 1] = string.sub(queue, #kind + 2)
+    end
+    -- A foreign member without a second slash is not followed by the rest of a queue.
+    from = queue and queue ~= member and ('[' .. queue .. '0') or ('(' .. member)
+end
+found[1] = from
 return found

@@ -99,7 +99,7 @@ async fn the_documented_rights_are_enough() {
         .unwrap();
     session.write(&register("r"), write("v")).await.unwrap();
     assert_eq!(other.read(&register("r")).await.unwrap().unwrap().value, "v");
-    assert_eq!(other.queues(leasehold_core::backend::KeyKind::Mutex).await.unwrap(), [lock("a")]);
+    assert_eq!(other.queues(leasehold_core::backend::KeyKind::Mutex, "").await.unwrap(), [lock("a")]);
     session.close().await;
     other.close().await;
 }

@@ -53,12 +53,19 @@ pub(super) async fn hostile_names_are_kept_apart(fixture: Fixture) {
         assert_eq!(client.enqueue_if_free(new_attempt(), Mode::Exclusive).await, None, "{path} is busy");
     }
     paths.sort();
-    assert_eq!(other.queues(KeyKind::Mutex).await.expect("listed"), paths);
+    assert_eq!(other.queues(KeyKind::Mutex, "").await.expect("listed"), paths);
+    // A prefix is plain text: no character is a wildcard.
+    let segments = paths.iter().map(KeyPath::last_segment);
+    for prefix in segments.chain(["x", "%", "%2", "_", "*", "?", "[a-z]", "\\", "absent"]) {
+        let mut expected = paths.clone();
+        expected.retain(|path| path.last_segment().starts_with(prefix));
+        assert_eq!(other.queues(KeyKind::Mutex, prefix).await.expect("listed"), expected, "{prefix:?}");
+    }
 }
 
 pub(super) async fn queues_lists_only_paths_with_contenders(fixture: Fixture) {
     let session = fixture.session().await;
-    let listed = async |kind| session.queues(kind).await.expect("listed");
+    let listed = async |kind| session.queues(kind, "").await.expect("listed");
     assert_eq!(listed(KeyKind::Mutex).await, []);
     let below =
         Namespace::parse(&format!("{}/locks", fixture.namespace.as_str())).expect("a valid namespace");
@@ -82,7 +89,7 @@ pub(super) async fn foreign_data_is_ignored(fixture: Fixture) {
     fixture.service.insert_foreign_data(&path).await;
     assert_eq!(client.attempts().await, []);
     assert_eq!(client.entries().await, []);
-    assert_eq!(client.session.queues(KeyKind::Mutex).await.expect("listed"), []);
+    assert_eq!(client.session.queues(KeyKind::Mutex, "").await.expect("listed"), []);
     let [first, second] = [new_attempt(), new_attempt()];
     assert!(client.enqueue_if_free(first, Mode::Exclusive).await.is_some(), "the queue is free");
     other.enqueue_exclusive(second).await;

@@ -233,7 +233,7 @@ pub(super) async fn every_operation_ends_in_time(fixture: Fixture) {
         assert_ends_in_time(limit, "entries", client.queue.entries()),
         assert_ends_in_time(limit, "publish", client.queue.update_entry(change)),
         assert_ends_in_time(limit, "withdraw", withdraw),
-        assert_ends_in_time(limit, "queues", session.queues(KeyKind::Mutex)),
+        assert_ends_in_time(limit, "queues", session.queues(KeyKind::Mutex, "")),
         assert_ends_in_time(limit, "read", session.read(&register)),
         assert_ends_in_time(limit, "write", session.write(&register, write("v", None))),
     );

@@ -60,7 +60,7 @@ pub(super) async fn withdrawn_is_final(fixture: Fixture) {
 pub(super) async fn a_tombstone_does_not_block_other_attempts(fixture: Fixture) {
     let (client, other) = (fixture.client().await, fixture.client().await);
     client.withdraw_as(new_attempt(), EnqueueStatus::Unknown).await;
-    assert_eq!(client.session.queues(leasehold_core::backend::KeyKind::Mutex).await.expect("listed"), []);
+    assert_eq!(client.session.queues(leasehold_core::backend::KeyKind::Mutex, "").await.expect("listed"), []);
     assert!(client.enqueue_if_free(new_attempt(), Mode::Exclusive).await.is_some(), "the queue is free");
     assert!(other.enqueue_exclusive(new_attempt()).await > 0);
 }

@@ -9,19 +9,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use futures::{StreamExt, TryStreamExt, stream};
 use leasehold_core::backend::replica::PathCache;
 use leasehold_core::backend::{
     BackendError, DeleteOutcome, KeyKind, KeyPath, LivenessCell, LossReason, Namespace, OwnEntry, Queue,
     RegisterWrite, RegisterWriteOutcome, Session, VersionedValue,
 };
-use zookeeper_client::Error;
+use zookeeper_client::{Error, MultiReadResult};
 
-use crate::connection::{Connection, MAX_IN_FLIGHT, Request};
+use crate::connection::{Connection, Request};
 use crate::queue::ZooKeeperQueue;
 use crate::queue::layout::{Directory, parse_node};
 use crate::queue::listing::Children;
 use crate::register::{self, Registers};
+
+/// The number of queues per request of a listing.
+const QUEUES_PER_READ: usize = 128;
 
 pub(crate) struct ZooKeeperSession {
     connection: Arc<Connection>,
@@ -62,23 +64,22 @@ impl Session for ZooKeeperSession {
         self.queues.get_or_insert_with(path, || ZooKeeperQueue::new(self.connection.clone(), path))
     }
 
-    async fn queues(&self, kind: KeyKind) -> Result<Vec<KeyPath>, BackendError> {
-        let prefix = KeyPath::prefix(&self.namespace, kind);
-        let directory = format!("/{}", prefix.trim_end_matches('/'));
+    async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<KeyPath>, BackendError> {
+        let directory = format!("/{}", KeyPath::prefix(&self.namespace, kind).trim_end_matches('/'));
         let request = self.connection.request("listing the queues")?;
         request
             .run(async {
-                let segments = match request.client().list_children(&directory).await {
+                let mut segments = match request.reply(request.client().list_children(&directory)).await {
                     Err(Error::NoNode) => return Ok(Vec::new()),
                     segments => segments.map_err(|error| request.read_error(error))?,
                 };
-                let paths = segments.iter().filter_map(|s| KeyPath::from_listing(&self.namespace, kind, s));
-                // Collect first: the compiler cannot always prove that a stream over borrowing
-                // closures is `Send`.
-                let occupied: Vec<_> = paths.map(|path| path_if_occupied(&request, path)).collect();
-                let found: Vec<_> =
-                    stream::iter(occupied).buffer_unordered(MAX_IN_FLIGHT).try_collect().await?;
-                let mut queues: Vec<_> = found.into_iter().flatten().collect();
+                segments.retain(|segment| segment.starts_with(prefix));
+                let paths: Vec<_> =
+                    segments.iter().filter_map(|s| KeyPath::from_listing(&self.namespace, kind, s)).collect();
+                let mut queues = Vec::new();
+                for page in paths.chunks(QUEUES_PER_READ) {
+                    queues.extend(occupied(&request, page).await?);
+                }
                 queues.sort();
                 Ok(queues)
             })
@@ -130,19 +131,30 @@ impl Session for ZooKeeperSession {
     }
 }
 
-/// Returns the path if its queue has contenders.
-async fn path_if_occupied(request: &Request<'_>, path: KeyPath) -> Result<Option<KeyPath>, BackendError> {
-    let Directory { path: directory, layout } = Directory::of(&path);
-    let children = match request.client().check_stat(&directory).await {
-        Ok(Some(stat)) if stat.num_children > 0 => request.client().list_children(&directory).await,
-        Ok(_) => return Ok(None),
-        Err(error) => Err(error),
-    };
-    match children {
-        Ok(children) => Ok((!Children::new(layout, &children, 0).names.is_empty()).then_some(path)),
-        Err(Error::NoNode) => Ok(None),
-        Err(error) => Err(request.read_error(error)),
+/// Returns the paths whose queues have contenders. Normally needs a single request.
+async fn occupied(request: &Request<'_>, paths: &[KeyPath]) -> Result<Vec<KeyPath>, BackendError> {
+    let (mut reader, mut found) = (request.client().new_multi_reader(), Vec::new());
+    let added = paths.iter().try_for_each(|path| reader.add_get_children(&Directory::of(path).path));
+    added.map_err(|error| request.read_error(error))?;
+    for (path, result) in paths.iter().zip(request.read(reader.commit()).await?) {
+        let Directory { path: directory, layout } = Directory::of(path);
+        match result {
+            MultiReadResult::Children { children }
+                if !Children::new(layout, &children, 0).names.is_empty() =>
+            {
+                found.push(path.clone());
+            }
+            // An empty directory of another user must not fail the listing.
+            MultiReadResult::Error { err } if err != Error::NoNode => {
+                let stat = request.read(request.client().check_stat(&directory)).await?;
+                if stat.is_some_and(|stat| stat.num_children > 0) {
+                    return Err(request.read_error(err));
+                }
+            }
+            _ => {}
+        }
     }
+    Ok(found)
 }
 
 impl Drop for ZooKeeperSession {

@@ -41,14 +41,14 @@ async fn places_orders_and_withdrawals() {
         [(x, first), (y, second), (z, third)]
     );
     assert!(entries.iter().all(|e| e.value == "value" && e.version == e.order));
-    assert_eq!(a.queues(KeyKind::Mutex).await.unwrap(), std::slice::from_ref(&path));
+    assert_eq!(a.queues(KeyKind::Mutex, "").await.unwrap(), std::slice::from_ref(&path));
     assert_eq!(withdraw(&*qb, y).await, WithdrawOutcome::Removed);
     assert_eq!(withdraw(&*qb, x).await, WithdrawOutcome::Removed, "another session's entry");
     assert_eq!(withdraw(&*qa, x).await, WithdrawOutcome::NotFound);
     assert_eq!(kind(qa.enqueue(entry(x)).await), BackendErrorKind::Withdrawn);
     assert_eq!(attempts(&*qa).await, [z]);
     withdraw(&*qa, z).await;
-    assert_eq!(a.queues(KeyKind::Mutex).await.unwrap(), Vec::<KeyPath>::new());
+    assert_eq!(a.queues(KeyKind::Mutex, "").await.unwrap(), Vec::<KeyPath>::new());
 }
 
 #[tokio::test]
@@ -229,7 +229,7 @@ async fn foreign_nodes_are_left_alone() {
     for foreign in ["lock-0000000000", "_c_0f8fad5b-d9cb-469f-a165-70867728950e-lock-0000000000", "x"] {
         outside.create(&format!("{directory}/{foreign}"), b"", &persistent).await.unwrap();
     }
-    assert_eq!(session.queues(KeyKind::Mutex).await.unwrap(), Vec::<KeyPath>::new());
+    assert_eq!(session.queues(KeyKind::Mutex, "").await.unwrap(), Vec::<KeyPath>::new());
     let x = ids.next();
     placed(queue.enqueue(try_entry(x, Mode::Exclusive)).await.unwrap());
     assert_eq!(attempts(&*queue).await, [x]);

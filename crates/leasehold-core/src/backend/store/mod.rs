@@ -44,7 +44,7 @@ impl<T, F: Future<Output = Result<T, BackendError>> + Send> Request<T> for F {}
 ///
 /// A method has the contract of the method with the same name in
 /// [`Session`](crate::backend::Session) or [`Queue`](crate::backend::Queue). Each change is atomic,
-/// and each request except `open` and `renew` ends within the request timeout.
+/// and each request except `open` and `renew` ends after a request timeout without a reply.
 ///
 /// # Errors
 /// The general kinds. A change fails with [`BackendError::session_ended`] if the session has ended
@@ -121,8 +121,9 @@ pub trait Store: Send + Sync + 'static {
     /// Returns the request that confirms a grant, if grants need a confirmation.
     fn confirm_grant<'a>(&'a self, queue: &'a KeyPath, attempt: AttemptId) -> Option<GrantConfirmation<'a>>;
 
-    /// Lists the [last segments](KeyPath::last_segment) of the non-empty queues, in any order.
-    fn queues(&self, kind: KeyKind) -> impl Request<Vec<String>>;
+    /// Lists the [last segments](KeyPath::last_segment) of the non-empty queues that start with
+    /// `prefix`, in any order.
+    fn queues(&self, kind: KeyKind, prefix: &str) -> impl Request<Vec<String>>;
 
     /// Lists the session's entries.
     fn own_entries(&self) -> impl Request<Vec<OwnEntry>>;

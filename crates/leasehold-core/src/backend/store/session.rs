@@ -194,11 +194,12 @@ impl<S: Store> Session for StoreSession<S> {
         Arc::new(StoreQueue { session: self.state.clone(), path: path.clone() })
     }
 
-    async fn queues(&self, kind: KeyKind) -> Result<Vec<KeyPath>, BackendError> {
-        let segments = self.state.note_end(self.state.store.queues(kind).await)?;
+    async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<KeyPath>, BackendError> {
+        let segments = self.state.note_end(self.state.store.queues(kind, prefix).await)?;
         let parse = |segment: &String| KeyPath::from_listing(&self.namespace, kind, segment);
         let mut paths: Vec<_> = segments.iter().filter_map(parse).collect();
         paths.sort();
+        paths.dedup();
         Ok(paths)
     }
 

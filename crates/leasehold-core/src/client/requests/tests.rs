@@ -137,7 +137,7 @@ impl Session for ScriptedSession {
         unreachable!("registers only")
     }
 
-    async fn queues(&self, _kind: KeyKind) -> Result<Vec<KeyPath>, BackendError> {
+    async fn queues(&self, _kind: KeyKind, _prefix: &str) -> Result<Vec<KeyPath>, BackendError> {
         unreachable!("registers only")
     }
 

@@ -125,8 +125,8 @@ impl Session for ReconciledSession {
         })
     }
 
-    async fn queues(&self, kind: KeyKind) -> Result<Vec<KeyPath>, BackendError> {
-        self.send(self.inner.queues(kind)).await
+    async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<KeyPath>, BackendError> {
+        self.send(self.inner.queues(kind, prefix)).await
     }
 
     async fn own_entries(&self) -> Result<Vec<OwnEntry>, BackendError> {

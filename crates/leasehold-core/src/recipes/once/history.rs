@@ -159,11 +159,7 @@ impl Once {
         }
         let prefix = join_names(self.name(), "");
         let paths = match kind {
-            KeyKind::OnceRun => {
-                self.resource
-                    .read_with_retry(HISTORY, move |live| async move { live.session.queues(kind).await })
-                    .await?
-            }
+            KeyKind::OnceRun => self.resource.list_queues(HISTORY, kind, &prefix).await?,
             _ => self.resource.list_registers(HISTORY, kind, &prefix).await?,
         };
         let handle = |path: &KeyPath| match path.name().strip_prefix(&prefix)? {
