@@ -210,13 +210,18 @@ pub(crate) fn matches_or_sets_cluster(cluster: &ClusterId, header: Option<&Respo
 
 /// A reply from etcd.
 pub(crate) trait HasHeader {
+    /// `true` if only a member with a quorum sends this reply.
+    const NEEDS_QUORUM: bool = false;
+
     /// Returns the header with the cluster ID, if the client exposes it.
     fn header(&self) -> Option<&ResponseHeader>;
 }
 
 macro_rules! answers {
-    ($($answer:ty),*) => {
+    ($needs_quorum:literal: $($answer:ty),*) => {
         $(impl HasHeader for $answer {
+            const NEEDS_QUORUM: bool = $needs_quorum;
+
             fn header(&self) -> Option<&ResponseHeader> {
                 self.header()
             }
@@ -224,14 +229,8 @@ macro_rules! answers {
     };
 }
 
-answers!(
-    GetResponse,
-    LeaseGrantResponse,
-    LeaseRevokeResponse,
-    LeaseTimeToLiveResponse,
-    StatusResponse,
-    TxnResponse
-);
+answers!(true: GetResponse, LeaseGrantResponse, LeaseRevokeResponse, TxnResponse);
+answers!(false: LeaseTimeToLiveResponse, StatusResponse);
 
 /// The messages of a stream are checked individually.
 impl HasHeader for WatchStream {
@@ -242,6 +241,8 @@ impl HasHeader for WatchStream {
 
 /// A reply with extra data from the caller.
 impl<N, A: HasHeader> HasHeader for (N, A) {
+    const NEEDS_QUORUM: bool = A::NEEDS_QUORUM;
+
     fn header(&self) -> Option<&ResponseHeader> {
         self.1.header()
     }

@@ -16,7 +16,9 @@
 //! 2. The active endpoint is silent ([`Connection::fail_over_when_silent`]). A request starts this
 //!    check after waiting for [`CHECK_DELAY`]. The active endpoint is probed first, and gets as
 //!    much extra time as the alternative needed. So a slow machine or cluster causes no failover.
-//!    The last alternative is a new connection to the same endpoint.
+//!    The last alternative is a new connection to the same endpoint. A connection that still
+//!    delivers slow replies is not silent. A new connection would only overtake its backlog, and
+//!    then repeat all of it.
 //!
 //! A client from the application is never replaced. A failover only restarts the requests and
 //! streams, which the client may route to another endpoint.
@@ -26,7 +28,6 @@
 use std::convert::Infallible;
 use std::future::pending;
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -112,8 +113,11 @@ impl Connection {
 
     async fn check_silence(&self, active: &ActiveServer) {
         let mut checks = self.checks.lock().await;
-        if self.is_active(active) && checks.silence_checked.is_none_or(|end| end.elapsed() >= CHECK_DELAY) {
+        let is_silent = || *active.patient_until.lock() <= Instant::now();
+        let is_due = checks.silence_checked.is_none_or(|end| end.elapsed() >= CHECK_DELAY);
+        if self.is_active(active) && is_due && is_silent() {
             match self.find_faster(&active.server).await {
+                Some(_) if !is_silent() => {}
                 Some(server) => self.set_active(active, server),
                 None => drop(timeout(CHECK_DELAY * 4, active.server.replace_stuck_token()).await),
             }
@@ -177,7 +181,7 @@ impl Connection {
 
     /// Only the owner of `checks` calls this.
     pub(super) fn set_active(&self, instead_of: &ActiveServer, server: ServerConnection) {
-        self.active.send_replace(Arc::new(ActiveServer { server, generation: instead_of.generation + 1 }));
+        self.active.send_replace(ActiveServer::new(server, instead_of.generation + 1));
     }
 }
 

@@ -48,6 +48,7 @@ use etcd_client::{Error, ResponseHeader};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use leasehold_core::backend::BackendError;
+use leasehold_core::backend::sync::Mutex as SyncMutex;
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -60,10 +61,21 @@ use crate::error::{ErrorClass, Idempotency, backend_error};
 /// The interval of status requests while a caller listens.
 const HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The longest pause between two replies that counts as a backlog instead of silence.
+const MAX_PATIENCE: Duration = Duration::from_secs(3);
+
 /// The connection currently used for requests.
 pub(crate) struct ActiveServer {
     pub(crate) server: ServerConnection,
     generation: u64,
+    /// The time until which the next reply is not overdue, judged by the latency of the last.
+    patient_until: SyncMutex<Instant>,
+}
+
+impl ActiveServer {
+    fn new(server: ServerConnection, generation: u64) -> Arc<Self> {
+        Arc::new(Self { server, generation, patient_until: SyncMutex::new(Instant::now()) })
+    }
 }
 
 pub(crate) struct Connection {
@@ -107,7 +119,7 @@ impl Connection {
             source,
             endpoint,
             settings,
-            active: watch::Sender::new(Arc::new(ActiveServer { server, generation: 0 })),
+            active: watch::Sender::new(ActiveServer::new(server, 0)),
             hedge_servers: Mutex::default(),
             checks: Mutex::default(),
             listeners: AtomicUsize::new(0),
@@ -331,7 +343,12 @@ where
     T: HasHeader,
     F: Future<Output = Result<T, Error>>,
 {
+    let sent_at = Instant::now();
     let response = active.server.request(request).await;
+    if T::NEEDS_QUORUM && response.is_ok() {
+        let now = Instant::now();
+        *active.patient_until.lock() = now + MAX_PATIENCE.min(2 * (now - sent_at));
+    }
     (active, response)
 }
 
