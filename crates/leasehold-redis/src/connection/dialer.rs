@@ -14,9 +14,10 @@ use leasehold_core::backend::{BackendError, BackendErrorKind, Endpoint, Endpoint
 #[cfg(feature = "tls")]
 use leasehold_tls::{TlsClient, TlsErrorKind};
 use redis::aio::{MultiplexedConnection, PubSub};
-use redis::{AsyncConnectionConfig, Cmd, RedisConnectionInfo, RedisError, Value};
+use redis::{AsyncConnectionConfig, Cmd, RedisConnectionInfo, RedisError, Script, Value};
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
+use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::config::{RedisConfig, User};
@@ -38,6 +39,8 @@ fn connection_info() -> RedisConnectionInfo {
 pub(crate) struct OpenClient {
     pub(crate) client: MultiplexedConnection,
     task: AbortOnDropHandle<()>,
+    /// The end of the last load of each script, by its hash. Locked during a load.
+    loaded_at: tokio::sync::Mutex<HashMap<String, Instant>>,
 }
 
 impl OpenClient {
@@ -46,7 +49,22 @@ impl OpenClient {
         let socket = ReadAfterWrite::new(socket);
         let (client, task) =
             MultiplexedConnection::new_with_config(&connection_info(), socket, settings).await?;
-        Ok(Self { client, task: AbortOnDropHandle::new(tokio::spawn(task)) })
+        Ok(Self { client, task: AbortOnDropHandle::new(tokio::spawn(task)), loaded_at: Default::default() })
+    }
+
+    /// A script is ten times as large as a request. So the requests that have missed it together,
+    /// for example after a restart of the server, share a single load.
+    pub(super) async fn load_unless_loaded_since(
+        &self,
+        script: &Script,
+        since: Instant,
+    ) -> Result<(), RedisError> {
+        let mut loaded_at = self.loaded_at.lock().await;
+        if loaded_at.get(script.get_hash()).is_none_or(|at| *at <= since) {
+            script.load_async(&mut self.client.clone()).await?;
+            loaded_at.insert(script.get_hash().to_owned(), Instant::now());
+        }
+        Ok(())
     }
 
     pub(crate) fn is_closed(&self) -> bool {

@@ -410,10 +410,11 @@ impl Connection {
 
 /// Sends a command. If the server does not know the script, loads the script and resends.
 async fn send(client: &OpenClient, command: &Cmd, script: Option<&Script>) -> Result<Value, RedisError> {
+    let sent_at = Instant::now();
     match (client.request(command).await, script) {
         (Err(error), Some(script)) if ErrorClass::of(&error) == ErrorClass::UnknownScript => {
             // If loading fails, the script has not run.
-            script.load_async(&mut client.client.clone()).await?;
+            client.load_unless_loaded_since(script, sent_at).await?;
             client.request(command).await
         }
         (replied, _) => replied,
