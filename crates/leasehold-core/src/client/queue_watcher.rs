@@ -48,6 +48,9 @@ const MAX_SINGLE_READS: usize = 4;
 /// The time without an error after which the waits count as working again.
 const RECOVERY_TIME: Duration = Duration::from_millis(500);
 
+/// The time to wait for the notification of a known removal, before the queue is listed again.
+const NOTIFICATION_TIME: Duration = Duration::from_millis(250);
+
 /// The part of a queue to watch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WatchScope {
@@ -161,7 +164,8 @@ impl QueueWatcher {
                                 Arc::new(error)
                             }
                         },
-                        // The stream cannot report errors. Retry, since access may be granted later.
+                        // The stream cannot report errors. Retry, since access may be granted
+                        // later.
                         Err(NoSession::Refused(error)) => error,
                         Err(NoSession::Closed | NoSession::DriverGone) => return,
                     };
@@ -313,16 +317,16 @@ impl<'a> KnownEntries<'a> {
             else {
                 return Ok((revision, listed.iter().filter_map(found).collect()));
             };
-            // The listing is outdated. A busy queue must not delay a list for ever, but an election
-            // without its first entry would seem to have no leader.
-            self.reload().await;
-            match self.scope {
-                WatchScope::All => may_skip_removed = true,
-                WatchScope::First => {
-                    let removed = self
-                        .queue
-                        .wait(QueueScope::Observed, WatchTarget::Entry { attempt, mode, version: None });
-                    timeout(self.reload_timeout, removed).await.ok().transpose()?;
+            // The listing is outdated. Usually, the notification of the removal is under way.
+            let (queue, target) = (self.queue, WatchTarget::Entry { attempt, mode, version: None });
+            let removed = |limit| timeout(limit, queue.wait(QueueScope::Observed, target));
+            // A busy queue must not delay a list for ever, but an election without its first entry
+            // would seem to have no leader.
+            may_skip_removed = self.scope == WatchScope::All;
+            if removed(NOTIFICATION_TIME).await.ok().transpose()?.is_none() {
+                self.reload().await;
+                if !may_skip_removed {
+                    removed(self.reload_timeout).await.ok().transpose()?;
                 }
             }
         }

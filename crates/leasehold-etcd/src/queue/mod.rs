@@ -317,7 +317,10 @@ impl Queue for EtcdQueue {
             None => self.head_waiters.slot_of_predecessor(attempt).map(|slot| layout.entry_key(slot).into()),
         };
         let is_certain = key.is_some() && !layout.is_foreign();
-        let key = if is_certain { key } else { self.replica_task.source().key_of(attempt).or(key) };
+        let source = self.replica_task.source();
+        let key = if is_certain { key } else { source.key_of(attempt).or(key) };
+        // After a restore, an entry can have another key. In a group, no grant depends on that.
+        let is_certain = is_certain || key.is_some() && source.is_group;
         let mut found = match key {
             Some(key) => context
                 .connection

@@ -51,7 +51,7 @@ impl ReplicaContext {
 pub(crate) struct QueueSource {
     replica_context: ReplicaContext,
     layout: Layout,
-    is_group: bool,
+    pub(crate) is_group: bool,
     /// The entries from the listings and events since the watch opened, with their keys.
     known: Mutex<HashMap<AttemptId, (Vec<u8>, ListedEntry)>>,
 }

@@ -2,8 +2,8 @@
 //!
 //! | entry | way | reason |
 //! |---|---|---|
-//! | exclusive waiter, short queue | replica | A change costs an event per session, and no request. |
-//! | exclusive waiter, long queue | [notification](super::head_notify) | A handoff costs one event. |
+//! | exclusive waiter, short queue | replica | A change costs an event per session, but no read. |
+//! | exclusive waiter, long queue | [notification](super::head_notify) | A handoff is one event. |
 //! | any further waiter, or a try | replica | Its rule needs more than the predecessor. |
 //! | waiter in a foreign layout | replica | The other client sends no notifications. |
 //! | exclusive holder | as during the wait | The next hold of a busy lock reuses the watch. |
