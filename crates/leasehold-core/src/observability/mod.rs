@@ -106,6 +106,11 @@ pub(crate) fn track_withdrawal(origin: Origin) -> PendingWithdrawal {
     PendingWithdrawal { origin }
 }
 
+pub(crate) fn partition_full(origin: Origin, alerts: &AlertSink, name: Arc<str>) {
+    metrics::alert(origin, "partition_full");
+    alerts.raise(Alert::PartitionFull { name, backend: origin.backend });
+}
+
 /// A withdrawal that the service has not confirmed yet.
 pub(crate) struct PendingWithdrawal {
     origin: Origin,

@@ -76,8 +76,8 @@ use crate::recipes::group::{Group, MemberId, MembershipState};
 /// until its session ends, and cannot acquire further items.
 ///
 /// A ZooKeeper session has room for about 2,000 items. A member keeps the items that fit, raises
-/// [`Alert::PartitionFull`](crate::observability::Alert::PartitionFull), and retries the rest. These
-/// items have no owner until further members join, and the status is unhealthy meanwhile.
+/// [`Alert::PartitionFull`](crate::observability::Alert::PartitionFull), and retries the rest.
+/// These items have no owner until further members join, and the status is unhealthy meanwhile.
 #[derive(Clone)]
 pub struct Partition {
     group: Group,

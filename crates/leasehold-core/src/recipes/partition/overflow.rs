@@ -18,7 +18,7 @@ use crate::client::coordinator::{AcquireOptions, HeldGuard, Resource};
 use crate::contract::contenders::Mode;
 use crate::engine::stall::Stall;
 use crate::error::{Error, ErrorKind};
-use crate::observability::Alert;
+use crate::observability::partition_full;
 use crate::rules::FifoRule;
 use crate::util::sync::Mutex;
 
@@ -87,10 +87,7 @@ impl<'a> Overflow<'a> {
         *count += 1;
         if *count == 1 {
             stall.record(error);
-            engine.alerts.raise(Alert::PartitionFull {
-                name: self.group.name().clone(),
-                backend: engine.backend_name,
-            });
+            partition_full(engine.origin(), &engine.alerts, self.group.name().clone());
         }
         Excess(&self.excess)
     }
