@@ -4,17 +4,20 @@
 //! * [`conformance`] runs all suites from a single test file.
 //! * [`contract`] tests the backend contract. [`mutex`] tests the mutex on any backend, and
 //!   [`recipes`] tests the remaining recipes. [`operators`] tests failover, passwords and limits.
+//!   [`costs`] tests how the traffic grows.
 //! * [`proxy`] cuts, holds back, drops or delays the traffic between a client and a server.
 //! * [`store_faults`] does the same for a store without a network.
 //! * [`hooks`] changes the capabilities or the behaviour of a backend for a test.
 //! * [`soon`] waits for an expected event, with a timeout.
 //! * [`polls`] tests cancel safety by dropping a future after a given number of polls.
 //!
-//! The backend's tests start the servers. The proxy and the operators' suite need Linux.
+//! The backend's tests start the servers. The proxy, `operators` and `costs` need Linux.
 
 mod call_counter;
 pub mod conformance;
 pub mod contract;
+#[cfg(target_os = "linux")]
+pub mod costs;
 mod fixture;
 #[cfg(target_os = "linux")]
 pub mod guide;

@@ -28,9 +28,9 @@
 //! * The case is not in the sample. On a real service, each mutex case runs with the mutex and
 //!   at most *one* further recipe, chosen in rotation. With `LEASEHOLD_NIGHTLY=1`, and always on
 //!   the memory backend, each mutex case runs with all recipes.
-//! * The backend states why an [operators' case](crate::operators) does not apply. The backends of
-//!   this repository list such behaviours in `reasons.tsv`. Any test file can name cases and
-//!   reasons in [`main_except`].
+//! * The backend states why an [operators' case](crate::operators) or a [cost case](crate::costs)
+//!   does not apply. The backends of this repository list such behaviours in `reasons.tsv`. Any
+//!   test file can name cases and reasons in [`main_except`].
 //! * The case needs a fast server. On a real service, it runs only with `LEASEHOLD_NIGHTLY=1`.
 //! * The test file calls [`main_ignored`], so its cases run only with `LEASEHOLD_NIGHTLY=1`.
 //!

@@ -21,11 +21,12 @@ pub fn is_nightly() -> bool {
     std::env::var_os(NIGHTLY).is_some_and(|value| value == "1")
 }
 
-/// The operators' cases need the proxy.
+/// The suites that need the proxy. A backend can declare a reason to skip their cases.
 #[cfg(target_os = "linux")]
-const OPERATORS: &[super::Case] = crate::operators::CASES;
+const NETWORK_SUITES: &[(&str, &[super::Case])] =
+    &[("operators", crate::operators::CASES), ("costs", crate::costs::CASES)];
 #[cfg(not(target_os = "linux"))]
-const OPERATORS: &[super::Case] = &[];
+const NETWORK_SUITES: &[(&str, &[super::Case])] = &[];
 
 /// A case planned for a specific backend.
 pub(super) struct PlannedCase {
@@ -90,9 +91,11 @@ pub(super) fn plan(service: &str, capabilities: Capabilities, everything: bool) 
             body: Box::new(case.run),
         }
     };
-    // The operators' cases come first, because most of them wait for a TTL.
-    let operators = OPERATORS.iter().map(|case| (format!("operators::{}", case.name), case));
-    let mut planned: Vec<PlannedCase> = operators.map(plain).collect();
+    // These cases come first, because most of their time is waiting.
+    let over_network = NETWORK_SUITES
+        .iter()
+        .flat_map(|(suite, cases)| cases.iter().map(move |case| (format!("{suite}::{}", case.name), case)));
+    let mut planned: Vec<PlannedCase> = over_network.map(plain).collect();
     let reasons = reasons();
     for case in &mut planned {
         case.skip_if_declared(&reasons);
@@ -124,7 +127,7 @@ pub(super) fn plan(service: &str, capabilities: Capabilities, everything: bool) 
 }
 
 /// The cases that fail, or take minutes, if an overloaded server replies late.
-const NEED_FAST_SERVER: [&str; 8] = [
+const NEED_FAST_SERVER: [&str; 10] = [
     // A late or repeated request changes the counts of wake-ups and reads.
     "a_release_wakes_one_waiter",
     "a_release_wakes_only_the_granted_waiters",
@@ -136,6 +139,9 @@ const NEED_FAST_SERVER: [&str; 8] = [
     "a_dropped_count_is_counted_at_most_once",
     "a_dropped_update_is_applied_at_most_once",
     "users_are_listed_and_leave_no_key",
+    "a_listing_of_several_pages_is_whole",
+    // A minute or more, with a request timeout of seconds.
+    "a_burst_passes_a_slow_link",
 ];
 
 /// The cases that do not apply to another client's layout, with the reasons.
@@ -249,7 +255,8 @@ mod tests {
     #[test]
     fn the_selection_runs_each_case_over_the_mutex_and_one_more() {
         let mut all = unskipped_cases("redis", true);
-        let is_sampled = |case: &PlannedCase| !case.run.case.starts_with("operators::");
+        let is_sampled =
+            |case: &PlannedCase| !NETWORK_SUITES.iter().any(|(suite, _)| case.run.case.starts_with(suite));
         all.retain(|case| !case.needs_fast_server() && is_sampled(case));
         let unskipped_cases = |service, everything| {
             unskipped_cases(service, everything).into_iter().filter(is_sampled).collect::<Vec<_>>()
@@ -285,7 +292,8 @@ mod tests {
             let runs = |service, nightly| {
                 unskipped_cases(service, nightly).iter().any(|case| case.run.case.ends_with(name))
             };
-            assert!(runs("memory", false) && runs("etcd", true) && !runs("etcd", false), "{name}");
+            assert!(runs("memory", false) || name.contains("slow_link"), "{name}");
+            assert!(runs("etcd", true) && !runs("etcd", false), "{name}");
         }
     }
 

@@ -81,6 +81,7 @@ table! {
     entry_updates::concurrent_entry_updates_do_not_overwrite_each_other "Queue 6"
     naming::hostile_names_are_kept_apart "Queue 7"
     naming::queues_lists_only_paths_with_contenders "Queue 7"
+    naming::a_listing_of_several_pages_is_whole "Queue 7"
     naming::foreign_data_is_ignored "Queue 7"
     sessions::session_expiry_deletes_its_entries "Session 1, Session 2"
     sessions::waits_fail_when_the_session_ends "Session 2, Queue 4"

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures::{StreamExt, stream};
 use leasehold_core::backend::{EnqueueStatus, KeyKind, KeyPath, Mode};
 use leasehold_core::config::Namespace;
 
@@ -81,6 +82,21 @@ pub(super) async fn queues_lists_only_paths_with_contenders(fixture: Fixture) {
     assert_eq!(listed(KeyKind::Mutex).await, [fixture.path("a"), fixture.path("b")], "the paths are sorted");
     assert_eq!(listed(KeyKind::Election).await, [election]);
     assert_eq!(listed(KeyKind::Group).await, []);
+}
+
+pub(super) async fn a_listing_of_several_pages_is_whole(fixture: Fixture) {
+    let mut paths: Vec<_> = (0..700).map(|index| fixture.path(&index.to_string())).collect();
+    paths.sort();
+    // With three entries per queue, a page can end inside a queue.
+    let sessions = [fixture.session().await, fixture.session().await, fixture.session().await];
+    let entries = sessions.iter().flat_map(|session| paths.iter().map(move |path| (session, path)));
+    let enqueue = async |(session, path)| {
+        QueueClient::new(Arc::clone(session), path).enqueue_new().await;
+    };
+    stream::iter(entries).for_each_concurrent(8, enqueue).await;
+    assert_eq!(sessions[2].queues(KeyKind::Mutex, "").await.expect("listed"), paths);
+    paths.retain(|path| path.last_segment().starts_with('3'));
+    assert_eq!(sessions[2].queues(KeyKind::Mutex, "3").await.expect("listed"), paths);
 }
 
 pub(super) async fn foreign_data_is_ignored(fixture: Fixture) {

@@ -188,7 +188,7 @@ impl QueueClient {
         waited.unwrap_or_else(|error| panic!("{target:?}: {error:?}"));
     }
 
-    /// Waits until the entry's mode satisfies `predicate`. Loops, because `changed` may end early.
+    /// Waits until the entry's mode satisfies `predicate`. Loops, because `wait` may end early.
     pub(super) async fn wait_for_entry(
         &self,
         attempt: AttemptId,

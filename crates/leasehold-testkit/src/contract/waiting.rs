@@ -1,4 +1,4 @@
-//! Cases for `changed`: every change is reported, and only to the interested waiters.
+//! Cases for `wait`: every change is reported, and only to the interested waiters.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};

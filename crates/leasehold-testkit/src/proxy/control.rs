@@ -11,7 +11,7 @@ use tokio::task::{JoinHandle, LocalSet};
 use super::ProxyCounts;
 use super::framing::{NewFraming, NotificationFilter};
 use super::listener::Listener;
-use super::relay::{self, CloseMode, Flow, RelayPolicy, RelayState};
+use super::relay::{self, CloseMode, Flow, Link, RelayPolicy, RelayState};
 use crate::Port;
 
 /// The number of ports to try. Another program may bind a port after its reservation.
@@ -30,6 +30,7 @@ pub(super) enum Fault {
     DropReplies,
     DropNotifications,
     Delay(Duration),
+    Throttle(usize),
     CutAfterReplyBytes { bytes: usize, once: bool },
     CutAfterRequestBytes(usize),
     Heal,
@@ -114,7 +115,7 @@ struct ControlTask {
     listener: Option<Listener>,
     connections: Vec<Connection>,
     black_hole: bool,
-    delay: Rc<Cell<Duration>>,
+    link: Rc<Link>,
     drops_notifications: Rc<Cell<bool>>,
     /// The number of bytes after which a new connection is cut.
     reply_limit: Option<usize>,
@@ -138,7 +139,7 @@ impl ControlTask {
             listener: Some(listener),
             connections: Vec::new(),
             black_hole: false,
-            delay: Rc::default(),
+            link: Rc::default(),
             drops_notifications: Rc::default(),
             reply_limit: None,
             reply_limit_once: false,
@@ -186,7 +187,7 @@ impl ControlTask {
             undelivered: Cell::new(0),
             request_limit: self.request_limit,
             reply_limit: if self.reply_limit_once { self.reply_limit.take() } else { self.reply_limit },
-            delay: Rc::clone(&self.delay),
+            link: Rc::clone(&self.link),
             filter: self
                 .new_framing
                 .map(|new| NotificationFilter::new(new(), &self.drops_notifications).into()),
@@ -225,7 +226,8 @@ impl ControlTask {
                 return Err(io::Error::other("the protocol is unknown: use `start_with_framing`"));
             }
             Fault::DropNotifications => self.drops_notifications.set(true),
-            Fault::Delay(delay) => self.delay.set(delay),
+            Fault::Delay(delay) => self.link.delay.set(delay),
+            Fault::Throttle(rate) => self.link.rate.set(Some(rate)),
             Fault::CutAfterReplyBytes { bytes, once } => {
                 self.reply_limit = Some(bytes);
                 self.reply_limit_once = once;
@@ -238,7 +240,8 @@ impl ControlTask {
 
     async fn heal(&mut self) -> io::Result<()> {
         self.black_hole = false;
-        self.delay.set(Duration::ZERO);
+        self.link.delay.set(Duration::ZERO);
+        self.link.rate.set(None);
         self.drops_notifications.set(false);
         self.reply_limit = None;
         self.request_limit = None;

@@ -32,6 +32,7 @@
 //! | [`drop_replies`](Proxy::drop_replies) | requests pass, replies are lost | pass |
 //! | [`drop_notifications`](Proxy::drop_notifications) | notifications are lost | the same |
 //! | [`delay`](Proxy::delay) | delayed | delayed |
+//! | [`throttle`](Proxy::throttle) | requests share a slow link | the same |
 //!
 //! # Implementation
 //!
@@ -194,6 +195,12 @@ impl Proxy {
     /// Delays all further data by `delay`, in each direction. Zero ends the delay.
     pub fn delay(&self, delay: Duration) {
         self.inject_fault(Fault::Delay(delay));
+    }
+
+    /// Limits the requests of all connections together to `bytes_per_second`, until
+    /// [`heal`](Self::heal). Excess requests wait. Replies are not affected.
+    pub fn throttle(&self, bytes_per_second: usize) {
+        self.inject_fault(Fault::Throttle(bytes_per_second.max(1)));
     }
 
     /// Delivers `bytes` reply bytes on each new connection, and cuts the connection at the next

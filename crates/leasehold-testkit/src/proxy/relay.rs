@@ -60,6 +60,31 @@ pub(super) struct RelayPolicy {
     pub(super) close_mode: Option<CloseMode>,
 }
 
+/// The speed of all connections of a proxy.
+#[derive(Default)]
+pub(super) struct Link {
+    pub(super) delay: Cell<Duration>,
+    /// The request bytes per second, if limited.
+    pub(super) rate: Cell<Option<usize>>,
+    /// A fair lock, held while the link carries bytes.
+    in_use: tokio::sync::Mutex<()>,
+}
+
+impl Link {
+    /// Writes at the link's rate, in pieces, so that the connections take turns.
+    async fn send(&self, to: &mut WriteHalf<'_>, mut bytes: &[u8]) -> io::Result<()> {
+        while let Some(rate) = self.rate.get().filter(|_| !bytes.is_empty()) {
+            let (piece, rest) = bytes.split_at(bytes.len().min(rate.div_ceil(5)));
+            let turn = self.in_use.lock().await;
+            tokio::time::sleep(Duration::from_secs_f64(piece.len() as f64 / rate as f64)).await;
+            drop(turn);
+            to.write_all(piece).await?;
+            bytes = rest;
+        }
+        to.write_all(bytes).await
+    }
+}
+
 /// The state shared by the control task and the relay.
 pub(super) struct RelayState {
     pub(super) policy: watch::Sender<RelayPolicy>,
@@ -69,7 +94,7 @@ pub(super) struct RelayState {
     pub(super) undelivered: Cell<usize>,
     pub(super) request_limit: Option<usize>,
     pub(super) reply_limit: Option<usize>,
-    pub(super) delay: Rc<Cell<Duration>>,
+    pub(super) link: Rc<Link>,
     /// `None` if the protocol is unknown.
     pub(super) filter: Option<RefCell<NotificationFilter>>,
 }
@@ -169,7 +194,7 @@ async fn read(
     let mut buffer = vec![0; MAX_CHUNK_BYTES];
     let filter = state.filter.as_ref().filter(|_| direction == Direction::Replies);
     let enqueue = async |bytes: Vec<u8>| {
-        let due = Instant::now() + state.delay.get();
+        let due = Instant::now() + state.link.delay.get();
         if bytes.is_empty() { Ok(()) } else { chunks.send(Chunk { bytes, due }).await }
     };
     while let Ok(length @ 1..) = from.read(&mut buffer).await {
@@ -230,7 +255,10 @@ async fn write(
                 // The reply must be lost, even if it arrives after the fault has ended.
                 state.broken.set(true);
             }
-            vanished = to.write_all(&chunk.bytes[..within]).await.is_err();
+            vanished = match direction {
+                Direction::Requests => state.link.send(&mut to, &chunk.bytes[..within]).await.is_err(),
+                Direction::Replies => to.write_all(&chunk.bytes[..within]).await.is_err(),
+            };
             if !vanished {
                 match direction {
                     Direction::Requests => counters.totals.borrow_mut().request_bytes += within,

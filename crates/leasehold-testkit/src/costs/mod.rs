@@ -1,0 +1,163 @@
+//! The conformance suite for costs: how the traffic of an operation grows with the number of
+//! participants, and what a burst does to a slow link.
+//!
+//! The limits are those of the table in the guide's page "Scaling". A backend runs every case, or
+//! [declares a reason](crate::conformance#skipped-cases).
+//!
+//! # Implementation
+//!
+//! 1. A case runs at two sizes. The participants of each size connect through a proxy, which counts
+//!    the bytes in both directions.
+//! 2. Renewals, and watches that are still being opened or closed, add bytes at random. So the
+//!    operation is repeated, and the *cheapest* large run is compared with the *median* small run.
+//! 3. The case passes as soon as the comparison holds, and fails only after the test timeout. A
+//!    busy machine can hide a fault, but cannot fail the case.
+
+mod burst;
+mod locks;
+mod shared_state;
+
+use std::time::Duration;
+
+use futures::future::{join, join_all};
+use leasehold_core::Coordinator;
+use tokio::time::{Instant, sleep};
+
+use crate::contract::Access;
+use crate::fixture::{Fixture, TEST_TIMEOUT, soon};
+use crate::proxy::Proxy;
+
+crate::recipes::table! {
+    locks::a_contender_costs_the_waiters_of_a_mutex_nothing [91]
+    locks::a_reader_costs_other_readers_nothing [91]
+    locks::a_permit_costs_other_holders_nothing [91]
+    locks::a_contender_costs_each_waiter_of_a_semaphore_the_same [92]
+    locks::a_contender_costs_each_waiting_reader_the_same [92]
+    shared_state::a_join_costs_each_member_the_same [92]
+    shared_state::a_candidate_costs_each_observer_the_same [92]
+    shared_state::a_write_costs_each_watcher_the_same [92]
+    shared_state::a_newcomer_costs_each_member_of_a_partition_the_same [92]
+    shared_state::tasks_share_the_views_of_their_coordinator [93]
+    shared_state::an_addition_costs_each_task_the_same [94]
+    locks::a_job_costs_the_same_beside_many_records [95] {if conditional_writes}
+    locks::a_job_costs_each_replica_the_same [96] {if conditional_writes}
+    locks::a_load_costs_each_caller_the_same [96]
+    locks::a_round_of_a_double_barrier_is_at_most_quadratic [96]
+    locks::a_listing_skips_other_names [97]
+    burst::a_burst_passes_a_slow_link [98]
+}
+
+const SMALL: usize = 3;
+const LARGE: usize = 4 * SMALL;
+
+/// The bytes that an operation may add at any size: a few renewals or pings.
+const SLACK: usize = 600;
+
+/// The time after which holders and waiters have opened their watches.
+const SETTLE_TIME: Duration = Duration::from_secs(2);
+
+/// The time without traffic that ends a measurement.
+const QUIET_TIME: Duration = Duration::from_millis(100);
+
+/// How the bytes of an operation may grow with the size.
+#[derive(Debug, Clone, Copy)]
+enum Growth {
+    Constant,
+    Linear,
+    Quadratic,
+}
+
+impl Growth {
+    /// Returns the limit at the large size, halfway to the next class of growth.
+    fn limit(self, small_bytes: usize) -> usize {
+        2 * small_bytes * (LARGE / SMALL).pow(self as u32) + SLACK
+    }
+}
+
+/// The participants of one size, in their own namespace and behind their own proxy.
+struct Crowd {
+    size: usize,
+    fixture: Fixture,
+    proxy: Proxy,
+}
+
+impl Crowd {
+    async fn new(fixture: &Fixture, size: usize) -> Self {
+        let proxy = Proxy::start(&fixture.service.address()).await;
+        Self { size, fixture: Fixture::new(&fixture.service), proxy }
+    }
+
+    fn builder(&self) -> leasehold_core::CoordinatorBuilder {
+        self.fixture.builder_over(self.fixture.service.backend_with(Access::new([self.proxy.endpoint()])))
+    }
+
+    /// Connects a coordinator. Its traffic counts.
+    async fn node(&self) -> Coordinator {
+        self.fixture.connect(self.builder()).await
+    }
+
+    async fn nodes(&self) -> Vec<Coordinator> {
+        join_all((0..self.size).map(|_| self.node())).await
+    }
+
+    /// Connects a coordinator that bypasses the proxy.
+    async fn outsider(&self) -> Coordinator {
+        self.fixture.direct_node().await
+    }
+
+    fn bytes(&self) -> usize {
+        let counts = self.proxy.counts();
+        counts.request_bytes + counts.reply_bytes
+    }
+
+    /// Returns the bytes of the operation and of the reactions to it.
+    async fn measure(&self, operation: impl Future<Output = ()>) -> usize {
+        let before = self.bytes();
+        soon("the operation ends", operation).await;
+        for _ in 0..10 {
+            let seen = self.bytes();
+            sleep(QUIET_TIME).await;
+            if self.bytes() == seen {
+                break;
+            }
+        }
+        self.bytes() - before
+    }
+}
+
+/// Asserts that the bytes of `operate` have at most this growth. `prepare` sets up the
+/// participants.
+async fn assert_growth<S>(
+    fixture: &Fixture,
+    growth: Growth,
+    prepare: impl AsyncFn(&Crowd) -> S,
+    operate: impl AsyncFn(&mut S, usize),
+) {
+    let (small, large) = join(Crowd::new(fixture, SMALL), Crowd::new(fixture, LARGE)).await;
+    let (mut few, mut many) =
+        soon("the participants are ready", join(prepare(&small), prepare(&large))).await;
+    sleep(SETTLE_TIME).await;
+    let deadline = Instant::now() + TEST_TIMEOUT;
+    let (mut small_runs, mut cheapest) = (Vec::new(), usize::MAX);
+    for round in 0.. {
+        let (small_bytes, large_bytes) =
+            join(small.measure(operate(&mut few, round)), large.measure(operate(&mut many, round))).await;
+        small_runs.push(small_bytes);
+        small_runs.sort_unstable();
+        cheapest = cheapest.min(large_bytes);
+        let median = small_runs[small_runs.len() / 2];
+        if round >= 2 && cheapest <= growth.limit(median) {
+            println!("{median} bytes at size {SMALL}, {cheapest} at size {LARGE}");
+            return;
+        }
+        assert!(
+            round < 2 || Instant::now() < deadline,
+            "{median} bytes at size {SMALL} and {cheapest} at size {LARGE}: more than {growth:?}"
+        );
+    }
+}
+
+/// Returns a value that outweighs the fixed cost of a request.
+fn large_value(round: usize) -> String {
+    format!("{round:500}")
+}
