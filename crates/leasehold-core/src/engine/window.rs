@@ -232,7 +232,8 @@ mod tests {
     }
 
     /// Sends requests to a service that needs `cost` for each in turn, and answers `latency` later.
-    /// It also serves abandoned requests. Returns the numbers of requests and of the most in flight.
+    /// It also serves abandoned requests. Returns the numbers of requests and of the most in
+    /// flight.
     async fn burst(window: &Window, count: usize, cost: Duration, latency: Duration) -> (usize, usize) {
         let (free_at, sent, most) = (Cell::new(Instant::now()), Cell::new(0), Cell::new(0));
         let request = async || {
@@ -260,7 +261,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn latency_without_a_backlog_does_not_narrow_the_window() {
         for (millis, expected) in [(200, 1024), (3_000, INITIAL_SIZE)] {
-            let (_, most) = burst(&window(), 3_000, Duration::ZERO, Duration::from_millis(millis)).await;
+            let (_, most) = burst(&window(), 10_000, Duration::ZERO, Duration::from_millis(millis)).await;
             assert_eq!(most, expected);
         }
     }
@@ -276,7 +277,7 @@ mod tests {
             join_all((0..1_000).map(|_| window.run(Lane::New, silence()))).await.iter().all(Result::is_err)
         );
         assert!(begun.elapsed() <= TIMEOUT * 2 && window.state.lock().size < INITIAL_SIZE);
-        assert_eq!(burst(&window, 3_000, Duration::ZERO, Duration::from_millis(1)).await.1, 1024);
+        assert_eq!(burst(&window, 10_000, Duration::ZERO, Duration::from_millis(1)).await.1, 1024);
     }
 
     #[tokio::test(start_paused = true)]

@@ -10,8 +10,8 @@ use leasehold_core::Coordinator;
 use leasehold_core::backend::{
     AttemptIds, BackendErrorKind, EnqueueOutcome, EnqueueStatus, NewEntry, QueueScope,
 };
-use leasehold_fixtures::patient_builder;
 use leasehold_fixtures::servers::{EtcdServer, Metrics, ServerOptions};
+use leasehold_fixtures::{patient_builder, until};
 use leasehold_testkit::conformance::record_behaviours;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -286,4 +286,42 @@ async fn concurrent_cache_misses_cost_one_acquisition_and_one_release() {
         // A busy try is a proposal too. On a busy machine, a late try can be granted.
         assert!(revisions <= 30 && proposals <= 10 * processes, "{revisions}, {proposals}");
     }
+}
+
+/// A reader sees the whole queue for some seconds after its grant.
+#[tokio::test]
+async fn a_free_read_lock_sends_no_events_to_settled_readers() {
+    let server = EtcdServer::start(ServerOptions::default()).await;
+    let mut readers = Vec::new();
+    for _ in 0..100 {
+        readers.push(coordinator(&server.endpoint()).await.rw_lock("a").read().await.unwrap());
+    }
+    let lock = coordinator(&server.endpoint()).await.rw_lock("a");
+    let events = async || server.metrics().await.sum("etcd_debugging_mvcc_events_total");
+    until(async || {
+        sleep(Duration::from_secs(1)).await;
+        let before = events().await;
+        lock.read().await.unwrap().release().await.unwrap();
+        sleep(Duration::from_millis(300)).await;
+        let sent = events().await - before;
+        println!("{sent} events");
+        sent <= 10.0
+    })
+    .await;
+}
+
+/// A stall of the machine ends the turns once, so the test repeats its additions.
+#[tokio::test]
+async fn concurrent_additions_cost_a_commit_each() {
+    let server = EtcdServer::start(ServerOptions::default()).await;
+    let counter = coordinator(&server.endpoint()).await.counter("a");
+    let commits = async || server.metrics().await.sum("etcd_server_proposals_committed_total");
+    until(async || {
+        let before = commits().await;
+        join_all((0..200).map(|_| counter.add(1))).await;
+        let each = (commits().await - before) / 200.0;
+        println!("{each} commits per addition");
+        (1.0..=1.2).contains(&each)
+    })
+    .await;
 }

@@ -4,5 +4,7 @@ mod calls;
 mod common;
 mod cuts;
 mod notifications;
+#[cfg(target_os = "linux")]
+mod partition_size;
 mod restores;
 mod sessions;

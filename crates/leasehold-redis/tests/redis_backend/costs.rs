@@ -3,7 +3,7 @@
 use std::sync::mpsc;
 use std::time::Duration;
 
-use leasehold_core::backend::QueueScope;
+use leasehold_core::backend::{AttemptIds, KeyKind, KeyPath, QueueScope};
 use leasehold_fixtures::{patient_builder, until};
 use leasehold_redis::{RedisBackend, RedisConfig};
 use leasehold_testkit::conformance::record_behaviours;
@@ -181,4 +181,27 @@ async fn a_long_queue_is_listed_whole() {
     assert!(entries.iter().map(|entry| entry.attempt).eq(attempts));
     assert!(entries.iter().all(|entry| entry.value == "value" && entry.version == entry.order));
     assert!(entries.is_sorted_by(|a, b| a.order < b.order));
+}
+
+/// Redis serves no other client during a script.
+#[tokio::test]
+async fn no_script_of_a_listing_visits_all_locks() {
+    const LOCKS: usize = 1_500;
+    let server = server().await;
+    let (session, other) =
+        (open(&server.endpoint(), LONG_TTL).await, open(&server.endpoint(), LONG_TTL).await);
+    let ids = AttemptIds::new().unwrap();
+    for index in 0..LOCKS {
+        let path = KeyPath::new(&options(LONG_TTL).namespace, KeyKind::Mutex, &format!("x{index}")).unwrap();
+        enqueue(&*other.queue(&path), &ids).await;
+    }
+    for (prefix, expected, most_commands) in [("", LOCKS, 2_000), ("nothing", 0, 20)] {
+        server.command(&["CONFIG", "RESETSTAT"]).await;
+        assert_eq!(session.queues(KeyKind::Mutex, prefix).await.unwrap().len(), expected);
+        let stats = server.command(&["INFO", "stats"]).await.text();
+        let total = stats.lines().find_map(|line| line.strip_prefix("total_commands_processed:"));
+        let commands: u64 = total.unwrap().trim().parse().unwrap();
+        let scripts = server.command_calls("evalsha").await;
+        assert!(commands / scripts < most_commands, "{commands} commands in {scripts} scripts");
+    }
 }

@@ -8,6 +8,7 @@ mod costs;
 mod entries;
 mod faults;
 mod fixture;
+mod groups;
 mod handoff;
 mod interop;
 mod liveness;

@@ -1,16 +1,18 @@
-//! Poll counts of idle engine tasks, on paused time over the memory service. The gate enables all
-//! features, so spans and metrics are compiled in but have no subscriber.
+//! Counts of polls and of calls to the service, on paused time over the memory service. The gate
+//! enables all features, so spans and metrics are compiled in but have no subscriber.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Poll;
 
+use futures::future::{FutureExt, join_all};
+use futures::{Stream, StreamExt};
 use leasehold::Coordinator;
-use leasehold::memory::MemoryService;
+use leasehold::memory::{Fault, MemoryService, Operation};
 use leasehold_core::backend::PollHook;
 use leasehold_fixtures::spawn_lock;
 use tokio::task::{coop, yield_now};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::fixture::*;
 
@@ -58,4 +60,95 @@ async fn free_lock_waits_for_no_timer_at_any_budget() {
         mutex.lock().await.unwrap().release().await.unwrap();
         assert_eq!(start.elapsed(), millis(0), "after {spent} steps");
     }
+}
+
+/// Returns the calls of a coordinator while all its tasks watch the same three things: during an
+/// idle minute, and for a change of each.
+async fn calls_of_watchers(tasks: usize) -> [u64; 2] {
+    fn follow(stream: impl Stream<Item: Send> + Send + 'static) {
+        tokio::spawn(stream.for_each(async |_| ()));
+    }
+    let (service, [node, other]) = service_with_nodes().await;
+    let leader = other.election("a").campaign("").await.unwrap();
+    let member = other.group("a").join("").await.unwrap();
+    for _ in 0..tasks {
+        follow(node.register("a").watch());
+        follow(node.group("a").watch().unwrap());
+        follow(node.election("a").watch().unwrap());
+    }
+    sleep(secs(1)).await;
+    let calls = disturb(&service, &node, |_| Fault::None);
+    sleep(secs(60)).await;
+    let idle = calls.swap(0, Ordering::SeqCst);
+    other.register("a").write("new").await.unwrap();
+    leader.set_value("new").await.unwrap();
+    member.set_value("new").await.unwrap();
+    wait_until_idle().await;
+    [idle, calls.load(Ordering::SeqCst)]
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hundred_watchers_make_the_calls_of_one() {
+    let (one, hundred) = (calls_of_watchers(1).await, calls_of_watchers(100).await);
+    assert!(one[1] >= 3 && hundred == one, "{hundred:?} instead of {one:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_missed_value_of_a_member_heals_within_a_period_per_member() {
+    const MEMBERS: u32 = 9;
+    let service = MemoryService::with_tokio_time();
+    let (backend, other) = (service.backend(), node(&service).await);
+    let members = join_all((0..MEMBERS).map(async |_| other.group("a").join("old").await.unwrap())).await;
+    let mut stream = builder_for(backend.clone()).connect().await.unwrap().group("a").watch().unwrap();
+    stream.next().await.unwrap();
+    wait_until_idle().await;
+    backend.drop_notifications();
+    join_all(members.iter().map(async |member| member.set_value("new").await.unwrap())).await;
+    let healed = async { while stream.next().await.unwrap().iter().any(|member| member.value == "old") {} };
+    timeout(TTL / 3 * (MEMBERS + 1), healed).await.expect("all values are read in time");
+}
+
+#[tokio::test(start_paused = true)]
+async fn concurrent_additions_of_a_coordinator_do_not_conflict() {
+    let (service, [node]) = service_with_nodes().await;
+    let writes = inject(&service, Operation::Write, Fault::Delay(millis(300)));
+    let sums = join_all((0..200).map(async |_| node.counter("a").add(1).await.unwrap())).await;
+    assert_eq!((sums.into_iter().max(), writes.load(Ordering::SeqCst)), (Some(200), 200));
+}
+
+#[tokio::test(start_paused = true)]
+async fn updaters_that_hang_or_are_dropped_delay_the_others_once() {
+    let (_service, [node]) = service_with_nodes().await;
+    let (counter, start) = (node.counter("a"), Instant::now());
+    let mut hanging: Vec<_> = (0..20).map(|_| Box::pin(counter.add(1))).collect();
+    assert!(hanging.iter_mut().all(|addition| addition.now_or_never().is_none()));
+    hanging.drain(5..10);
+    assert_eq!(counter.add(100).await.unwrap(), 100);
+    assert!(start.elapsed() < millis(300), "{:?}", start.elapsed());
+    join_all(hanging).await;
+    assert_eq!(counter.read().await.unwrap(), 115);
+}
+
+/// The service needs 40 ms for each request, also for an abandoned one.
+#[tokio::test(start_paused = true)]
+async fn a_burst_on_a_slow_service_repeats_no_request_and_loses_no_lock() {
+    let (service, [node]) = service_with_nodes().await;
+    let unrelated = node.mutex("unrelated").lock().await.unwrap();
+    let (free_at, enqueues) = (std::sync::Mutex::new(Instant::now()), Arc::new(AtomicU64::new(0)));
+    let counted = enqueues.clone();
+    service.on_call(move |call| {
+        if !matches!(call.operation, Operation::Enqueue | Operation::Withdraw | Operation::Renew) {
+            return Fault::None;
+        }
+        counted.fetch_add(u64::from(call.operation == Operation::Enqueue), Ordering::SeqCst);
+        let mut free_at = free_at.lock().unwrap();
+        *free_at = Instant::now().max(*free_at) + millis(40);
+        Fault::Delay(*free_at - Instant::now())
+    });
+    let guards = join_all((0..600).map(async |index| node.mutex(format!("{index}")).lock().await.unwrap()));
+    let guards = timeout(secs(30), guards).await.expect("the service is never idle");
+    assert_eq!(enqueues.load(Ordering::SeqCst), 600);
+    assert!(guards.iter().all(|guard| guard.is_held()));
+    join_all(guards.into_iter().map(async |guard| guard.release().await.unwrap())).await;
+    assert!(unrelated.is_held());
 }

@@ -285,10 +285,21 @@ async fn timed_out_request_returns_unavailable() {
         assert!(start.elapsed() <= 2 * REQUEST_TIMEOUT, "{:?}", start.elapsed());
         assert!(fixture.script.calls() > 6, "the requests were retried");
     }
-    let fixture = setup([Never]).await;
-    let start = Instant::now();
+}
+
+/// The backend limits each of its requests, and an operation may need several.
+#[tokio::test(start_paused = true)]
+async fn the_first_try_of_a_read_may_outlast_the_request_timeout() {
+    let answer = Arc::new(Notify::new());
+    let fixture = setup([After(answer.clone())]).await;
+    let answer_late = async {
+        sleep(3 * REQUEST_TIMEOUT).await;
+        answer.notify_one();
+    };
+    assert_eq!(tokio::join!(fixture.read(), answer_late).0, Ok(1));
+    let (fixture, start) = (setup([Fails(Failure::Unavailable), Never]).await, Instant::now());
     assert_eq!(fixture.read().await, Err(ErrorKind::Unavailable));
-    assert_eq!(start.elapsed(), REQUEST_TIMEOUT, "a read that hangs is given up");
+    assert_eq!(start.elapsed(), REQUEST_TIMEOUT, "a retry is given up");
 }
 
 #[tokio::test(start_paused = true)]

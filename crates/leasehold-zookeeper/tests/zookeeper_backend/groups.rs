@@ -1,0 +1,79 @@
+//! The requests of a group's watchers, and a partition that does not fit into a session.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use leasehold_core::Coordinator;
+use leasehold_core::group::OwnedItem;
+use leasehold_core::observability::{Alert, Alerts};
+use leasehold_fixtures::servers::{ServerOptions, ZooKeeperServer};
+use leasehold_fixtures::{patient_builder, until};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use crate::costs::received;
+use crate::fixture::*;
+
+#[tokio::test]
+async fn a_watcher_of_many_members_needs_few_requests() {
+    const MEMBERS: usize = 100;
+    let server = ZooKeeperServer::start(ServerOptions::default()).await;
+    let connect = async || patient_builder(backend(&server.endpoint())).ttl(TTL).connect().await.unwrap();
+    let (group, watcher) = (connect().await.group("a"), connect().await);
+    let _members = join_all((0..MEMBERS).map(async |_| group.join("value").await.unwrap())).await;
+    let mut stream = watcher.group("a").watch().unwrap();
+    let mut wait_for =
+        async |count| soon(async { while stream.next().await.unwrap().len() != count {} }).await;
+    wait_for(MEMBERS).await;
+    // The members' own session watches its entries meanwhile.
+    until(async || {
+        let (before, start) = (received(&server).await, Instant::now());
+        let joiner = group.join("value").await.unwrap();
+        wait_for(MEMBERS + 1).await;
+        joiner.release().await.unwrap();
+        wait_for(MEMBERS).await;
+        // This includes a comparison with the service.
+        sleep(TTL / 3).await;
+        received(&server).await - before <= 2 * 3 * start.elapsed().as_secs()
+    })
+    .await;
+}
+
+/// Runs the partition, and counts the owned items.
+async fn run_partition(node: &Coordinator, items: usize, owned: &watch::Sender<usize>) {
+    // Long names fill a session with about 300 items.
+    let partition = node.group("a").partition((0..items).map(|item| format!("{item:%>200}")));
+    let work = async |item: OwnedItem| {
+        owned.send_modify(|owned| *owned += 1);
+        item.cancellation_token().cancelled().await;
+        owned.send_modify(|owned| *owned -= 1);
+    };
+    partition.unwrap().run(std::future::pending::<()>(), work).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_partition_keeps_the_items_that_fit_until_another_member_joins() {
+    const ITEMS: usize = 450;
+    let builder = patient_builder(backend(&server().await.endpoint())).namespace(namespace()).ttl(TTL);
+    let builder = builder.request_timeout(Duration::from_secs(30));
+    let (alerts, owned) = (watch::Sender::new(0), watch::Sender::new(0));
+    let raised = alerts.clone();
+    let hook = move |alert| {
+        raised.send_modify(|count| *count += u32::from(matches!(alert, Alert::PartitionFull { .. })))
+    };
+    let first = builder.clone().alerts(Alerts::new(hook)).connect().await.unwrap();
+    let second = builder.connect().await.unwrap();
+    let observe = async {
+        until(async || *alerts.borrow() > 0 && *owned.borrow() > ITEMS / 2).await;
+        assert!(*owned.borrow() < ITEMS && !first.status().borrow().is_healthy());
+        let recovered = until(async || *owned.borrow() == ITEMS && first.status().borrow().is_healthy());
+        tokio::select! {
+            () = recovered => {}
+            () = run_partition(&second, ITEMS, &owned) => unreachable!("the second run has ended"),
+        }
+    };
+    tokio::select! {
+        () = observe => {}
+        () = run_partition(&first, ITEMS, &owned) => unreachable!("the first run has ended"),
+    }
+}
