@@ -109,6 +109,9 @@ pub(crate) struct Options {
     /// Idle locks, held with a session each and with shared sessions, or `none`
     #[arg(long, default_value = "none", value_parser = numbers)]
     pub(crate) held: Numbers,
+    /// Members that watch their group, each with its own session, or `none`
+    #[arg(long, default_value = "none", value_parser = numbers)]
+    pub(crate) members: Numbers,
     /// Contenders for one lock, or `none`
     #[arg(long, default_value = "2,8,32,128", value_parser = numbers)]
     pub(crate) contenders: Numbers,

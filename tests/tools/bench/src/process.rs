@@ -56,6 +56,11 @@ pub(crate) fn server_memory(pid: u32) -> Result<u64, Failure> {
     Ok(own + children(pid)?.into_iter().filter_map(memory).sum::<u64>())
 }
 
+/// Returns the bytes that all processes have sent over the loopback device, with TCP's headers.
+pub(crate) fn loopback_bytes() -> Result<u64, Failure> {
+    Ok(fs::read_to_string("/sys/class/net/lo/statistics/tx_bytes")?.trim().parse()?)
+}
+
 /// Returns the children of a process. PostgreSQL starts a child for each connection.
 fn children(pid: u32) -> Result<Vec<u32>, Failure> {
     let children = fs::read_to_string(format!("/proc/{pid}/task/{pid}/children"))?;

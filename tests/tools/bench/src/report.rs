@@ -119,6 +119,14 @@ fn write(page: &mut String, service: Service, results: &Results) -> std::fmt::Re
             writeln!(page, "\n### Locks that are held while nothing happens: all together, in a minute\n")?;
             rows(page, &held, &[], Some("locks"))?;
         }
+        let idle = those(|work| matches!(work, Work::IdleGroup(_)));
+        if !idle.is_empty() {
+            writeln!(page, "\n### An idle group of watching members: for each member, in a second\n")?;
+            rows(page, &idle, &[], Some("members"))?;
+            writeln!(page, "\n### A further member joins and watches: all together\n")?;
+            let joins = those(|work| matches!(work, Work::Join(_)));
+            rows(page, &joins, &[("requests", 0), ("kB", 0)], Some("members"))?;
+        }
         let takeovers = those(|work| work == Work::Takeover);
         if !takeovers.is_empty() {
             writeln!(page, "\n### From `kill -9` of the holder to the next grant\n")?;

@@ -50,6 +50,10 @@ pub(crate) enum Work {
     Contended(usize),
     /// This many idle locks are held.
     Held(usize),
+    /// This many members watch their group, and nothing changes.
+    IdleGroup(usize),
+    /// A further member joins this many, and all of them watch the group.
+    Join(usize),
     /// A waiter takes over from a killed holder.
     Takeover,
     /// A holder releases the lock to a waiter in another process.
@@ -62,6 +66,7 @@ impl Work {
         match self {
             Work::Alone | Work::Takeover | Work::Handoff => 0,
             Work::AtOnce(number) | Work::Contended(number) | Work::Held(number) => number,
+            Work::IdleGroup(number) | Work::Join(number) => number,
         }
     }
 }

@@ -136,6 +136,7 @@ pub(crate) async fn run(options: &Options, service: Service) -> Result<Results, 
     let locks = ..peers.iter().take_while(|peer| !peer.is_election()).count();
     run.uncontended(&mut peers[locks]).await?;
     run.held(&mut peers[locks]).await?;
+    run.groups(&mut peers[locks]).await?;
     if matches!(service, Service::Sqlite | Service::Kubernetes) && options.repetitions > 0 {
         run.handoffs(&peers, service == Service::Kubernetes).await?;
     }
@@ -298,6 +299,42 @@ impl Runner<'_> {
                 held.end().await?;
                 eprintln!("{number} locks held: {}", peer.name());
                 self.record_sample(Work::Held(number), &peer.name(), values);
+            }
+        }
+        Ok(())
+    }
+
+    async fn groups(&mut self, peers: &mut [Box<dyn Peer>]) -> Result<(), Failure> {
+        /// The time for the requests that follow a join.
+        const AFTERMATH: Duration = Duration::from_millis(100);
+        let time = self.options.ttl();
+        for &members in &self.options.members {
+            for peer in peers.iter_mut() {
+                if !peer.resize_group(0).await? {
+                    continue;
+                }
+                peer.prepare(members + 1).await?;
+                peer.resize_group(members).await?;
+                sleep(time / 2).await;
+                let (before, bytes) = (self.read(&**peer).await?, process::loopback_bytes()?);
+                sleep(time).await;
+                let each = time.as_secs_f64() * members as f64;
+                let mut values =
+                    vec![("kB".into(), (process::loopback_bytes()? - bytes) as f64 / 1e3 / each)];
+                values.extend(self.since(&before, &**peer, each).await?);
+                self.record_sample(Work::IdleGroup(members), &peer.name(), values);
+                for _ in 0..self.options.contentions {
+                    let (before, bytes) = (self.read(&**peer).await?, process::loopback_bytes()?);
+                    peer.resize_group(members + 1).await?;
+                    sleep(AFTERMATH).await;
+                    let mut values = vec![("kB".into(), (process::loopback_bytes()? - bytes) as f64 / 1e3)];
+                    values.extend(self.since(&before, &**peer, 1.0).await?);
+                    self.record_sample(Work::Join(members), &peer.name(), values);
+                    peer.resize_group(members).await?;
+                    sleep(time / 2).await;
+                }
+                peer.resize_group(0).await?;
+                peer.disconnect().await?;
             }
         }
         Ok(())

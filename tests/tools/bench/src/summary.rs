@@ -71,7 +71,7 @@ fn speed(sample: &Sample) -> Option<f64> {
         Work::Takeover => sample.value("seconds").map(f64::recip),
         Work::AtOnce(_) => sample.value("locks/s"),
         Work::Contended(_) => sample.value("acquisitions/s"),
-        Work::Held(_) | Work::Handoff => None,
+        Work::Held(_) | Work::IdleGroup(_) | Work::Join(_) | Work::Handoff => None,
     }
 }
 

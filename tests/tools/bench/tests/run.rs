@@ -13,8 +13,8 @@ impl RunOutput {
     fn by(service: &str) -> Self {
         let dir = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(service);
         let _ = std::fs::remove_dir_all(&dir);
-        let page =
-            run(service, &dir, &["--contenders", "2,3", "--locks", "20", "--held", "5", "--kills", "1"]);
+        let sizes = ["--contenders", "2,3", "--locks", "20", "--held", "5", "--members", "4", "--kills", "1"];
+        let page = run(service, &dir, &sizes);
         Self { page, dir }
     }
 
@@ -55,6 +55,7 @@ impl RunOutput {
         assert!(self.row(&["leasehold, guard dropped"]).is_some(), "{}", self.page);
         let held = self.page.lines().filter(|line| line.starts_with("| 5 ")).count();
         assert!(held >= 2, "5 locks held by a session each, and by one: {}", self.page);
+        assert!(self.row(&["4", "leasehold"]).is_some(), "a group of 4: {}", self.page);
         assert!(!self.page.contains("is missing"), "{}", self.page);
     }
 
@@ -121,6 +122,7 @@ fn etcd_run_measures_every_peer() {
 fn zookeeper_run_measures_every_peer() {
     let written = RunOutput::by("zookeeper");
     written.assert_shows(&["zookeeper-client", "zookeeper-client, release awaited", "Curator", "kazoo"]);
+    assert!(written.row(&["4", "Curator"]).is_some(), "{}", written.page);
     let first = written.row(&["3", "zookeeper-client"]);
     let part = ["--contenders", "2", "--only", "zookeeper-client", "--locks", "none", "--kills", "0"];
     let page = run("zookeeper", &written.dir, &part);

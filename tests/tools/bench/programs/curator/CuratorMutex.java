@@ -18,17 +18,19 @@ import java.util.concurrent.TimeUnit;
 import org.apache.curator.framework.CuratorFramework;
 import org.apache.curator.framework.CuratorFrameworkFactory;
 import org.apache.curator.framework.recipes.locks.InterProcessMutex;
+import org.apache.curator.framework.recipes.nodes.GroupMember;
 import org.apache.curator.retry.RetryOneTime;
 
 /**
- * The benchmark of Curator's InterProcessMutex. src/peers/program.rs describes the line protocol.
- * Each contender has its own client and thread.
+ * The benchmark of Curator's InterProcessMutex and GroupMember. src/peers/program.rs describes the
+ * line protocol. Each contender has its own client and thread.
  *
  * <pre>CuratorMutex ENDPOINT</pre>
  */
 public final class CuratorMutex {
     private final String endpoint;
     private final List<CuratorFramework> clients = new ArrayList<>();
+    private final List<GroupMember> members = new ArrayList<>();
     // Pooled threads stay alive, so their wake-up counts are not lost.
     private final ExecutorService threads =
             new ThreadPoolExecutor(0, Integer.MAX_VALUE, 1, TimeUnit.DAYS, new SynchronousQueue<>());
@@ -68,6 +70,14 @@ public final class CuratorMutex {
             case "prepare":
                 prepare(number);
                 return new long[0];
+            case "group":
+                resizeGroup(number);
+                return new long[0];
+            case "disconnect":
+                while (clients.size() > number) {
+                    clients.remove(clients.size() - 1).close();
+                }
+                return new long[0];
             case "contend":
                 return contend(number, Double.parseDouble(words[2]));
             default:
@@ -78,6 +88,21 @@ public final class CuratorMutex {
     private void prepare(int contenders) throws Exception {
         while (clients.size() < contenders) {
             clients.add(connect(30));
+        }
+    }
+
+    private void resizeGroup(int size) throws Exception {
+        while (members.size() > size) {
+            members.remove(members.size() - 1).close();
+        }
+        for (int id = members.size(); id < size; id++) {
+            members.add(new GroupMember(clients.get(id), "/curator/members", "m" + id, "10.0.0.1:80".getBytes()));
+            members.get(id).start();
+        }
+        for (GroupMember member : members) {
+            while (member.getCurrentMembers().size() != size) {
+                Thread.sleep(1);
+            }
         }
     }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::{StreamExt, TryStreamExt, stream};
+use leasehold::group::{MemberStream, Membership};
 use leasehold::{Coordinator, CoordinatorBuilder, Mutex, MutexGuard};
 use tokio::runtime::Handle;
 
@@ -42,6 +43,15 @@ pub(crate) struct Leasehold {
     /// Created on demand.
     coordinators: Vec<Coordinator>,
     locks_per_session: usize,
+    members: Vec<Member>,
+}
+
+/// A member of the group, and the number of members that it has last seen.
+struct Member {
+    membership: Membership,
+    // A peer must be `Sync`.
+    stream: tokio::sync::Mutex<MemberStream>,
+    seen: usize,
 }
 
 impl Leasehold {
@@ -53,7 +63,14 @@ impl Leasehold {
         let locks_per_session =
             if url.starts_with("zookeeper") { LOCKS_PER_ZOOKEEPER_SESSION } else { usize::MAX };
         let coordinators = vec![builder.clone().connect().await?];
-        Ok(Self { variant, url: url.to_owned(), builder, coordinators, locks_per_session })
+        Ok(Self {
+            variant,
+            url: url.to_owned(),
+            builder,
+            coordinators,
+            locks_per_session,
+            members: Vec::new(),
+        })
     }
 
     /// Acquires a lock in a new session.
@@ -166,8 +183,35 @@ impl Peer for Leasehold {
         Ok(Some(HeldLocks(holds.buffer_unordered(BATCH_SIZE).try_collect().await?)))
     }
 
+    async fn resize_group(&mut self, members: usize) -> Result<bool, Failure> {
+        if self.variant != Variant::Default {
+            return Ok(false);
+        }
+        for leaver in self.members.split_off(members.min(self.members.len())) {
+            leaver.membership.release().await?;
+        }
+        for coordinator in &self.coordinators[self.members.len()..members] {
+            let group = coordinator.group("members");
+            let membership = group.join("10.0.0.1:80").await?;
+            self.members.push(Member { membership, stream: group.watch()?.into(), seen: 0 });
+        }
+        for member in &mut self.members {
+            while member.seen != members {
+                member.seen = member.stream.get_mut().next().await.ok_or("the stream has ended")?.len();
+            }
+        }
+        Ok(true)
+    }
+
     async fn prepare(&mut self, contenders: usize) -> Result<(), Failure> {
         self.connect_up_to(if self.is_shared() { 1 } else { contenders }).await
+    }
+
+    async fn disconnect(&mut self) -> Result<(), Failure> {
+        for coordinator in self.coordinators.split_off(1) {
+            coordinator.shutdown(Duration::ZERO).await?;
+        }
+        Ok(())
     }
 
     async fn contend(&mut self, contenders: usize, time: Duration) -> Result<ContentionResult, Failure> {

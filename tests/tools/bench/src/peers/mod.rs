@@ -82,8 +82,19 @@ pub(crate) trait Peer: Send + Sync {
         Ok(None)
     }
 
+    /// Lets members join or leave until the group has this size, and each member sees all others.
+    /// Each member uses a [prepared](Self::prepare) connection. Returns `false` if unsupported.
+    async fn resize_group(&mut self, _members: usize) -> Result<bool, Failure> {
+        Ok(false)
+    }
+
     /// Opens any missing connections for the contenders, and keeps them open.
     async fn prepare(&mut self, _contenders: usize) -> Result<(), Failure> {
+        Ok(())
+    }
+
+    /// Closes the prepared connections, so that their renewals do not count for the next peer.
+    async fn disconnect(&mut self) -> Result<(), Failure> {
         Ok(())
     }
 

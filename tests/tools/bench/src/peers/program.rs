@@ -8,6 +8,8 @@
 //! - `hold LOCK TTL`: none. Acquires and keeps the numbered lock, in a new session with a TTL in
 //!   seconds.
 //! - `prepare CONTENDERS`: none.
+//! - `group MEMBERS`: none. See [`Peer::resize_group`]; only Curator obeys this.
+//! - `disconnect KEPT`: none. Closes all further clients; only Curator obeys this.
 //! - `contend CONTENDERS SECONDS`: elapsed time, owner changes, all acquisitions, wake-ups, median
 //!   wait, 99th percentile wait, and the grants of each contender.
 
@@ -141,8 +143,16 @@ impl Peer for Program {
         self.request_cost(&format!("at-once {locks}")).await.map(Some)
     }
 
+    async fn resize_group(&mut self, members: usize) -> Result<bool, Failure> {
+        Ok(self.name.starts_with("Curator") && self.request(&format!("group {members}")).await?.is_empty())
+    }
+
     async fn prepare(&mut self, contenders: usize) -> Result<(), Failure> {
         self.request(&format!("prepare {contenders}")).await.map(drop)
+    }
+
+    async fn disconnect(&mut self) -> Result<(), Failure> {
+        self.request("disconnect 1").await.map(drop)
     }
 
     async fn contend(&mut self, contenders: usize, time: Duration) -> Result<ContentionResult, Failure> {
