@@ -27,7 +27,7 @@
 //!
 //! - [Getting started](guide::starting) shows a failover on etcd in ten minutes.
 //! - The everyday jobs are [locking](guide::locking), [leading](guide::leading),
-//!   [scheduling](guide::scheduling) and [caching](guide::caching).
+//!   [scheduling](guide::scheduling), [caching](guide::caching) and [partitions](guide::groups).
 //! - The [`guide`] also covers testing, timeouts, Kubernetes, security and errors.
 //! - [`blocking`] is the API for programs without async.
 //! - Each service implements the trait [`LockBackend`](backend::LockBackend), and all share

@@ -123,8 +123,8 @@ impl Admin {
     /// Returns the sorted names of `recipe` that start with `prefix` and have contenders.
     ///
     /// The prefix is plain text: `cache` matches `cachet`, but `cache/` does not. The service
-    /// is read in pages, so the list is no snapshot. Only on ZooKeeper and Kubernetes do other names
-    /// add to the cost: all names are transferred once.
+    /// is read in pages, so the list is no snapshot. Only on ZooKeeper and Kubernetes do other
+    /// names add to the cost: all names are transferred once.
     ///
     /// # Errors
     /// Same as [`Admin::contenders`].

@@ -33,7 +33,14 @@
 //! 1. A holder is told if its entry is gone.
 //! 2. An entry of this session that no living attempt owns is removed.
 //! 3. A waiter that the rule would grant is granted. The same holds for waits on registers,
-//!    barriers and latches, and for observers.
+//!    barriers and latches, and for observers. Only a missed change of a group member's value can
+//!    take longer: a third of the TTL for each member.
+//!
+//! # Overload
+//!
+//! The engine limits a session's requests in flight, up to
+//! [`Capabilities::max_concurrent_requests`]. A backend needs no limit of its own. It applies the
+//! request timeout to each request, and sends its renewals without waiting for other requests.
 //!
 //! # Recipes in terms of the contract
 //!
@@ -45,13 +52,13 @@
 //!   waiter watches the queue. Later waiters watch their predecessor, which announces its grant in
 //!   its mode.
 //! - **Election:** a mutex with values. The leader publishes a new value with `update_entry`.
-//!   Observers use `entries` and `WatchTarget::Entry` with a version.
+//!   Observers use [`QueueScope::Observed`], and `WatchTarget::Entry` with a version.
 //! - **Barrier, latch:** a register, compare-and-set and `register_changed`.
 //! - **Once:** a mutex queue and a register per occurrence, written with `if_held`. Each completion
 //!   lists a few `registers` and calls `delete` for the expired records.
 //! - **Double barrier:** a group and a register. A party publishes `left` before withdrawing its
 //!   entry, to distinguish leaving from dying.
-//! - **Group, partitioner:** a queue without waiters: `entries` and `WatchTarget::Queue`.
+//! - **Group, partitioner:** a queue without waiters. Observers also use `WatchTarget::Queue`.
 //! - **Register, counter:** `read`, and `write` with `if_version`. With `if_held`, a write succeeds
 //!   only while the granted entry exists and requests the same access.
 //! - **Multi-lock:** several queues, acquired in a fixed order. Each member has its own token.

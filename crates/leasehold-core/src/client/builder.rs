@@ -139,6 +139,9 @@ impl CoordinatorBuilder {
 
     /// Sets the timeout for each request. The default is 5 s. With zero, connecting fails with
     /// [`ErrorKind::InvalidConfig`]. A timeout above a year counts as a year.
+    ///
+    /// A session limits its requests in flight. The timeout starts when a request is sent, so a
+    /// call in a burst, or a call that needs several requests, can take longer.
     pub fn request_timeout(mut self, timeout: Duration) -> Self {
         self.request_timeout = timeout;
         self

@@ -103,7 +103,8 @@ pub struct SessionOptions {
     pub ttl: Duration,
     /// The timeout for opening the session.
     pub connect_timeout: Duration,
-    /// The timeout for each request.
+    /// The timeout for each request to the service. The backend must enforce it, because the core
+    /// does not cut off an operation that may need several requests.
     pub request_timeout: Duration,
     /// The clock for local deadlines.
     pub clock: Clock,

@@ -4,8 +4,8 @@
 //!
 //! One task per session runs the core's [`keep_renewed`] loop.
 //!
-//! 1. A renewal is a keep-alive and a read of the [session key](super::key), over the same connection.
-//!    Both must succeed.
+//! 1. A renewal is a keep-alive and a read of the [session key](super::key), over the same
+//!    connection. Both must succeed.
 //! 2. If etcd does not know the lease or the key, the session has ended.
 //! 3. When the [`Connection`] fails over, a renewal is sent immediately.
 //! 4. A leader renews a lease only if it applies its committed entries within a second

@@ -90,7 +90,7 @@ pub struct Call {
 /// A [cut](crate::MemoryBackend::cut) takes precedence: new requests fail with `Unavailable`, and
 /// delayed replies are lost. A request that was sent before the cut still arrives.
 ///
-/// `changed` and `register_changed` are waits, not requests. Only these faults affect them:
+/// `wait` and `register_changed` are waits, not requests. Only these faults affect them:
 ///
 /// - [`Fault::Delay`] delays the report of the change.
 /// - [`Fault::Refuse`] wakes the waiter immediately, without a change.
@@ -127,7 +127,7 @@ pub enum Fault {
     /// The event of a change is lost. After this delay, the connection breaks and the waiter reads
     /// again.
     LoseEvent(Duration),
-    /// `contenders` returns the oldest permitted state: the queue as of this session's last change,
+    /// `view` returns the oldest permitted state: the queue as of this session's last change,
     /// read or notification. Other operations are unaffected.
     Stale,
 }

@@ -131,7 +131,7 @@ impl Session for ZooKeeperSession {
     }
 }
 
-/// Returns the paths whose queues have contenders. Normally needs a single request.
+/// Returns the paths of the queues with contenders. Normally needs a single request.
 async fn occupied(request: &Request<'_>, paths: &[KeyPath]) -> Result<Vec<KeyPath>, BackendError> {
     let (mut reader, mut found) = (request.client().new_multi_reader(), Vec::new());
     let added = paths.iter().try_for_each(|path| reader.add_get_children(&Directory::of(path).path));

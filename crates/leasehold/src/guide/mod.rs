@@ -34,6 +34,10 @@ pub mod caching {
     #![doc = include_str!("links.txt")]
     #![doc = include_str!("caching.md")]
 }
+pub mod groups {
+    #![doc = include_str!("links.txt")]
+    #![doc = include_str!("groups.md")]
+}
 pub mod testing {
     #![doc = include_str!("links.txt")]
     #![doc = include_str!("testing.md")]
