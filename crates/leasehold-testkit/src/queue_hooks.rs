@@ -81,6 +81,10 @@ impl<H: QueueHooks> Queue for HookedQueue<H> {
         self.inner.entry(attempt).await
     }
 
+    fn notified_entry(&self, attempt: AttemptId) -> Option<Entry> {
+        self.inner.notified_entry(attempt)
+    }
+
     async fn entries(&self) -> Result<Vec<Entry>, BackendError> {
         self.inner.entries().await
     }

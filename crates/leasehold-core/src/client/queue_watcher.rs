@@ -183,7 +183,7 @@ impl QueueWatcher {
         let mut known = KnownEntries::new(&*queue, self.scope, self.engine.request_timeout.min(period));
         let mut reconnections = live.beliefs.reconnections();
         let (mut ticket, mut rotate_at, mut recovered_at) = (None, Instant::now() + period, None);
-        let mut is_recovering = true;
+        let (mut is_recovering, mut is_notified) = (true, false);
         loop {
             let served = match ticket {
                 Some(served) => served,
@@ -194,7 +194,7 @@ impl QueueWatcher {
                     served
                 }
             };
-            let (revision, entries) = known.update().await?;
+            let (revision, entries) = known.update(std::mem::take(&mut is_notified)).await?;
             let needs_listing = self.scope == WatchScope::All || entries.is_empty();
             self.publish(served, entries);
             let recovered_at = *recovered_at.get_or_insert(Instant::now() + RECOVERY_TIME);
@@ -216,8 +216,8 @@ impl QueueWatcher {
                             continue;
                         }
                     }
-                    changed = known.wait_changed() => changed?,
-                    changed = &mut listing_changed, if needs_listing => drop(changed?),
+                    changed = known.wait_changed() => is_notified = changed.map(|()| true)?,
+                    changed = &mut listing_changed, if needs_listing => is_notified = changed.map(|_| true)?,
                 }
                 break;
             }
@@ -299,7 +299,9 @@ impl<'a> KnownEntries<'a> {
     }
 
     /// Lists the queue and reads the unknown entries. Returns the revision and all entries.
-    async fn update(&mut self) -> Result<(u64, Vec<Entry>), BackendError> {
+    ///
+    /// Only after a notification, values that came with notifications replace reads.
+    async fn update(&mut self, is_notified: bool) -> Result<(u64, Vec<Entry>), BackendError> {
         let mut may_skip_removed = false;
         loop {
             let (mut revision, mut listed) = (0, Vec::new());
@@ -308,7 +310,7 @@ impl<'a> KnownEntries<'a> {
                 (revision, listed) = (all.revision(), all.iter().take(count).collect())
             };
             self.queue.view(QueueScope::Observed, visit).await?;
-            self.read_unknown(&listed).await?;
+            self.read_unknown(&listed, is_notified).await?;
             let found = |listed: &Contender| Some(self.entries.get(&listed.attempt)?.entry.clone());
             let Some(&Contender { attempt, mode, .. }) = listed
                 .iter()
@@ -333,13 +335,18 @@ impl<'a> KnownEntries<'a> {
     }
 
     /// Makes the known entries equal to `listed`, except for those that have been removed since.
-    async fn read_unknown(&mut self, listed: &[Contender]) -> Result<(), BackendError> {
+    async fn read_unknown(&mut self, listed: &[Contender], is_notified: bool) -> Result<(), BackendError> {
         let (queue, mut before, mut unknown) = (self.queue, std::mem::take(&mut self.entries), Vec::new());
         for &Contender { attempt, mode, .. } in listed {
             match before.remove(&attempt).filter(|known| known.entry.mode == mode) {
                 Some(known) => drop(self.entries.insert(attempt, known)),
                 None => unknown.push(attempt),
             }
+        }
+        let mut notified = Vec::new();
+        if is_notified {
+            unknown
+                .retain(|attempt| queue.notified_entry(*attempt).map(|entry| notified.push(entry)).is_none());
         }
         let read = if unknown.len() > MAX_SINGLE_READS.max(listed.len() / 4) {
             unknown.sort_unstable();
@@ -353,7 +360,7 @@ impl<'a> KnownEntries<'a> {
                 .flatten()
                 .collect()
         };
-        for entry in read {
+        for entry in notified.into_iter().chain(read) {
             let Entry { attempt, mode, version, .. } = entry;
             let target = WatchTarget::Entry { attempt, mode, version: Some(version) };
             let (changed, wait) = abortable(

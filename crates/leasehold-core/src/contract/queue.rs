@@ -103,6 +103,12 @@ pub trait Queue: Send + Sync + 'static {
     /// least as new as everything this session has observed about the entry.
     async fn entry(&self, attempt: AttemptId) -> Result<Option<Entry>, BackendError>;
 
+    /// Returns an entry as of the last view in [`QueueScope::Observed`] or later, if a notification
+    /// has carried its value. This only saves an observer the read. Sends no request.
+    fn notified_entry(&self, _attempt: AttemptId) -> Option<Entry> {
+        None
+    }
+
     /// Reads all entries with their values, in order. May cost a request per entry, so it is meant
     /// for inspection and for recipes with values.
     async fn entries(&self) -> Result<Vec<Entry>, BackendError>;

@@ -15,7 +15,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use bytes::Bytes;
 use etcd_client::{Compare, CompareOp, KeyValue, PutOptions, TxnOp, TxnOpResponse};
 use leasehold_core::backend::{
     AttemptId, BackendError, BackendErrorKind, EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation,
@@ -27,7 +26,7 @@ use tokio::time::timeout;
 use self::delete_entry::{DeleteOutcome, WHAT as WITHDRAW};
 pub(crate) use self::entry_key::EntryKey;
 use self::head_notify::{HeadWaiters, ObservedEntry};
-use self::keys::{Layout, MAX_VALUE_BYTES, StoredEntry};
+use self::keys::{Layout, MAX_VALUE_BYTES};
 use self::replica_source::QueueReplicaTask;
 use self::wait_mode::{WaitChooser, WaitMode};
 use crate::connection::listing;
@@ -197,16 +196,6 @@ pub(crate) async fn locate_entry(
     }
 }
 
-fn as_entry(stored: StoredEntry<'_>) -> Entry {
-    Entry {
-        attempt: stored.attempt,
-        order: stored.created,
-        mode: stored.mode,
-        value: Bytes::copy_from_slice(stored.value),
-        version: stored.modified,
-    }
-}
-
 #[async_trait]
 impl Queue for EtcdQueue {
     async fn enqueue(&self, entry: NewEntry) -> Result<EnqueueOutcome, BackendError> {
@@ -337,7 +326,7 @@ impl Queue for EtcdQueue {
         if found.is_none() && !is_certain {
             found = find_entry(context, layout, WHAT, attempt).await?;
         }
-        let entry = found.as_ref().and_then(|kv| layout.read(kv)).map(as_entry);
+        let entry = found.as_ref().and_then(|kv| layout.read(kv)).map(Entry::from);
         match &entry {
             Some(entry) => self.replica_task.replica().require_revision(entry.version),
             None => self.replica_task.replica().remove_entry(attempt),
@@ -345,10 +334,15 @@ impl Queue for EtcdQueue {
         Ok(entry)
     }
 
+    fn notified_entry(&self, attempt: AttemptId) -> Option<Entry> {
+        let version = self.replica_task.replica().version_of(attempt)?;
+        self.replica_task.source().member(attempt).filter(|entry| entry.version == version)
+    }
+
     async fn entries(&self) -> Result<Vec<Entry>, BackendError> {
         let layout = self.layout();
         let listing = listing::list(&self.context.connection, "listing of entries", layout.prefix()).await?;
-        let entries: Vec<Entry> = layout.entries(&listing).into_iter().map(as_entry).collect();
+        let entries: Vec<Entry> = layout.entries(&listing).into_iter().map(Entry::from).collect();
         if let Some(newest) = entries.iter().map(|entry| entry.version).max() {
             self.replica_task.replica().require_revision(newest);
         }

@@ -3,6 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use etcd_client::{Event, EventType, GetOptions, KeyValue, WatchResponse};
 use futures_util::{Stream, StreamExt};
 use leasehold_core::backend::replica::{
@@ -10,7 +11,7 @@ use leasehold_core::backend::replica::{
     ReplicaTask, WatchEvent, WatchPacer,
 };
 use leasehold_core::backend::sync::Mutex;
-use leasehold_core::backend::{AttemptId, BackendError, Contender};
+use leasehold_core::backend::{AttemptId, BackendError, Contender, Entry};
 use tokio_util::sync::CancellationToken;
 
 use crate::connection::watch_mux::{KeyRange, WatchMux};
@@ -53,7 +54,14 @@ pub(crate) struct QueueSource {
     layout: Layout,
     pub(crate) is_group: bool,
     /// The entries from the listings and events since the watch opened, with their keys.
-    known: Mutex<HashMap<AttemptId, (Vec<u8>, ListedEntry)>>,
+    known: Mutex<HashMap<AttemptId, KnownEntry>>,
+}
+
+struct KnownEntry {
+    key: Vec<u8>,
+    listed: ListedEntry,
+    /// The entry with its value, only in a group.
+    member: Option<Box<Entry>>,
 }
 
 impl QueueSource {
@@ -67,12 +75,18 @@ impl QueueSource {
 
     /// Returns the last known key of an entry, so that reading the entry needs no listing.
     pub(crate) fn key_of(&self, attempt: AttemptId) -> Option<Vec<u8>> {
-        self.known.lock().get(&attempt).map(|(key, _)| key.clone())
+        self.known.lock().get(&attempt).map(|known| known.key.clone())
+    }
+
+    /// Returns the last known state of a group's member.
+    pub(crate) fn member(&self, attempt: AttemptId) -> Option<Entry> {
+        self.known.lock().get(&attempt)?.member.as_deref().cloned()
     }
 
     fn record(&self, kv: &KeyValue) -> Option<ListedEntry> {
-        let listed = ListedEntry::from(self.layout.read(kv)?);
-        self.known.lock().insert(listed.contender.attempt, (kv.key().to_vec(), listed));
+        let stored = self.layout.read(kv)?;
+        let (listed, member) = (ListedEntry::from(stored), self.is_group.then(|| Box::new(stored.into())));
+        self.known.lock().insert(stored.attempt, KnownEntry { key: kv.key().to_vec(), listed, member });
         Some(listed)
     }
 
@@ -88,11 +102,11 @@ impl QueueSource {
             listing::list_keys(&self.replica_context.connection, LISTING, self.layout.prefix()).await?;
         let known = self.known.lock();
         let expected: HashSet<_> =
-            known.values().map(|(key, listed)| (&key[..], Some(listed.version))).collect();
+            known.values().map(|known| (&known.key[..], Some(known.listed.version))).collect();
         let is_expected = |kv: &KeyValue| expected.contains(&(kv.key(), keys::revision(kv.mod_revision())));
         Ok((listing.kvs.len() == known.len() && listing.kvs.iter().all(is_expected)).then(|| QueueSnapshot {
             revision: keys::revision(listing.revision).unwrap_or_default(),
-            entries: known.values().map(|(_, listed)| *listed).collect(),
+            entries: known.values().map(|known| known.listed).collect(),
         }))
     }
 
@@ -167,6 +181,13 @@ impl From<StoredEntry<'_>> for ListedEntry {
     fn from(entry: StoredEntry<'_>) -> Self {
         let StoredEntry { attempt, mode, created, modified, .. } = entry;
         Self { contender: Contender { attempt, position: created, mode }, version: modified }
+    }
+}
+
+impl From<StoredEntry<'_>> for Entry {
+    fn from(entry: StoredEntry<'_>) -> Self {
+        let StoredEntry { attempt, mode, created, modified, value, .. } = entry;
+        Self { attempt, order: created, mode, value: Bytes::copy_from_slice(value), version: modified }
     }
 }
 

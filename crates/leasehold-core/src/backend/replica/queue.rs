@@ -187,6 +187,11 @@ impl QueueReplica {
         .await
     }
 
+    /// Returns the version of an entry in the replica, which may be outdated.
+    pub fn version_of(&self, attempt: AttemptId) -> Option<u64> {
+        self.state.lock().versions.get(&attempt).copied()
+    }
+
     /// Waits until the queue or entry differs from the state in `target`.
     ///
     /// # Errors

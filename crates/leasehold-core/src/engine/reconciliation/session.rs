@@ -255,6 +255,10 @@ impl Queue for ReconciledQueue {
         Ok(entry)
     }
 
+    fn notified_entry(&self, attempt: AttemptId) -> Option<Entry> {
+        self.inner.notified_entry(attempt)
+    }
+
     async fn entries(&self) -> Result<Vec<Entry>, BackendError> {
         self.send(Lane::New, self.inner.entries()).await
     }
