@@ -3,7 +3,6 @@
 use std::future::pending;
 use std::time::Duration;
 
-use leasehold_core::Coordinator;
 use leasehold_core::group::OwnedItem;
 use leasehold_memory::MemoryService;
 use tokio::sync::watch;
@@ -23,7 +22,7 @@ async fn cost_of_a_move(items: usize) -> f64 {
     let counts = watch::Sender::new((0, 0));
     let mut members = JoinSet::new();
     let mut join = async || {
-        let node = Coordinator::builder(service.backend()).connect().await.unwrap();
+        let node = service.backend().connect().await.unwrap();
         let partition = node.group("a").partition((0..items).map(|item| format!("tenant-{item}"))).unwrap();
         let counts = counts.clone();
         members.spawn(async move {

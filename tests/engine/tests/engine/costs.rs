@@ -111,9 +111,11 @@ async fn a_missed_value_of_a_member_heals_within_a_period_per_member() {
 #[tokio::test(start_paused = true)]
 async fn concurrent_additions_of_a_coordinator_do_not_conflict() {
     let (service, [node]) = service_with_nodes().await;
+    // The creation of a register takes two writes.
+    node.counter("a").add(1).await.unwrap();
     let writes = inject(&service, Operation::Write, Fault::Delay(millis(300)));
     let sums = join_all((0..200).map(async |_| node.counter("a").add(1).await.unwrap())).await;
-    assert_eq!((sums.into_iter().max(), writes.load(Ordering::SeqCst)), (Some(200), 200));
+    assert_eq!((sums.into_iter().max(), writes.load(Ordering::SeqCst)), (Some(201), 200));
 }
 
 #[tokio::test(start_paused = true)]
