@@ -13,7 +13,7 @@
 //!    a slot, but not below [`INITIAL_SIZE`], because the service may be slow without any backlog.
 //! 4. A timeout halves the window, once for all requests that were in flight together.
 //! 5. An idle window returns to its initial size, because the service may be slower by now.
-//! 6. A waiter fails once its lane has made no progress for a request timeout. So a backlog only
+//! 6. A waiter fails once its lane has had no reply for a request timeout. So a backlog only
 //!    delays a call, and an outage fails it after at most two timeouts.
 
 use std::time::Duration;
@@ -37,9 +37,13 @@ pub(crate) enum Lane {
     New,
     /// Continues an acquisition, a hold or a wait.
     Upkeep,
+    /// Reads an own entry. A holder learns of its removal by such a read.
+    OwnEntry,
     /// Withdraws an entry.
     Release,
 }
+
+const LANES: usize = 4;
 
 pub(crate) struct Window {
     request_timeout: Duration,
@@ -48,7 +52,7 @@ pub(crate) struct Window {
     initial_size: usize,
     max_size: usize,
     state: Mutex<State>,
-    waiters: [Waiters; 3],
+    waiters: [Waiters; LANES],
 }
 
 #[derive(Default)]
@@ -59,9 +63,9 @@ struct Waiters {
 
 struct State {
     size: usize,
-    in_flight: [usize; 3],
-    /// The last end of a request in each lane, except by a timeout.
-    progress_at: [Instant; 3],
+    in_flight: [usize; LANES],
+    /// The last reply in each lane.
+    progress_at: [Instant; LANES],
     busy_at: Instant,
     halved_at: Option<Instant>,
 }
@@ -85,8 +89,8 @@ impl Window {
             max_size,
             state: Mutex::new(State {
                 size,
-                in_flight: [0; 3],
-                progress_at: [now; 3],
+                in_flight: [0; LANES],
+                progress_at: [now; LANES],
                 busy_at: now,
                 halved_at: None,
             }),
@@ -160,6 +164,8 @@ pub(crate) struct Slot<'a> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Outcome {
     Answered,
+    /// The service has replied with a permanent error.
+    Refused,
     Failed,
     Abandoned,
 }
@@ -176,7 +182,11 @@ impl Slot<'_> {
         request: impl Future<Output = Result<T, BackendError>>,
     ) -> Result<T, BackendError> {
         let reply = request.await;
-        self.outcome = if reply.is_ok() { Outcome::Answered } else { Outcome::Failed };
+        self.outcome = match &reply {
+            Ok(_) => Outcome::Answered,
+            Err(error) if error.is_transient() => Outcome::Failed,
+            Err(_) => Outcome::Refused,
+        };
         reply
     }
 }
@@ -207,7 +217,7 @@ impl Drop for Slot<'_> {
             }
             _ => {}
         }
-        if !has_timed_out && self.outcome != Outcome::Abandoned {
+        if matches!(self.outcome, Outcome::Answered | Outcome::Refused) {
             state.progress_at[lane] = now;
         }
         state.in_flight[lane] -= 1;
@@ -278,6 +288,17 @@ mod tests {
         );
         assert!(begun.elapsed() <= TIMEOUT * 2 && window.state.lock().size < INITIAL_SIZE);
         assert_eq!(burst(&window, 10_000, Duration::ZERO, Duration::from_millis(1)).await.1, 1024);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn quick_failures_are_no_progress() {
+        let (window, begun) = (window(), Instant::now());
+        let refusal = async || {
+            sleep(Duration::from_millis(100)).await;
+            Err::<(), _>(BackendError::new(BackendErrorKind::Unavailable, "connection refused"))
+        };
+        join_all((0..10_000).map(|_| window.run(Lane::New, refusal()))).await;
+        assert!(begun.elapsed() <= TIMEOUT * 2, "{:?}", begun.elapsed());
     }
 
     #[tokio::test(start_paused = true)]

@@ -126,6 +126,10 @@ impl Beliefs {
         self.attempts.is_source_of(attempt) && !self.table.lock().owned.contains_key(&attempt)
     }
 
+    pub(super) fn is_own(&self, attempt: AttemptId) -> bool {
+        self.attempts.is_source_of(attempt)
+    }
+
     pub(super) fn snapshot(&self) -> BeliefSnapshot {
         let table = self.table.lock();
         let waits = table.waits.values().map(|(wait, _)| wait.clone()).collect();

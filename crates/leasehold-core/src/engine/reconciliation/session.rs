@@ -250,7 +250,8 @@ impl Queue for ReconciledQueue {
     }
 
     async fn entry(&self, attempt: AttemptId) -> Result<Option<Entry>, BackendError> {
-        let entry = self.send(Lane::Upkeep, self.inner.entry(attempt)).await?;
+        let lane = if self.beliefs.is_own(attempt) { Lane::OwnEntry } else { Lane::Upkeep };
+        let entry = self.send(lane, self.inner.entry(attempt)).await?;
         *self.last_read.lock() = entry.clone().map(Box::new);
         Ok(entry)
     }
