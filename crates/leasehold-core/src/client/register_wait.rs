@@ -20,7 +20,7 @@ use crate::client::requests::{Condition, RequestError, poll_condition, request};
 use crate::contract::backend_error::{BackendError, Idempotency};
 use crate::contract::key_path::KeyPath;
 use crate::contract::session::{Session, VersionedValue};
-use crate::engine::register_view::{RegisterReader, RegisterView};
+use crate::engine::register_view::RegisterReader;
 use crate::engine::{Engine, LiveSession};
 use crate::error::{Error, ErrorKind};
 use crate::util::acquire_timeout::AcquireTimeout;
@@ -151,8 +151,7 @@ impl<C: RegisterCheck> Condition for RegisterCondition<C> {
     type Output = Option<C::Output>;
 
     async fn check_or_wait(&mut self, live: &LiveSession) -> Result<Option<Self::Output>, BackendError> {
-        let view = live.register_views.get_or_insert_with(&self.register, RegisterView::default);
-        let mut reader = RegisterReader::new(&*live.admitted, &live.window, &self.register, view);
+        let mut reader = RegisterReader::new(live, &self.register);
         let mut stored = reader.read(self.is_fresh).await?;
         self.was_read = true;
         loop {

@@ -78,6 +78,7 @@ pub(crate) struct LiveSession {
     pub(crate) window: Arc<Window>,
     pub(crate) beliefs: Arc<Beliefs>,
     pub(crate) register_views: PathCache<RegisterView>,
+    pub(crate) driver: Driver,
     pub(crate) random_source: RandomSource,
 }
 

@@ -2,12 +2,14 @@
 //!
 //! # Implementation
 //!
-//! 1. The view has no task. Its waits take turns to *follow* the register: to wait for another
-//!    version, read, and publish. All waits run on the driver, so the follower is always polled.
+//! 1. The waits take turns to *follow* the register: to wait for another version, read, and
+//!    publish. All waits run on the driver, so the follower is always polled.
 //! 2. Only the follower reads, so the published content never goes back in time.
 //! 3. A caller that needs a fresh read takes a ticket. A read serves the tickets from before its
 //!    start. The end of a wait takes a ticket too, so the read is not lost with its follower.
-//! 4. An error or a drop ends only the follower's wait, and the next wait takes the turn.
+//! 4. An error or a drop ends only the follower's wait, and the next wait takes the turn. A read is
+//!    a task of the view, and passes to the next follower. Otherwise a series of waits that each
+//!    time out before the reply would start the read for ever.
 //! 5. The view ends with its last user.
 
 use std::convert::Infallible;
@@ -15,11 +17,13 @@ use std::sync::Arc;
 
 use tokio::sync::{Mutex, watch};
 use tokio::task::yield_now;
+use tokio_util::task::AbortOnDropHandle;
 
-use crate::contract::backend_error::BackendError;
+use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::key_path::KeyPath;
-use crate::contract::session::{Session, VersionedValue};
-use crate::engine::window::{Lane, Window};
+use crate::contract::session::VersionedValue;
+use crate::engine::LiveSession;
+use crate::engine::window::Lane;
 
 /// The state that the waits for a register share.
 #[derive(Default)]
@@ -28,7 +32,13 @@ pub(crate) struct RegisterView {
     content: watch::Sender<Option<VersionedValue>>,
     last_ticket: watch::Sender<u64>,
     last_served: watch::Sender<u64>,
-    turn: Mutex<()>,
+    turn: Mutex<Option<PendingRead>>,
+}
+
+/// A read, and the last ticket from before its start.
+struct PendingRead {
+    ticket: u64,
+    task: AbortOnDropHandle<Result<Option<VersionedValue>, BackendError>>,
 }
 
 impl RegisterView {
@@ -37,19 +47,25 @@ impl RegisterView {
         *self.last_ticket.borrow()
     }
 
-    async fn follow(
-        &self,
-        session: &dyn Session,
-        window: &Window,
-        path: &KeyPath,
-    ) -> Result<Infallible, BackendError> {
-        let _turn = self.turn.lock().await;
+    fn start_read(&self, live: &LiveSession, path: &KeyPath, ticket: u64) -> PendingRead {
+        let lane = if *self.last_served.borrow() == 0 { Lane::New } else { Lane::Upkeep };
+        let (session, window, path) = (live.admitted.clone(), live.window.clone(), path.clone());
+        let task = live.driver.spawn(async move { window.run(lane, session.read(&path)).await });
+        PendingRead { ticket, task: AbortOnDropHandle::new(task) }
+    }
+
+    async fn follow(&self, live: &LiveSession, path: &KeyPath) -> Result<Infallible, BackendError> {
+        let mut pending = self.turn.lock().await;
         let mut tickets = self.last_ticket.subscribe();
         loop {
             let ticket = *tickets.borrow_and_update();
             if ticket > *self.last_served.borrow() {
-                let lane = if *self.last_served.borrow() == 0 { Lane::New } else { Lane::Upkeep };
-                let read = window.run(lane, session.read(path)).await?;
+                let PendingRead { ticket, task } =
+                    pending.get_or_insert_with(|| self.start_read(live, path, ticket));
+                let (ticket, read) = (*ticket, task.await);
+                *pending = None;
+                let read = read
+                    .map_err(|_| BackendError::new(BackendErrorKind::Unavailable, "the read has ended"))??;
                 self.content.send_if_modified(|content| std::mem::replace(content, read) != *content);
                 self.last_served.send_replace(ticket);
                 // The caller may be done, and then needs no watch.
@@ -60,7 +76,7 @@ impl RegisterView {
             tokio::select! {
                 biased;
                 _ = tickets.changed() => {}
-                changed = session.register_changed(path, seen) => drop(changed.map(|()| self.take_ticket())?),
+                changed = live.admitted.register_changed(path, seen) => drop(changed.map(|()| self.take_ticket())?),
             }
         }
     }
@@ -68,22 +84,16 @@ impl RegisterView {
 
 /// A single wait's use of a [`RegisterView`].
 pub(crate) struct RegisterReader<'a> {
-    session: &'a dyn Session,
-    window: &'a Window,
+    live: &'a LiveSession,
     path: &'a KeyPath,
     view: Arc<RegisterView>,
     content: watch::Receiver<Option<VersionedValue>>,
 }
 
 impl<'a> RegisterReader<'a> {
-    /// `session` must take no slots of `window` itself.
-    pub(crate) fn new(
-        session: &'a dyn Session,
-        window: &'a Window,
-        path: &'a KeyPath,
-        view: Arc<RegisterView>,
-    ) -> Self {
-        Self { session, window, path, content: view.content.subscribe(), view }
+    pub(crate) fn new(live: &'a LiveSession, path: &'a KeyPath) -> Self {
+        let view = live.register_views.get_or_insert_with(path, RegisterView::default);
+        Self { live, path, content: view.content.subscribe(), view }
     }
 
     /// Returns the content. If `is_fresh`, the content is from a read that starts after the call.
@@ -94,7 +104,7 @@ impl<'a> RegisterReader<'a> {
             tokio::select! {
                 biased;
                 _ = served.wait_for(|served| *served >= ticket) => {}
-                Err(error) = self.view.follow(self.session, self.window, self.path) => return Err(error),
+                Err(error) = self.view.follow(self.live, self.path) => return Err(error),
             }
         }
         Ok(self.content.borrow_and_update().clone())
@@ -105,7 +115,7 @@ impl<'a> RegisterReader<'a> {
         tokio::select! {
             biased;
             _ = self.content.changed() => Ok(self.content.borrow_and_update().clone()),
-            Err(error) = self.view.follow(self.session, self.window, self.path) => Err(error),
+            Err(error) = self.view.follow(self.live, self.path) => Err(error),
         }
     }
 }

@@ -259,6 +259,7 @@ async fn open(engine: &Engine) -> Result<Arc<LiveSession>, BackendError> {
         window,
         beliefs,
         register_views: PathCache::default(),
+        driver: engine.driver.clone(),
         random_source: engine.random_source.clone(),
     }))
 }

@@ -8,6 +8,7 @@ use std::task::Poll;
 use futures::future::{FutureExt, join_all};
 use futures::{Stream, StreamExt};
 use leasehold::Coordinator;
+use leasehold::admin::Recipe;
 use leasehold::memory::{Fault, MemoryService, Operation};
 use leasehold_core::backend::PollHook;
 use leasehold_fixtures::spawn_lock;
@@ -153,4 +154,40 @@ async fn a_burst_on_a_slow_service_repeats_no_request_and_loses_no_lock() {
     assert!(guards.iter().all(|guard| guard.is_held()));
     join_all(guards.into_iter().map(async |guard| guard.release().await.unwrap())).await;
     assert!(unrelated.is_held());
+}
+
+/// Each read takes half a second, so reading all registers again takes longer than the TTL.
+#[tokio::test(start_paused = true)]
+async fn a_backlog_of_reads_does_not_hide_the_loss_of_a_lock() {
+    let (service, [node, other]) = service_with_nodes().await;
+    let guard = node.mutex("one").lock().await.unwrap();
+    for index in 0..1_000 {
+        tokio::spawn(node.register(format!("{index}")).watch().for_each(async |_| ()));
+    }
+    sleep(secs(1)).await;
+    let session = session_of(&node);
+    service.on_call(move |call| match call.operation {
+        Operation::Read if call.session == session => Fault::Delay(millis(500)),
+        _ => Fault::None,
+    });
+    join_all((0..1_000).map(async |index| other.register(format!("{index}")).write("").await.unwrap())).await;
+    other.admin().grace(millis(0)).force_release(Recipe::Mutex, "one", "operator").await.unwrap();
+    timeout(millis(100), guard.lost()).await.expect("the holder is told at once");
+}
+
+/// After the hiccup, the oldest wait always times out before a reply could arrive.
+#[tokio::test(start_paused = true)]
+async fn a_stream_of_timed_waits_recovers_from_a_hiccup() {
+    let (service, [node]) = service_with_nodes().await;
+    let healed_at = Instant::now() + millis(1_300);
+    service.on_call(move |call| match call.operation {
+        Operation::Read => Fault::Delay(healed_at.saturating_duration_since(Instant::now()) + millis(40)),
+        _ => Fault::None,
+    });
+    let wait = async |index: u64| {
+        sleep(millis(10 * index)).await;
+        node.barrier("a").wait_for(secs(1)).await
+    };
+    let outcomes = join_all((0..500).map(wait)).await;
+    assert!(outcomes[100..].iter().all(|outcome| matches!(outcome, Ok(true))));
 }
