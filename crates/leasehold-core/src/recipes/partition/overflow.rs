@@ -4,15 +4,17 @@
 //!
 //! 1. An item counts as *excess* from its first refusal until its grant or revocation. The first
 //!    such item raises the alert and starts a [`Stall`], and the last ends the stall.
-//! 2. The excess items retry one at a time, in a fair line. After a refusal, the line pauses. So a
+//! 2. The excess items retry in a fair line, at first one at a time. Each item that fits adds a
+//!    turn, and each refusal removes one. After the refusal of the last turn, the line pauses. So a
 //!    full session gets a single try per pause, and a session with room fills quickly.
-//! 3. An item that has to wait for its former owner leaves the line after [`MAX_TURN`].
+//! 3. An item that has to wait for its former owner leaves the line after [`MAX_TURN_TIME`].
 //! 4. The future of the run polls all items. A dropped item gives up its place and its count.
 
 use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::client::coordinator::{AcquireOptions, HeldGuard, Resource};
 use crate::contract::contenders::Mode;
@@ -22,14 +24,17 @@ use crate::observability::partition_full;
 use crate::rules::FifoRule;
 use crate::util::sync::Mutex;
 
+const MAX_TURNS: usize = 64;
 const PAUSE: Duration = Duration::from_secs(2);
-const MAX_TURN: Duration = Duration::from_millis(100);
+const MAX_TURN_TIME: Duration = Duration::from_millis(100);
 
 pub(super) struct Overflow<'a> {
     group: &'a Resource,
     /// The number of excess items, and their stall.
     excess: Mutex<(usize, Stall)>,
-    line: tokio::sync::Mutex<()>,
+    line: Semaphore,
+    /// The number of the line's permits, including those in use.
+    turns: Mutex<usize>,
 }
 
 /// An item's share of the count.
@@ -48,7 +53,7 @@ impl Drop for Excess<'_> {
 impl<'a> Overflow<'a> {
     pub(super) fn new(group: &'a Resource) -> Self {
         let excess = Mutex::new((0, Stall::new(group.coordinator().engine())));
-        Self { group, excess, line: tokio::sync::Mutex::default() }
+        Self { group, excess, line: Semaphore::new(1), turns: Mutex::new(1) }
     }
 
     /// Acquires the lock of an item, and waits for room in the session if necessary.
@@ -66,20 +71,43 @@ impl<'a> Overflow<'a> {
             acquired => return acquired,
         };
         loop {
-            let (mut turn, mut acquiring) = (Some(self.line.lock().await), pin!(acquire()));
+            // The semaphore is never closed.
+            let (mut turn, mut acquiring) = (self.line.acquire().await.ok(), pin!(acquire()));
             let acquired = tokio::select! {
                 biased;
                 acquired = &mut acquiring => acquired,
-                () = lock.sleep(MAX_TURN) => {
-                    drop(turn.take());
+                () = lock.sleep(MAX_TURN_TIME) => {
+                    self.widen_line(turn.take());
                     acquiring.await
                 }
             };
-            match acquired {
-                Err(error) if error.kind() == ErrorKind::TooLarge => lock.sleep(PAUSE).await,
-                acquired => return acquired,
+            if !acquired.as_ref().is_err_and(|error| error.kind() == ErrorKind::TooLarge) {
+                self.widen_line(turn);
+                return acquired;
+            }
+            if let Some(_last_turn) = self.narrow_line(turn) {
+                lock.sleep(PAUSE).await;
             }
         }
+    }
+
+    fn widen_line(&self, turn: Option<SemaphorePermit<'_>>) {
+        let mut turns = self.turns.lock();
+        if turn.is_some() && *turns < MAX_TURNS {
+            *turns += 1;
+            self.line.add_permits(1);
+        }
+    }
+
+    /// Removes the turn from the line. Returns it instead if it is the last.
+    fn narrow_line<'t>(&self, turn: Option<SemaphorePermit<'t>>) -> Option<SemaphorePermit<'t>> {
+        let (turn, mut turns) = (turn?, self.turns.lock());
+        if *turns == 1 {
+            return Some(turn);
+        }
+        *turns -= 1;
+        turn.forget();
+        None
     }
 
     fn add(&self, error: &Error) -> Excess<'_> {
