@@ -52,6 +52,7 @@ pub(crate) struct ZooKeeperQueue {
     pub(crate) directory: Directory,
     pub(crate) reader: Arc<QueueReader>,
     reserved_path_bytes: usize,
+    modes_change: bool,
     observer: OnceLock<Arc<ReplicaTask<Observer>>>,
 }
 
@@ -63,6 +64,7 @@ impl ZooKeeperQueue {
             connection,
             directory,
             reserved_path_bytes: if path.is_native(KeyKind::Partition) { RESERVED_PATH_BYTES } else { 0 },
+            modes_change: !path.is_native(KeyKind::Group) && !path.is_native(KeyKind::Election),
             observer: OnceLock::new(),
         }
     }
@@ -70,7 +72,7 @@ impl ZooKeeperQueue {
     fn observer(&self) -> &Arc<ReplicaTask<Observer>> {
         self.observer.get_or_init(|| {
             let Connection { closing, pacer, .. } = &*self.connection;
-            let observer = Observer::new(self.connection.clone(), self.reader.clone());
+            let observer = Observer::new(self.connection.clone(), self.reader.clone(), self.modes_change);
             Arc::new(ReplicaTask::new(observer, closing.clone(), pacer.clone()))
         })
     }

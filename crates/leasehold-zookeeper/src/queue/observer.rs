@@ -41,6 +41,8 @@ use crate::queue::reader::QueueReader;
 pub(crate) struct Observer {
     connection: Arc<Connection>,
     reader: Arc<QueueReader>,
+    /// `false` for a group or an election.
+    modes_change: bool,
     nodes: Mutex<Nodes>,
 }
 
@@ -48,7 +50,7 @@ pub(crate) struct Observer {
 struct Nodes {
     by_attempt: HashMap<AttemptId, Node>,
     last_stamp: u64,
-    /// The node of the previous event, if its data changed.
+    /// The node of the previous event, if its data changed and its mode can change.
     last_changed: Option<NodeName>,
     is_watched: bool,
     is_saturated: bool,
@@ -85,7 +87,12 @@ impl Nodes {
         node.listed()
     }
 
-    fn apply(&mut self, event: EventType, name: NodeName) -> Result<Option<EntryChange>, NeedsListing> {
+    fn apply(
+        &mut self,
+        event: EventType,
+        name: NodeName,
+        modes_change: bool,
+    ) -> Result<Option<EntryChange>, NeedsListing> {
         let was_changed = self.last_changed.take() == Some(name);
         let known = self.by_attempt.get(&name.attempt).copied();
         match (event, known) {
@@ -97,7 +104,7 @@ impl Nodes {
                 Ok(Some(EntryChange::Put(self.put(name, name.sequence.unsigned_abs().into()))))
             }
             (EventType::NodeDataChanged, Some(known)) => {
-                self.last_changed = Some(name);
+                self.last_changed = modes_change.then_some(name);
                 Ok(Some(EntryChange::Put(self.put(name, known.position))))
             }
             (EventType::NodeDeleted, Some(_)) if was_changed => Err(NeedsListing),
@@ -117,8 +124,8 @@ enum WatchState {
 }
 
 impl Observer {
-    pub(crate) fn new(connection: Arc<Connection>, reader: Arc<QueueReader>) -> Self {
-        Self { connection, reader, nodes: Mutex::default() }
+    pub(crate) fn new(connection: Arc<Connection>, reader: Arc<QueueReader>, modes_change: bool) -> Self {
+        Self { connection, reader, modes_change, nodes: Mutex::default() }
     }
 
     pub(crate) fn name_of(&self, attempt: AttemptId) -> Option<NodeName> {
@@ -192,7 +199,7 @@ impl Observer {
             return Ok(None);
         };
         match directory.layout.parse_name(child) {
-            Child::Entry(name) => self.nodes.lock().apply(event.event_type, name),
+            Child::Entry(name) => self.nodes.lock().apply(event.event_type, name, self.modes_change),
             Child::Ignored => Ok(None),
             Child::Foreign => Err(NeedsListing),
         }

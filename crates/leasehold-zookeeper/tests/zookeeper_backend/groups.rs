@@ -8,6 +8,7 @@ use leasehold_core::group::OwnedItem;
 use leasehold_core::observability::{Alert, Alerts};
 use leasehold_fixtures::servers::{ServerOptions, ZooKeeperServer};
 use leasehold_fixtures::{patient_builder, until};
+use leasehold_testkit::proxy::Proxy;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -18,13 +19,26 @@ use crate::fixture::*;
 async fn a_watcher_of_many_members_needs_few_requests() {
     const MEMBERS: usize = 100;
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
-    let connect = async || patient_builder(backend(&server.endpoint())).ttl(TTL).connect().await.unwrap();
-    let (group, watcher) = (connect().await.group("a"), connect().await);
+    let proxy = Proxy::start(&server.endpoint()).await;
+    let connect =
+        async |endpoint: String| patient_builder(backend(&endpoint)).ttl(TTL).connect().await.unwrap();
+    let (group, watcher) = (connect(server.endpoint()).await.group("a"), connect(proxy.endpoint()).await);
     let _members = join_all((0..MEMBERS).map(async |_| group.join("value").await.unwrap())).await;
     let mut stream = watcher.group("a").watch().unwrap();
     let mut wait_for =
         async |count| soon(async { while stream.next().await.unwrap().len() != count {} }).await;
     wait_for(MEMBERS).await;
+    // A member that publishes a value and then leaves causes no listing of the names.
+    until(async || {
+        let joiner = group.join("value").await.unwrap();
+        wait_for(MEMBERS + 1).await;
+        let before = proxy.counts().reply_bytes;
+        joiner.set_value("draining").await.unwrap();
+        joiner.release().await.unwrap();
+        wait_for(MEMBERS).await;
+        proxy.counts().reply_bytes - before < 20 * MEMBERS
+    })
+    .await;
     // The members' own session watches its entries meanwhile.
     until(async || {
         let (before, start) = (received(&server).await, Instant::now());
