@@ -44,7 +44,7 @@ pub(super) async fn a_contender_costs_the_waiters_of_a_mutex_nothing(fixture: Fi
 
 pub(super) async fn a_reader_costs_other_readers_nothing(fixture: Fixture) {
     let prepare = async |crowd: &Crowd| {
-        let read = async |node: Coordinator| node.rw_lock("a").read().await.expect("free");
+        let read = |node: Coordinator| async move { node.rw_lock("a").read().await.expect("free") };
         (crowd.outsider().await.rw_lock("a"), join_all(crowd.nodes().await.into_iter().map(read)).await)
     };
     assert_growth(&fixture, Growth::Constant, prepare, async |(lock, _), _| {
@@ -56,7 +56,7 @@ pub(super) async fn a_reader_costs_other_readers_nothing(fixture: Fixture) {
 pub(super) async fn a_permit_costs_other_holders_nothing(fixture: Fixture) {
     let semaphore = |node: Coordinator| node.semaphore("a", LARGE as u32 + 1);
     let prepare = async |crowd: &Crowd| {
-        let acquire = async |node| semaphore(node).acquire().await.expect("free");
+        let acquire = |node| async move { semaphore(node).acquire().await.expect("free") };
         (semaphore(crowd.outsider().await), join_all(crowd.nodes().await.into_iter().map(acquire)).await)
     };
     assert_growth(&fixture, Growth::Constant, prepare, async |(semaphore, _), _| {
@@ -153,7 +153,8 @@ pub(super) async fn a_round_of_a_double_barrier_is_at_most_quadratic(fixture: Fi
 pub(super) async fn a_listing_skips_other_names(fixture: Fixture) {
     let prepare = async |crowd: &Crowd| {
         let outsider = crowd.outsider().await;
-        let occupy = async |name: String| {
+        let outsider = &outsider;
+        let occupy = |name: String| async move {
             outsider.register(&name).write("").await.expect("written");
             outsider.mutex(&name).lock().await.expect("free")
         };

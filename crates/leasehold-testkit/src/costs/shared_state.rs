@@ -50,7 +50,7 @@ async fn visit_group(node: &Coordinator, round: usize) {
 
 pub(super) async fn a_join_costs_each_member_the_same(fixture: Fixture) {
     let prepare = async |crowd: &Crowd| {
-        let join = async |node: Coordinator| {
+        let join = |node: Coordinator| async move {
             let group = node.group("a");
             (group.join(large_value(0)).await.expect("joined"), follow(group.watch().expect("a valid name")))
         };

@@ -71,7 +71,7 @@ impl Setting {
 
 #[derive(clap::Parser)]
 pub(crate) enum Command {
-    Run(Options),
+    Run(Box<Options>),
     #[command(hide = true)]
     Relay {
         server: SocketAddr,
