@@ -43,8 +43,8 @@ pub enum Alert {
         /// The reason for the loss.
         reason: LossReason,
     },
-    /// The session has no room for all items of a [`Partition`](crate::Partition) member, so some
-    /// items have no owner. Raised when the first item is refused.
+    /// The session has no room for all items of a [`Partition`](crate::group::Partition) member, so
+    /// some items have no owner. Raised when the first item is refused.
     #[non_exhaustive]
     PartitionFull {
         /// The name of the group.
