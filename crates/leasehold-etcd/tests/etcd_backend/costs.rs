@@ -298,10 +298,12 @@ async fn a_free_read_lock_sends_no_events_to_settled_readers() {
     }
     let lock = coordinator(&server.endpoint()).await.rw_lock("a");
     let events = async || server.metrics().await.sum("etcd_debugging_mvcc_events_total");
+    // Each reader watches its session's key and its entry.
+    until(async || watchers(&server).await >= 2 * readers.len()).await;
     until(async || {
-        sleep(Duration::from_secs(1)).await;
         let before = events().await;
         lock.read().await.unwrap().release().await.unwrap();
+        // No event announces that the server has no further events to send.
         sleep(Duration::from_millis(300)).await;
         let sent = events().await - before;
         println!("{sent} events");

@@ -57,7 +57,7 @@ const SELECT_ENTRIES: &str = "SELECT concat_ws(' ', attempt, entry_order, versio
 const RIVAL_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// The queues per statement of a listing.
-const QUEUES_PAGE_SIZE: usize = 2_000;
+const QUEUES_PAGE_SIZE: usize = 500;
 
 /// The pause after a failed removal of a queue's expired entries.
 const SWEEP_PAUSE: Duration = Duration::from_secs(1);

@@ -205,3 +205,17 @@ async fn no_script_of_a_listing_visits_all_locks() {
         assert!(commands / scripts < most_commands, "{commands} commands in {scripts} scripts");
     }
 }
+
+#[tokio::test]
+async fn concurrent_requests_share_the_load_of_a_script() {
+    let server = server().await;
+    let session = open(&server.endpoint(), LONG_TTL).await;
+    // Redis 7 counts subcommands apart.
+    let loads = async || server.command_calls("script").await + server.command_calls("script|load").await;
+    for _ in 0..2 {
+        server.command(&["SCRIPT", "FLUSH"]).await;
+        let before = loads().await;
+        futures::future::try_join_all((0..32).map(|_| session.queues(KeyKind::Mutex, ""))).await.unwrap();
+        assert_eq!(loads().await - before, 1);
+    }
+}

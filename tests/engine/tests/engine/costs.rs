@@ -192,3 +192,17 @@ async fn a_stream_of_timed_waits_recovers_from_a_hiccup() {
     let outcomes = join_all((0..500).map(wait)).await;
     assert!(outcomes[100..].iter().all(|outcome| matches!(outcome, Ok(true))));
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_acquire_timeout_covers_the_wait_for_the_window_and_sends_nothing() {
+    let (service, [node]) = service_with_nodes().await;
+    let enqueues = inject(&service, Operation::Enqueue, Fault::Delay(secs(1)));
+    let burst: Vec<_> = (0..100).map(|index| spawn_lock(node.mutex(format!("{index}")))).collect();
+    wait_until_idle().await;
+    let start = Instant::now();
+    let error = node.mutex("one").try_lock_for(millis(300)).await.unwrap_err();
+    assert_eq!(error.kind(), leasehold::ErrorKind::Unavailable);
+    assert_about(start.elapsed(), millis(300));
+    assert!(join_all(burst).await.into_iter().all(|granted| granted.unwrap().is_ok()));
+    assert_eq!((enqueues.load(Ordering::SeqCst), entries(&service)), (100, 0));
+}
