@@ -20,7 +20,6 @@ use leasehold_core::backend::{
     BackendError, BackendErrorKind, DeleteOutcome, KeyKind, KeyPath, RegisterWrite, RegisterWriteOutcome,
     VersionedValue,
 };
-use tokio::time::{Instant, timeout_at};
 
 use crate::connection::Call;
 use crate::connection::replication::Receipt;
@@ -39,7 +38,7 @@ pub(crate) async fn read(
     const WHAT: &str = "read of a register";
     let name = store.keyspace.name(register);
     let key = store.keyspace.register_key(name);
-    let (connection, begun) = (&store.connection, Instant::now());
+    let connection = &store.connection;
     let fields = connection.read_hash_fields(WHAT, &key, &["version", "value", "unconfirmed"]).await?;
     let [mut version, mut value, unconfirmed] = <[_; 3]>::try_from(fields).map_err(|_| corrupt(WHAT))?;
     let is_tombstone = version.is_none() && value.is_none();
@@ -54,8 +53,7 @@ pub(crate) async fn read(
             keys: &keys,
             args: &args,
         };
-        let limit = connection.request_timeout().saturating_sub(begun.elapsed());
-        let (reply, receipt) = connection.run_with_receipt(limit, &call).await?;
+        let (reply, receipt) = connection.run_with_receipt(connection.request_timeout(), &call).await?;
         let mut fields = reply.into_iter();
         (version, value) = (fields.next(), fields.next());
         let kind = BackendErrorKind::Unavailable;
@@ -88,7 +86,7 @@ async fn confirm_write(
     version: &[u8],
 ) -> Result<(), BackendError> {
     receipt.wait(what, kind).await?;
-    mark_confirmed(store, what, receipt, name, version).await;
+    mark_confirmed(store, what, name, version).await;
     Ok(())
 }
 
@@ -102,24 +100,18 @@ async fn confirm_deletion(
     number: &[u8],
 ) -> Result<(), BackendError> {
     receipt.wait(what, kind).await?;
-    if mark_confirmed(store, what, receipt, name, number).await {
+    if mark_confirmed(store, what, name, number).await {
         return Ok(());
     }
     Err(BackendError::new(kind, format!("{what}: Redis did not remove the tombstone of {name} in time")))
 }
 
 /// Returns `true` if the server has recorded the confirmation of the change with `number`.
-async fn mark_confirmed(
-    store: &RedisStore,
-    what: &'static str,
-    receipt: &Receipt,
-    name: &str,
-    number: &[u8],
-) -> bool {
+async fn mark_confirmed(store: &RedisStore, what: &'static str, name: &str, number: &[u8]) -> bool {
     let (key, index) = (store.keyspace.register_key(name), store.keyspace.register_index());
     let (script, args) = (&scripts::MARK_CONFIRMED, &[name.as_bytes(), number]);
     let call = Call { what, idempotency: Idempotency::Idempotent, script, keys: &[&key, &index], args };
-    matches!(timeout_at(receipt.deadline, store.connection.run(&call)).await, Ok(Ok(_)))
+    store.connection.run(&call).await.is_ok()
 }
 
 fn foreign_key_error(what: &str, key: &str) -> BackendError {

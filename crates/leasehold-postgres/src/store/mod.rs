@@ -130,11 +130,10 @@ impl PostgresStore {
     }
 
     /// Removes a batch of the queue's expired entries. Returns `true` if there were any.
-    async fn sweep_queue(&self, queue: &KeyPath, deadline: Instant) -> Result<bool, BackendError> {
+    async fn sweep_queue(&self, queue: &KeyPath) -> Result<bool, BackendError> {
         let statement = sql!("SELECT leasehold.sweep_queue({}, {})", queue, self.batcher.hint(queue));
         let call = Call::read("removal of expired entries", statement);
-        Ok(Reply::new(call.what, self.requests.run_until(deadline, &call).await?.first(), 0)?.outcome()
-            == "t")
+        Ok(Reply::new(call.what, self.requests.run(&call).await?.first(), 0)?.outcome() == "t")
     }
 
     /// Works like [`Self::sweep_queue`], but returns `None` if the sweep fails or has just failed.
@@ -143,7 +142,7 @@ impl PostgresStore {
         if self.failed_sweeps.lock().contains_key(queue) {
             return None;
         }
-        let swept = self.sweep_queue(queue, self.requests.deadline()).await.ok();
+        let swept = self.sweep_queue(queue).await.ok();
         if swept.is_none() {
             self.failed_sweeps.lock().insert(queue.clone(), Instant::now());
         }
@@ -245,7 +244,8 @@ impl Store for PostgresStore {
     }
 
     async fn enqueue(&self, queue: &KeyPath, entry: &NewEntry) -> Result<EnqueueReply, BackendError> {
-        let (NewEntry { attempt, mode, value, only_if_free }, deadline) = (entry, self.requests.deadline());
+        let (NewEntry { attempt, mode, value, only_if_free }, mut deadline) =
+            (entry, self.requests.deadline());
         loop {
             let expression = sql!(
                 "leasehold.enqueue({}, {}, {}, {}, {}, {}, {})",
@@ -283,7 +283,10 @@ impl Store for PostgresStore {
                 "busy" => EnqueueReply::Busy,
                 "withdrawn" => EnqueueReply::Withdrawn,
                 "stale" => {
-                    self.sweep_queue(queue, deadline).await?;
+                    // Only progress restarts the timeout, so the loop ends.
+                    if self.sweep_queue(queue).await? {
+                        deadline = self.requests.deadline();
+                    }
                     continue;
                 }
                 _ => return Err(reply.corrupt()),

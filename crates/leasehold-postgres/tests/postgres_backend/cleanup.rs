@@ -1,9 +1,11 @@
 //! The removal of large sessions, and of sessions with rows that cannot be removed.
 
+use std::time::Duration;
+
 use futures_util::{StreamExt, stream};
-use leasehold_core::backend::AttemptIds;
+use leasehold_core::backend::{AttemptIds, EnqueueOutcome, NewEntry};
 use leasehold_core::{Coordinator, MutexGuard};
-use leasehold_fixtures::contract::{enqueue, lock, session_options};
+use leasehold_fixtures::contract::{enqueue, entry, lock, session_options};
 use leasehold_fixtures::servers::PostgresServer;
 use leasehold_testkit::proxy::Proxy;
 use leasehold_testkit::{TEST_TIMEOUT, soon};
@@ -131,4 +133,19 @@ async fn a_damaged_entry_blocks_only_its_own_session() {
     let repair = "CREATE OR REPLACE FUNCTION damaged() RETURNS trigger LANGUAGE plpgsql
         AS 'BEGIN RETURN OLD; END'";
     an_obstacle_blocks_only_its_own_session(damage, repair).await;
+}
+
+/// The try, the removal and the second try together take longer than the timeout.
+#[tokio::test]
+#[ignore = "needs a machine that is not overloaded"]
+async fn a_try_behind_a_dead_holder_has_a_timeout_per_request() {
+    let server = server_with(&[]).await;
+    let (proxy, dead) = (Proxy::start(&server.endpoint()).await, Dead::with_locks(&server, "a", 1).await);
+    let options = session_options(LONG_TTL, Duration::from_secs(8));
+    let session = connect(&proxy.endpoint()).open_session(options).await.unwrap();
+    expire(&Admin::of(&server).await, [&dead, &dead]).await;
+    proxy.delay(Duration::from_millis(1500));
+    let entry = NewEntry { only_if_free: true, ..entry(AttemptIds::new().unwrap().next()) };
+    let outcome = session.queue(&lock("a0")).enqueue(entry).await;
+    assert!(matches!(outcome, Ok(EnqueueOutcome::Placed { .. })), "{outcome:?}");
 }

@@ -174,15 +174,14 @@ impl Connection {
         self.run_script(limit, call, false).await.map(|(reply, _)| reply)
     }
 
-    /// Runs a script, and returns a receipt for its writes. `limit` covers the receipt's wait too.
+    /// Runs a script, and returns a receipt for its writes. Each gets the timeout `limit`.
     pub(crate) async fn run_with_receipt(
         &self,
         limit: Duration,
         call: &Call<'_>,
     ) -> Result<(Reply, Receipt), BackendError> {
-        let deadline = Instant::now() + limit;
         let (reply, connection) = self.run_script(limit, call, self.needs_replicas()).await?;
-        Ok((reply, Receipt { connection, deadline }))
+        Ok((reply, Receipt { connection, deadline: Instant::now() + limit }))
     }
 
     /// Returns `true` if Redis replicas must confirm grants and writes.

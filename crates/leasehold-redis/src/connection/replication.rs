@@ -55,7 +55,7 @@ struct Round {
 pub(crate) struct Receipt {
     /// `None` if no Redis replicas are required.
     pub(super) connection: Option<Arc<WaitConnection>>,
-    /// The end of the script's timeout.
+    /// The end of the wait's timeout.
     pub(crate) deadline: Instant,
 }
 

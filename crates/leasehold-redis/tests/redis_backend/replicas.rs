@@ -88,6 +88,17 @@ async fn a_failover_keeps_a_reported_grant_and_a_reported_write() {
 }
 
 #[tokio::test]
+#[ignore = "needs a machine that is not overloaded"]
+async fn a_write_and_its_confirmation_each_have_a_request_timeout() {
+    let pair = Pair::start().await;
+    let proxy = Proxy::start(&pair.primary.endpoint()).await;
+    let register = connect(&proxy.endpoint(), "replicas=1&ttl=10m&request_timeout=8s").await.register("r");
+    register.write("loads the scripts").await.unwrap();
+    proxy.delay(Duration::from_millis(2100));
+    register.write("v").await.unwrap();
+}
+
+#[tokio::test]
 async fn tries_fail_without_replicas_and_leave_nothing() {
     let server = server().await;
     let node = connect(&server.endpoint(), IMPATIENT).await;
