@@ -17,7 +17,7 @@ use crate::connection::txn_batcher::TxnBatcher;
 use crate::connection::{ClientSource, Connection};
 use crate::diagnostics;
 use crate::queue::key_pool::KeyPool;
-use crate::queue::keys::MAX_VALUE_BYTES;
+use crate::queue::keys::{Keyspace, MAX_VALUE_BYTES};
 use crate::session::key::SessionKey;
 use crate::session::{EtcdSession, Lease, SessionContext};
 
@@ -45,6 +45,7 @@ const FORMAT: u32 = 4;
 #[derive(Clone)]
 pub struct EtcdBackend {
     source: ClientSource,
+    root: String,
 }
 
 impl EtcdBackend {
@@ -59,7 +60,7 @@ impl EtcdBackend {
     /// - the user name is empty;
     /// - the TLS certificates or the key are invalid.
     pub fn new(config: EtcdConfig) -> Result<Self, BackendError> {
-        Ok(Self { source: ClientSource::new(config)? })
+        Ok(Self { source: ClientSource::new(config)?, root: String::new() })
     }
 
     /// Creates a backend from an existing client.
@@ -71,7 +72,21 @@ impl EtcdBackend {
     /// `with_auto_token_refresh`. A request timeout (`with_timeout`) also applies to renewals, so
     /// sessions expire if etcd takes longer to reply.
     pub fn from_client(client: Client) -> Self {
-        Self { source: ClientSource::from_client(client) }
+        Self { source: ClientSource::from_client(client), root: String::new() }
+    }
+
+    /// Puts `root` before every key, like the package `namespace` of etcd's Go client.
+    ///
+    /// The text is used verbatim, and no slash is added. With the root `/`, the keys of the
+    /// namespace `prod` begin with `/prod/`. The root also precedes the [paths of other
+    /// clients](leasehold_core::Coordinator::at).
+    #[must_use]
+    pub fn root(self, root: impl Into<String>) -> Self {
+        Self { root: root.into(), ..self }
+    }
+
+    fn keyspace(&self, options: &SessionOptions) -> Keyspace {
+        Keyspace { root: self.root.clone(), namespace: options.namespace.clone() }
     }
 }
 
@@ -82,7 +97,7 @@ impl fmt::Debug for EtcdBackend {
             ClientSource::Config(settings) => shown.field("config", &settings.config),
             ClientSource::Provided(..) => shown.field("client", &format_args!("of the application")),
         };
-        shown.finish()
+        shown.field("root", &self.root).finish()
     }
 }
 
@@ -117,22 +132,22 @@ impl LockBackend for EtcdBackend {
         };
         let opened = timeout(limit, async {
             let connection = Connection::open(self.source.clone(), limit, options.request_timeout).await?;
-            let connection = Arc::new(connection);
+            let (connection, keyspace) = (Arc::new(connection), self.keyspace(&options));
             let (lease, liveness) = Lease::grant(&connection, options.ttl, limit, clock).await?;
-            let key = match SessionKey::create(&connection, namespace, lease.id, limit).await {
+            let key = match SessionKey::create(&connection, &keyspace, lease.id, limit).await {
                 Ok(key) => key,
                 Err(refused) => {
                     // The lease has no keys, and expires if the revocation fails.
                     lease.revoke(&connection).await;
                     let remedy = format!(
-                        "the user needs to read and write the keys that begin with {}/",
-                        namespace.as_str()
+                        "the user needs to read and write the keys that begin with {}; the URL's option root sets their start",
+                        keyspace.own_key("")
                     );
                     return Err(refused.with_remedy(BackendErrorKind::PermissionDenied, &remedy));
                 }
             };
             let key_pool = KeyPool::new(lease.id.unsigned_abs());
-            let (batcher, namespace) = (TxnBatcher::new(connection.clone()), namespace.clone());
+            let batcher = TxnBatcher::new(connection.clone());
             Ok(SessionContext {
                 connection,
                 batcher,
@@ -140,7 +155,7 @@ impl LockBackend for EtcdBackend {
                 liveness,
                 key,
                 key_pool,
-                namespace,
+                keyspace,
                 replica_limit,
             })
         });

@@ -9,6 +9,7 @@
 //! # Keys
 //!
 //! All keys except registers are attached to a session's lease. Values are empty unless stated.
+//! A [root](EtcdBackend::root) precedes every key.
 //!
 //! - `<path>/<class><lease>-<number>`: an entry of the queue `<path>`. The value is the attempt,
 //!   the mode, a line feed and the entry's value. The class is empty for an exclusive entry, `s-`

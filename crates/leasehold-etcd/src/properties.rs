@@ -35,7 +35,7 @@ fn entry_value(bytes: &[u8]) -> bool {
 /// Checks a key from the listing of all queues of a kind.
 fn listed_key(bytes: &[u8]) -> bool {
     let (namespace, kind) = (Namespace::default(), KeyKind::Mutex);
-    let Some(path) = keys::queue_of(&namespace, kind, bytes) else { return false };
+    let Some(path) = keys::queue_of(&keys::Keyspace::default(), kind, bytes) else { return false };
     let prefix = keys::entry_prefix(&path);
     assert!(bytes.starts_with(prefix.as_bytes()), "{path}");
     assert!(prefix.starts_with(&KeyPath::prefix(&namespace, kind)));
@@ -108,7 +108,7 @@ mod tests {
             for foreign in [keys::entry_key(&keys::entry_prefix(&other), slot), format!("{}{slot}", keys::tombstone_prefix(&queue))] {
                 prop_assert_eq!(keys::slot_of(&prefix, foreign.as_bytes()), None);
             }
-            prop_assert_eq!(keys::queue_of(&namespace, KeyKind::Mutex, key.as_bytes()), Some(queue));
+            prop_assert_eq!(keys::queue_of(&keys::Keyspace::default(), KeyKind::Mutex, key.as_bytes()), Some(queue));
         }
 
         #[test]

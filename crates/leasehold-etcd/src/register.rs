@@ -25,7 +25,7 @@ use crate::connection::Connection;
 use crate::connection::txn_batcher::TxnOutcome;
 use crate::error::{Idempotency, corrupt};
 use crate::queue::head_notify::notification::created_at;
-use crate::queue::keys::{self, Layout, MAX_VALUE_BYTES};
+use crate::queue::keys::{self, Keyspace, Layout, MAX_VALUE_BYTES};
 use crate::queue::{EntryKey, find_entry, locate_entry};
 use crate::session::SessionContext;
 
@@ -34,15 +34,12 @@ const WRITE: &str = "write of a register";
 /// The widths of the first ranges in a listing of records: 1/256 and 1/16 of all hashes.
 const HASH_RANGE_WIDTHS: [u32; 2] = [1 << 24, 1 << 28];
 
-pub(crate) async fn read(
-    connection: &Connection,
-    register: &KeyPath,
-) -> Result<Option<VersionedValue>, BackendError> {
+pub(crate) async fn read(connection: &Connection, key: &str) -> Result<Option<VersionedValue>, BackendError> {
     const WHAT: &str = "read of a register";
     let response = connection
         .call(WHAT, Idempotency::ReadOnly, |server| {
             let mut kv = server.kv.clone();
-            async move { kv.get(register.as_str(), None).await }
+            async move { kv.get(key, None).await }
         })
         .await?;
     let Some(kv) = response.kvs().first() else { return Ok(None) };
@@ -68,7 +65,7 @@ async fn write_if_held(
     write: &RegisterWrite,
     held: &HeldEntry,
 ) -> Result<RegisterWriteOutcome, BackendError> {
-    let (layout, since) = (Layout::of(&context.namespace, &held.queue), Instant::now());
+    let (layout, since) = (Layout::of(&context.keyspace, &held.queue), Instant::now());
     // A foreign layout stores no mode, and all its entries are exclusive.
     if layout.is_foreign() && held.mode != Mode::Exclusive {
         return Ok(RegisterWriteOutcome::NotHeld);
@@ -117,7 +114,7 @@ async fn send(
     mut conditions: Vec<Compare>,
     otherwise: Vec<TxnOp>,
 ) -> Result<TxnOutcome, BackendError> {
-    let key = register.as_str();
+    let key = &*context.keyspace.key(register);
     match write.if_version {
         None => {}
         Some(0) => conditions.push(Compare::create_revision(key, CompareOp::Equal, 0)),
@@ -150,7 +147,7 @@ pub(crate) async fn delete(
     const WHAT: &str = "deletion of a register";
     check_deletable(register)?;
     context.liveness.check_alive(WHAT)?;
-    let key = register.as_str();
+    let key = &*context.keyspace.key(register);
     let (conditions, then) = (vec![exists_with_version(key, version)], vec![TxnOp::delete(key, None)]);
     let response = context.txn(WHAT, None, conditions, then, Vec::new()).await?;
     Ok(if response.succeeded { DeleteOutcome::Deleted } else { DeleteOutcome::VersionDiffers })
@@ -158,13 +155,14 @@ pub(crate) async fn delete(
 
 /// Reads a page for [`scan_registers`](leasehold_core::backend::scan_registers).
 pub(crate) async fn read_keys(
-    context: &SessionContext,
+    connection: &Connection,
+    keyspace: &Keyspace,
     kind: KeyKind,
     after: Vec<u8>,
     limit: usize,
 ) -> Result<Vec<Vec<u8>>, BackendError> {
     const WHAT: &str = "listing of registers";
-    let prefix = KeyPath::prefix(&context.namespace, kind);
+    let prefix = keyspace.prefix(kind);
     let hash = leading_hash(&after).filter(|_| kind == KeyKind::Once);
     let ends = HASH_RANGE_WIDTHS.into_iter().filter_map(|width| hash?.checked_add(width));
     let mut ends: Vec<_> = ends.map(|end| format!("{prefix}{end:08x}")).collect();
@@ -173,8 +171,7 @@ pub(crate) async fn read_keys(
     for end in ends {
         let missing = i64::try_from(limit - found.len()).unwrap_or(i64::MAX);
         let options = GetOptions::new().with_range(end.as_str()).with_limit(missing).with_keys_only();
-        let response = context
-            .connection
+        let response = connection
             .call(WHAT, Idempotency::ReadOnly, |server| {
                 let (mut kv, from, options) = (server.kv.clone(), from.clone(), options.clone());
                 async move { kv.get(from, Some(options)).await }

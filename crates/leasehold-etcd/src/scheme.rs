@@ -8,6 +8,8 @@ use crate::backend::EtcdBackend;
 use crate::config::EtcdConfig;
 
 /// The URL scheme `etcd://USER:PASSWORD@HOST:PORT,HOST:PORT`. The feature `tls` adds `etcds`.
+///
+/// The option `root` sets the [start of all keys](EtcdBackend::root).
 #[derive(Debug, Clone, Copy, Default)]
 pub struct EtcdScheme;
 
@@ -29,6 +31,6 @@ impl Scheme for EtcdScheme {
         if url.scheme() == "etcds" {
             config = config.tls(leasehold_tls::Tls::from_url(url)?);
         }
-        Ok(Arc::new(EtcdBackend::new(config)?))
+        Ok(Arc::new(EtcdBackend::new(config)?.root(url.take_option("root").unwrap_or_default())))
     }
 }

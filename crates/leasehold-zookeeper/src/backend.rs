@@ -53,6 +53,8 @@ const FORMAT: u32 = 2;
 pub struct ZooKeeperBackend {
     source: ClientSource,
     tick: Option<Duration>,
+    /// See [`Capabilities::has_ambiguous_root`].
+    pub(crate) has_ambiguous_root: bool,
 }
 
 #[derive(Clone)]
@@ -65,10 +67,14 @@ impl ZooKeeperBackend {
     /// Creates a backend from a configuration. Performs no I/O.
     ///
     /// # Errors
-    /// `InvalidConfig` if a host, the chroot, a user, the tick, a TLS certificate or the TLS key is
+    /// `InvalidConfig` if a host, the root, a user, the tick, a TLS certificate or the TLS key is
     /// invalid, or if a TLS server name is set.
     pub fn new(config: ZooKeeperConfig) -> Result<Self, BackendError> {
-        Ok(Self { tick: config.tick, source: ClientSource::Config(Box::new(Ensemble::new(config)?)) })
+        Ok(Self {
+            tick: config.tick,
+            source: ClientSource::Config(Box::new(Ensemble::new(config)?)),
+            has_ambiguous_root: false,
+        })
     }
 
     /// Creates a backend from an existing, connected client.
@@ -83,7 +89,7 @@ impl ZooKeeperBackend {
     /// Opening a session takes about a [tick](ZooKeeperConfig::tick), to prove that the client's
     /// session is alive. Opening fails after the client's session has ended.
     pub fn from_client(client: Client) -> Self {
-        Self { source: ClientSource::Provided(client), tick: None }
+        Self { source: ClientSource::Provided(client), tick: None, has_ambiguous_root: false }
     }
 
     /// Sets the assumed `tickTime` of the servers. See [`ZooKeeperConfig::tick`].
@@ -205,10 +211,12 @@ async fn create_namespace(
 ) -> Result<(), BackendError> {
     let path = format!("/{}", namespace.as_str());
     let refused = |error| match error {
-        Error::NoNode => connection::missing_chroot_error(),
+        Error::NoNode => connection::missing_root_error(client),
         error => {
-            let remedy =
-                format!("the user needs all rights at {path}, or at the node above it if it is missing");
+            let remedy = format!(
+                "the user needs all rights at {}, or at the node above it if it is missing",
+                connection::full_path(client, &path)
+            );
             error::backend_error(OPENING, Idempotency::ReadOnly, error)
                 .with_remedy(BackendErrorKind::PermissionDenied, &remedy)
         }
@@ -267,7 +275,7 @@ impl LockBackend for ZooKeeperBackend {
     fn endpoint(&self) -> String {
         match &self.source {
             ClientSource::Config(ensemble) => {
-                format!("{}{}", ensemble.endpoints, ensemble.config.chroot.as_deref().unwrap_or_default())
+                format!("{}{}", ensemble.endpoints, ensemble.config.root.as_deref().unwrap_or_default())
             }
             ClientSource::Provided(client) => {
                 format!("session {} of the application's client", client.session_id())
@@ -279,6 +287,7 @@ impl LockBackend for ZooKeeperBackend {
         // The minimum TTL is two ticks, but the tick is unknown before connecting.
         let mut capabilities = Capabilities::full(Duration::ZERO, MAX_VALUE_BYTES);
         capabilities.client_layouts = layout::SUPPORTED_LAYOUTS;
+        capabilities.has_ambiguous_root = self.has_ambiguous_root;
         capabilities
     }
 

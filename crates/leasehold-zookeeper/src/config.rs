@@ -20,7 +20,7 @@ const MAX_ASSUMED_TICK: Duration = Duration::from_secs(3);
 /// # use std::time::Duration;
 /// use leasehold::zookeeper::ZooKeeperConfig;
 /// let config = ZooKeeperConfig::new(["zk1:2181", "zk2:2181", "zk3:2181"])
-///     .chroot("/apps")
+///     .root("/apps")
 ///     .digest("locks", "secret")
 ///     .tick(Duration::from_secs(2));
 /// assert!(!format!("{config:?}").contains("secret"));
@@ -29,7 +29,7 @@ const MAX_ASSUMED_TICK: Duration = Duration::from_secs(3);
 pub struct ZooKeeperConfig {
     pub(crate) hosts: Vec<String>,
     pub(crate) resolver: Resolver,
-    pub(crate) chroot: Option<String>,
+    pub(crate) root: Option<String>,
     pub(crate) login: Option<Login>,
     pub(crate) sharing: Sharing,
     pub(crate) tick: Option<Duration>,
@@ -69,7 +69,7 @@ impl ZooKeeperConfig {
         Self {
             hosts: hosts.into_iter().map(Into::into).collect(),
             resolver: Resolver::system(),
-            chroot: None,
+            root: None,
             login: None,
             sharing: Sharing::With(Vec::new()),
             tick: None,
@@ -85,10 +85,11 @@ impl ZooKeeperConfig {
         self
     }
 
-    /// Stores all nodes below `path`, which must already exist.
+    /// Stores all nodes below `path`, which must already exist: ZooKeeper's *chroot*. The root
+    /// also precedes the [paths of other clients](leasehold_core::Coordinator::at).
     #[must_use]
-    pub fn chroot(mut self, path: impl Into<String>) -> Self {
-        self.chroot = Some(path.into());
+    pub fn root(mut self, path: impl Into<String>) -> Self {
+        self.root = Some(path.into()).filter(|path| path != "/");
         self
     }
 
@@ -169,12 +170,14 @@ impl ZooKeeperConfig {
         if self.hosts.is_empty() {
             return bad("a ZooKeeper ensemble needs at least one host".into());
         }
-        if let Some(chroot) = &self.chroot {
-            let sound = chroot.strip_prefix('/').is_some_and(|path| {
+        if let Some(root) = &self.root {
+            let sound = root.strip_prefix('/').is_some_and(|path| {
                 path.split('/').all(|s| !["", ".", ".."].contains(&s)) && !path.contains(['\0', ','])
             });
             if !sound {
-                return bad(format!("{chroot:?} is not a chroot: expected an absolute path like /apps"));
+                return bad(format!(
+                    "{root:?} is not a root: expected an absolute path like /apps, without a final slash"
+                ));
             }
         }
         if let Some(login) = &self.login {
@@ -222,7 +225,7 @@ impl fmt::Debug for ZooKeeperConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ZooKeeperConfig")
             .field("hosts", &self.hosts)
-            .field("chroot", &self.chroot)
+            .field("root", &self.root)
             .field("login", &self.login.as_ref().map(|login| (login.method, &login.user)))
             .field("sharing", &self.sharing)
             .field("tick", &self.tick)
@@ -246,15 +249,15 @@ mod tests {
             assert_eq!(check(ZooKeeperConfig::new([host])), Err(BackendErrorKind::InvalidConfig), "{host}");
         }
         assert!(ZooKeeperConfig::new(Vec::<String>::new()).validate().is_err());
-        for chroot in ["/a", "/a/b"] {
-            assert_eq!(check(ZooKeeperConfig::new(["a"]).chroot(chroot)), Ok(()), "{chroot}");
+        for root in ["/", "/a", "/a/b"] {
+            assert_eq!(check(ZooKeeperConfig::new(["a"]).root(root)), Ok(()), "{root}");
         }
-        for chroot in ["", "a", "/", "/a/", "//a", "/a/../b", "/."] {
-            assert!(ZooKeeperConfig::new(["a"]).chroot(chroot).validate().is_err(), "{chroot}");
+        for root in ["", "a", "/a/", "//a", "/a/../b", "/."] {
+            assert!(ZooKeeperConfig::new(["a"]).root(root).validate().is_err(), "{root}");
         }
         assert!(ZooKeeperConfig::new(["a"]).digest("a:b", "c").validate().is_err());
         assert!(ZooKeeperConfig::new(["a"]).tick(Duration::ZERO).validate().is_err());
-        let config = ZooKeeperConfig::new(["a:1", "b"]).chroot("/c").digest("u", "hidden");
+        let config = ZooKeeperConfig::new(["a:1", "b"]).root("/c").digest("u", "hidden");
         #[cfg(feature = "sasl")]
         for bad in ["", "a\"b", "a,b", "a\\"] {
             assert!(ZooKeeperConfig::new(["a"]).sasl(bad, "c").validate().is_err(), "{bad}");

@@ -10,6 +10,8 @@ use crate::config::{ZooKeeperConfig, invalid};
 /// The URL scheme `zookeeper://USER:PASSWORD@HOST:PORT,HOST:PORT?tick=2s`. The feature `tls` adds
 /// `zookeepers`.
 ///
+/// - `root` is the [chroot](ZooKeeperConfig::root). The URL's path is the namespace, and no chroot.
+///   So a URL with a path needs this option for the locks of other clients, at least as `root=/`.
 /// - `tick` is the ensemble's `tickTime`.
 /// - `auth=sasl` uses SASL instead of the digest scheme (feature `sasl`).
 /// - `share=SCHEME:ID` gives another user access to new nodes, and can be repeated.
@@ -60,6 +62,9 @@ impl Scheme for ZooKeeperScheme {
         if let Some(tick) = url.take_duration("tick")? {
             config = config.tick(tick);
         }
-        Ok(Arc::new(ZooKeeperBackend::new(config)?))
+        let root = url.take_option("root");
+        let mut backend = ZooKeeperBackend::new(config.root(root.as_deref().unwrap_or("/")))?;
+        backend.has_ambiguous_root = root.is_none() && url.namespace()?.is_some();
+        Ok(Arc::new(backend))
     }
 }

@@ -29,6 +29,8 @@ use crate::connector::Connector;
 /// * All services: `ttl=15s`, `connect_timeout=5s`, `request_timeout=5s`, `epoch=0`.
 /// * SQLite: `namespace=leasehold`, `include_children=false`; see [`sqlite`](crate::sqlite).
 /// * Kubernetes: `kubeconfig` and `context`, with the defaults of `kubectl`.
+/// * etcd and ZooKeeper: no `root`. A [root](crate::guide::migrating#roots) is etcd's key prefix or
+///   ZooKeeper's chroot. `etcd://HOST/prod?root=/` uses the keys that begin with `/prod/`.
 /// * ZooKeeper: `tick=2s`, the ensemble's `tickTime`.
 /// * Redis: `accept_eviction=false`. Set `true` to accept a server that may evict lock keys.
 /// * Redis: `replicas=0`. With `replicas=N`, a grant or a register write is reported only when N

@@ -50,6 +50,15 @@ impl ForeignPath {
 
     fn resource_with_layout(&self, layout: ForeignQueueLayout) -> Result<Resource, Error> {
         let Self { coordinator, path, .. } = self;
+        if coordinator.capabilities().has_ambiguous_root {
+            let own = coordinator.namespace().as_str();
+            let detail = format!(
+                "the URL's path /{own} is a namespace to leasehold, but a chroot to other clients; \
+                 write HOSTS?root=/{own} for the node /{own}{path}, or HOSTS/{own}?root=/ for the node {path}"
+            );
+            let error = Error::new(ErrorKind::InvalidConfig, OPERATION, detail);
+            return Err(error.with_name(path.clone()).with_backend(coordinator.backend_name()));
+        }
         let key = KeyPath::verbatim(coordinator.namespace(), layout, path).map_err(|cause| {
             let error = Error::new(ErrorKind::InvalidName, OPERATION, cause.to_string());
             error.with_name(path.clone()).with_backend(coordinator.backend_name()).with_source(cause)
@@ -61,8 +70,10 @@ impl ForeignPath {
 impl Coordinator {
     /// Returns a path in another client's layout, to share a lock with programs using that client.
     ///
-    /// The path is used verbatim, without the namespace. This method sends no request. An invalid
-    /// path or unsupported layout is reported when you create a recipe.
+    /// The path is used verbatim, after the URL's `root` and without the namespace. This method
+    /// sends no request. An invalid path or unsupported layout is reported when you create a
+    /// recipe. So is a ZooKeeper URL with a path and without `root`
+    /// ([`InvalidConfig`](ErrorKind::InvalidConfig)).
     ///
     /// [`Capabilities::client_layouts`](crate::backend::Capabilities::client_layouts) lists the
     /// supported layouts.

@@ -162,6 +162,9 @@ pub struct Capabilities {
     /// The supported layouts of third-party clients. See
     /// [`Coordinator::at`](crate::Coordinator::at).
     pub client_layouts: &'static [(ClientLayout, KeyKind)],
+    /// `true` if the URL has a path that third-party clients would take for their root, and does
+    /// not name the root. Their locks are then refused, because two nodes may be meant.
+    pub has_ambiguous_root: bool,
 }
 
 impl Capabilities {
@@ -178,6 +181,7 @@ impl Capabilities {
             max_value_bytes,
             max_concurrent_requests: 1024,
             client_layouts: &[],
+            has_ambiguous_root: false,
         }
     }
 

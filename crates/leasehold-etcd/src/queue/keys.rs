@@ -21,6 +21,8 @@
 //! a key after each attempt, and two tasks of the same session exclude each other. These keys are
 //! not reused, so each acquisition makes the lock more expensive until compaction.
 
+use std::fmt::Display;
+
 use etcd_client::{Compare, CompareOp, KeyValue};
 use leasehold_core::backend::{AttemptId, KeyKind, KeyPath, Mode, Namespace};
 
@@ -29,6 +31,31 @@ use crate::queue::key_pool::KeySlot;
 
 /// etcd's default request limit of 1.5 MiB, minus room for the rest of the request.
 pub(crate) const MAX_VALUE_BYTES: usize = 1_500_000;
+
+/// The place of a session's keys.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Keyspace {
+    /// The verbatim start of every key, also in a foreign layout.
+    pub(crate) root: String,
+    pub(crate) namespace: Namespace,
+}
+
+impl Keyspace {
+    /// Returns the key of a path.
+    pub(crate) fn key(&self, path: impl Display) -> String {
+        format!("{}{path}", self.root)
+    }
+
+    /// Returns the key of a path that is relative to the namespace.
+    pub(crate) fn own_key(&self, path: impl Display) -> String {
+        self.key(format_args!("{}/{path}", self.namespace.as_str()))
+    }
+
+    /// Returns the prefix of all keys of a kind.
+    pub(crate) fn prefix(&self, kind: KeyKind) -> String {
+        self.key(KeyPath::prefix(&self.namespace, kind))
+    }
+}
 
 pub(crate) fn entry_prefix(queue: &KeyPath) -> String {
     format!("{queue}/")
@@ -44,11 +71,6 @@ pub(crate) fn tombstone_prefix(queue: &KeyPath) -> String {
     format!("{queue}!")
 }
 
-/// Returns the tombstone prefix shared by all queues in foreign layouts.
-pub(crate) fn foreign_tombstone_prefix(namespace: &Namespace) -> String {
-    format!("{}/!withdrawn/", namespace.as_str())
-}
-
 /// Returns the key of a queue's flag, given the tombstone prefix.
 pub(crate) fn notify_flag_key(tombstones: &str) -> String {
     format!("{tombstones}notify")
@@ -60,8 +82,8 @@ pub(crate) fn notification_key(tombstones: &str, nonce: u64) -> String {
 }
 
 /// Returns the key of a session. `!` keeps it apart from every [`KeyPath`].
-pub(crate) fn session_key(namespace: &Namespace, lease: i64) -> String {
-    format!("{}/!sessions/{lease:x}", namespace.as_str())
+pub(crate) fn session_key(keyspace: &Keyspace, lease: i64) -> String {
+    keyspace.own_key(format_args!("!sessions/{lease:x}"))
 }
 
 /// Returns the exclusive end of the key range under `prefix`, which ends with a slash.
@@ -77,10 +99,10 @@ pub(crate) fn slot_of(prefix: &str, key: &[u8]) -> Option<KeySlot> {
 }
 
 /// Returns the queue of this kind that contains `key`, if any.
-pub(crate) fn queue_of(namespace: &Namespace, kind: KeyKind, key: &[u8]) -> Option<KeyPath> {
-    let rest = key.strip_prefix(KeyPath::prefix(namespace, kind).as_bytes())?;
+pub(crate) fn queue_of(keyspace: &Keyspace, kind: KeyKind, key: &[u8]) -> Option<KeyPath> {
+    let rest = key.strip_prefix(keyspace.prefix(kind).as_bytes())?;
     let (name, _) = std::str::from_utf8(rest).ok()?.split_once('/')?;
-    KeyPath::from_listing(namespace, kind, name)
+    KeyPath::from_listing(&keyspace.namespace, kind, name)
 }
 
 /// Encodes the stored value of an entry.
@@ -140,12 +162,12 @@ pub(crate) struct Layout {
 }
 
 impl Layout {
-    pub(crate) fn of(namespace: &Namespace, queue: &KeyPath) -> Self {
+    pub(crate) fn of(keyspace: &Keyspace, queue: &KeyPath) -> Self {
         let is_foreign = queue.foreign_layout().is_some();
         // An attempt belongs to a single queue, so queues can share a tombstone prefix.
         let tombstones =
-            if is_foreign { foreign_tombstone_prefix(namespace) } else { tombstone_prefix(queue) };
-        Self { prefix: entry_prefix(queue), tombstone_prefix: tombstones, is_foreign }
+            if is_foreign { keyspace.own_key("!withdrawn/") } else { keyspace.key(tombstone_prefix(queue)) };
+        Self { prefix: keyspace.key(entry_prefix(queue)), tombstone_prefix: tombstones, is_foreign }
     }
 
     pub(crate) fn is_foreign(&self) -> bool {
@@ -294,7 +316,7 @@ mod tests {
     fn foreign_layout(path: &str) -> Layout {
         let (namespace, layout) =
             (Namespace::default(), ForeignQueueLayout::new(ClientLayout::EtcdV3, KeyKind::Mutex));
-        Layout::of(&namespace, &KeyPath::verbatim(&namespace, layout, path).unwrap())
+        Layout::of(&Keyspace::default(), &KeyPath::verbatim(&namespace, layout, path).unwrap())
     }
 
     #[test]

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use etcd_client::{Compare, Txn, TxnOp};
-use leasehold_core::backend::{BackendError, BackendErrorKind, LivenessCell, LossReason, Namespace};
+use leasehold_core::backend::{BackendError, BackendErrorKind, LivenessCell, LossReason};
 
 use super::key::SessionKey;
 use super::lease::Lease;
 use crate::connection::Connection;
 use crate::connection::txn_batcher::{TxnBatcher, TxnOutcome};
 use crate::queue::key_pool::KeyPool;
+use crate::queue::keys::Keyspace;
 
 /// The state shared by a session's queues.
 pub(crate) struct SessionContext {
@@ -19,7 +20,7 @@ pub(crate) struct SessionContext {
     pub(crate) liveness: Arc<LivenessCell>,
     pub(crate) key: SessionKey,
     pub(crate) key_pool: KeyPool,
-    pub(crate) namespace: Namespace,
+    pub(crate) keyspace: Keyspace,
     /// The maximum queue length for using a replica, per entry of this session.
     pub(crate) replica_limit: usize,
 }

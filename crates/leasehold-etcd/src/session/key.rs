@@ -10,12 +10,12 @@ use std::time::Duration;
 use etcd_client::{
     Compare, CompareOp, Error, GetOptions, GetResponse, KeyValue, PutOptions, Txn, TxnOp, TxnOpResponse,
 };
-use leasehold_core::backend::{BackendError, Namespace};
+use leasehold_core::backend::BackendError;
 
 use crate::connection::Connection;
 use crate::connection::endpoint::ServerConnection;
 use crate::error::corrupt;
-use crate::queue::keys;
+use crate::queue::keys::{self, Keyspace};
 
 #[derive(Clone)]
 pub(crate) struct SessionKey {
@@ -27,12 +27,12 @@ impl SessionKey {
     /// Creates the key of a lease that was just granted.
     pub(crate) async fn create(
         connection: &Connection,
-        namespace: &Namespace,
+        keyspace: &Keyspace,
         lease: i64,
         limit: Duration,
     ) -> Result<Self, BackendError> {
         const WHAT: &str = "opening of a session";
-        let key = keys::session_key(namespace, lease);
+        let key = keys::session_key(keyspace, lease);
         // The condition makes retries idempotent.
         let txn = Txn::new()
             .when([Compare::create_revision(key.as_str(), CompareOp::Equal, 0)])

@@ -100,7 +100,7 @@ impl Session for EtcdSession {
     }
 
     fn queue(&self, path: &KeyPath) -> Arc<dyn Queue> {
-        let layout = || Layout::of(&self.context.namespace, path);
+        let layout = || Layout::of(&self.context.keyspace, path);
         let replica_task = self.queues.get_or_insert_with(path, || {
             self.replica_context.queue(layout(), path.is_native(KeyKind::Group))
         });
@@ -111,14 +111,14 @@ impl Session for EtcdSession {
     }
 
     async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<KeyPath>, BackendError> {
-        let namespace = &self.context.namespace;
-        let prefix = KeyPath::prefix(namespace, kind) + prefix;
+        let keyspace = &self.context.keyspace;
+        let prefix = keyspace.prefix(kind) + prefix;
         let listing = listing::list(&self.context.connection, "listing of queues", &prefix).await?;
         let mut paths: Vec<KeyPath> = Vec::new();
         for kv in &listing.kvs {
-            if let Some(path) = keys::queue_of(namespace, kind, kv.key())
+            if let Some(path) = keys::queue_of(keyspace, kind, kv.key())
                 && paths.last() != Some(&path)
-                && Layout::of(namespace, &path).read(kv).is_some()
+                && Layout::of(keyspace, &path).read(kv).is_some()
             {
                 paths.push(path);
             }
@@ -134,7 +134,7 @@ impl Session for EtcdSession {
     }
 
     async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
-        register::read(&self.context.connection, register).await
+        register::read(&self.context.connection, &self.context.keyspace.key(register)).await
     }
 
     async fn write(
@@ -156,14 +156,17 @@ impl Session for EtcdSession {
         after: &str,
         count: usize,
     ) -> Result<Vec<KeyPath>, BackendError> {
-        let read_keys = |after, limit| register::read_keys(&self.context, kind, after, limit);
-        scan_registers(&self.context.namespace, kind, after, count, read_keys).await
+        let read_keys = |after, limit| {
+            register::read_keys(&self.context.connection, &self.context.keyspace, kind, after, limit)
+        };
+        scan_registers(&self.context.keyspace.namespace, kind, after, count, read_keys).await
     }
 
     async fn register_changed(&self, register: &KeyPath, seen: u64) -> Result<(), BackendError> {
         let _listening = self.context.connection.register_listener();
-        let replica_task =
-            self.registers.get_or_insert_with(register, || self.replica_context.register(register.as_str()));
+        let replica_task = self.registers.get_or_insert_with(register, || {
+            self.replica_context.register(&self.context.keyspace.key(register))
+        });
         replica_task.handle().changed(seen).await.map(drop)
     }
 

@@ -34,8 +34,9 @@ const WHAT: &str = "listing of the session's entries";
 const MAX_CONCURRENT_READS: usize = 64;
 
 pub(crate) async fn list(context: &SessionContext) -> Result<Vec<OwnEntry>, BackendError> {
-    let SessionContext { connection, lease, namespace, key_pool, .. } = context;
-    let key_of = |own: &PlacedEntry| keys::entry_key(&keys::entry_prefix(&own.entry.queue), own.slot);
+    let SessionContext { connection, lease, keyspace, key_pool, .. } = context;
+    let key_of =
+        |own: &PlacedEntry| keyspace.key(keys::entry_key(&keys::entry_prefix(&own.entry.queue), own.slot));
     let mut placed: HashMap<_, _> = key_pool.placed().into_iter().map(|own| (key_of(&own), own)).collect();
     let attached = connection.call(WHAT, Idempotency::ReadOnly, |server| {
         let mut leases = server.lease.clone();
@@ -57,10 +58,12 @@ pub(crate) async fn list(context: &SessionContext) -> Result<Vec<OwnEntry>, Back
     }
     let (mut entries, mut reads) = (Vec::with_capacity(placed.len()), Vec::new());
     for key in attached.keys().iter().filter_map(|key| std::str::from_utf8(key).ok()) {
-        let Some((path, name)) = key.rsplit_once('/') else { continue };
+        let Some((path, name)) = key.strip_prefix(&keyspace.root).and_then(|key| key.rsplit_once('/')) else {
+            continue;
+        };
         if let Some(own) = placed.remove(key).filter(|own| own.is_verified) {
             entries.push(own.entry);
-        } else if let Some(queue) = KeyPath::parse_queue(namespace, path) {
+        } else if let Some(queue) = KeyPath::parse_queue(&keyspace.namespace, path) {
             reads.push(read_native_entry(context, queue, key));
         } else {
             entries.extend(parse_foreign_entry(context, path, name));
@@ -76,13 +79,13 @@ pub(crate) async fn list(context: &SessionContext) -> Result<Vec<OwnEntry>, Back
 
 /// Finds the session's native entries by reading all entries of the namespace.
 async fn list_namespace(context: &SessionContext) -> Result<Vec<OwnEntry>, BackendError> {
-    let SessionContext { connection, lease, namespace, .. } = context;
+    let SessionContext { connection, lease, keyspace, .. } = context;
     let mut entries = Vec::new();
     for kind in KeyKind::QUEUES {
-        let listing = listing::list(connection, WHAT, &KeyPath::prefix(namespace, kind)).await?;
+        let listing = listing::list(connection, WHAT, &keyspace.prefix(kind)).await?;
         entries.extend(listing.kvs.iter().filter(|kv| kv.lease() == lease.id).filter_map(|kv| {
-            let queue = keys::queue_of(namespace, kind, kv.key())?;
-            Some(OwnEntry { attempt: Layout::of(namespace, &queue).attempt_of(kv)?, queue })
+            let queue = keys::queue_of(keyspace, kind, kv.key())?;
+            Some(OwnEntry { attempt: Layout::of(keyspace, &queue).attempt_of(kv)?, queue })
         }));
     }
     Ok(entries)
@@ -97,7 +100,7 @@ async fn read_native_entry(
         let mut kv = server.kv.clone();
         async move { kv.get(key, None).await }
     });
-    let layout = Layout::of(&context.namespace, &queue);
+    let layout = Layout::of(&context.keyspace, &queue);
     let attempt = read.await?.kvs().first().and_then(|kv| layout.attempt_of(kv));
     Ok(attempt.map(|attempt| OwnEntry { queue, attempt }))
 }
@@ -106,6 +109,6 @@ async fn read_native_entry(
 fn parse_foreign_entry(context: &SessionContext, path: &str, name: &str) -> Option<OwnEntry> {
     // Locks and elections have the same keys.
     let layout = ForeignQueueLayout::new(ClientLayout::EtcdV3, KeyKind::Mutex);
-    let queue = KeyPath::verbatim(&context.namespace, layout, path).ok()?;
+    let queue = KeyPath::verbatim(&context.keyspace.namespace, layout, path).ok()?;
     Some(OwnEntry { queue, attempt: name.split_once('-')?.1.parse().ok()? })
 }

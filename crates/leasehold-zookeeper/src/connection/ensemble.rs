@@ -73,7 +73,7 @@ impl Ensemble {
         // try can fail because a concurrent renewal takes over the session. So a single server is
         // listed three times.
         let listed = vec![entries.join(","); if is_single_server { 3 } else { 1 }];
-        let connect_string = listed.join(",") + self.config.chroot.as_deref().unwrap_or_default();
+        let connect_string = listed.join(",") + self.config.root.as_deref().unwrap_or_default();
         let connector = match self.config.login.as_ref().map(|login| (login.method, &login.user)) {
             None => Client::connector().with_fail_eagerly(),
             Some((AuthMethod::Digest, user)) => Client::connector()
@@ -192,7 +192,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_client_gets_an_entry_per_server() {
-        let two = ZooKeeperConfig::new(["10.0.0.1:1", "[::1]"]).chroot("/c");
+        let two = ZooKeeperConfig::new(["10.0.0.1:1", "[::1]"]).root("/c");
         assert_eq!(connect_string(two).await, "10.0.0.1:1,[::1]:2181/c");
         assert_eq!(connect_string(ZooKeeperConfig::new(["[::1]:1"])).await, "[::1]:1,[::1]:1,[::1]:1");
         let resolver =

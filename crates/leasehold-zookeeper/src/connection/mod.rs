@@ -351,8 +351,10 @@ impl Request<'_> {
                 Err(Error::NoNode) => {
                     let end = directory.rfind('/').unwrap_or(0);
                     // If a top-level node has no parent, the chroot is missing.
-                    let parent =
-                        directory.get(1..end).map(|_| &directory[..end]).ok_or_else(missing_chroot_error)?;
+                    let parent = directory
+                        .get(1..end)
+                        .map(|_| &directory[..end])
+                        .ok_or_else(|| missing_root_error(&self.client))?;
                     let options = CreateMode::Persistent.with_acls(above);
                     self.reply(self.client.mkdir(parent, &options)).await.map_err(missing)?;
                 }
@@ -362,6 +364,16 @@ impl Request<'_> {
     }
 }
 
-pub(crate) fn missing_chroot_error() -> BackendError {
-    BackendError::new(BackendErrorKind::InvalidConfig, "the ZooKeeper chroot does not exist")
+pub(crate) fn missing_root_error(client: &Client) -> BackendError {
+    let kind = BackendErrorKind::InvalidConfig;
+    BackendError::new(kind, format!("the root {} does not exist in ZooKeeper", client.path()))
+        .with_remedy(kind, "correct the root, or have the administrator create this node")
+}
+
+/// Returns a path as the servers know it, for messages.
+pub(crate) fn full_path(client: &Client, path: &str) -> String {
+    match (client.path(), path) {
+        ("/", path) | (path, "/") => path.to_owned(),
+        (root, path) => format!("{root}{path}"),
+    }
 }

@@ -32,11 +32,11 @@ async fn a_server_that_never_answers() {
 }
 
 #[tokio::test]
-async fn missing_chroot_and_unusable_ttl_are_invalid_config() {
+async fn missing_root_and_unusable_ttl_are_invalid_config() {
     let (endpoint, ns) = (server().await.endpoint(), namespace());
     let open =
         async |config, options| kind(ZooKeeperBackend::new(config).unwrap().open_session(options).await);
-    let missing = ZooKeeperConfig::new([&endpoint]).chroot("/no/such/node");
+    let missing = ZooKeeperConfig::new([&endpoint]).root("/no/such/node");
     assert_eq!(open(missing, options(&ns)).await, BackendErrorKind::InvalidConfig);
     let here = ZooKeeperConfig::new([&endpoint]);
     let endless = SessionOptions { ttl: Duration::MAX, ..options(&ns) };
@@ -91,12 +91,12 @@ async fn a_shared_user_can_delete_registers() {
 }
 
 #[tokio::test]
-async fn below_a_chroot() {
+async fn below_a_root() {
     let (endpoint, ns, ids) = (server().await.endpoint(), namespace(), AttemptIds::new().unwrap());
     let outside = observer(&endpoint).await;
     let open_to_all = CreateMode::Persistent.with_acls(Acls::anyone_all());
     outside.mkdir("/apps/ours", &open_to_all).await.unwrap();
-    let config = ZooKeeperConfig::new([&endpoint]).chroot("/apps/ours").tick(TICK);
+    let config = ZooKeeperConfig::new([&endpoint]).root("/apps/ours").tick(TICK);
     let session = ZooKeeperBackend::new(config).unwrap().open_session(options(&ns)).await.unwrap();
     let path = lock(&ns, "a");
     let (queue, x) = (session.queue(&path), ids.next());
