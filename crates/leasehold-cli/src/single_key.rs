@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use leasehold::redis::{SingleKeyClient, SingleKeyHolder, SingleKeyLock};
-use leasehold_core::config::DEFAULT_TIMEOUT;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
@@ -26,10 +25,11 @@ pub(crate) async fn connect(
     if let Some(ttl) = ttl {
         builder = builder.ttl(ttl);
     }
-    let connect = |limit| builder.clone().connect_timeout(limit).connect();
-    let url = connection.parsed_url()?;
-    let (hosts, connect_timeout) = (url.hosts().join(","), url.connect_timeout().unwrap_or(DEFAULT_TIMEOUT));
-    Ok(timeout.connect(&hosts, connect_timeout, connect).await?.lock(lock_target.name_or_path()))
+    let client = match timeout.connect_limit() {
+        Some(limit) => builder.connect_within(limit).await?,
+        None => builder.connect().await?,
+    };
+    Ok(client.lock(lock_target.name_or_path()))
 }
 
 /// Shows progress on a terminal until dropped. Polls the key, which sends no notifications.

@@ -80,6 +80,7 @@ pub use crate::client::guard::work_and_release;
 pub use crate::contract::backend::{Capabilities, LockBackend, MAX_SESSION_TIME, SessionOptions, random_id};
 pub use crate::contract::backend_error::{BackendError, BackendErrorKind, Idempotency};
 pub use crate::contract::client_layout::ForeignQueueLayout;
+pub use crate::contract::connect_retry::retry_connect;
 pub use crate::contract::contenders::{
     AttemptId, AttemptIds, Contender, Contenders, Mode, ParseAttemptIdError, ParseModeError,
 };

@@ -16,7 +16,7 @@ use crate::contract::backend_error::BackendError;
 use crate::contract::holder_info::HolderInfo;
 use crate::contract::key_path::Namespace;
 use crate::contract::server_report::ServerReport;
-use crate::engine::session_manager::SessionManager;
+use crate::engine::session_manager::{FirstSession, SessionManager};
 use crate::engine::{CurrentSession, Driver, Engine};
 use crate::error::{Error, ErrorKind};
 use crate::observability::status::{SessionState, Status};
@@ -213,6 +213,9 @@ impl CoordinatorBuilder {
 
     /// Opens the first session and returns the coordinator.
     ///
+    /// After a failure that can pass, such as a refused connection or an election, the call tries
+    /// again until the connect timeout. A wrong password or certificate fails at once.
+    ///
     /// # Errors
     /// - [`ErrorKind::Unavailable`] if the service does not reply within the connect timeout.
     /// - [`ErrorKind::Untrusted`], [`ErrorKind::Unauthenticated`], [`ErrorKind::PermissionDenied`]
@@ -224,9 +227,24 @@ impl CoordinatorBuilder {
     /// # Cancel safety
     /// Dropping the future closes the session, or lets it expire within its TTL.
     pub async fn connect(self) -> Result<Coordinator, Error> {
+        let limit = self.connect_timeout;
+        self.connect_within(limit).await
+    }
+
+    /// Connects like [`connect`](Self::connect), but tries until `limit`.
+    ///
+    /// The connect timeout then applies to each attempt. After a timeout, the next attempt gets
+    /// twice the time, up to a minute.
+    ///
+    /// # Errors
+    /// As [`connect`](Self::connect).
+    ///
+    /// # Cancel safety
+    /// As [`connect`](Self::connect).
+    pub async fn connect_within(self, limit: Duration) -> Result<Coordinator, Error> {
         let backend = self.backend.name();
         let (first, opened) = oneshot::channel();
-        let coordinator = self.start(Some(first))?;
+        let coordinator = self.start(Some(FirstSession { limit, opened: first }))?;
         match opened.await {
             Ok(Ok(())) => Ok(coordinator),
             Ok(Err(error)) => Err(Error::from_backend("connect", error).with_backend(backend)),
@@ -255,11 +273,6 @@ impl CoordinatorBuilder {
     /// Returns the backend's servers, without secrets.
     pub fn endpoint(&self) -> String {
         self.backend.endpoint()
-    }
-
-    /// Returns the [connect timeout](Self::connect_timeout), which a URL may have set.
-    pub fn configured_connect_timeout(&self) -> Duration {
-        self.connect_timeout
     }
 
     /// Queries the servers for diagnostic reports, without opening a session.
@@ -307,10 +320,7 @@ impl CoordinatorBuilder {
         Ok((driver, delivery))
     }
 
-    fn start(
-        mut self,
-        first: Option<oneshot::Sender<Result<(), Arc<BackendError>>>>,
-    ) -> Result<Coordinator, Error> {
+    fn start(mut self, first: Option<FirstSession>) -> Result<Coordinator, Error> {
         let (backend, (driver, delivery)) = (self.backend.name(), self.prepare("connect")?);
         let (session_sender, current_session) = watch::channel(CurrentSession::default());
         let (commands, received) = mpsc::unbounded();

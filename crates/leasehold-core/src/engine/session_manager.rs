@@ -11,7 +11,7 @@
 //!    immediately, and again between opening and publishing the next session. So no acquisition
 //!    waits behind an entry of this process's dead session.
 //! 4. The task ends:
-//!    - if the first session cannot be opened and `connect` is waiting on `first`;
+//!    - if the first session cannot be opened in time and `connect` is waiting on `first`;
 //!    - on a shutdown command, after draining and closing the session;
 //!    - when the last coordinator handle and guard are dropped, which closes the command channel.
 //!      This acts as a shutdown in which only withdrawals can be pending.
@@ -29,7 +29,9 @@ use futures_util::stream::StreamExt;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{sleep, timeout};
 
+use crate::contract::backend::SessionOptions;
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
+use crate::contract::connect_retry::retry_connect;
 use crate::contract::contenders::AttemptIds;
 use crate::contract::path_cache::PathCache;
 use crate::contract::session_deadline::{Liveness, LossReason};
@@ -44,6 +46,12 @@ use crate::util::environment::Backoff;
 pub(crate) struct Shutdown {
     pub(crate) grace: Duration,
     pub(crate) done: oneshot::Sender<usize>,
+}
+
+/// A caller that waits up to `limit` for the first session.
+pub(crate) struct FirstSession {
+    pub(crate) limit: Duration,
+    pub(crate) opened: oneshot::Sender<Result<(), Arc<BackendError>>>,
 }
 
 pub(crate) struct SessionManager {
@@ -68,12 +76,12 @@ impl SessionManager {
 
     /// Runs until the coordinator is closed. If `first` is given, it receives the result of opening
     /// the first session, and a failure ends the task.
-    pub(crate) async fn run(mut self, mut first: Option<oneshot::Sender<Result<(), Arc<BackendError>>>>) {
+    pub(crate) async fn run(mut self, mut first: Option<FirstSession>) {
         let mut backoff = self.backoff();
         let mut expired: Option<Arc<LiveSession>> = None;
         loop {
             let opened = tokio::select! {
-                opened = open(&self.engine) => opened,
+                opened = open(&self.engine, first.as_ref().map(|first| first.limit)) => opened,
                 command = self.commands.next() => return self.shut_down(command, None).await,
             };
             match opened {
@@ -87,7 +95,7 @@ impl SessionManager {
                     }
                     self.publish_session(&live);
                     if let Some(first) = first.take() {
-                        let _ = first.send(Ok(()));
+                        let _ = first.opened.send(Ok(()));
                     }
                     match self.monitor_session(&live).await {
                         StopReason::SessionLost(reason) => {
@@ -103,7 +111,7 @@ impl SessionManager {
                     if let Some(first) = first.take() {
                         self.engine.set_state(SessionState::Closed);
                         self.engine.origin().delivery.flush().await;
-                        let _ = first.send(Err(error));
+                        let _ = first.opened.send(Err(error));
                         return;
                     }
                     self.engine.update_status(|s| s.last_error = Some(error.to_string()));
@@ -232,12 +240,20 @@ impl SessionManager {
     }
 }
 
-async fn open(engine: &Engine) -> Result<Arc<LiveSession>, BackendError> {
+/// Opens a session. With a `limit`, repeats the attempt after transient errors.
+async fn open(engine: &Engine, limit: Option<Duration>) -> Result<Arc<LiveSession>, BackendError> {
+    let (attempt, timeout) = (|timeout| try_open(engine, timeout), engine.options.connect_timeout);
+    let Some(limit) = limit else { return attempt(timeout).await };
+    retry_connect(&engine.backend.endpoint(), limit, timeout, engine.random_source.clone(), attempt).await
+}
+
+async fn try_open(engine: &Engine, connect_timeout: Duration) -> Result<Arc<LiveSession>, BackendError> {
     let attempts = AttemptIds::with_random_source(&engine.random_source).map_err(|error| {
         BackendError::new(BackendErrorKind::Unavailable, "the operating system has no random numbers")
             .with_source(error)
     })?;
-    let opened = engine.backend.open_session(engine.options.clone()).await;
+    let options = SessionOptions { connect_timeout, ..engine.options.clone() };
+    let opened = engine.backend.open_session(options).await;
     let session = opened.map_err(|error| match error.kind() {
         // The process was paused, or the service was slow, for more than a TTL. A retry may work.
         BackendErrorKind::SessionLost => {

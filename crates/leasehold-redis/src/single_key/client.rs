@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_core::backend::{
-    BackendError, BackendErrorKind, LossReason, MAX_SESSION_TIME, Namespace, Scheme, ServiceUrl, Withdrawals,
-    driver_runtime,
+    BackendError, BackendErrorKind, LossReason, MAX_SESSION_TIME, Namespace, RandomSource, Scheme,
+    ServiceUrl, Withdrawals, driver_runtime, retry_connect,
 };
 use leasehold_core::config::DEFAULT_TTL;
 use leasehold_core::{Error, ErrorKind};
 use tokio::runtime::Handle;
 use tokio::time::timeout;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::held::BACKEND;
 use super::lock::SingleKeyLock;
@@ -155,30 +156,53 @@ impl SingleKeyClientBuilder {
     /// * [`ErrorKind::DriverGone`] if the library's own thread cannot be started.
     ///
     /// # Cancel safety
-    /// Dropping the future closes the connection within the connect timeout.
+    /// Dropping the future closes the connection.
     pub async fn connect(self) -> Result<SingleKeyClient, Error> {
+        let limit = self.connect_timeout;
+        self.connect_within(limit).await
+    }
+
+    /// Connects like [`connect`](Self::connect), but tries until `limit`. The connect timeout then
+    /// applies to each attempt.
+    ///
+    /// # Errors
+    /// As [`connect`](Self::connect).
+    ///
+    /// # Cancel safety
+    /// Dropping the future closes the connection.
+    pub async fn connect_within(self, limit: Duration) -> Result<SingleKeyClient, Error> {
         if matches!(self.config.servers(), Servers::Cluster(_)) {
             return Err(config_error("single-key locks need a single primary and do not support a cluster"));
         }
         let dialer = Dialer::new(self.config).map_err(connect_error)?;
-        let limit = self.connect_timeout.min(MAX_SESSION_TIME);
+        let connect_timeout = self.connect_timeout.min(MAX_SESSION_TIME);
         let request_timeout = self.request_timeout.min(MAX_SESSION_TIME);
-        if limit.is_zero() || request_timeout.is_zero() {
+        if connect_timeout.is_zero() || request_timeout.is_zero() {
             return Err(config_error("a timeout must not be zero"));
         }
         let driver = driver_runtime()?;
-        let connection = Arc::new(Connection::new(dialer, &Namespace::default(), limit, request_timeout));
-        let looking = connection.clone();
-        let looked = driver.spawn(async move {
-            let checked = timeout(limit, looking.check_server()).await;
-            checked.unwrap_or_else(|_| Err(looking.not_connected_error("opening of a session")))
+        let connecting = driver.spawn(async move {
+            let attempt = |limit| {
+                let connection =
+                    Connection::new(dialer.clone(), &Namespace::default(), limit, request_timeout);
+                async move {
+                    let checked = timeout(limit, connection.check_server()).await;
+                    checked
+                        .unwrap_or_else(|_| Err(connection.not_connected_error("opening of a session")))?;
+                    Ok(Arc::new(connection))
+                }
+            };
+            retry_connect(
+                &dialer.config().endpoint(),
+                limit,
+                connect_timeout,
+                RandomSource::system(),
+                attempt,
+            )
+            .await
         });
-        match looked.await {
-            Ok(checked) => checked.map_err(connect_error)?,
-            Err(_) => {
-                return Err(Error::new(ErrorKind::DriverGone, "connect", LossReason::DriverGone.to_string()));
-            }
-        }
+        let gone = |_| Error::new(ErrorKind::DriverGone, "connect", LossReason::DriverGone.to_string());
+        let connection = AbortOnDropHandle::new(connecting).await.map_err(gone)?.map_err(connect_error)?;
         Ok(SingleKeyClient { connection, driver, withdrawals: Withdrawals::default(), ttl: self.ttl })
     }
 }

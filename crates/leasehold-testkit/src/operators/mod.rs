@@ -33,6 +33,7 @@ crate::recipes::table! {
     full_service::full_storage_is_waited_out [87]
     full_service::a_connection_limit_is_waited_out [88]
     refusals::refused_users_fail_at_once [29, 89]
+    refusals::connect_waits_out_an_outage [99]
 }
 
 /// The maximum number of characters in the detail of an error, including the remedy.

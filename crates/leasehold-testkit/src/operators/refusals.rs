@@ -1,10 +1,10 @@
-//! Refusals for security reasons.
+//! Refused connections: for security reasons, and during an outage.
 
 use leasehold_core::ErrorKind::{PermissionDenied, Unauthenticated};
 
 use super::{PASSWORD, access, assert_short_error, builder};
 use crate::contract::Access;
-use crate::fixture::{Fixture, TEST_TIMEOUT, acquire_and_release, soon};
+use crate::fixture::{Fixture, TEST_TIMEOUT, acquire_and_release, assert_pending, granted, soon, spawn};
 
 pub(super) async fn refused_users_fail_at_once(fixture: Fixture) {
     fixture.service.require_password(&fixture.namespace, PASSWORD).await;
@@ -24,4 +24,13 @@ pub(super) async fn refused_users_fail_at_once(fixture: Fixture) {
         assert!(!error.is_retryable(), "{error}");
     }
     acquire_and_release("the user with all rights locks", owner.mutex("free").lock()).await;
+}
+
+pub(super) async fn connect_waits_out_an_outage(fixture: Fixture) {
+    fixture.service.cut().await;
+    let mut connecting = spawn(fixture.builder().connect());
+    assert_pending("the service is unreachable", &mut connecting).await;
+    fixture.service.heal().await;
+    let node = granted("the service is reached", connecting).await;
+    acquire_and_release("the coordinator locks", node.mutex("free").lock()).await;
 }
