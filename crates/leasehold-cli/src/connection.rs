@@ -84,6 +84,11 @@ impl ConnectionArgs {
         Ok(Self { url: Some(self.url_with("postgres", "create_schema", "false")?) })
     }
 
+    /// Returns the same service, but with a URL that only reads.
+    pub(crate) fn read_only(&self) -> Result<Self, CliError> {
+        Ok(Self { url: Some(self.url_with("", "read_only", "true")?) })
+    }
+
     /// Returns the URL. If it starts with `scheme`, the option `name` is set to `value`.
     fn url_with(&self, scheme: &str, name: &str, value: &str) -> Result<String, CliError> {
         let url = self.url()?;

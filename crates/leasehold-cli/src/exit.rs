@@ -119,6 +119,7 @@ impl From<Error> for CliError {
             | ErrorKind::InvalidConfig
             | ErrorKind::InvalidArgument
             | ErrorKind::Mismatch
+            | ErrorKind::ReadOnly
             | ErrorKind::UnknownScheme
             | ErrorKind::FeatureNotEnabled => USAGE,
             ErrorKind::Unavailable | ErrorKind::Indeterminate => UNAVAILABLE,

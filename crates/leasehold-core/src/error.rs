@@ -55,6 +55,9 @@ pub enum ErrorKind {
     Unauthenticated,
     /// The service denies this user the operation.
     PermissionDenied,
+    /// The call would change data, but the coordinator is
+    /// [read-only](crate::CoordinatorBuilder::read_only). Nothing was changed.
+    ReadOnly,
     /// A value exceeds the service's size limit, or the session has reached its maximum number of
     /// locks.
     TooLarge,
@@ -104,6 +107,7 @@ impl Error {
             BackendErrorKind::Untrusted => ErrorKind::Untrusted,
             BackendErrorKind::Unauthenticated => ErrorKind::Unauthenticated,
             BackendErrorKind::PermissionDenied => ErrorKind::PermissionDenied,
+            BackendErrorKind::ReadOnly => ErrorKind::ReadOnly,
             BackendErrorKind::TooLarge => ErrorKind::TooLarge,
             BackendErrorKind::InvalidConfig => ErrorKind::InvalidConfig,
             BackendErrorKind::Corrupt => ErrorKind::Corrupt,

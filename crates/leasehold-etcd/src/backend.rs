@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use etcd_client::Client;
 use leasehold_core::backend::{
     BackendError, BackendErrorKind, Capabilities, ClientLayout, KeyKind, LockBackend, ServerReport, Session,
-    SessionOptions, check_format,
+    SessionOptions, check_format, read_only,
 };
 use tokio::time::{Instant, timeout};
 
@@ -18,6 +18,7 @@ use crate::connection::{ClientSource, Connection};
 use crate::diagnostics;
 use crate::queue::key_pool::KeyPool;
 use crate::queue::keys::{Keyspace, MAX_VALUE_BYTES};
+use crate::reader::EtcdReader;
 use crate::session::key::SessionKey;
 use crate::session::{EtcdSession, Lease, SessionContext};
 
@@ -85,6 +86,16 @@ impl EtcdBackend {
         Self { root: root.into(), ..self }
     }
 
+    /// Adds the cause or the remedy to the error of an opening that needs `rights`.
+    async fn explain(&self, error: BackendError, rights: &str, options: &SessionOptions) -> BackendError {
+        let (keys, endpoints) = (self.keyspace(options).own_key(""), self.source.known_endpoints());
+        let remedy = format!(
+            "the user needs to {rights} the keys that begin with {keys}; the URL's option root sets their start"
+        );
+        let error = error.with_remedy(BackendErrorKind::PermissionDenied, &remedy);
+        self.source.diagnose_tls("opening of a session", &endpoints, error, options.connect_timeout).await
+    }
+
     fn keyspace(&self, options: &SessionOptions) -> Keyspace {
         Keyspace { root: self.root.clone(), namespace: options.namespace.clone() }
     }
@@ -122,6 +133,19 @@ impl LockBackend for EtcdBackend {
         Ok(diagnostics::server_reports(&self.source, limit).await)
     }
 
+    async fn open_read_only(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
+        let connect = async {
+            let connection =
+                Connection::open(self.source.clone(), options.connect_timeout, options.request_timeout)
+                    .await?;
+            Ok(EtcdReader { connection: Arc::new(connection), keyspace: self.keyspace(&options) })
+        };
+        match read_only::open(self, &options, FORMAT, connect).await {
+            Err(error) => Err(self.explain(error, "read", &options).await),
+            opened => opened,
+        }
+    }
+
     async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
         let limit = options.connect_timeout;
         let begun = Instant::now();
@@ -139,11 +163,7 @@ impl LockBackend for EtcdBackend {
                 Err(refused) => {
                     // The lease has no keys, and expires if the revocation fails.
                     lease.revoke(&connection).await;
-                    let remedy = format!(
-                        "the user needs to read and write the keys that begin with {}; the URL's option root sets their start",
-                        keyspace.own_key("")
-                    );
-                    return Err(refused.with_remedy(BackendErrorKind::PermissionDenied, &remedy));
+                    return Err(refused);
                 }
             };
             let key_pool = KeyPool::new(lease.id.unsigned_abs());
@@ -173,10 +193,7 @@ impl LockBackend for EtcdBackend {
                 )
                 .await
             }
-            Err(error) => {
-                let endpoints = self.source.known_endpoints();
-                Err(self.source.diagnose_tls("opening of a session", &endpoints, error, limit).await)
-            }
+            Err(error) => Err(self.explain(error, "read and write", &options).await),
         }
     }
 }

@@ -6,14 +6,15 @@ use std::time::Duration;
 
 use leasehold_core::backend::{
     BackendError, BackendErrorKind, Capabilities, LockBackend, Scheme, ServerReport, ServiceUrl, Session,
-    SessionOptions, async_trait, store,
+    SessionOptions, async_trait, read_only, store,
 };
 
 use crate::config::KubernetesConfig;
 use crate::connection::{Api, Connector, MAX_CALLS};
 use crate::diagnostics;
-use crate::layout::FORMAT;
+use crate::layout::{FORMAT, Layout};
 use crate::store::KubernetesStore;
+use crate::store::reader::KubernetesReader;
 
 /// The annotations of a Lease have 256 KiB. A staged write stores two values in base64.
 const MAX_VALUE_BYTES: usize = 64 * 1024;
@@ -100,6 +101,12 @@ impl LockBackend for KubernetesBackend {
 
     async fn server_reports(&self, limit: Duration) -> Result<Vec<ServerReport>, BackendError> {
         Ok(vec![diagnostics::report(&Api::new(self.connector.clone(), limit)).await])
+    }
+
+    async fn open_read_only(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
+        let api = Api::new(self.connector.clone(), options.request_timeout);
+        let reader = KubernetesReader { api, layout: Layout::new(&options.namespace, "") };
+        read_only::open(self, &options, FORMAT, async { Ok(reader) }).await
     }
 
     async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {

@@ -101,6 +101,10 @@ impl Layout {
         format!("{},{KIND}!=register", self.select_all())
     }
 
+    pub(crate) fn select_kind(&self, kind: &str) -> String {
+        format!("{},{KIND}={kind}", self.select_all())
+    }
+
     pub(crate) fn select_owned(&self) -> String {
         format!("{SESSION}={}", self.session)
     }

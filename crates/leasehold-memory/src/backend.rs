@@ -7,6 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use leasehold_core::backend::{
     BackendError, Capabilities, Clock, LivenessCell, LockBackend, PollHook, Session, SessionOptions,
+    read_only,
 };
 use leasehold_core::{Coordinator, Error};
 use tokio::runtime::Handle;
@@ -15,6 +16,7 @@ use crate::connection::fault::Operation;
 use crate::connection::network::Network;
 use crate::connection::{CallContext, Connection};
 use crate::error::unavailable;
+use crate::reader::MemoryReader;
 use crate::service::shared::SharedService;
 use crate::service::state::{MAX_VALUE_BYTES, ServiceState};
 use crate::session::{MemorySession, RenewalTask};
@@ -118,6 +120,14 @@ impl LockBackend for MemoryBackend {
 
     fn clock(&self) -> Clock {
         self.service.clock.clone()
+    }
+
+    async fn open_read_only(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
+        let (service, network) = (Arc::clone(&self.service), Arc::clone(&self.network));
+        let connection = Connection { service, network, session: None, timeout: options.request_timeout };
+        let reader = MemoryReader { connection, session: None, namespace: options.namespace.clone() };
+        // The service stores no format version.
+        read_only::open(self, &options, 0, async { Ok(reader) }).await
     }
 
     async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {

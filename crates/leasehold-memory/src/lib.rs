@@ -55,6 +55,7 @@ mod backend;
 mod connection;
 mod error;
 mod queue;
+mod reader;
 mod scheme;
 mod service;
 mod session;

@@ -14,11 +14,11 @@
 //! Dropping the session cancels `closing` and aborts the task, so the session expires. Queue
 //! handles do not keep the session alive.
 
-use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use leasehold_core::backend::read_only::Reader;
 use leasehold_core::backend::{
     BackendError, BackendErrorKind, DeleteOutcome, KeyKind, KeyPath, LivenessCell, LossReason, Namespace,
     OwnEntry, PollHook, Queue, RegisterWrite, RegisterWriteOutcome, Session, VersionedValue, check_deletable,
@@ -31,6 +31,7 @@ use crate::connection::fault::Operation;
 use crate::connection::network::NetworkState;
 use crate::connection::{CallContext, Connection};
 use crate::queue::MemoryQueue;
+use crate::reader::MemoryReader;
 use crate::service::events::RemovalReason;
 use crate::service::shared::SharedService;
 use crate::service::state::Topic;
@@ -45,7 +46,7 @@ pub(crate) struct MemorySession {
     connection: Connection,
     session: u64,
     ttl: Duration,
-    namespace: Namespace,
+    reader: MemoryReader,
     liveness: Arc<LivenessCell>,
     closing: CancellationToken,
     renewal_task: AbortHandle,
@@ -67,7 +68,8 @@ impl MemorySession {
             None => tokio::spawn(run),
         };
         let renewal_task = task.abort_handle();
-        Self { connection, session, ttl, namespace, liveness, closing, renewal_task }
+        let reader = MemoryReader { connection: connection.clone(), session: Some(session), namespace };
+        Self { connection, session, ttl, reader, liveness, closing, renewal_task }
     }
 }
 
@@ -97,18 +99,7 @@ impl Session for MemorySession {
     }
 
     async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<KeyPath>, BackendError> {
-        let (session, start) = (self.session, prefix.to_owned());
-        let prefix = KeyPath::prefix(&self.namespace, kind);
-        self.connection
-            .call(CallContext::new(Operation::Queues), move |state, _| {
-                state.session(session)?;
-                let paths = state
-                    .queues
-                    .keys()
-                    .filter(|path| is_below(path, &prefix) && path.last_segment().starts_with(&start));
-                Ok(paths.map(|path| KeyPath::clone(path)).collect())
-            })
-            .await
+        self.reader.queues(kind, prefix).await
     }
 
     async fn own_entries(&self) -> Result<Vec<OwnEntry>, BackendError> {
@@ -124,13 +115,7 @@ impl Session for MemorySession {
     }
 
     async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
-        let (session, path) = (self.session, register.clone());
-        self.connection
-            .call(CallContext::at(Operation::Read, register, None), move |state, _| {
-                state.session(session)?;
-                Ok(state.registers.get(&path).cloned())
-            })
-            .await
+        self.reader.read(register).await
     }
 
     async fn write(
@@ -164,18 +149,7 @@ impl Session for MemorySession {
         after: &str,
         count: usize,
     ) -> Result<Vec<KeyPath>, BackendError> {
-        let (session, prefix) = (self.session, KeyPath::prefix(&self.namespace, kind));
-        let start = KeyPath::from_listing(&self.namespace, kind, after).map_or(Unbounded, Excluded);
-        let after = format!("{prefix}{after}");
-        self.connection
-            .call(CallContext::new(Operation::Registers), move |state, _| {
-                state.session(session)?;
-                let paths = state.registers.range::<KeyPath, _>((start, Unbounded)).map(|(path, _)| &**path);
-                let paths = paths.skip_while(|path| *path.as_str() <= *after);
-                let paths = paths.take_while(|path| path.as_str().starts_with(&prefix));
-                Ok(paths.filter(|path| is_below(path, &prefix)).take(count).cloned().collect())
-            })
-            .await
+        self.reader.registers(kind, after, count).await
     }
 
     async fn register_changed(&self, register: &KeyPath, seen: u64) -> Result<(), BackendError> {
@@ -212,11 +186,6 @@ impl Session for MemorySession {
             }
         }
     }
-}
-
-/// Returns `true` if `path` is `prefix` and a segment. A longer path belongs to a nested namespace.
-fn is_below(path: &KeyPath, prefix: &str) -> bool {
-    path.as_str().strip_prefix(prefix).is_some_and(|name| !name.contains('/'))
 }
 
 /// The background task of a session.

@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use leasehold_core::backend::{
-    BackendError, Capabilities, LockBackend, ServerReport, Session, SessionOptions, store,
+    BackendError, Capabilities, LockBackend, ServerReport, Session, SessionOptions, read_only, store,
 };
 
 use crate::config::PostgresConfig;
 use crate::connection::dialer::Dialer;
 use crate::diagnostics;
 use crate::store::PostgresStore;
+use crate::store::reader::PostgresReader;
 
 /// The largest value of an entry or a register.
 const MAX_VALUE_BYTES: usize = 1 << 20;
@@ -80,6 +81,10 @@ impl LockBackend for PostgresBackend {
 
     async fn server_reports(&self, limit: Duration) -> Result<Vec<ServerReport>, BackendError> {
         Ok(diagnostics::server_reports(&self.dialer, limit).await)
+    }
+
+    async fn open_read_only(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
+        read_only::open(self, &options, FORMAT, PostgresReader::connect(self.dialer.clone(), &options)).await
     }
 
     async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {

@@ -18,23 +18,24 @@ const SERVER_QUERY: &str = "SELECT current_setting('fsync'), current_setting('fu
     (SELECT min(pubname::text) FROM pg_publication WHERE puballtables)";
 
 /// Rejects a server that cannot give the guarantees, and creates a missing schema. Returns `true`
-/// if commits wait for a synchronous standby.
+/// if commits wait for a synchronous standby. A read-only connection checks only the layout.
 pub(crate) async fn ensure_layout(connection: &Connection, deadline: Instant) -> Result<bool, BackendError> {
     const WHAT: &str = "check of the server";
     let (config, endpoint) =
         (connection.destination.dialer.config(), connection.destination.dialer.endpoint());
+    let writes = !connection.destination.is_read_only;
     let run =
         async |what, statements: String| connection.run_until(deadline, &Call::read(what, statements)).await;
     let server = run(WHAT, SERVER_QUERY.to_owned()).await?.pop().ok_or_else(|| corrupt(WHAT))?;
     for (at, setting) in ["fsync", "full_page_writes"].into_iter().enumerate() {
-        if server.get(at) != Some("on") {
+        if writes && server.get(at) != Some("on") {
             let problem =
                 format!("PostgreSQL at {endpoint} can lose committed data in a crash: {setting} is not on");
             return Err(invalid_config(problem));
         }
     }
     let has_synchronous_standby = server.get(2) != Some("");
-    if config.has_synchronous_replicas() && !has_synchronous_standby {
+    if writes && config.has_synchronous_replicas() && !has_synchronous_standby {
         let problem =
             format!("PostgreSQL at {endpoint} waits for no replica: synchronous_standby_names is empty");
         return Err(invalid_config(problem));
@@ -44,7 +45,7 @@ pub(crate) async fn ensure_layout(connection: &Connection, deadline: Instant) ->
             invalid_config(format!("PostgreSQL at {endpoint} has no tables of leasehold{reason}"))
                 .with_remedy(BackendErrorKind::InvalidConfig, remedy)
         };
-        if !config.creates_schema() {
+        if !writes || !config.creates_schema() {
             return Err(missing(
                 "",
                 "check the database's name, or have its owner run the output of `leasehold schema --grant ROLE`",
@@ -63,6 +64,9 @@ pub(crate) async fn ensure_layout(connection: &Connection, deadline: Instant) ->
     }
     let mut versions = run("check of the layout", "SELECT version FROM leasehold.layout".to_owned()).await?;
     if versions.is_empty() {
+        if !writes {
+            return Ok(has_synchronous_standby);
+        }
         let insert = "INSERT INTO leasehold.layout DEFAULT VALUES RETURNING version";
         versions = run("completion of the layout", insert.to_owned()).await?;
     }

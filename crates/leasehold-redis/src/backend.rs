@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use leasehold_core::backend::store::open_session;
 use leasehold_core::backend::{
     BackendError, BackendErrorKind, Capabilities, LockBackend, MAX_SESSION_TIME, Namespace, ServerReport,
-    Session, SessionOptions,
+    Session, SessionOptions, read_only,
 };
 use tokio::time::timeout;
 
@@ -17,6 +17,7 @@ use crate::connection::dialer::Dialer;
 use crate::connection::topology::Topology;
 use crate::diagnostics;
 use crate::queue::keys::MAX_VALUE_BYTES;
+use crate::reader::RedisReader;
 use crate::server_settings::ServerSettings;
 use crate::store::RedisStore;
 
@@ -119,6 +120,10 @@ impl LockBackend for RedisBackend {
             .iter()
             .map(|report| diagnostics::server_report(report, replicas, asked, answered))
             .collect())
+    }
+
+    async fn open_read_only(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
+        read_only::open(self, &options, FORMAT, RedisReader::connect(self.dialer.clone(), &options)).await
     }
 
     async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {

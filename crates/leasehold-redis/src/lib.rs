@@ -220,6 +220,7 @@ mod error;
 #[doc(hidden)]
 pub mod properties;
 mod queue;
+mod reader;
 mod register;
 mod scheme;
 mod scripts;

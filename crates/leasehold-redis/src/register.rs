@@ -63,16 +63,26 @@ pub(crate) async fn read(
             confirm_write(store, WHAT, kind, &receipt, name, version).await?;
         }
     }
+    parse(WHAT, &key, version, value)
+}
+
+/// Parses the fields of the register at `key`.
+pub(crate) fn parse(
+    what: &str,
+    key: &str,
+    version: Option<Vec<u8>>,
+    value: Option<Vec<u8>>,
+) -> Result<Option<VersionedValue>, BackendError> {
     match (version, value) {
         (Some(version), Some(value)) => {
             // The scripts compare versions as strings, so another spelling would never match.
             let version = codec::parse_number(&version)
                 .filter(|number| codec::encode_version(*number).as_bytes() == version)
-                .ok_or_else(|| foreign_key_error(WHAT, &key))?;
+                .ok_or_else(|| foreign_key_error(what, key))?;
             Ok(Some(VersionedValue { value: value.into(), version }))
         }
         (None, None) => Ok(None),
-        _ => Err(foreign_key_error(WHAT, &key)),
+        _ => Err(foreign_key_error(what, key)),
     }
 }
 

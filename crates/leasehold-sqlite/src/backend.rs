@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use leasehold_core::backend::{
     BackendError, BackendErrorKind, Capabilities, Finding, LockBackend, Scheme, ServerReport, ServiceUrl,
-    Session, SessionOptions, Severity, async_trait, store,
+    Session, SessionOptions, Severity, async_trait, read_only, store,
 };
 
 use crate::database::location;
+use crate::reader::SqliteReader;
 use crate::store::SqliteStore;
 
 /// The largest value of an entry or a register.
@@ -101,6 +102,11 @@ impl LockBackend for SqliteBackend {
         let what = "a file excludes only the processes of this machine";
         add(Severity::Note, what, "for several machines, use a service with a server");
         Ok(vec![report])
+    }
+
+    async fn open_read_only(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
+        let reader = SqliteReader::new(&self.path, &options);
+        read_only::open(self, &options, SqliteStore::FORMAT, async { Ok(reader) }).await
     }
 
     async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {

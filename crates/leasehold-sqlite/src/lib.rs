@@ -88,6 +88,8 @@ compile_error!("the SQLite backend of leasehold needs Unix");
 mod backend;
 mod database;
 mod error;
+mod queries;
+mod reader;
 mod store;
 mod watches;
 

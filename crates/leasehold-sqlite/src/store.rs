@@ -13,13 +13,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::Stream;
-use leasehold_core::Bytes;
 use leasehold_core::backend::replica::{EntryChange, ListedEntry, QueueSnapshot, RegisterState, WatchEvent};
 use leasehold_core::backend::store::{
     EnqueueReply, EntryRevision, LoadedQueue, NewSession, ReplicaScope, Store, UpdateReply,
 };
 use leasehold_core::backend::{
-    AttemptId, BackendError, BackendErrorKind, Contender, Contenders, DeleteOutcome, EnqueueStatus, Entry,
+    AttemptId, BackendError, BackendErrorKind, Contenders, DeleteOutcome, EnqueueStatus, Entry,
     GrantConfirmation, Idempotency, KeyKind, KeyPath, Mode, Namespace, NewEntry, OwnEntry, RegisterWrite,
     RegisterWriteOutcome, SessionOptions, UpdateEntry, VersionedValue,
 };
@@ -29,6 +28,7 @@ use tokio::net::unix::pipe;
 use crate::backend::SqliteBackend;
 use crate::database::{Access, Database, Transaction, Work};
 use crate::error::{self, Failure};
+use crate::queries::{self, EntryRow, find, queue_rows, with_value};
 use crate::watches::Watches;
 
 type Result<T> = std::result::Result<T, BackendError>;
@@ -99,52 +99,6 @@ impl SqliteStore {
     async fn change<T: Send + 'static>(&self, what: &str, access: Access, work: impl Work<T>) -> Result<T> {
         self.database.run(what, access, move |tx| tx.check_session().and_then(|()| work(tx))).await
     }
-
-    /// Lists the paths of a kind, without their prefix. `sql` takes the bounds of the range.
-    async fn keys(&self, what: &str, kind: KeyKind, after: &str, sql: String) -> Result<Vec<String>> {
-        let prefix = KeyPath::prefix(&self.namespace, kind);
-        // `0` follows `/` in ASCII.
-        let range = [format!("{prefix}{after}"), format!("{}0", prefix.trim_end_matches('/'))];
-        let paths = self.select(what, move |tx| tx.texts(&sql, range.each_ref())).await?;
-        Ok(paths.iter().filter_map(|path| Some(path.strip_prefix(&prefix)?.to_owned())).collect())
-    }
-}
-
-/// A row of `entries`, without its value.
-struct EntryRow {
-    contender: Contender,
-    version: u64,
-    session: String,
-}
-
-/// Reads the entries that meet a condition, in order. Skips rows in a foreign format.
-fn entry_rows(
-    tx: &Transaction<'_>,
-    condition: &str,
-    with: impl rusqlite::Params,
-) -> error::Result<Vec<EntryRow>> {
-    let sql = format!("SELECT attempt, entry_order, mode, version, session FROM entries WHERE {condition}");
-    let parse = |(attempt, order, mode, version, session): (String, i64, String, i64, String)| {
-        let position = order.try_into().ok()?;
-        let contender = Contender { attempt: attempt.parse().ok()?, position, mode: mode.parse().ok()? };
-        Some(EntryRow { contender, version: version.try_into().ok()?, session })
-    };
-    Ok(tx.rows(&sql, with)?.into_iter().filter_map(parse).collect())
-}
-
-fn queue_rows(tx: &Transaction<'_>, queue: &KeyPath) -> error::Result<Vec<EntryRow>> {
-    entry_rows(tx, "queue = ? ORDER BY entry_order", [queue.as_str()])
-}
-
-fn find(tx: &Transaction<'_>, queue: &KeyPath, attempt: AttemptId) -> error::Result<Option<EntryRow>> {
-    Ok(entry_rows(tx, "queue = ? AND attempt = ?", (queue.as_str(), attempt.to_string()))?.pop())
-}
-
-fn with_value(tx: &Transaction<'_>, row: EntryRow) -> error::Result<Entry> {
-    let Contender { attempt, position: order, mode } = row.contender;
-    let sql = "SELECT CAST(value AS BLOB) FROM entries WHERE entry_order = ?";
-    let (value,): (Vec<u8>,) = tx.rows(sql, [order.cast_signed()])?.pop().unwrap_or_default();
-    Ok(Entry { attempt, order, mode, value: value.into(), version: row.version })
 }
 
 fn register_version(tx: &Transaction<'_>, register: &KeyPath) -> error::Result<u64> {
@@ -323,8 +277,7 @@ impl Store for SqliteStore {
 
     async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<String>> {
         self.sweep(true).await?;
-        let sql = "SELECT DISTINCT queue FROM entries JOIN sessions ON id = session WHERE queue >= ?1 AND queue < min(?1 || char(127), ?2)";
-        self.keys("listing of queues", kind, prefix, sql.into()).await
+        self.select("listing of queues", queries::queue_names(&self.namespace, kind, prefix)).await
     }
 
     async fn own_entries(&self) -> Result<Vec<OwnEntry>> {
@@ -340,14 +293,7 @@ impl Store for SqliteStore {
     }
 
     async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>> {
-        let (register, sql) =
-            (register.clone(), "SELECT version, CAST(value AS BLOB) FROM registers WHERE path = ?");
-        let mut rows = self.select("read of a register", move |tx| tx.rows(sql, [register.as_str()])).await?;
-        let parse = |(version, value): (i64, Vec<u8>)| VersionedValue {
-            value: Bytes::from(value),
-            version: version.unsigned_abs(),
-        };
-        Ok(rows.pop().map(parse))
+        self.select("read of a register", queries::register(register.clone())).await
     }
 
     async fn write(&self, register: &KeyPath, write: RegisterWrite) -> Result<RegisterWriteOutcome> {
@@ -386,10 +332,7 @@ impl Store for SqliteStore {
     }
 
     async fn register_keys(&self, kind: KeyKind, after: Vec<u8>, limit: usize) -> Result<Vec<Vec<u8>>> {
-        let sql =
-            format!("SELECT path FROM registers WHERE path > ? AND path < ? ORDER BY path LIMIT {limit}");
-        let keys = self.keys("listing of registers", kind, &String::from_utf8_lossy(&after), sql).await?;
-        Ok(keys.into_iter().map(Vec::from).collect())
+        self.select("listing of registers", queries::register_keys(&self.namespace, kind, after, limit)).await
     }
 
     async fn load_register(&self, register: &KeyPath) -> Result<RegisterState> {

@@ -51,6 +51,10 @@ impl LockBackend for FaultyBackend {
         self.direct.capabilities()
     }
 
+    async fn open_read_only(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
+        self.direct.open_read_only(options).await
+    }
+
     async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
         let options = &options;
         let connect = |session: store::NewSession| async move {
@@ -155,6 +159,11 @@ impl TestService for SqliteTestService {
         let keys =
             admin.prepare(sql).and_then(|mut sql| sql.query_map((now, prefix), |row| row.get(0))?.collect());
         keys.expect("the keys are listed")
+    }
+
+    async fn dump(&self) -> Vec<String> {
+        let files = std::fs::read_dir(self.path("locks.db-sessions")).expect("the directory exists");
+        files.map(|file| format!("{file:?}")).chain(self.list_keys("").await).collect()
     }
 
     async fn cut(&self) {

@@ -101,6 +101,11 @@ impl<A: BackendHooks> LockBackend for HookedBackend<A> {
         self.backend.server_reports(limit).await
     }
 
+    async fn open_read_only(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
+        let session = self.backend.open_read_only(options).await?;
+        Ok(Arc::new(HookedSession { session, hooks: self.hooks.clone() }))
+    }
+
     async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
         let session = self.backend.open_session(options).await?;
         self.hooks.on_session_opened(&session).await?;

@@ -40,7 +40,7 @@ pub(crate) struct Arguments {
 
 pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> CliResult {
     let Arguments { name, occurrence, within, last, format } = arguments;
-    let coordinator = connection.connect().await?;
+    let coordinator = connection.read_only()?.connect().await?;
     let history = occurrence::select(&coordinator, name, occurrence.as_deref()).history().await;
     close_session(&coordinator).await;
     let mut history = history?;

@@ -27,7 +27,7 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
     if arguments.lock_target.is_single_key() {
         return Err(arguments.lock_target.unsupported("leader election", "select an election by its name"));
     }
-    let coordinator = connection.connect().await?;
+    let coordinator = connection.read_only()?.connect().await?;
     let election = arguments.lock_target.election(&coordinator)?;
     if !arguments.watch {
         print(arguments.lock_target.name_or_path(), election.leader().await?.as_ref(), arguments.format)?;

@@ -63,7 +63,7 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
              PATH --layout {layout}"
         )));
     }
-    let coordinator = connection.connect().await?;
+    let coordinator = connection.read_only()?.connect().await?;
     let admin = coordinator.admin();
     let outcome =
         if arguments.watch { watch(&admin, arguments).await } else { list(&admin, arguments).await };

@@ -21,7 +21,7 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 /// Show a queue and its changes
 ///
 /// On a terminal, shows a live view that is cut to the window. Otherwise prints the queue after
-/// each change. Runs until interrupted.
+/// each change. Reads the queue twice per second, and runs until interrupted.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
@@ -37,7 +37,7 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
     if arguments.lock_target.is_single_key() {
         return Err(arguments.lock_target.unsupported("watching", "use leasehold who"));
     }
-    let coordinator = connection.connect().await?;
+    let coordinator = connection.read_only()?.connect().await?;
     let admin = arguments.lock_target.admin(&coordinator);
     let mut queue = admin.watch(arguments.recipe.recipe(), arguments.lock_target.name_or_path())?;
     let live = io::stdout().is_terminal() && !arguments.format.json;

@@ -35,6 +35,7 @@ pub(crate) struct Arguments {
 
 pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> CliResult {
     arguments.lock_target.check_recipe(arguments.recipe)?;
+    let connection = &connection.read_only()?;
     #[cfg(feature = "redis")]
     if arguments.lock_target.is_single_key() {
         return show_single_key(connection, arguments).await;

@@ -73,7 +73,7 @@ pub(crate) async fn check_common_behaviour(url: &str) {
     let (mut stopped, child) = spawn_holder(url, "stopped", &["--ttl", "2s", "--grace", "1s"]).await;
     stopped.pause();
     // On SQLite, a process that is paused inside a transaction blocks all sessions.
-    while status(url, &["who", "stopped"]).await == Some(69) {
+    while status(url, &["run", "other", "--no-wait", "--", "true"]).await == Some(69) {
         stopped.resume();
         tokio::time::sleep(Duration::from_millis(10)).await;
         stopped.pause();

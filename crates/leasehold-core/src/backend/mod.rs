@@ -11,6 +11,7 @@
 //! |---|---|
 //! | The contract | [`LockBackend`], [`Session`], [`Queue`], [`Capabilities`], [`BackendError`] |
 //! | The contract over a store with transactions | [`store`] |
+//! | Connections that only read | [`read_only`] |
 //! | Keys and entries | [`KeyPath`], [`AttemptId`], [`Mode`], [`Contenders`], [`check_format`] |
 //! | Renewals | [`keep_renewed`], [`LivenessCell`], [`SessionTasks`] |
 //! | Local copies of queues | [`replica`] |
@@ -65,6 +66,7 @@
 //! - **Administration:** `queues` and `entries`. A release request is an `update_entry` of the
 //!   holder's entry. A forced release also flags the entry, and then calls `withdraw`.
 
+pub mod read_only;
 pub mod replica;
 pub mod store;
 

@@ -61,6 +61,7 @@ pub struct CoordinatorBuilder {
     request_timeout: Duration,
     holder: HolderInfo,
     epoch: u32,
+    is_read_only: bool,
     runtime: Option<Handle>,
     poll_hook: Option<PollHook>,
     random_source: RandomSource,
@@ -90,6 +91,7 @@ impl CoordinatorBuilder {
             request_timeout: DEFAULT_TIMEOUT,
             holder: HolderInfo::this_process(),
             epoch: 0,
+            is_read_only: false,
             runtime: None,
             poll_hook: None,
             random_source: RandomSource::system(),
@@ -106,6 +108,7 @@ impl CoordinatorBuilder {
             request_timeout: engine.request_timeout,
             holder: HolderInfo::clone(&engine.holder),
             epoch: engine.epoch,
+            is_read_only: engine.is_read_only,
             runtime: (engine.origin().delivery == Delivery::InPlace).then(|| engine.driver.handle().clone()),
             poll_hook: engine.driver.poll_hook().cloned(),
             random_source: engine.random_source.clone(),
@@ -163,7 +166,17 @@ impl CoordinatorBuilder {
         self
     }
 
-    /// Applies the namespace, TTL, timeouts and epoch that `url` specifies.
+    /// Sets whether the coordinator only reads. The default is `false`.
+    ///
+    /// A read-only coordinator stores nothing at the service, so it works with a read-only role and
+    /// on a full service. It can list, read and watch. Each watched name is read twice per second.
+    /// An acquisition or a write fails with [`ErrorKind::ReadOnly`].
+    pub fn read_only(mut self, is_read_only: bool) -> Self {
+        self.is_read_only = is_read_only;
+        self
+    }
+
+    /// Applies the namespace, TTL, timeouts, epoch and `read_only` that `url` specifies.
     ///
     /// # Errors
     /// As [`ServiceUrl::namespace`].
@@ -173,6 +186,7 @@ impl CoordinatorBuilder {
         self.connect_timeout = url.connect_timeout.unwrap_or(self.connect_timeout);
         self.request_timeout = url.request_timeout.unwrap_or(self.request_timeout);
         self.epoch = url.epoch.unwrap_or(self.epoch);
+        self.is_read_only |= url.is_read_only();
         Ok(self)
     }
 
@@ -346,6 +360,7 @@ impl CoordinatorBuilder {
             backend: self.backend,
             holder: Arc::new(self.holder),
             epoch: self.epoch,
+            is_read_only: self.is_read_only,
             request_timeout: self.request_timeout,
             driver: driver.clone(),
             random_source: self.random_source,

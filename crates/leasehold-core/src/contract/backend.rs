@@ -71,6 +71,19 @@ pub trait LockBackend: Send + Sync + std::fmt::Debug + 'static {
     /// # Cancel safety
     /// Any remaining state expires after a TTL (clause 2).
     async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError>;
+
+    /// Opens a connection that changes nothing at the service. See
+    /// [`read_only`](crate::backend::read_only).
+    ///
+    /// # Errors
+    /// As [`LockBackend::open_session`]. The default is `Unsupported`.
+    ///
+    /// # Cancel safety
+    /// Dropping the future changes nothing.
+    async fn open_read_only(&self, _options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
+        let message = format!("the backend {} has no read-only connections", self.name());
+        Err(BackendError::new(BackendErrorKind::Unsupported, message))
+    }
 }
 
 /// Returns 32 random hexadecimal digits, for an id that must never occur twice.
@@ -134,6 +147,10 @@ impl<B: LockBackend + ?Sized> LockBackend for Arc<B> {
 
     async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
         (**self).open_session(options).await
+    }
+
+    async fn open_read_only(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
+        (**self).open_read_only(options).await
     }
 }
 

@@ -24,6 +24,8 @@ pub enum BackendErrorKind {
     Unauthenticated,
     /// The service denies this user the operation.
     PermissionDenied,
+    /// The connection is [read-only](crate::backend::read_only). The request was not sent.
+    ReadOnly,
     /// A value exceeds the service's size limit, or the session has reached its maximum number of
     /// entries.
     TooLarge,
@@ -100,6 +102,13 @@ impl BackendError {
     /// Creates the error for an operation on an ended session.
     pub fn session_ended(operation: &str) -> Self {
         Self::new(BackendErrorKind::SessionLost, format!("{operation}: the session has ended"))
+    }
+
+    /// Creates the error for a change through a read-only connection.
+    pub fn read_only(operation: &str) -> Self {
+        let kind = BackendErrorKind::ReadOnly;
+        Self::new(kind, format!("{operation}: the connection is read-only"))
+            .with_remedy(kind, "connect without the option read_only")
     }
 
     /// Checks that `value` has at most `max_bytes` bytes.

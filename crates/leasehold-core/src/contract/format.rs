@@ -85,7 +85,7 @@ pub fn check_deletable(register: &KeyPath) -> Result<(), BackendError> {
 async fn read_or_create(session: &dyn Session, path: &KeyPath, version: u32) -> Result<(), BackendError> {
     loop {
         if let Some(stored) = session.read(path).await? {
-            return compare(path, &String::from_utf8_lossy(&stored.value), version);
+            return compare_format(path, &stored.value, version);
         }
         let value = format!("{version} {THIS_BUILD}").into();
         let write = RegisterWrite { value, if_version: Some(0), if_held: None };
@@ -95,7 +95,8 @@ async fn read_or_create(session: &dyn Session, path: &KeyPath, version: u32) -> 
     }
 }
 
-fn compare(path: &KeyPath, stored: &str, supported: u32) -> Result<(), BackendError> {
+pub(crate) fn compare_format(path: &KeyPath, stored: &[u8], supported: u32) -> Result<(), BackendError> {
+    let stored = &*String::from_utf8_lossy(stored);
     let (version, writer) = stored.split_once(' ').unwrap_or((stored, "an unknown build"));
     let writer = writer.escape_debug().take(60).collect::<String>();
     let (kind, message, remedy) = match version.parse::<u32>() {

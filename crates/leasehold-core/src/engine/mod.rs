@@ -50,6 +50,7 @@ pub(crate) struct Engine {
     pub(crate) backend: Arc<dyn LockBackend>,
     pub(crate) backend_name: &'static str,
     pub(crate) options: SessionOptions,
+    pub(crate) is_read_only: bool,
     pub(crate) holder: Arc<HolderInfo>,
     pub(crate) epoch: u32,
     pub(crate) request_timeout: Duration,

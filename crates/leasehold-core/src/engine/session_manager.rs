@@ -253,7 +253,10 @@ async fn try_open(engine: &Engine, connect_timeout: Duration) -> Result<Arc<Live
             .with_source(error)
     })?;
     let options = SessionOptions { connect_timeout, ..engine.options.clone() };
-    let opened = engine.backend.open_session(options).await;
+    let opened = match engine.is_read_only {
+        true => engine.backend.open_read_only(options).await,
+        false => engine.backend.open_session(options).await,
+    };
     let session = opened.map_err(|error| match error.kind() {
         // The process was paused, or the service was slow, for more than a TTL. A retry may work.
         BackendErrorKind::SessionLost => {

@@ -157,6 +157,7 @@ fn error_name(kind: ErrorKind) -> &'static str {
         ErrorKind::Untrusted => "untrusted",
         ErrorKind::Unauthenticated => "unauthenticated",
         ErrorKind::PermissionDenied => "permission_denied",
+        ErrorKind::ReadOnly => "read_only",
         ErrorKind::TooLarge => "too_large",
         ErrorKind::Lost => "lost",
         ErrorKind::Closed => "closed",

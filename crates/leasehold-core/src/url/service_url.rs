@@ -48,6 +48,7 @@ pub struct ServiceUrl {
     pub(crate) connect_timeout: Option<Duration>,
     pub(crate) request_timeout: Option<Duration>,
     pub(crate) epoch: Option<u32>,
+    is_read_only: bool,
     backend_options: Vec<(String, String)>,
 }
 
@@ -92,6 +93,7 @@ impl ServiceUrl {
             connect_timeout: None,
             request_timeout: None,
             epoch: None,
+            is_read_only: false,
             backend_options: Vec::new(),
         };
         for pair in options.split('&').filter(|pair| !pair.is_empty()) {
@@ -120,6 +122,7 @@ impl ServiceUrl {
                 });
             }
             "request_timeout" => self.request_timeout = Some(duration(name, &value)?),
+            "read_only" => self.is_read_only = flag(name, &value)?,
             "epoch" => {
                 let epoch =
                     value.parse().map_err(|_| invalid("the URL's option epoch takes a number below 2^32"))?;
@@ -170,6 +173,11 @@ impl ServiceUrl {
     /// Returns the `request_timeout` option.
     pub fn request_timeout(&self) -> Option<Duration> {
         self.request_timeout
+    }
+
+    /// Returns the `read_only` option, which is `false` by default.
+    pub fn is_read_only(&self) -> bool {
+        self.is_read_only
     }
 
     /// Takes the `password_file` or `password_env` option and loads the URL's password from it.
@@ -312,10 +320,7 @@ impl ServiceUrl {
     /// # Errors
     /// `InvalidConfig` if the value is neither `true` nor `false`.
     pub fn take_flag(&mut self, name: &str) -> Result<Option<bool>, BackendError> {
-        let flag = |value: String| {
-            value.parse().map_err(|_| invalid(format!("the URL's option {name} must be true or false")))
-        };
-        self.take_option(name).map(flag).transpose()
+        self.take_option(name).map(|value| flag(name, &value)).transpose()
     }
 
     /// Validates the rest of the URL after all known options are taken.
@@ -400,6 +405,10 @@ fn decode(part: &str, text: &str) -> Result<String, BackendError> {
         Ok(decoded) => Ok(decoded.into_owned()),
         Err(_) => Err(invalid(format!("the URL's {part} is not UTF-8 after percent-decoding"))),
     }
+}
+
+fn flag(name: &str, value: &str) -> Result<bool, BackendError> {
+    value.parse().map_err(|_| invalid(format!("the URL's option {name} must be true or false")))
 }
 
 fn duration(name: &str, value: &str) -> Result<Duration, BackendError> {

@@ -23,25 +23,27 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use leasehold_core::backend::read_only::Reader;
 use leasehold_core::backend::replica::{PathCache, WatchPacer};
 use leasehold_core::backend::{
     BackendError, DeleteOutcome, KeyKind, KeyPath, LivenessCell, LossReason, OwnEntry, Queue, RegisterWrite,
-    RegisterWriteOutcome, Session, SessionTasks, VersionedValue, scan_registers,
+    RegisterWriteOutcome, Session, SessionTasks, VersionedValue,
 };
 use tokio::time::timeout;
 
 pub(crate) use self::context::SessionContext;
 pub(crate) use self::lease::Lease;
-use crate::connection::listing;
 use crate::connection::watch_mux::WatchMux;
 use crate::queue::EtcdQueue;
 use crate::queue::head_notify::HeadWaiters;
-use crate::queue::keys::{self, Layout};
+use crate::queue::keys::Layout;
 use crate::queue::replica_source::{QueueReplicaTask, RegisterReplicaTask, ReplicaContext};
+use crate::reader::EtcdReader;
 use crate::register;
 
 pub(crate) struct EtcdSession {
     context: Arc<SessionContext>,
+    reader: EtcdReader,
     replica_context: ReplicaContext,
     queues: PathCache<QueueReplicaTask>,
     head_waiters: PathCache<HeadWaiters>,
@@ -66,6 +68,7 @@ impl EtcdSession {
         let watched = Arc::new(replica_context.register(key.as_str()));
         tasks.spawn(watch_session_key(watched, key.revision(), liveness.clone()));
         Self {
+            reader: EtcdReader { connection: connection.clone(), keyspace: context.keyspace.clone() },
             context: Arc::new(context),
             replica_context,
             queues: PathCache::default(),
@@ -111,22 +114,7 @@ impl Session for EtcdSession {
     }
 
     async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<KeyPath>, BackendError> {
-        let keyspace = &self.context.keyspace;
-        let prefix = keyspace.prefix(kind) + prefix;
-        let listing = listing::list(&self.context.connection, "listing of queues", &prefix).await?;
-        let mut paths: Vec<KeyPath> = Vec::new();
-        for kv in &listing.kvs {
-            if let Some(path) = keys::queue_of(keyspace, kind, kv.key())
-                && paths.last() != Some(&path)
-                && Layout::of(keyspace, &path).read(kv).is_some()
-            {
-                paths.push(path);
-            }
-        }
-        // Key order differs from path order: `a/…` sorts after `a-/…`, but `a` before `a-`.
-        paths.sort();
-        paths.dedup();
-        Ok(paths)
+        self.reader.queues(kind, prefix).await
     }
 
     async fn own_entries(&self) -> Result<Vec<OwnEntry>, BackendError> {
@@ -134,7 +122,7 @@ impl Session for EtcdSession {
     }
 
     async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
-        register::read(&self.context.connection, &self.context.keyspace.key(register)).await
+        self.reader.read(register).await
     }
 
     async fn write(
@@ -156,10 +144,7 @@ impl Session for EtcdSession {
         after: &str,
         count: usize,
     ) -> Result<Vec<KeyPath>, BackendError> {
-        let read_keys = |after, limit| {
-            register::read_keys(&self.context.connection, &self.context.keyspace, kind, after, limit)
-        };
-        scan_registers(&self.context.keyspace.namespace, kind, after, count, read_keys).await
+        self.reader.registers(kind, after, count).await
     }
 
     async fn register_changed(&self, register: &KeyPath, seen: u64) -> Result<(), BackendError> {

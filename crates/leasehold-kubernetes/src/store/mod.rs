@@ -3,6 +3,7 @@
 
 mod entries;
 mod expiry;
+pub(crate) mod reader;
 mod registers;
 mod session;
 
@@ -209,7 +210,8 @@ impl Store for KubernetesStore {
     }
 
     async fn register_keys(&self, kind: KeyKind, after: Vec<u8>, limit: usize) -> Result<Vec<Vec<u8>>> {
-        self.0.register_keys(&self.0.api.call("listing of registers"), kind, &after, limit).await
+        let call = self.0.api.call("listing of registers");
+        registers::list_keys(&call, &self.0.layout, Some(&self.0), kind, &after, limit).await
     }
 
     async fn load_register(&self, register: &KeyPath) -> Result<RegisterState> {

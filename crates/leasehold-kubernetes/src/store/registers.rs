@@ -23,7 +23,7 @@ use super::session::LeaseSession;
 use super::{after_write, without_effect};
 use crate::Result;
 use crate::connection::Call;
-use crate::layout::{entry_name, rank, register_name};
+use crate::layout::{Layout, entry_name, rank, register_name};
 use crate::lease::{Base64, Lease, Record, RegisterRecord, StagedWrite};
 
 const PAGE_SIZE: usize = 500;
@@ -32,25 +32,26 @@ fn version_of(register: Option<&Lease>) -> u64 {
     register.map_or(0, Lease::version)
 }
 
+/// Returns the record in a Lease that has the name of a register.
+pub(super) fn record_of<'a>(call: &Call<'_>, lease: &'a Lease) -> Result<&'a RegisterRecord> {
+    let (kind, problem, remedy) = match lease.register_record() {
+        Some(record) => return Ok(record),
+        None if lease.is_deleted => {
+            (BackendErrorKind::Unavailable, "is being deleted", "remove its finalizers")
+        }
+        None => (BackendErrorKind::Corrupt, "is damaged or foreign", "undo the edit, or delete the Lease"),
+    };
+    Err(call.error(kind, &format!("the Lease {} {problem}", lease.name)).with_remedy(kind, remedy))
+}
+
 impl LeaseSession {
     /// Reads a register, after finishing any staged write.
     pub(super) async fn read_register(&self, call: &Call<'_>, name: &str) -> Result<Option<Lease>> {
         loop {
             let Some(lease) = self.get(call, name).await? else { return Ok(None) };
-            let (kind, problem, remedy) = match lease.register_record() {
-                Some(RegisterRecord { staged: None, .. }) => return Ok(Some(lease)),
-                Some(record @ RegisterRecord { staged: Some(staged), .. }) => {
-                    self.finish(call, &lease, record, staged).await.map_err(without_effect)?;
-                    continue;
-                }
-                None if lease.is_deleted => {
-                    (BackendErrorKind::Unavailable, "is being deleted", "remove its finalizers")
-                }
-                None => {
-                    (BackendErrorKind::Corrupt, "is damaged or foreign", "undo the edit, or delete the Lease")
-                }
-            };
-            return Err(call.error(kind, &format!("the Lease {name} {problem}")).with_remedy(kind, remedy));
+            let record = record_of(call, &lease)?;
+            let Some(staged) = &record.staged else { return Ok(Some(lease)) };
+            self.finish(call, &lease, record, staged).await.map_err(without_effect)?;
         }
     }
 
@@ -169,43 +170,48 @@ impl LeaseSession {
             entry.position == staged.order && entry.mode.without_hint() == staged.mode.without_hint()
         }))
     }
+}
 
-    /// Lists the first keys above `after`. Only the records of `Once` arrive nearly sorted, so the
-    /// remaining kinds are read in full.
-    pub(super) async fn register_keys(
-        &self,
-        call: &Call<'_>,
-        kind: KeyKind,
-        after: &[u8],
-        limit: usize,
-    ) -> Result<Vec<Vec<u8>>> {
-        let is_ranked = kind == KeyKind::Once;
-        // A page also has `after` itself, and the key that shows the end of the last rank.
-        let (min_rank, page_size) = if is_ranked { (rank(after), limit + 2) } else { (0, PAGE_SIZE) };
-        let (selector, prefix) =
-            (self.layout.select_registers(kind, min_rank), KeyPath::prefix(&self.layout.namespace, kind));
-        let (mut keys, mut page) = (Vec::<Vec<u8>>::new(), String::new());
-        loop {
-            let listing = call.list(&selector, page_size, &page).await?;
-            for object in listing.objects {
-                let lease = self.layout.decode(object)?;
-                let Some(record) = lease.register_record() else { continue };
-                let Some(key) = record.path.strip_prefix(&prefix).filter(|key| key.as_bytes() > after) else {
-                    continue;
-                };
-                if record.value.is_some() || self.read_register(call, &lease.name).await?.is_some() {
-                    keys.push(key.into());
-                }
+/// Lists the first keys above `after`. Only the records of `Once` arrive nearly sorted, so the
+/// remaining kinds are read in full. `session` finishes staged creations.
+pub(super) async fn list_keys(
+    call: &Call<'_>,
+    layout: &Layout,
+    session: Option<&LeaseSession>,
+    kind: KeyKind,
+    after: &[u8],
+    limit: usize,
+) -> Result<Vec<Vec<u8>>> {
+    let is_ranked = kind == KeyKind::Once;
+    // A page also has `after` itself, and the key that shows the end of the last rank.
+    let (min_rank, page_size) = if is_ranked { (rank(after), limit + 2) } else { (0, PAGE_SIZE) };
+    let (selector, prefix) =
+        (layout.select_registers(kind, min_rank), KeyPath::prefix(&layout.namespace, kind));
+    let (mut keys, mut page) = (Vec::<Vec<u8>>::new(), String::new());
+    loop {
+        let listing = call.list(&selector, page_size, &page).await?;
+        for object in listing.objects {
+            let lease = layout.decode(object)?;
+            let Some(record) = lease.register_record() else { continue };
+            let Some(key) = record.path.strip_prefix(&prefix).filter(|key| key.as_bytes() > after) else {
+                continue;
+            };
+            let exists = match (&record.value, session) {
+                (None, Some(session)) => session.read_register(call, &lease.name).await?.is_some(),
+                (value, _) => value.is_some(),
+            };
+            if exists {
+                keys.push(key.into());
             }
-            page = listing.next_page;
-            let last_wanted = keys.get(limit.saturating_sub(1)).filter(|_| is_ranked);
-            if page.is_empty()
-                || last_wanted.zip(keys.last()).is_some_and(|(wanted, last)| rank(wanted) < rank(last))
-            {
-                keys.sort();
-                keys.truncate(limit);
-                return Ok(keys);
-            }
+        }
+        page = listing.next_page;
+        let last_wanted = keys.get(limit.saturating_sub(1)).filter(|_| is_ranked);
+        if page.is_empty()
+            || last_wanted.zip(keys.last()).is_some_and(|(wanted, last)| rank(wanted) < rank(last))
+        {
+            keys.sort();
+            keys.truncate(limit);
+            return Ok(keys);
         }
     }
 }

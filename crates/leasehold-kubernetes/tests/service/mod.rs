@@ -171,6 +171,10 @@ impl TestService for KubernetesTestService {
         keys
     }
 
+    async fn dump(&self) -> Vec<String> {
+        self.leases().await.iter().map(|lease| lease["metadata"]["name"].to_string()).collect()
+    }
+
     async fn cut(&self) {
         self.proxy.cut();
     }
@@ -224,6 +228,7 @@ impl TestService for KubernetesTestService {
     }
 
     async fn require_password(&self, _namespace: &Namespace, password: &str) {
+        self.servers.api.grant(&self.namespace, Access::READER, &["get", "list"]).await;
         self.change_password(password).await;
     }
 
@@ -233,7 +238,8 @@ impl TestService for KubernetesTestService {
         let login =
             |user: &str, token: &str| format!("authorization: Bearer {token}\r\nhost: user{user}.invalid");
         let anonymous = (login("", Access::USER), "host: anonymous".to_owned());
-        let users = [Access::USER, Access::GUEST].map(|user| (login(user, password), login(user, user)));
+        let users = [Access::USER, Access::READER, Access::GUEST]
+            .map(|user| (login(user, password), login(user, user)));
         self.gateway.replace_in_heads(users.into_iter().chain([anonymous]));
     }
 

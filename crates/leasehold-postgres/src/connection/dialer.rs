@@ -177,7 +177,10 @@ impl Dialer {
         let greeted = self.dial_server(what, &server, on_message).await;
         let (dialed, role) = greeted.inspect_err(|error| failures.note(Failures::rank(error), error))?;
         let (problem, remedy) = match role {
-            Role::Primary => {
+            Role::ReadOnly if !settings.is_read_only => {
+                ("is read-only", "name the primary in the URL, and turn default_transaction_read_only off")
+            }
+            Role::Primary | Role::ReadOnly => {
                 let stalled = first_row(&dialed.client, &settings.setup_sql(dialed.is_pooled)).await;
                 let Some(wait) = stalled.map_err(|error| dial_error(what, &server, error))? else {
                     return Ok(dialed);
@@ -186,9 +189,6 @@ impl Dialer {
                     stalled_commit_error(what, &dialed.instance.address, wait.get(0).unwrap_or_default());
                 failures.note(Rank::Busy, &error);
                 return Err(error);
-            }
-            Role::ReadOnly => {
-                ("is read-only", "name the primary in the URL, and turn default_transaction_read_only off")
             }
             Role::Standby => (
                 "is a standby",

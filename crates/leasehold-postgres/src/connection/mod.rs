@@ -42,7 +42,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use leasehold_core::backend::sync::Mutex as SyncMutex;
-use leasehold_core::backend::{BackendError, BackendErrorKind, renewal_timeout};
+use leasehold_core::backend::{BackendError, BackendErrorKind, SessionOptions, renewal_timeout};
 use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_postgres::{AsyncMessage, Client, SimpleQueryMessage, SimpleQueryRow};
@@ -98,9 +98,16 @@ pub(crate) struct Destination {
     pub(crate) ttl: Duration,
     pub(crate) connect_timeout: Duration,
     pub(crate) request_timeout: Duration,
+    pub(crate) is_read_only: bool,
 }
 
 impl Destination {
+    pub(crate) fn new(dialer: Arc<Dialer>, options: &SessionOptions) -> Self {
+        let SessionOptions { ttl, connect_timeout, request_timeout, .. } = *options;
+        let (inbox, reconnected, instance_id, is_read_only) = Default::default();
+        Self { dialer, inbox, reconnected, instance_id, ttl, connect_timeout, request_timeout, is_read_only }
+    }
+
     /// Returns the time after which a renewal gives up its connection. This is shortly before the
     /// next renewal, which must use a new connection.
     fn renewal_limit(&self) -> Duration {
@@ -111,7 +118,7 @@ impl Destination {
     /// up its connection, so the replacement finds the stalled commit.
     pub(crate) fn settings(&self) -> Settings {
         let stall_limit = self.renewal_limit().min(self.request_timeout).mul_f32(0.8);
-        Settings { request_timeout: self.request_timeout, stall_limit }
+        Settings { request_timeout: self.request_timeout, stall_limit, is_read_only: self.is_read_only }
     }
 
     /// Returns the error of a request that has timed out.

@@ -27,12 +27,15 @@ pub(crate) struct Settings {
     pub(super) request_timeout: Duration,
     /// The time after which a commit counts as stalled.
     pub(super) stall_limit: Duration,
+    /// `true` if the server need not be able to commit.
+    pub(super) is_read_only: bool,
 }
 
 impl Settings {
     /// Returns the statements that prepare a connection. They return a row if commits are stalled.
     pub(super) fn setup_sql(self, is_pooled: bool) -> String {
-        settings_sql(is_pooled, self.request_timeout) + &stalled_commit_sql(self.stall_limit)
+        let check = if self.is_read_only { String::new() } else { stalled_commit_sql(self.stall_limit) };
+        settings_sql(is_pooled, self.request_timeout) + &check
     }
 
     /// Returns the text that precedes each request.

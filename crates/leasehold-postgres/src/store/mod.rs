@@ -17,12 +17,14 @@
 //!    [confirmation](Store::confirm_grant). The standby then has all earlier commits too.
 
 pub(crate) mod batcher;
+pub(crate) mod reader;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
+use leasehold_core::backend::read_only::Reader;
 use leasehold_core::backend::replica::{
     EntryChange, QueueSnapshot, RegisterState, Subscriptions, WatchEvent,
 };
@@ -32,39 +34,30 @@ use leasehold_core::backend::store::{
 use leasehold_core::backend::sync::Mutex;
 use leasehold_core::backend::{
     AttemptId, BackendError, BackendErrorKind, Contenders, DeleteOutcome, EnqueueStatus, Entry,
-    GrantConfirmation, KeyKind, KeyPath, Mode, Namespace, NewEntry, OwnEntry, RegisterWrite,
-    RegisterWriteOutcome, SessionOptions, UpdateEntry, VersionedValue, random_id,
+    GrantConfirmation, KeyKind, KeyPath, Mode, NewEntry, OwnEntry, RegisterWrite, RegisterWriteOutcome,
+    SessionOptions, UpdateEntry, VersionedValue, random_id,
 };
 use tokio::time::Instant;
 
 use self::batcher::{Batcher, Operation};
+use self::reader::PostgresReader;
 use crate::connection::dialer::Dialer;
 use crate::connection::inbox::{RELOAD, owner_channel, watch_channel};
 use crate::connection::subscriber::{PostgresSubscriber, parse_event};
 use crate::connection::{Call, Connection, Destination};
-use crate::error::corrupt;
 use crate::layout::ensure_layout;
 use crate::reply::{self, Reply};
 use crate::sql::sql;
 
-/// Selects entries for [`reply::parse_entry`], and continues with more conditions. A session that
-/// had expired before the statement's snapshot cannot have been renewed in time.
-const SELECT_ENTRIES: &str = "SELECT concat_ws(' ', attempt, entry_order, version, mode), encode(value, 'hex') \
-    FROM leasehold.entries e \
-    WHERE (SELECT expires_at FROM leasehold.sessions WHERE id = e.session) > statement_timestamp()";
-
 /// The longest wait for a second primary. Each new session waits this long for a silent server.
 const RIVAL_TIMEOUT: Duration = Duration::from_millis(1500);
-
-/// The queues per statement of a listing.
-const QUEUES_PAGE_SIZE: usize = 500;
 
 /// The pause after a failed removal of a queue's expired entries.
 const SWEEP_PAUSE: Duration = Duration::from_secs(1);
 
 pub(crate) struct PostgresStore {
     id: String,
-    namespace: Namespace,
+    reader: PostgresReader,
     requests: Arc<Connection>,
     renewals: Arc<Connection>,
     batcher: Batcher,
@@ -83,19 +76,9 @@ impl PostgresStore {
         session: NewSession,
     ) -> Result<(Self, impl Future<Output = ()> + Send + use<>), BackendError> {
         const WHAT: &str = "opening of a session";
-        let SessionOptions { connect_timeout, request_timeout, .. } = *options;
-        let ((inbox, reconnected, instance_id), ttl) = (Default::default(), session.ttl);
-        let destination = Arc::new(Destination {
-            dialer,
-            inbox,
-            reconnected,
-            instance_id,
-            ttl,
-            connect_timeout,
-            request_timeout,
-        });
+        let destination = Arc::new(Destination { ttl: session.ttl, ..Destination::new(dialer, options) });
         let (requests, deadline) =
-            (Arc::new(Connection::new(destination.clone())), Instant::now() + connect_timeout);
+            (Arc::new(Connection::new(destination.clone())), Instant::now() + options.connect_timeout);
         let server = requests.server(deadline, WHAT).await?;
         let renewals = match server.is_pooled {
             true => requests.clone(),
@@ -111,13 +94,13 @@ impl PostgresStore {
         let (batcher, batches) = Batcher::new(requests.clone());
         let subscriber = PostgresSubscriber::new(renewals.clone(), session.id.clone());
         let (subscriptions, subscribed) = Subscriptions::new(subscriber, session.renew_now);
-        let namespace = options.namespace.clone();
+        let reader = PostgresReader { requests: requests.clone(), namespace: options.namespace.clone() };
         let task = async {
             tokio::join!(batches, subscribed);
         };
         let store = Self {
             id: session.id,
-            namespace,
+            reader,
             requests,
             renewals,
             batcher,
@@ -147,29 +130,6 @@ impl PostgresStore {
             self.failed_sweeps.lock().insert(queue.clone(), Instant::now());
         }
         swept
-    }
-
-    async fn select_entries(
-        &self,
-        what: &'static str,
-        conditions: String,
-    ) -> Result<Vec<Entry>, BackendError> {
-        let rows = self.requests.run(&Call::read(what, format!("{SELECT_ENTRIES} {conditions}"))).await?;
-        rows.iter().map(|row| reply::parse_entry(row).ok_or_else(|| corrupt(what))).collect()
-    }
-
-    /// Runs a query for paths of this kind, and returns the paths without their prefix.
-    async fn select_keys(
-        &self,
-        what: &'static str,
-        kind: KeyKind,
-        query: impl FnOnce(&str, &str) -> String,
-    ) -> Result<Vec<String>, BackendError> {
-        let prefix = KeyPath::prefix(&self.namespace, kind);
-        // `0` follows `/` in ASCII.
-        let end = format!("{}0", prefix.trim_end_matches('/'));
-        let rows = self.requests.run(&Call::read(what, query(&prefix, &end))).await?;
-        Ok(rows.iter().filter_map(|row| Some(row.get(0)?.strip_prefix(&prefix)?.to_owned())).collect())
     }
 
     /// Returns the version that a write has created, if the write is still the register's latest.
@@ -338,7 +298,7 @@ impl Store for PostgresStore {
 
     async fn entry(&self, queue: &KeyPath, attempt: AttemptId) -> Result<Option<Entry>, BackendError> {
         let conditions = sql!("AND attempt = {} AND queue IS NOT DISTINCT FROM {}", attempt, queue);
-        Ok(self.select_entries("read of an entry", conditions).await?.pop())
+        Ok(self.reader.select_entries("read of an entry", conditions).await?.pop())
     }
 
     async fn entries(&self, queue: &KeyPath) -> Result<Vec<Entry>, BackendError> {
@@ -347,7 +307,7 @@ impl Store for PostgresStore {
             queue,
             self.batcher.hint(queue)
         );
-        self.select_entries("listing of entries", conditions).await
+        self.reader.select_entries("listing of entries", conditions).await
     }
 
     async fn load_queue(&self, queue: &KeyPath, scope: ReplicaScope) -> Result<LoadedQueue, BackendError> {
@@ -401,43 +361,21 @@ impl Store for PostgresStore {
     }
 
     async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<String>, BackendError> {
-        let mut found = Vec::<String>::new();
-        loop {
-            // No path contains a space, so this is the first text above the last path.
-            let from = found.last().map_or_else(|| prefix.to_owned(), |last| format!("{last} "));
-            let query = |start: &str, _: &str| {
-                sql!(
-                    "SELECT DISTINCT queue FROM leasehold.entries WHERE queue >= {} AND queue < {} ORDER BY queue LIMIT {}",
-                    format!("{start}{from}"),
-                    format!("{start}{prefix}\x7f"),
-                    QUEUES_PAGE_SIZE as u64
-                )
-            };
-            let page = self.select_keys("listing of queues", kind, query).await?;
-            let is_last = page.len() < QUEUES_PAGE_SIZE;
-            found.extend(page);
-            if is_last {
-                return Ok(found);
-            }
-        }
+        self.reader.queue_names(kind, prefix).await
     }
 
     async fn own_entries(&self) -> Result<Vec<OwnEntry>, BackendError> {
         let statement = sql!("SELECT queue, attempt FROM leasehold.entries WHERE session = {}", self.id);
         let rows = self.requests.run(&Call::read("listing of the session's entries", statement)).await?;
         let entries = rows.iter().filter_map(|row| {
-            let queue = KeyPath::parse_queue(&self.namespace, row.get(0)?)?;
+            let queue = KeyPath::parse_queue(&self.reader.namespace, row.get(0)?)?;
             Some(OwnEntry { queue, attempt: row.get(1)?.parse().ok()? })
         });
         Ok(entries.collect())
     }
 
     async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
-        const WHAT: &str = "read of a register";
-        let statement =
-            sql!("SELECT version, encode(value, 'hex') FROM leasehold.registers WHERE path = {}", register);
-        let rows = self.requests.run(&Call::read(WHAT, statement)).await?;
-        rows.first().map(|row| reply::parse_register(row).ok_or_else(|| corrupt(WHAT))).transpose()
+        self.reader.read(register).await
     }
 
     async fn write(
@@ -490,16 +428,7 @@ impl Store for PostgresStore {
         after: Vec<u8>,
         limit: usize,
     ) -> Result<Vec<Vec<u8>>, BackendError> {
-        let query = |prefix: &str, end: &str| {
-            let after = String::from_utf8_lossy(&after);
-            sql!(
-                "SELECT path FROM leasehold.registers WHERE path > {} AND path < {} ORDER BY path LIMIT {}",
-                format!("{prefix}{after}"),
-                end,
-                limit as u64
-            )
-        };
-        Ok(self.select_keys("listing of registers", kind, query).await?.into_iter().map(Vec::from).collect())
+        self.reader.register_keys(kind, after, limit).await
     }
 
     async fn load_register(&self, register: &KeyPath) -> Result<RegisterState, BackendError> {

@@ -184,6 +184,12 @@ impl TestService for PostgresTestService {
         self.admin_query(everything, &[&prefix]).await.iter().map(|row| row.get(0)).collect()
     }
 
+    async fn dump(&self) -> Vec<String> {
+        let rows = "SELECT id FROM leasehold.sessions UNION ALL SELECT e::text FROM leasehold.entries e
+            UNION ALL SELECT r::text FROM leasehold.registers r";
+        self.admin_query(rows, &[]).await.iter().map(|row| row.get(0)).collect()
+    }
+
     async fn cut(&self) {
         self.proxy.cut();
     }
@@ -240,15 +246,18 @@ impl TestService for PostgresTestService {
     async fn require_password(&self, _namespace: &Namespace, password: &str) {
         self.server.retire();
         self.has_users.store(true, Ordering::Relaxed);
-        let (user, guest) = (Access::USER, Access::GUEST);
+        let (user, reader, guest) = (Access::USER, Access::READER, Access::GUEST);
         self.admin_execute(&[
             &format!("CREATE ROLE {user} LOGIN PASSWORD '{password}'"),
             &format!("CREATE ROLE {guest} LOGIN PASSWORD '{password}'"),
-            &format!("GRANT USAGE ON SCHEMA leasehold TO {user}"),
-            &format!("GRANT ALL ON ALL TABLES IN SCHEMA leasehold TO {user}"),
-            &format!("GRANT ALL ON ALL SEQUENCES IN SCHEMA leasehold TO {user}"),
+            &format!("CREATE ROLE {reader} LOGIN PASSWORD '{password}'"),
+            &format!("ALTER ROLE {reader} SET default_transaction_read_only = on"),
+            &format!("GRANT USAGE ON SCHEMA leasehold TO {reader}"),
+            &format!("GRANT SELECT ON ALL TABLES IN SCHEMA leasehold TO {reader}"),
         ])
         .await;
+        let grants = leasehold_postgres::schema::grant_sql(user).expect("a valid role");
+        self.admin_execute(&grants.lines().collect::<Vec<_>>()).await;
         if let Some(pooler) = &self.pooler {
             return pooler.require_passwords().await;
         }

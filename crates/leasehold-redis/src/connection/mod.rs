@@ -88,6 +88,7 @@ pub(crate) struct Connection {
     name: String,
     connect_timeout: Duration,
     request_timeout: Duration,
+    is_read_only: bool,
     current: SyncMutex<Option<Arc<ServerConnection>>>,
     connecting: Mutex<Pacer>,
     /// The generation and endpoint of the newest connection.
@@ -115,7 +116,22 @@ impl Connection {
         let (topology, name) = (Topology::of(dialer.config(), namespace), dialer.config().endpoint());
         let (current, connecting, newest) =
             (SyncMutex::default(), Mutex::default(), watch::Sender::default());
-        Self { dialer, topology, name, connect_timeout, request_timeout, current, connecting, newest }
+        Self {
+            dialer,
+            topology,
+            name,
+            connect_timeout,
+            request_timeout,
+            is_read_only: false,
+            current,
+            connecting,
+            newest,
+        }
+    }
+
+    /// Sets whether all scripts are refused.
+    pub(crate) fn read_only(self, is_read_only: bool) -> Self {
+        Self { is_read_only, ..self }
     }
 
     /// Returns the description of the service for error messages.
@@ -196,6 +212,9 @@ impl Connection {
         is_confirmed: bool,
     ) -> Result<(Reply, Option<Arc<WaitConnection>>), BackendError> {
         let &Call { what, idempotency, script, keys, args } = call;
+        if self.is_read_only {
+            return Err(BackendError::read_only(what));
+        }
         let words = keys.iter().map(|key| key.len()).chain(args.iter().map(|arg| arg.len()));
         let mut command = Cmd::with_capacity(keys.len() + args.len() + 3, words.sum::<usize>() + 64);
         command.arg("EVALSHA").arg(script.get_hash()).arg(keys.len()).arg(keys).arg(args);
@@ -225,8 +244,20 @@ impl Connection {
     pub(crate) async fn check_server(&self) -> Result<(), BackendError> {
         const WHAT: &str = "opening of a session";
         let server = self.get_or_connect(WHAT).await?;
-        let settings = ServerSettings::read(WHAT, &server.endpoint, &server.opened).await?;
-        settings.check(self.topology.is_cluster(), self.dialer.config().accepts_eviction())?;
+        let settings = match ServerSettings::read(WHAT, &server.endpoint, &server.opened).await {
+            // No lock depends on a reader.
+            Err(error) if self.is_read_only && error.kind() == BackendErrorKind::PermissionDenied => {
+                return Ok(());
+            }
+            settings => settings?,
+        };
+        settings.check(
+            self.topology.is_cluster(),
+            self.is_read_only || self.dialer.config().accepts_eviction(),
+        )?;
+        if self.is_read_only {
+            return Ok(());
+        }
         if !settings.cluster {
             let (at, limit) =
                 ((&server.candidates, &server.endpoint), RIVAL_TIMEOUT.min(self.connect_timeout / 3));
@@ -264,7 +295,7 @@ impl Connection {
     }
 
     /// Sends a command that changes nothing.
-    async fn read<T: FromRedisValue>(&self, what: &str, command: &Cmd) -> Result<T, BackendError> {
+    pub(crate) async fn read<T: FromRedisValue>(&self, what: &str, command: &Cmd) -> Result<T, BackendError> {
         let request =
             Request { what, idempotency: Idempotency::ReadOnly, command, script: None, is_confirmed: false };
         self.exchange(self.request_timeout, &request).await.map(|(reply, _)| reply)

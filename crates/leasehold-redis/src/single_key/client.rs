@@ -58,12 +58,13 @@ impl SingleKeyClient {
             ttl: DEFAULT_TTL,
             connect_timeout: DEFAULT_TIMEOUT,
             request_timeout: DEFAULT_TIMEOUT,
+            is_read_only: false,
         }
     }
 
     /// Configures a connection from a [`RedisScheme`](crate::RedisScheme) URL.
     ///
-    /// Supports `ttl`, `connect_timeout`, `request_timeout` and the options of
+    /// Supports `ttl`, `connect_timeout`, `request_timeout`, `read_only` and the options of
     /// [`read_password`](ServiceUrl::read_password). Keys are used verbatim, so the URL's namespace
     /// is ignored.
     ///
@@ -95,7 +96,7 @@ impl SingleKeyClient {
         builder.ttl = url.ttl().unwrap_or(builder.ttl);
         builder.connect_timeout = url.connect_timeout().unwrap_or(builder.connect_timeout);
         builder.request_timeout = url.request_timeout().unwrap_or(builder.request_timeout);
-        Ok(builder)
+        Ok(builder.read_only(url.is_read_only()))
     }
 
     /// Returns the lock stored at exactly this key. Performs no I/O.
@@ -123,6 +124,7 @@ pub struct SingleKeyClientBuilder {
     ttl: Duration,
     connect_timeout: Duration,
     request_timeout: Duration,
+    is_read_only: bool,
 }
 
 impl SingleKeyClientBuilder {
@@ -141,6 +143,13 @@ impl SingleKeyClientBuilder {
     /// Sets the timeout for each request. Defaults to 5 s. More than a year counts as a year.
     pub fn request_timeout(mut self, timeout: Duration) -> Self {
         self.request_timeout = timeout;
+        self
+    }
+
+    /// Sets whether the client only reads [holders](SingleKeyLock::holder), which needs only
+    /// `+@read`. Any other call then fails with [`ErrorKind::ReadOnly`]. Defaults to `false`.
+    pub fn read_only(mut self, is_read_only: bool) -> Self {
+        self.is_read_only = is_read_only;
         self
     }
 
@@ -184,7 +193,8 @@ impl SingleKeyClientBuilder {
         let connecting = driver.spawn(async move {
             let attempt = |limit| {
                 let connection =
-                    Connection::new(dialer.clone(), &Namespace::default(), limit, request_timeout);
+                    Connection::new(dialer.clone(), &Namespace::default(), limit, request_timeout)
+                        .read_only(self.is_read_only);
                 async move {
                     let checked = timeout(limit, connection.check_server()).await;
                     checked

@@ -1,19 +1,16 @@
 //! Inspection and forced release of a single-key lock.
 
 use std::fmt;
-use std::sync::LazyLock;
 use std::time::Duration;
 
 use leasehold_core::Error;
 use leasehold_core::backend::BackendError;
-use redis::Script;
+use redis::cmd;
 
 use super::lock::SingleKeyLock;
 use super::owner::{REMOVE, parse_done, parse_expiry, wrong_type_error};
 use crate::connection::Call;
 use crate::error::{Idempotency, corrupt};
-
-static GET: LazyLock<Script> = LazyLock::new(|| Script::new(include_str!("scripts/get.lua")));
 
 /// The holder of a key: its token and remaining time.
 ///
@@ -96,20 +93,20 @@ impl SingleKeyLock {
     }
 }
 
+/// Uses no script, so that a read-only user can ask.
 async fn read_holder(lock: &SingleKeyLock) -> Result<Option<SingleKeyHolder>, BackendError> {
     const WHAT: &str = "read of the key";
-    let keys = [&*lock.key];
-    let call = Call { what: WHAT, idempotency: Idempotency::ReadOnly, script: &GET, keys: &keys, args: &[] };
-    let reply = lock.client.connection.run(&call).await?;
-    match reply.as_slice() {
-        [word] if word == b"free" => Ok(None),
-        [word, kind] if word == b"other" => Err(wrong_type_error(WHAT, &lock.key, kind)),
-        [word, token, left] if word == b"held" => {
-            let expires_in = parse_expiry(left).ok_or_else(|| corrupt(WHAT))?;
-            Ok(Some(SingleKeyHolder { token: token.clone(), expires_in }))
-        }
-        _ => Err(corrupt(WHAT)),
+    let (connection, key) = (&lock.client.connection, &*lock.key);
+    let kind: Vec<u8> = connection.read(WHAT, cmd("TYPE").arg(key)).await?;
+    if !matches!(&kind[..], b"string" | b"none") {
+        return Err(wrong_type_error(WHAT, key, &kind));
     }
+    let Some(token) = connection.read(WHAT, cmd("GET").arg(key)).await? else { return Ok(None) };
+    let left: String = connection.read(WHAT, cmd("PTTL").arg(key)).await?;
+    Ok(Some(SingleKeyHolder {
+        token,
+        expires_in: parse_expiry(left.as_bytes()).ok_or_else(|| corrupt(WHAT))?,
+    }))
 }
 
 async fn remove(lock: &SingleKeyLock, token: &[u8]) -> Result<bool, BackendError> {

@@ -26,6 +26,7 @@ use leasehold_core::backend::sync::Mutex;
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use rusqlite::config::DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE;
 use rusqlite::{Connection, ErrorCode, OpenFlags};
+use rustix::fs::Access;
 
 use super::location;
 use super::session_files::{FileId, SessionFiles};
@@ -80,15 +81,13 @@ impl DatabaseFile {
         let clock_shift = location::clock_shift()?;
         create_if_missing(path)?;
         let real = path.canonicalize()?;
-        location::check_file(&real)?;
-        location::check_directory(real.parent().unwrap_or(&real))?;
+        location::check_file(&real, Access::WRITE_OK)?;
+        location::check_directory(real.parent().unwrap_or(&real), Access::WRITE_OK)?;
         let found = real.metadata()?;
-        if found.len() > 0 && !is_ours(&real)? {
-            let cause = "the file is not a leasehold database".into();
-            return Err(Failure::Refused(InvalidConfig, cause, "use a separate file, such as locks.db"));
+        if found.len() > 0 {
+            check_ours(&real)?;
         }
-        let beside =
-            |suffix: &str| PathBuf::from_iter([[real.as_os_str(), suffix.as_ref()].join("".as_ref())]);
+        let beside = |suffix: &str| with_suffix(&real, suffix);
         let paths = [path.to_owned(), beside("-wal"), beside("-shm")];
         let sessions = SessionFiles::open(beside("-sessions"), found.clone())?;
         let opening = sessions.lock_directory()?;
@@ -118,8 +117,7 @@ impl DatabaseFile {
         log_lock.try_lock_shared()?;
         // SQLite copies only the mode of the database.
         paths[1..].iter().for_each(|path| drop(lchown(path, None, Some(found.gid()))));
-        let identity = Arc::new(paths.each_ref().map(|path| FileId::at(path)));
-        OPEN.lock().push(Arc::downgrade(&identity));
+        let identity = register_open(&paths);
         let file = Self {
             connection,
             _log_lock: log_lock,
@@ -166,6 +164,44 @@ impl Drop for DatabaseFile {
     }
 }
 
+/// Records that this process has the files open, until the result is dropped.
+pub(super) fn register_open(paths: &[PathBuf; 3]) -> Arc<Identity> {
+    let (identity, mut open) = (Arc::new(paths.each_ref().map(|path| FileId::at(path))), OPEN.lock());
+    open.retain(|identity| identity.strong_count() > 0);
+    open.push(Arc::downgrade(&identity));
+    identity
+}
+
+pub(super) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
+    [path.as_os_str(), suffix.as_ref()].join("".as_ref()).into()
+}
+
+/// Connects for reading. `option` is a parameter of SQLite's URIs.
+pub(super) fn connect_read_only(path: &Path, option: &str) -> Result<Connection> {
+    let uri = format!("file:{}?{option}", percent_encode(path.as_os_str().as_bytes(), NON_ALPHANUMERIC));
+    Ok(Connection::open_with_flags(uri, OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_URI)?)
+}
+
+pub(super) fn check_ours(path: &Path) -> Result<()> {
+    if is_ours(path)? {
+        return Ok(());
+    }
+    let cause = "the file is not a leasehold database".into();
+    Err(Failure::Refused(InvalidConfig, cause, "use a separate file, such as locks.db"))
+}
+
+/// Returns `false` if the file has no tables yet. Fails for another format.
+pub(super) fn has_tables(connection: &Connection) -> Result<bool> {
+    match connection.query_row("PRAGMA user_version", [], |row| row.get::<_, i64>(0))? {
+        0 => Ok(false),
+        found if found == i64::from(FORMAT) => Ok(true),
+        found => {
+            let cause = format!("the file has format {found}, but this build supports only format {FORMAT}");
+            Err(Failure::Refused(Unsupported, cause, "use the same version in all processes"))
+        }
+    }
+}
+
 /// The last connection deletes the log when it closes, which can happen at any time.
 fn open_log(path: &Path) -> Result<File> {
     File::open(path)
@@ -173,12 +209,11 @@ fn open_log(path: &Path) -> Result<File> {
 }
 
 fn create_if_missing(path: &Path) -> Result<()> {
-    let mut open = OPEN.lock();
-    open.retain(|identity| identity.strong_count() > 0);
+    let _open = OPEN.lock();
     let Some(directory) = path.parent().filter(|_| !path.is_symlink() && !path.exists()) else {
         return Ok(());
     };
-    location::check_directory(directory)?;
+    location::check_directory(directory, Access::WRITE_OK)?;
     const FOR_GROUP: u32 = 0o2020;
     let directory = directory.metadata()?;
     let mode = if directory.mode() & FOR_GROUP == FOR_GROUP { 0o660 } else { 0o600 };
@@ -196,9 +231,7 @@ fn create_if_missing(path: &Path) -> Result<()> {
 
 /// Reads the header. With `immutable`, SQLite takes no lock, recovers nothing and creates no file.
 fn is_ours(path: &Path) -> Result<bool> {
-    let uri = format!("file:{}?immutable=1", percent_encode(path.as_os_str().as_bytes(), NON_ALPHANUMERIC));
-    let connection =
-        Connection::open_with_flags(uri, OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_URI)?;
+    let connection = connect_read_only(path, "immutable=1")?;
     // Tolerates a header that a checkpoint has written before the last page.
     connection.execute_batch("PRAGMA writable_schema = ON")?;
     match connection.query_row("PRAGMA application_id", [], |row| row.get::<_, i64>(0)) {
@@ -210,7 +243,11 @@ fn is_ours(path: &Path) -> Result<bool> {
 /// A log that was copied together with its database is a different file, and stays.
 fn remove_stale_log([main, log, index]: &[PathBuf; 3], sessions: &SessionFiles) -> Result<()> {
     let main: Metadata = main.metadata()?;
-    let is_stale = |log| main.len() == 0 || sessions.is_log_of_another_file(log, FileId::of(&main));
+    // A reader may have left an empty log.
+    let is_of_a_reader =
+        !index.exists() && log.metadata().is_ok_and(|log| log.len() == 0 && !sessions.is_trusted(&log));
+    let is_stale =
+        |log| main.len() == 0 || is_of_a_reader || sessions.is_log_of_another_file(log, FileId::of(&main));
     if FileId::at(log).is_none_or(is_stale) {
         for path in [index, log] {
             fs::remove_file(path).or_else(|error| if path.exists() { Err(error) } else { Ok(()) })?;
@@ -232,17 +269,12 @@ fn connect(path: &Path, has_log: bool) -> Result<Connection> {
     connection.execute_batch("PRAGMA fullfsync = ON; PRAGMA synchronous = FULL")?;
     // A long read of another program inflates the log.
     connection.query_row("PRAGMA journal_size_limit = 4194304", [], |_| Ok(()))?;
-    let (schema, format) = (include_str!("../schema.sql"), FORMAT);
-    match connection.query_row("PRAGMA user_version", [], |row| row.get::<_, i64>(0))? {
+    if !has_tables(&connection)? {
+        let schema = include_str!("../schema.sql");
         // The header is written before there is a log, so `is_ours` finds the id.
-        0 => connection.execute_batch(&format!(
-            "PRAGMA page_size = {PAGE_BYTES}; BEGIN; PRAGMA application_id = {APPLICATION_ID}; PRAGMA user_version = {format}; {schema} COMMIT"
-        ))?,
-        found if found == i64::from(format) => {}
-        found => {
-            let cause = format!("the file has format {found}, but this build supports only format {format}");
-            return Err(Failure::Refused(Unsupported, cause, "use the same version in all processes"));
-        }
+        connection.execute_batch(&format!(
+            "PRAGMA page_size = {PAGE_BYTES}; BEGIN; PRAGMA application_id = {APPLICATION_ID}; PRAGMA user_version = {FORMAT}; {schema} COMMIT"
+        ))?;
     }
     connection.query_row("PRAGMA journal_mode = WAL", [], |_| Ok(()))?;
     // The first read opens the log.

@@ -11,25 +11,25 @@ use crate::error::{Failure, Result};
 
 /// Checks an existing file. SQLite finds the log by the file's name, so a second name would split
 /// the sessions into two groups.
-pub(super) fn check_file(path: &Path) -> Result<()> {
+pub(super) fn check_file(path: &Path, access: Access) -> Result<()> {
     let metadata = path.metadata()?;
     let (cause, remedy) = match () {
         () if !metadata.is_file() => ("this is not a regular file", "name a file, such as locks.db"),
         () if metadata.nlink() > 1 => ("the file has several hard links", "use symbolic links"),
         () if is_mount_point(path) => ("the file is a mount point", "mount its directory instead"),
         // SQLite would open the file for reading, and leave a log without write permission.
-        () => return Ok(accessat(CWD, path, Access::WRITE_OK, AtFlags::EACCESS).map_err(io::Error::from)?),
+        () => return Ok(accessat(CWD, path, access, AtFlags::EACCESS).map_err(io::Error::from)?),
     };
     Err(Failure::Refused(InvalidConfig, cause.into(), remedy))
 }
 
-/// Checks that the directory is writable, and that no second machine can share the directory.
-pub(super) fn check_directory(path: &Path) -> Result<()> {
+/// Checks that the directory permits `access`, and that no second machine can share it.
+pub(super) fn check_directory(path: &Path, access: Access) -> Result<()> {
     if let Some(name) = remote_file_system(&statfs(path).map_err(io::Error::from)?) {
         let cause = format!("the file system ({name}) may be shared with another machine");
         return Err(Failure::Refused(InvalidConfig, cause, "use a local disk, or a service with a server"));
     }
-    Ok(accessat(CWD, path, Access::WRITE_OK, AtFlags::EACCESS).map_err(io::Error::from)?)
+    Ok(accessat(CWD, path, access, AtFlags::EACCESS).map_err(io::Error::from)?)
 }
 
 /// The numbers are from statfs(2), and from the sources of the file systems that it omits.

@@ -15,6 +15,7 @@
 mod file;
 pub(crate) mod location;
 mod session_files;
+pub(crate) mod snapshot;
 mod transaction;
 
 use std::collections::BTreeSet;
@@ -152,7 +153,14 @@ impl ThreadState {
             }
             checked => checked?,
         }
-        let tx = Transaction { file, session: &self.session, removed: Default::default() };
+        let DatabaseFile { ref connection, ref sessions, clock_shift, .. } = *file;
+        let tx = Transaction {
+            connection,
+            sessions,
+            clock_shift,
+            session: &self.session,
+            removed: Default::default(),
+        };
         let result = commit(&tx, access, work);
         if !file.connection.is_autocommit() {
             tx.execute("ROLLBACK", [])?;
@@ -168,14 +176,14 @@ fn commit<T>(tx: &Transaction<'_>, access: Access, work: &impl Work<T>) -> Resul
     }
     let level =
         if access == Access::Durable { "PRAGMA synchronous = FULL" } else { "PRAGMA synchronous = NORMAL" };
-    tx.file.connection.execute_batch(level)?;
+    tx.connection.execute_batch(level)?;
     tx.execute("BEGIN IMMEDIATE", [])?;
     let before = tx.revision()?.cast_signed();
     let value = work(tx)?;
     let affected =
         BTreeSet::from_iter(tx.texts("SELECT session FROM watches WHERE changed_at > ?", [before])?);
     tx.execute("COMMIT", [])?;
-    affected.iter().for_each(|session| tx.file.sessions.wake(session));
-    tx.removed.take().iter().for_each(|session| tx.file.sessions.remove(session));
+    affected.iter().for_each(|session| tx.sessions.wake(session));
+    tx.removed.take().iter().for_each(|session| tx.sessions.remove(session));
     Ok(value)
 }

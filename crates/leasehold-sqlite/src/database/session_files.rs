@@ -54,9 +54,9 @@ pub(crate) struct OwnFiles {
 }
 
 pub(super) struct SessionFiles {
-    directory: PathBuf,
+    pub(super) directory: PathBuf,
     /// The database, which gives each file its owner and mode.
-    database: Metadata,
+    pub(super) database: Metadata,
 }
 
 impl SessionFiles {

@@ -12,10 +12,9 @@ use std::cell::RefCell;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use leasehold_core::backend::Clock;
-use rusqlite::{Params, Row};
+use rusqlite::{Connection, Params, Row};
 
-use super::file::DatabaseFile;
-use super::session_files::{FileId, OwnFiles};
+use super::session_files::{FileId, OwnFiles, SessionFiles};
 use crate::error::{Failure, Result};
 
 /// A tuple with the columns of a row.
@@ -25,7 +24,9 @@ impl<T: for<'a> TryFrom<&'a Row<'a>, Error = rusqlite::Error>> Columns for T {}
 
 /// An open transaction of a session.
 pub(crate) struct Transaction<'a> {
-    pub(super) file: &'a DatabaseFile,
+    pub(super) connection: &'a Connection,
+    pub(super) sessions: &'a SessionFiles,
+    pub(super) clock_shift: i64,
     pub(crate) session: &'a str,
     /// The removed sessions. After a rollback, their files must still prove their death.
     pub(super) removed: RefCell<Vec<String>>,
@@ -33,12 +34,12 @@ pub(crate) struct Transaction<'a> {
 
 impl Transaction<'_> {
     pub(crate) fn execute(&self, sql: &str, parameters: impl Params) -> Result<()> {
-        self.file.connection.prepare_cached(sql)?.execute(parameters)?;
+        self.connection.prepare_cached(sql)?.execute(parameters)?;
         Ok(())
     }
 
     pub(crate) fn rows<T: Columns>(&self, sql: &str, parameters: impl Params) -> Result<Vec<T>> {
-        let mut statement = self.file.connection.prepare_cached(sql)?;
+        let mut statement = self.connection.prepare_cached(sql)?;
         let rows = statement.query_map(parameters, |row| T::try_from(row))?;
         Ok(rows.collect::<rusqlite::Result<_>>()?)
     }
@@ -65,9 +66,9 @@ impl Transaction<'_> {
     }
 
     pub(crate) fn open_session(&self, ttl: Duration) -> Result<OwnFiles> {
-        self.file.sessions.remove_except(&self.texts("SELECT id FROM sessions", [])?);
+        self.sessions.remove_except(&self.texts("SELECT id FROM sessions", [])?);
         self.remove_sessions_that_are_over()?;
-        let files = self.file.sessions.create_for(self.session)?;
+        let files = self.sessions.create_for(self.session)?;
         let (ttl, lock_file) = (ttl.as_millis() as i64, FileId::of(&files.lock.metadata()?).to_string());
         self.execute(
             "INSERT INTO sessions VALUES (?, ?, ?, ?)",
@@ -96,7 +97,7 @@ impl Transaction<'_> {
         Ok(self.rows(sql, [session])?.pop().map(|(ttl, expires_at, lock_file): (i64, i64, String)| {
             let left = expires_at.saturating_sub(self.now());
             let is_own = session == self.session;
-            match if is_own { Some(true) } else { self.file.sessions.probe(session, &lock_file) } {
+            match if is_own { Some(true) } else { self.sessions.probe(session, &lock_file) } {
                 Some(is_locked) => left <= 0 || !is_locked,
                 // More than the TTL can remain only from an earlier boot.
                 None => left <= 0 || left > ttl,
@@ -125,6 +126,6 @@ impl Transaction<'_> {
 
     /// Returns the milliseconds since the boot, which are the same in all processes.
     fn now(&self) -> i64 {
-        Clock::system().now().since_origin().as_millis() as i64 - self.file.clock_shift
+        Clock::system().now().since_origin().as_millis() as i64 - self.clock_shift
     }
 }

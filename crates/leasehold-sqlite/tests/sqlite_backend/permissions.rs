@@ -15,11 +15,15 @@ const GROUP: u32 = 60_000;
 /// Starts a worker as a member of [`GROUP`], with a strict umask. The capability lets the user run
 /// the test program, but not write.
 fn start_as(place: &Place, user: u32) -> Worker {
+    start_at(&place.url(LONG_TTL), user)
+}
+
+fn start_at(url: &str, user: u32) -> Worker {
     let script = format!(
         "umask 077; exec setpriv --reuid={user} --regid={user} --groups={GROUP} \
          --inh-caps=+dac_read_search --ambient-caps=+dac_read_search \"$@\""
     );
-    start_worker(&place.url(LONG_TTL), &["sh", "-c", &script, "sh"])
+    start_worker(url, &["sh", "-c", &script, "sh"])
 }
 
 fn set_up(path: &Path, owner: u32, mode: u32) {
@@ -151,4 +155,44 @@ async fn a_second_user_waits_until_the_creator_has_set_the_mode() {
     tokio::time::sleep(std::time::Duration::from_millis(500)).await;
     set_up(&place.file(), 60_001, 0o660);
     second.request("lock", "held").await;
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn a_reader_creates_no_file_and_never_locks_the_owner_out() {
+    for (user, directory_mode) in [(60_002, 0o750), (60_002, 0o770), (0, 0o700)] {
+        let place = Place::new();
+        set_up(place.0.path(), 60_001, directory_mode);
+        let mut reader = start_at(&format!("{}&read_only=true", place.url(LONG_TTL)), user);
+        reader.request("who", "contenders 0").await;
+        assert!(place.contents().is_empty());
+        place.create().await;
+        let before = place.contents();
+        reader.request("who", "contenders 0").await;
+        assert!(place.contents() == before);
+        // The log comes and goes during the reads.
+        let is_done = std::cell::Cell::new(false);
+        let jobs = async {
+            for _ in 0..50 {
+                let mut owner = start_as(&place, 60_001);
+                owner.request("lock", "held").await;
+                owner.request("release", "released").await;
+                owner.close_input();
+                owner.wait().await;
+            }
+            is_done.set(true);
+        };
+        let reads = async {
+            while !is_done.get() {
+                reader.request("who", "contenders").await;
+            }
+        };
+        tokio::join!(jobs, reads);
+        let mut owner = start_as(&place, 60_001);
+        owner.request("lock", "held").await;
+        reader.request("who", "contenders 1").await;
+        owner.kill().await;
+        reader.request("who", "contenders 0").await;
+        start_as(&place, 60_001).request("lock", "held").await;
+    }
 }

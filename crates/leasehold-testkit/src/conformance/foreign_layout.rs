@@ -89,6 +89,10 @@ impl TestService for ForeignLayoutService {
         self.inner.list_keys(prefix).await.into_iter().chain(laid_out).collect()
     }
 
+    async fn dump(&self) -> Vec<String> {
+        self.inner.dump().await
+    }
+
     async fn cut(&self) {
         self.inner.cut().await;
     }

@@ -15,9 +15,12 @@ pub struct Access {
 }
 
 impl Access {
-    /// The user with all rights in the namespace of
+    /// The user with the least rights for locking in the namespace of
     /// [`require_password`](super::TestService::require_password).
     pub const USER: &str = "app";
+
+    /// The user with the least rights for a read-only connection to the namespace.
+    pub const READER: &str = "reader";
 
     /// A user that can log in, but has no rights in the namespace.
     pub const GUEST: &str = "guest";

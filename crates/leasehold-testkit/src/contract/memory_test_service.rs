@@ -70,6 +70,10 @@ impl TestService for MemoryTestService {
         self.service.keys(prefix)
     }
 
+    async fn dump(&self) -> Vec<String> {
+        [self.service.keys(""), self.service.sessions()].concat()
+    }
+
     async fn cut(&self) {
         self.backend.cut();
     }

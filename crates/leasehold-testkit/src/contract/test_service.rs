@@ -48,6 +48,10 @@ pub trait TestService: Send + Sync {
     /// tombstones, but not the backend's bookkeeping for sessions.
     async fn list_keys(&self, prefix: &str) -> Vec<String>;
 
+    /// Returns a line for each key, node, row or lease of any namespace, including the backend's
+    /// bookkeeping. The renewal of a session changes no line.
+    async fn dump(&self) -> Vec<String>;
+
     /// Cuts the network between the test service's backends and the service.
     async fn cut(&self);
 
@@ -86,8 +90,8 @@ pub trait TestService: Send + Sync {
     /// [`address`](TestService::address).
     fn backend_with(&self, access: Access) -> Arc<dyn LockBackend>;
 
-    /// Creates [`Access::USER`] and [`Access::GUEST`] with `password`, and closes `namespace` to
-    /// all clients except [`Access::USER`].
+    /// Creates [`Access::USER`], [`Access::READER`] and [`Access::GUEST`] with `password`, and
+    /// closes `namespace` to all clients except the first two.
     ///
     /// Afterwards a case calls only `address`, `backend_with`, `cut`, `heal`, `change_password` and
     /// `set_connections_full`.

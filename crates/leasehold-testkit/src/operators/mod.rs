@@ -1,11 +1,12 @@
 //! The conformance suite for the events that operators meet: silent and frozen servers, password
-//! rotations, a full service, and refusals for security reasons.
+//! rotations, a full service, refused connections, and read-only users.
 //!
 //! Each case checks the kind of every error, and that the message is one short line. A backend runs
 //! every case, or [declares a reason](crate::conformance#skipped-cases).
 
 mod addresses;
 mod full_service;
+mod read_only;
 mod refusals;
 mod rotation;
 
@@ -34,6 +35,12 @@ crate::recipes::table! {
     full_service::a_connection_limit_is_waited_out [88]
     refusals::refused_users_fail_at_once [29, 89]
     refusals::connect_waits_out_an_outage [99]
+    read_only::looking_changes_nothing [100] {if conditional_writes}
+    read_only::a_reader_sees_no_entry_of_an_ended_session [100]
+    read_only::a_reader_follows_changes_across_an_outage [100]
+    read_only::a_reader_refuses_another_format [100]
+    read_only::a_reader_works_on_a_full_service [101] {if conditional_writes}
+    read_only::the_least_rights_suffice_for_locking_and_looking [102] {if conditional_writes}
 }
 
 /// The maximum number of characters in the detail of an error, including the remedy.

@@ -1,0 +1,136 @@
+//! A queue of a read-only connection.
+//!
+//! # Implementation
+//!
+//! 1. Observers use a replica, which a single task loads at intervals. So the requests do not
+//!    depend on the number of waits. Any other view asks the service.
+//! 2. The loads are numbered, and their numbers are the replica's revisions.
+//! 3. A read can be ahead of the replica. Later waits then need the next load, because they would
+//!    take the older state for a change.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures_util::{Stream, stream};
+use tokio::time::sleep;
+
+use super::reader::{POLL_INTERVAL, Reader};
+use crate::backend::replica::{
+    EntryChange, ListedEntry, QueueReplica, QueueSnapshot, ReplicaSource, ReplicaTask, WatchEvent,
+};
+use crate::contract::backend_error::BackendError;
+use crate::contract::contenders::{AttemptId, Contender, Contenders, Mode};
+use crate::contract::key_path::KeyPath;
+use crate::contract::queue::{
+    EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation, NewEntry, Queue, QueueScope, UpdateEntry,
+    UpdateEntryOutcome, VisitContenders, WaitOutcome, WatchTarget, WithdrawOutcome,
+};
+use crate::util::sync::Mutex;
+
+pub(super) struct QueuePoller {
+    reader: Arc<dyn Reader>,
+    path: KeyPath,
+    started_loads: AtomicU64,
+    loaded: Mutex<HashMap<AttemptId, Entry>>,
+}
+
+impl QueuePoller {
+    pub(super) fn new(reader: Arc<dyn Reader>, path: KeyPath) -> Self {
+        Self { reader, path, started_loads: AtomicU64::new(0), loaded: Mutex::default() }
+    }
+}
+
+/// In another client's layout, entries can share an order. So the index is the position.
+fn listed(entries: &[Entry]) -> impl Iterator<Item = ListedEntry> {
+    entries.iter().zip(1..).map(|(&Entry { attempt, mode, version, .. }, position)| ListedEntry {
+        contender: Contender { attempt, position, mode },
+        version,
+    })
+}
+
+impl ReplicaSource for QueuePoller {
+    type Replica = QueueReplica;
+
+    fn watch(&self) -> impl Stream<Item = WatchEvent<Vec<EntryChange>>> + Send {
+        stream::unfold(Duration::ZERO, async |pause| {
+            sleep(pause).await;
+            Some((WatchEvent::Resync, POLL_INTERVAL))
+        })
+    }
+
+    async fn load(&self) -> Result<QueueSnapshot, BackendError> {
+        let revision = self.started_loads.fetch_add(1, Ordering::Relaxed) + 1;
+        let entries = self.reader.entries(&self.path).await?;
+        let snapshot = QueueSnapshot { revision, entries: listed(&entries).collect() };
+        *self.loaded.lock() = entries.into_iter().map(|entry| (entry.attempt, entry)).collect();
+        Ok(snapshot)
+    }
+}
+
+pub(super) struct PolledQueue(pub(super) Arc<ReplicaTask<QueuePoller>>);
+
+#[async_trait]
+impl Queue for PolledQueue {
+    async fn enqueue(&self, _: NewEntry) -> Result<EnqueueOutcome, BackendError> {
+        Err(BackendError::read_only("creation of an entry"))
+    }
+
+    async fn view(&self, scope: QueueScope, visit: VisitContenders<'_>) -> Result<(), BackendError> {
+        if scope == QueueScope::Observed {
+            return self.0.handle().visit_contenders(visit).await;
+        }
+        visit(&listed(&self.entries().await?).map(|listed| listed.contender).collect::<Contenders>());
+        Ok(())
+    }
+
+    async fn wait(&self, scope: QueueScope, target: WatchTarget) -> Result<WaitOutcome, BackendError> {
+        match scope {
+            QueueScope::Observed => self.0.changed(target).await?,
+            _ => sleep(POLL_INTERVAL).await,
+        }
+        Ok(WaitOutcome::ReadAgain)
+    }
+
+    async fn withdraw(&self, _: AttemptId, _: EnqueueStatus) -> Result<WithdrawOutcome, BackendError> {
+        Err(BackendError::read_only("removal of an entry"))
+    }
+
+    async fn update_entry(&self, _: UpdateEntry) -> Result<UpdateEntryOutcome, BackendError> {
+        Err(BackendError::read_only("change of an entry"))
+    }
+
+    async fn entry(&self, attempt: AttemptId) -> Result<Option<Entry>, BackendError> {
+        Ok(self.entries().await?.into_iter().find(|entry| entry.attempt == attempt))
+    }
+
+    fn notified_entry(&self, attempt: AttemptId) -> Option<Entry> {
+        self.0.source().loaded.lock().get(&attempt).cloned()
+    }
+
+    async fn entries(&self) -> Result<Vec<Entry>, BackendError> {
+        let (poller, replica) = (self.0.source(), self.0.replica());
+        let entries = poller.reader.entries(&poller.path).await?;
+        if entries
+            .iter()
+            .any(|entry| replica.version_of(entry.attempt).is_some_and(|known| known != entry.version))
+        {
+            replica.require_revision(poller.started_loads.load(Ordering::Relaxed) + 1);
+        }
+        Ok(entries)
+    }
+
+    async fn reload(&self) {
+        self.0.reload().await;
+    }
+
+    fn confirm_grant(&self, _: AttemptId) -> Option<GrantConfirmation<'_>> {
+        None
+    }
+
+    fn pending_expiry(&self, _: Mode) -> Option<Duration> {
+        None
+    }
+}

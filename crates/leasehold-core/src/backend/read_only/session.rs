@@ -1,0 +1,174 @@
+//! The session of a read-only connection, which exists only in this process.
+//!
+//! # Implementation
+//!
+//! 1. The session can create no entry, so no lock depends on its deadline.
+//! 2. A renewal is a read of the format version. So the status shows an outage, and a format that
+//!    is written later is checked too. A permanent error ends the session, and the next opening
+//!    reports the error.
+//! 3. The session owns its [tasks](SessionTasks). Dropping any future leaves at most a read.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use tokio::sync::Notify;
+use tokio::time::sleep;
+
+use super::queue::{PolledQueue, QueuePoller};
+use super::reader::{POLL_INTERVAL, Reader};
+use crate::backend::replica::{ReplicaTask, WatchPacer};
+use crate::contract::backend::{LockBackend, SessionOptions};
+use crate::contract::backend_error::{BackendError, BackendErrorKind};
+use crate::contract::format::compare_format;
+use crate::contract::key_path::{KeyKind, KeyPath};
+use crate::contract::path_cache::PathCache;
+use crate::contract::queue::Queue;
+use crate::contract::renewal::{keep_renewed, renewal_timeout};
+use crate::contract::session::{
+    DeleteOutcome, OwnEntry, RegisterWrite, RegisterWriteOutcome, Session, VersionedValue,
+};
+use crate::contract::session_deadline::{LivenessCell, LossReason, SessionTasks};
+
+/// No service checks the TTL. A shorter TTL would only cause requests.
+const MIN_TTL: Duration = Duration::from_secs(2);
+
+/// Implements [`LockBackend::open_read_only`] for data of the version `format`.
+///
+/// A namespace without a format version counts as empty.
+///
+/// # Errors
+/// `Unavailable` after the connect timeout, `Unsupported` for another format, `Corrupt` for an
+/// unreadable version, and the errors of `connect` and [`Reader::read`].
+///
+/// # Cancel safety
+/// Dropping the future drops the reader.
+pub async fn open<R: Reader>(
+    backend: &dyn LockBackend,
+    options: &SessionOptions,
+    format: u32,
+    connect: impl Future<Output = Result<R, BackendError>>,
+) -> Result<Arc<dyn Session>, BackendError> {
+    let (path, limit) = (KeyPath::format_version(&options.namespace), options.connect_timeout);
+    let opening = async {
+        let reader = connect.await?;
+        check(&reader, &path, format).await.map(|()| Arc::new(reader))
+    };
+    let reader = tokio::select! {
+        biased;
+        opened = opening => opened?,
+        // Starts after any timeout of the backend, which has the better message.
+        () = async { sleep(limit).await } => {
+            let message = format!("{} at {} did not answer within {limit:?}", backend.name(), backend.endpoint());
+            return Err(BackendError::new(BackendErrorKind::Unavailable, message));
+        }
+    };
+    let ttl = options.ttl.max(MIN_TTL);
+    let liveness = Arc::new(LivenessCell::new(options.clock.clone(), options.clock.now(), ttl));
+    let tasks = SessionTasks::new(&liveness);
+    tasks.spawn(keep_checked(reader.clone(), path, format, liveness.clone(), ttl));
+    let (queues, pacer) = Default::default();
+    Ok(Arc::new(ReadOnlySession { reader, ttl, liveness, queues, pacer, tasks }))
+}
+
+async fn check(reader: &dyn Reader, path: &KeyPath, format: u32) -> Result<(), BackendError> {
+    reader.read(path).await?.map_or(Ok(()), |stored| compare_format(path, &stored.value, format))
+}
+
+async fn keep_checked(
+    reader: Arc<dyn Reader>,
+    path: KeyPath,
+    format: u32,
+    liveness: Arc<LivenessCell>,
+    ttl: Duration,
+) {
+    let renew = || async {
+        match check(&*reader, &path, format).await {
+            Err(error) if !error.is_transient() => Ok(Some(LossReason::SessionEnded)),
+            checked => checked.map(|()| None),
+        }
+    };
+    keep_renewed(&liveness, ttl, renewal_timeout(ttl), &Notify::new(), renew).await;
+}
+
+struct ReadOnlySession {
+    reader: Arc<dyn Reader>,
+    ttl: Duration,
+    liveness: Arc<LivenessCell>,
+    queues: PathCache<ReplicaTask<QueuePoller>>,
+    pacer: WatchPacer,
+    tasks: SessionTasks,
+}
+
+#[async_trait]
+impl Session for ReadOnlySession {
+    fn id(&self) -> String {
+        "read-only".into()
+    }
+
+    fn ttl(&self) -> Duration {
+        self.ttl
+    }
+
+    fn liveness(&self) -> &Arc<LivenessCell> {
+        &self.liveness
+    }
+
+    fn queue(&self, path: &KeyPath) -> Arc<dyn Queue> {
+        Arc::new(PolledQueue(self.queues.get_or_insert_with(path, || {
+            let poller = QueuePoller::new(self.reader.clone(), path.clone());
+            ReplicaTask::new(poller, self.tasks.closing().clone(), self.pacer.clone())
+        })))
+    }
+
+    async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<KeyPath>, BackendError> {
+        let mut paths = self.reader.queues(kind, prefix).await?;
+        paths.sort();
+        paths.dedup();
+        Ok(paths)
+    }
+
+    async fn own_entries(&self) -> Result<Vec<OwnEntry>, BackendError> {
+        Ok(Vec::new())
+    }
+
+    async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
+        self.reader.read(register).await
+    }
+
+    async fn write(&self, _: &KeyPath, _: RegisterWrite) -> Result<RegisterWriteOutcome, BackendError> {
+        Err(BackendError::read_only("write of a register"))
+    }
+
+    async fn delete(&self, _: &KeyPath, _: u64) -> Result<DeleteOutcome, BackendError> {
+        Err(BackendError::read_only("deletion of a register"))
+    }
+
+    async fn registers(
+        &self,
+        kind: KeyKind,
+        after: &str,
+        count: usize,
+    ) -> Result<Vec<KeyPath>, BackendError> {
+        self.reader.registers(kind, after, count).await
+    }
+
+    async fn register_changed(&self, register: &KeyPath, seen: u64) -> Result<(), BackendError> {
+        loop {
+            sleep(POLL_INTERVAL).await;
+            self.liveness.check_alive("wait for a register")?;
+            match self.reader.read(register).await.map(|read| read.map_or(0, |read| read.version)) {
+                Ok(version) if version == seen => {}
+                Err(error) if error.is_transient() => {}
+                changed => return changed.map(drop),
+            }
+        }
+    }
+
+    async fn reload_register(&self, _register: &KeyPath) {}
+
+    async fn close(&self) {
+        self.liveness.end(LossReason::ShutDown);
+        self.reader.close().await;
+    }
+}

@@ -1,0 +1,60 @@
+//! The reads that need no lease.
+
+use std::sync::Arc;
+
+use leasehold_core::backend::read_only::Reader;
+use leasehold_core::backend::{
+    BackendError, Entry, KeyKind, KeyPath, VersionedValue, async_trait, scan_registers,
+};
+
+use crate::connection::{Connection, listing};
+use crate::queue::keys::{self, Keyspace, Layout};
+use crate::register;
+
+pub(crate) struct EtcdReader {
+    pub(crate) connection: Arc<Connection>,
+    pub(crate) keyspace: Keyspace,
+}
+
+#[async_trait]
+impl Reader for EtcdReader {
+    async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<KeyPath>, BackendError> {
+        let keyspace = &self.keyspace;
+        let prefix = keyspace.prefix(kind) + prefix;
+        let listing = listing::list(&self.connection, "listing of queues", &prefix).await?;
+        let mut paths: Vec<KeyPath> = Vec::new();
+        for kv in &listing.kvs {
+            if let Some(path) = keys::queue_of(keyspace, kind, kv.key())
+                && paths.last() != Some(&path)
+                && Layout::of(keyspace, &path).read(kv).is_some()
+            {
+                paths.push(path);
+            }
+        }
+        // Key order differs from path order: `a/…` sorts after `a-/…`, but `a` before `a-`.
+        paths.sort();
+        paths.dedup();
+        Ok(paths)
+    }
+
+    async fn entries(&self, queue: &KeyPath) -> Result<Vec<Entry>, BackendError> {
+        let layout = Layout::of(&self.keyspace, queue);
+        let listing = listing::list(&self.connection, "listing of entries", layout.prefix()).await?;
+        Ok(layout.entries(&listing).into_iter().map(Entry::from).collect())
+    }
+
+    async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
+        register::read(&self.connection, &self.keyspace.key(register)).await
+    }
+
+    async fn registers(
+        &self,
+        kind: KeyKind,
+        after: &str,
+        count: usize,
+    ) -> Result<Vec<KeyPath>, BackendError> {
+        let read_keys =
+            |after, limit| register::read_keys(&self.connection, &self.keyspace, kind, after, limit);
+        scan_registers(&self.keyspace.namespace, kind, after, count, read_keys).await
+    }
+}

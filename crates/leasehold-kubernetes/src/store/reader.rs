@@ -1,0 +1,89 @@
+//! A read-only connection, which needs only the verbs `get` and `list`.
+//!
+//! A reader cannot observe a session for a TTL, or finish a staged write. So it hides the sessions
+//! that are overdue by the server's clock, and shows a register as it was before the staging.
+
+use std::collections::HashSet;
+use std::time::Duration;
+
+use leasehold_core::backend::read_only::Reader;
+use leasehold_core::backend::{
+    BackendError, Entry, KeyKind, KeyPath, VersionedValue, async_trait, scan_registers,
+};
+
+use super::registers::{list_keys, record_of};
+use crate::connection::Api;
+use crate::layout::{Layout, register_name};
+use crate::lease::{Lease, Record};
+
+pub(crate) struct KubernetesReader {
+    pub(crate) api: Api,
+    pub(crate) layout: Layout,
+}
+
+impl KubernetesReader {
+    /// Lists the selected Leases that belong to a living session.
+    async fn living(&self, what: &'static str, selector: &str) -> Result<Vec<Lease>, BackendError> {
+        let call = self.api.call(what);
+        let objects = call.list(selector, 0, "").await?.objects;
+        let mut leases =
+            objects.into_iter().map(|object| self.layout.decode(object)).collect::<Result<Vec<_>, _>>()?;
+        if leases.is_empty() {
+            return Ok(leases);
+        }
+        let (sessions, mut alive) =
+            (call.list(&self.layout.select_kind("session"), 0, "").await?, HashSet::new());
+        for object in sessions.objects {
+            let lease = self.layout.decode(object)?;
+            let age = sessions
+                .server_time
+                .zip(lease.written_at)
+                .and_then(|(now, then)| now.duration_since(then).ok());
+            if matches!(lease.record, Some(Record::Session { ttl_ms, .. }) if age <= Some(Duration::from_millis(ttl_ms)))
+            {
+                alive.insert(lease.name);
+            }
+        }
+        leases.retain(|lease| lease.owner.as_ref().is_some_and(|owner| alive.contains(owner)));
+        Ok(leases)
+    }
+}
+
+#[async_trait]
+impl Reader for KubernetesReader {
+    async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<KeyPath>, BackendError> {
+        let leases = self.living("listing of queues", &self.layout.select_kind("entry")).await?;
+        let paths = leases
+            .iter()
+            .filter_map(|lease| KeyPath::parse_queue(&self.layout.namespace, &lease.entry_record()?.path));
+        Ok(paths.filter(|path| path.is_native(kind) && path.last_segment().starts_with(prefix)).collect())
+    }
+
+    async fn entries(&self, queue: &KeyPath) -> Result<Vec<Entry>, BackendError> {
+        let leases = self.living("listing of entries", &self.layout.select_queue(queue)).await?;
+        let mut entries: Vec<_> = leases.iter().filter_map(Lease::entry).collect();
+        entries.sort_by_key(|entry| entry.order);
+        Ok(entries)
+    }
+
+    async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
+        let call = self.api.call("read of a register");
+        let Some(object) = call.get(&register_name(register)).await? else { return Ok(None) };
+        let lease = self.layout.decode(object)?;
+        let value = record_of(&call, &lease)?.value.clone();
+        Ok(value.map(|value| VersionedValue { value: value.0, version: lease.version() }))
+    }
+
+    async fn registers(
+        &self,
+        kind: KeyKind,
+        after: &str,
+        count: usize,
+    ) -> Result<Vec<KeyPath>, BackendError> {
+        let call = &self.api.call("listing of registers");
+        let read_keys = |after: Vec<u8>, limit| async move {
+            list_keys(call, &self.layout, None, kind, &after, limit).await
+        };
+        scan_registers(&self.layout.namespace, kind, after, count, read_keys).await
+    }
+}

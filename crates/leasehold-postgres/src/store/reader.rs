@@ -1,0 +1,140 @@
+//! The reads of sessions and of read-only connections. They need only `SELECT` on the tables.
+
+use std::sync::Arc;
+
+use leasehold_core::backend::read_only::Reader;
+use leasehold_core::backend::{
+    BackendError, Entry, KeyKind, KeyPath, Namespace, SessionOptions, VersionedValue, async_trait,
+    scan_registers,
+};
+use tokio::time::Instant;
+
+use crate::connection::dialer::Dialer;
+use crate::connection::{Call, Connection, Destination};
+use crate::error::corrupt;
+use crate::layout::ensure_layout;
+use crate::reply;
+use crate::sql::sql;
+
+/// Selects entries for [`reply::parse_entry`], and continues with more conditions. A session that
+/// had expired before the statement's snapshot cannot have been renewed in time.
+const SELECT_ENTRIES: &str = "SELECT concat_ws(' ', attempt, entry_order, version, mode), encode(value, 'hex') \
+    FROM leasehold.entries e \
+    WHERE (SELECT expires_at FROM leasehold.sessions WHERE id = e.session) > statement_timestamp()";
+
+/// The queues per statement of a listing.
+const QUEUES_PAGE_SIZE: usize = 500;
+
+pub(crate) struct PostgresReader {
+    pub(super) requests: Arc<Connection>,
+    pub(super) namespace: Namespace,
+}
+
+impl PostgresReader {
+    /// Opens a read-only connection, and checks the layout.
+    pub(crate) async fn connect(dialer: Arc<Dialer>, options: &SessionOptions) -> Result<Self, BackendError> {
+        let destination = Destination { is_read_only: true, ..Destination::new(dialer, options) };
+        let requests = Arc::new(Connection::new(Arc::new(destination)));
+        let deadline = Instant::now() + options.connect_timeout;
+        requests.server(deadline, "opening of a session").await?;
+        ensure_layout(&requests, deadline).await?;
+        Ok(Self { requests, namespace: options.namespace.clone() })
+    }
+
+    pub(super) async fn select_entries(
+        &self,
+        what: &'static str,
+        conditions: String,
+    ) -> Result<Vec<Entry>, BackendError> {
+        let rows = self.requests.run(&Call::read(what, format!("{SELECT_ENTRIES} {conditions}"))).await?;
+        rows.iter().map(|row| reply::parse_entry(row).ok_or_else(|| corrupt(what))).collect()
+    }
+
+    /// Runs a query for paths of this kind, and returns the paths without their prefix.
+    async fn select_keys(
+        &self,
+        what: &'static str,
+        kind: KeyKind,
+        query: impl FnOnce(&str, &str) -> String,
+    ) -> Result<Vec<String>, BackendError> {
+        let prefix = KeyPath::prefix(&self.namespace, kind);
+        // `0` follows `/` in ASCII.
+        let end = format!("{}0", prefix.trim_end_matches('/'));
+        let rows = self.requests.run(&Call::read(what, query(&prefix, &end))).await?;
+        Ok(rows.iter().filter_map(|row| Some(row.get(0)?.strip_prefix(&prefix)?.to_owned())).collect())
+    }
+
+    pub(super) async fn queue_names(&self, kind: KeyKind, prefix: &str) -> Result<Vec<String>, BackendError> {
+        let mut found = Vec::<String>::new();
+        loop {
+            // No path contains a space, so this is the first text above the last path.
+            let from = found.last().map_or_else(|| prefix.to_owned(), |last| format!("{last} "));
+            let query = |start: &str, _: &str| {
+                sql!(
+                    "SELECT DISTINCT queue FROM leasehold.entries e WHERE queue >= {} AND queue < {} \
+                     AND (SELECT expires_at FROM leasehold.sessions WHERE id = e.session) > statement_timestamp() \
+                     ORDER BY queue LIMIT {}",
+                    format!("{start}{from}"),
+                    format!("{start}{prefix}\x7f"),
+                    QUEUES_PAGE_SIZE as u64
+                )
+            };
+            let page = self.select_keys("listing of queues", kind, query).await?;
+            let is_last = page.len() < QUEUES_PAGE_SIZE;
+            found.extend(page);
+            if is_last {
+                return Ok(found);
+            }
+        }
+    }
+
+    pub(super) async fn register_keys(
+        &self,
+        kind: KeyKind,
+        after: Vec<u8>,
+        limit: usize,
+    ) -> Result<Vec<Vec<u8>>, BackendError> {
+        let query = |prefix: &str, end: &str| {
+            let after = String::from_utf8_lossy(&after);
+            sql!(
+                "SELECT path FROM leasehold.registers WHERE path > {} AND path < {} ORDER BY path LIMIT {}",
+                format!("{prefix}{after}"),
+                end,
+                limit as u64
+            )
+        };
+        Ok(self.select_keys("listing of registers", kind, query).await?.into_iter().map(Vec::from).collect())
+    }
+}
+
+#[async_trait]
+impl Reader for PostgresReader {
+    async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<KeyPath>, BackendError> {
+        let names = self.queue_names(kind, prefix).await?;
+        Ok(names.iter().filter_map(|name| KeyPath::from_listing(&self.namespace, kind, name)).collect())
+    }
+
+    async fn entries(&self, queue: &KeyPath) -> Result<Vec<Entry>, BackendError> {
+        self.select_entries("listing of entries", sql!("AND queue = {} ORDER BY entry_order", queue)).await
+    }
+
+    async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
+        const WHAT: &str = "read of a register";
+        let statement =
+            sql!("SELECT version, encode(value, 'hex') FROM leasehold.registers WHERE path = {}", register);
+        let rows = self.requests.run(&Call::read(WHAT, statement)).await?;
+        rows.first().map(|row| reply::parse_register(row).ok_or_else(|| corrupt(WHAT))).transpose()
+    }
+
+    async fn registers(
+        &self,
+        kind: KeyKind,
+        after: &str,
+        count: usize,
+    ) -> Result<Vec<KeyPath>, BackendError> {
+        scan_registers(&self.namespace, kind, after, count, |after, limit| {
+            self.register_keys(kind, after, limit)
+        })
+        .await
+    }
+}

@@ -1,0 +1,165 @@
+//! A read-only connection. It uses plain commands, because a read-only user may run no script.
+//!
+//! An entry counts under the same conditions as in `list` of `prelude.lua`. The index, the headers
+//! and the sessions are read one after the other, so an entry that ends meanwhile is left out.
+
+use leasehold_core::backend::read_only::Reader;
+use leasehold_core::backend::{
+    BackendError, Entry, KeyKind, KeyPath, Namespace, SessionOptions, VersionedValue, async_trait,
+    scan_registers,
+};
+use redis::cmd;
+
+use crate::connection::Connection;
+use crate::connection::dialer::Dialer;
+use crate::error::corrupt;
+use crate::queue::codec;
+use crate::queue::keys::Keyspace;
+use crate::register;
+
+/// The members of the index per request.
+const PAGE_SIZE: usize = 250;
+
+type Values = Vec<Option<Vec<u8>>>;
+
+pub(crate) struct RedisReader {
+    connection: Connection,
+    keyspace: Keyspace,
+    namespace: Namespace,
+}
+
+/// An entry without its value.
+struct Header {
+    queue: String,
+    owner: String,
+    entry: Entry,
+}
+
+impl Header {
+    /// Returns `None` unless `header` belongs to `member` of the index.
+    fn parse(member: &str, header: &[u8]) -> Option<Self> {
+        let fields: Vec<_> = std::str::from_utf8(header).ok()?.split(' ').collect();
+        let [order, version, owner, mode, queue] = fields[..] else { return None };
+        let attempt = member.strip_prefix(&format!("{queue}/{order}/"))?;
+        let entry = codec::parse_entries(&[attempt, order, version, mode, ""].map(Vec::from))?.pop()?;
+        Some(Self { queue: queue.into(), owner: owner.into(), entry })
+    }
+}
+
+impl RedisReader {
+    pub(crate) async fn connect(dialer: Dialer, options: &SessionOptions) -> Result<Self, BackendError> {
+        let SessionOptions { ref namespace, connect_timeout, request_timeout, .. } = *options;
+        let keyspace = Keyspace::new(namespace, dialer.config().database_number(), "");
+        let connection = Connection::new(dialer, namespace, connect_timeout, request_timeout).read_only(true);
+        connection.check_server().await?;
+        Ok(Self { connection, keyspace, namespace: namespace.clone() })
+    }
+
+    fn key(&self, name: &str) -> String {
+        format!("{}:{name}", self.keyspace.key_prefix())
+    }
+
+    /// Lists the members of a sorted set that start with `prefix` and follow `after`.
+    async fn members(
+        &self,
+        what: &str,
+        set: &str,
+        prefix: &str,
+        after: &[u8],
+        limit: usize,
+    ) -> Result<Vec<Vec<u8>>, BackendError> {
+        let mut command = cmd("ZRANGEBYLEX");
+        command.arg(self.key(set)).arg([b"(", after].concat()).arg(format!("({prefix}\x7f"));
+        self.connection.read(what, command.arg("LIMIT").arg(0).arg(limit)).await
+    }
+
+    /// Lists the entries of living sessions, with members of the index that start with `prefix`.
+    async fn headers(&self, what: &str, prefix: &str) -> Result<Vec<Header>, BackendError> {
+        let (mut found, mut after) = (Vec::new(), Vec::from(prefix));
+        loop {
+            let page = self.members(what, "index", prefix, &after, PAGE_SIZE).await?;
+            let Some(last) = page.last() else { return Ok(found) };
+            let members: Vec<_> = page.iter().map(|member| String::from_utf8_lossy(member)).collect();
+            let attempts: Vec<_> = members.iter().filter_map(|member| member.rsplit('/').next()).collect();
+            let headers: Values =
+                self.connection.read(what, cmd("HMGET").arg(self.key("entries")).arg(attempts)).await?;
+            let headers: Vec<_> = members
+                .iter()
+                .zip(headers)
+                .filter_map(|(member, header)| Header::parse(member, &header?))
+                .collect();
+            let keys: Vec<_> =
+                headers.iter().map(|header| self.key(&format!("session:{}", header.owner))).collect();
+            if !keys.is_empty() {
+                let sessions: Values = self.connection.read(what, cmd("MGET").arg(keys)).await?;
+                found.extend(
+                    headers
+                        .into_iter()
+                        .zip(sessions)
+                        .filter_map(|(header, session)| session.and(Some(header))),
+                );
+            }
+            if page.len() < PAGE_SIZE {
+                return Ok(found);
+            }
+            after.clone_from(last);
+        }
+    }
+}
+
+#[async_trait]
+impl Reader for RedisReader {
+    async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<KeyPath>, BackendError> {
+        let headers = self.headers("listing of queues", &format!("{}/{prefix}", kind.segment())).await?;
+        Ok(headers.iter().filter_map(|header| self.keyspace.parse_queue(&header.queue)).collect())
+    }
+
+    async fn entries(&self, queue: &KeyPath) -> Result<Vec<Entry>, BackendError> {
+        const WHAT: &str = "listing of entries";
+        let mut entries = Vec::new();
+        for page in self.headers(WHAT, &format!("{}/", self.keyspace.name(queue))).await?.chunks(PAGE_SIZE) {
+            // A value can be newer than its version. An observer then only reads the entry again.
+            let fields: Vec<_> = page
+                .iter()
+                .flat_map(|header| ["", "="].map(|mark| format!("{mark}{}", header.entry.attempt)))
+                .collect();
+            let read: Values =
+                self.connection.read(WHAT, cmd("HMGET").arg(self.key("entries")).arg(fields)).await?;
+            for (header, read) in page.iter().zip(read.chunks(2)) {
+                if let [Some(_), value] = read {
+                    entries.push(Entry {
+                        value: value.clone().unwrap_or_default().into(),
+                        ..header.entry.clone()
+                    });
+                }
+            }
+        }
+        Ok(entries)
+    }
+
+    async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
+        const WHAT: &str = "read of a register";
+        let key = self.keyspace.register_key(self.keyspace.name(register));
+        let fields = self.connection.read_hash_fields(WHAT, &key, &["version", "value"]).await?;
+        let [version, value] = <[_; 2]>::try_from(fields).map_err(|_| corrupt(WHAT))?;
+        register::parse(WHAT, &key, version, value)
+    }
+
+    async fn registers(
+        &self,
+        kind: KeyKind,
+        after: &str,
+        count: usize,
+    ) -> Result<Vec<KeyPath>, BackendError> {
+        let prefix = &format!("{}/", kind.segment());
+        let read_keys = |after: Vec<u8>, limit| async move {
+            let after = [prefix.as_bytes(), &after].concat();
+            let members = self.members("listing of registers", "registers", prefix, &after, limit).await?;
+            Ok(members
+                .iter()
+                .filter_map(|member| Some(member.strip_prefix(prefix.as_bytes())?.to_vec()))
+                .collect())
+        };
+        scan_registers(&self.namespace, kind, after, count, read_keys).await
+    }
+}

@@ -1,0 +1,85 @@
+//! A single read of the database, by a user that may have no permission to write.
+//!
+//! # Implementation
+//!
+//! SQLite creates a missing log and index even for a read. If they belonged to the reader, the
+//! owner of the database could not write any more.
+//!
+//! 1. Without a log, no session is open and the database is complete. It is read as *immutable*,
+//!    which creates nothing and takes no lock. The result counts only if nothing has changed.
+//! 2. With a log, a user without permission to write opens the index read-only. Any other user must
+//!    not, because the sessions of this process share the index.
+//! 3. The last session can delete the log just before SQLite opens it. The reader then removes the
+//!    empty log that it has created. So does the next session.
+//! 4. The connection closes after the read, so an idle reader delays no session.
+
+use std::os::unix::fs::{MetadataExt, lchown};
+use std::path::Path;
+use std::time::Duration;
+use std::{fs, io};
+
+use rustix::fs::Access;
+use rustix::process::geteuid;
+
+use super::file::{check_ours, connect_read_only, has_tables, register_open, with_suffix};
+use super::location;
+use super::session_files::{FileId, SessionFiles};
+use super::transaction::Transaction;
+use crate::error::{Failure, Result};
+
+/// Runs `work` in a read transaction. A missing or empty file gives the default value.
+pub(crate) fn read<T: Default>(path: &Path, work: impl Fn(&Transaction<'_>) -> Result<T>) -> Result<T> {
+    let real = match (path.canonicalize(), path.parent()) {
+        (Err(error), Some(directory)) if error.kind() == io::ErrorKind::NotFound => {
+            return location::check_directory(directory, Access::EXEC_OK).map(|()| T::default());
+        }
+        (real, _) => real?,
+    };
+    location::check_file(&real, Access::READ_OK)?;
+    location::check_directory(real.parent().unwrap_or(&real), Access::EXEC_OK)?;
+    let database = real.metadata()?;
+    if database.len() == 0 {
+        return Ok(T::default());
+    }
+    let sessions = &SessionFiles { directory: with_suffix(&real, "-sessions"), database };
+    let paths = ["", "-wal", "-shm"].map(|suffix| with_suffix(&real, suffix));
+    let before = register_open(&paths);
+    let is_current = |log| !sessions.is_log_of_another_file(log, FileId::of(&sessions.database));
+    let has_log = before[1].is_some_and(is_current)
+        && (before[2].is_some() || paths[1].metadata().is_ok_and(|log| log.len() > 0));
+    let may_write = location::check_file(&real, Access::WRITE_OK).is_ok();
+    let option = match (has_log, may_write) {
+        (false, _) => "immutable=1",
+        (true, false) => "readonly_shm=1",
+        (true, true) => "mode=ro",
+    };
+    let result = check_ours(&real).and_then(|()| {
+        let (connection, clock_shift) = (&connect_read_only(&real, option)?, location::clock_shift()?);
+        connection.busy_timeout(Duration::ZERO)?;
+        let tx = Transaction { connection, sessions, clock_shift, session: "", removed: Default::default() };
+        tx.execute("BEGIN", [])?;
+        if has_tables(connection)? { work(&tx) } else { Ok(T::default()) }
+    });
+    if paths.each_ref().map(|path| FileId::at(path)) != *before {
+        for path in &paths[1..] {
+            match path.symlink_metadata() {
+                Ok(file) if file.uid() != geteuid().as_raw() => {}
+                // SQLite copies only the mode of the database.
+                Ok(_) if may_write => drop(lchown(path, None, Some(sessions.database.gid()))),
+                Ok(file) if file.len() == 0 && !sessions.is_trusted(&file) => drop(fs::remove_file(path)),
+                _ => {}
+            }
+        }
+        return Err(Failure::Busy);
+    }
+    let was_written = real.metadata()?.modified().ok() != sessions.database.modified().ok();
+    match result {
+        _ if !has_log && was_written => Err(Failure::Busy),
+        // The first session is creating the tables, or is rebuilding the index.
+        Err(_) if with_suffix(&real, "-journal").exists() => Err(Failure::Busy),
+        Err(Failure::Sqlite(error)) if error.sqlite_error_code() == Some(rusqlite::ErrorCode::ReadOnly) => {
+            Err(Failure::Busy)
+        }
+        result => result,
+    }
+}

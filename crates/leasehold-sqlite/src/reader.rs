@@ -1,0 +1,99 @@
+//! A read-only connection. Each request opens the file for a [single read](snapshot).
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use leasehold_core::backend::read_only::Reader;
+use leasehold_core::backend::{
+    BackendError, BackendErrorKind, Backoff, Entry, Idempotency, KeyKind, KeyPath, SessionOptions,
+    VersionedValue, async_trait, scan_registers,
+};
+use tokio::sync::Mutex;
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+
+use crate::database::{Transaction, Work, snapshot};
+use crate::error::Failure;
+use crate::queries;
+
+pub(crate) struct SqliteReader {
+    path: Arc<Path>,
+    options: SessionOptions,
+    /// Limits the reader to a single thread.
+    turn: Arc<Mutex<()>>,
+}
+
+impl SqliteReader {
+    pub(crate) fn new(path: &Path, options: &SessionOptions) -> Self {
+        Self { path: path.into(), options: options.clone(), turn: Arc::default() }
+    }
+
+    async fn select<T: Default + Send + 'static>(
+        &self,
+        what: &str,
+        work: impl Work<T>,
+    ) -> Result<T, BackendError> {
+        let (path, limit, begun) = (self.path.clone(), self.options.request_timeout, Instant::now());
+        let request = async {
+            let turn = self.turn.clone().lock_owned().await;
+            let read = spawn_blocking(move || {
+                let (_turn, mut backoff) =
+                    (turn, Backoff::new(Duration::from_millis(1), Duration::from_millis(50)));
+                loop {
+                    match snapshot::read(&path, &work) {
+                        Err(Failure::Busy) if begun.elapsed() < limit => {
+                            std::thread::sleep(backoff.next_delay())
+                        }
+                        result => return result,
+                    }
+                }
+            });
+            read.await.unwrap_or(Err(Failure::SessionEnded))
+        };
+        timeout(limit, request).await.unwrap_or(Err(Failure::Busy)).map_err(|failure| {
+            let error = failure.describe(what, &self.path, Idempotency::ReadOnly);
+            error.with_remedy(BackendErrorKind::PermissionDenied, "this user must be able to read the file")
+        })
+    }
+}
+
+#[async_trait]
+impl Reader for SqliteReader {
+    async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<KeyPath>, BackendError> {
+        let namespace = &self.options.namespace;
+        let names = self.select("listing of queues", queries::queue_names(namespace, kind, prefix)).await?;
+        Ok(names.iter().filter_map(|name| KeyPath::from_listing(namespace, kind, name)).collect())
+    }
+
+    async fn entries(&self, queue: &KeyPath) -> Result<Vec<Entry>, BackendError> {
+        let queue = queue.clone();
+        let read = move |tx: &Transaction<'_>| {
+            let mut entries = Vec::new();
+            for row in queries::queue_rows(tx, &queue)? {
+                if tx.is_over(&row.session)? != Some(true) {
+                    entries.push(queries::with_value(tx, row)?);
+                }
+            }
+            Ok(entries)
+        };
+        self.select("listing of entries", read).await
+    }
+
+    async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
+        self.select("read of a register", queries::register(register.clone())).await
+    }
+
+    async fn registers(
+        &self,
+        kind: KeyKind,
+        after: &str,
+        count: usize,
+    ) -> Result<Vec<KeyPath>, BackendError> {
+        let namespace = &self.options.namespace;
+        let read_keys = |after, limit| {
+            self.select("listing of registers", queries::register_keys(namespace, kind, after, limit))
+        };
+        scan_registers(namespace, kind, after, count, read_keys).await
+    }
+}

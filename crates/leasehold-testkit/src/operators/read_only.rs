@@ -1,0 +1,137 @@
+//! Read-only connections, and the least rights.
+
+use std::convert::Infallible;
+
+use leasehold_core::admin::Recipe;
+use leasehold_core::backend::KeyPath;
+use leasehold_core::{Coordinator, ErrorKind};
+
+use super::{BusyLock, PASSWORD, access, assert_short_error, builder};
+use crate::contract::Access;
+use crate::fixture::{Fixture, Release, next_matching, soon, wait_until, write_raw};
+
+const NAME: &str = "a";
+
+/// Creates a busy lock, a leader, a record and a register.
+async fn create_state(node: &Coordinator) -> (BusyLock, impl Release + use<>) {
+    node.register(NAME).write("value").await.expect("written");
+    node.once(NAME).occurrence("1").run(async |_| Ok::<_, Infallible>(())).await.expect("run").expect("done");
+    (BusyLock::new(NAME, node, node).await, node.election(NAME).campaign("first").await.expect("elected"))
+}
+
+/// Asserts that `reader` sees all of the state, or nothing.
+async fn assert_state(reader: &Coordinator, exists: bool) {
+    let count = usize::from(exists);
+    let contenders = reader.mutex(NAME).contenders().await.expect("read");
+    assert!(
+        contenders.iter().map(|contender| contender.holds()).eq([true, false].repeat(count)),
+        "{contenders:?}"
+    );
+    assert_eq!(reader.admin().names(Recipe::Mutex, NAME).await.expect("listed"), [NAME].repeat(count));
+    assert!(reader.admin().names(Recipe::Mutex, "b").await.expect("listed").is_empty());
+    let leader = reader.election(NAME).leader().await.expect("read");
+    assert_eq!(leader.map(|leader| leader.value() == b"first"), exists.then_some(true));
+    assert_eq!(reader.once(NAME).history().await.expect("listed").len(), count);
+    let read = reader.register(NAME).read().await.expect("read");
+    assert_eq!(read.map(|read| read.value == "value"), exists.then_some(true));
+}
+
+async fn reader(fixture: &Fixture) -> Coordinator {
+    fixture.connect(fixture.builder().read_only(true)).await
+}
+
+/// The service itself may remove data meanwhile, such as an empty directory.
+async fn assert_nothing_new(fixture: &Fixture, before: &[String]) {
+    let new: Vec<_> =
+        fixture.service.dump().await.into_iter().filter(|line| !before.contains(line)).collect();
+    assert!(new.is_empty(), "a reader has written {new:?}");
+}
+
+pub(super) async fn looking_changes_nothing(fixture: Fixture) {
+    let before = fixture.service.dump().await;
+    let first = reader(&fixture).await;
+    assert_state(&first, false).await;
+    assert_nothing_new(&fixture, &before).await;
+
+    let _state = create_state(&fixture.node().await).await;
+    let with_state = fixture.service.dump().await;
+    assert!(with_state.iter().any(|line| !before.contains(line)), "the dump shows a writer");
+    let second = reader(&fixture).await;
+    let (mutex, register, kinds) = (second.mutex(NAME), second.register(NAME), &[ErrorKind::ReadOnly]);
+    assert_short_error(soon("refused", mutex.lock()).await, kinds);
+    assert_short_error(mutex.ask_to_release("test").await, kinds);
+    assert_short_error(mutex.force_release("test").await, kinds);
+    assert_short_error(register.write("other").await, kinds);
+    assert_short_error(second.once(NAME).occurrence("1").delete().await, kinds);
+    assert_short_error(
+        soon("refused", second.election(NAME).lead(std::future::pending::<()>(), async |_| ())).await,
+        kinds,
+    );
+    assert_state(&first, true).await;
+    assert_state(&second, true).await;
+    assert_nothing_new(&fixture, &with_state).await;
+}
+
+pub(super) async fn a_reader_sees_no_entry_of_an_ended_session(fixture: Fixture) {
+    let (mut holder, reader) = (fixture.killable_node().await, reader(&fixture).await);
+    let _guard = holder.coordinator.mutex(NAME).lock().await.expect("locked");
+    assert_eq!(reader.mutex(NAME).contenders().await.expect("read").len(), 1);
+    let session = holder.coordinator.status().borrow().session.clone().expect("a session");
+    holder.kill();
+    fixture.service.expire_session(&session).await;
+    wait_until("the entry is hidden", async || {
+        reader.mutex(NAME).contenders().await.expect("read").is_empty()
+    })
+    .await;
+    assert_state(&reader, false).await;
+}
+
+pub(super) async fn a_reader_follows_changes_across_an_outage(fixture: Fixture) {
+    let fixture = fixture.with_cuts();
+    let (node, reader) = (fixture.direct_node().await, reader(&fixture).await);
+    let (mut members, mut values) =
+        (reader.group(NAME).watch().expect("a valid name"), reader.register(NAME).watch());
+    next_matching(&mut members, "the group is empty", |members| members.is_empty()).await;
+    let member = node.group(NAME).join("").await.expect("joined");
+    for value in ["first", "second", "after a cut"] {
+        if value == "after a cut" {
+            fixture.service.cut().await;
+        }
+        member.set_value(value).await.expect("published");
+        node.register(NAME).write(value).await.expect("written");
+        fixture.service.heal().await;
+        next_matching(&mut members, value, |members| members.iter().any(|member| member.value == value))
+            .await;
+        next_matching(&mut values, value, |read| matches!(read, Ok(Some(read)) if read.value == value)).await;
+    }
+    drop(member);
+    next_matching(&mut members, "the member has left", |members| members.is_empty()).await;
+}
+
+pub(super) async fn a_reader_refuses_another_format(fixture: Fixture) {
+    write_raw(&fixture.session().await, &KeyPath::format_version(&fixture.namespace), b"99 a later build")
+        .await;
+    assert_short_error(fixture.builder().read_only(true).connect().await, &[ErrorKind::Unsupported]);
+}
+
+pub(super) async fn a_reader_works_on_a_full_service(fixture: Fixture) {
+    let _state = create_state(&fixture.node().await).await;
+    fixture.service.set_storage_full(true).await;
+    assert_state(&reader(&fixture).await, true).await;
+    fixture.service.set_storage_full(false).await;
+}
+
+pub(super) async fn the_least_rights_suffice_for_locking_and_looking(fixture: Fixture) {
+    fixture.service.require_password(&fixture.namespace, PASSWORD).await;
+    let builder = |user| builder(&fixture, access(&fixture).with_login(user, PASSWORD));
+    let reader = fixture.connect(builder(Access::READER).read_only(true)).await;
+    assert_state(&reader, false).await;
+    let (busy, leadership) = create_state(&fixture.connect(builder(Access::USER)).await).await;
+    assert_state(&reader, true).await;
+    assert_short_error(
+        builder(Access::GUEST).read_only(true).connect().await,
+        &[ErrorKind::PermissionDenied],
+    );
+    busy.hand_over().await;
+    leadership.expect_released().await;
+}

@@ -1,0 +1,36 @@
+//! A read-only connection. ZooKeeper needs a session even for reads, but this session has no node.
+
+use leasehold_core::backend::read_only::Reader;
+use leasehold_core::backend::{BackendError, Entry, KeyKind, KeyPath, Session, VersionedValue, async_trait};
+
+use crate::session::ZooKeeperSession;
+
+pub(crate) struct ZooKeeperReader(pub(crate) ZooKeeperSession);
+
+#[async_trait]
+impl Reader for ZooKeeperReader {
+    async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<KeyPath>, BackendError> {
+        self.0.queues(kind, prefix).await
+    }
+
+    async fn entries(&self, queue: &KeyPath) -> Result<Vec<Entry>, BackendError> {
+        self.0.queue(queue).entries().await
+    }
+
+    async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
+        self.0.read(register).await
+    }
+
+    async fn registers(
+        &self,
+        kind: KeyKind,
+        after: &str,
+        count: usize,
+    ) -> Result<Vec<KeyPath>, BackendError> {
+        self.0.registers(kind, after, count).await
+    }
+
+    async fn close(&self) {
+        self.0.close().await;
+    }
+}
