@@ -8,9 +8,9 @@ use leasehold_core::backend::{BackendError, BackendErrorKind, Endpoint, Finding,
 use tokio::time::timeout;
 
 use crate::connection::ClientSource;
-use crate::connection::endpoint::{RequestFailure, ServerConnection};
+use crate::connection::endpoint::{HasHeader, RequestFailure, ServerConnection};
 use crate::connection::source::Settings;
-use crate::error::{Idempotency, backend_error};
+use crate::error::{ErrorClass, Idempotency, backend_error};
 
 const WHAT: &str = "check of the members";
 
@@ -47,12 +47,20 @@ async fn server_report(
     limit: Duration,
 ) -> (ServerReport, Option<u64>) {
     let label = endpoint.as_ref().map_or_else(|| source.endpoint(), Endpoint::to_string);
-    let status = timeout(limit, status(source, endpoint.clone(), limit)).await;
-    let mut report = ServerReport::new(label.clone());
-    let error = match status {
+    let (mut report, mut cluster) = (ServerReport::new(label.clone()), None);
+    let error = match timeout(limit, status(source, endpoint.clone(), limit, &mut cluster)).await {
         Ok(Ok(status)) => {
             read_status(&status, &mut report);
             return (report, status.header().map(ResponseHeader::cluster_id));
+        }
+        Ok(Err(failed)) if failed.class == ErrorClass::Refused(BackendErrorKind::PermissionDenied) => {
+            let what = "the member answers, but tells its version and its alarms only to an administrator";
+            report.findings.push(Finding::new(
+                Severity::Note,
+                what,
+                "to check these too, ask as a user with the role root",
+            ));
+            return (report, cluster);
         }
         Ok(Err(failed)) => backend_error(WHAT, &label, failed, Idempotency::ReadOnly),
         Err(_) => {
@@ -63,22 +71,23 @@ async fn server_report(
     report
         .findings
         .push(Finding::from_error(source.diagnose_tls(WHAT, endpoint.as_slice(), error, limit).await));
-    (report, None)
+    (report, cluster)
 }
 
+/// Asks for the status. If the status needs a user, sets `cluster` first.
 async fn status(
     source: &ClientSource,
     endpoint: Option<Endpoint>,
     limit: Duration,
+    cluster: &mut Option<u64>,
 ) -> Result<StatusResponse, RequestFailure> {
     let server = source.connect(endpoint, &Settings::new(limit, limit).for_status()).await?;
-    let ask = |server: &ServerConnection| {
-        let mut maintenance = server.maintenance();
-        async move { maintenance.status().await }
-    };
     // Log in only on demand: a login at a frozen member would delay the reports of all members.
-    match ask(&server).await.map_err(RequestFailure::from) {
-        Err(failed) if failed.class.is_auth_error() => server.request(ask).await,
+    match server.status().await.map_err(RequestFailure::from) {
+        Err(failed) if failed.class.is_auth_error() => {
+            *cluster = server.ping().await.ok().and_then(|pong| Some(pong.header()?.cluster_id()));
+            server.request(ServerConnection::status).await
+        }
         status => status,
     }
 }

@@ -76,7 +76,8 @@
 //! # Guarantees
 //!
 //! etcd counts the TTL from the arrival of a renewal. This crate counts from before sending, so the
-//! local deadline passes first. A leader change in etcd only extends leases.
+//! local deadline passes first. A leader change in etcd only extends leases. A renewal counts for
+//! the time in its reply, which can be less than the TTL behind etcd's gRPC proxy.
 //!
 //! Two etcd bugs break this guarantee, and only fencing at the resource protects against them:
 //!

@@ -93,7 +93,7 @@ pub use crate::contract::queue::{
     UpdateEntryOutcome, VisitContenders, WaitOutcome, WatchTarget, WithdrawOutcome,
 };
 pub use crate::contract::register_scan::scan_registers;
-pub use crate::contract::renewal::{keep_renewed, renewal_timeout};
+pub use crate::contract::renewal::{Renewal, keep_renewed, renewal_timeout};
 pub use crate::contract::server_report::{ClockSkew, Finding, ServerReport, Severity};
 pub use crate::contract::session::{
     DeleteOutcome, HeldEntry, OwnEntry, RegisterWrite, RegisterWriteOutcome, Session,

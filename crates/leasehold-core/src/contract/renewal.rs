@@ -11,7 +11,7 @@
 //!    renews only intermittently.
 //! 3. The session becomes suspect after an error, or at the first resend after the
 //!    [timeout](renewal_timeout).
-//! 4. An acknowledgement counts the TTL from just before its own request was sent.
+//! 4. An acknowledgement counts the granted time from just before its own request was sent.
 //! 5. A reply is *stale* if a later renewal is already acknowledged. A stale reply never moves the
 //!    deadline or ends the session. A stale acknowledgement clears the suspect state, a stale error
 //!    is ignored, and a stale "session ended" triggers an immediate renewal.
@@ -35,11 +35,20 @@ pub fn renewal_timeout(ttl: Duration) -> Duration {
     (ttl / 6).max(MIN_TIMEOUT)
 }
 
+/// The service's reply to a renewal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Renewal {
+    /// The session lasts this long from the arrival of the request. A proxy can grant less than the
+    /// TTL.
+    Granted(Duration),
+    /// The session has ended.
+    Ended(LossReason),
+}
+
 /// Renews a session until it is lost, for services that need explicit renewal requests.
 ///
-/// `renew` sends a renewal, and returns `Some` if the service reports that the session has ended.
-/// It should wait up to a TTL for the reply. After the [timeout](renewal_timeout), later requests
-/// should stop using the silent connection.
+/// `renew` sends a renewal, and should wait up to a TTL for the reply. After the
+/// [timeout](renewal_timeout), later requests should stop using the silent connection.
 ///
 /// Notify `renew_now` to renew immediately, for example after a connection breaks.
 ///
@@ -56,7 +65,7 @@ pub async fn keep_renewed<R>(
     renew_now: &Notify,
     renew: impl Fn() -> R,
 ) where
-    R: Future<Output = Result<Option<LossReason>, BackendError>>,
+    R: Future<Output = Result<Renewal, BackendError>>,
 {
     let mut backoff = Backoff::between_renewals(ttl);
     let mut in_flight = FuturesUnordered::new();
@@ -68,8 +77,8 @@ pub async fn keep_renewed<R>(
         tokio::select! {
             biased;
             Some((sent_at, answer)) = in_flight.next() => match answer {
-                Ok(None) => {
-                    if !liveness.record_renewal(sent_at, ttl) {
+                Ok(Renewal::Granted(granted)) => {
+                    if !liveness.record_renewal(sent_at, granted.min(ttl)) {
                         return;
                     }
                     answered = answered.max(Some(sent_at));
@@ -79,8 +88,8 @@ pub async fn keep_renewed<R>(
                     next = next_renewal_at(liveness, ttl).max(sent + resend_interval.min(ttl / 6));
                 }
                 // A replaced server may have stale data. The next renewal confirms a real end.
-                Ok(Some(_)) if answered > Some(sent_at) => next = Instant::now(),
-                Ok(Some(reason)) => return liveness.end(reason),
+                Ok(Renewal::Ended(_)) if answered > Some(sent_at) => next = Instant::now(),
+                Ok(Renewal::Ended(reason)) => return liveness.end(reason),
                 Err(_) if answered > Some(sent_at) => {}
                 Err(_) => {
                     liveness.mark_suspect();
@@ -129,16 +138,14 @@ mod tests {
 
     /// Returns the session's lifetime (at most an hour) and the number of renewals. `answer`
     /// produces the reply to the nth renewal.
-    async fn session_lifetime(
-        answer: impl AsyncFn(u32) -> Result<Option<LossReason>, BackendError>,
-    ) -> (Duration, u32) {
+    async fn session_lifetime(answer: impl AsyncFn(u32) -> Result<Renewal, BackendError>) -> (Duration, u32) {
         session_lifetime_with(TTL, renewal_timeout(TTL), answer).await
     }
 
     async fn session_lifetime_with(
         ttl: Duration,
         resend_interval: Duration,
-        answer: impl AsyncFn(u32) -> Result<Option<LossReason>, BackendError>,
+        answer: impl AsyncFn(u32) -> Result<Renewal, BackendError>,
     ) -> (Duration, u32) {
         let (clock, begun, sent) = (Clock::tokio(), Instant::now(), AtomicU32::new(0));
         let liveness = LivenessCell::new(clock.clone(), clock.now(), ttl);
@@ -161,7 +168,7 @@ mod tests {
         for seconds in [0, 2, 4, 9] {
             let (lived, _) = session_lifetime(async |_| {
                 sleep(Duration::from_secs(seconds)).await;
-                Ok(None)
+                Ok(Renewal::Granted(TTL))
             })
             .await;
             assert_eq!(lived, Duration::from_secs(3600), "answers after {seconds} s");
@@ -174,7 +181,7 @@ mod tests {
             let start = Instant::now();
             let (lived, _) = session_lifetime_with(TTL, resend_interval, async |_| {
                 match start.elapsed().as_millis() % 5_000 {
-                    1_000..1_600 => Ok(None),
+                    1_000..1_600 => Ok(Renewal::Granted(TTL)),
                     _ => std::future::pending().await,
                 }
             })
@@ -185,11 +192,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn each_second_renewal_may_get_no_answer() {
-        let (lived, _) =
-            session_lifetime(
-                async |number| if number % 2 == 0 { std::future::pending().await } else { Ok(None) },
-            )
-            .await;
+        let (lived, _) = session_lifetime(async |number| {
+            if number % 2 == 0 { std::future::pending().await } else { Ok(Renewal::Granted(TTL)) }
+        })
+        .await;
         assert_eq!(lived, Duration::from_secs(3600));
     }
 
@@ -198,10 +204,10 @@ mod tests {
     async fn stale_session_ended_response_triggers_another_renewal() {
         let (lived, _) = session_lifetime(async |number| {
             if number > 0 {
-                return Ok(None);
+                return Ok(Renewal::Granted(TTL));
             }
             sleep(Duration::from_secs(9)).await;
-            Ok(Some(LossReason::SessionEnded))
+            Ok(Renewal::Ended(LossReason::SessionEnded))
         })
         .await;
         assert_eq!(lived, Duration::from_secs(3600));
@@ -218,15 +224,23 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_renewal_is_sent_each_third_of_the_ttl() {
-        let (_, sent) = session_lifetime(async |_| Ok(None)).await;
+        let (_, sent) = session_lifetime(async |_| Ok(Renewal::Granted(TTL))).await;
         assert!((3600 / 5..3600 / 4).contains(&sent), "{sent}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_reply_with_only_the_remaining_time_extends_nothing() {
+        let expiry = Instant::now() + TTL;
+        let (lived, sent) = session_lifetime(async |_| Ok(Renewal::Granted(expiry - Instant::now()))).await;
+        assert!(lived < TTL && sent < 10, "{lived:?}, {sent} renewals");
     }
 
     /// The renewal timeout is too long to pace renewals at these TTLs.
     #[tokio::test(start_paused = true)]
     async fn a_session_with_a_short_ttl_is_renewed_in_time() {
         for ttl in [100, 300].map(Duration::from_millis) {
-            let (lived, _) = session_lifetime_with(ttl, renewal_timeout(ttl), async |_| Ok(None)).await;
+            let (lived, _) =
+                session_lifetime_with(ttl, renewal_timeout(ttl), async |_| Ok(Renewal::Granted(TTL))).await;
             assert_eq!(lived, Duration::from_secs(3600), "a TTL of {ttl:?}");
         }
     }

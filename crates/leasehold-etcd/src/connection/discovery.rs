@@ -11,6 +11,9 @@
 //!    - A member with a leader has peers, or has users. A member that lost its data has neither.
 //!    - All remaining endpoints have failed.
 //! 3. Afterwards, the session rejects every reply from another cluster.
+//!
+//! A login costs much, and its token is valid in a single cluster. So all questions are anonymous.
+//! A question that etcd may deny is asked only if a member is unhealthy.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,24 +21,25 @@ use std::time::Duration;
 use etcd_client::ResponseHeader;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use leasehold_core::backend::{BackendError, BackendErrorKind, Endpoint, MAX_SESSION_TIME, RandomSource};
-use tokio::time::{Instant, timeout_at};
+use leasehold_core::backend::{
+    ATTEMPT_DELAY, BackendError, BackendErrorKind, Endpoint, MAX_SESSION_TIME, RandomSource,
+};
+use tokio::time::{Instant, sleep, timeout_at};
 
+use crate::connection::endpoint::{HasHeader, ServerConnection};
 use crate::connection::source::{Members, Settings};
 use crate::error::ErrorClass;
 
 /// The time to wait for the remaining names after the first, and likewise for the endpoints.
 const DISCOVERY_GRACE: Duration = Duration::from_secs(1);
 
-/// An endpoint's reply to a status request.
+/// An endpoint's reply.
 struct EndpointStatus {
     index: usize,
-    /// `None` if the status requires authentication.
+    /// `None` if the member requires authentication.
     cluster: Option<u64>,
     /// `true` if the member has a leader and is not a learner.
     is_serving: bool,
-    /// `true` if the member has peers or users.
-    is_established: bool,
 }
 
 /// Selects the session's cluster, and returns an endpoint in this cluster. A backend's first
@@ -59,11 +63,22 @@ pub(crate) async fn choose_endpoint(
         |(index, endpoint): (usize, &Endpoint)| query_status(members, index, endpoint.clone(), settings);
     let mut asked: FuturesUnordered<_> = endpoints.iter().enumerate().map(query).collect();
     let mut responses: Vec<EndpointStatus> = Vec::new();
+    let mut established = FuturesUnordered::new();
     let mut enough_since: Option<Instant> = None;
     let all_known = loop {
         let until = enough_since.map_or(give_up_at, |since| give_up_at.min(since + DISCOVERY_GRACE));
-        match timeout_at(until, asked.next()).await {
-            Ok(Some(Some(seen))) => responses.push(seen),
+        let next = tokio::select! {
+        next = timeout_at(until, asked.next()) => next,
+        Some(is_established) = established.next(), if enough_since.is_none() => {
+        enough_since = Some(Instant::now()).filter(|_| is_established);
+        continue;
+        }
+        };
+        match next {
+            Ok(Some(Some((seen, server)))) => {
+                established.extend(seen.is_serving.then(|| is_established(server)));
+                responses.push(seen);
+            }
             // The query failed.
             Ok(Some(None)) => {}
             over => break over.is_ok(),
@@ -109,7 +124,7 @@ fn are_enough(responses: &[EndpointStatus], endpoints: &[Endpoint]) -> bool {
         let replied = responses.iter().filter(|other| is_ipv4(other) == is_ipv4(seen)).count();
         let family =
             endpoints.iter().filter(|endpoint| endpoint.address().is_ipv4() == is_ipv4(seen)).count();
-        replied * 2 >= family || (seen.is_serving && seen.is_established)
+        replied * 2 >= family
     })
 }
 
@@ -136,27 +151,31 @@ async fn query_status(
     index: usize,
     endpoint: Endpoint,
     settings: &Settings,
-) -> Option<EndpointStatus> {
-    // A member without a leader still knows its cluster.
-    let server = members.connect(endpoint, &settings.for_status()).await.ok()?;
-    let (mut maintenance, mut cluster) =
-        (server.anonymous().maintenance_client(), server.anonymous().cluster_client());
-    let (status, listed) = tokio::join!(maintenance.status(), cluster.member_list());
-    let is_established = match listed {
+) -> Option<(EndpointStatus, ServerConnection)> {
+    let server = members.connect(endpoint.clone(), settings).await.ok()?;
+    let (cluster, is_serving) = match server.ping().await.map_err(|error| ErrorClass::of(&error)) {
+        Ok(pong) => (pong.header().map(ResponseHeader::cluster_id), true),
+        Err(class) if class.is_auth_error() => (None, true),
+        // A member without a leader still knows its cluster. A learner tells only its status.
+        Err(ErrorClass::WrongServer) => {
+            let server = members.connect(endpoint, &settings.for_status()).await.ok()?;
+            let cluster = match server.ping().await {
+                Ok(pong) => pong.header()?.cluster_id(),
+                Err(_) => server.anonymous().maintenance_client().status().await.ok()?.header()?.cluster_id(),
+            };
+            (Some(cluster), false)
+        }
+        Err(_) => return None,
+    };
+    Some((EndpointStatus { index, cluster, is_serving }, server))
+}
+
+/// Returns `true` if the member has peers or users. First gives the other endpoints time to reply.
+async fn is_established(server: ServerConnection) -> bool {
+    sleep(ATTEMPT_DELAY).await;
+    match server.anonymous().cluster_client().member_list().await {
         Ok(listed) => listed.members().len() > 1,
         Err(error) => ErrorClass::of(&error).is_auth_error(),
-    };
-    match status {
-        Ok(status) => Some(EndpointStatus {
-            index,
-            cluster: status.header().map(ResponseHeader::cluster_id),
-            is_serving: status.leader() != 0 && !status.is_learner(),
-            is_established,
-        }),
-        Err(error) if ErrorClass::of(&error).is_auth_error() => {
-            Some(EndpointStatus { index, cluster: None, is_serving: true, is_established: true })
-        }
-        Err(_) => None,
     }
 }
 
@@ -192,7 +211,6 @@ mod tests {
             index,
             cluster: *cluster,
             is_serving: true,
-            is_established: false,
         };
         clusters.iter().enumerate().map(seen).collect()
     }
@@ -205,8 +223,6 @@ mod tests {
             (&[a, b], 3, None, None),
             (&[a], 3, None, Some(a)),
             (&[a, a], 2, Some(a), Some(a)),
-            // Some versions require authentication for the status, and versions are mixed during an
-            // upgrade.
             (&[a, untold], 2, None, Some(untold)),
             (&[untold, b, untold], 3, Some(untold), Some(untold)),
             (&[], 3, None, None),

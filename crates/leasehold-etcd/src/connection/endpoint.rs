@@ -17,14 +17,15 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use etcd_client::{
-    Client, Error, GetOptions, GetResponse, KvClient, LeaseClient, LeaseGrantResponse, LeaseRevokeResponse,
-    LeaseTimeToLiveResponse, MaintenanceClient, ResponseHeader, StatusResponse, TxnResponse, WatchClient,
-    WatchStream,
+    Channel, Client, Error, GetOptions, GetResponse, KvClient, LeaseClient, LeaseGrantResponse,
+    LeaseRevokeResponse, LeaseTimeToLiveResponse, ResponseHeader, StatusResponse, Txn, TxnResponse,
+    WatchClient, WatchStream,
 };
 use futures_util::FutureExt;
 use leasehold_core::backend::{Backoff, Endpoint};
 use tokio::time::{sleep, timeout};
 
+use crate::connection::keep_alive;
 use crate::connection::login::Login;
 use crate::connection::source::Settings;
 use crate::error::ErrorClass;
@@ -52,8 +53,8 @@ struct Shared {
     client: Client,
     /// A client without the token on the same channel, or the application's client.
     anonymous: Client,
-    /// `None` for the application's client.
-    endpoint: Option<Endpoint>,
+    /// The endpoint and the channel of `client`, or `None` for the application's client.
+    route: Option<(Endpoint, Channel)>,
     /// `None` without a user, or for the user of the TLS certificate.
     login: Option<Login>,
     cluster: ClusterId,
@@ -85,7 +86,7 @@ impl Clone for RequestFailure {
 impl ServerConnection {
     pub(crate) fn new(
         (client, anonymous): (Client, Client),
-        endpoint: Option<Endpoint>,
+        route: Option<(Endpoint, Channel)>,
         login: Option<Login>,
         settings: &Settings,
     ) -> Self {
@@ -94,7 +95,7 @@ impl ServerConnection {
             kv: client.kv_client().max_decoding_message_size(MAX_MESSAGE),
             watch: client.watch_client().max_decoding_message_size(MAX_MESSAGE),
             lease: client.lease_client(),
-            shared: Arc::new(Shared { client, anonymous, endpoint, login, cluster, request_timeout }),
+            shared: Arc::new(Shared { client, anonymous, route, login, cluster, request_timeout }),
         }
     }
 
@@ -102,12 +103,28 @@ impl ServerConnection {
         &self.shared.anonymous
     }
 
-    pub(crate) fn maintenance(&self) -> MaintenanceClient {
-        self.shared.client.maintenance_client()
+    pub(crate) fn status(&self) -> impl Future<Output = Result<StatusResponse, Error>> + use<> {
+        let mut maintenance = self.shared.client.maintenance_client();
+        async move { maintenance.status().await }
     }
 
     pub(super) fn endpoint(&self) -> Option<&Endpoint> {
-        self.shared.endpoint.as_ref()
+        self.shared.route.as_ref().map(|(endpoint, _)| endpoint)
+    }
+
+    /// Renews a lease, and returns the granted seconds. An unknown lease gets none.
+    pub(crate) async fn keep_alive(&self, lease: i64) -> Result<i64, Error> {
+        match &self.shared.route {
+            Some((_, channel)) => keep_alive::over_channel(channel.clone(), lease).await,
+            None => keep_alive::over_client(self.lease.clone(), lease).await,
+        }
+    }
+
+    /// Sends an empty transaction, which the member answers alone. Unlike a status request, it
+    /// needs no user in any version of etcd.
+    pub(crate) fn ping(&self) -> impl Future<Output = Result<Pong, Error>> + use<> {
+        let mut kv = self.anonymous().kv_client();
+        async move { kv.txn(Txn::new()).await.map(Pong) }
     }
 
     /// Returns `true` if both are clones of the same connection.
@@ -153,6 +170,11 @@ impl ServerConnection {
         let read = read_nothing(self.anonymous().kv_client());
         let Ok(reply) = timeout(self.shared.request_timeout, read).await else { return false };
         self.check_reply(reply).err().is_none_or(|failed| failed.class.is_auth_error())
+    }
+
+    /// Waits until the member reacts in any way, or for the request timeout.
+    pub(super) async fn wait_for_reaction(&self) {
+        let _ = timeout(self.shared.request_timeout, self.ping()).await;
     }
 
     /// Logs in again if the member serves reads, but holds back the reads with the token.
@@ -231,6 +253,15 @@ macro_rules! answers {
 
 answers!(true: GetResponse, LeaseGrantResponse, LeaseRevokeResponse, TxnResponse);
 answers!(false: LeaseTimeToLiveResponse, StatusResponse);
+
+/// The reply to a [ping](ServerConnection::ping).
+pub(crate) struct Pong(TxnResponse);
+
+impl HasHeader for Pong {
+    fn header(&self) -> Option<&ResponseHeader> {
+        self.0.header()
+    }
+}
 
 /// The messages of a stream are checked individually.
 impl HasHeader for WatchStream {

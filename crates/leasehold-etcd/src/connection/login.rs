@@ -48,7 +48,7 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// each further login for the same token.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Likewise for the first token. No lock is at stake yet, and the member has just passed a probe.
+/// Likewise for the first token. No lock is at stake yet, and the member has just answered.
 const FIRST_SILENCE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Cheap to clone.
@@ -124,9 +124,9 @@ impl Login {
         if generation > 0 || self.user.is_none() {
             return Ok(generation);
         }
-        // A stalled member holds up the probe instead of the login, and the caller fails over. If
-        // the probe fails, the login reports the cause.
-        Box::pin(server.probe()).await;
+        // A stalled member holds up the ping instead of the login, and the caller fails over. If
+        // the ping fails, the login reports the cause.
+        Box::pin(server.wait_for_reaction()).await;
         self.renew(server, 0).await
     }
 

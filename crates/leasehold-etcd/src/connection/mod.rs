@@ -20,7 +20,8 @@
 //!
 //! An idle stream looks the same as a stream to a silent member. So while a caller
 //! [listens](Connection::register_listener) for changes, the active endpoint gets a status request
-//! every [`HEALTH_CHECK_INTERVAL`].
+//! every [`HEALTH_CHECK_INTERVAL`]. Some versions deny this request to a restricted user, so a user
+//! sends a [ping](ServerConnection::ping), which etcd counts among its transactions.
 //!
 //! **Size.** The futures of a failover are boxed. They contain whole clients, and would make the
 //! future of every request several times larger.
@@ -31,6 +32,7 @@
 mod discovery;
 pub(crate) mod endpoint;
 mod failover;
+mod keep_alive;
 pub(crate) mod listing;
 mod login;
 pub(crate) mod source;
@@ -154,13 +156,13 @@ impl Connection {
     pub(crate) async fn run_health_checks(&self) -> Infallible {
         loop {
             sleep(HEALTH_CHECK_INTERVAL).await;
-            if self.listeners.load(Ordering::Relaxed) > 0 {
-                let in_flight = self.call("status", Idempotency::ReadOnly, |server| {
-                    let mut maintenance = server.maintenance();
-                    async move { maintenance.status().await }
-                });
-                // The request only serves to trigger a failover.
-                let _ = in_flight.await;
+            // The request only serves to trigger a failover.
+            match self.listeners.load(Ordering::Relaxed) {
+                0 => {}
+                _ if self.source.is_anonymous() => {
+                    drop(self.call("status", Idempotency::ReadOnly, ServerConnection::status).await)
+                }
+                _ => drop(self.call("status", Idempotency::ReadOnly, ServerConnection::ping).await),
             }
         }
     }

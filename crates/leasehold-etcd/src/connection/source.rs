@@ -130,6 +130,16 @@ impl ClientSource {
         error
     }
 
+    /// Returns `true` if neither a password nor a certificate can name a user.
+    pub(crate) fn is_anonymous(&self) -> bool {
+        let Self::Config(members) = self else { return false };
+        #[cfg(feature = "tls")]
+        if members.tls.is_some() {
+            return false;
+        }
+        members.login.is_none()
+    }
+
     /// Returns the hosts for display, without secrets.
     pub(crate) fn endpoint(&self) -> String {
         match self {
@@ -168,11 +178,17 @@ impl Members {
             .connect_with_connector_lazy(dial);
         let options = ConnectOptions::new().with_require_leader(settings.needs_leader);
         let anonymous = Client::from_channel(Channel::Tonic(channel.clone()), Some(options.clone())).await?;
-        let client = match &self.login {
-            Some(login) => Client::from_channel(login.attach_token(channel), Some(options)).await?,
-            None => anonymous.clone(),
+        let channel = match &self.login {
+            Some(login) => login.attach_token(channel),
+            None => Channel::Tonic(channel),
         };
-        Ok(ServerConnection::new((client, anonymous), Some(endpoint), self.login.clone(), settings))
+        let client = Client::from_channel(channel.clone(), Some(options)).await?;
+        Ok(ServerConnection::new(
+            (client, anonymous),
+            Some((endpoint, channel)),
+            self.login.clone(),
+            settings,
+        ))
     }
 
     /// Opens a socket. The channel calls this again after each disconnection.

@@ -6,7 +6,8 @@
 //!
 //! 1. A renewal is a keep-alive and a read of the [session key](super::key), over the same
 //!    connection. Both must succeed.
-//! 2. If etcd does not know the lease or the key, the session has ended.
+//! 2. If etcd does not know the lease or the key, the session has ended. Otherwise the time in the
+//!    reply counts: etcd's proxy reports the remaining time if it cannot deliver a renewal.
 //! 3. When the [`Connection`] fails over, a renewal is sent immediately.
 //! 4. A leader renews a lease only if it applies its committed entries within a second
 //!    (`waitAppliedIndex` in etcd's source). With a slow disk, this succeeds only during short
@@ -25,10 +26,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_client::{Error, LeaseGrantOptions};
+use etcd_client::LeaseGrantOptions;
 use leasehold_core::backend::{
-    BackendError, BackendErrorKind, Backoff, Clock, LivenessCell, LossReason, RandomSource, keep_renewed,
-    renewal_timeout,
+    BackendError, BackendErrorKind, Backoff, Clock, LivenessCell, LossReason, RandomSource, Renewal,
+    keep_renewed, renewal_timeout,
 };
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
@@ -92,14 +93,14 @@ impl Lease {
         let newest_answered = watch::Sender::new(Instant::now());
         let renew = || async {
             let (sent, mut answered) = (Instant::now(), newest_answered.subscribe());
-            let loss = tokio::select! {
-                loss = self.renew(&connection, &key) => loss?,
+            let renewal = tokio::select! {
+                renewal = self.renew(&connection, &key) => renewal?,
                 _ = answered.wait_for(|newest| *newest > sent) => {
                     return Err(BackendError::new(BackendErrorKind::Unavailable, "a later renewal was answered"));
                 }
             };
             newest_answered.send_modify(|newest| *newest = sent.max(*newest));
-            Ok(loss)
+            Ok(renewal)
         };
         tokio::select! {
             () = keep_renewed(&liveness, self.ttl, self.resend_interval(), &renew_now, renew) => {}
@@ -113,25 +114,21 @@ impl Lease {
         (self.ttl / 30).max(Duration::from_millis(500)).min(renewal_timeout(self.ttl))
     }
 
-    /// Renews the lease and reads the session's key. Returns the reason if the session has ended.
-    async fn renew(
-        &self,
-        connection: &Connection,
-        key: &SessionKey,
-    ) -> Result<Option<LossReason>, BackendError> {
+    /// Renews the lease and reads the session's key.
+    async fn renew(&self, connection: &Connection, key: &SessionKey) -> Result<Renewal, BackendError> {
         // Long enough for the connection to leave a silent endpoint first.
         let hedge_after = (self.ttl / 15).max(Duration::from_secs(1));
         // A reply that takes longer than the TTL cannot extend the session.
         let renewal = connection.call_hedged(self.ttl, hedge_after, "renewal", |server| {
-            let (server, mut leases) = (server.clone(), server.lease.clone());
+            let server = server.clone();
             async move {
-                let (renewed, found) = tokio::join!(leases.keep_alive(self.id), key.read(&server));
+                let (renewed, found) = tokio::join!(server.keep_alive(self.id), key.read(&server));
                 let found = found?;
-                Ok((!found.kvs().is_empty() && is_renewed(renewed)?, found))
+                Ok((if found.kvs().is_empty() { 0 } else { renewed? }, found))
             }
         });
-        let (is_alive, _) = renewal.await?;
-        Ok((!is_alive).then_some(LossReason::SessionEnded))
+        let (seconds, _) = renewal.await?;
+        Ok(positive_seconds(seconds).map_or(Renewal::Ended(LossReason::SessionEnded), Renewal::Granted))
     }
 
     /// Revokes the lease, which deletes its keys. Retries transient errors until cancelled.
@@ -150,16 +147,6 @@ impl Lease {
                 _ => return,
             }
         }
-    }
-}
-
-/// Returns `true` if the keep-alive reply shows that the lease exists.
-fn is_renewed<T>(response: Result<T, Error>) -> Result<bool, Error> {
-    match response {
-        Ok(_) => Ok(true),
-        // The client returns this error only for an unknown lease.
-        Err(Error::LeaseKeepAliveError(_)) => Ok(false),
-        Err(error) => Err(error),
     }
 }
 

@@ -6,6 +6,7 @@ mod batches;
 mod costs;
 mod faults;
 mod fixture;
+mod guest;
 mod head_notify;
 mod interop;
 mod names;

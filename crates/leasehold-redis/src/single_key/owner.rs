@@ -3,7 +3,7 @@
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use leasehold_core::backend::{BackendError, BackendErrorKind, Backoff, LossReason, random_id};
+use leasehold_core::backend::{BackendError, BackendErrorKind, Backoff, LossReason, Renewal, random_id};
 use redis::Script;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -174,7 +174,7 @@ fn backoff() -> Backoff {
 
 impl KeyOwner {
     /// Renews the key. Returns the reason if the lock is lost.
-    pub(super) async fn renew(&self) -> Result<Option<LossReason>, BackendError> {
+    pub(super) async fn renew(&self) -> Result<Renewal, BackendError> {
         const WHAT: &str = "renewal of the key";
         let ttl = self.ttl.as_millis().to_string();
         let args = &[self.token.as_bytes(), ttl.as_bytes()];
@@ -187,6 +187,10 @@ impl KeyOwner {
             args,
         };
         let reply = self.connection.renew(self.ttl, &call).await?;
-        Ok((!parse_done(WHAT, &reply)?).then_some(LossReason::EntryRemoved))
+        Ok(if parse_done(WHAT, &reply)? {
+            Renewal::Granted(self.ttl)
+        } else {
+            Renewal::Ended(LossReason::EntryRemoved)
+        })
     }
 }

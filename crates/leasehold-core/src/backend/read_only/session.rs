@@ -24,7 +24,7 @@ use crate::contract::format::compare_format;
 use crate::contract::key_path::{KeyKind, KeyPath};
 use crate::contract::path_cache::PathCache;
 use crate::contract::queue::Queue;
-use crate::contract::renewal::{keep_renewed, renewal_timeout};
+use crate::contract::renewal::{Renewal, keep_renewed, renewal_timeout};
 use crate::contract::session::{
     DeleteOutcome, OwnEntry, RegisterWrite, RegisterWriteOutcome, Session, VersionedValue,
 };
@@ -84,8 +84,8 @@ async fn keep_checked(
 ) {
     let renew = || async {
         match check(&*reader, &path, format).await {
-            Err(error) if !error.is_transient() => Ok(Some(LossReason::SessionEnded)),
-            checked => checked.map(|()| None),
+            Err(error) if !error.is_transient() => Ok(Renewal::Ended(LossReason::SessionEnded)),
+            checked => checked.map(|()| Renewal::Granted(ttl)),
         }
     };
     keep_renewed(&liveness, ttl, renewal_timeout(ttl), &Notify::new(), renew).await;

@@ -28,7 +28,7 @@ use crate::contract::format::{check_deletable, check_format};
 use crate::contract::key_path::{KeyKind, KeyPath, Namespace};
 use crate::contract::queue::Queue;
 use crate::contract::register_scan::scan_registers;
-use crate::contract::renewal::{keep_renewed, renewal_timeout};
+use crate::contract::renewal::{Renewal, keep_renewed, renewal_timeout};
 use crate::contract::session::{
     DeleteOutcome, OwnEntry, RegisterWrite, RegisterWriteOutcome, Session, VersionedValue,
 };
@@ -148,9 +148,9 @@ impl<S: Store> SessionState<S> {
         let renew = || async {
             match self.store.renew().await {
                 Err(error) if error.kind() == BackendErrorKind::SessionLost => {
-                    Ok(Some(LossReason::SessionEnded))
+                    Ok(Renewal::Ended(LossReason::SessionEnded))
                 }
-                renewed => renewed.map(|()| None),
+                renewed => renewed.map(|()| Renewal::Granted(ttl)),
             }
         };
         keep_renewed(&self.liveness, ttl, renewal_timeout(ttl), &renew_now, renew).await;

@@ -1,0 +1,73 @@
+//! A single renewal of a lease, on a stream of its own.
+//!
+//! # Implementation
+//!
+//! 1. The client crate hides the TTL in the first reply of a stream. So the request is made here.
+//!    The application's client has no accessible channel, and sends a second message instead.
+//! 2. etcd counts a dropped stream as a failed request, and its proxy gives no reply after the end
+//!    of the requests. So the requests end after the reply, and a task reads the stream to its end.
+//! 3. Dropping the future resets the stream. The renewal may still arrive.
+
+use std::time::Duration;
+
+use etcd_client::{Channel, Error, LeaseClient};
+use futures_util::{FutureExt, Stream, StreamExt, stream};
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+use tonic::client::Grpc;
+use tonic::codegen::http::uri::PathAndQuery;
+use tonic::metadata::MetadataValue;
+use tonic::{Request, Status};
+use tonic_prost::ProstCodec;
+
+const METHOD: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
+
+/// The longest wait for the end of a stream.
+const END_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// `LeaseKeepAliveRequest` of etcd's `rpc.proto`.
+#[derive(prost::Message)]
+struct KeepAliveRequest {
+    #[prost(int64, tag = "1")]
+    id: i64,
+}
+
+/// A part of `LeaseKeepAliveResponse`.
+#[derive(prost::Message)]
+struct KeepAliveResponse {
+    #[prost(int64, tag = "3")]
+    ttl: i64,
+}
+
+/// Renews a lease, and returns the granted seconds. An unknown lease gets none.
+pub(super) async fn over_channel(channel: Channel, id: i64) -> Result<i64, Error> {
+    let (_open, ended) = oneshot::channel::<()>();
+    let end = ended.map(|_| stream::empty()).flatten_stream();
+    let mut request = Request::new(stream::iter([KeepAliveRequest { id }]).chain(end).boxed());
+    request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
+    let mut client = Grpc::new(channel);
+    client.ready().await.map_err(Status::from_error)?;
+    let opened = client.streaming(request, PathAndQuery::from_static(METHOD), ProstCodec::default());
+    let reply: KeepAliveResponse = only_reply(opened.await?.into_inner()).await?;
+    Ok(reply.ttl)
+}
+
+/// Works like [`over_channel`], in two round trips.
+pub(super) async fn over_client(mut client: LeaseClient, id: i64) -> Result<i64, Error> {
+    let (mut requests, replies) = match client.keep_alive(id).await {
+        // The client returns this error only for an unknown lease.
+        Err(Error::LeaseKeepAliveError(_)) => return Ok(0),
+        opened => opened?,
+    };
+    requests.keep_alive().await?;
+    Ok(only_reply(replies).await?.ttl())
+}
+
+async fn only_reply<T: 'static, E: Into<Error> + 'static>(
+    mut replies: impl Stream<Item = Result<T, E>> + Unpin + Send + 'static,
+) -> Result<T, Error> {
+    let reply =
+        replies.next().await.ok_or_else(|| Error::LeaseKeepAliveError("the stream has ended".into()))?;
+    tokio::spawn(timeout(END_TIMEOUT, replies.count()));
+    reply.map_err(Into::into)
+}

@@ -1,0 +1,155 @@
+//! A cluster that others operate: a restricted user, a given prefix, metrics and a proxy.
+//!
+//! The versions of etcd differ here, so `ci/steps/versions.sh` runs these tests on each version.
+
+use std::time::Duration;
+
+use etcd_client::{Client, ConnectOptions, GetOptions};
+use futures::future::join_all;
+use leasehold::backend::Severity;
+use leasehold::interop::ClientLayout;
+use leasehold::{CoordinatorBuilder, ErrorKind};
+use leasehold_core::backend::{AttemptIds, KeyKind, LockBackend, OwnEntry};
+use leasehold_fixtures::servers::{EtcdCluster, EtcdServer, ServerOptions};
+use leasehold_fixtures::{spawn_lock, until, until_queued};
+use leasehold_testkit::proxy::Proxy;
+use leasehold_testkit::{TEST_TIMEOUT, soon};
+
+use crate::fixture::*;
+
+fn server_options() -> ServerOptions {
+    ServerOptions::default().arg("--bcrypt-cost=4")
+}
+
+/// Starts a server on which the user `app` has the keys below `/prod/`.
+async fn restricted_server() -> EtcdServer {
+    let server = EtcdServer::start(server_options()).await;
+    server.require_users("/prod/", "pw").await;
+    server
+}
+
+fn builder(user: &str, hosts: &str, rest: &str) -> CoordinatorBuilder {
+    let builder = leasehold::builder(&format!("etcd://{user}{hosts}{rest}")).unwrap();
+    builder.connect_timeout(TEST_TIMEOUT).request_timeout(TEST_TIMEOUT)
+}
+
+fn app(hosts: &str) -> CoordinatorBuilder {
+    builder("app:pw@", hosts, "/prod?root=/")
+}
+
+#[tokio::test]
+async fn a_root_precedes_every_key_verbatim() {
+    let server = restricted_server().await;
+    let at = |rest| builder("app:pw@", &server.endpoint(), rest);
+    for (rest, keys) in [("/prod", "with prod/;"), ("/a?root=/prod", "with /proda/;")] {
+        for is_read_only in [false, true] {
+            let error = at(rest).read_only(is_read_only).connect().await.unwrap_err();
+            assert!(
+                error.kind() == ErrorKind::PermissionDenied && error.to_string().contains(keys),
+                "{error}"
+            );
+        }
+    }
+    let (first, second) =
+        (at("/a?root=/prod/").connect().await.unwrap(), at("/prod/a?root=/").connect().await.unwrap());
+    let foreign = |node: &leasehold::Coordinator, path| node.at(ClientLayout::EtcdV3, path).mutex().unwrap();
+    for (held, awaited) in
+        [(first.mutex("x"), second.mutex("x")), (foreign(&first, "x"), foreign(&second, "prod/x"))]
+    {
+        let (guard, waiting) = (held.lock().await.unwrap(), spawn_lock(awaited));
+        until_queued(&held, 2).await;
+        first.register("r").write_held(&guard, "v").await.unwrap();
+        guard.release().await.unwrap();
+        soon(waiting).await.unwrap().unwrap().release().await.unwrap();
+    }
+    let mut client = Client::connect([server.endpoint()], Some(ConnectOptions::new().with_user("app", "pw")))
+        .await
+        .unwrap();
+    assert_eq!(
+        client.get("/prod/a/registers/", Some(GetOptions::new().with_prefix())).await.unwrap().count(),
+        1
+    );
+}
+
+#[tokio::test]
+async fn a_session_below_a_root_lists_its_entries() {
+    let server = EtcdServer::start(server_options()).await;
+    let session = backend(&server.endpoint()).root("/größe-").open_session(options(TTL)).await.unwrap();
+    let attempt = enqueue(&*session.queue(&lock("a")), &AttemptIds::new().unwrap()).await;
+    // The second listing relies on the first.
+    for _ in 0..2 {
+        assert_eq!(session.own_entries().await.unwrap(), [OwnEntry { queue: lock("a"), attempt }]);
+    }
+    assert_eq!(session.queues(KeyKind::Mutex, "").await.unwrap(), [lock("a")]);
+}
+
+/// Returns the numbers of failed requests and of completed renewals in the whole cluster.
+async fn failures_and_renewals(cluster: &EtcdCluster) -> (u64, u64) {
+    const HANDLED: &str = "grpc_server_handled_total";
+    let all = join_all(cluster.nodes().iter().map(EtcdServer::metrics)).await;
+    let sum =
+        |labels: &[(&str, &str)]| all.iter().map(|metrics| metrics.with(HANDLED, labels) as u64).sum::<u64>();
+    (sum(&[]) - sum(&[("grpc_code", "OK")]), sum(&[("grpc_method", "LeaseKeepAlive")]))
+}
+
+#[tokio::test]
+async fn a_healthy_client_causes_no_failed_request() {
+    for user in ["", "app:pw@"] {
+        let cluster = EtcdCluster::start(server_options()).await;
+        if !user.is_empty() {
+            cluster.node(0).require_users("/prod/", "pw").await;
+        }
+        // A slow reply causes probes, so a busy machine needs further rounds.
+        until(async || {
+            let (failures, renewals) = failures_and_renewals(&cluster).await;
+            let node =
+                builder(user, &cluster.endpoints().join(","), "/prod?root=/&ttl=6s").connect().await.unwrap();
+            let (guard, waiting) = (node.mutex("a").lock().await, spawn_lock(node.mutex("a")));
+            until(async || failures_and_renewals(&cluster).await.1 >= renewals + 2).await;
+            drop(guard);
+            drop(waiting.await);
+            let is_clean = failures_and_renewals(&cluster).await.0 == failures;
+            // etcd counts the end of a watch stream as a failure, with any client.
+            let _ = node.shutdown(TEST_TIMEOUT).await;
+            tokio::time::sleep(Duration::from_millis(200)).await;
+            is_clean
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn a_restricted_user_gets_a_report_and_is_kept_from_two_clusters() {
+    let (first, second) = tokio::join!(restricted_server(), restricted_server());
+    let both = format!("{},{}", first.endpoint(), second.endpoint());
+    for (hosts, expected) in [(&first.endpoint(), 0), (&both, 2)] {
+        let reports = app(hosts).server_reports().await.unwrap();
+        let problems = reports
+            .iter()
+            .flat_map(|report| &report.findings)
+            .filter(|found| found.severity == Severity::Problem);
+        assert_eq!(problems.count(), expected, "{reports:?}");
+    }
+    // A server that takes more than a second is passed over.
+    until(async || app(&both).connect().await.is_err_and(|error| error.kind() == ErrorKind::InvalidConfig))
+        .await;
+}
+
+/// Newer versions deny the proxy's renewals, and the proxy then replies with the remaining time.
+#[tokio::test]
+async fn a_holder_behind_the_proxy_never_outlasts_its_lease() {
+    const TTL: Duration = Duration::from_secs(12);
+    let server = restricted_server().await;
+    let proxy = GrpcProxy::start(&server).await;
+    let link = Proxy::start(&proxy.endpoint).await;
+    let (holder, rival) = (
+        app(&link.endpoint()).ttl(TTL).connect().await.unwrap(),
+        app(&server.endpoint()).connect().await.unwrap(),
+    );
+    let guard = holder.mutex("a").lock().await.unwrap();
+    tokio::time::sleep(TTL * 5 / 6).await;
+    // Only the deadline can end the hold now.
+    link.cut();
+    let _next = soon(rival.mutex("a").lock()).await.unwrap();
+    assert!(!guard.is_held(), "two holders");
+}
