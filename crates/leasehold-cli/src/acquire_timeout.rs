@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use crate::connection::ConnectionArgs;
 use crate::exit::{CliError, NOT_OBTAINED};
-use crate::shortened_ttl;
+use crate::warnings;
 
 /// Minimum timeout for connecting, even if the timeout for the lock is shorter.
 const MIN_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -42,7 +42,7 @@ impl AcquireTimeout {
             Some(limit) => builder.connect_within(limit).await,
             None => builder.connect().await,
         };
-        Ok(connected.inspect(shortened_ttl::warn)?)
+        Ok(connected.inspect(warnings::print)?)
     }
 
     /// Returns the time for connecting, or `None` if the connect timeout applies.

@@ -12,13 +12,13 @@ mod occurrence;
 mod output;
 mod progress;
 mod service;
-mod shortened_ttl;
 #[cfg(feature = "redis")]
 mod single_key;
 mod status_line;
 mod stored_names;
 mod supervise;
 mod usage;
+mod warnings;
 
 use std::process::ExitCode;
 

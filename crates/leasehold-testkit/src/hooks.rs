@@ -128,6 +128,10 @@ impl<A: BackendHooks> Session for HookedSession<A> {
         self.session.ttl()
     }
 
+    fn warnings(&self) -> Option<tokio::sync::watch::Receiver<Vec<leasehold_core::backend::Finding>>> {
+        self.session.warnings()
+    }
+
     fn liveness(&self) -> &Arc<LivenessCell> {
         self.session.liveness()
     }

@@ -131,7 +131,8 @@ impl ZooKeeperConfig {
         self
     }
 
-    /// Gives another user full access to new nodes.
+    /// Gives another user full access to new nodes, which then [inherit](crate#access-control) no
+    /// ACL.
     ///
     /// Examples of `scheme` and `id` are `x509` and `CN=worker-2`, or `sasl` and `locks`. Has no
     /// effect on an unauthenticated session.

@@ -25,7 +25,18 @@ const DIGEST_MISMATCH_METRIC: &str = "zk_digest_mismatches_count";
 
 pub(crate) async fn server_reports(ensemble: &Ensemble, limit: Duration) -> Vec<ServerReport> {
     let report = |endpoint| Server::new(ensemble, endpoint).server_report(limit);
-    ensemble.endpoints.reports(limit, report).await
+    let mut reports = ensemble.endpoints.reports(limit, report).await;
+    let is_standalone = |report: &ServerReport| report.role.as_deref() == Some("standalone");
+    if reports.iter().any(|report| report.role.is_some() && !is_standalone(report)) {
+        for report in reports.iter_mut().filter(|report| is_standalone(report)) {
+            report.findings.push(Finding::new(
+                Severity::Problem,
+                "the server runs standalone beside an ensemble, so each would grant the same lock",
+                "restart it with the ensemble's configuration, or remove it from the URL",
+            ));
+        }
+    }
+    reports
 }
 
 /// Returns `true` if the server replies or closes the connection. Waits while the server is silent.

@@ -30,13 +30,24 @@
 //!
 //! # Access control
 //!
-//! A session can authenticate with the digest scheme, SASL or a TLS client certificate. Its nodes
-//! are then restricted to its user and the users it [shares with](ZooKeeperConfig::share_with). The
-//! nodes of an unauthenticated session are open to all clients.
+//! A session can log in with the digest scheme, SASL or a TLS client certificate. New nodes inherit
+//! the ACL that the administrator has set on the namespace or on another client's directory. If
+//! this node is missing, its nearest ancestor counts.
 //!
-//! Missing nodes *above* the namespace, or above a lock shared with another program, get a wider
-//! ACL: any client may list and create children. So `team/prod` does not block access to `team`.
-//! Changing such a node or deleting its children stays restricted.
+//! | place | with a login | without a login |
+//! |---|---|---|
+//! | namespace | all entries except `world`, and all rights for the user | the whole ACL |
+//! | another client's directory | the whole ACL | the whole ACL |
+//! | either, if the ACL is hidden | only the user, with a warning | open, with a warning |
+//!
+//! ZooKeeper hides an ACL with digest users from a user without the right `admin`. If an inherited
+//! ACL would lock the session out of a new directory, the session's own rights are added.
+//! [Sharing](ZooKeeperConfig::share_with) replaces the inheritance. A session reads the namespace's
+//! ACL when it opens, and never changes the ACL of an existing node.
+//!
+//! In a tree that is open to `world`, missing nodes *above* restricted nodes get a wider ACL: any
+//! client may list and create children. So `team/prod` does not block access to `team`. Changing
+//! such a node or deleting its children stays restricted.
 //!
 //! Other users cannot list, read, release or forge restricted locks, nor list, read, write or
 //! delete restricted registers. But ZooKeeper's ACLs leave three gaps:
@@ -129,9 +140,15 @@
 //!
 //! # Requirements and limits
 //!
-//! * ZooKeeper 3.6 or later, with container nodes. An older server is refused.
+//! * ZooKeeper 3.6.4 or later, with container nodes. A server before 3.6 is refused.
 //! * The servers grant a TTL between `minSessionTimeout` and `maxSessionTimeout`. The defaults are
-//!   2 ticks and 20 ticks.
+//!   2 ticks and 20 ticks. The deadline counts the shortest TTL that any server grants. If a server
+//!   comes back with a shorter TTL, the session is given up after its next reconnection.
+//! * The client hides the TTL that a reconnection grants, so the backend asks each server in a
+//!   session of its own. The deadline can still be too late if the connection fails again before
+//!   the answer, or if one entry leads to several servers: a load balancer, or a shared name with
+//!   TLS. So give all servers the same `maxSessionTimeout`.
+//! * Servers of different ensembles are refused if they answer while a session opens.
 //! * A value is limited to about 1 MB, or less if the servers' `jute.maxbuffer` was lowered.
 //!
 //! # Cost
@@ -158,6 +175,8 @@
 //!   renewals per TTL, the session sends two or more per tick, enough for at least six per TTL.
 //!   While the client is disconnected, short extra connections renew the session at the same
 //!   interval.
+//! * A reconnection costs a short session on each server, and so does a new session with several
+//!   servers. A silent server delays a new session by up to a second.
 //!
 //! The client crate does not disable Nagle's algorithm, and polls its socket and requests in no
 //! fixed order. So pipelined requests sometimes become two socket writes, and the listing waits for

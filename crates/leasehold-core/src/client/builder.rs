@@ -347,6 +347,7 @@ impl CoordinatorBuilder {
             ttl: None,
             stalled_loops: 0,
             last_error: None,
+            warnings: Vec::new(),
         };
         let engine = Arc::new(Engine {
             backend_name: backend,

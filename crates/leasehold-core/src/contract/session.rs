@@ -10,6 +10,7 @@ use crate::contract::backend_error::BackendError;
 use crate::contract::contenders::{AttemptId, Mode};
 use crate::contract::key_path::{KeyKind, KeyPath};
 use crate::contract::queue::Queue;
+use crate::contract::server_report::Finding;
 use crate::contract::session_deadline::LivenessCell;
 
 /// A lease at the service that expires unless renewed, such as an etcd lease or a ZooKeeper
@@ -68,6 +69,12 @@ pub trait Session: Send + Sync + 'static {
 
     /// Returns the granted TTL.
     fn ttl(&self) -> Duration;
+
+    /// Returns the risks that the session finds in the setup, for
+    /// [`Status::warnings`](crate::Status::warnings). The list must stay short.
+    fn warnings(&self) -> Option<tokio::sync::watch::Receiver<Vec<Finding>>> {
+        None
+    }
 
     /// Returns the session's liveness cell.
     fn liveness(&self) -> &Arc<LivenessCell>;

@@ -15,7 +15,8 @@
 //! 5. The many waiters and holders use [`LivenessCell::wait_loss_noticed`], which has no timer.
 //!    They wake only when another task notices the loss.
 //! 6. [`LivenessCell::expiring`] sleeps until the deadline would be near, and then reads the state
-//!    again. The deadline only moves later, so a renewal need not wake the task.
+//!    again, at least once per second. A renewal only moves the deadline later, so it need not wake
+//!    the task.
 //! 7. The engine gives up a live session only by ignoring its renewals. So the holders get their
 //!    early warning, and keep their locks until the deadline.
 
@@ -148,6 +149,16 @@ impl LivenessCell {
         !matches!(*self.state.borrow(), Liveness::Lost(_))
     }
 
+    /// Records that the service may count only `ttl` from the renewal sent at `sent_at`. Moves the
+    /// deadline earlier if necessary. The early warning can then be up to a second late.
+    pub fn shorten(&self, sent_at: Timestamp, ttl: Duration) {
+        self.transition(|state| {
+            if let Liveness::Live { until } | Liveness::Suspect { until } = *state {
+                *state = Liveness::Suspect { until: until.min(local_deadline(sent_at, ttl)) };
+            }
+        });
+    }
+
     /// Lets the deadline pass, unless the result is dropped in time for a further renewal.
     pub(crate) fn ignore_renewals(&self) -> impl Sized + use<> {
         let ignoring = self.ignoring.clone();
@@ -240,8 +251,11 @@ impl LivenessCell {
                 Liveness::Live { until } | Liveness::Suspect { until } => until,
             };
             let remaining = until.saturating_since(self.clock.now()).min(MAX_SLEEP);
-            let _ =
-                tokio::time::timeout(remaining, states.wait_for(|s| matches!(s, Liveness::Lost(_)))).await;
+            let ends_earlier = states.wait_for(|state| match *state {
+                Liveness::Live { until: new } | Liveness::Suspect { until: new } => new < until,
+                Liveness::Lost(_) => true,
+            });
+            let _ = tokio::time::timeout(remaining, ends_earlier).await;
         }
     }
 

@@ -34,6 +34,8 @@ use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::connect_retry::retry_connect;
 use crate::contract::contenders::AttemptIds;
 use crate::contract::path_cache::PathCache;
+use crate::contract::server_report::Finding;
+use crate::contract::session::Session;
 use crate::contract::session_deadline::{Liveness, LossReason};
 use crate::engine::reconciliation::{Beliefs, ReconciledSession, Reconciler};
 use crate::engine::window::Window;
@@ -144,7 +146,27 @@ impl SessionManager {
         if newly_shortened {
             observability::ttl_shortened(self.engine.origin(), &*live.session, self.engine.options.ttl);
         }
+        self.follow_warnings(&*live.session);
         self.current_session.send_replace(CurrentSession { live: Some(live.clone()), error: None });
+    }
+
+    /// Copies the session's warnings to the status until the session ends, and reports new ones.
+    fn follow_warnings(&self, session: &dyn Session) {
+        let Some(mut warnings) = session.warnings() else { return };
+        let (engine, ended) = (self.engine.clone(), session.liveness().cancellation_token());
+        let publish = move |current: Vec<Finding>| {
+            let mut known = current.clone();
+            engine.update_status(|status| std::mem::swap(&mut status.warnings, &mut known));
+            for warning in current.into_iter().filter(|warning| !known.contains(warning)) {
+                observability::risky_setup(engine.origin(), warning);
+            }
+        };
+        publish(warnings.borrow_and_update().clone());
+        self.engine.driver.spawn(async move {
+            while let Some(Ok(())) = ended.run_until_cancelled(warnings.changed()).await {
+                publish(warnings.borrow_and_update().clone());
+            }
+        });
     }
 
     /// Monitors the session until it is lost or a command arrives.

@@ -14,6 +14,7 @@ use super::{AcquireOutcome, Origin, Reporter, error_name, reason_name};
 use crate::contract::backend_error::BackendError;
 use crate::contract::contenders::AttemptId;
 use crate::contract::fencing_token::FencingToken;
+use crate::contract::server_report::Finding;
 use crate::contract::session::Session;
 use crate::contract::session_deadline::LossReason;
 use crate::error::Error;
@@ -166,6 +167,13 @@ pub(super) fn session_lost(origin: Origin, session: &dyn Session, reason: LossRe
 pub(super) fn session_refused(origin: Origin, error: &BackendError) {
     let (backend, error) = (origin.backend, error.to_string());
     origin.delivery.deliver(&EVENTS, move || warn!(target: TARGET, backend, %error, "session refused"));
+}
+
+pub(super) fn risky_setup(origin: Origin, warning: Finding) {
+    let (backend, Finding { description, remedy, .. }) = (origin.backend, warning);
+    origin
+        .delivery
+        .deliver(&EVENTS, move || warn!(target: TARGET, backend, description, remedy, "risky setup"));
 }
 
 pub(super) fn session_closed(origin: Origin, session: &dyn Session) {

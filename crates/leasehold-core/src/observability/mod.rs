@@ -97,7 +97,7 @@ pub(crate) use delivery::{Delivery, Origin, mark_driver_thread};
 use events::Scope;
 pub(crate) use events::{CallerSpan, Span, loop_stalled};
 pub use report_queue::dropped_reports;
-pub(crate) use session::{SessionObserver, session_closed, session_refused, ttl_shortened};
+pub(crate) use session::{SessionObserver, risky_setup, session_closed, session_refused, ttl_shortened};
 pub use status::{SessionState, Status, StatusReceiver};
 
 /// Counts a pending withdrawal until the returned value is dropped.

@@ -6,6 +6,7 @@ use super::{AcquireOutcome, Origin, Reporter};
 use crate::contract::backend_error::BackendError;
 use crate::contract::contenders::AttemptId;
 use crate::contract::fencing_token::FencingToken;
+use crate::contract::server_report::Finding;
 use crate::contract::session::Session;
 use crate::contract::session_deadline::LossReason;
 use crate::error::Error;
@@ -76,6 +77,8 @@ pub(super) fn session_recovered(_: Origin, _: &dyn Session, _: Duration) {}
 pub(super) fn session_lost(_: Origin, _: &dyn Session, _: LossReason) {}
 
 pub(super) fn session_refused(_: Origin, _: &BackendError) {}
+
+pub(super) fn risky_setup(_: Origin, _: Finding) {}
 
 pub(super) fn session_closed(_: Origin, _: &dyn Session) {}
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use super::{Alert, AlertSink, Origin, events, metrics};
 use crate::contract::backend_error::BackendError;
+use crate::contract::server_report::Finding;
 use crate::contract::session::Session;
 use crate::contract::session_deadline::{Liveness, LossReason};
 use crate::util::environment::Timestamp;
@@ -92,6 +93,11 @@ pub(crate) fn session_refused(origin: Origin, error: &BackendError) {
 /// Reports that the service has granted less than the `requested` TTL.
 pub(crate) fn ttl_shortened(origin: Origin, session: &dyn Session, requested: Duration) {
     events::ttl_shortened(origin, session, requested);
+}
+
+/// Reports a new warning of a session.
+pub(crate) fn risky_setup(origin: Origin, warning: Finding) {
+    events::risky_setup(origin, warning);
 }
 
 /// Reports the orderly close of a session.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
+use crate::contract::server_report::Finding;
 use crate::error::{Error, ErrorKind};
 
 /// The state of a coordinator's session.
@@ -44,6 +45,8 @@ pub struct Status {
     pub stalled_loops: usize,
     /// The reason for the latest session loss, failure to open a session, or stalled loop.
     pub last_error: Option<String>,
+    /// The risks that the latest session has found in the setup. They do not affect the health.
+    pub warnings: Vec<Finding>,
 }
 
 impl Status {
@@ -138,6 +141,7 @@ mod tests {
                 ttl: Some(Duration::from_millis(granted_millis)),
                 stalled_loops: 0,
                 last_error: None,
+                warnings: Vec::new(),
             };
             status.shortened_ttl().map(|granted| granted.as_millis())
         };

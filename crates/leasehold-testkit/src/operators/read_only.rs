@@ -90,7 +90,7 @@ pub(super) async fn a_reader_follows_changes_across_an_outage(fixture: Fixture) 
     let fixture = fixture.with_cuts();
     let (node, reader) = (fixture.direct_node().await, reader(&fixture).await);
     let (mut members, mut values) =
-        (reader.group(NAME).watch().expect("a valid name"), reader.register(NAME).watch());
+        (reader.group(NAME).watch().expect("a valid name"), Box::pin(reader.register(NAME).watch()));
     next_matching(&mut members, "the group is empty", |members| members.is_empty()).await;
     let member = node.group(NAME).join("").await.expect("joined");
     for value in ["first", "second", "after a cut"] {

@@ -1,48 +1,188 @@
-//! ACLs for new nodes.
-//!
-//! An authenticated session restricts its nodes to their creator. An unauthenticated session
-//! creates open nodes. In nodes *above* the namespace, any client may list and create children, but
-//! changes and deletions stay restricted.
+//! ACLs for new nodes. ZooKeeper has no inheritance, so the backend copies the ACL of the nearest
+//! existing node. The [crate documentation](crate#access-control) has the rules.
 
-use zookeeper_client::{Acl, Acls, AuthId, Permission};
+use leasehold_core::backend::{Finding, Severity};
+use zookeeper_client::{Acl, Acls, AuthId, Client, Error, Permission, Stat};
+
+use crate::config::Sharing;
+use crate::connection::full_path;
+
+/// The data of a public ancestor. Its ACL names its creator, and is not the administrator's choice.
+const PUBLIC_ANCESTOR: &[u8] = b"created by leasehold";
+
+/// The nearest existing node at or above a path.
+pub(crate) struct NearestNode {
+    pub(crate) path: String,
+    /// `None` if the session may not read the node.
+    pub(crate) stat: Option<Stat>,
+    /// The ACL to inherit, or a warning if the session cannot see it.
+    acl: Result<Vec<Acl>, Finding>,
+}
+
+impl NearestNode {
+    /// Needs a single request if `path` exists. Calls `on_reply` after each request.
+    ///
+    /// # Errors
+    /// `NoNode` if the client's root does not exist.
+    pub(crate) async fn find(client: &Client, mut path: &str, on_reply: impl Fn()) -> Result<Self, Error> {
+        let mut nearest = None;
+        loop {
+            let reply = client.get_acl(path).await;
+            on_reply();
+            let (acl, stat) = match reply {
+                Err(Error::NoNode) if path != "/" => {
+                    path = parent(path);
+                    continue;
+                }
+                Err(Error::NoAuth) => (None, None),
+                reply => Some(reply?).unzip(),
+            };
+            let (nearest_path, nearest_stat) = *nearest.get_or_insert((path, stat));
+            if path != "/" && acl.as_deref().zip(stat).is_some_and(is_public_ancestor) {
+                path = parent(path);
+                continue;
+            }
+            // Without the right `admin`, the server replaces each digest by an `x`.
+            let is_masked = |entry: &Acl| entry.scheme() == "digest" && entry.id().ends_with(":x");
+            let acl =
+                acl.filter(|acl| !acl.iter().any(is_masked)).ok_or_else(|| hidden_acl_warning(client, path));
+            return Ok(Self { path: nearest_path.to_owned(), stat: nearest_stat, acl });
+        }
+    }
+}
+
+fn parent(path: &str) -> &str {
+    &path[..path.rfind('/').unwrap_or(0).max(1)]
+}
+
+fn public_entry() -> Acl {
+    Acl::new(Permission::READ | Permission::CREATE, AuthId::anyone())
+}
+
+fn is_public_ancestor((acl, stat): (&[Acl], Stat)) -> bool {
+    stat.aversion == 0
+        && usize::try_from(stat.data_length) == Ok(PUBLIC_ANCESTOR.len())
+        && acl.contains(&public_entry())
+}
+
+fn hidden_acl_warning(client: &Client, path: &str) -> Finding {
+    Finding::new(
+        Severity::Warning,
+        format!(
+            "new nodes cannot inherit the ACL of {}, which is hidden from this user",
+            full_path(client, path)
+        ),
+        "give this user the right admin on the node, or name the other users with the URL option share",
+    )
+}
 
 #[derive(Debug, Clone)]
 pub(crate) struct AclPolicy {
-    namespace: Vec<Acl>,
-    ancestors: Vec<Acl>,
+    has_login: bool,
+    /// `false` if the ACL is configured.
+    inherits: bool,
+    /// The ACL if none is inherited.
+    default: Vec<Acl>,
+    /// The ACL for the namespace or the foreign directory, and its descendants.
+    nodes: Vec<Acl>,
+    /// `true` if all clients may read the format version, and list and create in new ancestors.
+    /// Otherwise the first user would lock the others out of a shared tree.
+    is_public: bool,
 }
 
 impl AclPolicy {
-    /// Gives all permissions to all clients.
-    pub(crate) fn open() -> Self {
-        let everybody = Acl::new(Permission::ALL, AuthId::anyone());
-        Self { namespace: vec![everybody.clone()], ancestors: vec![everybody] }
+    pub(crate) fn new(sharing: &Sharing, has_login: bool) -> Self {
+        let (ids, inherits) = match sharing {
+            Sharing::With(others) if has_login => {
+                let shared = others.iter().map(|(scheme, id)| AuthId::new(scheme, id));
+                (std::iter::once(AuthId::authed()).chain(shared).collect(), others.is_empty())
+            }
+            Sharing::With(_) => (vec![AuthId::anyone()], true),
+            Sharing::WithEverybody => (vec![AuthId::anyone()], false),
+        };
+        let default: Vec<_> = ids.into_iter().map(|id| Acl::new(Permission::ALL, id)).collect();
+        Self {
+            has_login,
+            inherits,
+            nodes: default.clone(),
+            is_public: !default.iter().any(is_world),
+            default,
+        }
     }
 
-    /// Gives all permissions to the creator and to `others`.
-    pub(crate) fn creator_and(others: &[(String, String)]) -> Self {
-        let all = |id| Acl::new(Permission::ALL, id);
-        let others = others.iter().map(|(scheme, id)| all(AuthId::new(scheme, id)));
-        let own: Vec<_> = std::iter::once(all(AuthId::authed())).chain(others).collect();
-        let mut above = own.clone();
-        above.push(Acl::new(Permission::READ | Permission::CREATE, AuthId::anyone()));
-        Self { namespace: own, ancestors: above }
+    /// Returns a warning if the node's ACL should be inherited, but is hidden.
+    pub(crate) fn warning(&self, node: &NearestNode) -> Option<Finding> {
+        node.acl.as_ref().err().filter(|_| self.inherits).cloned()
     }
 
-    /// Returns the ACL for the namespace and its descendants.
-    pub(crate) fn for_namespace(&self) -> Acls<'_> {
-        Acls::new(&self.namespace)
+    /// Returns the policy for a namespace at or below `node`.
+    pub(crate) fn in_namespace(&self, node: &NearestNode) -> Self {
+        self.inherit(node, |acl| {
+            if !self.has_login || !acl.iter().any(is_world) {
+                return (self.with_own_rights(acl), false);
+            }
+            (acl.iter().filter(|entry| !is_world(entry)).chain(&self.default).cloned().collect(), true)
+        })
     }
 
-    /// Returns the ACL for a register. All clients may read the format version, so that its first
-    /// writer does not lock other users out of a shared namespace.
+    /// Returns the policy for a foreign `directory` at or below `node`.
+    pub(crate) fn in_foreign_directory(&self, directory: &str, node: &NearestNode) -> Self {
+        self.inherit(node, |acl| {
+            (if node.path == directory { acl.to_vec() } else { self.with_own_rights(acl) }, false)
+        })
+    }
+
+    /// `adapt` returns the fields `nodes` and `is_public`.
+    fn inherit(&self, node: &NearestNode, adapt: impl FnOnce(&[Acl]) -> (Vec<Acl>, bool)) -> Self {
+        let (nodes, is_public) = match &node.acl {
+            Ok(acl) if self.inherits => adapt(acl),
+            _ => (self.default.clone(), !self.default.iter().any(is_world)),
+        };
+        Self { nodes, is_public, ..self.clone() }
+    }
+
+    /// Adds the session's own entry, unless `acl` is known to let the session work. The session has
+    /// read `acl`, so some entry applies to it.
+    fn with_own_rights(&self, acl: &[Acl]) -> Vec<Acl> {
+        let needed = Permission::CREATE | Permission::DELETE | Permission::READ | Permission::WRITE;
+        let applies = |entry: &Acl| is_world(entry) || (!self.has_login && entry.scheme() == "ip");
+        let suffices = acl.iter().all(|entry| entry.permission() == Permission::ALL)
+            || acl.iter().any(|entry| applies(entry) && entry.permission().has(needed));
+        acl.iter().chain(self.default.iter().filter(|_| !suffices)).cloned().collect()
+    }
+
+    pub(crate) fn for_nodes(&self) -> Acls<'_> {
+        Acls::new(&self.nodes)
+    }
+
     pub(crate) fn for_register(&self, path: &str) -> Vec<Acl> {
-        let readers = path.ends_with("/!format").then(|| Acl::new(Permission::READ, AuthId::anyone()));
-        self.namespace.iter().cloned().chain(readers).collect()
+        let is_public = self.is_public && path.ends_with("/!format");
+        self.nodes
+            .iter()
+            .cloned()
+            .chain(is_public.then(|| Acl::new(Permission::READ, AuthId::anyone())))
+            .collect()
     }
 
-    /// Returns the ACL for missing ancestors of the namespace.
-    pub(crate) fn for_ancestors(&self) -> Acls<'_> {
-        Acls::new(&self.ancestors)
+    /// Returns the data and the ACL for missing nodes above the namespace or the foreign directory.
+    pub(crate) fn for_ancestors(&self) -> (&'static [u8], Vec<Acl>) {
+        let acl = self.nodes.iter().cloned().chain(self.is_public.then(public_entry)).collect();
+        (if self.is_public { PUBLIC_ANCESTOR } else { &[] }, acl)
+    }
+}
+
+fn is_world(entry: &Acl) -> bool {
+    entry.scheme() == "world"
+}
+
+/// Returns `true` if the server knows the client by more than its address. Changes nothing.
+///
+/// A server checks a new ACL before it looks for the node. The request `whoAmI` would be simpler,
+/// but makes a server before 3.7 close the connection.
+pub(crate) async fn has_login(client: &Client) -> Result<bool, Error> {
+    match client.set_acl("/!missing", &Acls::creator_all(), Some(i32::MAX)).await {
+        Err(Error::InvalidAcl) => Ok(false),
+        Ok(_) | Err(Error::NoNode | Error::NoAuth | Error::BadVersion) => Ok(true),
+        Err(error) => Err(error),
     }
 }

@@ -10,11 +10,14 @@
 //!    timeout. So while a server is silent and another answers, a new session races more clients.
 //!    The losers are dropped. Their sessions have no nodes, and are closed or expire.
 
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use leasehold_core::backend::{ATTEMPT_DELAY, BackendError, Endpoint, Endpoints};
+use leasehold_core::backend::{
+    ATTEMPT_DELAY, BackendError, Endpoint, Endpoints, Finding, Namespace, Severity,
+};
 use tokio::time::sleep;
 use zookeeper_client::{Client, Connector, Error};
 
@@ -48,7 +51,10 @@ pub(crate) struct ClientSettings {
     /// The connector without timeouts.
     connector: Connector,
     pub(crate) connect_string: String,
-    is_single_server: bool,
+    /// The servers and the root, as in the connect string.
+    pub(crate) entries: Vec<String>,
+    pub(crate) root: String,
+    pub(crate) is_single_server: bool,
     #[cfg(feature = "tls")]
     certificates: Option<SessionCertificates>,
 }
@@ -73,7 +79,8 @@ impl Ensemble {
         // try can fail because a concurrent renewal takes over the session. So a single server is
         // listed three times.
         let listed = vec![entries.join(","); if is_single_server { 3 } else { 1 }];
-        let connect_string = listed.join(",") + self.config.root.as_deref().unwrap_or_default();
+        let root = self.config.root.clone().unwrap_or_default();
+        let connect_string = listed.join(",") + &root;
         let connector = match self.config.login.as_ref().map(|login| (login.method, &login.user)) {
             None => Client::connector().with_fail_eagerly(),
             Some((AuthMethod::Digest, user)) => Client::connector()
@@ -89,6 +96,8 @@ impl Ensemble {
         Ok(ClientSettings {
             connector,
             connect_string,
+            entries,
+            root,
             is_single_server,
             #[cfg(feature = "tls")]
             certificates: match &self.tls_settings {
@@ -126,8 +135,7 @@ impl Ensemble {
     /// Returns the entries of the connect string, and `true` if they lead to a single server.
     fn entries(&self, resolved: &[Endpoint]) -> (Vec<String>, bool) {
         let hosts = self.endpoints.hosts();
-        #[cfg(feature = "tls")]
-        if self.tls_settings.is_some() {
+        if self.has_tls() {
             return (hosts.iter().map(|host| format!("tcp+tls://{host}")).collect(), hosts.len() == 1);
         }
         let mut entries = Vec::new();
@@ -139,10 +147,59 @@ impl Ensemble {
                 entries.extend(own.map(|endpoint| endpoint.address().to_string()));
             }
         }
-        // A server can have an address of each family.
-        let ipv4 = resolved.iter().filter(|endpoint| endpoint.address().is_ipv4()).count();
-        (entries, hosts.len() == 1 && ipv4.max(resolved.len() - ipv4) == 1)
+        (entries, hosts.len() == 1 && count_servers(resolved.iter()) == 1)
     }
+
+    pub(crate) fn has_tls(&self) -> bool {
+        #[cfg(feature = "tls")]
+        return self.tls_settings.is_some();
+        #[cfg(not(feature = "tls"))]
+        false
+    }
+
+    /// Returns a warning if a name stands for several servers. See rules 1 and 3.
+    pub(crate) async fn shared_name_warning(
+        &self,
+        client: &Client,
+        namespace: &Namespace,
+    ) -> Option<Finding> {
+        let known = self.endpoints.known();
+        let servers_of = |host| count_servers(known.iter().filter(|endpoint| endpoint.host() == host));
+        let host = self.endpoints.hosts().iter().find(|host| servers_of(*host) > 1)?;
+        let (members, _) = client.get_config().await.ok().unzip();
+        let hosts: Vec<_> = match member_names(&String::from_utf8_lossy(&members.unwrap_or_default())) {
+            Some(names) => names.iter().map(|name| format!("{name}:{}", host.port())).collect(),
+            None => (0..servers_of(host)).map(|index| format!("zk-{index}.{host}")).collect(),
+        };
+        let (scheme, risk) = if self.has_tls() {
+            ("zookeepers", "when its server stops answering")
+        } else {
+            ("zookeeper", "when a rollout has changed all these addresses")
+        };
+        Some(Finding::new(
+            Severity::Warning,
+            format!("{host} is one name for several servers, so a session can lose its locks {risk}"),
+            format!(
+                "list each server by its own name, as in {scheme}://{}/{}, and keep the user and the options",
+                hosts.join(","),
+                namespace.as_str()
+            ),
+        ))
+    }
+}
+
+/// Counts the servers behind the addresses of a name. A server can have an address of each family.
+fn count_servers<'a>(endpoints: impl Iterator<Item = &'a Endpoint>) -> usize {
+    let (ipv4, ipv6): (Vec<_>, Vec<_>) = endpoints.partition(|endpoint| endpoint.address().is_ipv4());
+    ipv4.len().max(ipv6.len())
+}
+
+/// Returns the servers' names in an ensemble's configuration, unless a server has only an address.
+fn member_names(config: &str) -> Option<Vec<&str>> {
+    let members = config.lines().filter_map(|line| line.strip_prefix("server.")?.split(['=', ':']).nth(1));
+    let names: Vec<_> = members.collect();
+    let is_address = |name: &&str| name.starts_with('[') || name.parse::<Ipv4Addr>().is_ok();
+    (!names.is_empty() && !names.iter().any(is_address)).then_some(names)
 }
 
 impl ClientSettings {
@@ -188,6 +245,17 @@ mod tests {
 
     async fn connect_string(config: ZooKeeperConfig) -> String {
         Ensemble::new(config).unwrap().client_settings(String::new()).await.unwrap().connect_string
+    }
+
+    #[test]
+    fn only_names_of_members_are_recommended() {
+        let config = |first| {
+            format!("server.1={first}:2888:3888:participant;0.0.0.0:2181\nserver.2=b.zk:2888:3888\nversion=0")
+        };
+        assert_eq!(member_names(&config("a.zk")), Some(vec!["a.zk", "b.zk"]));
+        for unusable in [config("0.0.0.0"), config("[::1]"), String::new()] {
+            assert_eq!(member_names(&unusable), None);
+        }
     }
 
     #[tokio::test]

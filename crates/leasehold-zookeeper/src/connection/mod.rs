@@ -20,6 +20,7 @@
 pub(crate) mod acl;
 mod continuity;
 pub(crate) mod ensemble;
+pub(crate) mod survey;
 #[cfg(feature = "tls")]
 pub(crate) mod tls;
 pub(crate) mod watch_retry;
@@ -32,12 +33,13 @@ use std::time::Duration;
 
 use leasehold_core::backend::replica::WatchPacer;
 use leasehold_core::backend::sync::Mutex;
-use leasehold_core::backend::{BackendError, BackendErrorKind, LivenessCell, LossReason};
+use leasehold_core::backend::{BackendError, BackendErrorKind, Finding, LivenessCell, LossReason};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use zookeeper_client::{Acls, Client, CreateMode, CreateOptions, Error, SessionState, StateWatcher};
 
-use self::acl::AclPolicy;
+use self::acl::{AclPolicy, NearestNode};
 pub(crate) use self::continuity::Continuity;
 use self::watches::Watches;
 use crate::error::{self, Idempotency};
@@ -77,6 +79,7 @@ pub(crate) struct Connection {
     pub(crate) attempts: AttemptTable,
     pub(crate) watches: Arc<Watches>,
     pub(crate) pacer: WatchPacer,
+    pub(crate) warnings: watch::Sender<Vec<Finding>>,
 }
 
 impl Connection {
@@ -101,6 +104,7 @@ impl Connection {
             liveness,
             attempts: AttemptTable::default(),
             pacer: WatchPacer::default(),
+            warnings: watch::Sender::default(),
         }
     }
 
@@ -153,7 +157,7 @@ impl Connection {
     }
 
     pub(crate) fn create_options(&self, mode: CreateMode) -> CreateOptions<'_> {
-        mode.with_acls(self.acl.for_namespace())
+        mode.with_acls(self.acl.for_nodes())
     }
 
     /// Ends the session locally, and spawns a task to close it at the service. With the
@@ -317,22 +321,47 @@ impl Request<'_> {
         error::backend_error(self.what, Idempotency::AtMostOnce, error)
     }
 
+    /// Returns the policy for the nodes of a foreign directory, and `true` if it has no children.
+    pub(crate) async fn inspect_foreign_directory(
+        &self,
+        path: &str,
+    ) -> Result<(AclPolicy, bool), BackendError> {
+        let node =
+            match NearestNode::find(&self.client, path, || *self.replied_at.lock() = Instant::now()).await {
+                Err(Error::NoNode) => return Err(missing_root_error(&self.client)),
+                found => found.map_err(|error| self.read_error(error))?,
+            };
+        let Connection { acl, warnings, .. } = self.connection;
+        if let Some(warning) = acl.warning(&node) {
+            // One warning is enough for all directories.
+            warnings.send_if_modified(|known| {
+                let is_new = known.iter().all(|known| known.remedy != warning.remedy);
+                known.extend(is_new.then_some(warning));
+                is_new
+            });
+        }
+        let is_empty = node.path != path || node.stat.is_some_and(|stat| stat.num_children == 0);
+        Ok((acl.in_foreign_directory(path, &node), is_empty))
+    }
+
     /// Creates the directory of a queue.
-    pub(crate) async fn create_queue_directory(&self, directory: &Directory) -> Result<(), BackendError> {
+    pub(crate) async fn create_queue_directory(
+        &self,
+        directory: &Directory,
+        acl: &AclPolicy,
+    ) -> Result<(), BackendError> {
         // In a foreign layout, other clients also use the ancestors.
-        let above = if directory.layout == Layout::Native {
-            self.connection.acl.for_namespace()
-        } else {
-            self.connection.acl.for_ancestors()
-        };
-        self.create_directory(&directory.path, directory.layout.directory_mode(), above).await
+        let (own, (_, shared)) = (acl.for_nodes(), acl.for_ancestors());
+        let above = if directory.layout == Layout::Native { own } else { Acls::new(&shared) };
+        self.create_directory(&directory.path, directory.layout.directory_mode(), own, above).await
     }
 
     /// Creates the missing ancestors of a node. The direct parent gets `mode`.
     pub(crate) async fn create_parents(&self, path: &str, mode: CreateMode) -> Result<(), BackendError> {
+        let acl = self.connection.acl.for_nodes();
         match path.rfind('/') {
             None | Some(0) => Ok(()),
-            Some(end) => self.create_directory(&path[..end], mode, self.connection.acl.for_namespace()).await,
+            Some(end) => self.create_directory(&path[..end], mode, acl, acl).await,
         }
     }
 
@@ -341,11 +370,12 @@ impl Request<'_> {
         &self,
         directory: &str,
         mode: CreateMode,
+        own: Acls<'_>,
         above: Acls<'_>,
     ) -> Result<(), BackendError> {
         let missing = |error| error::backend_error(self.what, Idempotency::ReadOnly, error);
         loop {
-            let options = self.connection.create_options(mode);
+            let options = mode.with_acls(own);
             match self.reply(self.client.create(directory, &[], &options)).await {
                 Ok(_) | Err(Error::NodeExists) => return Ok(()),
                 Err(Error::NoNode) => {

@@ -38,6 +38,7 @@ use self::layout::{Directory, Layout, NodeName};
 use self::listing::{Listing, as_unsigned, order};
 use self::observer::Observer;
 use self::reader::QueueReader;
+use crate::connection::acl::AclPolicy;
 use crate::connection::{Connection, MAX_VALUE_BYTES, Request};
 use crate::session::cleanup;
 
@@ -53,6 +54,8 @@ pub(crate) struct ZooKeeperQueue {
     pub(crate) reader: Arc<QueueReader>,
     reserved_path_bytes: usize,
     modes_change: bool,
+    /// The policy for a foreign directory, from the first enqueue.
+    foreign_acl: OnceLock<AclPolicy>,
     observer: OnceLock<Arc<ReplicaTask<Observer>>>,
 }
 
@@ -65,6 +68,7 @@ impl ZooKeeperQueue {
             directory,
             reserved_path_bytes: if path.is_native(KeyKind::Partition) { RESERVED_PATH_BYTES } else { 0 },
             modes_change: !path.is_native(KeyKind::Group) && !path.is_native(KeyKind::Election),
+            foreign_acl: OnceLock::new(),
             observer: OnceLock::new(),
         }
     }
@@ -135,7 +139,13 @@ impl ZooKeeperQueue {
             Some(placed) => placed,
             None => {
                 request.set_indeterminate(false);
-                if entry.only_if_free || self.is_foreign() {
+                let mut is_empty = false;
+                if self.is_foreign() && self.foreign_acl.get().is_none() {
+                    let acl;
+                    (acl, is_empty) = request.inspect_foreign_directory(&self.directory.path).await?;
+                    self.foreign_acl.get_or_init(|| acl);
+                }
+                if !is_empty && (entry.only_if_free || self.is_foreign()) {
                     // An old listing without foreign nodes is enough, because the check is repeated
                     // after the creation. A foreign node may be deleted by now, so list again in
                     // this case.
@@ -243,7 +253,8 @@ impl ZooKeeperQueue {
         let (client, attempts) = (request.client(), &self.connection.attempts);
         let layout = self.directory.layout;
         let prefix = format!("{}/{}", self.directory.path, layout.name_prefix(entry.attempt, entry.mode)?);
-        let options = self.connection.create_options(CreateMode::EphemeralSequential);
+        let acl = self.foreign_acl.get().unwrap_or(&self.connection.acl);
+        let options = CreateMode::EphemeralSequential.with_acls(acl.for_nodes());
         loop {
             let counts = self.reader.can_count();
             // The client gets all requests here, before they are polled.
@@ -277,7 +288,7 @@ impl ZooKeeperQueue {
                 (Err((_, Error::NoNode)), _) => {
                     attempts.clear_status(entry.attempt);
                     request.set_indeterminate(false);
-                    request.create_queue_directory(&self.directory).await?;
+                    request.create_queue_directory(&self.directory, acl).await?;
                 }
                 // No write permission on the directory. The transaction had no effect.
                 (Err((Some(1), Error::NoAuth)), _) if counts => {

@@ -12,6 +12,7 @@ use tokio::time::timeout;
 use zookeeper_client::{Client, Error, SessionInfo, SessionState};
 
 use crate::connection::ensemble::ClientSettings;
+use crate::connection::survey::Survey;
 
 /// The settings for connecting an extra client to a session.
 #[derive(Clone)]
@@ -33,15 +34,15 @@ impl Dialer {
         connector.connect(&self.settings.connect_string).await
     }
 
-    /// Renews the session by connecting and disconnecting at once.
-    ///
-    /// # Errors
-    /// Also returns [`Error::SessionExpired`] if the server grants a shorter TTL than before,
-    /// because the session could then expire before the local deadline.
-    pub(crate) async fn touch(&self, session: SessionInfo) -> Result<(), Error> {
+    /// Renews the session by connecting and disconnecting at once. Returns the granted TTL.
+    pub(crate) async fn touch(&self, session: SessionInfo) -> Result<Duration, Error> {
         let connecting = timeout(3 * self.silence_timeout(), self.connect(session, true));
-        let client = connecting.await.unwrap_or(Err(Error::Timeout))?;
-        if client.session_timeout() < self.ttl { Err(Error::SessionExpired) } else { Ok(()) }
+        Ok(connecting.await.unwrap_or(Err(Error::Timeout))?.session_timeout())
+    }
+
+    /// Returns the shortest TTL that a server grants now.
+    pub(crate) async fn shortest_ttl(self) -> Duration {
+        Survey::take(&self.settings, self.ttl, self.silence_timeout()).await.shortest_ttl(self.ttl)
     }
 }
 

@@ -2,6 +2,7 @@
 
 pub(crate) mod cleanup;
 pub(crate) mod extra_client;
+pub(crate) mod opening;
 pub(crate) mod renewal;
 pub(crate) mod renewal_window;
 
@@ -11,9 +12,10 @@ use std::time::Duration;
 use async_trait::async_trait;
 use leasehold_core::backend::replica::PathCache;
 use leasehold_core::backend::{
-    BackendError, DeleteOutcome, KeyKind, KeyPath, LivenessCell, LossReason, Namespace, OwnEntry, Queue,
-    RegisterWrite, RegisterWriteOutcome, Session, VersionedValue,
+    BackendError, DeleteOutcome, Finding, KeyKind, KeyPath, LivenessCell, LossReason, Namespace, OwnEntry,
+    Queue, RegisterWrite, RegisterWriteOutcome, Session, VersionedValue,
 };
+use tokio::sync::watch;
 use zookeeper_client::{Error, MultiReadResult};
 
 use crate::connection::{Connection, Request};
@@ -53,6 +55,10 @@ impl Session for ZooKeeperSession {
 
     fn ttl(&self) -> Duration {
         self.ttl
+    }
+
+    fn warnings(&self) -> Option<watch::Receiver<Vec<Finding>>> {
+        Some(self.connection.warnings.subscribe())
     }
 
     fn liveness(&self) -> &Arc<LivenessCell> {

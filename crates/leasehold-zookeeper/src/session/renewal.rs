@@ -20,6 +20,9 @@
 //!    passes. Otherwise the entries of lost locks would keep blocking waiters. The client also
 //!    abandons a session after 7/5 of the TTL without a connection. The service may keep such a
 //!    session until it is [closed](crate::session::extra_client). The task ends with the session.
+//! 7. A restarted server may grant less than the counted TTL. So a reconnection starts a
+//!    [survey](crate::connection::survey). A shorter TTL moves the deadline earlier, and no further
+//!    renewal counts. The next session then has timers that fit the new TTL.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -73,11 +76,12 @@ pub(crate) async fn keep_renewed(
         }
         _ => interval,
     };
-    let mut renewals = RenewalTracker { window, renewed_at: opened_at, ttl };
+    let mut renewals = RenewalTracker { window, renewed_at: opened_at, ttl, is_shortened: false };
+    let mut survey = None;
     let mut states = connection.states();
     let mut state = states.state();
-    let (mut sync, mut sync_at) = (None, Instant::now());
-    let (mut touch, mut touch_at) = (None, Instant::now() + longest_quiet(state));
+    let (mut sync, mut sync_at): (Renewal<()>, _) = (None, Instant::now());
+    let (mut touch, mut touch_at): (Renewal<Duration>, _) = (None, Instant::now() + longest_quiet(state));
     loop {
         match state {
             SessionState::SyncConnected | SessionState::Disconnected | SessionState::ConnectedReadOnly => {}
@@ -99,6 +103,7 @@ pub(crate) async fn keep_renewed(
                 touch_at = Instant::now() + longest_quiet(state);
                 if state == SessionState::SyncConnected {
                     (sync, sync_at, touch) = (None, Instant::now(), None);
+                    survey = connection.dialer().map(|dialer| dialer.clone().shortest_ttl().boxed());
                     connection.liveness.mark_reconnected();
                 } else {
                     connection.liveness.mark_suspect();
@@ -121,7 +126,12 @@ pub(crate) async fn keep_renewed(
                     connection.shut_down(LossReason::SessionEnded);
                     return;
                 }
+                let outcome = outcome.map(|granted| renewals.limit_ttl(&connection, granted));
                 renewals.handle_response(&connection, outcome, |window, now| window.on_connected(sent_at, now));
+            }
+            granted = wait_response(&mut survey) => {
+                survey = None;
+                renewals.limit_ttl(&connection, granted);
             }
             () = tokio::time::sleep_until(sync_at), if sync.is_none() => {
                 let Ok(client) = connection.client() else { continue };
@@ -138,10 +148,10 @@ pub(crate) async fn keep_renewed(
     }
 }
 
-/// The send time and outcome of a renewal.
-type RenewalResponse = (Timestamp, Result<(), Error>);
+/// A running renewal, which returns its send time and outcome.
+type Renewal<T> = Option<BoxFuture<'static, (Timestamp, Result<T, Error>)>>;
 
-async fn wait_response(in_flight: &mut Option<BoxFuture<'static, RenewalResponse>>) -> RenewalResponse {
+async fn wait_response<T>(in_flight: &mut Option<BoxFuture<'static, T>>) -> T {
     match in_flight {
         Some(renewal) => renewal.await,
         None => std::future::pending().await,
@@ -152,16 +162,24 @@ struct RenewalTracker {
     window: RenewalWindow,
     renewed_at: Timestamp,
     ttl: Duration,
+    is_shortened: bool,
 }
 
 impl RenewalTracker {
+    fn limit_ttl(&mut self, connection: &Connection, granted: Duration) {
+        if granted < self.ttl {
+            self.is_shortened = true;
+            connection.liveness.shorten(self.renewed_at, granted);
+        }
+    }
+
     fn handle_response(
         &mut self,
         connection: &Connection,
         outcome: Result<(), Error>,
         note: impl FnOnce(&mut RenewalWindow, Timestamp) -> Option<Timestamp>,
     ) {
-        if outcome.is_err() {
+        if outcome.is_err() || self.is_shortened {
             connection.liveness.mark_suspect();
             return;
         }

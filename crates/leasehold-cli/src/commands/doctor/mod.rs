@@ -20,8 +20,8 @@ use self::trial::Trial;
 use crate::connection::ConnectionArgs;
 use crate::exit::{CliError, CliResult, Exit, SOFTWARE};
 use crate::output::Format;
-use crate::shortened_ttl;
 use crate::supervise::Signals;
+use crate::warnings;
 
 /// A smaller clock skew does not matter for displayed times.
 const CLOCK_SKEW_THRESHOLD: Duration = Duration::from_secs(1);
@@ -101,6 +101,7 @@ async fn run_checks(
     )?;
     report_capabilities(&coordinator, findings)?;
     report_ttl(&coordinator, findings)?;
+    status.warnings.iter().try_for_each(|warning| findings.report("setup", warning))?;
 
     let trial =
         Trial::new(coordinator, connection.parsed_url()?.request_timeout().unwrap_or(DEFAULT_TIMEOUT));
@@ -173,7 +174,7 @@ fn report_capabilities(coordinator: &Coordinator, findings: &mut Findings) -> Re
 }
 
 fn report_ttl(coordinator: &Coordinator, findings: &mut Findings) -> Result<(), CliError> {
-    if let Some(finding) = shortened_ttl::finding(coordinator) {
+    if let Some(finding) = warnings::shortened_ttl(coordinator) {
         return findings.report("ttl", &finding);
     }
     let status = coordinator.status().borrow();

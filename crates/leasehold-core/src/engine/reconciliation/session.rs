@@ -109,6 +109,10 @@ impl Session for ReconciledSession {
         self.inner.ttl()
     }
 
+    fn warnings(&self) -> Option<tokio::sync::watch::Receiver<Vec<crate::backend::Finding>>> {
+        self.inner.warnings()
+    }
+
     fn liveness(&self) -> &Arc<LivenessCell> {
         self.inner.liveness()
     }

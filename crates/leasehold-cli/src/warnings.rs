@@ -1,0 +1,42 @@
+//! Warnings about the setup of the service.
+
+use humantime::format_duration;
+use leasehold::Coordinator;
+use leasehold::backend::{Finding, Severity};
+
+use crate::output;
+
+/// Returns a warning if the service has granted less than the requested TTL.
+pub(crate) fn shortened_ttl(coordinator: &Coordinator) -> Option<Finding> {
+    let status = coordinator.status().borrow();
+    let (granted, requested) =
+        (format_duration(status.shortened_ttl()?), format_duration(status.requested_ttl));
+    let what = format!("the service grants a TTL of only {granted} instead of the requested {requested}");
+    let limit = match status.backend {
+        "zookeeper" => "maxSessionTimeout (by default 20 ticks)",
+        _ => "the limit",
+    };
+    let remedy = format!("raise {limit} on the servers, or request at most {granted}");
+    Some(Finding::new(Severity::Warning, what, remedy))
+}
+
+/// Prints the present warnings to stderr, and later ones as they come.
+pub(crate) fn print(coordinator: &Coordinator) {
+    let mut printed = Vec::new();
+    let mut print_new = move |warnings: &[Finding]| {
+        for warning in warnings {
+            if !printed.contains(warning) {
+                output::note(&format!("warning: {}; {}", warning.description, warning.remedy));
+                printed.push(warning.clone());
+            }
+        }
+    };
+    let mut status = coordinator.status();
+    print_new(shortened_ttl(coordinator).as_slice());
+    print_new(&status.borrow().warnings);
+    tokio::spawn(async move {
+        while status.changed().await.is_ok() {
+            print_new(&status.borrow().warnings);
+        }
+    });
+}

@@ -1,0 +1,89 @@
+//! A short session on each server, to learn what the session's client does not report.
+//!
+//! 1. A reconnection negotiates the TTL again, and the client hides the result. So the deadline
+//!    counts the shortest TTL that any server grants.
+//! 2. A server of the same ensemble has the session's node after a `sync`. Any other server would
+//!    grant the same locks again.
+//! 3. A server that does not answer in time is left out. The client can only move there by
+//!    reconnecting, which starts another survey.
+//! 4. The short sessions have no nodes. They are closed when dropped, or expire.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use leasehold_core::backend::{BackendError, BackendErrorKind, Finding, Severity};
+use tokio::time::timeout;
+use zookeeper_client::Client;
+
+use crate::connection::ensemble::ClientSettings;
+
+/// The servers that have opened a session.
+#[derive(Default)]
+pub(crate) struct Survey(Vec<(String, Client)>);
+
+impl Survey {
+    /// Asks each server for a session with `ttl`, and waits at most `limit`.
+    pub(crate) async fn take(settings: &ClientSettings, ttl: Duration, limit: Duration) -> Self {
+        let sessions = settings.entries.iter().map(|entry| async move {
+            let address = format!("{entry}{}", settings.root);
+            let client = timeout(limit, settings.connector(ttl).with_fail_eagerly().connect(&address)).await;
+            Some((entry.trim_start_matches("tcp+tls://").to_owned(), client.ok()?.ok()?))
+        });
+        Self(join_all(sessions).await.into_iter().flatten().collect())
+    }
+
+    /// Returns the shortest of `granted` and the TTLs of the short sessions.
+    pub(crate) fn shortest_ttl(&self, granted: Duration) -> Duration {
+        self.0.iter().map(|(_, client)| client.session_timeout()).fold(granted, Duration::min)
+    }
+
+    /// Returns a warning if the servers grant different TTLs.
+    pub(crate) fn warning(&self) -> Option<Finding> {
+        let shortest = self.shortest_ttl(Duration::MAX);
+        self.0.iter().find(|(_, client)| client.session_timeout() != shortest)?;
+        let grants =
+            self.0.iter().map(|(server, client)| format!("{server}: {:?}", client.session_timeout()));
+        Some(Finding::new(
+            Severity::Warning,
+            format!(
+                "the servers grant different TTLs ({}), so the shortest counts",
+                Vec::from_iter(grants).join(", ")
+            ),
+            "give all servers the same tickTime, minSessionTimeout and maxSessionTimeout",
+        ))
+    }
+
+    /// Checks that all servers have the `node` that `creator` has created. Waits at most `limit`
+    /// for them.
+    ///
+    /// # Errors
+    /// `InvalidConfig` if the servers belong to different ensembles.
+    pub(crate) async fn check_one_ensemble(
+        &self,
+        creator: &Client,
+        node: &str,
+        limit: Duration,
+    ) -> Result<(), BackendError> {
+        let checks = self.0.iter().map(|(server, client)| async move {
+            (timeout(limit, has_node(client, node)).await == Ok(Some(false))).then_some(server.as_str())
+        });
+        let apart: Vec<_> = join_all(checks).await.into_iter().flatten().collect();
+        if apart.is_empty() || has_node(creator, node).await != Some(true) {
+            return Ok(());
+        }
+        let kind = BackendErrorKind::InvalidConfig;
+        let message = format!(
+            "the servers belong to different ensembles, which would each grant the same lock: a new node is missing on {}",
+            apart.join(", ")
+        );
+        let remedy = "list only the servers of one ensemble, and check that none runs standalone";
+        Err(BackendError::new(kind, message).with_remedy(kind, remedy))
+    }
+}
+
+/// Returns `None` after an error.
+async fn has_node(client: &Client, node: &str) -> Option<bool> {
+    let (synced, found) = (client.sync("/"), client.check_stat(node));
+    synced.await.ok()?;
+    Some(found.await.ok()?.is_some())
+}

@@ -1,0 +1,152 @@
+//! The checks and the nodes that a session begins with.
+
+use std::time::Duration;
+
+use leasehold_core::backend::{BackendError, BackendErrorKind, Finding, Namespace, SessionOptions};
+use zookeeper_client::{Acls, Client, CreateMode, Error};
+
+use crate::config::Sharing;
+use crate::connection::acl::{AclPolicy, NearestNode, has_login};
+use crate::connection::ensemble::{ClientSettings, Ensemble};
+use crate::connection::survey::Survey;
+use crate::connection::{full_path, missing_root_error};
+use crate::error::{self, Idempotency};
+
+pub(crate) const OPENING: &str = "opening a session";
+
+/// The longest time that a silent server delays a new session.
+const MAX_SURVEY_TIME: Duration = Duration::from_secs(1);
+
+/// What a new session has learned from the servers.
+pub(crate) struct Setup {
+    pub(crate) acl: AclPolicy,
+    /// The TTL that the deadline counts.
+    pub(crate) ttl: Duration,
+    pub(crate) warnings: Vec<Finding>,
+}
+
+impl Setup {
+    pub(crate) async fn read_only(client: &Client, namespace: &Namespace) -> Result<Self, BackendError> {
+        find_namespace(client, namespace).await?;
+        let acl = AclPolicy::new(&Sharing::With(Vec::new()), true);
+        Ok(Self { acl, ttl: client.session_timeout(), warnings: Vec::new() })
+    }
+
+    pub(crate) async fn for_provided_client(
+        client: &Client,
+        namespace: &Namespace,
+    ) -> Result<Self, BackendError> {
+        let acl = AclPolicy::new(&Sharing::With(Vec::new()), has_login(client).await.map_err(open_error)?);
+        let (acl, warning) = create_namespace(client, namespace, &acl).await?;
+        Ok(Self { acl, ttl: client.session_timeout(), warnings: Vec::from_iter(warning) })
+    }
+
+    pub(crate) async fn for_new_client(
+        client: &Client,
+        ensemble: &Ensemble,
+        settings: &ClientSettings,
+        options: &SessionOptions,
+    ) -> Result<Self, BackendError> {
+        let (config, namespace, granted) = (&ensemble.config, &options.namespace, client.session_timeout());
+        let creating = async {
+            // A certificate can be a login too.
+            let has_login = config.login.is_some()
+                || (ensemble.has_tls() && has_login(client).await.map_err(open_error)?);
+            let (acl, warning) =
+                create_namespace(client, namespace, &AclPolicy::new(&config.sharing, has_login)).await?;
+            Ok::<_, BackendError>((create_session_node(client, namespace, &acl).await?, acl, warning))
+        };
+        // No renewal counts until the session is open.
+        let limit = MAX_SURVEY_TIME.min(options.connect_timeout / 4).min(granted / 8);
+        let surveying = async {
+            Ok(if settings.is_single_server {
+                Survey::default()
+            } else {
+                Survey::take(settings, options.ttl, limit).await
+            })
+        };
+        let ((node, acl, warning), survey) = futures::try_join!(creating, surveying)?;
+        survey.check_one_ensemble(client, &node, limit).await?;
+        let warnings = [warning, survey.warning(), ensemble.shared_name_warning(client, namespace).await];
+        Ok(Self {
+            acl,
+            ttl: survey.shortest_ttl(granted),
+            warnings: warnings.into_iter().flatten().collect(),
+        })
+    }
+}
+
+pub(crate) fn open_error(error: Error) -> BackendError {
+    error::backend_error(OPENING, Idempotency::ReadOnly, error)
+}
+
+/// Returns the namespace's node or its nearest ancestor. Detects a missing root and an old server.
+async fn find_namespace(client: &Client, namespace: &Namespace) -> Result<NearestNode, BackendError> {
+    let path = format!("/{}", namespace.as_str());
+    // Older servers do not know this request, nor persistent watches.
+    let (probed, found) =
+        futures::join!(client.list_ephemerals(&path), NearestNode::find(client, &path, || ()));
+    if probed == Err(Error::Unimplemented) {
+        let message = format!("{OPENING}: the server is too old; use ZooKeeper 3.6.4 or later");
+        return Err(BackendError::new(BackendErrorKind::Unsupported, message));
+    }
+    found.map_err(|error| if error == Error::NoNode { missing_root_error(client) } else { open_error(error) })
+}
+
+/// Creates the namespace's node if missing. Returns the policy for the nodes in the namespace.
+async fn create_namespace(
+    client: &Client,
+    namespace: &Namespace,
+    acl: &AclPolicy,
+) -> Result<(AclPolicy, Option<Finding>), BackendError> {
+    let (path, nearest) = (format!("/{}", namespace.as_str()), find_namespace(client, namespace).await?);
+    let acl = acl.in_namespace(&nearest);
+    let (above_data, above_acl) = acl.for_ancestors();
+    let ends = path.match_indices('/').map(|(end, _)| end).chain([path.len()]);
+    // Create only missing nodes: the user may lack permission higher up.
+    for end in ends.filter(|end| *end > nearest.path.len()) {
+        let (data, node_acl) =
+            if end < path.len() { (above_data, Acls::new(&above_acl)) } else { (&[][..], acl.for_nodes()) };
+        match client.create(&path[..end], data, &CreateMode::Persistent.with_acls(node_acl)).await {
+            Ok(_) | Err(Error::NodeExists) => {}
+            Err(error) => {
+                let (above, path) = (full_path(client, &nearest.path), full_path(client, &path));
+                let remedy = format!(
+                    "the user needs all rights at {path}, or the right to create nodes below {above}"
+                );
+                return Err(open_error(error).with_remedy(BackendErrorKind::PermissionDenied, &remedy));
+            }
+        }
+    }
+    let warning = acl.warning(&nearest);
+    Ok((acl, warning))
+}
+
+/// Creates an ephemeral node for the session, and returns its path. This verifies that the session
+/// can create entries in the namespace, and lets administrators list the sessions.
+async fn create_session_node(
+    client: &Client,
+    namespace: &Namespace,
+    acl: &AclPolicy,
+) -> Result<String, BackendError> {
+    let directory = format!("/{}/!sessions", namespace.as_str());
+    let path = format!("{directory}/{:x}", client.session_id().0);
+    let error = loop {
+        match client.create(&path, &[], &CreateMode::Ephemeral.with_acls(acl.for_nodes())).await {
+            Ok(_) => return Ok(path),
+            // The directory was never created, or the server deleted the empty container.
+            Err(Error::NoNode) => {}
+            Err(error) => break error,
+        }
+        match client.create(&directory, &[], &CreateMode::Container.with_acls(acl.for_nodes())).await {
+            Ok(_) | Err(Error::NodeExists) => {}
+            Err(error) => break error,
+        }
+    };
+    let remedy = format!(
+        "this user needs the right to create nodes below {}; if leasehold created them for another user or password, \
+         that user can share them with the URL option share",
+        full_path(client, &format!("/{}", namespace.as_str()))
+    );
+    Err(open_error(error).with_remedy(BackendErrorKind::PermissionDenied, &remedy))
+}
