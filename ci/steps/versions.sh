@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the conformance suites and two minutes of chaos against newer servers than Debian's, and
+# Runs the conformance suites and two minutes of chaos against other servers than Debian's, and
 # writes the table of their versions into the guide:
 #
 #     ci/steps/versions.sh                      all versions below, and the table
@@ -9,11 +9,12 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
 . ci/lib/packages.sh
 
-# etcd and ZooKeeper: the newest release of each supported series. Redis, Valkey and PostgreSQL:
-# the versions in conda-forge.
+# etcd: the newest release of each series; Debian has the oldest supported version. ZooKeeper: the
+# oldest supported version and the newest. Redis, Valkey and PostgreSQL: those of conda-forge.
 readonly versions='etcd 3.5.36
 etcd 3.6.17
 etcd 3.7.4
+zookeeper 3.6.4
 zookeeper 3.9.6
 redis 8.8.0
 valkey 9.1.0
@@ -25,12 +26,21 @@ readonly marker='<!-- ci/steps/versions.sh writes this table. -->'
 
 # try SERVICE VERSION: runs the tests against this server.
 try() {
-    local service=$1 selected
+    local service=$1 selected skipped=()
     [ "$service" != valkey ] || service=redis
     selected=$(ci/lib/servers.sh "$1" "$2")
     printf '\n== %s %s\n' "$1" "$2"
+    if [[ "$1 $2" == 'zookeeper 3.6.'* ]]; then
+        echo 'Skipping the cases of a full service: hard quotas need ZooKeeper 3.7.'
+        skipped=(--skip full_storage --skip on_a_full_service)
+    fi
     # The gate's selection of cases: each version gets a few minutes.
-    env LEASEHOLD_NIGHTLY=0 "$selected" cargo test "${without_tools[@]}" --test "conformance_$service"
+    env LEASEHOLD_NIGHTLY=0 "$selected" cargo test "${without_tools[@]}" --test "conformance_$service" -- "${skipped[@]}"
+    case $service in
+        etcd | zookeeper)
+            env "$selected" cargo test "${without_tools[@]}" --test "${service}_backend" -- guest:: --include-ignored
+            ;;
+    esac
     env "$selected" ci/chaos.sh --service "$service" --minutes 2
 }
 

@@ -59,8 +59,9 @@ use crate::connector::Connector;
 /// * etcd: the user is an etcd user. Without a user, a server that requires client certificates
 ///   uses the certificate's common name.
 /// * ZooKeeper: the user authenticates with the digest scheme, or with SASL DIGEST-MD5 if the URL
-///   has `auth=sasl` (feature `zookeeper-sasl`). A user's nodes are private. `share=SCHEME:ID`
-///   (repeatable) gives access to another user, and `share=everybody` to all clients.
+///   has `auth=sasl` (feature `zookeeper-sasl`). New nodes inherit the namespace's ACL, for a user
+///   without `world`. Instead, `share=SCHEME:ID` (repeatable) gives access to another user, and
+///   `share=everybody` to all clients.
 /// * Redis: the user is an ACL user. `redis://:password@host` uses the default user. Sentinels have
 ///   separate credentials: `sentinel_user`, and `sentinel_password`, `sentinel_password_file` or
 ///   `sentinel_password_env`.

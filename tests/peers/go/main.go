@@ -14,6 +14,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
+	"go.etcd.io/etcd/client/v3/namespace"
 )
 
 // peer stores the mutexes and elections of one session by name.
@@ -29,8 +30,8 @@ func fail(err error) {
 }
 
 func main() {
-	if len(os.Args) != 3 {
-		fail(errors.New("expected an endpoint and a TTL in seconds"))
+	if len(os.Args) < 3 {
+		fail(errors.New("expected an endpoint, a TTL in seconds, and optionally a key prefix"))
 	}
 	ttl, err := strconv.Atoi(os.Args[2])
 	if err != nil {
@@ -39,6 +40,11 @@ func main() {
 	client, err := clientv3.New(clientv3.Config{Endpoints: []string{os.Args[1]}, DialTimeout: 5 * time.Second})
 	if err != nil {
 		fail(err)
+	}
+	if len(os.Args) > 3 {
+		client.KV = namespace.NewKV(client.KV, os.Args[3])
+		client.Watcher = namespace.NewWatcher(client.Watcher, os.Args[3])
+		client.Lease = namespace.NewLease(client.Lease, os.Args[3])
 	}
 	session, err := concurrency.NewSession(client, concurrency.WithTTL(ttl))
 	if err != nil {

@@ -9,6 +9,7 @@ mod doctor;
 mod doctor_trial;
 mod elections;
 mod foreign_path;
+mod guest;
 mod history;
 mod inherited;
 mod job;

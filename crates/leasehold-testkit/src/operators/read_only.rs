@@ -102,7 +102,9 @@ pub(super) async fn a_reader_follows_changes_across_an_outage(fixture: Fixture) 
         fixture.service.heal().await;
         next_matching(&mut members, value, |members| members.iter().any(|member| member.value == value))
             .await;
-        next_matching(&mut values, value, |read| matches!(read, Ok(Some(read)) if read.value == value)).await;
+        next_matching(&mut values, value, |read| matches!(read, Ok(Some(read)) if read.value == value))
+            .await
+            .expect("read");
     }
     drop(member);
     next_matching(&mut members, "the member has left", |members| members.is_empty()).await;

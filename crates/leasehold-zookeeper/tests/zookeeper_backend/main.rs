@@ -9,6 +9,7 @@ mod entries;
 mod faults;
 mod fixture;
 mod groups;
+mod guest;
 mod handoff;
 mod interop;
 mod liveness;

@@ -139,9 +139,13 @@ async fn a_digest_user_has_its_nodes_to_itself() {
 }
 
 #[tokio::test]
-async fn lock_at_foreign_path_leaves_parent_nodes_open() {
+async fn restricted_lock_at_foreign_path_leaves_parent_nodes_open() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
-    let ours = connect(&format!("zookeeper://app:app-hunter2@{}?tick=500ms", server.endpoint())).await;
+    let ours = connect(&format!(
+        "zookeeper://app:app-hunter2@{}?tick=500ms&share=digest:ops:hash",
+        server.endpoint()
+    ))
+    .await;
     let at = ours.at(leasehold::interop::ClientLayout::Curator, "/shared/deep/lock").mutex().unwrap();
     let guard = at.lock().await.unwrap();
     let eve = digest_user(&server, "eve:x").await;

@@ -28,8 +28,14 @@ pub(crate) async fn foreign_path(server: &EtcdServer) -> ForeignPath {
 
 /// Starts the Go peer and waits until it is connected.
 pub(crate) async fn go(server: &EtcdServer) -> Worker {
-    let program = build_peer("go-peer.sh", &[]).await;
-    let mut worker = Worker::start(program, [server.endpoint(), TTL.as_secs().to_string()]);
+    go_in(server, None).await
+}
+
+/// As `go`, with a prefix for Go's package `namespace`.
+pub(crate) async fn go_in(server: &EtcdServer, prefix: Option<&str>) -> Worker {
+    let mut command = Command::new(build_peer("go-peer.sh", &[]).await);
+    command.args([server.endpoint(), TTL.as_secs().to_string()]).args(prefix);
+    let mut worker = Worker::spawn(command);
     worker.expect("ready").await;
     worker
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use leasehold::LossReason;
+use leasehold::interop::ClientLayout;
 use leasehold_fixtures::interop::handover_rounds;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -88,4 +89,20 @@ async fn holds_of_both_clients_can_be_removed_by_force() {
     let reason = timeout(SOON, guard.lost()).await.unwrap();
     assert_eq!(reason, LossReason::EntryRemoved);
     met.add_acquisitions(2);
+}
+
+#[tokio::test]
+#[ignore = "needs Go's client"]
+async fn a_root_is_the_prefix_of_the_package_namespace() {
+    let server = server().await;
+    for root in ["/app/", "team-"] {
+        let mut go = go_in(&server, Some(root)).await;
+        let ours = leasehold::connect(&format!("etcd://{}?root={root}", server.endpoint())).await.unwrap();
+        let mutex = ours.at(ClientLayout::EtcdV3, PATH).mutex().unwrap();
+        let guard = mutex.lock().await.unwrap();
+        assert_eq!(request(&mut go, &format!("try {PATH}")).await, "busy");
+        guard.release().await.unwrap();
+        go.request(&format!("try {PATH}"), "locked ").await;
+        assert!(mutex.try_lock().await.unwrap().is_none());
+    }
 }

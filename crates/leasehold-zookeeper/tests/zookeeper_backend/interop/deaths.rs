@@ -29,7 +29,7 @@ async fn worker() -> Result<(), Box<dyn std::error::Error>> {
 
 /// Starts a leasehold process that acquires the lock.
 fn contender(endpoint: &str, layout: ClientLayout, path: &str, recipe: &str) -> Worker {
-    let url = format!("zookeeper://{endpoint}/leasehold?ttl={}ms", TTL.as_millis());
+    let url = format!("zookeeper://{endpoint}?ttl={}ms", TTL.as_millis());
     Worker::start_test("interop::deaths::worker", &[&url, &layout.to_string(), path, recipe])
 }
 

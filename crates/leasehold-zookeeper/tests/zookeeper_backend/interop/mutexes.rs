@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use leasehold::interop::ClientLayout;
 use leasehold_fixtures::interop::handover_rounds;
+use leasehold_fixtures::servers::{ServerOptions, ZooKeeperServer};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -13,6 +14,7 @@ use super::peer::{Peer, start_sharing};
 with_both!(
     clients_exclude_each_other,
     lock_alternates_between_clients,
+    a_root_is_the_chroot_and_namespace_of_a_peer_without_a_login,
     no_increment_is_lost_across_many_clients
 );
 
@@ -108,4 +110,25 @@ async fn no_increment_is_lost_across_many_clients(layout: ClientLayout) {
     }
     assert_eq!(std::fs::read_to_string(&file).unwrap(), (6 * TIMES).to_string());
     interop.add_acquisitions(6 * TIMES as u64);
+}
+
+/// The table "Roots" of the migration guide.
+async fn a_root_is_the_chroot_and_namespace_of_a_peer_without_a_login(layout: ClientLayout) {
+    // The login closes its namespace, so the server cannot be shared.
+    let server = ZooKeeperServer::start(ServerOptions::default()).await;
+    let (endpoint, outside) = (server.endpoint(), raw_client(&server.endpoint()).await);
+    directory(&outside, "/app").await;
+    let rows = [("/app", None, "/app"), ("", Some("team"), "/team"), ("/app", Some("team"), "/app/team")];
+    for (chroot, namespace, root) in
+        rows.into_iter().take(if layout == ClientLayout::Curator { 3 } else { 1 })
+    {
+        let mut peer = Peer::start_in(layout, &format!("{endpoint}{chroot}"), namespace).await;
+        assert_eq!(peer.request("acquire mutex /theirs 10000").await, "got");
+        let ours = leasehold::connect(&format!("zookeeper://app:pw@{endpoint}?root={root}")).await.unwrap();
+        assert!(ours.at(layout, "/theirs").mutex().unwrap().try_lock().await.unwrap().is_none());
+        let guard = ours.at(layout, "/locks/ours").mutex().unwrap().lock().await.unwrap();
+        assert_eq!(peer.request("acquire mutex /locks/ours 300").await, "busy");
+        guard.release().await.unwrap();
+        assert_eq!(peer.request("acquire mutex /locks/ours 10000").await, "got");
+    }
 }

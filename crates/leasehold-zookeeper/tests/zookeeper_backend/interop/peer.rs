@@ -29,6 +29,11 @@ pub(crate) struct Peer {
 
 impl Peer {
     pub(crate) async fn start(layout: ClientLayout, endpoint: &str) -> Self {
+        Self::start_in(layout, endpoint, None).await
+    }
+
+    /// Only Curator has a `namespace`.
+    pub(crate) async fn start_in(layout: ClientLayout, endpoint: &str, namespace: Option<&str>) -> Self {
         let timeout = TTL.as_millis().to_string();
         let (library, mut worker) = match layout {
             ClientLayout::Curator => {
@@ -40,6 +45,7 @@ impl Peer {
                 let java = std::env::var_os("LEASEHOLD_JAVA_BIN").unwrap_or_else(|| "java".into());
                 let mut command = Command::new(java);
                 command.args(options).args([quiet, "-cp", &class_path, "CuratorPeer", endpoint, &timeout]);
+                command.args(namespace);
                 ("Curator (Java)", Worker::spawn(command))
             }
             ClientLayout::Kazoo => {

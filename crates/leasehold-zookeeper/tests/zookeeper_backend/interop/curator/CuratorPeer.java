@@ -36,8 +36,13 @@ public final class CuratorPeer {
     }
 
     public static void main(String[] arguments) throws Exception {
-        CuratorFramework client = CuratorFrameworkFactory.newClient(
-                arguments[0], Integer.parseInt(arguments[1]), 10_000, new RetryOneTime(100));
+        CuratorFramework client = CuratorFrameworkFactory.builder()
+                .connectString(arguments[0])
+                .sessionTimeoutMs(Integer.parseInt(arguments[1]))
+                .namespace(arguments.length > 2 ? arguments[2] : null)
+                .connectionTimeoutMs(10_000)
+                .retryPolicy(new RetryOneTime(100))
+                .build();
         client.start();
         if (!client.blockUntilConnected(20, TimeUnit.SECONDS)) {
             throw new IllegalStateException("not connected to " + arguments[0]);

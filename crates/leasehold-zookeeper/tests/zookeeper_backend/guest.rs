@@ -1,0 +1,243 @@
+//! An ensemble that others operate: roots, inherited ACLs, and servers that differ.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use leasehold::interop::ClientLayout;
+use leasehold::{Coordinator, Error, ErrorKind};
+use leasehold_core::backend::{Finding, LockBackend, LossReason, SessionOptions, Severity};
+use leasehold_fixtures::names::{HOST, Records};
+use leasehold_fixtures::servers::{ServerOptions, ZooKeeperCluster, ZooKeeperServer};
+use leasehold_fixtures::zookeeper_wire::digest_id;
+use leasehold_fixtures::{patient_builder, until};
+use leasehold_testkit::proxy::Proxy;
+use leasehold_zookeeper::{ZooKeeperBackend, ZooKeeperConfig};
+use zookeeper_client::{Acl, Acls, AuthId, Client, CreateMode, Permission};
+
+use crate::fixture::*;
+
+/// Connects to the shared server. `rest` is the URL's path and query. An empty user has no login.
+async fn connect(user: &str, rest: &str) -> Result<Coordinator, Error> {
+    let login = if user.is_empty() { String::new() } else { format!("{user}:pw@") };
+    let (host, separator) = (server().await.endpoint(), if rest.contains('?') { '&' } else { '?' });
+    leasehold::connect(&format!("zookeeper://{login}{host}{rest}{separator}ttl=30s&connect_timeout=30s"))
+        .await
+}
+
+async fn client_of(user: &str) -> Client {
+    let connector =
+        Client::connector().with_session_timeout(TTL).with_auth("digest", format!("{user}:pw").as_bytes());
+    connector.connect(&server().await.endpoint()).await.unwrap()
+}
+
+fn user(name: &str, rights: Permission) -> Acl {
+    Acl::new(rights, AuthId::new("digest", &digest_id(name, "pw")))
+}
+
+fn world(rights: Permission) -> Acl {
+    Acl::new(rights, AuthId::anyone())
+}
+
+/// Creates a top-level node as the administrator would, and returns its path.
+async fn node_with(acl: &[Acl]) -> String {
+    let (path, options) =
+        (format!("/{}", namespace().as_str()), CreateMode::Persistent.with_acls(Acls::new(acl)));
+    client_of("ops").await.create(&path, &[], &options).await.unwrap();
+    path
+}
+
+/// Asserts that `path` has descendants, and that all but the format version have this ACL.
+async fn assert_acl_below(client: &Client, path: &str, expected: &[Acl]) {
+    let as_set = |acl: &[Acl]| {
+        BTreeSet::from_iter(acl.iter().map(|entry| format!("{} {}", entry.id(), entry.permission())))
+    };
+    assert_ne!(client.list_children(path).await.unwrap().len(), 0);
+    let mut unread = vec![path.to_owned()];
+    while let Some(parent) = unread.pop() {
+        for child in client.list_children(&parent).await.unwrap().iter().filter(|child| *child != "!format") {
+            let node = format!("{parent}/{child}");
+            assert_eq!(as_set(&client.get_acl(&node).await.unwrap().0), as_set(expected), "{node}");
+            unread.push(node);
+        }
+    }
+}
+
+fn warnings(coordinator: &Coordinator) -> Vec<Finding> {
+    coordinator.status().borrow().warnings.clone()
+}
+
+#[tokio::test]
+async fn a_root_precedes_the_namespace_and_foreign_paths() {
+    let (root, ops) = (node_with(&[world(Permission::ALL)]).await, client_of("ops").await);
+    let app = connect("", &format!("/prod?root={root}")).await.unwrap();
+    let _own = app.mutex("a").lock().await.unwrap();
+    let _foreign = app.at(ClientLayout::Kazoo, "/locks/x").mutex().unwrap().lock().await.unwrap();
+    for directory in [lock(&leasehold::config::Namespace::parse("prod").unwrap(), "a").as_str(), "locks/x"] {
+        assert_eq!(ops.list_children(&format!("{root}/{directory}")).await.unwrap().len(), 1);
+    }
+}
+
+#[tokio::test]
+async fn a_foreign_path_is_refused_if_the_namespace_may_mean_a_chroot() {
+    let path = format!("/{}", namespace().as_str());
+    let refused = connect("", &path).await.unwrap().at(ClientLayout::Kazoo, "/locks/x").mutex().unwrap_err();
+    let message = refused.to_string();
+    assert!(
+        message.contains(&format!("?root={path}")) && message.contains(&format!("{path}?root=/")),
+        "{message}"
+    );
+    connect("", &format!("{path}?root=/"))
+        .await
+        .unwrap()
+        .at(ClientLayout::Kazoo, "/locks/x")
+        .mutex()
+        .unwrap();
+}
+
+#[tokio::test]
+async fn a_missing_or_forbidden_root_is_named_and_nothing_is_created() {
+    let (closed, ops) = (node_with(&[user("ops", Permission::ALL)]).await, client_of("ops").await);
+    let missing = format!("{closed}/missing");
+    for (root, kind) in [(&closed, ErrorKind::PermissionDenied), (&missing, ErrorKind::InvalidConfig)] {
+        let refused = connect("app", &format!("/prod?root={root}")).await.unwrap_err();
+        assert!(refused.kind() == kind && refused.to_string().contains(root), "{refused}");
+    }
+    let refused = connect("app", &format!("?root={missing}&read_only=true")).await.unwrap_err();
+    assert!(refused.to_string().contains(&missing), "{refused}");
+    assert_eq!(ops.list_children(&closed).await.unwrap().len(), 0);
+}
+
+#[tokio::test]
+async fn a_login_inherits_named_users_and_keeps_its_own_rights() {
+    let named =
+        [user("ops", Permission::ALL), user("viewer", Permission::READ), user("app", Permission::ALL)];
+    let with_world = [named[0].clone(), named[1].clone(), world(Permission::ALL)];
+    for (acl, below) in [(&named, ""), (&named, "/a/b"), (&with_world, "")] {
+        let path = node_with(acl).await;
+        let app = connect("app", &format!("{path}{below}")).await.unwrap();
+        let _guard = app.mutex("a").lock().await.unwrap();
+        app.register("a").write("value").await.unwrap();
+        assert_acl_below(&client_of("ops").await, &path, &named).await;
+        let ops = connect("ops", &format!("{path}{below}")).await.unwrap();
+        let _other = ops.mutex("b").lock().await.unwrap();
+        assert!(app.mutex("b").try_lock().await.unwrap().is_none());
+        assert_eq!(warnings(&app), []);
+    }
+}
+
+#[tokio::test]
+async fn a_configured_acl_replaces_the_inherited_acl() {
+    let path = node_with(&[user("app", Permission::ALL), user("ops", Permission::ALL)]).await;
+    let _app = connect("app", &format!("{path}?share=everybody")).await.unwrap();
+    assert_acl_below(&client_of("app").await, &path, &[world(Permission::ALL)]).await;
+}
+
+#[tokio::test]
+async fn the_creator_of_an_ancestor_gets_no_rights_in_other_namespaces() {
+    let team = format!("/{}", namespace().as_str());
+    let _first = connect("first", &format!("{team}/a")).await.unwrap();
+    let second = connect("second", &format!("{team}/b")).await.unwrap();
+    assert_acl_below(&client_of("second").await, &format!("{team}/b"), &[user("second", Permission::ALL)])
+        .await;
+    assert_eq!(warnings(&second), []);
+}
+
+#[tokio::test]
+async fn a_foreign_directory_passes_on_its_whole_acl() {
+    let app = connect("app", &format!("/{}?root=/", namespace().as_str())).await.unwrap();
+    for acl in [&[world(Permission::ALL)][..], &[user("app", Permission::ALL), world(Permission::READ)]] {
+        for below in ["", "/not/yet"] {
+            let path = node_with(acl).await;
+            let mutex = app.at(ClientLayout::Kazoo, &format!("{path}{below}")).mutex().unwrap();
+            let _guard = mutex.lock().await.unwrap();
+            assert_acl_below(&client_of("app").await, &path, acl).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_masked_acl_is_not_copied_and_causes_a_warning() {
+    let no_admin = Permission::CREATE | Permission::DELETE | Permission::READ | Permission::WRITE;
+    for is_foreign in [false, true] {
+        let path = node_with(&[user("app", no_admin), user("ops", Permission::ALL)]).await;
+        let own = if is_foreign { format!("{path}-own?root=/") } else { path.clone() };
+        let app = connect("app", &own).await.unwrap();
+        let mutex =
+            if is_foreign { app.at(ClientLayout::Kazoo, &path).mutex().unwrap() } else { app.mutex("a") };
+        let _guard = mutex.lock().await.unwrap();
+        assert_acl_below(&client_of("app").await, &path, &[user("app", Permission::ALL)]).await;
+        until(async || !warnings(&app).is_empty()).await;
+        let [warning] = &warnings(&app)[..] else { panic!("expected a single warning") };
+        assert!(warning.description.contains(&path) && warning.remedy.contains("share"), "{warning:?}");
+    }
+}
+
+/// A server before 3.7 closes the connection after a request for the client's identity.
+#[tokio::test]
+async fn every_session_opens_at_the_first_try() {
+    let (endpoint, ns) = (server().await.endpoint(), namespace());
+    for _ in 0..20 {
+        backend(&endpoint).open_session(options(&ns)).await.unwrap().close().await;
+    }
+}
+
+#[tokio::test]
+async fn the_login_of_a_provided_client_is_detected() {
+    let anonymous =
+        Client::connector().with_session_timeout(TTL).connect(&server().await.endpoint()).await.unwrap();
+    for (client, acl) in
+        [(client_of("app").await, user("app", Permission::ALL)), (anonymous, world(Permission::ALL))]
+    {
+        let ns = namespace();
+        ZooKeeperBackend::from_client(client.clone()).tick(TICK).open_session(options(&ns)).await.unwrap();
+        assert_eq!(client.get_acl(&format!("/{}", ns.as_str())).await.unwrap().0, [acl]);
+    }
+}
+
+#[tokio::test]
+async fn one_name_for_several_servers_causes_a_warning() {
+    let endpoint = server().await.endpoint();
+    let proxy = Proxy::start(&endpoint).await;
+    let endpoints = [endpoint, proxy.endpoint()];
+    for count in [1, 2] {
+        let config = ZooKeeperConfig::new([HOST]).resolver(Records::new(&endpoints[..count]).resolver());
+        let builder = patient_builder(ZooKeeperBackend::new(config).unwrap()).namespace(namespace());
+        let found = warnings(&builder.connect().await.unwrap());
+        assert_eq!(found.len(), count - 1);
+        assert!(found.iter().all(|warning| warning.remedy.contains("zookeeper://zk-0.")), "{found:?}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs an idle machine"]
+async fn servers_that_differ_are_found_by_every_session() {
+    let cluster = ZooKeeperCluster::start(ServerOptions::default()).await;
+    cluster.node((cluster.leader().await + 1) % 3).restart_with("maxSessionTimeout=10000").await;
+    let mixed = [cluster.endpoints(), vec![server().await.endpoint()]].concat();
+    for endpoint in &mixed {
+        open(endpoint, &namespace()).await;
+    }
+    let builder =
+        |hosts| patient_builder(ZooKeeperBackend::new(ZooKeeperConfig::new(hosts)).unwrap()).ttl(TTL);
+    // Each client picks a server at random.
+    for _ in 0..10 {
+        let status = builder(cluster.endpoints()).connect().await.unwrap().status().borrow();
+        assert_eq!(status.ttl, Some(Duration::from_secs(10)));
+        assert!(status.warnings[0].remedy.contains("maxSessionTimeout"));
+        let refused = builder(mixed.clone()).connect().await.unwrap_err();
+        assert!(refused.to_string().contains("different ensembles"), "{refused}");
+    }
+    let reports = builder(mixed).server_reports().await.unwrap();
+    assert_eq!(reports[3].findings[0].severity, Severity::Problem);
+}
+
+#[tokio::test]
+#[ignore = "needs an idle machine"]
+async fn a_server_that_returns_with_a_shorter_ttl_ends_the_deadline_first() {
+    let (server, ns) = (ZooKeeperServer::start(ServerOptions::default()).await, namespace());
+    let session = open_with(&server.endpoint(), SessionOptions { ttl: TTL * 2, ..options(&ns) }).await;
+    server.restart_with("maxSessionTimeout=6000").await;
+    let lost = tokio::time::timeout(TTL, session.liveness().lost()).await;
+    assert_eq!(lost, Ok(LossReason::DeadlinePassed));
+    assert_eq!(open(&server.endpoint(), &ns).await.ttl(), SHORT_TTL);
+}
