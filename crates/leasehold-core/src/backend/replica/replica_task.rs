@@ -37,7 +37,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::poll_schedule::{BACKGROUND_DELAY, MAX_DELAY, PollSchedule};
-use super::{Replica, ReplicaSource, WatchEvent, WatchPacer};
+use super::{Replica, ReplicaSource, WatchEvent, WatchPacer, WatchTurn};
 use crate::contract::backend_error::BackendError;
 use crate::util::environment::Backoff;
 use crate::util::sync::Mutex;
@@ -264,7 +264,7 @@ impl<S: ReplicaSource> ReplicaTask<S> {
         }
     }
 
-    async fn wait_until_poll_is_due(&self, schedule: &mut PollSchedule) {
+    async fn wait_until_poll_is_due(&self, schedule: &mut PollSchedule) -> Option<WatchTurn<'_>> {
         let urgent_since = || {
             let usage = self.usage.lock();
             (usage.urgent_users > 0).then_some(usage.urgent_since)
@@ -276,9 +276,8 @@ impl<S: ReplicaSource> ReplicaTask<S> {
                 since.map_or(BACKGROUND_DELAY, |since| schedule.delay(since, self.source.entries_ahead()));
             let due = async {
                 sleep_until(schedule.loaded_at + delay).await;
-                if delay >= MAX_DELAY {
-                    self.pacer.wait_for_poll(since.is_some()).await;
-                }
+                OptionFuture::from((delay >= MAX_DELAY).then(|| self.pacer.wait_for_poll(since.is_some())))
+                    .await
             };
             let restarted = async {
                 while urgent_since() == since {
@@ -288,7 +287,7 @@ impl<S: ReplicaSource> ReplicaTask<S> {
             };
             tokio::select! {
                 biased;
-                () = due => return,
+                turn = due => return turn,
                 () = restarted => {}
             }
         }
@@ -317,7 +316,10 @@ impl<S: ReplicaSource> ReplicaTask<S> {
                         },
                         () = self.replica.wait_incomplete() => break,
                         event = events.next() => event,
-                        Some(()) = &mut poll_is_due => break,
+                        Some(poll_turn) = &mut poll_is_due => {
+                            turn = poll_turn.or(turn);
+                            break;
+                        }
                     };
                     match event {
                         Some(WatchEvent::Resync) => break,

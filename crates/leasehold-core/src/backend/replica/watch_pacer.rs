@@ -14,6 +14,8 @@
 //! 5. The periodic loads of polling replicas keep a minimum distance, so their total rate does not
 //!    grow with the number of paths. Only a waiter that expects its turn soon is exempt. Urgent
 //!    loads never queue behind the loads for holders.
+//! 6. Only a few periodic loads are in flight. Otherwise they would fill a link that is slower than
+//!    their rate, until every request times out.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,11 +29,14 @@ const MAX_TURNS: usize = 64;
 /// The minimum time between a session's periodic loads for holders, and between its urgent loads.
 const POLL_DISTANCES: [Duration; 2] = [Duration::from_millis(10), Duration::from_millis(1)];
 
+/// The number of periodic loads in flight: for holders, and urgent loads.
+const MAX_POLLS: [usize; 2] = [4, 32];
+
 /// A session's limit on watches that are being opened. Clones share the limit.
 #[derive(Debug, Clone)]
 pub struct WatchPacer {
     turns: Arc<Semaphore>,
-    polls: Arc<[Mutex<()>; 2]>,
+    polls: Arc<[(Mutex<()>, Semaphore); 2]>,
 }
 
 /// The permission to open a watch and to read its state. Drop it after the read.
@@ -43,7 +48,8 @@ pub struct WatchTurn<'a> {
 
 impl Default for WatchPacer {
     fn default() -> Self {
-        Self { turns: Arc::new(Semaphore::new(MAX_TURNS)), polls: Arc::default() }
+        let polls = Arc::new(MAX_POLLS.map(|max| (Mutex::new(()), Semaphore::new(max))));
+        Self { turns: Arc::new(Semaphore::new(MAX_TURNS)), polls }
     }
 }
 
@@ -62,8 +68,10 @@ impl WatchPacer {
     }
 
     /// Waits until a periodic load may start.
-    pub(super) async fn wait_for_poll(&self, is_urgent: bool) {
-        let _first = self.polls[usize::from(is_urgent)].lock().await;
+    pub(super) async fn wait_for_poll(&self, is_urgent: bool) -> WatchTurn<'_> {
+        let (first, in_flight) = &self.polls[usize::from(is_urgent)];
+        let _first = first.lock().await;
         sleep(POLL_DISTANCES[usize::from(is_urgent)]).await;
+        WatchTurn { _permit: in_flight.acquire().await.ok() }
     }
 }
