@@ -9,7 +9,7 @@ use leasehold_core::ErrorKind;
 use leasehold_core::config::Resolver;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
-use super::{BusyLock, assert_new_coordinator_locks, assert_short_error, builder};
+use super::helpers::{BusyLock, assert_new_coordinator_locks, assert_short_error, builder};
 use crate::Port;
 use crate::contract::Access;
 use crate::fixture::{Fixture, soon};

@@ -3,7 +3,7 @@
 use leasehold_core::backend::{DeleteOutcome, KeyKind};
 use leasehold_core::{Error, ErrorKind};
 
-use super::{BusyLock, PASSWORD, access, assert_new_coordinator_locks, assert_short_error, builder};
+use super::helpers::{BusyLock, PASSWORD, access, assert_new_coordinator_locks, assert_short_error, builder};
 use crate::contract::Access;
 use crate::fixture::{
     Fixture, Release, SHORT_TIMEOUT, assert_pending, release_when_granted, soon, spawn, write_raw,

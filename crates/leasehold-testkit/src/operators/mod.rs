@@ -6,16 +6,10 @@
 
 mod addresses;
 mod full_service;
+mod helpers;
 mod read_only;
 mod refusals;
 mod rotation;
-
-use leasehold_core::{Coordinator, CoordinatorBuilder, Error, ErrorKind, MutexGuard};
-use tokio::task::JoinHandle;
-use tokio::time::timeout;
-
-use crate::contract::Access;
-use crate::fixture::{Fixture, QUIET_PERIOD, acquire_and_release, release_when_granted, soon, spawn};
 
 crate::recipes::table! {
     addresses::a_silent_first_host_is_passed_over [82]
@@ -41,72 +35,4 @@ crate::recipes::table! {
     read_only::a_reader_refuses_another_format [100]
     read_only::a_reader_works_on_a_full_service [101] {if conditional_writes}
     read_only::the_least_rights_suffice_for_locking_and_looking [102] {if conditional_writes}
-}
-
-/// The maximum number of characters in the detail of an error, including the remedy.
-const MAX_DETAIL_CHARS: usize = 300;
-
-/// The first password of each user. No error may contain it.
-const PASSWORD: &str = "first-hunter2";
-
-/// Asserts that a call failed with one of `kinds`, in one short line without a password.
-#[track_caller]
-fn assert_short_error<T>(outcome: Result<T, Error>, kinds: &[ErrorKind]) -> Error {
-    let Err(error) = outcome else { panic!("expected {kinds:?}, but the call succeeded") };
-    assert!(kinds.contains(&error.kind()), "expected {kinds:?}, got {error:?}");
-    assert!(!error.to_string().contains(char::is_control), "not one line: {error:?}");
-    assert!(error.detail().chars().count() <= MAX_DETAIL_CHARS, "too long: {error}");
-    assert!(!format!("{error:?}").contains("hunter2"), "a password is shown: {error:?}");
-    error
-}
-
-/// Returns the settings that lead over the network that the test service can cut.
-fn access(fixture: &Fixture) -> Access {
-    Access::new([fixture.service.address()])
-}
-
-fn builder(fixture: &Fixture, access: Access) -> CoordinatorBuilder {
-    fixture.builder_over(fixture.service.backend_with(access))
-}
-
-/// A held lock with a queued waiter.
-struct BusyLock {
-    guard: MutexGuard,
-    waiting: JoinHandle<Result<MutexGuard, Error>>,
-}
-
-impl BusyLock {
-    async fn new(name: &str, holder: &Coordinator, waiter: &Coordinator) -> Self {
-        let (held, awaited) = (holder.mutex(name), waiter.mutex(name));
-        let guard = soon("the holder locks", held.lock()).await.expect("the holder locks");
-        let mut waiting = spawn(async move { awaited.lock().await });
-        let queued = async {
-            while !held.contenders().await.is_ok_and(|contenders| contenders.len() == 2) {
-                if let Ok(ended) = timeout(QUIET_PERIOD / 10, &mut waiting).await {
-                    panic!("the waiter stopped: {ended:?}");
-                }
-            }
-        };
-        soon("the waiter is queued", queued).await;
-        Self { guard, waiting }
-    }
-
-    /// Asserts that the lock stays held for a TTL, which needs a renewal.
-    async fn assert_kept(&self, fixture: &Fixture) {
-        if let Ok(reason) = timeout(fixture.ttl(), self.guard.lost()).await {
-            panic!("the holder lost its lock: {reason}");
-        }
-        assert!(self.guard.is_held());
-    }
-
-    async fn hand_over(self) {
-        soon("the holder releases", self.guard.release()).await.expect("the holder releases");
-        release_when_granted("the waiter is granted", self.waiting).await;
-    }
-}
-
-/// Asserts that a new coordinator connects and gets a free lock.
-async fn assert_new_coordinator_locks(fixture: &Fixture, builder: CoordinatorBuilder) {
-    let node = fixture.connect(builder).await;
-    acquire_and_release("a new coordinator locks", node.mutex("free").lock()).await;
 }

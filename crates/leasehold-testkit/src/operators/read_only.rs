@@ -6,7 +6,7 @@ use leasehold_core::admin::Recipe;
 use leasehold_core::backend::KeyPath;
 use leasehold_core::{Coordinator, ErrorKind};
 
-use super::{BusyLock, PASSWORD, access, assert_short_error, builder};
+use super::helpers::{BusyLock, PASSWORD, access, assert_short_error, builder};
 use crate::contract::Access;
 use crate::fixture::{Fixture, Release, next_matching, soon, wait_until, write_raw};
 

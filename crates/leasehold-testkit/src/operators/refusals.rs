@@ -2,7 +2,7 @@
 
 use leasehold_core::ErrorKind::{PermissionDenied, Unauthenticated};
 
-use super::{PASSWORD, access, assert_short_error, builder};
+use super::helpers::{PASSWORD, access, assert_short_error, builder};
 use crate::contract::Access;
 use crate::fixture::{Fixture, TEST_TIMEOUT, acquire_and_release, assert_pending, granted, soon, spawn};
 

@@ -10,7 +10,7 @@ use leasehold_core::{Coordinator, ErrorKind};
 use tempfile::TempDir;
 use tokio::time::sleep;
 
-use super::{BusyLock, PASSWORD, access, assert_new_coordinator_locks, assert_short_error};
+use super::helpers::{BusyLock, PASSWORD, access, assert_new_coordinator_locks, assert_short_error};
 use crate::contract::Access;
 use crate::fixture::{Fixture, QUIET_PERIOD, SHORT_TIMEOUT, retry_on, soon, wait_until};
 use crate::recipes::application::assert_resumes;

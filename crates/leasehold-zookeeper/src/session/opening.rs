@@ -17,7 +17,7 @@ pub(crate) const OPENING: &str = "opening a session";
 /// The longest time that a silent server delays a new session.
 const MAX_SURVEY_TIME: Duration = Duration::from_secs(1);
 
-/// What a new session has learned from the servers.
+/// The settings that a new session has learned from the servers.
 pub(crate) struct Setup {
     pub(crate) acl: AclPolicy,
     /// The TTL that the deadline counts.
