@@ -97,12 +97,16 @@ impl SingleKeyLock {
 async fn read_holder(lock: &SingleKeyLock) -> Result<Option<SingleKeyHolder>, BackendError> {
     const WHAT: &str = "read of the key";
     let (connection, key) = (&lock.client.connection, &*lock.key);
-    let kind: Vec<u8> = connection.read(WHAT, cmd("TYPE").arg(key)).await?;
-    if !matches!(&kind[..], b"string" | b"none") {
-        return Err(wrong_type_error(WHAT, key, &kind));
+    let kind: String = connection.read(WHAT, cmd("TYPE").arg(key)).await?;
+    if !matches!(&kind[..], "string" | "none") {
+        return Err(wrong_type_error(WHAT, key, kind.as_bytes()));
     }
     let Some(token) = connection.read(WHAT, cmd("GET").arg(key)).await? else { return Ok(None) };
     let left: String = connection.read(WHAT, cmd("PTTL").arg(key)).await?;
+    if left == "-2" {
+        // The key has just been removed.
+        return Ok(None);
+    }
     Ok(Some(SingleKeyHolder {
         token,
         expires_in: parse_expiry(left.as_bytes()).ok_or_else(|| corrupt(WHAT))?,

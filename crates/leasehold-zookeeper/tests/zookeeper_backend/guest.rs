@@ -119,8 +119,7 @@ async fn a_login_inherits_named_users_and_keeps_its_own_rights() {
         app.register("a").write("value").await.unwrap();
         assert_acl_below(&client_of("ops").await, &path, &named).await;
         let ops = connect("ops", &format!("{path}{below}")).await.unwrap();
-        let _other = ops.mutex("b").lock().await.unwrap();
-        assert!(app.mutex("b").try_lock().await.unwrap().is_none());
+        assert!(ops.mutex("a").try_lock().await.unwrap().is_none());
         assert_eq!(warnings(&app), []);
     }
 }

@@ -359,11 +359,9 @@ impl BackendHooks for SlowToOpen {
 #[tokio::test(start_paused = true)]
 async fn session_ending_during_open_is_replaced() {
     let service = MemoryService::with_tokio_time();
-    let backend = HookedBackend::new(service.backend(), SlowToOpen::default());
-    let builder = builder_for(backend);
-    let error = builder.clone().connect().await.unwrap_err();
-    assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
-    let node = builder.connect_lazy().unwrap();
-    node.mutex("one").lock().await.unwrap().release().await.unwrap();
+    let builder = || builder_for(HookedBackend::new(service.backend(), SlowToOpen::default()));
+    for node in [builder().connect().await.unwrap(), builder().connect_lazy().unwrap()] {
+        node.mutex("one").lock().await.unwrap().release().await.unwrap();
+    }
     assert_eq!(entries(&service), 0);
 }
