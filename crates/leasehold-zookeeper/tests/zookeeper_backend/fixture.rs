@@ -85,7 +85,7 @@ pub(crate) fn lock_in_each_layout(namespace: &Namespace, name: &str) -> [KeyPath
 
 /// Returns a client that bypasses the backend.
 pub(crate) async fn observer(endpoint: &str) -> Client {
-    Client::connect(endpoint).await.unwrap()
+    Client::connector().with_session_timeout(TTL).connect(endpoint).await.unwrap()
 }
 
 pub(crate) fn try_entry(attempt: AttemptId, mode: Mode) -> NewEntry {

@@ -182,8 +182,7 @@ async fn every_session_opens_at_the_first_try() {
 
 #[tokio::test]
 async fn the_login_of_a_provided_client_is_detected() {
-    let anonymous =
-        Client::connector().with_session_timeout(TTL).connect(&server().await.endpoint()).await.unwrap();
+    let anonymous = observer(&server().await.endpoint()).await;
     for (client, acl) in
         [(client_of("app").await, user("app", Permission::ALL)), (anonymous, world(Permission::ALL))]
     {

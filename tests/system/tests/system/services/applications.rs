@@ -38,7 +38,7 @@ async fn a_silent_host_is_given_up_within_the_connect_time_out() {
 
 #[tokio::test]
 async fn etcd_refuses_unauthorized_clients() {
-    let server = EtcdServer::start(ServerOptions::default()).await;
+    let server = EtcdServer::start(ServerOptions::default().arg("--bcrypt-cost=4")).await;
     let mut admin = etcd_client::Client::connect([server.endpoint()], None).await.unwrap();
     for (name, password) in [("root", "r"), ("app", "right"), ("other", "o")] {
         admin.user_add(name, password, None).await.unwrap();
