@@ -147,7 +147,7 @@ async fn a_foreign_directory_passes_on_its_whole_acl() {
     for acl in [&[world(Permission::ALL)][..], &[user("app", Permission::ALL), world(Permission::READ)]] {
         for below in ["", "/not/yet"] {
             let path = node_with(acl).await;
-            let mutex = app.at(ClientLayout::Kazoo, &format!("{path}{below}")).mutex().unwrap();
+            let mutex = app.at(ClientLayout::Kazoo, format!("{path}{below}")).mutex().unwrap();
             let _guard = mutex.lock().await.unwrap();
             assert_acl_below(&client_of("app").await, &path, acl).await;
         }
