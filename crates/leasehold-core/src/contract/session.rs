@@ -71,7 +71,7 @@ pub trait Session: Send + Sync + 'static {
     fn ttl(&self) -> Duration;
 
     /// Returns the risks that the session finds in the setup, for
-    /// [`Status::warnings`](crate::Status::warnings). The list must stay short.
+    /// [`Status::warnings`](crate::observability::Status::warnings). The list must stay short.
     fn warnings(&self) -> Option<tokio::sync::watch::Receiver<Vec<Finding>>> {
         None
     }
