@@ -6,7 +6,8 @@
 //!    grant the same locks again.
 //! 3. A server that does not answer in time is left out. The client can only move there by
 //!    reconnecting, which starts another survey.
-//! 4. The short sessions have no nodes. They are closed when dropped, or expire.
+//! 4. The short sessions have no nodes, and are closed when dropped. Each connects in a task, which
+//!    ends within the TTL. So a late session is closed too, and no server counts it as expired.
 
 use std::time::Duration;
 
@@ -26,8 +27,10 @@ impl Survey {
     pub(crate) async fn take(settings: &ClientSettings, ttl: Duration, limit: Duration) -> Self {
         let sessions = settings.entries.iter().map(|entry| async move {
             let address = format!("{entry}{}", settings.root);
-            let client = timeout(limit, settings.connector(ttl).with_fail_eagerly().connect(&address)).await;
-            Some((entry.trim_start_matches("tcp+tls://").to_owned(), client.ok()?.ok()?))
+            let connector = settings.connector(ttl).with_fail_eagerly();
+            let connecting = tokio::spawn(async move { connector.connect(&address).await });
+            let Ok(Ok(Ok(client))) = timeout(limit, connecting).await else { return None };
+            Some((entry.trim_start_matches("tcp+tls://").to_owned(), client))
         });
         Self(join_all(sessions).await.into_iter().flatten().collect())
     }

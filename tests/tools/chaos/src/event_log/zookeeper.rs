@@ -13,7 +13,7 @@
 
 mod log;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -38,6 +38,7 @@ pub(crate) fn start(directories: Vec<PathBuf>, event_log: &EventLog) {
         pending: BTreeMap::new(),
         newest: 0,
         nodes: HashMap::new(),
+        owners: HashSet::new(),
     };
     event_log.reader(tokio::spawn(async move {
         loop {
@@ -56,6 +57,8 @@ struct Reader {
     newest: i64,
     /// The existing entries, by path.
     nodes: HashMap<String, (String, String)>,
+    /// The open sessions that have created a node. The expiry of a mere probe does not count.
+    owners: HashSet<i64>,
 }
 
 impl Reader {
@@ -89,6 +92,7 @@ impl Reader {
         let Transaction { zxid, session, by_client, changes } = transaction;
         for change in &changes {
             if let Change::Created { path, ephemeral: true } = change {
+                self.owners.insert(session);
                 self.created(path, zxid, session);
             }
         }
@@ -96,7 +100,10 @@ impl Reader {
             match change {
                 Change::Created { .. } => {}
                 Change::Deleted { path } => self.deleted(&path),
-                Change::SessionClosed => self.event_log.session_ended(&format!("{session:#x}"), by_client),
+                Change::SessionClosed => {
+                    let is_probe = !self.owners.remove(&session);
+                    self.event_log.session_ended(&format!("{session:#x}"), by_client || is_probe);
+                }
             }
         }
     }
