@@ -2,8 +2,8 @@
 //!
 //! 1. A reconnection negotiates the TTL again, and the client hides the result. So the deadline
 //!    counts the shortest TTL that any server grants.
-//! 2. A server of the same ensemble has the session's node after a `sync`. Any other server would
-//!    grant the same locks again.
+//! 2. A server of the same ensemble has the session's node. Any other server would grant the same
+//!    locks again. A read can lag even after a `sync`, so only a transaction proves the absence.
 //! 3. A server that does not answer in time is left out. The client can only move there by
 //!    reconnecting, which starts another survey.
 //! 4. The short sessions have no nodes, and are closed when dropped. Each connects in a task, which
@@ -14,9 +14,10 @@ use std::time::Duration;
 use futures::future::join_all;
 use leasehold_core::backend::{BackendError, BackendErrorKind, Finding, Severity};
 use tokio::time::timeout;
-use zookeeper_client::Client;
+use zookeeper_client::{Client, Error};
 
 use crate::connection::ensemble::ClientSettings;
+use crate::error::split_txn_error;
 
 /// The servers that have opened a session.
 #[derive(Default)]
@@ -86,7 +87,10 @@ impl Survey {
 
 /// Returns `None` after an error.
 async fn has_node(client: &Client, node: &str) -> Option<bool> {
-    let (synced, found) = (client.sync("/"), client.check_stat(node));
-    synced.await.ok()?;
-    Some(found.await.ok()?.is_some())
+    let mut transaction = client.new_multi_writer();
+    transaction.add_check_version(node, 0).ok()?;
+    match transaction.commit().await.map_err(split_txn_error) {
+        Ok(_) => Some(true),
+        Err((_, error)) => (error == Error::NoNode).then_some(false),
+    }
 }
