@@ -68,11 +68,11 @@ pub(crate) async fn choose_endpoint(
     let all_known = loop {
         let until = enough_since.map_or(give_up_at, |since| give_up_at.min(since + DISCOVERY_GRACE));
         let next = tokio::select! {
-        next = timeout_at(until, asked.next()) => next,
-        Some(is_established) = established.next(), if enough_since.is_none() => {
-        enough_since = Some(Instant::now()).filter(|_| is_established);
-        continue;
-        }
+            next = timeout_at(until, asked.next()) => next,
+            Some(is_established) = established.next(), if enough_since.is_none() => {
+                enough_since = Some(Instant::now()).filter(|_| is_established);
+                continue;
+            }
         };
         match next {
             Ok(Some(Some((seen, server)))) => {
