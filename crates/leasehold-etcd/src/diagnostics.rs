@@ -82,7 +82,7 @@ async fn status(
     cluster: &mut Option<u64>,
 ) -> Result<StatusResponse, RequestFailure> {
     let server = source.connect(endpoint, &Settings::new(limit, limit).for_status()).await?;
-    // Log in only on demand: a login at a frozen member would delay the reports of all members.
+    // Log in only on demand: a login is costly, and needs a leader.
     match server.status().await.map_err(RequestFailure::from) {
         Err(failed) if failed.class.is_auth_error() => {
             *cluster = server.ping().await.ok().and_then(|pong| Some(pong.header()?.cluster_id()));

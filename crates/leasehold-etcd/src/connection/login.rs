@@ -1,4 +1,4 @@
-//! The auth token that all connections of a backend share.
+//! The auth token that all sessions of a backend share.
 //!
 //! # Implementation
 //!

@@ -49,18 +49,19 @@ pub(crate) struct Settings {
     pub(crate) connect_timeout: Duration,
     pub(crate) request_timeout: Duration,
     pub(crate) cluster: ClusterId,
-    /// `true` if a member without a leader must reject all requests.
-    pub(crate) needs_leader: bool,
+    /// `true` if the member may lack a leader, and may belong to any cluster. Such a connection has
+    /// its own login, because a member can hold a request with another cluster's token for ever.
+    pub(crate) is_for_status: bool,
 }
 
 impl Settings {
     pub(crate) fn new(connect_timeout: Duration, request_timeout: Duration) -> Self {
-        Self { connect_timeout, request_timeout, cluster: ClusterId::default(), needs_leader: true }
+        Self { connect_timeout, request_timeout, cluster: ClusterId::default(), is_for_status: false }
     }
 
     /// Returns settings for a status request, which any member of any cluster answers.
     pub(crate) fn for_status(&self) -> Self {
-        Self { needs_leader: false, ..Self::new(self.connect_timeout, self.request_timeout) }
+        Self { is_for_status: true, ..Self::new(self.connect_timeout, self.request_timeout) }
     }
 }
 
@@ -70,7 +71,7 @@ impl ClientSource {
     pub(crate) fn new(config: EtcdConfig) -> Result<Self, BackendError> {
         Ok(Self::Config(Arc::new(Members {
             endpoints: config.validate()?,
-            login: config.credentials().map(|(name, password)| Login::of_user(name, password)),
+            login: new_login(&config),
             #[cfg(feature = "tls")]
             tls: config.tls_config().map(|tls| TlsClient::new(&tls, &["h2"])).transpose()?,
             config,
@@ -149,6 +150,10 @@ impl ClientSource {
     }
 }
 
+fn new_login(config: &EtcdConfig) -> Option<Login> {
+    config.credentials().map(|(name, password)| Login::of_user(name, password))
+}
+
 trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
@@ -176,19 +181,15 @@ impl Members {
             .keep_alive_timeout(PING_TIMEOUT)
             .keep_alive_while_idle(false)
             .connect_with_connector_lazy(dial);
-        let options = ConnectOptions::new().with_require_leader(settings.needs_leader);
+        let options = ConnectOptions::new().with_require_leader(!settings.is_for_status);
         let anonymous = Client::from_channel(Channel::Tonic(channel.clone()), Some(options.clone())).await?;
-        let channel = match &self.login {
+        let login = if settings.is_for_status { new_login(&self.config) } else { self.login.clone() };
+        let channel = match &login {
             Some(login) => login.attach_token(channel),
             None => Channel::Tonic(channel),
         };
         let client = Client::from_channel(channel.clone(), Some(options)).await?;
-        Ok(ServerConnection::new(
-            (client, anonymous),
-            Some((endpoint, channel)),
-            self.login.clone(),
-            settings,
-        ))
+        Ok(ServerConnection::new((client, anonymous), Some((endpoint, channel)), login, settings))
     }
 
     /// Opens a socket. The channel calls this again after each disconnection.
