@@ -6,6 +6,7 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use leasehold_core::backend::read_only::Reader;
 use leasehold_core::backend::{
     BackendError, Entry, KeyKind, KeyPath, VersionedValue, async_trait, scan_registers,
@@ -16,6 +17,9 @@ use crate::connection::Api;
 use crate::layout::{Layout, register_name};
 use crate::lease::{Lease, Record};
 
+/// Above this number of sessions, listing all sessions replaces reading each.
+const MAX_SINGLE_READS: usize = 4;
+
 pub(crate) struct KubernetesReader {
     pub(crate) api: Api,
     pub(crate) layout: Layout,
@@ -25,17 +29,22 @@ impl KubernetesReader {
     /// Lists the selected Leases that belong to a living session.
     async fn living(&self, what: &'static str, selector: &str) -> Result<Vec<Lease>, BackendError> {
         let call = self.api.call(what);
-        let objects = call.list(selector, 0, "").await?.objects;
-        let mut leases =
-            objects.into_iter().map(|object| self.layout.decode(object)).collect::<Result<Vec<_>, _>>()?;
-        if leases.is_empty() {
-            return Ok(leases);
-        }
-        let (sessions, mut alive) =
-            (call.list(&self.layout.select_kind("session"), 0, "").await?, HashSet::new());
-        for object in sessions.objects {
+        let listing = call.list(selector, 0, "").await?;
+        let mut leases = listing
+            .objects
+            .into_iter()
+            .map(|object| self.layout.decode(object))
+            .collect::<Result<Vec<_>, _>>()?;
+        let owners: HashSet<_> = leases.iter().filter_map(|lease| lease.owner.clone()).collect();
+        let sessions = if owners.len() > MAX_SINGLE_READS {
+            call.list(&self.layout.select_kind("session"), 0, "").await?.objects
+        } else {
+            try_join_all(owners.iter().map(|owner| call.get(owner))).await?.into_iter().flatten().collect()
+        };
+        let mut alive = HashSet::new();
+        for object in sessions {
             let lease = self.layout.decode(object)?;
-            let age = sessions
+            let age = listing
                 .server_time
                 .zip(lease.written_at)
                 .and_then(|(now, then)| now.duration_since(then).ok());
