@@ -135,8 +135,11 @@
 //!   do not count, because a follower replies to them even after its leader has dropped it. The
 //!   servers' tick must not exceed the [assumed tick](ZooKeeperConfig::tick). Without an outage,
 //!   the time to the deadline is at least five sixths of the TTL minus a tick.
-//! * **Registers.** A read is at least as new as every earlier reply to any client. The exception
-//!   is the short time in which a deposed leader still acts as the leader.
+//! * **Registers.** A read is at least as new as every earlier reply to the same session, including
+//!   the grant of a lock. A `sync` extends this to the replies to other sessions, with two
+//!   exceptions. The leader can apply a write a moment after a follower has confirmed it: 3 of
+//!   1,233 immediate reads were stale on a busy ZooKeeper 3.8.0. And a deposed leader acts as the
+//!   leader for a short time (ZOOKEEPER-1675).
 //!
 //! # Requirements and limits
 //!

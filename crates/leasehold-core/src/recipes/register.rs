@@ -73,8 +73,9 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// the outcome for its own version. With several writers, prefer [`Register::update`].
 ///
 /// A read is at least as fresh as every reply to any client before the read began. The exception is
-/// ZooKeeper, while a deposed leader has not yet noticed its replacement. A conditional write based
-/// on a stale value is never applied.
+/// ZooKeeper: a read can miss a write that another session has just completed, and a deposed leader
+/// serves old values until it notices its replacement. But a holder sees the writes of the lock's
+/// earlier holders, and a conditional write based on a stale value is never applied.
 ///
 /// These guarantees have two conditions:
 ///

@@ -4,7 +4,7 @@
 //!
 //! 1. **Reads.** A server serves reads from its local state, which may be stale. So each read is
 //!    pipelined behind a `sync`, and sees at least the synced state. A limit of ZooKeeper remains:
-//!    a deposed leader also replies to `sync` until it notices the new leader.
+//!    a leader replies to `sync` at once, even if it is deposed or has commits left to apply.
 //! 2. **Versions.** A register's version is the zxid of its last write. Zxids rise across the whole
 //!    ensemble, so versions also rise across deletions.
 //! 3. **Conditions.** A transaction cannot compare a zxid. It can compare the data version, which
