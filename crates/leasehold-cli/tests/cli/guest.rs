@@ -1,12 +1,12 @@
 //! The command on a cluster that others operate: a read-only role, and an election.
 
-use std::time::Duration;
-
 use futures_util::future::join_all;
 use leasehold_fixtures::servers::{
     Cluster, Etcd, EtcdServer, ServerOptions, Service, ZooKeeper, ZooKeeperServer,
 };
+use leasehold_fixtures::until;
 use leasehold_testkit::contract::Access;
+use leasehold_testkit::proxy::Proxy;
 
 use crate::support::*;
 
@@ -40,16 +40,20 @@ async fn a_reader_can_look_at_zookeeper() {
 /// The election cannot end until a second server is back.
 async fn thirty_jobs_wait_out_an_election<S: Service>(scheme: &str) {
     let cluster = Cluster::<S>::start(ServerOptions::default()).await;
-    let url = format!("{scheme}://{}/prod?connect_timeout=90s", cluster.endpoints().join(","));
     let leader = cluster.leader().await;
     let follower = cluster.node((leader + 1) % 3);
     follower.kill().await;
     cluster.node(leader).kill().await;
-    let jobs = join_all(
-        (0..30).map(|job| command(&url, &["run", &format!("job-{job}"), "--", "echo", "ran"]).output()),
-    );
+    // Each job has its own link to the remaining server, which shows that the job has tried.
+    let (remaining, down) = (cluster.node((leader + 2) % 3).endpoint(), [follower, cluster.node(leader)]);
+    let links = join_all((0..30).map(|_| Proxy::start(&remaining))).await;
+    let jobs = join_all(links.iter().enumerate().map(|(job, link)| {
+        let hosts = [down[0].endpoint(), down[1].endpoint(), link.endpoint()].join(",");
+        let url = format!("{scheme}://{hosts}/prod?connect_timeout=90s");
+        command(&url, &["run", &format!("job-{job}"), "--", "echo", "ran"]).output()
+    }));
     let election = async {
-        tokio::time::sleep(Duration::from_secs(2)).await;
+        until(async || links.iter().all(|link| link.counts().accepted > 1)).await;
         follower.restart().await;
     };
     for job in tokio::join!(jobs, election).0.into_iter().map(Result::unwrap) {

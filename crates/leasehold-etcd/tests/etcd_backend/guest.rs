@@ -99,6 +99,8 @@ async fn a_healthy_client_causes_no_failed_request() {
         if !user.is_empty() {
             cluster.node(0).require_users("/prod/", "pw").await;
         }
+        // etcd counts the end of a watch stream as a failure, with any client. So none is closed.
+        let mut nodes = Vec::new();
         // A slow reply causes probes, so a busy machine needs further rounds.
         until(async || {
             let (failures, renewals) = failures_and_renewals(&cluster).await;
@@ -108,11 +110,8 @@ async fn a_healthy_client_causes_no_failed_request() {
             until(async || failures_and_renewals(&cluster).await.1 >= renewals + 2).await;
             drop(guard);
             drop(waiting.await);
-            let is_clean = failures_and_renewals(&cluster).await.0 == failures;
-            // etcd counts the end of a watch stream as a failure, with any client.
-            let _ = node.shutdown(TEST_TIMEOUT).await;
-            tokio::time::sleep(Duration::from_millis(200)).await;
-            is_clean
+            nodes.push(node);
+            failures_and_renewals(&cluster).await.0 == failures
         })
         .await;
     }

@@ -36,6 +36,24 @@ async fn an_entry_that_is_alone_takes_two_requests() {
     assert!((2 * ROUNDS..2 * ROUNDS + OTHERS).contains(&requests), "{requests} for {ROUNDS}");
 }
 
+/// The reply with the directory's ACL also shows that no unknown node is there.
+#[tokio::test]
+async fn a_foreign_entry_that_is_alone_takes_at_most_four_requests() {
+    let server = ZooKeeperServer::start(ServerOptions::default()).await;
+    let (ns, ids) = (namespace(), AttemptIds::new().unwrap());
+    let session = open(&server.endpoint(), &ns).await;
+    for path in &lock_in_each_layout(&ns, "a")[1..] {
+        create_directory(&*session.queue(path), &ids).await;
+        let before = received(&server).await;
+        for _ in 0..ROUNDS {
+            let queue = session.queue(path);
+            withdraw(&*queue, enqueue(&*queue, &ids).await).await;
+        }
+        let requests = received(&server).await - before;
+        assert!((3 * ROUNDS..4 * ROUNDS + OTHERS).contains(&requests), "{requests} for {ROUNDS}");
+    }
+}
+
 /// Without write permission, the backend cannot get the child count by setting the directory's
 /// data. It lists the directory instead.
 #[tokio::test]
