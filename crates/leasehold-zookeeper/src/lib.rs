@@ -148,10 +148,11 @@
 //!   2 ticks and 20 ticks. The deadline counts the shortest TTL that any server grants. If a server
 //!   comes back with a shorter TTL, the session is given up after its next reconnection.
 //! * The client hides the TTL that a reconnection grants, so the backend asks each server in a
-//!   session of its own. The deadline can still be too late if the connection fails again before
-//!   the answer, or if one entry leads to several servers: a load balancer, or a shared name with
-//!   TLS. So give all servers the same `maxSessionTimeout`.
-//! * Servers of different ensembles are refused if they answer while a session opens.
+//!   session of its own. The deadline can be too late until the server answers, which a reached
+//!   `maxClientCnxns` prevents. The same holds if one entry leads to several servers: a load
+//!   balancer, or a shared name with TLS. So give all servers the same `maxSessionTimeout`.
+//! * Servers of different ensembles are refused if they answer while a session opens. A read-only
+//!   connection does not check this.
 //! * A value is limited to about 1 MB, or less if the servers' `jute.maxbuffer` was lowered.
 //!
 //! # Cost
@@ -179,7 +180,8 @@
 //!   While the client is disconnected, short extra connections renew the session at the same
 //!   interval.
 //! * A reconnection costs a short session on each server, and so does a new session with several
-//!   servers. A silent server delays a new session by up to a second.
+//!   servers. A silent server delays a new session by a second, or on a slow link by up to a
+//!   quarter of the connect timeout.
 //!
 //! The client crate does not disable Nagle's algorithm, and polls its socket and requests in no
 //! fixed order. So pipelined requests sometimes become two socket writes, and the listing waits for

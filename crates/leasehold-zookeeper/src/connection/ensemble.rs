@@ -82,19 +82,17 @@ impl Ensemble {
         let root = self.config.root.clone().unwrap_or_default();
         let connect_string = listed.join(",") + &root;
         let connector = match self.config.login.as_ref().map(|login| (login.method, &login.user)) {
-            None => Client::connector().with_fail_eagerly(),
-            Some((AuthMethod::Digest, user)) => Client::connector()
-                .with_fail_eagerly()
-                .with_auth("digest", format!("{user}:{password}").as_bytes()),
-            // A SASL login takes several messages, and the client may send a ping between them. A
-            // server that requires a login then closes the connection. So allow retries on every
-            // server.
+            None => Client::connector(),
+            Some((AuthMethod::Digest, user)) => {
+                Client::connector().with_auth("digest", format!("{user}:{password}").as_bytes())
+            }
             #[cfg(feature = "sasl")]
             Some((AuthMethod::Sasl, user)) => Client::connector()
                 .with_sasl(zookeeper_client::SaslOptions::digest_md5(user.clone(), password)),
         };
         Ok(ClientSettings {
-            connector,
+            // The core repeats a failed round over the servers, unless the cause is permanent.
+            connector: connector.with_fail_eagerly(),
             connect_string,
             entries,
             root,

@@ -5,37 +5,71 @@
 //! 2. A server of the same ensemble has the session's node. Any other server would grant the same
 //!    locks again. A read can lag even after a `sync`, so only a transaction proves the absence.
 //! 3. A server that does not answer in time is left out. The client can only move there by
-//!    reconnecting, which starts another survey.
+//!    reconnecting. Then each server is [asked until it answers](granted_ttl), because a server is
+//!    often busy or full just after a reconnection.
 //! 4. The short sessions have no nodes, and are closed when dropped. Each connects in a task, which
 //!    ends within the TTL. So a late session is closed too, and no server counts it as expired.
 
 use std::time::Duration;
 
-use futures::future::join_all;
-use leasehold_core::backend::{BackendError, BackendErrorKind, Finding, Severity};
-use tokio::time::timeout;
+use futures::FutureExt;
+use futures::future::{BoxFuture, join_all};
+use leasehold_core::backend::{BackendError, BackendErrorKind, Backoff, Finding, Severity};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use zookeeper_client::{Client, Error};
 
 use crate::connection::ensemble::ClientSettings;
 use crate::error::split_txn_error;
 
+/// Asks a server for a session with `ttl`, before the future is polled.
+fn open(
+    settings: &ClientSettings,
+    entry: &str,
+    ttl: Duration,
+) -> impl Future<Output = Option<Client>> + use<> {
+    let address = format!("{entry}{}", settings.root);
+    let connector = settings.connector(ttl);
+    let connecting = tokio::spawn(async move { connector.connect(&address).await });
+    async { connecting.await.ok()?.ok() }
+}
+
+/// Waits until the server answers a request for `ttl`, and returns the granted TTL.
+pub(crate) async fn granted_ttl(settings: &ClientSettings, entry: &str, ttl: Duration) -> Duration {
+    let mut backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(60));
+    loop {
+        if let Some(client) = open(settings, entry, ttl).await {
+            return client.session_timeout();
+        }
+        sleep(backoff.next_delay()).await;
+    }
+}
+
 /// The servers that have opened a session.
-#[derive(Default)]
 pub(crate) struct Survey(Vec<(String, Client)>);
 
-impl Survey {
-    /// Asks each server for a session with `ttl`, and waits at most `limit`.
-    pub(crate) async fn take(settings: &ClientSettings, ttl: Duration, limit: Duration) -> Self {
-        let sessions = settings.entries.iter().map(|entry| async move {
-            let address = format!("{entry}{}", settings.root);
-            let connector = settings.connector(ttl).with_fail_eagerly();
-            let connecting = tokio::spawn(async move { connector.connect(&address).await });
-            let Ok(Ok(Ok(client))) = timeout(limit, connecting).await else { return None };
-            Some((entry.trim_start_matches("tcp+tls://").to_owned(), client))
-        });
-        Self(join_all(sessions).await.into_iter().flatten().collect())
+/// A survey that waits for the servers.
+pub(crate) struct PendingSurvey(Vec<(String, BoxFuture<'static, Option<Client>>)>);
+
+impl PendingSurvey {
+    /// Asks each of several servers for a session with `ttl`.
+    pub(crate) fn start(settings: &ClientSettings, ttl: Duration) -> Self {
+        let ask = |entry: &String| {
+            (entry.trim_start_matches("tcp+tls://").to_owned(), open(settings, entry, ttl).boxed())
+        };
+        Self(settings.entries.iter().filter(|_| !settings.is_single_server).map(ask).collect())
     }
 
+    pub(crate) async fn finish(self, deadline: Instant) -> Survey {
+        let mut answered = Vec::new();
+        for (server, opening) in self.0 {
+            answered
+                .extend(timeout_at(deadline, opening).await.ok().flatten().map(|client| (server, client)));
+        }
+        Survey(answered)
+    }
+}
+
+impl Survey {
     /// Returns the shortest of `granted` and the TTLs of the short sessions.
     pub(crate) fn shortest_ttl(&self, granted: Duration) -> Duration {
         self.0.iter().map(|(_, client)| client.session_timeout()).fold(granted, Duration::min)

@@ -12,7 +12,6 @@ use tokio::time::timeout;
 use zookeeper_client::{Client, Error, SessionInfo, SessionState};
 
 use crate::connection::ensemble::ClientSettings;
-use crate::connection::survey::Survey;
 
 /// The settings for connecting an extra client to a session.
 #[derive(Clone)]
@@ -38,11 +37,6 @@ impl Dialer {
     pub(crate) async fn touch(&self, session: SessionInfo) -> Result<Duration, Error> {
         let connecting = timeout(3 * self.silence_timeout(), self.connect(session, true));
         Ok(connecting.await.unwrap_or(Err(Error::Timeout))?.session_timeout())
-    }
-
-    /// Returns the shortest TTL that a server grants now.
-    pub(crate) async fn shortest_ttl(self) -> Duration {
-        Survey::take(&self.settings, self.ttl, self.silence_timeout()).await.shortest_ttl(self.ttl)
     }
 }
 

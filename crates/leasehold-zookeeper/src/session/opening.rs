@@ -3,19 +3,20 @@
 use std::time::Duration;
 
 use leasehold_core::backend::{BackendError, BackendErrorKind, Finding, Namespace, SessionOptions};
+use tokio::time::Instant;
 use zookeeper_client::{Acls, Client, CreateMode, Error};
 
 use crate::config::Sharing;
 use crate::connection::acl::{AclPolicy, NearestNode, has_login};
 use crate::connection::ensemble::{ClientSettings, Ensemble};
-use crate::connection::survey::Survey;
+use crate::connection::survey::PendingSurvey;
 use crate::connection::{full_path, missing_root_error};
 use crate::error::{self, Idempotency};
 
 pub(crate) const OPENING: &str = "opening a session";
 
-/// The longest time that a silent server delays a new session.
-const MAX_SURVEY_TIME: Duration = Duration::from_secs(1);
+/// The time that a silent server delays a new session on a fast link.
+const SURVEY_TIME: Duration = Duration::from_secs(1);
 
 /// The settings that a new session has learned from the servers.
 pub(crate) struct Setup {
@@ -48,24 +49,20 @@ impl Setup {
         options: &SessionOptions,
     ) -> Result<Self, BackendError> {
         let (config, namespace, granted) = (&ensemble.config, &options.namespace, client.session_timeout());
-        let creating = async {
-            // A certificate can be a login too.
-            let has_login = config.login.is_some()
-                || (ensemble.has_tls() && has_login(client).await.map_err(open_error)?);
-            let (acl, warning) =
-                create_namespace(client, namespace, &AclPolicy::new(&config.sharing, has_login)).await?;
-            Ok::<_, BackendError>((create_session_node(client, namespace, &acl).await?, acl, warning))
-        };
-        // No renewal counts until the session is open.
-        let limit = MAX_SURVEY_TIME.min(options.connect_timeout / 4).min(granted / 8);
-        let surveying = async {
-            Ok(if settings.is_single_server {
-                Survey::default()
-            } else {
-                Survey::take(settings, options.ttl, limit).await
-            })
-        };
-        let ((node, acl, warning), survey) = futures::try_join!(creating, surveying)?;
+        let (begun, survey) = (Instant::now(), PendingSurvey::start(settings, options.ttl));
+        // A certificate can be a login too.
+        let has_login =
+            config.login.is_some() || (ensemble.has_tls() && has_login(client).await.map_err(open_error)?);
+        let (acl, warning) =
+            create_namespace(client, namespace, &AclPolicy::new(&config.sharing, has_login)).await?;
+        let node = create_session_node(client, namespace, &acl).await?;
+        // The nodes took at least two round trips, and a login takes up to six. No renewal counts
+        // until the session is open.
+        let limit = SURVEY_TIME
+            .min(granted / 8)
+            .max(begun.elapsed() * 3)
+            .min(options.connect_timeout.min(granted) / 4);
+        let survey = survey.finish(begun + limit).await;
         survey.check_one_ensemble(client, &node, limit).await?;
         let warnings = [warning, survey.warning(), ensemble.shared_name_warning(client, namespace).await];
         Ok(Self {

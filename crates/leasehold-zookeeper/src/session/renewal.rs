@@ -27,14 +27,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt;
 use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use leasehold_core::backend::{LossReason, Timestamp};
 use tokio::time::Instant;
 use zookeeper_client::{Client, Error, SessionState};
 
 use crate::connection::Connection;
-#[cfg(doc)]
+use crate::connection::survey::granted_ttl;
 use crate::session::extra_client::Dialer;
 use crate::session::renewal_window::RenewalWindow;
 
@@ -77,7 +78,7 @@ pub(crate) async fn keep_renewed(
         _ => interval,
     };
     let mut renewals = RenewalTracker { window, renewed_at: opened_at, ttl, is_shortened: false };
-    let mut survey = None;
+    let mut survey = FuturesUnordered::new();
     let mut states = connection.states();
     let mut state = states.state();
     let (mut sync, mut sync_at): (Renewal<()>, _) = (None, Instant::now());
@@ -103,7 +104,12 @@ pub(crate) async fn keep_renewed(
                 touch_at = Instant::now() + longest_quiet(state);
                 if state == SessionState::SyncConnected {
                     (sync, sync_at, touch) = (None, Instant::now(), None);
-                    survey = connection.dialer().map(|dialer| dialer.clone().shortest_ttl().boxed());
+                    survey.clear();
+                    if let Some(Dialer { settings, .. }) = connection.dialer() {
+                        for entry in &settings.entries {
+                            survey.push(granted_ttl(settings, entry, ttl));
+                        }
+                    }
                     connection.liveness.mark_reconnected();
                 } else {
                     connection.liveness.mark_suspect();
@@ -129,10 +135,7 @@ pub(crate) async fn keep_renewed(
                 let outcome = outcome.map(|granted| renewals.limit_ttl(&connection, granted));
                 renewals.handle_response(&connection, outcome, |window, now| window.on_connected(sent_at, now));
             }
-            granted = wait_response(&mut survey) => {
-                survey = None;
-                renewals.limit_ttl(&connection, granted);
-            }
+            Some(granted) = survey.next() => renewals.limit_ttl(&connection, granted),
             () = tokio::time::sleep_until(sync_at), if sync.is_none() => {
                 let Ok(client) = connection.client() else { continue };
                 let sent_at = connection.liveness.clock().now();

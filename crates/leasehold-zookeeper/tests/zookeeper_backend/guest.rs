@@ -239,3 +239,31 @@ async fn a_server_that_returns_with_a_shorter_ttl_ends_the_deadline_first() {
     assert_eq!(lost, Ok(LossReason::DeadlinePassed));
     assert_eq!(open(&server.endpoint(), &ns).await.ttl(), SHORT_TTL);
 }
+
+#[tokio::test]
+#[ignore = "needs an idle machine"]
+async fn a_server_that_is_full_after_a_reconnection_is_asked_again() {
+    let (server, ns) = (ZooKeeperServer::start(ServerOptions::default()).await, namespace());
+    let link = Proxy::start(&server.endpoint()).await;
+    let session = open_with(&link.endpoint(), SessionOptions { ttl: TTL * 2, ..options(&ns) }).await;
+    link.cut();
+    server.restart_with("maxSessionTimeout=20000\nmaxClientCnxns=2").await;
+    let neighbour = observer(&server.endpoint()).await;
+    link.heal();
+    until(async || server.log().contains("Too many connections")).await;
+    drop(neighbour);
+    let lost = tokio::time::timeout(TTL * 3 / 2, session.liveness().lost()).await;
+    assert_eq!(lost, Ok(LossReason::DeadlinePassed));
+}
+
+#[tokio::test]
+#[ignore = "needs an idle machine"]
+async fn two_ensembles_are_refused_on_a_slow_link() {
+    let second = ZooKeeperServer::start(ServerOptions::default()).await;
+    let links = [Proxy::start(&server().await.endpoint()).await, Proxy::start(&second.endpoint()).await];
+    links.iter().for_each(|link| link.delay(Duration::from_millis(400)));
+    let config = ZooKeeperConfig::new(links.iter().map(Proxy::endpoint)).digest("app", "pw");
+    let builder = patient_builder(ZooKeeperBackend::new(config).unwrap()).namespace(namespace());
+    let refused = builder.connect().await.unwrap_err();
+    assert!(refused.to_string().contains("different ensembles"), "{refused}");
+}
