@@ -134,8 +134,8 @@ impl ZooKeeperConfig {
     /// Gives another user full access to new nodes, which then [inherit](crate#access-control) no
     /// ACL.
     ///
-    /// Examples of `scheme` and `id` are `x509` and `CN=worker-2`, or `sasl` and `locks`. Has no
-    /// effect on an unauthenticated session.
+    /// Examples of `scheme` and `id` are `x509` and `CN=worker-2`, or `sasl` and `locks`. Without
+    /// a login, sharing has an effect only with the scheme `ip`, and must cover the own address.
     #[must_use]
     pub fn share_with(mut self, scheme: impl Into<String>, id: impl Into<String>) -> Self {
         if let Sharing::With(others) = &mut self.sharing {

@@ -40,14 +40,16 @@
 //! | another client's directory | the whole ACL | the whole ACL |
 //! | either, if the ACL is hidden | only the user, with a warning | open, with a warning |
 //!
-//! ZooKeeper hides an ACL with digest users from a user without the right `admin`. If an inherited
-//! ACL would lock the session out of a new directory, the session's own rights are added.
+//! ZooKeeper hides an ACL with digest users from a user without the right `admin`. Another client's
+//! directory then still passes on its remaining entries. If an inherited ACL would lock the session
+//! out of a new directory, the session's own rights are added. A session without a login takes any
+//! `ip` entry for its own.
 //! [Sharing](ZooKeeperConfig::share_with) replaces the inheritance. A session reads the namespace's
 //! ACL when it opens, and never changes the ACL of an existing node.
 //!
-//! In a tree that is open to `world`, missing nodes *above* restricted nodes get a wider ACL: any
-//! client may list and create children. So `team/prod` does not block access to `team`. Changing
-//! such a node or deleting its children stays restricted.
+//! In a tree that is open to `world`, missing nodes *above* restricted nodes keep its rights
+//! to list and create children. So `team/prod` does not block access to `team`. In a closed tree,
+//! such nodes inherit the visible entries.
 //!
 //! Other users cannot list, read, release or forge restricted locks, nor list, read, write or
 //! delete restricted registers. But ZooKeeper's ACLs leave three gaps:

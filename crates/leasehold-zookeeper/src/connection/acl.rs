@@ -15,8 +15,10 @@ pub(crate) struct NearestNode {
     pub(crate) path: String,
     /// `None` if the session may not read the node.
     pub(crate) stat: Option<Stat>,
-    /// The ACL to inherit, or a warning if the session cannot see it.
-    acl: Result<Vec<Acl>, Finding>,
+    /// The visible entries of the ACL to inherit.
+    acl: Vec<Acl>,
+    /// A warning if the session cannot see all entries.
+    hidden: Option<Finding>,
 }
 
 impl NearestNode {
@@ -44,9 +46,12 @@ impl NearestNode {
             }
             // Without the right `admin`, the server replaces each digest by an `x`.
             let is_masked = |entry: &Acl| entry.scheme() == "digest" && entry.id().ends_with(":x");
-            let acl =
-                acl.filter(|acl| !acl.iter().any(is_masked)).ok_or_else(|| hidden_acl_warning(client, path));
-            return Ok(Self { path: nearest_path.to_owned(), stat: nearest_stat, acl });
+            let hidden = acl
+                .as_ref()
+                .is_none_or(|acl| acl.iter().any(is_masked))
+                .then(|| hidden_acl_warning(client, path));
+            let acl = acl.into_iter().flatten().filter(|entry| !is_masked(entry)).collect();
+            return Ok(Self { path: nearest_path.to_owned(), stat: nearest_stat, acl, hidden });
         }
     }
 }
@@ -55,14 +60,10 @@ fn parent(path: &str) -> &str {
     &path[..path.rfind('/').unwrap_or(0).max(1)]
 }
 
-fn public_entry() -> Acl {
-    Acl::new(Permission::READ | Permission::CREATE, AuthId::anyone())
-}
-
 fn is_public_ancestor((acl, stat): (&[Acl], Stat)) -> bool {
     stat.aversion == 0
         && usize::try_from(stat.data_length) == Ok(PUBLIC_ANCESTOR.len())
-        && acl.contains(&public_entry())
+        && acl.iter().any(is_world)
 }
 
 fn hidden_acl_warning(client: &Client, path: &str) -> Finding {
@@ -85,17 +86,20 @@ pub(crate) struct AclPolicy {
     default: Vec<Acl>,
     /// The ACL for the namespace or the foreign directory, and its descendants.
     nodes: Vec<Acl>,
-    /// `true` if all clients may read the format version, and list and create in new ancestors.
-    /// Otherwise the first user would lock the others out of a shared tree.
+    /// The ACL for missing nodes above. The first user must not lock the others out of the tree.
+    ancestors: Vec<Acl>,
+    /// `true` if the tree is open to `world`, but `nodes` is not. Then all clients may read the
+    /// format version.
     is_public: bool,
 }
 
 impl AclPolicy {
     pub(crate) fn new(sharing: &Sharing, has_login: bool) -> Self {
         let (ids, inherits) = match sharing {
-            Sharing::With(others) if has_login => {
+            // Without a login, only an address can give the session its own rights.
+            Sharing::With(others) if has_login || others.iter().any(|(scheme, _)| scheme == "ip") => {
                 let shared = others.iter().map(|(scheme, id)| AuthId::new(scheme, id));
-                (std::iter::once(AuthId::authed()).chain(shared).collect(), others.is_empty())
+                (has_login.then(AuthId::authed).into_iter().chain(shared).collect(), others.is_empty())
             }
             Sharing::With(_) => (vec![AuthId::anyone()], true),
             Sharing::WithEverybody => (vec![AuthId::anyone()], false),
@@ -105,40 +109,60 @@ impl AclPolicy {
             has_login,
             inherits,
             nodes: default.clone(),
-            is_public: !default.iter().any(is_world),
+            ancestors: default.clone(),
+            is_public: false,
             default,
         }
     }
 
     /// Returns a warning if the node's ACL should be inherited, but is hidden.
     pub(crate) fn warning(&self, node: &NearestNode) -> Option<Finding> {
-        node.acl.as_ref().err().filter(|_| self.inherits).cloned()
+        node.hidden.clone().filter(|_| self.inherits)
     }
 
     /// Returns the policy for a namespace at or below `node`.
     pub(crate) fn in_namespace(&self, node: &NearestNode) -> Self {
-        self.inherit(node, |acl| {
-            if !self.has_login || !acl.iter().any(is_world) {
-                return (self.with_own_rights(acl), false);
-            }
-            (acl.iter().filter(|entry| !is_world(entry)).chain(&self.default).cloned().collect(), true)
-        })
+        let NearestNode { acl, hidden, .. } = node;
+        let nodes = if !self.inherits || hidden.is_some() {
+            self.default.clone()
+        } else if self.has_login && acl.iter().any(is_world) {
+            acl.iter().filter(|entry| !is_world(entry)).chain(&self.default).cloned().collect()
+        } else {
+            self.with_own_rights(acl)
+        };
+        self.with_nodes(nodes, node)
     }
 
     /// Returns the policy for a foreign `directory` at or below `node`.
     pub(crate) fn in_foreign_directory(&self, directory: &str, node: &NearestNode) -> Self {
-        self.inherit(node, |acl| {
-            (if node.path == directory { acl.to_vec() } else { self.with_own_rights(acl) }, false)
-        })
+        let nodes = if !self.inherits {
+            self.default.clone()
+        } else if node.path == directory && node.hidden.is_none() {
+            node.acl.clone()
+        } else {
+            self.widest(node)
+        };
+        self.with_nodes(nodes, node)
     }
 
-    /// `adapt` returns the fields `nodes` and `is_public`.
-    fn inherit(&self, node: &NearestNode, adapt: impl FnOnce(&[Acl]) -> (Vec<Acl>, bool)) -> Self {
-        let (nodes, is_public) = match &node.acl {
-            Ok(acl) if self.inherits => adapt(acl),
-            _ => (self.default.clone(), !self.default.iter().any(is_world)),
+    /// Returns the ACL that admits this session and all visible users of `node`.
+    fn widest(&self, node: &NearestNode) -> Vec<Acl> {
+        match node.hidden {
+            None => self.with_own_rights(&node.acl),
+            Some(_) => [&node.acl[..], &self.default].concat(),
+        }
+    }
+
+    fn with_nodes(&self, nodes: Vec<Acl>, above: &NearestNode) -> Self {
+        let world = above.acl.iter().find(|entry| is_world(entry)).filter(|_| !nodes.iter().any(is_world));
+        let ancestors = match world {
+            Some(world) => {
+                let rights = world.permission() & (Permission::READ | Permission::CREATE);
+                [&nodes[..], &[Acl::new(rights, AuthId::anyone())]].concat()
+            }
+            None => self.widest(above),
         };
-        Self { nodes, is_public, ..self.clone() }
+        Self { nodes, ancestors, is_public: world.is_some(), ..self.clone() }
     }
 
     /// Adds the session's own entry, unless `acl` is known to let the session work. The session has
@@ -165,9 +189,8 @@ impl AclPolicy {
     }
 
     /// Returns the data and the ACL for missing nodes above the namespace or the foreign directory.
-    pub(crate) fn for_ancestors(&self) -> (&'static [u8], Vec<Acl>) {
-        let acl = self.nodes.iter().cloned().chain(self.is_public.then(public_entry)).collect();
-        (if self.is_public { PUBLIC_ANCESTOR } else { &[] }, acl)
+    pub(crate) fn for_ancestors(&self) -> (&'static [u8], Acls<'_>) {
+        (if self.is_public { PUBLIC_ANCESTOR } else { &[] }, Acls::new(&self.ancestors))
     }
 }
 

@@ -351,8 +351,8 @@ impl Request<'_> {
         acl: &AclPolicy,
     ) -> Result<(), BackendError> {
         // In a foreign layout, other clients also use the ancestors.
-        let (own, (_, shared)) = (acl.for_nodes(), acl.for_ancestors());
-        let above = if directory.layout == Layout::Native { own } else { Acls::new(&shared) };
+        let own = acl.for_nodes();
+        let above = if directory.layout == Layout::Native { (&[][..], own) } else { acl.for_ancestors() };
         self.create_directory(&directory.path, directory.layout.directory_mode(), own, above).await
     }
 
@@ -361,7 +361,7 @@ impl Request<'_> {
         let acl = self.connection.acl.for_nodes();
         match path.rfind('/') {
             None | Some(0) => Ok(()),
-            Some(end) => self.create_directory(&path[..end], mode, acl, acl).await,
+            Some(end) => self.create_directory(&path[..end], mode, acl, (&[], acl)).await,
         }
     }
 
@@ -371,26 +371,24 @@ impl Request<'_> {
         directory: &str,
         mode: CreateMode,
         own: Acls<'_>,
-        above: Acls<'_>,
+        (above_data, above): (&[u8], Acls<'_>),
     ) -> Result<(), BackendError> {
-        let missing = |error| error::backend_error(self.what, Idempotency::ReadOnly, error);
-        loop {
-            let options = mode.with_acls(own);
-            match self.reply(self.client.create(directory, &[], &options)).await {
-                Ok(_) | Err(Error::NodeExists) => return Ok(()),
+        let mut missing = vec![(directory, &[][..], mode.with_acls(own))];
+        while let Some(&(path, data, ref options)) = missing.last() {
+            match self.reply(self.client.create(path, data, options)).await {
+                Ok(_) | Err(Error::NodeExists) => _ = missing.pop(),
                 Err(Error::NoNode) => {
-                    let end = directory.rfind('/').unwrap_or(0);
                     // If a top-level node has no parent, the chroot is missing.
-                    let parent = directory
-                        .get(1..end)
-                        .map(|_| &directory[..end])
+                    let end = path
+                        .rfind('/')
+                        .filter(|end| *end > 0)
                         .ok_or_else(|| missing_root_error(&self.client))?;
-                    let options = CreateMode::Persistent.with_acls(above);
-                    self.reply(self.client.mkdir(parent, &options)).await.map_err(missing)?;
+                    missing.push((&path[..end], above_data, CreateMode::Persistent.with_acls(above)));
                 }
-                Err(error) => return Err(missing(error)),
+                Err(error) => return Err(error::backend_error(self.what, Idempotency::ReadOnly, error)),
             }
         }
+        Ok(())
     }
 }
 

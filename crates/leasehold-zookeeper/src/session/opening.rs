@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use leasehold_core::backend::{BackendError, BackendErrorKind, Finding, Namespace, SessionOptions};
+use leasehold_core::backend::{BackendError, BackendErrorKind, Finding, KeyPath, Namespace, SessionOptions};
 use tokio::time::Instant;
-use zookeeper_client::{Acls, Client, CreateMode, Error};
+use zookeeper_client::{Client, CreateMode, Error};
 
 use crate::config::Sharing;
 use crate::connection::acl::{AclPolicy, NearestNode, has_login};
@@ -28,7 +28,18 @@ pub(crate) struct Setup {
 
 impl Setup {
     pub(crate) async fn read_only(client: &Client, namespace: &Namespace) -> Result<Self, BackendError> {
-        find_namespace(client, namespace).await?;
+        let nearest = find_namespace(client, namespace).await?;
+        // With the format version of a private namespace, a reader can look at foreign paths.
+        let format = format!("/{}", KeyPath::format_version(namespace));
+        if nearest.stat.is_none()
+            && matches!(client.get_data(&format).await, Err(Error::NoNode | Error::NoAuth))
+        {
+            let remedy = format!(
+                "check the password, or give this user the right read on {}",
+                full_path(client, &nearest.path)
+            );
+            return Err(open_error(Error::NoAuth).with_remedy(BackendErrorKind::PermissionDenied, &remedy));
+        }
         let acl = AclPolicy::new(&Sharing::With(Vec::new()), true);
         Ok(Self { acl, ttl: client.session_timeout(), warnings: Vec::new() })
     }
@@ -98,12 +109,11 @@ async fn create_namespace(
 ) -> Result<(AclPolicy, Option<Finding>), BackendError> {
     let (path, nearest) = (format!("/{}", namespace.as_str()), find_namespace(client, namespace).await?);
     let acl = acl.in_namespace(&nearest);
-    let (above_data, above_acl) = acl.for_ancestors();
     let ends = path.match_indices('/').map(|(end, _)| end).chain([path.len()]);
     // Create only missing nodes: the user may lack permission higher up.
     for end in ends.filter(|end| *end > nearest.path.len()) {
         let (data, node_acl) =
-            if end < path.len() { (above_data, Acls::new(&above_acl)) } else { (&[][..], acl.for_nodes()) };
+            if end < path.len() { acl.for_ancestors() } else { (&[][..], acl.for_nodes()) };
         match client.create(&path[..end], data, &CreateMode::Persistent.with_acls(node_acl)).await {
             Ok(_) | Err(Error::NodeExists) => {}
             Err(error) => {

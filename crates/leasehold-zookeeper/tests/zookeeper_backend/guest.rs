@@ -99,11 +99,12 @@ async fn a_missing_or_forbidden_root_is_named_and_nothing_is_created() {
     let (closed, ops) = (node_with(&[user("ops", Permission::ALL)]).await, client_of("ops").await);
     let missing = format!("{closed}/missing");
     for (root, kind) in [(&closed, ErrorKind::PermissionDenied), (&missing, ErrorKind::InvalidConfig)] {
-        let refused = connect("app", &format!("/prod?root={root}")).await.unwrap_err();
-        assert!(refused.kind() == kind && refused.to_string().contains(root), "{refused}");
+        for is_read_only in [false, true] {
+            let refused =
+                connect("app", &format!("/prod?root={root}&read_only={is_read_only}")).await.unwrap_err();
+            assert!(refused.kind() == kind && refused.to_string().contains(root), "{refused}");
+        }
     }
-    let refused = connect("app", &format!("?root={missing}&read_only=true")).await.unwrap_err();
-    assert!(refused.to_string().contains(&missing), "{refused}");
     assert_eq!(ops.list_children(&closed).await.unwrap().len(), 0);
 }
 
@@ -169,6 +170,42 @@ async fn a_masked_acl_is_not_copied_and_causes_a_warning() {
         let [warning] = &warnings(&app)[..] else { panic!("expected a single warning") };
         assert!(warning.description.contains(&path) && warning.remedy.contains("share"), "{warning:?}");
     }
+}
+
+#[tokio::test]
+async fn new_directories_of_another_client_are_as_open_as_their_tree() {
+    let no_admin = Permission::CREATE | Permission::DELETE | Permission::READ | Permission::WRITE;
+    let (ops, stranger) = (user("ops", Permission::ALL), observer(&server().await.endpoint()).await);
+    let lock_at = async |user, options: &str, path: &str| {
+        let node = connect(user, &format!("/{}?root=/{options}", namespace().as_str())).await.unwrap();
+        node.at(ClientLayout::Kazoo, path).mutex().unwrap().lock().await.unwrap().release().await.unwrap();
+    };
+    for (entry, options, is_open) in [
+        (world(no_admin), "", true),
+        (world(Permission::ALL), "&share=ip:10.0.0.1", true),
+        (user("app", no_admin), "", false),
+        (user("app", Permission::ALL), "&share=ip:10.0.0.1", false),
+    ] {
+        let path = node_with(&[ops.clone(), entry]).await;
+        lock_at("app", options, &format!("{path}/locks/x")).await;
+        let next = format!("{path}/locks/y");
+        if is_open {
+            lock_at("second", "", &next).await;
+            lock_at("", "", &next).await;
+        } else {
+            let created =
+                stranger.create(&next, &[], &CreateMode::Persistent.with_acls(Acls::anyone_all())).await;
+            assert_eq!(created.unwrap_err(), zookeeper_client::Error::NoAuth);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_session_without_a_login_can_share_by_address() {
+    let path = node_with(&[world(Permission::ALL)]).await;
+    let _app = connect("", &format!("{path}?share=ip:127.0.0.1")).await.unwrap();
+    let local = Acl::new(Permission::ALL, AuthId::new("ip", "127.0.0.1"));
+    assert_acl_below(&client_of("app").await, &path, &[local]).await;
 }
 
 /// A server before 3.7 closes the connection after a request for the client's identity.
