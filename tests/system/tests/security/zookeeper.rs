@@ -245,6 +245,7 @@ async fn untrusted_server_receives_no_data() {
         let url = format!("zookeepers://app:hunter2@{}?{options}", server.tls_endpoint());
         let error = assert_refused(&url, ErrorKind::Untrusted, words).await;
         assert_error(&error, ErrorKind::Untrusted, &server.tls_endpoint());
+        assert_refused(&format!("{url}&auth=sasl&read_only=true"), ErrorKind::Untrusted, words).await;
         assert_eq!(children(&digest_user(&server, "x:y").await, "/").await, ["zookeeper"]);
     }
 }
