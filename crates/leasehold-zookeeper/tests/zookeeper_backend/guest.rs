@@ -287,7 +287,9 @@ async fn a_server_that_is_full_after_a_reconnection_is_asked_again() {
     server.restart_with("maxSessionTimeout=20000\nmaxClientCnxns=2").await;
     let neighbour = observer(&server.endpoint()).await;
     link.heal();
-    until(async || server.log().contains("Too many connections")).await;
+    until(async || session.own_entries().await.is_ok()).await;
+    let before = link.counts().accepted;
+    until(async || link.counts().accepted > before + 1).await;
     drop(neighbour);
     let lost = tokio::time::timeout(TTL * 3 / 2, session.liveness().lost()).await;
     assert_eq!(lost, Ok(LossReason::DeadlinePassed));
