@@ -15,6 +15,12 @@ run() {
     timeout "$timeout_seconds" "$target/debug/examples/$1" "${@:2}"
 }
 
+# host_of URL
+host_of() {
+    local rest=${1#*://}
+    echo "${rest%%[/?]*}"
+}
+
 if [ "${1:-}" != with-servers ]; then
     cargo build --quiet "${without_tools[@]}" --examples --bin leasehold
     # The gate does not see these workspaces.
@@ -34,6 +40,7 @@ done
 for file in examples/*.rs; do
     [ "$(wc -l <"$file")" -le "$max_lines" ] || { echo "$file has more than $max_lines lines" >&2; exit 1; }
     name=$(basename "$file" .rs)
+    [[ $name != own_* ]] || continue
     output=$(run "$name")
     echo "$output"
     case $name in
@@ -43,6 +50,8 @@ for file in examples/*.rs; do
         *) for url in "${urls[@]}"; do run "$name" "$url"; done ;;
     esac
 done
+run own_keys "$(host_of "$LEASEHOLD_ETCD_URL")"
+run own_nodes "$(host_of "$LEASEHOLD_ZOOKEEPER_URL")"
 "$target/debug/leasehold" schema --fence-only | psql -Xq -v ON_ERROR_STOP=1 "$LEASEHOLD_POSTGRES_URL"
 DATABASE_URL=$LEASEHOLD_POSTGRES_URL run sqlx
 run compare --workers 4 --rounds 40

@@ -19,6 +19,7 @@ use leasehold_core::backend::{
     BackendError, BackendErrorKind, DeleteOutcome, HeldEntry, KeyKind, KeyPath, Mode, RegisterWrite,
     RegisterWriteOutcome, VersionedValue, check_deletable,
 };
+use leasehold_core::fencing::EtcdCondition;
 use tokio::time::Instant;
 
 use crate::connection::Connection;
@@ -26,7 +27,7 @@ use crate::connection::txn_batcher::TxnOutcome;
 use crate::error::{Idempotency, corrupt};
 use crate::queue::head_notify::notification::created_at;
 use crate::queue::keys::{self, Keyspace, Layout, MAX_VALUE_BYTES};
-use crate::queue::{EntryKey, find_entry, locate_entry};
+use crate::queue::{EntryKey, find_entry, locate_entry, own_entry_key};
 use crate::session::SessionContext;
 
 const WRITE: &str = "write of a register";
@@ -104,6 +105,16 @@ async fn write_if_held(
         }
         (key, mode) = (found.key().to_vec(), entry.mode);
     }
+}
+
+/// Returns the conditions of [`write_if_held`] for an own entry.
+pub(crate) fn hold_condition(context: &SessionContext, held: &HeldEntry) -> Option<EtcdCondition> {
+    let layout = Layout::of(&context.keyspace, &held.queue);
+    Some(EtcdCondition {
+        key: String::from_utf8(own_entry_key(context, &layout, held.attempt)?.key).ok()?,
+        create_revision: held.order.try_into().ok()?,
+        value_bounds: (!layout.is_foreign()).then(|| keys::value_bounds(held.attempt, held.mode)),
+    })
 }
 
 /// Sends the write, with further conditions and the operations for a refusal.

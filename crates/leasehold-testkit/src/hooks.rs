@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use leasehold_core::backend::{
-    BackendError, Capabilities, Clock, DeleteOutcome, EnqueueOutcome, KeyKind, KeyPath, LivenessCell,
-    LockBackend, OwnEntry, Queue, RegisterWrite, RegisterWriteOutcome, ServerReport, Session, SessionOptions,
+    BackendError, Capabilities, Clock, DeleteOutcome, EnqueueOutcome, HeldEntry, HoldCondition, KeyKind,
+    KeyPath, LivenessCell, LockBackend, OwnEntry, Queue, RegisterWrite, RegisterWriteOutcome, ServerReport,
+    Session, SessionOptions,
 };
 use leasehold_core::register::VersionedValue;
 
@@ -130,6 +131,10 @@ impl<A: BackendHooks> Session for HookedSession<A> {
 
     fn warnings(&self) -> Option<tokio::sync::watch::Receiver<Vec<leasehold_core::backend::Finding>>> {
         self.session.warnings()
+    }
+
+    fn hold_condition(&self, held: &HeldEntry) -> Option<HoldCondition> {
+        self.session.hold_condition(held)
     }
 
     fn liveness(&self) -> &Arc<LivenessCell> {

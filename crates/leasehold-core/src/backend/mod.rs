@@ -87,6 +87,7 @@ pub use crate::contract::contenders::{
     AttemptId, AttemptIds, Contender, Contenders, Mode, ParseAttemptIdError, ParseModeError,
 };
 pub use crate::contract::format::{check_deletable, check_format};
+pub use crate::contract::hold_condition::HoldCondition;
 pub use crate::contract::key_path::{KeyKind, KeyPath, join_names, split_names};
 pub use crate::contract::queue::{
     EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation, NewEntry, Queue, QueueScope, UpdateEntry,

@@ -9,6 +9,7 @@ pub(crate) mod connect_retry;
 pub(crate) mod contenders;
 pub(crate) mod fencing_token;
 pub(crate) mod format;
+pub(crate) mod hold_condition;
 pub(crate) mod holder_info;
 pub(crate) mod key_path;
 pub(crate) mod path_cache;

@@ -8,6 +8,7 @@ use bytes::Bytes;
 
 use crate::contract::backend_error::BackendError;
 use crate::contract::contenders::{AttemptId, Mode};
+use crate::contract::hold_condition::HoldCondition;
 use crate::contract::key_path::{KeyKind, KeyPath};
 use crate::contract::queue::Queue;
 use crate::contract::server_report::Finding;
@@ -113,6 +114,12 @@ pub trait Session: Send + Sync + 'static {
         register: &KeyPath,
         write: RegisterWrite,
     ) -> Result<RegisterWriteOutcome, BackendError>;
+
+    /// Returns the condition `if_held` for an exclusive or shared entry of this session, if the
+    /// application's own transactions can check it. Sends no request.
+    fn hold_condition(&self, _held: &HeldEntry) -> Option<HoldCondition> {
+        None
+    }
 
     /// Deletes a register, if it has `version`. An absent register never matches. The request is
     /// safe to repeat.

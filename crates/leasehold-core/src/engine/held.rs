@@ -14,6 +14,7 @@
 //! 6. A guarded write names the *confirmed* mode, which changes only after the service has applied
 //!    the change. So the condition is true from the start of the write, or never.
 
+mod condition;
 mod local_turn;
 pub(crate) mod work;
 
@@ -53,6 +54,7 @@ pub(crate) struct HoldState {
     attempt: AttemptId,
     modes: Mutex<EntryModes>,
     engine: Weak<Engine>,
+    session: Weak<LiveSession>,
     token: FencingToken,
     liveness: Arc<LivenessCell>,
     /// The reason why the hold ended. The first writer wins.
@@ -120,6 +122,7 @@ impl HoldState {
             attempt: own.attempt,
             modes: Mutex::new(EntryModes { confirmed: own.mode, requested: own.mode }),
             engine: Arc::downgrade(engine),
+            session: Arc::downgrade(&own.live),
             token,
             liveness: own.live.liveness().clone(),
             reason: OnceLock::new(),

@@ -7,7 +7,8 @@
 //! (the *mark*) and rejects lower tokens.
 //!
 //! [`Fence`] implements this check. [`FencedRegister`] is an in-memory value protected by a fence.
-//! The sections below cover databases, object stores and HTTP services.
+//! The sections below cover databases, object stores and HTTP services. For data in the lock's own
+//! etcd or ZooKeeper, see [`EtcdCondition`] and [`ZooKeeperCondition`].
 //!
 //! # From first touch
 //!
@@ -62,3 +63,4 @@ pub use fence::{Fence, ParseFenceError, StaleToken};
 pub use register::FencedRegister;
 
 pub use crate::contract::fencing_token::ParseTokenError;
+pub use crate::contract::hold_condition::{EtcdCondition, ZooKeeperCondition};

@@ -121,19 +121,29 @@ pub(crate) fn decode(encoded: &[u8]) -> Option<(AttemptId, Mode, &[u8])> {
 
 /// Returns the conditions that the value of `key` was [encoded](encode) with `attempt`.
 pub(crate) fn has_attempt(key: &[u8], attempt: AttemptId) -> [Compare; 2] {
-    starts_with(key, attempt.to_string(), b' ')
+    value_between(key, bounds(attempt.to_string(), b' '))
 }
 
 /// Returns the conditions that the value of `key` was [encoded](encode) with `attempt` and `mode`.
 pub(crate) fn has_attempt_and_mode(key: &[u8], attempt: AttemptId, mode: Mode) -> [Compare; 2] {
-    starts_with(key, format!("{attempt} {mode}"), b'\n')
+    value_between(key, value_bounds(attempt, mode))
 }
 
-/// Returns the conditions that the value of `key` starts with `text`, followed by `separator` or a
-/// smaller byte. etcd compares values bytewise, and each comparison fails for a missing key.
-fn starts_with(key: &[u8], text: String, separator: u8) -> [Compare; 2] {
-    let end = [text.as_bytes(), &[separator + 1]].concat();
-    [Compare::value(key, CompareOp::Greater, text), Compare::value(key, CompareOp::Less, end)]
+/// Returns the exclusive bounds of the values that were [encoded](encode) with these arguments.
+pub(crate) fn value_bounds(attempt: AttemptId, mode: Mode) -> (String, String) {
+    bounds(format!("{attempt} {mode}"), b'\n')
+}
+
+/// Returns the bounds of the values that start with `text`, followed by `separator` or a smaller
+/// byte. etcd compares values bytewise.
+fn bounds(text: String, separator: u8) -> (String, String) {
+    let end = format!("{text}{}", char::from(separator + 1));
+    (text, end)
+}
+
+/// Each comparison fails for a missing key.
+fn value_between(key: &[u8], (lower, upper): (String, String)) -> [Compare; 2] {
+    [Compare::value(key, CompareOp::Greater, lower), Compare::value(key, CompareOp::Less, upper)]
 }
 
 /// Converts a revision to the contract's type. A stored key always has a positive revision.

@@ -157,7 +157,11 @@ impl EtcdQueue {
 
 /// Returns the entry's key if the attempt belongs to this session. In foreign layouts, ownership is
 /// assumed.
-fn own_entry_key(context: &SessionContext, layout: &Layout, attempt: AttemptId) -> Option<EntryKey> {
+pub(crate) fn own_entry_key(
+    context: &SessionContext,
+    layout: &Layout,
+    attempt: AttemptId,
+) -> Option<EntryKey> {
     if layout.is_foreign() {
         return Some(EntryKey::new(
             layout,

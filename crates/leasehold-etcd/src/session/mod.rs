@@ -26,8 +26,8 @@ use async_trait::async_trait;
 use leasehold_core::backend::read_only::Reader;
 use leasehold_core::backend::replica::{PathCache, WatchPacer};
 use leasehold_core::backend::{
-    BackendError, DeleteOutcome, KeyKind, KeyPath, LivenessCell, LossReason, OwnEntry, Queue, RegisterWrite,
-    RegisterWriteOutcome, Session, SessionTasks, VersionedValue,
+    BackendError, DeleteOutcome, HeldEntry, HoldCondition, KeyKind, KeyPath, LivenessCell, LossReason,
+    OwnEntry, Queue, RegisterWrite, RegisterWriteOutcome, Session, SessionTasks, VersionedValue,
 };
 use tokio::time::timeout;
 
@@ -100,6 +100,10 @@ impl Session for EtcdSession {
 
     fn liveness(&self) -> &Arc<LivenessCell> {
         &self.context.liveness
+    }
+
+    fn hold_condition(&self, held: &HeldEntry) -> Option<HoldCondition> {
+        register::hold_condition(&self.context, held).map(HoldCondition::Etcd)
     }
 
     fn queue(&self, path: &KeyPath) -> Arc<dyn Queue> {

@@ -75,6 +75,8 @@ pub(crate) struct Connection {
     request_timeout: Duration,
     pub(crate) acl: AclPolicy,
     session_id: i64,
+    /// The client's chroot, or an empty text.
+    pub(crate) root: String,
     pub(crate) liveness: Arc<LivenessCell>,
     pub(crate) attempts: AttemptTable,
     pub(crate) watches: Arc<Watches>,
@@ -93,6 +95,7 @@ impl Connection {
         Self {
             states: client.state_watcher(),
             session_id: client.session_id().0,
+            root: client.path().trim_end_matches('/').to_owned(),
             watches: Arc::new(Watches::new(&client)),
             client: Mutex::new(Some(Arc::new(client))),
             closing: CancellationToken::new(),

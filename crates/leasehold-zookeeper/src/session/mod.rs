@@ -12,14 +12,16 @@ use std::time::Duration;
 use async_trait::async_trait;
 use leasehold_core::backend::replica::PathCache;
 use leasehold_core::backend::{
-    BackendError, DeleteOutcome, Finding, KeyKind, KeyPath, LivenessCell, LossReason, Namespace, OwnEntry,
-    Queue, RegisterWrite, RegisterWriteOutcome, Session, VersionedValue,
+    BackendError, DeleteOutcome, Finding, HeldEntry, HoldCondition, KeyKind, KeyPath, LivenessCell,
+    LossReason, Namespace, OwnEntry, Queue, RegisterWrite, RegisterWriteOutcome, Session, VersionedValue,
 };
+use leasehold_core::fencing::ZooKeeperCondition;
 use tokio::sync::watch;
 use zookeeper_client::{Error, MultiReadResult};
 
 use crate::connection::{Connection, Request};
 use crate::queue::ZooKeeperQueue;
+use crate::queue::attempts::CreateStatus;
 use crate::queue::layout::{Directory, parse_node};
 use crate::queue::listing::Children;
 use crate::register::{self, Registers};
@@ -63,6 +65,19 @@ impl Session for ZooKeeperSession {
 
     fn liveness(&self) -> &Arc<LivenessCell> {
         &self.connection.liveness
+    }
+
+    fn hold_condition(&self, held: &HeldEntry) -> Option<HoldCondition> {
+        let CreateStatus::Created { mut name, order } = self.connection.attempts.status(held.attempt)? else {
+            return None;
+        };
+        // The table misses a downgrade if the reply was lost. If the table is ahead instead, no
+        // node ever has the new name.
+        if name.mode != held.mode {
+            (name.mode, name.original_zxid) = (held.mode, Some(order.try_into().ok()?));
+        }
+        let (root, path) = (self.connection.root.clone(), Directory::of(&held.queue).path_of(&name));
+        Some(HoldCondition::ZooKeeper(ZooKeeperCondition { root, path }))
     }
 
     fn queue(&self, path: &KeyPath) -> Arc<dyn Queue> {

@@ -7,6 +7,7 @@
 
 mod byte_sweep;
 mod cut_from_quorum;
+mod own_data;
 mod processes;
 mod recovery;
 mod services;

@@ -64,6 +64,7 @@ impl Held {
             attempt: entry.attempt,
             modes: Mutex::new(*entry.modes.lock()),
             engine: entry.engine.clone(),
+            session: entry.session.clone(),
             token: FencingToken::new(entry.token.epoch(), entry.token.order(), sub_order),
             liveness: entry.liveness.clone(),
             reason: OnceLock::new(),

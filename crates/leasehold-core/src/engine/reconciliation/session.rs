@@ -24,13 +24,14 @@ use super::period;
 use super::refused_logins::RefusedLogins;
 use crate::contract::backend_error::BackendError;
 use crate::contract::contenders::{AttemptId, Mode};
+use crate::contract::hold_condition::HoldCondition;
 use crate::contract::key_path::{KeyKind, KeyPath};
 use crate::contract::queue::{
     EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation, NewEntry, Queue, QueueScope, UpdateEntry,
     UpdateEntryOutcome, VisitContenders, WaitOutcome, WatchTarget, WithdrawOutcome,
 };
 use crate::contract::session::{
-    DeleteOutcome, OwnEntry, RegisterWrite, RegisterWriteOutcome, Session, VersionedValue,
+    DeleteOutcome, HeldEntry, OwnEntry, RegisterWrite, RegisterWriteOutcome, Session, VersionedValue,
 };
 use crate::contract::session_deadline::LivenessCell;
 use crate::engine::window::{Lane, Window};
@@ -115,6 +116,10 @@ impl Session for ReconciledSession {
 
     fn liveness(&self) -> &Arc<LivenessCell> {
         self.inner.liveness()
+    }
+
+    fn hold_condition(&self, held: &HeldEntry) -> Option<HoldCondition> {
+        self.inner.hold_condition(held)
     }
 
     fn queue(&self, path: &KeyPath) -> Arc<dyn Queue> {

@@ -1,0 +1,45 @@
+//! Conditions for the application's own transactions.
+
+/// The comparisons that make an etcd transaction fail once a hold's entry is gone.
+///
+/// [`Held::etcd_condition`](crate::Held::etcd_condition) returns the condition. A transaction needs
+/// all comparisons, because keys are reused and a restore repeats revisions.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct EtcdCondition {
+    /// The whole key of the entry, including the URL's `root`.
+    pub key: String,
+    /// The key's create revision must be equal to this number.
+    pub create_revision: i64,
+    /// The key's value must be greater than the first bound, and less than the second. `None` in
+    /// another client's layout, where no key is reused.
+    pub value_bounds: Option<(String, String)>,
+}
+
+/// The check that makes a ZooKeeper transaction fail once a hold's entry is gone.
+///
+/// [`Held::zookeeper_condition`](crate::Held::zookeeper_condition) returns the condition. Check the
+/// node with the version -1, which needs the right `read` on the node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ZooKeeperCondition {
+    /// The coordinator's chroot, such as `/team`. Empty without a chroot.
+    pub root: String,
+    /// The path of the entry's node, for a client with the same chroot.
+    pub path: String,
+}
+
+impl ZooKeeperCondition {
+    /// Returns the path of the entry's node, for a client without a chroot.
+    pub fn full_path(&self) -> String {
+        format!("{}{}", self.root, self.path)
+    }
+}
+
+/// The result of [`Session::hold_condition`](crate::backend::Session::hold_condition).
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum HoldCondition {
+    /// A condition for etcd.
+    Etcd(EtcdCondition),
+    /// A condition for ZooKeeper.
+    ZooKeeper(ZooKeeperCondition),
+}

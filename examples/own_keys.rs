@@ -1,0 +1,30 @@
+//! etcd refuses a former holder's transaction on the application's own keys.
+
+use etcd_client::{Client, Compare, CompareOp, Txn, TxnOp};
+use leasehold::fencing::EtcdCondition;
+
+fn if_held(EtcdCondition { key, create_revision, value_bounds }: &EtcdCondition) -> Vec<Compare> {
+    let mut all = vec![Compare::create_revision(key.as_str(), CompareOp::Equal, *create_revision)];
+    if let Some((lower, upper)) = value_bounds {
+        all.push(Compare::value(key.as_str(), CompareOp::Greater, lower.as_str()));
+        all.push(Compare::value(key.as_str(), CompareOp::Less, upper.as_str()));
+    }
+    all
+}
+
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    let host = std::env::args().nth(1).unwrap_or("127.0.0.1:2379".into());
+    let mut client = Client::connect([&host], None).await?;
+    let coordinator = leasehold::connect(&format!("etcd://{host}")).await?;
+
+    let guard = coordinator.mutex("routes").lock().await?;
+    let condition = guard.etcd_condition()?;
+    let put = |value| Txn::new().when(if_held(&condition)).and_then([TxnOp::put("routes", value, None)]);
+    println!("the holder writes: {}", client.txn(put("fresh")).await?.succeeded());
+
+    // A pause longer than the TTL has the same effect.
+    guard.release().await?;
+    println!("the former holder writes: {}", client.txn(put("stale")).await?.succeeded());
+    Ok(())
+}
