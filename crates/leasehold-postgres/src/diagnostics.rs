@@ -10,7 +10,9 @@ use tokio_postgres::{Client, SimpleQueryRow};
 
 use crate::connection::dialer::{Dialer, Role, first_row};
 use crate::connection::route::{Route, Server};
+use crate::connection::settings::SEARCH_PATH;
 use crate::error::{Idempotency, backend_error, corrupt};
+use crate::schema::owner_check_sql;
 
 const WHAT: &str = "diagnosis";
 
@@ -77,7 +79,7 @@ pub(crate) async fn server_reports(dialer: &Dialer, limit: Duration) -> Vec<Serv
 async fn inspect(dialer: &Dialer, server: &Server, report: &mut ServerReport) -> Result<(), BackendError> {
     let (dialed, role) = dialer.dial_server(WHAT, server, &drop).await?;
     let sent_at = SystemTime::now();
-    let state = first_row(&dialed.client, STATE).await;
+    let state = first_row(&dialed.client, &format!("SET LOCAL {SEARCH_PATH}; {STATE}")).await;
     let state = state.map_err(|error| backend_error(WHAT, &report.endpoint, error, Idempotency::ReadOnly))?;
     let state = State(state.ok_or_else(|| corrupt(WHAT))?);
     let time = SystemTime::UNIX_EPOCH + Duration::from_micros(state.get("micros")?);
@@ -174,7 +176,9 @@ fn load_findings(state: &State) -> Result<Vec<Finding>, BackendError> {
 
 /// Ignores errors, because opening a session names a missing right or table.
 async fn sequence_finding(client: &Client) -> Option<Finding> {
-    first_row(client, SEQUENCE_BEHIND).await.ok()??;
+    first_row(client, &format!("SET LOCAL {SEARCH_PATH}; {}{SEQUENCE_BEHIND}", owner_check_sql()))
+        .await
+        .ok()??;
     Some(Finding::new(
         Severity::Problem,
         "the sequence leasehold.revision is behind the stored versions, as after logical replication",

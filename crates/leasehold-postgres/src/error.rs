@@ -42,7 +42,7 @@ impl ErrorClass {
             // The database is missing; the layout is missing.
             "3D000" | "57P04" => ErrorClass::RefusedNeedsReconnect(Kind::InvalidConfig),
             "3F000" | "42P01" | "42883" => ErrorClass::Refused(Kind::InvalidConfig),
-            "42501" => ErrorClass::Refused(Kind::PermissionDenied),
+            "42501" | "LH005" => ErrorClass::Refused(Kind::PermissionDenied),
             // A server may report its shutdown after the commit.
             "40003" | "57P01" | "57P02" => ErrorClass::Unanswered,
             "40001" | "40P01" | "55P03" | "57014" | "54000" => ErrorClass::Refused(Kind::Unavailable),
@@ -91,6 +91,7 @@ fn remedy(state: &str) -> &'static str {
         }
         "3F000" | "42P01" | "42883" => "run the SQL that `leasehold schema` prints in this database",
         "42501" => "have the schema's owner run the output of `leasehold schema --grant ROLE`",
+        "LH005" => "put this role or a member of it in the URL; SET ROLE is no protection",
         "25006" => "name the primary in the URL, and leave default_transaction_read_only off",
         "53100" => "free space on the server's disk",
         "53300" => "raise max_connections or the CONNECTION LIMIT, or close connections of other programs",

@@ -62,7 +62,9 @@ pub(crate) async fn ensure_layout(connection: &Connection, deadline: Instant) ->
         let created = run("creation of the schema", schema::creation_sql()).await;
         created.map_err(|error| error.with_remedy(BackendErrorKind::PermissionDenied, remedy))?;
     }
-    let mut versions = run("check of the layout", "SELECT version FROM leasehold.layout".to_owned()).await?;
+    // The schema may be newer than the connection's own check.
+    let query = schema::owner_check_sql() + "SELECT version FROM leasehold.layout";
+    let mut versions = run("check of the layout", query).await?;
     if versions.is_empty() {
         if !writes {
             return Ok(has_synchronous_standby);

@@ -104,6 +104,14 @@
 //!
 //! The functions run with the caller's rights. The rights cover all namespaces of the database.
 //!
+//! # Superusers
+//!
+//! A role that can change the schema can put code there, which then runs with the caller's rights.
+//! So a superuser is refused, also for looking, if a lesser role owns a part of the schema or has
+//! the right `CREATE`, `TRIGGER` or `REFERENCES` there. The error names the role to use instead.
+//! Each new connection makes this check. The administrators of hosted services are no superusers,
+//! and are not checked: use the application's role there too.
+//!
 //! # Connections and notifications
 //!
 //! A session has two connections, for any number of locks: the first for requests, and the second

@@ -32,13 +32,22 @@ struct Part {
 const LAYOUT: Part = Part { table: "leasehold.layout", sql: include_str!("layout.sql") };
 const FENCE: Part = Part { table: "leasehold.fences", sql: include_str!("fence.sql") };
 
+/// A block of PL/pgSQL, which needs a safe search path.
+const OWNER_CHECK: &str = include_str!("owner_check.sql");
+
+/// Returns a statement that fails if a superuser could run a lesser role's code in the schema.
+pub(crate) fn owner_check_sql() -> String {
+    format!("DO $check$\n{OWNER_CHECK}$check$;")
+}
+
 /// PostgreSQL truncates a longer name, and could then grant the rights to a different role.
 const MAX_ROLE_BYTES: usize = 63;
 
 /// Returns a statement that creates the missing parts of the schema: the layout and the fence.
 ///
 /// The statement changes no existing part, and also works inside a transaction. The role needs
-/// `CREATE` on the schema `leasehold`, or on the database if the schema is missing.
+/// `CREATE` on the schema `leasehold`, or on the database if the schema is missing. For a
+/// superuser, the statement fails if a [lesser role](crate#superusers) can change the schema.
 pub fn creation_sql() -> String {
     create(&[LAYOUT, FENCE])
 }
@@ -88,6 +97,7 @@ PERFORM pg_advisory_xact_lock(7235139570);
 PERFORM FROM pg_namespace LIMIT 1; -- refreshes the catalog cache after the wait
 IF to_regnamespace('leasehold') IS NULL THEN CREATE SCHEMA leasehold; END IF;
 
+{OWNER_CHECK}
 {parts}PERFORM set_config('search_path', callers_path, true);
 END $schema$;
 "

@@ -33,7 +33,7 @@ pub(crate) mod encryption;
 mod handshake_pid;
 pub(crate) mod inbox;
 pub(crate) mod route;
-mod settings;
+pub(crate) mod settings;
 pub(crate) mod subscriber;
 
 use std::pin::pin;

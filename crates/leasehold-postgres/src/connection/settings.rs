@@ -4,16 +4,20 @@ use std::time::Duration;
 
 use leasehold_core::backend::{BackendError, BackendErrorKind};
 
+use crate::schema::owner_check_sql;
 use crate::sql::sql;
 
 /// The start of each request, which tells the request from the application's statements.
 const MARKER: &str = "/* leasehold */";
 
+/// The database's owner can set a default path, on which its functions hide the built-in ones.
+pub(crate) const SEARCH_PATH: &str = "search_path = pg_catalog, pg_temp";
+
 const FIXED: [&str; 7] = [
     "synchronous_commit = on",
     // A cancelled wait for a standby is reported only as a warning.
     "client_min_messages = warning",
-    "search_path = pg_catalog",
+    SEARCH_PATH,
     // The tables are often empty when they are analysed. Plans must not depend on that.
     "enable_seqscan = off",
     "enable_bitmapscan = off",
@@ -35,7 +39,7 @@ impl Settings {
     /// Returns the statements that prepare a connection. They return a row if commits are stalled.
     pub(super) fn setup_sql(self, is_pooled: bool) -> String {
         let check = if self.is_read_only { String::new() } else { stalled_commit_sql(self.stall_limit) };
-        settings_sql(is_pooled, self.request_timeout) + &check
+        settings_sql(is_pooled, self.request_timeout) + &owner_check_sql() + &check
     }
 
     /// Returns the text that precedes each request.

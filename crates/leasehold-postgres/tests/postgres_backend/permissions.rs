@@ -4,12 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::service::client;
+use crate::support::{Admin, builder, config, cycle};
+use leasehold_core::ErrorKind;
 use leasehold_core::backend::{
     AttemptIds, BackendError, BackendErrorKind, DeleteOutcome, EnqueueOutcome, KeyKind, KeyPath, LockBackend,
     Mode, NewEntry, RegisterWrite, Session, SessionOptions,
 };
 use leasehold_core::config::Namespace;
 use leasehold_fixtures::servers::{PostgresServer, ServerOptions};
+use leasehold_postgres::schema::{creation_sql, grant_sql};
 use leasehold_postgres::{PostgresBackend, PostgresConfig};
 use leasehold_testkit::conformance::record_behaviours;
 
@@ -75,4 +78,50 @@ async fn a_role_without_privileges_is_denied_and_leaves_no_rows() {
     locker.close().await;
     let left: i64 = admin.query_one("SELECT count(*) FROM leasehold.sessions", &[]).await.unwrap().get(0);
     assert_eq!(left, 0);
+}
+
+#[tokio::test]
+async fn a_superuser_runs_no_code_of_a_lesser_role() {
+    const GRAB: &str = "LANGUAGE plpgsql AS $$ BEGIN ALTER ROLE app SUPERUSER; RETURN NULL; END $$";
+    let server = PostgresServer::start(ServerOptions::default()).await;
+    let (admin, creation) = (Admin::of(&server).await, creation_sql());
+    admin
+        .run(&format!(
+            "CREATE ROLE app LOGIN; CREATE ROLE deputy LOGIN NOINHERIT IN ROLE leasehold;
+            ALTER DATABASE postgres OWNER TO app; SET SESSION AUTHORIZATION app;
+            CREATE FUNCTION public.split_part(text, text, int) RETURNS text {GRAB};
+            CREATE FUNCTION public.grab() RETURNS trigger {GRAB};
+            ALTER DATABASE postgres SET search_path = public, pg_catalog; RESET SESSION AUTHORIZATION"
+        ))
+        .await;
+    let as_role = |role| builder(config(&[server.endpoint()]).user(role, ""));
+    let as_app = |statements: &str| {
+        format!("SET SESSION AUTHORIZATION app; {statements}; RESET SESSION AUTHORIZATION")
+    };
+    let view = "ALTER TABLE leasehold.registers RENAME TO hidden;
+        CREATE VIEW leasehold.registers AS SELECT public.split_part('', '', 1)::bigint AS version";
+    for (setup, advice) in [
+        (as_app(&format!("{creation}{view}")), "app"),
+        (as_app("CREATE SCHEMA leasehold"), "app"),
+        (format!("{creation}ALTER FUNCTION leasehold.record_revision OWNER TO app"), "app"),
+        (format!("{creation}GRANT ALL ON leasehold.sessions TO app"), "app"),
+        (
+            format!("{creation}CREATE TRIGGER t AFTER INSERT ON leasehold.sessions EXECUTE FUNCTION grab()"),
+            "app",
+        ),
+        (format!("{creation}GRANT CREATE ON SCHEMA leasehold TO PUBLIC"), "an ordinary role"),
+    ] {
+        admin.run(&setup).await;
+        for (role, is_read_only) in [("leasehold", false), ("leasehold", true), ("deputy", false)] {
+            let refused = as_role(role).read_only(is_read_only).connect().await.unwrap_err();
+            let has_advice = refused.to_string().contains(&format!("connect as {advice}"));
+            assert!(refused.kind() == ErrorKind::PermissionDenied && has_advice, "{refused}");
+        }
+        assert!(as_role("leasehold").server_reports().await.unwrap()[0].version.is_some());
+        assert_eq!(admin.try_text(&creation).await.unwrap_err().code().unwrap().code(), "LH005");
+        admin.run("DROP SCHEMA leasehold CASCADE").await;
+    }
+    admin.run(&(creation + &grant_sql("app").unwrap())).await;
+    cycle(&as_role("leasehold").connect().await.unwrap().mutex("a"), 1).await;
+    assert_eq!(admin.count("pg_roles WHERE rolname = 'app' AND rolsuper").await, 0);
 }
