@@ -2,9 +2,11 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use futures_util::TryFutureExt;
 use leasehold_core::backend::{
     BackendError, Capabilities, LockBackend, ServerReport, Session, SessionOptions, read_only, store,
 };
@@ -41,6 +43,8 @@ const FORMAT: u32 = 2;
 #[derive(Clone)]
 pub struct PostgresBackend {
     dialer: Arc<Dialer>,
+    /// `true` if the last session found a server that can lose commits in a crash.
+    loses_commits: Arc<AtomicBool>,
 }
 
 impl PostgresBackend {
@@ -50,7 +54,7 @@ impl PostgresBackend {
     /// [`InvalidConfig`](leasehold_core::backend::BackendErrorKind::InvalidConfig) if a host is
     /// malformed or none is given, or if a certificate or key is unusable.
     pub fn new(config: PostgresConfig) -> Result<Self, BackendError> {
-        Ok(Self { dialer: Arc::new(Dialer::new(config)?) })
+        Ok(Self { dialer: Arc::new(Dialer::new(config)?), loses_commits: Arc::default() })
     }
 }
 
@@ -74,7 +78,8 @@ impl LockBackend for PostgresBackend {
     /// The deadline is not safe: sessions expire by a clock that can jump.
     fn capabilities(&self) -> Capabilities {
         let mut capabilities = Capabilities::full(MIN_TTL, MAX_VALUE_BYTES);
-        capabilities.durable_tokens = self.dialer.config().has_synchronous_replicas();
+        capabilities.durable_tokens =
+            self.dialer.config().has_synchronous_replicas() && !self.loses_commits.load(Ordering::Relaxed);
         capabilities.safe_deadline = false;
         capabilities
     }
@@ -88,7 +93,11 @@ impl LockBackend for PostgresBackend {
     }
 
     async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
-        let connect = |session| PostgresStore::connect(self.dialer.clone(), &options, session);
+        let connect = |session| {
+            PostgresStore::connect(self.dialer.clone(), &options, session).inspect_ok(|(store, _)| {
+                self.loses_commits.store(store.durability.crash_warning.is_some(), Ordering::Relaxed);
+            })
+        };
         store::open_session(self, &options, FORMAT, connect).await
     }
 }

@@ -94,8 +94,8 @@ impl PostgresConfig {
 
     /// Declares that every promotable standby confirms each commit (`synchronous_standby_names`).
     ///
-    /// If `true`, tokens are reported as durable, and a server without synchronous standbys is
-    /// rejected.
+    /// If `true`, a server without synchronous standbys is rejected. Tokens are then reported as
+    /// durable, unless `fsync` or `full_page_writes` is off.
     pub fn synchronous_replicas(mut self, promised: bool) -> Self {
         self.synchronous_replicas = promised;
         self

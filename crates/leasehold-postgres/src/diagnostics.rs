@@ -12,6 +12,7 @@ use crate::connection::dialer::{Dialer, Role, first_row};
 use crate::connection::route::{Route, Server};
 use crate::connection::settings::SEARCH_PATH;
 use crate::error::{Idempotency, backend_error, corrupt};
+use crate::layout::crash_warning;
 use crate::schema::owner_check_sql;
 
 const WHAT: &str = "diagnosis";
@@ -121,14 +122,7 @@ impl State {
 }
 
 fn durability_findings(state: &State, is_promised: bool) -> Result<Vec<Finding>, BackendError> {
-    let mut findings = Vec::new();
-    for setting in ["fsync", "full_page_writes"] {
-        if state.get::<String>(setting)? != "on" {
-            let what =
-                format!("{setting} is off: a crash can lose locks and tokens, so sessions are refused");
-            findings.push(Finding::new(Severity::Problem, what, format!("set {setting} = on")));
-        }
-    }
+    let mut findings = Vec::from_iter(crash_warning(&state.0));
     let waits = !state.get::<String>("synchronous_standby_names")?.is_empty();
     let standbys: u32 = state.get("standbys")?;
     let asynchronous = if waits { state.get("asynchronous_standbys")? } else { standbys };

@@ -1,7 +1,8 @@
 //! Checks the server's settings and layout, and creates a missing schema.
 
-use leasehold_core::backend::{BackendError, BackendErrorKind};
+use leasehold_core::backend::{BackendError, BackendErrorKind, Finding, Severity};
 use tokio::time::Instant;
+use tokio_postgres::SimpleQueryRow;
 
 use crate::connection::{Call, Connection};
 use crate::error::{corrupt, invalid_config};
@@ -11,15 +12,39 @@ use crate::schema;
 const VERSION: &str = "5";
 
 /// Reads the catalogs directly, which needs no right on the schema.
-const SERVER_QUERY: &str = "SELECT current_setting('fsync'), current_setting('full_page_writes'),
+const SERVER_QUERY: &str = "SELECT current_setting('fsync') AS fsync,
+    current_setting('full_page_writes') AS full_page_writes,
     current_setting('synchronous_standby_names'),
     EXISTS (SELECT FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
         WHERE nspname = 'leasehold' AND relname = 'layout'),
     (SELECT min(pubname::text) FROM pg_publication WHERE puballtables)";
 
-/// Rejects a server that cannot give the guarantees, and creates a missing schema. Returns `true`
-/// if commits wait for a synchronous standby. A read-only connection checks only the layout.
-pub(crate) async fn ensure_layout(connection: &Connection, deadline: Instant) -> Result<bool, BackendError> {
+/// The safety of a server's commits.
+pub(crate) struct Durability {
+    pub(crate) has_synchronous_standby: bool,
+    pub(crate) crash_warning: Option<Finding>,
+}
+
+/// Returns a warning if a crash can lose commits. `row` has the settings as named columns.
+pub(crate) fn crash_warning(row: &SimpleQueryRow) -> Option<Finding> {
+    let mut off = vec!["fsync", "full_page_writes"];
+    off.retain(|setting| !matches!(row.try_get(*setting), Ok(Some("on"))));
+    let off = Some(off.join(" and ")).filter(|off| !off.is_empty())?;
+    Some(Finding::new(
+        Severity::Warning,
+        format!(
+            "with {off} off, a crash of the server's machine can give a lock two holders, and repeat tokens"
+        ),
+        format!("turn {off} on, unless the storage protects commits by itself or the data is for tests"),
+    ))
+}
+
+/// Rejects a server without the declared standbys, and creates a missing schema. A read-only
+/// connection checks only the layout.
+pub(crate) async fn ensure_layout(
+    connection: &Connection,
+    deadline: Instant,
+) -> Result<Durability, BackendError> {
     const WHAT: &str = "check of the server";
     let (config, endpoint) =
         (connection.destination.dialer.config(), connection.destination.dialer.endpoint());
@@ -27,19 +52,13 @@ pub(crate) async fn ensure_layout(connection: &Connection, deadline: Instant) ->
     let run =
         async |what, statements: String| connection.run_until(deadline, &Call::read(what, statements)).await;
     let server = run(WHAT, SERVER_QUERY.to_owned()).await?.pop().ok_or_else(|| corrupt(WHAT))?;
-    for (at, setting) in ["fsync", "full_page_writes"].into_iter().enumerate() {
-        if writes && server.get(at) != Some("on") {
-            let problem =
-                format!("PostgreSQL at {endpoint} can lose committed data in a crash: {setting} is not on");
-            return Err(invalid_config(problem));
-        }
-    }
     let has_synchronous_standby = server.get(2) != Some("");
     if writes && config.has_synchronous_replicas() && !has_synchronous_standby {
         let problem =
             format!("PostgreSQL at {endpoint} waits for no replica: synchronous_standby_names is empty");
         return Err(invalid_config(problem));
     }
+    let durability = Durability { has_synchronous_standby, crash_warning: crash_warning(&server) };
     if server.get(3) != Some("t") {
         let missing = |reason: &str, remedy: &str| {
             invalid_config(format!("PostgreSQL at {endpoint} has no tables of leasehold{reason}"))
@@ -67,14 +86,14 @@ pub(crate) async fn ensure_layout(connection: &Connection, deadline: Instant) ->
     let mut versions = run("check of the layout", query).await?;
     if versions.is_empty() {
         if !writes {
-            return Ok(has_synchronous_standby);
+            return Ok(durability);
         }
         let insert = "INSERT INTO leasehold.layout DEFAULT VALUES RETURNING version";
         versions = run("completion of the layout", insert.to_owned()).await?;
     }
     let version = versions.first().and_then(|row| row.get(0)).unwrap_or("none");
     if version == VERSION {
-        return Ok(has_synchronous_standby);
+        return Ok(durability);
     }
     let message =
         format!("PostgreSQL at {endpoint} has layout version {version}, but this client knows {VERSION}");

@@ -71,7 +71,7 @@
 //!
 //! # Guarantees and limits
 //!
-//! Four events can give a lock two holders:
+//! Five events can give a lock two holders:
 //!
 //! * **A failover to an asynchronous standby.** The standby may lack the newest sessions, entries
 //!   and tokens. Promote only [synchronous standbys](#synchronous-standbys), or raise the
@@ -81,11 +81,13 @@
 //!   URL with two primaries, but only if the second answers within 1.5 seconds.
 //! * **A clock jump.** Sessions expire by the server's wall clock. A forward jump can end a session
 //!   before the holder's own deadline. Slew the server's clock and never step it.
+//! * **A crash of the server's machine, with `fsync` or `full_page_writes` off.** Sessions warn of
+//!   these settings. Some storage is safe without them: Neon's, and ZFS for `full_page_writes`.
 //!
-//! A crash loses no grant and no token: both are durable before the holder sees them. So the
-//! backend rejects a server with `fsync` or `full_page_writes` off. A session's own release may
-//! commit asynchronously. A crash or a failover can bring the released entry back, which delays
-//! waiters but grants nothing. The session then removes the entry again, or expires.
+//! Any other crash loses no grant and no token: both are durable before the holder sees them. A
+//! session's own release may commit asynchronously. A crash or a failover can bring the released
+//! entry back, which delays waiters but grants nothing. The session then removes the entry again,
+//! or expires.
 //!
 //! To protect data from a former holder, use the [fence](leasehold_core::fencing#in-postgresql).
 //!

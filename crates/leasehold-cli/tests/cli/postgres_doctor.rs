@@ -35,13 +35,16 @@ async fn a_healthy_server_has_no_finding() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn settings_that_lose_commits_are_problems() {
+async fn settings_that_lose_commits_cause_one_warning() {
     let options = ServerOptions::default().arg("--fsync=off").arg("--full_page_writes=off");
     let server = PostgresServer::start(options).await;
-    let (findings, _) = run_doctor(&(server.url("doctor") + "&synchronous_replicas=true"), &[]).await;
-    for words in ["fsync is off", "full_page_writes is off", "waits for no standby"] {
-        assert_eq!(count(&findings, "server", "problem", words), 1, "{findings:?}");
+    let (url, words) = (server.url("doctor"), "with fsync and full_page_writes off");
+    for arguments in [&LOCK[..], &["doctor"]] {
+        let ended = output(&url, arguments).await;
+        let printed = text(&ended.stdout) + &text(&ended.stderr);
+        assert!(ended.status.success() && printed.matches(words).count() == 1, "{ended:?}");
     }
+    assert_eq!(found(&(url + "&synchronous_replicas=true"), "problem", "waits for no standby").await, 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]

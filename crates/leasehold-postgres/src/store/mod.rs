@@ -33,7 +33,7 @@ use leasehold_core::backend::store::{
 };
 use leasehold_core::backend::sync::Mutex;
 use leasehold_core::backend::{
-    AttemptId, BackendError, BackendErrorKind, Contenders, DeleteOutcome, EnqueueStatus, Entry,
+    AttemptId, BackendError, BackendErrorKind, Contenders, DeleteOutcome, EnqueueStatus, Entry, Finding,
     GrantConfirmation, KeyKind, KeyPath, Mode, NewEntry, OwnEntry, RegisterWrite, RegisterWriteOutcome,
     SessionOptions, UpdateEntry, VersionedValue, random_id,
 };
@@ -45,7 +45,7 @@ use crate::connection::dialer::Dialer;
 use crate::connection::inbox::{RELOAD, owner_channel, watch_channel};
 use crate::connection::subscriber::{PostgresSubscriber, parse_event};
 use crate::connection::{Call, Connection, Destination};
-use crate::layout::ensure_layout;
+use crate::layout::{Durability, ensure_layout};
 use crate::reply::{self, Reply};
 use crate::sql::sql;
 
@@ -62,7 +62,7 @@ pub(crate) struct PostgresStore {
     renewals: Arc<Connection>,
     batcher: Batcher,
     subscriptions: Subscriptions<String>,
-    has_synchronous_standby: bool,
+    pub(crate) durability: Durability,
     /// The attempts that need no confirmation, until their grant or withdrawal.
     placed_first: Mutex<HashSet<AttemptId>>,
     failed_sweeps: Mutex<HashMap<KeyPath, Instant>>,
@@ -84,7 +84,7 @@ impl PostgresStore {
             true => requests.clone(),
             false => Arc::new(Connection::new(destination.clone())),
         };
-        let (has_synchronous_standby, _) =
+        let (durability, _) =
             tokio::try_join!(ensure_layout(&requests, deadline), renewals.server(deadline, WHAT))?;
         let limit = RIVAL_TIMEOUT.min(deadline.saturating_duration_since(Instant::now()) / 3);
         destination
@@ -105,7 +105,7 @@ impl PostgresStore {
             renewals,
             batcher,
             subscriptions,
-            has_synchronous_standby,
+            durability,
             placed_first: Mutex::default(),
             failed_sweeps: Mutex::default(),
         };
@@ -198,6 +198,10 @@ impl Store for PostgresStore {
         self.requests.destination.reconnected.notified().await;
     }
 
+    fn warnings(&self) -> Vec<Finding> {
+        Vec::from_iter(self.durability.crash_warning.clone())
+    }
+
     fn needs_polling(&self) -> bool {
         // Without a connection, the watches end.
         self.renewals.current_server().is_some_and(|server| server.is_pooled)
@@ -229,7 +233,9 @@ impl Store for PostgresStore {
                             contenders.set_revision(order);
                             contenders
                         });
-                    if self.has_synchronous_standby && contenders.as_ref().is_some_and(|all| all.len() == 1) {
+                    if self.durability.has_synchronous_standby
+                        && contenders.as_ref().is_some_and(|all| all.len() == 1)
+                    {
                         self.placed_first.lock().insert(*attempt);
                     }
                     EnqueueReply::Placed { order, version: order, len, contenders }
@@ -349,7 +355,7 @@ impl Store for PostgresStore {
     }
 
     fn confirm_grant<'a>(&'a self, queue: &'a KeyPath, attempt: AttemptId) -> Option<GrantConfirmation<'a>> {
-        if !self.has_synchronous_standby || self.placed_first.lock().remove(&attempt) {
+        if !self.durability.has_synchronous_standby || self.placed_first.lock().remove(&attempt) {
             return None;
         }
         let statement =

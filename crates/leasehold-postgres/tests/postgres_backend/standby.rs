@@ -164,3 +164,17 @@ async fn a_claim_waits_for_the_standby_despite_local_commits() {
         () = admin.until_count(WAITING, 1) => {}
     }
 }
+
+#[tokio::test]
+async fn tokens_are_not_reported_as_durable_without_fsync() {
+    let (primary, _standby) = synchronous_pair().await;
+    let is_durable = async || {
+        let node = builder(config(&[primary.endpoint()]).synchronous_replicas(true)).connect().await.unwrap();
+        node.capabilities().durable_tokens
+    };
+    assert!(is_durable().await);
+    let admin = Admin::of(&primary).await;
+    admin.run("ALTER SYSTEM SET fsync = off").await;
+    admin.run("SELECT pg_reload_conf()").await;
+    until(async || !is_durable().await).await;
+}

@@ -90,8 +90,8 @@ async fn run_checks(
         Err(error) => return report_failure(Step::Reach.failed(error), findings),
     };
     let (status, took) = (coordinator.status().borrow(), rounded(begun.elapsed()));
-    if let Err(error) = servers {
-        let (cause, remedy) = cause_and_remedy(&error, Step::Open);
+    if let Err(error) = &servers {
+        let (cause, remedy) = cause_and_remedy(error, Step::Open);
         let what = format!("cannot read the server reports: {cause}");
         findings.report("servers", &Finding::new(Severity::Note, what, remedy))?;
     }
@@ -101,7 +101,9 @@ async fn run_checks(
     )?;
     report_capabilities(&coordinator, findings)?;
     report_ttl(&coordinator, findings)?;
-    status.warnings.iter().try_for_each(|warning| findings.report("setup", warning))?;
+    let is_new =
+        |warning: &&Finding| !servers.iter().flatten().any(|server| server.findings.contains(warning));
+    status.warnings.iter().filter(is_new).try_for_each(|warning| findings.report("setup", warning))?;
 
     let trial =
         Trial::new(coordinator, connection.parsed_url()?.request_timeout().unwrap_or(DEFAULT_TIMEOUT));

@@ -31,6 +31,7 @@ use crate::contract::backend_error::BackendError;
 use crate::contract::contenders::{AttemptId, Mode};
 use crate::contract::key_path::{KeyKind, KeyPath};
 use crate::contract::queue::{EnqueueStatus, Entry, GrantConfirmation, NewEntry, UpdateEntry};
+use crate::contract::server_report::Finding;
 use crate::contract::session::{
     DeleteOutcome, OwnEntry, RegisterWrite, RegisterWriteOutcome, VersionedValue,
 };
@@ -73,6 +74,11 @@ pub trait Store: Send + Sync + 'static {
 
     /// Waits for a reconnection since the previous wait ended. Only a single task calls this.
     fn wait_reconnected(&self) -> impl Future<Output = ()> + Send;
+
+    /// Returns the risks in the setup that the store has found while connecting.
+    fn warnings(&self) -> Vec<Finding> {
+        Vec::new()
+    }
 
     /// Returns `true` if the watches [omit changes](super::replica::ReplicaSource::needs_polling).
     fn needs_polling(&self) -> bool {

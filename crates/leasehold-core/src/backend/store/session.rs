@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::queue::StoreQueue;
@@ -29,6 +29,7 @@ use crate::contract::key_path::{KeyKind, KeyPath, Namespace};
 use crate::contract::queue::Queue;
 use crate::contract::register_scan::scan_registers;
 use crate::contract::renewal::{Renewal, keep_renewed, renewal_timeout};
+use crate::contract::server_report::Finding;
 use crate::contract::session::{
     DeleteOutcome, OwnEntry, RegisterWrite, RegisterWriteOutcome, Session, VersionedValue,
 };
@@ -184,6 +185,10 @@ impl<S: Store> Session for StoreSession<S> {
 
     fn ttl(&self) -> Duration {
         self.ttl
+    }
+
+    fn warnings(&self) -> Option<watch::Receiver<Vec<Finding>>> {
+        Some(watch::channel(self.state.store.warnings()).1)
     }
 
     fn liveness(&self) -> &Arc<LivenessCell> {
