@@ -32,6 +32,9 @@
 -- Orders, versions and revisions. Cached numbers could be older than another connection's.
 CREATE SEQUENCE leasehold.revision AS bigint CACHE 1;
 
+-- A schema that is created again must not repeat tokens. No server draws a number per microsecond.
+SELECT setval('leasehold.revision', (date_part('epoch', clock_timestamp()) * 1e6)::bigint);
+
 -- A client rejects an unknown version. `reached` is a value that the sequence has had. Logical
 -- replication copies the row, but not the sequence. A subscriber may have a row of its own, so the
 -- key differs between installations. The defaults restore the row after a dump without data.
@@ -41,7 +44,6 @@ CREATE TABLE leasehold.layout (
     installed timestamptz PRIMARY KEY DEFAULT clock_timestamp()
 );
 
--- Until a sequence is first used, its last value is the next number.
 INSERT INTO leasehold.layout DEFAULT VALUES;
 
 -- `expires_at` is NULL once the session has ended. The column has no index, so a renewal changes

@@ -104,6 +104,9 @@
 //! `?create_schema=false` in the URL turns the automatic creation off. If a session has created the
 //! schema, its role owns the schema, and must run the grants for further roles.
 //!
+//! Do not let a short-lived login create the schema: `DROP OWNED` would drop the records of
+//! completed jobs. Tokens still rise, because a new schema starts them at the server's clock.
+//!
 //! The functions run with the caller's rights. The rights cover all namespaces of the database.
 //!
 //! # Superusers

@@ -142,3 +142,43 @@ async fn commands_without_a_lock_of_the_user_create_nothing() {
     install(&server, &[], "").await;
     assert_eq!(status(&plain, &["ls"]).await, Some(0));
 }
+
+async fn token(url: &str) -> String {
+    let ended = output(url, &["run", "a", "--", "printenv", "LEASEHOLD_TOKEN"]).await;
+    assert!(ended.status.success(), "{ended:?}");
+    text(&ended.stdout)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tokens_rise_although_the_schema_is_created_again() {
+    let server = PostgresServer::start(ServerOptions::default()).await;
+    let before = token(&server.url("cli")).await;
+    query(&server, "DROP SCHEMA leasehold CASCADE").await;
+    assert!(token(&server.url("cli")).await > before);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_guides_restore_keeps_jobs_out_and_loses_no_record() {
+    let server = PostgresServer::start(ServerOptions::default()).await;
+    query(&server, "CREATE ROLE app LOGIN; ALTER DATABASE postgres OWNER TO app").await;
+    let (old, endpoint) = (url(&server, "app"), server.endpoint());
+    let new = old.replace("/postgres/", "/restored/");
+    let (host, port) = endpoint.split_once(':').unwrap();
+    let run = async |line: &str| {
+        let mut shell = Command::new("sh");
+        shell.envs([("PGHOST", host), ("PGPORT", port), ("PGUSER", "leasehold"), ("PGDATABASE", "postgres")]);
+        let ended = shell.args(["-c", line]).current_dir(server.dir()).output().await.unwrap();
+        assert!(ended.status.success(), "{line}: {ended:?}");
+    };
+    assert_eq!(status(&old, &["once", "billing", "--", "true"]).await, Some(0));
+    run("pg_dump --format=custom --file=shop.dump").await;
+    let before = token(&old).await;
+    let guide = include_str!("../../../leasehold/src/guide/migrating.md").lines();
+    for line in guide.skip_while(|line| !line.contains("CREATE DATABASE")).take_while(|line| *line != "```") {
+        let early = format!("postgres://app@{endpoint}/restored?connect_timeout=1");
+        assert_ne!(status(&early, &["run", "a", "--", "true"]).await, Some(0), "before {line}");
+        run(line).await;
+    }
+    assert!(token(&new).await > before);
+    assert_eq!(status(&new, &["once", "billing", "--", "false"]).await, Some(0));
+}
