@@ -13,5 +13,9 @@ CALL leasehold.claim(:'name', :'token');
 BEGIN;
 SELECT leasehold.fence(:'name', :'token');
 CREATE TABLE IF NOT EXISTS invoices (number int);
+-- Without the trigger, a write outside the fence's transaction would pass. A migration is the usual
+-- place for it. OR REPLACE needs PostgreSQL 14.
+CREATE OR REPLACE TRIGGER fenced BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON invoices
+    FOR EACH STATEMENT EXECUTE FUNCTION leasehold.require_fence(:'name');
 INSERT INTO invoices SELECT coalesce(max(number), 0) + 1 FROM invoices;
 COMMIT;

@@ -13,6 +13,10 @@ use sqlx::{PgPool, query, query_scalar};
 
 const NAME: &str = "invoices";
 
+/// Rejects a write outside the fence's transaction. `OR REPLACE` needs PostgreSQL 14.
+const TRIGGER: &str = "CREATE OR REPLACE TRIGGER fenced BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE
+    ON invoices FOR EACH STATEMENT EXECUTE FUNCTION leasehold.require_fence('invoices')";
+
 async fn claim(pool: &PgPool, token: FencingToken) -> sqlx::Result<()> {
     query("CALL leasehold.claim($1, $2)").bind(NAME).bind(token.to_string()).execute(pool).await.map(drop)
 }
@@ -36,6 +40,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let database = env::var("DATABASE_URL").map_err(|_| "set DATABASE_URL")?;
     let pool = PgPool::connect(&database).await?;
     query("CREATE TABLE IF NOT EXISTS invoices (number int)").execute(&pool).await?;
+    query(TRIGGER).execute(&pool).await?;
     let coordinator = leasehold::connect(&env::args().nth(1).unwrap_or(database)).await?;
 
     let old = coordinator.mutex(NAME).lock().await?;

@@ -112,6 +112,9 @@ async fn the_fence_alone_rejects_a_stale_script() {
     assert_names_remedy(&at_epoch(0).await, 3, "stale fencing token");
     assert!(at_epoch(1).await.status.success());
     assert_eq!(query(&server, "SELECT number FROM invoices").await, ["1", "2"]);
+    let unfenced =
+        Command::new("psql").args(["-Xc", "DELETE FROM invoices", &database(&server, "app")]).output();
+    assert_names_remedy(&unfenced.await.unwrap(), 1, "is not fenced");
 }
 
 /// A new table would stop the subscribers of a publication `FOR ALL TABLES`.
