@@ -4,6 +4,8 @@
 //!   write is refused as a whole. The exception is a script that accesses a key during a cluster's
 //!   slot migration.
 //! * A sent request without a reply may have been applied.
+//! * An unknown error reply counts as no reply. Servers and proxies have their own words for a
+//!   failover.
 //!
 //! This module does not retry. [`ErrorClass::breaks_connection`] decides whether a connection is
 //! reused.
@@ -84,7 +86,7 @@ impl ErrorClass {
             "CROSSSLOT" => ErrorClass::Refused(Kind::Unsupported),
             "WRONGTYPE" => ErrorClass::Refused(Kind::Corrupt),
             "ERR" => Self::of_message(detail),
-            _ => ErrorClass::Refused(Kind::Corrupt),
+            _ => ErrorClass::Unanswered,
         }
     }
 
@@ -93,7 +95,10 @@ impl ErrorClass {
     fn of_message(detail: &str) -> Self {
         use BackendErrorKind as Kind;
         const WITHIN: [&str; 6] = ["WRONGTYPE", "NOPERM", "READONLY", "OOM", "MISCONF", "NOREPLICAS"];
-        if detail.contains("LEASEHOLD-CORRUPT") {
+        // A script's own check, or the complaint of Lua or a command about a stored value.
+        const BAD_VALUE: [&str; 5] =
+            ["LEASEHOLD-CORRUPT", ": attempt to ", ": bad argument", "value is not a", "would overflow"];
+        if BAD_VALUE.iter().any(|words| detail.contains(words)) {
             return ErrorClass::Refused(Kind::Corrupt);
         }
         // An undeclared key has already moved to another cluster node. The script's earlier writes
@@ -122,7 +127,7 @@ impl ErrorClass {
         let of_redis_6 = detail.starts_with("Error running script");
         match WITHIN.iter().find(|code| of_redis_6 && detail.contains(**code)) {
             Some(code) => Self::of_reply(code, ""),
-            None => ErrorClass::Refused(Kind::Corrupt),
+            None => ErrorClass::Unanswered,
         }
     }
 
@@ -333,8 +338,8 @@ mod tests {
                 false,
             ),
             (reply("ERR DB index is out of range"), Kind::InvalidConfig, Kind::InvalidConfig, true),
-            (reply("ERR something else"), Kind::Corrupt, Kind::Corrupt, false),
-            (reply("UNHEARD of"), Kind::Corrupt, Kind::Corrupt, false),
+            (reply("ERR something else"), Kind::Indeterminate, Kind::Unavailable, true),
+            (reply("UNHEARD of"), Kind::Indeterminate, Kind::Unavailable, true),
             (io(io::ErrorKind::ConnectionReset), Kind::Indeterminate, Kind::Unavailable, true),
             (io(io::ErrorKind::BrokenPipe), Kind::Indeterminate, Kind::Unavailable, true),
             (io(io::ErrorKind::TimedOut), Kind::Indeterminate, Kind::Unavailable, true),

@@ -98,6 +98,34 @@ async fn a_write_and_its_confirmation_each_have_a_request_timeout() {
     register.write("v").await.unwrap();
 }
 
+/// A Redis replica answers `WAIT` with an error of its own.
+#[tokio::test]
+async fn a_job_that_ends_during_a_planned_failover_is_recorded() {
+    let pair = Pair::start().await;
+    let node = pair.connect("replicas=1&ttl=60s&request_timeout=30s").await;
+    let says = async |section, words| pair.primary.command(&["INFO", section]).await.text().contains(words);
+    let once = node.once("billing");
+    let job = once.run(async |_| {
+        pair.primary.command(&["FAILOVER"]).await;
+        until(async || says("replication", "master_link_status:up").await).await;
+        pair.primary.command(&["CLIENT", "KILL", "TYPE", "normal"]).await;
+        Ok::<_, Error>("done")
+    });
+    let failback = async {
+        until(async || {
+            let stats = pair.primary.command(&["INFO", "commandstats"]).await;
+            stats
+                .text()
+                .lines()
+                .any(|line| line.starts_with("cmdstat_wait:") && !line.ends_with("failed_calls=0"))
+        })
+        .await;
+        pair.replica.command(&["FAILOVER"]).await;
+    };
+    tokio::join!(job, failback).0.unwrap().unwrap();
+    assert_eq!(once.completion().await.unwrap().unwrap().result(), "done");
+}
+
 #[tokio::test]
 async fn tries_fail_without_replicas_and_leave_nothing() {
     let server = server().await;
