@@ -198,7 +198,7 @@ nightly member-zookeeper 'core zookeeper chaos' member zookeeper 3.9.6
 nightly versions 'etcd zookeeper redis postgres' ci/steps/versions.sh
 nightly features 'leasehold core etcd zookeeper redis sqlite kubernetes' \
     ci/steps/features.sh '' memory blocking tracing metrics serde etcd etcd-tls zookeeper zookeeper-sasl zookeeper-tls redis redis-tls \
-    postgres postgres-tls sqlite sqlite-bundled kubernetes
+    postgres postgres-tls sqlite sqlite-bundled kubernetes redis-tls,ring redis-tls,aws-lc-rs
 nightly packages 'leasehold core memory tls etcd zookeeper redis testkit postgres sqlite kubernetes cli' ci/steps/release.sh --build
 nightly platforms 'leasehold core memory tls etcd zookeeper redis testkit postgres sqlite' ci/steps/platforms.sh
 nightly lower-bounds 'leasehold core memory tls etcd zookeeper redis testkit postgres sqlite kubernetes cli' ci/steps/lower-bounds.sh

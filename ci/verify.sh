@@ -67,6 +67,16 @@ no_client_by_default() {
     fi
 }
 
+# With two providers, rustls panics in a program that installs none. zookeeper-client forces one.
+no_crypto_provider() {
+    local list
+    list=$(crates --package leasehold --features etcd-tls,redis-tls,postgres-tls,kubernetes)
+    if grep -E '^(ring|aws-lc-rs) ' <<<"$list"; then
+        echo 'only the features ring and aws-lc-rs may add a crypto provider' >&2
+        return 1
+    fi
+}
+
 # A program fails to build if two crates select different versions.
 no_kubernetes_version() {
     local features
@@ -103,6 +113,7 @@ manifests() {
     cargo fetch --locked
     single_msrv
     no_client_by_default
+    no_crypto_provider
     no_kubernetes_version
     small_quickstart
     no_hidden_tests

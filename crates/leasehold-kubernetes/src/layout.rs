@@ -8,8 +8,8 @@ use std::time::SystemTime;
 
 use leasehold_core::backend::{AttemptId, KeyKind, KeyPath, Namespace, random_id};
 use leasehold_core::config::HolderInfo;
-use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
 
 use crate::Result;
 use crate::lease::{Lease, Object, Record};
@@ -42,8 +42,8 @@ const CHECKSUM: &str = "leasehold/checksum";
 const WRITE: &str = "leasehold/write";
 
 fn hash(parts: &[&str]) -> String {
-    let digest = digest(&SHA256, parts.join("\0").as_bytes());
-    format!("{:032x}", digest.as_ref()[..16].iter().fold(0, |hash, byte| hash << 8 | u128::from(*byte)))
+    let digest = Sha256::digest(parts.join("\0"));
+    format!("{:032x}", digest[..16].iter().fold(0, |hash, byte| hash << 8 | u128::from(*byte)))
 }
 
 /// Returns the kind and the name in a path, as far as the name of a Lease can show them.

@@ -21,7 +21,8 @@
 //!
 //! `ttl` (at least 2 s), `connect_timeout`, `request_timeout` and `epoch` work as for every
 //! service. A token file is read for each request, and the kubeconfig again after a failure. The
-//! backend makes `ring` the default provider of rustls, unless the program has installed another.
+//! backend needs an installed provider of rustls, or installs that of leasehold's feature `ring` or
+//! `aws-lc-rs`.
 //!
 //! # Guarantees
 //!

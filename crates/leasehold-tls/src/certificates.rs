@@ -4,12 +4,12 @@ use std::fmt;
 use std::sync::Arc;
 
 use leasehold_core::backend::{BackendError, BackendErrorKind};
-use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 use crate::pem;
+use crate::provider::provider;
 use crate::tls::Contents;
 use crate::verification::{Verification, Verifier};
 
@@ -39,8 +39,7 @@ impl Certificates {
             let message = "there is no authority to trust: the system has none, and none were given";
             return Err(BackendError::new(BackendErrorKind::InvalidConfig, message));
         }
-        #[allow(deprecated, reason = "newer rustls prefers aws-lc, which takes minutes to build")]
-        let provider = Arc::new(ring::default_provider());
+        let provider = provider()?;
         let (trusted, algorithms) = (Arc::new(trusted), provider.signature_verification_algorithms);
         let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()

@@ -6,8 +6,6 @@
 //! Each connection reads the files again. Changed contents replace `current` only if they can be
 //! parsed and the key matches, so `current` is always usable.
 //!
-//! The crypto provider is private to the client, and independent of the process-wide provider.
-//!
 //! Client crates with their own TLS support do not reliably report why a handshake failed. So
 //! [`TlsClient::diagnose`] opens test connections. With TLS 1.3, the server checks the client
 //! certificate after the client has finished the handshake. The test therefore also sends a
@@ -53,8 +51,8 @@ impl TlsClient {
     /// such as `h2`.
     ///
     /// # Errors
-    /// `InvalidConfig` if a setting is invalid. The error names the setting, and never contains the
-    /// key.
+    /// `InvalidConfig` if a setting is invalid, or if there is no crypto provider. The error names
+    /// the setting, and never contains the key.
     pub fn new(tls: &Tls, protocols: &[&str]) -> Result<Self, BackendError> {
         Self::create(tls, protocols, None)
     }

@@ -19,12 +19,14 @@ mod certificates;
 mod client;
 mod error;
 mod pem;
+mod provider;
 mod tls;
 mod verification;
 
 pub use certificates::Certificates;
 pub use client::TlsClient;
 pub use error::TlsErrorKind;
+pub use provider::install_provider;
 pub use tls::Tls;
 #[doc(no_inline)]
 pub use tokio_rustls::{client::TlsStream, rustls};

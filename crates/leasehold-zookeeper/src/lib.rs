@@ -68,7 +68,7 @@
 //!
 //! With the feature `tls`, [`ZooKeeperConfig::tls`] enables TLS for all connections. The client
 //! crate uses the process-wide crypto provider of `rustls`. If there is none, the first connection
-//! installs the `ring` provider. Server certificates are verified against the host names, because
+//! installs that of its feature. Server certificates are verified against the host names, because
 //! the client crate supports no separate server name.
 //!
 //! At log level `debug`, the client crate (`zookeeper_client`) logs *session* passwords, but never

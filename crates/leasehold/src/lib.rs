@@ -64,15 +64,16 @@
 //! |---|---|---|
 //! | `memory` (default) | `memory://`, [`memory`] | none |
 //! | `etcd` | `etcd://`, [`etcd`] | `protoc` |
-//! | `etcd-tls` | also `etcds://` | `protoc`, a C compiler |
+//! | `etcd-tls` | also `etcds://` | `protoc`, a provider |
 //! | `zookeeper` | `zookeeper://`, [`zookeeper`] | none |
 //! | `zookeeper-sasl` | also SASL users (`auth=sasl`) | none |
-//! | `zookeeper-tls` | also `zookeepers://` | a C compiler |
+//! | `zookeeper-tls` | also `zookeepers://` | a provider, a C compiler |
 //! | `redis` | `redis://`, [`redis`] | none |
-//! | `redis-tls` | also `rediss://` | a C compiler |
+//! | `redis-tls` | also `rediss://` | a provider |
 //! | `postgres` | `postgres://`, [`postgres`] | none |
-//! | `postgres-tls` | also the `sslmode`s with TLS | a C compiler |
-//! | `kubernetes` | `kubernetes://`, [`kubernetes`] | a C compiler; see [`guide::leases`] |
+//! | `postgres-tls` | also the `sslmode`s with TLS | a provider |
+//! | `kubernetes` | `kubernetes://`, [`kubernetes`] | a provider; see [`guide::leases`] |
+//! | `ring`, `aws-lc-rs` | a provider of rustls, unless the program installs its own | a C compiler |
 //! | `sqlite` | `sqlite://`, [`sqlite`]; only on Unix | the system's SQLite |
 //! | `sqlite-bundled` | the same, with an SQLite of its own | a C compiler |
 //! | `blocking` | [`blocking`], for programs without async | none |

@@ -11,7 +11,6 @@ use kube::{Client, Config};
 use leasehold_core::Bytes;
 use leasehold_core::backend::sync::Mutex;
 use leasehold_core::backend::{BackendError, Endpoint, Endpoints, Host, Secret};
-use tokio_rustls::rustls::crypto::ring::default_provider;
 
 use super::error::{self, invalid_config};
 use crate::Result;
@@ -150,8 +149,7 @@ impl Pool {
             config.headers.extend(named.map(|named| (HOST, named)));
             config.cluster_url = Uri::from_parts(url).map_err(invalid_config)?;
         }
-        // Without a default, `kube` panics in a program that links two providers.
-        let _ = default_provider().install_default();
+        leasehold_tls::install_provider()?;
         // A credential plugin blocks.
         let client = tokio::task::spawn_blocking(|| Client::try_from(config).map_err(error::from_setup));
         let client = client.await.map_err(|_| BackendError::session_ended("creation of a client"))??;

@@ -4,7 +4,6 @@ use std::io;
 use std::time::Duration;
 
 use leasehold_core::backend::{BackendError, Endpoint, Host};
-use leasehold_tls::rustls::crypto::{CryptoProvider, ring};
 use leasehold_tls::{Tls, TlsClient, TlsStream};
 use tokio::net::TcpStream;
 use zookeeper_client::{Error, TlsCa, TlsCerts, TlsDynamicCerts, TlsIdentity, TlsOptions};
@@ -26,14 +25,7 @@ pub(crate) struct SessionCertificates {
 }
 
 impl SessionCertificates {
-    /// Returns the client's options. Installs a process-wide crypto provider if necessary, because
-    /// the client panics without a provider.
     pub(crate) fn options(&self) -> TlsOptions {
-        if CryptoProvider::get_default().is_none() {
-            // Another thread may have installed a provider first.
-            #[allow(deprecated, reason = "the same provider as in leasehold-tls")]
-            let _ = ring::default_provider().install_default();
-        }
         TlsOptions::new().with_certs(self.current.clone())
     }
 
@@ -61,6 +53,7 @@ impl TlsSettings {
 
     /// Reads the certificates for a new session.
     pub(crate) async fn for_session(&self) -> Result<SessionCertificates, BackendError> {
+        leasehold_tls::install_provider()?;
         let refused =
             |error| invalid(format!("the settings of TLS cannot be used: {error}")).with_source(error);
         let current = TlsDynamicCerts::new(self.read().await.map_err(refused)?);

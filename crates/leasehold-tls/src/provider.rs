@@ -1,0 +1,35 @@
+//! The choice of the cryptography.
+
+use std::sync::Arc;
+
+use leasehold_core::backend::{BackendError, BackendErrorKind};
+use tokio_rustls::rustls::crypto::{self, CryptoProvider};
+
+/// The providers of the enabled features, in the order of preference.
+#[allow(deprecated, reason = "the application has chosen ring")]
+const ENABLED: &[fn() -> CryptoProvider] = &[
+    #[cfg(feature = "aws-lc-rs")]
+    crypto::aws_lc_rs::default_provider,
+    #[cfg(feature = "ring")]
+    crypto::ring::default_provider,
+];
+
+/// Returns the installed provider, or else the provider of a feature.
+pub(crate) fn provider() -> Result<Arc<CryptoProvider>, BackendError> {
+    let installed = crypto::CryptoProvider::get_default().cloned();
+    installed.or_else(|| ENABLED.first().map(|create| Arc::new(create()))).ok_or_else(|| {
+        let kind = BackendErrorKind::InvalidConfig;
+        let remedy = "enable the feature ring or aws-lc-rs of leasehold, or first call CryptoProvider::install_default";
+        BackendError::new(kind, "TLS needs a crypto provider of rustls").with_remedy(kind, remedy)
+    })
+}
+
+/// Installs the provider of the feature `ring` or `aws-lc-rs` for the process, unless a provider is
+/// installed. For client crates that accept no provider, and panic without an installed provider.
+///
+/// # Errors
+/// `InvalidConfig` if there is no provider.
+pub fn install_provider() -> Result<(), BackendError> {
+    let _ = Arc::unwrap_or_clone(provider()?).install_default();
+    Ok(())
+}
