@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use leasehold_core::backend::{LockBackend, Scheme, ServiceUrl};
+use leasehold_core::config::Secret;
 use leasehold_core::{Coordinator, CoordinatorBuilder, Error, ErrorKind};
 
 /// The built-in schemes that were not compiled in, each with its feature.
@@ -66,6 +67,7 @@ const DISABLED_SCHEMES: &[(&str, &str)] = &[
 #[derive(Debug, Clone)]
 pub struct Connector {
     schemes: BTreeMap<&'static str, Arc<dyn Scheme>>,
+    password: Option<Secret>,
 }
 
 impl Connector {
@@ -90,7 +92,7 @@ impl Connector {
         let named = |scheme: &Arc<dyn Scheme>| {
             scheme.names().iter().map(|name| (*name, scheme.clone())).collect::<Vec<_>>()
         };
-        Self { schemes: built_in.iter().flat_map(named).collect() }
+        Self { schemes: built_in.iter().flat_map(named).collect(), password: None }
     }
 
     /// Adds a backend under all names of its scheme.
@@ -118,6 +120,14 @@ impl Connector {
             }
         }
         Ok(self)
+    }
+
+    /// Sets the password for the URLs, such as a [callback](Secret::from_callback). A URL with a
+    /// password of its own is then refused.
+    #[must_use]
+    pub fn password(mut self, password: impl Into<Secret>) -> Self {
+        self.password = Some(password.into());
+        self
     }
 
     /// Returns the registered schemes in alphabetical order.
@@ -157,6 +167,9 @@ impl Connector {
             return Err(self.no_backend_error(url.scheme()));
         };
         url.read_password().map_err(connect_error)?;
+        if let Some(password) = self.password.clone() {
+            url.set_password(password).map_err(connect_error)?;
+        }
         let backend = scheme.backend(&mut url).and_then(|backend| url.finish().map(|()| backend));
         let service = scheme.names().first().copied().unwrap_or_default();
         let backend: Arc<dyn LockBackend> =

@@ -3,9 +3,11 @@
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::url::credential_file::CredentialFile;
+use crate::url::password_callback::{PasswordCallback, failure};
 use crate::util::sync::Mutex;
 
 /// The maximum size of a password file.
@@ -26,7 +28,14 @@ const MAX_BYTES: u64 = 64 * 1024;
 pub struct Secret {
     /// The password of the last successful login, or else the first password.
     accepted: Arc<Mutex<String>>,
-    file: Option<CredentialFile>,
+    source: Option<Source>,
+}
+
+/// The source of new passwords.
+#[derive(Clone, PartialEq)]
+enum Source {
+    File(CredentialFile),
+    Callback(PasswordCallback),
 }
 
 impl Secret {
@@ -44,7 +53,44 @@ impl Secret {
         let file = CredentialFile::open(path, MAX_BYTES)
             .map_err(|error| refused(&format!("cannot be read: {error}")).with_source(error))?;
         let first = Self::from(password_in(&file.last()).map_err(refused)?);
-        Ok(Self { file: Some(file), ..first })
+        Ok(Self { source: Some(Source::File(file)), ..first })
+    }
+
+    /// Gets short-lived passwords from `callback`, such as the tokens of a cloud.
+    ///
+    /// `callback` returns a password, and the time until it wants the next call. Choose about half
+    /// of the password's lifetime. The first login causes the first call, and a refused login
+    /// causes a further call. Calls are at least a second apart, and are dropped after a minute.
+    ///
+    /// `callback` runs on a thread and a Tokio runtime of its own. While it fails or hangs, logins
+    /// use the last password without any delay. If the service refuses that password, they fail
+    /// with `Unavailable` and the text of the callback's error, which must not contain a secret. A
+    /// [`BackendError`] keeps its kind.
+    ///
+    /// ```
+    /// # extern crate leasehold_core as leasehold;
+    /// # async fn fetch_token() -> std::io::Result<String> { Ok(String::new()) }
+    /// # use std::time::Duration;
+    /// use leasehold::config::Secret;
+    ///
+    /// let secret = Secret::from_callback(async || {
+    ///     fetch_token().await.map(|token| (token, Duration::from_secs(450)))
+    /// })?;
+    /// # Ok::<(), leasehold::backend::BackendError>(())
+    /// ```
+    ///
+    /// # Errors
+    /// `Unavailable` if the thread cannot be started.
+    pub fn from_callback<E: Into<Box<dyn std::error::Error>>>(
+        mut callback: impl AsyncFnMut() -> Result<(String, Duration), E> + Send + 'static,
+    ) -> Result<Self, BackendError> {
+        let convert = |error: E| match error.into().downcast::<BackendError>() {
+            Ok(error) => *error,
+            Err(error) => failure(format_args!("has failed: {error}")),
+        };
+        let started = PasswordCallback::start(async move || callback().await.map_err(convert));
+        let callback = started.map_err(|error| failure(format_args!("gets no thread: {error}")))?;
+        Ok(Self { source: Some(Source::Callback(callback)), ..Self::default() })
     }
 
     /// Reads a password from an environment variable.
@@ -68,12 +114,13 @@ impl Secret {
 
     /// Calls a backend's `attempt` with the current password in plain text.
     ///
-    /// If the service refuses a password from a file, and the last accepted password differs, calls
+    /// If the service refuses a new password, and the last accepted password differs, calls
     /// `attempt` again with the accepted password. A refusal is `Unauthenticated`, or
-    /// `PermissionDenied` on a service where another password is another user.
+    /// `PermissionDenied` on a service where another password is another user. After that, a
+    /// [callback](Self::from_callback) is asked for a further password.
     ///
     /// # Errors
-    /// The error of the last attempt.
+    /// The error of the last attempt, or of the callback.
     ///
     /// # Cancel safety
     /// As cancel safe as `attempt`.
@@ -83,16 +130,28 @@ impl Secret {
     {
         use BackendErrorKind::{PermissionDenied, Unauthenticated};
         let accepted = self.accepted.lock().clone();
-        if let Some(file) = &self.file
-            && let Ok(changed) = password_in(&file.read().await)
-            && changed != accepted
-        {
-            match attempt(changed.to_owned()).await {
-                Err(error) if matches!(error.kind(), Unauthenticated | PermissionDenied) => {}
-                result => return result.inspect(|_| *self.accepted.lock() = changed.to_owned()),
-            }
+        let newest = match &self.source {
+            None => accepted.clone(),
+            Some(Source::File(file)) => password_in(&file.read().await).unwrap_or(&accepted).to_owned(),
+            Some(Source::Callback(callback)) => callback.password(None).await?,
+        };
+        let mut fallback = Some(accepted).filter(|accepted| *accepted != newest && !accepted.is_empty());
+        let (mut password, mut source) = (newest.clone(), self.source.as_ref());
+        loop {
+            let refusal = match attempt(password.clone()).await {
+                Err(error) if matches!(error.kind(), Unauthenticated | PermissionDenied) => error,
+                result => return result.inspect(|_| *self.accepted.lock() = password),
+            };
+            password = match fallback.take() {
+                Some(accepted) => accepted,
+                None => {
+                    let Some(Source::Callback(callback)) = source.take() else { return Err(refusal) };
+                    Some(callback.password(Some(&newest)).await?)
+                        .filter(|next| *next != newest)
+                        .ok_or(refusal)?
+                }
+            };
         }
-        attempt(accepted).await
     }
 }
 
@@ -117,7 +176,7 @@ impl From<&str> for Secret {
 
 impl From<String> for Secret {
     fn from(text: String) -> Self {
-        Self { accepted: Arc::new(Mutex::new(text)), file: None }
+        Self { accepted: Arc::new(Mutex::new(text)), source: None }
     }
 }
 
@@ -127,12 +186,12 @@ impl From<&String> for Secret {
     }
 }
 
-/// Two secrets are equal if they have the same file, or no file and the same password.
+/// Two secrets are equal if they have the same file or callback, or neither and the same password.
 impl PartialEq for Secret {
     fn eq(&self, other: &Self) -> bool {
         // Clones share the lock.
         let ours = self.accepted.lock().clone();
-        self.file == other.file && (self.file.is_some() || ours == *other.accepted.lock())
+        self.source == other.source && (self.source.is_some() || ours == *other.accepted.lock())
     }
 }
 
@@ -187,7 +246,8 @@ mod tests {
         // A read that a busy machine delays serves the next login.
         let change = async |content: &str| {
             std::fs::write(&path, content).unwrap();
-            while *secret.file.as_ref().unwrap().read().await != *content.as_bytes() {}
+            let Some(Source::File(file)) = &secret.source else { unreachable!() };
+            while *file.read().await != *content.as_bytes() {}
         };
         assert_eq!(sent(&secret, "new").await, ["old"]);
         change("ne").await;

@@ -186,9 +186,18 @@ impl ServiceUrl {
     /// # Errors
     /// The errors of [`Secret`], or `InvalidConfig` if more than one password is given.
     pub fn read_password(&mut self) -> Result<(), BackendError> {
-        let Some(secret) = self.take_external_secret("password")? else { return Ok(()) };
+        self.take_external_secret("password")?.map_or(Ok(()), |secret| self.set_password(secret))
+    }
+
+    /// Gives the URL a password.
+    ///
+    /// # Errors
+    /// `InvalidConfig` if the URL has a password already.
+    pub fn set_password(&mut self, secret: Secret) -> Result<(), BackendError> {
         if self.password.is_some() || self.take_option("password").is_some() {
-            return Err(invalid("the URL has both a password and password_file or password_env"));
+            return Err(invalid(
+                "the URL has two passwords; give a single password, password_file or password_env",
+            ));
         }
         self.password = Some(secret);
         Ok(())

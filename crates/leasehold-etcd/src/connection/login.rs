@@ -187,7 +187,15 @@ impl Login {
             }
         };
         let token = password.log_in(&authenticate).await;
-        token.map_err(|_| last_failure.into_inner().unwrap_or_else(unanswered))
+        token.map_err(|error| {
+            let of_member = last_failure
+                .into_inner()
+                .filter(|failed| failed.class.kind(Idempotency::ReadOnly) == error.kind());
+            of_member.unwrap_or_else(|| RequestFailure {
+                class: ErrorClass::Refused(error.kind()),
+                error: Error::Internal(error.message().into()),
+            })
+        })
     }
 }
 

@@ -23,6 +23,8 @@ crate::recipes::table! {
     rotation::the_password_changes_in_the_file_first [85]
     rotation::an_outdated_password_is_reported_until_the_file_changes [85]
     rotation::the_work_resumes_after_a_late_password [85] {if conditional_writes}
+    rotation::a_refused_password_is_replaced_by_its_callback [85]
+    rotation::a_callback_that_fails_or_hangs_costs_no_lock [86]
     rotation::a_missing_password_file_costs_no_lock [86]
     rotation::a_half_written_password_file_costs_no_lock [86]
     full_service::full_storage_is_waited_out [87]

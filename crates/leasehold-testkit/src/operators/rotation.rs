@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use leasehold_core::backend::LockBackend;
 use leasehold_core::config::Secret;
@@ -29,14 +30,17 @@ struct Deployment {
 
 impl Deployment {
     async fn start(fixture: Fixture) -> Self {
+        Self::start_with(fixture, |file| Secret::from_file(file).expect("the file is read")).await
+    }
+
+    async fn start_with(fixture: Fixture, secret: impl Fn(PathBuf) -> Secret) -> Self {
         let fixture = fixture.with_session_kills();
         fixture.service.require_password(&fixture.namespace, PASSWORD).await;
         let directory = tempfile::tempdir().expect("a directory");
         let file = directory.path().join("password");
         fs::write(&file, PASSWORD).expect("the file is written");
         let [backend, of_waiter] = [(); 2].map(|()| {
-            let secret = Secret::from_file(&file).expect("the file is read");
-            fixture.service.backend_with(access(&fixture).with_login(Access::USER, secret))
+            fixture.service.backend_with(access(&fixture).with_login(Access::USER, secret(file.clone())))
         });
         let holder = fixture.connect(fixture.builder_over(backend.clone())).await;
         let waiter = fixture.connect(fixture.builder_over(of_waiter)).await;
@@ -146,4 +150,44 @@ pub(super) async fn a_half_written_password_file_costs_no_lock(fixture: Fixture)
     let busy = deployment.busy_lock().await;
     deployment.write_file(&NEW_PASSWORD[..NEW_PASSWORD.len() / 2]);
     deployment.assert_reconnects(busy).await;
+}
+
+/// Returns a callback that reads `file`. It fails without the file, and blocks if it is empty.
+fn callback(file: PathBuf, refresh_after: Duration) -> Secret {
+    let read = async move || loop {
+        match fs::read_to_string(&file) {
+            Ok(password) if password.is_empty() => std::thread::sleep(QUIET_PERIOD),
+            read => return read.map(|password| (password, refresh_after)),
+        }
+    };
+    Secret::from_callback(read).expect("a thread")
+}
+
+pub(super) async fn a_refused_password_is_replaced_by_its_callback(fixture: Fixture) {
+    let deployment = Deployment::start_with(fixture, |file| callback(file, Duration::MAX)).await;
+    let busy = deployment.busy_lock().await;
+    deployment.write_file(NEW_PASSWORD);
+    deployment.fixture.service.change_password(NEW_PASSWORD).await;
+    deployment.assert_reconnects(busy).await;
+}
+
+pub(super) async fn a_callback_that_fails_or_hangs_costs_no_lock(fixture: Fixture) {
+    let deployment = Deployment::start_with(fixture, |file| callback(file, Duration::ZERO)).await;
+    let busy = deployment.busy_lock().await;
+    fs::remove_file(&deployment.file).expect("the file is removed");
+    // Calls are a second apart.
+    sleep(Duration::from_secs(2)).await;
+    deployment.assert_new_session_locks().await;
+    deployment.write_file("");
+    sleep(Duration::from_secs(3)).await;
+    deployment.assert_reconnects(busy).await;
+
+    let Deployment { fixture, file, .. } = &deployment;
+    let login = access(fixture).with_login(Access::USER, callback(file.join("missing"), Duration::MAX));
+    let builder = fixture.builder_over(fixture.service.backend_with(login)).connect_timeout(SHORT_TIMEOUT);
+    wait_until("the error names the callback", async || {
+        let error = builder.clone().connect().await.expect_err("there is no password");
+        error.to_string().contains("the source of the credentials has failed")
+    })
+    .await;
 }

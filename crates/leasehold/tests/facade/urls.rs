@@ -125,6 +125,8 @@ fn password_file_and_env_are_read_with_the_url() {
         assert!(error.to_string().contains(named), "{error}");
     }
     let twice = fails("redis://me:secret@a?password_env=PATH").to_string();
-    assert!(twice.contains("both a password") && !twice.contains("secret"), "{twice}");
+    assert!(twice.contains("two passwords") && !twice.contains("secret"), "{twice}");
     let _ = leasehold::builder("redis://me@a?password_env=PATH").unwrap();
+    let connector = leasehold::Connector::new().password("given");
+    assert!(connector.builder("redis://me@a").is_ok() && connector.builder("redis://me:own@a").is_err());
 }

@@ -1,0 +1,140 @@
+//! Passwords that a callback of the application provides.
+//!
+//! # Implementation
+//!
+//! 1. The callback runs on a thread and a runtime of its own, so it can block no renewal.
+//! 2. One call runs at a time. The next starts when the password is due, after a failure, or on
+//!    demand. So concurrent logins share a call.
+//! 3. A login waits only if there is no password yet, or if the service has refused the newest.
+//! 4. A demand names the number of calls that the login has seen. So a call that has ended since
+//!    satisfies the demand, and a dropped login causes at most one call.
+//! 5. The thread ends with the last handle, unless the callback blocks.
+
+use std::io;
+use std::panic::AssertUnwindSafe;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use crate::contract::backend_error::{BackendError, BackendErrorKind};
+use crate::util::environment::Backoff;
+
+/// The time after which a call is dropped.
+const CALL_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The longest wait of a login. Below the default timeouts, so that the error names the callback.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(3);
+
+const MIN_PAUSE: Duration = Duration::from_secs(1);
+const MAX_PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(60);
+
+#[derive(Clone)]
+pub(super) struct PasswordCallback {
+    state: watch::Receiver<State>,
+    /// The number of calls that logins wait for.
+    demand: watch::Sender<u64>,
+}
+
+#[derive(Default)]
+struct State {
+    calls: u64,
+    password: Option<String>,
+    /// The error of the last call.
+    error: Option<BackendError>,
+}
+
+pub(super) fn failure(cause: impl std::fmt::Display) -> BackendError {
+    BackendError::new(BackendErrorKind::Unavailable, format!("the source of the credentials {cause}"))
+}
+
+impl PasswordCallback {
+    pub(super) fn start(
+        callback: impl AsyncFnMut() -> Result<(String, Duration), BackendError> + Send + 'static,
+    ) -> io::Result<Self> {
+        let ((sender, state), (demand, demanded)) = (watch::channel(State::default()), watch::channel(0));
+        std::thread::Builder::new().name("leasehold-login".to_owned()).spawn(move || {
+            let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else {
+                return;
+            };
+            runtime.block_on(async {
+                tokio::select! {
+                    biased;
+                    () = sender.closed() => {}
+                    () = keep_calling(callback, &sender, demanded) => {}
+                }
+            });
+        })?;
+        Ok(Self { state, demand })
+    }
+
+    /// Returns the newest password. First waits for a call if there is none, or if it is `refused`.
+    pub(super) async fn password(&self, refused: Option<&str>) -> Result<String, BackendError> {
+        let mut state = self.state.clone();
+        let next = match &*state.borrow() {
+            State { password: Some(password), .. } if Some(&**password) != refused => {
+                return Ok(password.clone());
+            }
+            State { calls, .. } => calls + 1,
+        };
+        self.demand.send_modify(|demand| *demand = next.max(*demand));
+        let Ok(Ok(state)) = timeout(WAIT_TIMEOUT, state.wait_for(|state| state.calls >= next)).await else {
+            return Err(failure("has not answered yet"));
+        };
+        match &state.error {
+            Some(error) => Err(error.duplicate()),
+            None => Ok(state.password.clone().unwrap_or_default()),
+        }
+    }
+}
+
+impl PartialEq for PasswordCallback {
+    fn eq(&self, other: &Self) -> bool {
+        self.state.same_channel(&other.state)
+    }
+}
+
+async fn keep_calling(
+    mut callback: impl AsyncFnMut() -> Result<(String, Duration), BackendError>,
+    state: &watch::Sender<State>,
+    mut demand: watch::Receiver<u64>,
+) {
+    let new_backoff = || Backoff::new(MIN_PAUSE, MAX_PAUSE_AFTER_FAILURE);
+    let (mut due_in, mut backoff) = (Duration::MAX, new_backoff());
+    for calls in 1.. {
+        let _ = timeout(due_in.saturating_sub(MIN_PAUSE), demand.wait_for(|demand| *demand >= calls)).await;
+        let outcome = match timeout(CALL_TIMEOUT, AssertUnwindSafe(callback()).catch_unwind()).await {
+            Ok(Ok(outcome)) => outcome,
+            Ok(Err(_)) => Err(failure("has panicked")),
+            Err(_) => Err(failure(format_args!("did not answer within {CALL_TIMEOUT:?}"))),
+        };
+        state.send_modify(|state| match outcome {
+            Ok((password, refresh_after)) => {
+                *state = State { calls, password: Some(password), error: None };
+                (due_in, backoff) = (refresh_after, new_backoff());
+            }
+            Err(error) => (state.calls, state.error, due_in) = (calls, Some(error), backoff.next_delay()),
+        });
+        sleep(MIN_PAUSE).await;
+    }
+}
+
+#[cfg(test)]
+#[tokio::test(start_paused = true)]
+async fn calls_follow_the_due_time_and_outlive_a_panic_and_a_hang() {
+    let (state, (_demand, demanded)) = (watch::Sender::<State>::default(), watch::channel(1));
+    let (begun, mut starts) = (tokio::time::Instant::now(), Vec::new());
+    let callback = async || {
+        starts.push(begun.elapsed().as_secs());
+        match starts.len() {
+            1 => Ok(("first".into(), Duration::from_secs(600))),
+            2 => panic!("as the test says"),
+            3 => std::future::pending().await,
+            _ => Ok((state.borrow().password.clone().unwrap() + " and last", Duration::MAX)),
+        }
+    };
+    let _ = timeout(Duration::from_secs(9_000), keep_calling(callback, &state, demanded)).await;
+    assert!(matches!(starts[..], [0, 600, 601..=602, 662..=666]), "{starts:?}");
+    assert_eq!(state.borrow().password.as_deref(), Some("first and last"));
+}
