@@ -20,9 +20,11 @@
 //! | `context` | the current context |
 //!
 //! `ttl` (at least 2 s), `connect_timeout`, `request_timeout` and `epoch` work as for every
-//! service. A token file is read for each request, and the kubeconfig again after a failure. The
-//! backend needs an installed provider of rustls, or installs that of leasehold's feature `ring` or
-//! `aws-lc-rs`.
+//! service. A token file is read for each request, and the kubeconfig again after a failure. A
+//! credential plugin runs again when its credential expires or is refused.
+//!
+//! The backend needs an installed provider of rustls, or installs that of leasehold's feature
+//! `ring` or `aws-lc-rs`.
 //!
 //! # Guarantees
 //!

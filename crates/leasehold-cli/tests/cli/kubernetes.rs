@@ -35,6 +35,15 @@ async fn over_kubernetes() {
     tokio::time::sleep(Duration::from_secs(9)).await;
     assert_eq!(status(url, &["history", "dead"]).await, Some(1), "the job is not running");
 
+    // The child keeps the output open, so the command reaps the plugin first.
+    let script = r#"echo '{"status": {"token": "app"}}'; sleep 0.3 &"#;
+    let user = serde_json::json!({"exec": {"command": "sh", "args": ["-c", script]}});
+    let with_plugin = server.kubeconfig_with(&format!("https://{}", server.endpoint()), user);
+    assert_eq!(
+        status(&KubernetesServer::url("locks", &with_plugin), &["run", "a", "--", "true"]).await,
+        Some(0)
+    );
+
     assert_eq!(status(url, &["doctor"]).await, Some(0));
     server.grant("locks", "guest", &["get", "list", "patch"]).await;
     let doctor = output(&KubernetesServer::url("locks", &server.kubeconfig("guest")), &["doctor"]).await;

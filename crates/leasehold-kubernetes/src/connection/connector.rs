@@ -11,8 +11,10 @@ use kube::{Client, Config};
 use leasehold_core::Bytes;
 use leasehold_core::backend::sync::Mutex;
 use leasehold_core::backend::{BackendError, Endpoint, Endpoints, Host, Secret};
+use serde_json::json;
 
 use super::error::{self, invalid_config};
+use super::plugin::{self, Credential};
 use crate::Result;
 use crate::config::KubernetesConfig;
 
@@ -28,6 +30,7 @@ struct Cluster {
     config: Config,
     /// `kube` reads a token file only once a minute, so the backend sends such tokens itself.
     token: Option<Secret>,
+    plugin: Option<Secret>,
     endpoints: Endpoints,
 }
 
@@ -115,12 +118,22 @@ impl Connector {
             }
             _ => token.clone(),
         };
+        let plugin = match (&token, &config.auth_info) {
+            (None, AuthInfo { token: None, password: None, auth_provider: None, exec: Some(exec), .. }) => {
+                let same = known.filter(|known| json!(known.config.auth_info.exec) == json!(exec));
+                Some(
+                    same.and_then(|known| known.plugin.clone())
+                        .map_or_else(|| plugin::secret(exec.clone()), Ok)?,
+                )
+            }
+            _ => None,
+        };
         let endpoints = match known {
             Some(known) => known.endpoints.clone(),
             None if hosts.is_empty() => Endpoints::new([host_of(&config.cluster_url)?], resolver.clone()),
             None => Endpoints::new(hosts.clone(), resolver.clone()),
         };
-        Ok(Cluster { config, token, endpoints })
+        Ok(Cluster { config, token, plugin, endpoints })
     }
 }
 
@@ -141,6 +154,11 @@ impl Pool {
             let user = &mut config.auth_info;
             (user.token, user.token_file, user.exec, user.auth_provider) = (None, None, None, None);
         }
+        if let Some(plugin) = &cluster.plugin {
+            config.auth_info.exec = None;
+            let credential = plugin.log_in(|json| async move { Ok(Credential::parse(&json)) }).await?;
+            credential.set_certificate(&mut config.auth_info);
+        }
         if let Some(endpoint) = &endpoint {
             config.tls_server_name.get_or_insert(host_of(&config.cluster_url)?.name().into());
             let mut url = config.cluster_url.into_parts();
@@ -150,7 +168,7 @@ impl Pool {
             config.cluster_url = Uri::from_parts(url).map_err(invalid_config)?;
         }
         leasehold_tls::install_provider()?;
-        // A credential plugin blocks.
+        // Reading the files blocks, and so does an `auth-provider`.
         let client = tokio::task::spawn_blocking(|| Client::try_from(config).map_err(error::from_setup));
         let client = client.await.map_err(|_| BackendError::session_ended("creation of a client"))??;
         Ok(Self { client, route: Route::Own(cluster.clone(), endpoint) })
@@ -166,9 +184,13 @@ impl Pool {
     /// Sends a request. Repeats it only with another token, after the server has refused the first.
     pub(super) async fn send(&self, request: &Request<Bytes>) -> Result<Response<Body>> {
         match &self.route {
-            Route::Own(cluster, _) => match &cluster.token {
-                Some(secret) => secret.log_in(|token| self.send_once(request, Some(token))).await,
-                None => self.send_once(request, None).await,
+            Route::Own(cluster, _) => match (&cluster.token, &cluster.plugin) {
+                (Some(secret), _) => secret.log_in(|token| self.send_once(request, Some(token))).await,
+                // A new certificate takes effect in the next pool, which follows a refusal.
+                (_, Some(plugin)) => {
+                    plugin.log_in(|json| self.send_once(request, Credential::parse(&json).token)).await
+                }
+                _ => self.send_once(request, None).await,
             },
             Route::Application(_) => self.send_once(request, None).await,
         }

@@ -13,6 +13,7 @@
 
 mod connector;
 mod error;
+mod plugin;
 mod watch;
 
 use std::sync::Arc;

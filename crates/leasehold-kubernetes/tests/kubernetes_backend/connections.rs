@@ -1,6 +1,6 @@
 //! Slow, lost and late requests, and watches that stop.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use futures_util::future::join_all;
 use kube::config::Kubeconfig;
@@ -194,4 +194,23 @@ async fn a_holder_that_a_replaying_watch_has_skipped_keeps_its_lock() {
         assert!(guard.is_held());
     }))
     .await;
+}
+
+#[tokio::test]
+#[ignore = "needs kube-apiserver"]
+async fn a_slow_plugin_runs_once_and_its_token_outlives_the_connections() {
+    let place = Place::new().await;
+    let runs = place.api().dir().join(&place.namespace);
+    let expiry = humantime::format_rfc3339_seconds(SystemTime::now() + Duration::from_secs(55));
+    let output = json!({"status": {"token": "app", "expirationTimestamp": expiry.to_string()}});
+    // The login service fails after the first run.
+    let script = r#"echo >>"$0"; sleep 2; [ "$(wc -l <"$0")" = 1 ] && echo "$1""#;
+    let user = json!({"exec": {"command": "sh", "args": ["-c", script, runs, output.to_string()]}});
+    let kubeconfig = place.api().kubeconfig_with(&format!("https://{}", place.proxy.endpoint()), user);
+    let guard = place.connect(kubeconfig, TTL).await.mutex("a").lock().await.unwrap();
+    place.proxy.cut();
+    sleep(Duration::from_secs(1)).await;
+    place.proxy.heal();
+    assert_kept(&guard, TTL * 3 / 2).await;
+    assert_eq!(std::fs::read(runs).unwrap().len(), 1);
 }

@@ -1,0 +1,101 @@
+//! The credential plugin of a kubeconfig.
+//!
+//! `kube` runs a plugin three times per client, and for each request in a token's last minute. So
+//! the backend runs the plugin itself, as `kubectl` does: again after the expiry or a refusal.
+
+use std::io::{self, IsTerminal};
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, SystemTime};
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use kube::config::{AuthInfo, ExecConfig, ExecInteractiveMode};
+use leasehold_core::backend::Secret;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::error::unauthenticated;
+use crate::Result;
+
+/// The shortest life of a credential, which limits the runs on a machine with a wrong clock.
+const MIN_LIFE: Duration = Duration::from_secs(10);
+
+/// The `status` in a plugin's output.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Credential {
+    pub(super) token: Option<String>,
+    client_certificate_data: Option<String>,
+    client_key_data: Option<String>,
+    expiration_timestamp: Option<String>,
+}
+
+impl Credential {
+    /// Parses a password of [`secret`].
+    pub(super) fn parse(json: &str) -> Self {
+        serde_json::from_str(json).unwrap_or_default()
+    }
+
+    pub(super) fn set_certificate(self, user: &mut AuthInfo) {
+        if let (Some(certificate), Some(key)) = (self.client_certificate_data, self.client_key_data) {
+            user.client_certificate_data = Some(STANDARD.encode(certificate));
+            user.client_key_data = Some(STANDARD.encode(key).into());
+        }
+    }
+
+    /// Returns `None` without a time in UTC. Then only a refusal replaces the credential.
+    fn time_left(&self) -> Option<Duration> {
+        let expiry = humantime::parse_rfc3339(self.expiration_timestamp.as_ref()?).ok()?;
+        Some(expiry.duration_since(SystemTime::now()).unwrap_or_default())
+    }
+}
+
+/// Returns a secret with the plugin's [`Credential`]s as its passwords.
+pub(super) fn secret(plugin: ExecConfig) -> Result<Secret> {
+    Secret::from_callback(async move || -> Result<_> {
+        let output = run(&plugin).await?;
+        let json = serde_saphyr::from_str::<Value>(&output).unwrap_or_default()["status"].to_string();
+        let credential = Credential::parse(&json);
+        if credential.token.is_none() && credential.client_key_data.is_none() {
+            return Err(unauthenticated("the credential plugin has failed"));
+        }
+        Ok((json, credential.time_left().map_or(Duration::MAX, |time| time.max(MIN_LIFE))))
+    })
+}
+
+/// Returns the plugin's output. Ignores its exit status, which a program loses if it reaps orphans.
+async fn run(plugin: &ExecConfig) -> Result<String> {
+    let is_silent = plugin.interactive_mode == Some(ExecInteractiveMode::Never);
+    let is_interactive = !is_silent && io::stdin().is_terminal();
+    let mut spec = json!({"interactive": is_interactive});
+    if plugin.provide_cluster_info {
+        spec["cluster"] = json!(plugin.cluster);
+    }
+    let request = json!({"apiVersion": plugin.api_version, "kind": "ExecCredential", "spec": spec});
+    let mut command = Command::new(plugin.command.as_deref().unwrap_or_default());
+    command
+        .args(plugin.args.iter().flatten())
+        .envs(plugin.env.iter().flatten().filter_map(|pair| pair.get("name").zip(pair.get("value"))))
+        .env("KUBERNETES_EXEC_INFO", request.to_string())
+        .stdin(if is_interactive { Stdio::inherit() } else { Stdio::null() })
+        .stderr(if is_silent { Stdio::null() } else { Stdio::inherit() })
+        .stdout(Stdio::piped());
+    for name in plugin.drop_env.iter().flatten() {
+        command.env_remove(name);
+    }
+    let cannot_start = |cause| unauthenticated(&format!("the credential plugin cannot be started: {cause}"));
+    let mut child = KillOnDrop(command.spawn().map_err(cannot_start)?);
+    let stdout = child.0.stdout.take();
+    let output = tokio::task::spawn_blocking(|| io::read_to_string(stdout?).ok()).await;
+    Ok(output.ok().flatten().unwrap_or_default())
+}
+
+struct KillOnDrop(Child);
+
+impl Drop for KillOnDrop {
+    fn drop(&mut self) {
+        if matches!(self.0.try_wait(), Ok(None)) && self.0.kill().is_ok() {
+            let _ = self.0.wait();
+        }
+    }
+}
