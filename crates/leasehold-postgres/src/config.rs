@@ -28,6 +28,8 @@ pub struct PostgresConfig {
     pub(crate) resolver: Resolver,
     pub(crate) user: Option<String>,
     pub(crate) password: Secret,
+    /// The arguments for the server's process.
+    pub(crate) options: Option<String>,
     pub(crate) database: Option<String>,
     pub(crate) application_name: String,
     pub(crate) channel_binding: ChannelBinding,
@@ -48,6 +50,7 @@ impl PostgresConfig {
             resolver: Resolver::system(),
             user: None,
             password: Secret::default(),
+            options: None,
             database: None,
             application_name: "leasehold".to_owned(),
             channel_binding: ChannelBinding::Prefer,

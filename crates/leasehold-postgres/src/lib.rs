@@ -36,11 +36,25 @@
 //! | `sslrootcert` | `PGSSLROOTCERT` | `~/.postgresql/root.crt`, if present |
 //! | `sslcert`, `sslkey` | `PGSSLCERT`, `PGSSLKEY` | likewise `postgresql.crt`, `postgresql.key` |
 //! | `channel_binding` | `PGCHANNELBINDING` | `prefer` |
+//! | `ssl` | | none; `true` means `sslmode=require`, as for `psql` |
+//! | `options` | | none; goes to the server, but the backend's own settings take precedence |
 //! | [`synchronous_replicas`](PostgresConfig::synchronous_replicas) | | `false` |
 //! | [`create_schema`](PostgresConfig::create_schema) | | `true` |
 //!
 //! The options of all services also work: `ttl`, `request_timeout`, `epoch`, `password_file` and
-//! `password_env`. Any further option is refused. A further variable is refused if it changes the
+//! `password_env`.
+//!
+//! These options of other clients are **ignored**:
+//!
+//! * `schema`, `currentSchema`, and a `search_path` in `options`. So all schemas of a database
+//!   share the same locks. Give each tenant a namespace.
+//! * `pgbouncer`, `supa`, `connection_limit`, `pool_timeout`, `statement_cache_size` and
+//!   `statement-cache-capacity`.
+//! * `keepalives`, `keepalives_idle`, `keepalives_interval`, `keepalives_count`,
+//!   `tcp_user_timeout`, `client_encoding` and `fallback_application_name`.
+//!
+//! Any further option is refused, unless it describes what the backend does anyway, such as
+//! `gssencmode=disable`. A further variable is refused if it changes the
 //! server or the security of a connection, such as `PGSERVICE`, `PGHOSTADDR` or `PGSSLCRL`.
 //! Session settings (`PGOPTIONS`, `PGTZ`) do not apply, and `~/.pgpass` is not read.
 //!

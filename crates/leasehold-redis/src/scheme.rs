@@ -13,6 +13,8 @@ use crate::config::RedisConfig;
 ///   single primary.
 /// * `redis+sentinel://` and `redis+cluster://` take several hosts.
 /// * With the feature `tls`, each scheme has a `rediss` variant.
+/// * `valkey://` and `valkeys://` mean `redis://` and `rediss://`.
+/// * `ssl_cert_reqs=required` is accepted with TLS, and `protocol` is ignored.
 ///
 /// A number at the start of the path selects the database, as in other clients' URLs.
 #[derive(Debug, Clone, Copy, Default)]
@@ -24,6 +26,9 @@ impl Scheme for RedisScheme {
             "redis",
             "redis+sentinel",
             "redis+cluster",
+            "valkey",
+            #[cfg(feature = "tls")]
+            "valkeys",
             #[cfg(feature = "tls")]
             "rediss",
             #[cfg(feature = "tls")]
@@ -50,6 +55,7 @@ pub(crate) fn config(url: &mut ServiceUrl) -> Result<RedisConfig, BackendError> 
         },
     };
     let config = config.database(url.take_number().unwrap_or(0));
+    url.take_option("protocol");
     let accept_eviction = url.take_flag("accept_eviction")?.unwrap_or(false);
     let replicas = url.take_option("replicas").map_or(Ok(0), |count| count.parse());
     let replicas = replicas.map_err(|_| invalid("the URL's option replicas must be a number, such as 1"))?;
@@ -59,7 +65,15 @@ pub(crate) fn config(url: &mut ServiceUrl) -> Result<RedisConfig, BackendError> 
         (None, None) => config,
     };
     #[cfg(feature = "tls")]
-    let config = if url.scheme().starts_with("rediss") {
+    let config = if url.scheme().starts_with("rediss") || url.scheme() == "valkeys" {
+        if url
+            .take_option("ssl_cert_reqs")
+            .is_some_and(|value| !["required", "CERT_REQUIRED"].contains(&&*value))
+        {
+            return Err(invalid(
+                "ssl_cert_reqs must be required; for a self-signed server, name its certificate in tls_pin",
+            ));
+        }
         config.tls(leasehold_tls::Tls::from_url(url)?)
     } else {
         config

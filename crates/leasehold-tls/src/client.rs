@@ -81,6 +81,7 @@ impl TlsClient {
         protocols: &[&str],
         verification: Option<Verification>,
     ) -> Result<Self, BackendError> {
+        let verification = if tls.is_pinned() { Some(Verification::Pinned) } else { verification };
         let system: Arc<[_]> = match (&tls.authorities, verification) {
             (Some(_), _) | (_, Some(Verification::None)) => Arc::default(),
             (None, _) => rustls_native_certs::load_native_certs().certs.into(),
@@ -173,6 +174,10 @@ impl TlsClient {
         let error =
             BackendError::new(kind.backend_kind(), format!("{server}: {kind}{more}")).with_source(kind);
         match kind {
+            TlsErrorKind::UntrustedIssuer if self.tls.is_pinned() => error.with_remedy(
+                kind.backend_kind(),
+                "if the server has a new certificate, add it to the file tls_pin",
+            ),
             TlsErrorKind::ClientCertificateRequired => {
                 error.with_remedy(kind.backend_kind(), "set the URL's options tls_cert and tls_key")
             }

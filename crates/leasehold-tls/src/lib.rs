@@ -9,6 +9,7 @@
 //! | option | value |
 //! |---|---|
 //! | `tls_ca` | file with the CA certificates to trust instead of the system's |
+//! | `tls_pin` | file with the servers' own certificates, to trust instead of any authority |
 //! | `tls_cert` | file with the client certificate, followed by its chain |
 //! | `tls_key` | file with the client's private key |
 //! | `tls_server_name` | name in the servers' certificates, if different from the URL's host |

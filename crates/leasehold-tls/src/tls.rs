@@ -12,8 +12,8 @@ const MAX_FILE_BYTES: u64 = 16 << 20;
 /// The settings for TLS 1.2 or 1.3 connections.
 ///
 /// By default, the client trusts the system's certificate authorities and sends no certificate. A
-/// server's certificate must match the host name or IP address of its endpoint. Only the `sslmode`
-/// in a URL of PostgreSQL can weaken this check.
+/// server's certificate must match the host name or IP address of its endpoint. Only a pin, or
+/// the `sslmode` in a URL of PostgreSQL, replaces this check.
 ///
 /// Files are read again for each new connection, so renewed certificates need no restart. While a
 /// file is missing or half written, or the key does not match the certificate, connections use the
@@ -33,6 +33,8 @@ const MAX_FILE_BYTES: u64 = 16 << 20;
 pub struct Tls {
     /// CA certificates in PEM, or `None` for the system's authorities.
     pub(crate) authorities: Option<Pem>,
+    /// `true` if `authorities` has the servers' own certificates instead.
+    is_pinned: bool,
     /// Certificates and key, in PEM.
     pub(crate) identity: Option<(Pem, Pem)>,
     pub(crate) server_name: Option<String>,
@@ -80,7 +82,7 @@ impl Tls {
 
     /// Trusts only the given CA certificates, in PEM.
     pub fn authorities(mut self, pem: impl Into<Vec<u8>>) -> Self {
-        self.authorities = Some(Pem::given(pem));
+        (self.authorities, self.is_pinned) = (Some(Pem::given(pem)), false);
         self
     }
 
@@ -105,7 +107,18 @@ impl Tls {
     /// # Errors
     /// `InvalidConfig` if the file cannot be read.
     pub fn authorities_file(self, path: impl AsRef<Path>) -> Result<Self, BackendError> {
-        Ok(Self { authorities: Some(Pem::open(path.as_ref())?), ..self })
+        Ok(Self { authorities: Some(Pem::open(path.as_ref())?), is_pinned: false, ..self })
+    }
+
+    /// Trusts only the servers that own a certificate in this PEM file, instead of any authorities.
+    ///
+    /// The issuer, the names and the dates of these certificates are not checked. The ZooKeeper
+    /// backend rejects this setting, because its client has no support for it.
+    ///
+    /// # Errors
+    /// `InvalidConfig` if the file cannot be read.
+    pub fn pinned_file(self, path: impl AsRef<Path>) -> Result<Self, BackendError> {
+        Ok(Self { is_pinned: true, ..self.authorities_file(path)? })
     }
 
     /// Reads the [`identity`](Self::identity) from files.
@@ -125,10 +138,15 @@ impl Tls {
     /// # Errors
     /// `InvalidConfig` if a file cannot be read, or only one of `tls_cert` and `tls_key` is set.
     pub fn from_url(url: &mut ServiceUrl) -> Result<Self, BackendError> {
-        let mut tls = Self::new();
-        if let Some(authorities) = url.take_option("tls_ca") {
-            tls = tls.authorities_file(authorities)?;
-        }
+        let mut tls = match (url.take_option("tls_ca"), url.take_option("tls_pin")) {
+            (None, None) => Self::new(),
+            (Some(authorities), None) => Self::new().authorities_file(authorities)?,
+            (None, Some(certificates)) => Self::new().pinned_file(certificates)?,
+            (Some(_), Some(_)) => {
+                let message = "the URL's options tls_ca and tls_pin exclude each other";
+                return Err(BackendError::new(BackendErrorKind::InvalidConfig, message));
+            }
+        };
         if let Some(name) = url.take_option("tls_server_name") {
             tls = tls.server_name(name);
         }
@@ -159,6 +177,11 @@ impl Tls {
         }
     }
 
+    /// Returns `true` if the servers' certificates are [pinned](Self::pinned_file).
+    pub fn is_pinned(&self) -> bool {
+        self.is_pinned
+    }
+
     /// Returns `true` if a client certificate is set.
     pub fn has_identity(&self) -> bool {
         self.identity.is_some()
@@ -175,6 +198,7 @@ impl fmt::Debug for Tls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Tls")
             .field("authorities", &if self.authorities.is_some() { "given" } else { "the system's" })
+            .field("is_pinned", &self.is_pinned)
             .field("identity", &self.identity.is_some())
             .field("server_name", &self.server_name)
             .finish()

@@ -22,6 +22,8 @@ pub enum Verification {
     Issuer,
     /// The certificate must also name the host.
     IssuerAndHost,
+    /// The certificate must be among the trusted certificates. Nothing else is checked.
+    Pinned,
 }
 
 #[derive(Debug)]
@@ -41,8 +43,12 @@ impl ServerCertVerifier for Verifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        if self.verification == Verification::None {
-            return Ok(ServerCertVerified::assertion());
+        match self.verification {
+            Verification::Pinned if !self.authorities.contains(certificate) => {
+                return Err(CertificateError::UnknownIssuer.into());
+            }
+            Verification::None | Verification::Pinned => return Ok(ServerCertVerified::assertion()),
+            Verification::Issuer | Verification::IssuerAndHost => {}
         }
         let parsed = ParsedCertificate::try_from(certificate)?;
         match verify_server_cert_signed_by_trust_anchor(

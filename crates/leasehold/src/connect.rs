@@ -12,7 +12,7 @@ use crate::connector::Connector;
 /// | `sqlite:///PATH`, `sqlite://RELATIVE/PATH` | a file, for the processes of one machine |
 /// | `etcd://HOST:PORT,HOST:PORT/NAMESPACE` | an etcd cluster |
 /// | `zookeeper://HOST:PORT,HOST:PORT/NAMESPACE` | a ZooKeeper ensemble |
-/// | `redis://HOST:PORT/NAMESPACE` | a Redis server |
+/// | `redis://HOST:PORT/NAMESPACE` | a Redis server; also `valkey://` |
 /// | `redis://HOST:PORT/3/NAMESPACE` | database 3 of a Redis server |
 /// | `redis+sentinel://HOST:PORT,HOST:PORT/MASTER/NAMESPACE` | `MASTER`, through these sentinels |
 /// | `redis+cluster://HOST:PORT,HOST:PORT/NAMESPACE` | a Redis cluster, through these nodes |
@@ -49,6 +49,7 @@ use crate::connector::Connector;
 /// | `password_file=PATH` | the file with the password; a trailing line feed is ignored |
 /// | `password_env=NAME` | the environment variable with the password |
 /// | `tls_ca=PATH` | the certificate authorities to trust instead of the system's |
+/// | `tls_pin=PATH` | the servers' own certificates, instead of authorities; not for ZooKeeper |
 /// | `tls_cert=PATH`, `tls_key=PATH` | the client certificate followed by its chain, and its key |
 /// | `tls_server_name=NAME` | the name to verify instead of the host; not for ZooKeeper |
 ///

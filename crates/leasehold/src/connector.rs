@@ -31,6 +31,10 @@ const DISABLED_SCHEMES: &[(&str, &str)] = &[
     ("rediss+sentinel", "redis-tls"),
     #[cfg(not(feature = "redis-tls"))]
     ("rediss+cluster", "redis-tls"),
+    #[cfg(not(feature = "redis"))]
+    ("valkey", "redis"),
+    #[cfg(not(feature = "redis-tls"))]
+    ("valkeys", "redis-tls"),
     #[cfg(not(feature = "postgres"))]
     ("postgres", "postgres"),
     #[cfg(not(feature = "postgres"))]

@@ -64,16 +64,16 @@ impl ServiceUrl {
         if scheme.is_empty() || !scheme.bytes().all(|b| b.is_ascii_alphanumeric() || b"+-.".contains(&b)) {
             return Err(invalid("the URL's scheme is not a word of letters and digits"));
         }
-        let (rest, options) = rest.split_once('?').unwrap_or((rest, ""));
-        let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
-        let (user_info, hosts) = match authority.rsplit_once('@') {
-            Some((user_info, hosts)) => (Some(user_info), hosts),
-            None => (None, authority),
-        };
+        let (user_info, rest) = split_user_info(rest);
+        let (hosts, path, options) = split_hosts(rest);
         if may_contain_password(hosts, path, options) {
             return Err(invalid(
                 "the URL has an @ after its hosts; write it as %40, and in a password write / as %2F and ? as %3F",
             ));
+        }
+        // Other clients end the URL here, so the rest must not become a part of a name.
+        if rest.contains('#') {
+            return Err(invalid("the URL has a fragment; remove it, or write # as %23"));
         }
         let (user, password) = match user_info.map(|info| info.split_once(':').unwrap_or((info, ""))) {
             Some(("", "")) => return Err(invalid("the URL has an @ but no user before it")),
@@ -88,7 +88,7 @@ impl ServiceUrl {
             password: password.map(Secret::from),
             hosts: hosts.split(',').filter(|host| !host.is_empty()).map(str::to_owned).collect(),
             path: path.trim_end_matches('/').to_owned(),
-            has_final_slash: rest.ends_with('/'),
+            has_final_slash: rest.split('?').next().is_some_and(|start| start.ends_with('/')),
             ttl: None,
             connect_timeout: None,
             request_timeout: None,
@@ -347,6 +347,24 @@ impl ServiceUrl {
             None => Ok(()),
         }
     }
+}
+
+/// Splits off the user and the password. As for libpq, a password may contain a `?`, unless the
+/// text is also valid with options from there on.
+fn split_user_info(text: &str) -> (Option<&str>, &str) {
+    let (authority, _, options) = split_hosts(text);
+    let at = authority.rfind('@').or_else(|| {
+        let at = text.split('/').next().filter(|start| start.matches('@').count() == 1)?.find('@')?;
+        (authority.contains(':') && may_contain_password(authority, "", options)).then_some(at)
+    });
+    at.map_or((None, text), |at| (Some(&text[..at]), &text[at + 1..]))
+}
+
+/// Returns the text before the path, the path, and the options.
+fn split_hosts(text: &str) -> (&str, &str, &str) {
+    let (start, options) = text.split_once('?').unwrap_or((text, ""));
+    let (hosts, path) = start.split_once('/').unwrap_or((start, ""));
+    (hosts, path, options)
 }
 
 /// Returns `true` if hosts, path or options may contain part of a password that was not

@@ -250,6 +250,9 @@ impl Dialer {
         if let Some(database) = &self.config.database {
             login.dbname(database);
         }
+        if let Some(options) = &self.config.options {
+            login.options(options);
+        }
         if !password.is_empty() {
             login.password(password);
         }

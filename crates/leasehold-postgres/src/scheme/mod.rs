@@ -50,6 +50,7 @@ fn config(url: &mut ServiceUrl, environment: Environment<'_>) -> Result<Postgres
     if let Some(name) = parameters.take("application_name", "PGAPPNAME")? {
         config = config.application_name(name);
     }
+    config.options = parameters.option("options").map(|text| without_search_path(&text)).and_then(non_empty);
     // The backend always selects the primary.
     let includes_primary = ["any", "read-write", "primary", "prefer-standby"].map(|name| (name, ()));
     parameters.take_choice("target_session_attrs", "PGTARGETSESSIONATTRS", &includes_primary)?;
@@ -60,6 +61,25 @@ fn config(url: &mut ServiceUrl, environment: Environment<'_>) -> Result<Postgres
     Ok(config
         .synchronous_replicas(synchronous)
         .create_schema(url.take_flag("create_schema")?.unwrap_or(true)))
+}
+
+/// Removes the search path from the server's arguments. The backend sets its own path, and a pooler
+/// would refuse this setting.
+fn without_search_path(arguments: &str) -> String {
+    let (mut kept, mut is_escaped) = (Vec::new(), false);
+    let words = arguments.split(|c: char| {
+        let ends_word = c.is_ascii_whitespace() && !is_escaped;
+        is_escaped = c == '\\' && !is_escaped;
+        ends_word
+    });
+    for word in words.filter(|word| !word.is_empty()) {
+        match word.split('=').next() {
+            Some("search_path") => _ = kept.pop_if(|flag| *flag == "-c"),
+            Some("-csearch_path" | "--search_path" | "--search-path") => {}
+            _ => kept.push(word),
+        }
+    }
+    kept.join(" ")
 }
 
 fn password(parameters: &mut Parameters<'_>) -> Result<Secret, BackendError> {

@@ -9,24 +9,29 @@ use crate::error::invalid_config;
 /// The lookup of an environment variable.
 pub(super) type Environment<'a> = &'a dyn Fn(&str) -> Option<OsString>;
 
-/// The unsupported variables that change the server or the security of a connection. Each has the
-/// values that match this backend's behaviour.
-const UNSUPPORTED_VARIABLES: &[(&str, &[&str])] = &[
-    ("PGCLUSTER", &[]),
-    ("PGGSSENCMODE", &["disable", "prefer"]),
-    ("PGHOSTADDR", &[]),
-    ("PGLOADBALANCEHOSTS", &["disable"]),
-    ("PGREQUIREAUTH", &[]),
-    ("PGREQUIREPEER", &[]),
-    ("PGSERVICE", &[]),
-    ("PGSSLCERTMODE", &["allow"]),
-    ("PGSSLCRL", &[]),
-    ("PGSSLCRLDIR", &[]),
-    ("PGSSLMAXPROTOCOLVERSION", &["TLSv1.3"]),
-    ("PGSSLMINPROTOCOLVERSION", &["TLSv1", "TLSv1.1", "TLSv1.2"]),
-    ("PGSSLNEGOTIATION", &["postgres"]),
-    ("PGSSLSNI", &["1"]),
+/// The unsupported options that change the server or the security of a connection. Each has its
+/// variable, and the values that match this backend's behaviour.
+const UNSUPPORTED: &[(&str, &str, &[&str])] = &[
+    ("cluster", "PGCLUSTER", &[]),
+    ("gssencmode", "PGGSSENCMODE", &["disable", "prefer"]),
+    ("hostaddr", "PGHOSTADDR", &[]),
+    ("load_balance_hosts", "PGLOADBALANCEHOSTS", &["disable"]),
+    ("require_auth", "PGREQUIREAUTH", &[]),
+    ("requirepeer", "PGREQUIREPEER", &[]),
+    ("service", "PGSERVICE", &[]),
+    ("sslcertmode", "PGSSLCERTMODE", &["allow"]),
+    ("sslcrl", "PGSSLCRL", &[]),
+    ("sslcrldir", "PGSSLCRLDIR", &[]),
+    ("ssl_max_protocol_version", "PGSSLMAXPROTOCOLVERSION", &["TLSv1.3"]),
+    ("ssl_min_protocol_version", "PGSSLMINPROTOCOLVERSION", &["TLSv1", "TLSv1.1", "TLSv1.2"]),
+    ("sslnegotiation", "PGSSLNEGOTIATION", &["postgres"]),
+    ("sslsni", "PGSSLSNI", &["1"]),
 ];
+
+/// The options of other clients that change neither the server, nor the locks, nor the security.
+const IGNORED: &str = "schema currentSchema client_encoding fallback_application_name pgbouncer supa \
+    connection_limit pool_timeout statement_cache_size statement-cache-capacity \
+    keepalives keepalives_idle keepalives_interval keepalives_count tcp_user_timeout";
 
 /// The options of leasehold's remaining services, each with its replacement.
 const FOREIGN_OPTIONS: [(&str, &str); 4] = [
@@ -43,18 +48,21 @@ pub(super) struct Parameters<'a> {
 }
 
 impl<'a> Parameters<'a> {
-    /// Refuses the variables that the backend cannot follow.
+    /// Removes the ignored options, and refuses the parameters that the backend cannot follow.
     pub(super) fn new(url: &'a mut ServiceUrl, environment: Environment<'a>) -> Result<Self, BackendError> {
         let mut parameters = Self { url, environment };
-        for (name, harmless) in UNSUPPORTED_VARIABLES {
+        for (option, variable, harmless) in UNSUPPORTED {
             if parameters
-                .variable(name)?
+                .take(option, variable)?
                 .is_some_and(|value| !value.is_empty() && !harmless.contains(&&*value))
             {
                 return Err(invalid_config(format!(
-                    "leasehold cannot follow the variable {name}; unset the variable, and describe the connection in the URL"
+                    "leasehold cannot follow this value of the option {option} or the variable {variable}; remove it"
                 )));
             }
+        }
+        for option in IGNORED.split(' ') {
+            parameters.option(option);
         }
         for (foreign, own) in FOREIGN_OPTIONS {
             if parameters.option(foreign).is_some() {

@@ -58,14 +58,20 @@ pub(super) fn configure(
         key: path("sslkey", "PGSSLKEY")?,
     };
     let trusts_system = files.root.as_deref() == Some(SYSTEM);
+    let needs_tls = parameters.url.take_flag("ssl")?;
     let mode = match parameters.take_choice("sslmode", "PGSSLMODE", &SSL_MODES)? {
         Some(mode) => mode,
         None if parameters.variable("PGREQUIRESSL")?.is_some_and(|value| value.starts_with('1')) => {
             SslMode::Require
         }
         None if trusts_system => SslMode::VerifyFull,
-        None => SslMode::Prefer,
+        None => {
+            needs_tls.map_or(SslMode::Prefer, |needs| if needs { SslMode::Require } else { SslMode::Disable })
+        }
     };
+    if needs_tls.is_some_and(|needs| needs != (mode >= SslMode::Require)) {
+        return Err(invalid_config("the option ssl contradicts sslmode; remove ssl"));
+    }
     // A public authority signs a certificate for any owner of a domain.
     if trusts_system && mode != SslMode::VerifyFull {
         return Err(invalid_config("sslrootcert=system is safe only with sslmode=verify-full"));

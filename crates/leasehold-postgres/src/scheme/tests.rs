@@ -58,6 +58,12 @@ fn the_own_options_are_read() {
 }
 
 #[test]
+fn the_servers_arguments_lose_only_the_search_path() {
+    let given = r"endpoint=ep-1 -c search_path=a,\ b -c role=x\ y --search_path=c -csearch_path=d";
+    assert_eq!(without_search_path(given), r"endpoint=ep-1 -c role=x\ y");
+}
+
+#[test]
 fn the_connect_timeout_is_in_seconds_or_has_a_unit() {
     let limit = |text| read(text, &[("PGCONNECT_TIMEOUT", "7")]).unwrap().1.connect_timeout().unwrap();
     assert_eq!(limit("postgres://a"), Duration::from_secs(7));
@@ -69,7 +75,9 @@ fn the_connect_timeout_is_in_seconds_or_has_a_unit() {
 #[test]
 fn invalid_parts_and_unknown_options_are_named() {
     for (rest, words) in [
-        ("a?options=-c%20role%3Dx", "options"),
+        ("a?ssl=true&sslmode=prefer", "contradicts"),
+        ("a?gssencmode=require", "gssencmode"),
+        ("a?sslaccept=strict", "sslaccept"),
         ("a?hostaddr=10.0.0.1", "hostaddr"),
         ("a?database=app", "/DATABASE/NAMESPACE"),
         ("a/shop?dbname", "NAME=VALUE"),

@@ -43,3 +43,28 @@ async fn a_slow_server_ends_no_session() {
     let lost = timeout(Duration::from_secs(15), guard.lost()).await;
     assert!(lost.is_err(), "{lost:?}");
 }
+
+#[tokio::test]
+async fn the_urls_of_hosted_services_name_the_same_lock() {
+    let server = PostgresServer::start(ServerOptions::default()).await;
+    let connect = async |options: &str| {
+        let url = format!(
+            "postgresql://leasehold:a#b?c[d]@{}/postgres?connect_timeout=60&{options}",
+            server.endpoint()
+        );
+        leasehold::connect(&url).await
+    };
+    let _guard = connect("").await.unwrap().mutex("a").lock().await.unwrap();
+    for options in [
+        "schema=public&pgbouncer=true&connection_limit=1",
+        "supa=base-pooler.x&statement-cache-capacity=0",
+        "options=-csearch_path%3Dapp",
+        "keepalives=1&keepalives_idle=30&gssencmode=disable&client_encoding=utf8",
+    ] {
+        assert!(connect(options).await.unwrap().mutex("a").try_lock().await.unwrap().is_none(), "{options}");
+    }
+    for (options, words) in [("options=-c%20role%3Dpg_monitor", "permission denied"), ("ssl=true", "TLS")] {
+        let refused = connect(options).await.unwrap_err();
+        assert!(refused.to_string().contains(words), "{refused}");
+    }
+}

@@ -83,7 +83,7 @@ async fn an_empty_file_and_unusual_paths_work() {
     let place = Place::new();
     fs::write(place.path("a?b #%é.db"), "").unwrap();
     symlink(place.path("a?b #%é.db"), place.file()).unwrap();
-    let url = format!("sqlite://{}/./a%3Fb #%25é.db", place.0.path().display());
+    let url = format!("sqlite://{}/./a%3Fb %23%25é.db", place.0.path().display());
     let _guard = leasehold::connect(&url).await.unwrap().mutex("a").lock().await.unwrap();
     assert!(place.connect().await.mutex("a").try_lock().await.unwrap().is_none(), "the link leads there too");
     let elsewhere = leasehold::connect(&format!("{url}?namespace=second")).await.unwrap();

@@ -46,6 +46,9 @@ impl TlsSettings {
                     .into(),
             ));
         }
+        if tls.is_pinned() {
+            return Err(invalid("ZooKeeper's client cannot pin a certificate; use tls_ca".into()));
+        }
         // The client panics if a host is not a valid TLS name.
         hosts.iter().try_for_each(|host| tls_client.check_host(host.name()))?;
         Ok(Self(tls_client))

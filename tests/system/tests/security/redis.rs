@@ -89,3 +89,19 @@ fn denied(words: &[&str], answer: RedisReply) {
     let says = ["NOPERM", "The user executing the script can't access", "ACL failure in script"];
     assert!(says.iter().any(|text| error.contains(text)), "{words:?}: {error}");
 }
+
+#[tokio::test]
+async fn only_the_pinned_certificate_is_trusted() {
+    let (files, directory) = (CertificateFiles::new(), tempfile::tempdir().unwrap());
+    let [own, sibling] = [(); 2].map(|()| files.authority.sign_for(&["another.host"]));
+    let server = RedisServer::start(ServerOptions::default().tls(files.of(&own))).await;
+    let url = |options: &str| format!("valkeys://{}/0?{options}", server.tls_endpoint());
+    let [own, sibling] = [(own, "own"), (sibling, "sibling")]
+        .map(|(identity, name)| format!("tls_pin={}", identity.write(directory.path(), name).0.display()));
+    let node = connect(&url(&format!("{own}&ssl_cert_reqs=required&protocol=3"))).await;
+    node.mutex("a").lock().await.unwrap().release().await.unwrap();
+    for options in [sibling, files.ca_option().replace("tls_ca", "tls_pin")] {
+        assert_refused(&url(&options), ErrorKind::Untrusted, "tls_pin").await;
+    }
+    assert_refused(&url("ssl_cert_reqs=none"), ErrorKind::InvalidConfig, "tls_pin").await;
+}

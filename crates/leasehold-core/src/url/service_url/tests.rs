@@ -91,8 +91,8 @@ fn no_password_is_ever_shown() {
         "etcd://me:secret/word@a",
         "etcd://me:2/secret@a",
         "etcd://me:x@b/secret@a",
-        "etcd://me:secret?word@a",
-        "etcd://me:secret?word=x@a",
+        "etcd://me:secret?w/ord@a",
+        "etcd://me:x?y@secret@a",
     ] {
         assert!(!fails(bad).contains("secret"), "{bad}");
     }
@@ -139,6 +139,11 @@ fn error_names_the_invalid_part() {
     assert!(fails("etcd://a?epoch=-1").contains("epoch"));
     assert!(fails("etcd://a?tls=yes").contains("\"tls\""));
     assert!(fails("etcd://a/x%00").contains("namespace"));
+    assert!(fails("redis://a/#insecure").contains("fragment"));
+    assert_eq!(
+        ServiceUrl::parse("pg://me:a#b?c[d]@a/x?ttl=1s").unwrap().password(),
+        Some(&"a#b?c[d]".into())
+    );
     assert!(fails("etcd://a/x@y").contains("%40"));
     let team = ServiceUrl::parse("etcd://a/x%40y?mail=b@c").unwrap();
     assert_eq!(team.namespace().unwrap(), Some(Namespace::parse("x@y").unwrap()));
