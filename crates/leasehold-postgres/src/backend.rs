@@ -81,6 +81,7 @@ impl LockBackend for PostgresBackend {
         capabilities.durable_tokens =
             self.dialer.config().has_synchronous_replicas() && !self.loses_commits.load(Ordering::Relaxed);
         capabilities.safe_deadline = false;
+        capabilities.trusted_notifications = false;
         capabilities
     }
 

@@ -108,6 +108,7 @@ impl LockBackend for RedisBackend {
         let mut capabilities = Capabilities::full(MIN_TTL, MAX_VALUE_BYTES);
         capabilities.durable_tokens = false;
         capabilities.safe_deadline = false;
+        capabilities.trusted_notifications = false;
         capabilities
     }
 

@@ -169,6 +169,9 @@ pub struct Capabilities {
     pub fifo: bool,
     /// `true` if the service can make a register write conditional on an attempt still holding.
     pub conditional_writes: bool,
+    /// `true` if only a client with the right to write can cause a notification. Otherwise the
+    /// engine checks a lasting grant against the service, if the grant rests on notifications.
+    pub trusted_notifications: bool,
     /// The smallest TTL that the service grants, or zero if unknown in advance.
     pub min_ttl: Duration,
     /// The largest value of an entry or a register, in bytes.
@@ -194,6 +197,7 @@ impl Capabilities {
             safe_deadline: true,
             fifo: true,
             conditional_writes: true,
+            trusted_notifications: true,
             min_ttl,
             max_value_bytes,
             max_concurrent_requests: 1024,

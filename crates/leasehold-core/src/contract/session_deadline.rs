@@ -65,6 +65,8 @@ pub enum LossReason {
     EntryRemoved,
     /// An administrator or another process released the lock by force.
     ForceReleased,
+    /// The grant rested on a false notification: the service has other contenders ahead.
+    FalseGrant,
     /// The maximum hold time has passed.
     MaxHoldPassed,
     /// The coordinator was shut down, or its last handle was dropped, during the hold.
@@ -82,6 +84,7 @@ impl fmt::Display for LossReason {
             LossReason::SessionEnded => "the service no longer has the session",
             LossReason::EntryRemoved => "the entry was removed from the service",
             LossReason::ForceReleased => "it was released by force",
+            LossReason::FalseGrant => "the service does not confirm the grant: a notification was false",
             LossReason::MaxHoldPassed => "the maximum hold time has passed",
             LossReason::ShutDown => "the coordinator was shut down",
             LossReason::Released => "it was released",

@@ -316,8 +316,8 @@ impl Acquisition {
             Err(ended) => Err(ended),
         };
         caller.ignores_deadline = false;
-        let announce = match waited {
-            Ok(announce) => announce,
+        let (announce, needs_check) = match waited {
+            Ok(granted) => granted,
             Err(ended) => {
                 self.withdraw_entry(&own, caller).await;
                 return if caller.is_answered() { AttemptOutcome::Done } else { ended };
@@ -340,6 +340,9 @@ impl Acquisition {
         caller.respond(Ok(Some(grant)));
         // Let the caller run first. If it releases immediately, the hold needs no watches.
         yield_now().await;
+        if needs_check {
+            hold_task.check_grant(self.request.rule);
+        }
         hold_task.run(announce).await;
         AttemptOutcome::Done
     }
@@ -457,18 +460,22 @@ impl Acquisition {
     }
 
     /// Waits until the rule grants the entry. Returns the mode to announce, if any.
+    /// The flag in the result is `true` if the grant rests on notifications that may be forged.
     async fn wait_for_grant(
         &self,
         own: &QueueEntry,
         mut contenders: Option<Contenders>,
         caller: &mut Caller,
-    ) -> Result<Option<Mode>, AttemptOutcome> {
+    ) -> Result<(Option<Mode>, bool), AttemptOutcome> {
         let rule = self.request.rule;
         let mut backoff = transient_backoff(&self.engine.random_source);
         let mut first_recheck_at = Some(Instant::now() + FIRST_RECHECK_DELAY);
         // Waiting for the permits of local tasks is the purpose of a semaphore.
         let may_warn = cfg!(feature = "tracing") && !matches!(own.mode, Mode::Permits { .. });
         let mut unchecked_since = may_warn.then_some(caller.since);
+        // A rule that grants every entry cannot be misled.
+        let may_be_misled = rule.excludes() && !self.engine.backend.capabilities().trusted_notifications;
+        let mut needs_check = may_be_misled && contenders.is_none();
         loop {
             let mut decision = match contenders.take() {
                 Some(contenders) => Ok(rule.decide(&contenders, own.attempt)),
@@ -477,13 +484,15 @@ impl Acquisition {
             if let Ok(granted @ Decision::Granted { .. }) = &decision
                 && let Some(confirmation) = own.queue.confirm_grant(own.attempt)
             {
-                caller.phase = AcquirePhase::Confirming;
+                (caller.phase, needs_check) = (AcquirePhase::Confirming, false);
                 let confirmed = pin!(own.evaluate_confirmed(rule, granted.clone(), confirmation));
                 decision = self.unless_stopped(own, caller, confirmed).await?;
             }
             let target = match decision {
                 // Check the deadline last, so an expired session never gets a grant.
-                Ok(Decision::Granted { announce }) if own.live.liveness().is_alive() => return Ok(announce),
+                Ok(Decision::Granted { announce }) if own.live.liveness().is_alive() => {
+                    return Ok((announce, needs_check));
+                }
                 Ok(Decision::Granted { .. } | Decision::NotQueued) => return Err(AttemptOutcome::Retry),
                 Ok(Decision::WaitFor(_) | Decision::WaitOrPoll(_)) if self.request.only_if_free => {
                     caller.respond(Ok(None));
@@ -493,6 +502,7 @@ impl Acquisition {
                 Ok(Decision::WaitOrPoll(target)) => Ok((target, true)),
                 Err(error) => Err(error),
             };
+            needs_check = may_be_misled;
             let changed = match target {
                 Ok((target, polls)) => {
                     caller.ignores_deadline = false;

@@ -16,6 +16,7 @@
 //!    - Another client removes the entry, changes the access it requests, or marks it for a forced
 //!      release.
 //!    - The maximum hold time passes.
+//!    - The service refutes a grant that rests on a notification. No command restarts this check.
 //!    - The coordinator abandons the hold at the end of a shutdown's grace period.
 //! 4. **The end of the hold interrupts a running change**, so a stalled change cannot delay a
 //!    release. The abandoned request may still arrive. It then finds no entry, or an entry about to
@@ -52,6 +53,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_channel::mpsc;
+use futures_util::future::{BoxFuture, FutureExt, OptionFuture, Shared};
 use futures_util::stream::StreamExt;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -65,6 +67,7 @@ use crate::engine::held::{Held, HoldState};
 use crate::engine::local_holds::Registration;
 use crate::engine::queue_entry::{EntryValue, QueueEntry, ReleaseOutcome, ValueFormat, transient_backoff};
 use crate::error::Error;
+use crate::rules::GrantRule;
 use crate::util::environment;
 
 /// The guard's side of a hold. Dropping it releases the lock.
@@ -175,6 +178,7 @@ struct EndConditions {
     liveness: Arc<LivenessCell>,
     /// The end of the maximum hold time. `None` without a limit or on overflow.
     max_hold_deadline: Option<Instant>,
+    refuted: Option<Shared<BoxFuture<'static, ()>>>,
 }
 
 impl EndConditions {
@@ -184,6 +188,7 @@ impl EndConditions {
             reason = self.liveness.wait_loss_noticed() => reason,
             () = self.engine.abandon.cancelled() => LossReason::ShutDown,
             () = environment::sleep_until_deadline(self.max_hold_deadline) => LossReason::MaxHoldPassed,
+            Some(()) = OptionFuture::from(self.refuted.clone()) => LossReason::FalseGrant,
         }
     }
 }
@@ -218,6 +223,7 @@ impl HoldTask {
             engine: engine.clone(),
             liveness: own_entry.live.liveness().clone(),
             max_hold_deadline: limits.max.and_then(|max| environment::deadline_after(since, max)),
+            refuted: None,
         };
         let (min, alerts) = (limits.min, engine.alerts.alerts.as_ref());
         let alert_at = alerts.and_then(|alerts| environment::deadline_after(since, alerts.threshold()?));
@@ -236,6 +242,11 @@ impl HoldTask {
             _fail_closed,
         };
         (grant, hold_task)
+    }
+
+    /// Makes the hold end if `rule` does not grant the entry in the service's own state.
+    pub(crate) fn check_grant(&mut self, rule: &'static dyn GrantRule) {
+        self.end_conditions.refuted = Some(self.own_entry.wait_grant_refuted(rule).boxed().shared());
     }
 
     /// Runs the hold until it ends, then withdraws the entry.
@@ -438,7 +449,13 @@ impl HoldTask {
             // Drop queued changes, so their callers fail immediately.
             self.commands.close();
             while self.commands.next().await.is_some() {}
-            return self.withdraw_entry(reason, None).await;
+            self.withdraw_entry(reason, None).await;
+            if reason == LossReason::FalseGrant {
+                // The cache would mislead the next attempt too.
+                let ended = self.own_entry.live.liveness().cancellation_token();
+                Box::pin(ended.run_until_cancelled(self.own_entry.queue.reload())).await;
+            }
+            return;
         }
         // The release won the race. The guard is about to send its command or close the channel.
         let reply = loop {

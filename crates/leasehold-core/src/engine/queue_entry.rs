@@ -31,7 +31,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
-use crate::contract::contenders::{AttemptId, Contenders, Mode};
+use crate::contract::contenders::{AttemptId, Contender, Contenders, Mode};
 use crate::contract::holder_info::HolderInfo;
 use crate::contract::key_path::KeyPath;
 use crate::contract::queue::{
@@ -51,6 +51,9 @@ const WAITER_WATCH_DELAY: Duration = Duration::from_secs(1);
 
 /// The delay before a holder starts to watch its entry, so short holds need no watch.
 const HOLDER_WATCH_DELAY: Duration = Duration::from_millis(50);
+
+/// The delay before the check of a grant, so short holds need no request.
+const GRANT_CHECK_DELAY: Duration = Duration::from_millis(500);
 
 /// The entry of an attempt, which may not exist at the service yet.
 pub(crate) struct QueueEntry {
@@ -167,6 +170,33 @@ impl QueueEntry {
         // The cache is from before a failover.
         self.queue.reload().await;
         Ok(decision)
+    }
+
+    /// Applies the rule to the service's own listing, after a delay. Completes only if the entry
+    /// must still wait. The holder's watch reports a missing entry.
+    pub(crate) fn wait_grant_refuted(
+        &self,
+        rule: &'static dyn GrantRule,
+    ) -> impl Future<Output = ()> + use<> {
+        let (queue, attempt) = (self.queue.clone(), self.attempt);
+        let mut backoff = transient_backoff(&self.live.random_source);
+        async move {
+            sleep(GRANT_CHECK_DELAY).await;
+            let contenders: Contenders = loop {
+                let contender = |&Entry { attempt, order, mode, .. }: &Entry| Contender {
+                    attempt,
+                    position: order,
+                    mode,
+                };
+                if let Ok(entries) = queue.entries().await {
+                    break entries.iter().map(contender).collect();
+                }
+                sleep(backoff.next_delay()).await;
+            };
+            if matches!(rule.decide(&contenders, attempt), Decision::Granted { .. } | Decision::NotQueued) {
+                std::future::pending().await
+            }
+        }
     }
 
     /// Returns the part of the queue that the rule depends on.

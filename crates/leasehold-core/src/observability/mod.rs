@@ -130,6 +130,7 @@ fn reason_name(reason: LossReason) -> &'static str {
         LossReason::SessionEnded => "session_ended",
         LossReason::EntryRemoved => "entry_removed",
         LossReason::ForceReleased => "force_released",
+        LossReason::FalseGrant => "false_grant",
         LossReason::MaxHoldPassed => "max_hold_passed",
         LossReason::ShutDown => "shut_down",
         LossReason::Released => "released",

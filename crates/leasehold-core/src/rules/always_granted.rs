@@ -7,6 +7,10 @@ use crate::contract::contenders::{AttemptId, Contenders};
 pub(crate) struct AlwaysGranted;
 
 impl GrantRule for AlwaysGranted {
+    fn excludes(&self) -> bool {
+        false
+    }
+
     fn decide(&self, queue: &Contenders, me: AttemptId) -> Decision {
         match queue.get(me) {
             Some(_) => Decision::GRANTED,

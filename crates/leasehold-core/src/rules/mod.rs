@@ -22,6 +22,11 @@ pub(crate) use semaphore::SemaphoreRule;
 pub(crate) trait GrantRule: Send + Sync + 'static {
     fn decide(&self, queue: &Contenders, me: AttemptId) -> Decision;
 
+    /// Returns `true` if other contenders can make an entry wait.
+    fn excludes(&self) -> bool {
+        true
+    }
+
     /// Returns `true` if the decision depends only on the existence of a predecessor.
     fn needs_only_predecessor(&self) -> bool {
         false

@@ -4,17 +4,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::service::client;
-use crate::support::{Admin, builder, config, cycle};
-use leasehold_core::ErrorKind;
+use crate::support::{Admin, LONG_TTL, builder, config, coordinator, cycle};
 use leasehold_core::backend::{
     AttemptIds, BackendError, BackendErrorKind, DeleteOutcome, EnqueueOutcome, KeyKind, KeyPath, LockBackend,
     Mode, NewEntry, RegisterWrite, Session, SessionOptions,
 };
 use leasehold_core::config::Namespace;
+use leasehold_core::{ErrorKind, LossReason};
 use leasehold_fixtures::servers::{PostgresServer, ServerOptions};
+use leasehold_fixtures::{spawn_lock, until};
 use leasehold_postgres::schema::{creation_sql, grant_sql};
 use leasehold_postgres::{PostgresBackend, PostgresConfig};
 use leasehold_testkit::conformance::record_behaviours;
+use leasehold_testkit::soon;
 
 async fn open(endpoint: &str, role: &str) -> Result<Arc<dyn Session>, BackendError> {
     let config = PostgresConfig::new([endpoint]).user(role, "").database("postgres");
@@ -124,4 +126,23 @@ async fn a_superuser_runs_no_code_of_a_lesser_role() {
     admin.run(&(creation + &grant_sql("app").unwrap())).await;
     cycle(&as_role("leasehold").connect().await.unwrap().mutex("a"), 1).await;
     assert_eq!(admin.count("pg_roles WHERE rolname = 'app' AND rolsuper").await, 0);
+}
+
+#[tokio::test]
+async fn a_grant_from_a_forged_notification_ends() {
+    let server = PostgresServer::start(ServerOptions::default()).await;
+    let (holder, waiter) =
+        (coordinator(server.endpoint(), LONG_TTL).await, coordinator(server.endpoint(), LONG_TTL).await);
+    let (guard, waiting) = (holder.mutex("a").lock().await.unwrap(), spawn_lock(waiter.mutex("a")));
+    let reader = Admin::of(&server).await;
+    reader.run("SET default_transaction_read_only = on").await;
+    let forgery =
+        "SELECT pg_notify('leasehold_' || session, format('o%s ^ %s %s', queue, entry_order + 1, attempt))
+        FROM (SELECT * FROM leasehold.entries ORDER BY entry_order OFFSET 1) AS waiters";
+    until(async || reader.try_text(forgery).await.is_ok() && waiting.is_finished()).await;
+    let misled = waiting.await.unwrap().unwrap();
+    assert_eq!(soon(misled.lost()).await, LossReason::FalseGrant);
+    reader.until_count("leasehold.entries", 1).await;
+    guard.release().await.unwrap();
+    soon(cycle(&waiter.mutex("a"), 1)).await;
 }

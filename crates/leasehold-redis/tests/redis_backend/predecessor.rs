@@ -1,6 +1,8 @@
 //! Sessions that track only the predecessors of their own entries.
 
-use leasehold_core::backend::{AttemptId, AttemptIds, Mode, Queue, QueueScope, UpdateEntry};
+use leasehold_core::backend::{
+    AttemptId, AttemptIds, KeyKind, LossReason, Mode, Queue, QueueScope, UpdateEntry,
+};
 use leasehold_fixtures::until;
 use tokio::task::JoinSet;
 
@@ -174,4 +176,24 @@ async fn mutex_waiter_receives_only_its_own_notifications() {
     }
     guard.release().await.unwrap();
     soon(waiters.join_all()).await;
+}
+
+#[tokio::test]
+async fn a_grant_from_a_forged_message_ends() {
+    let server = server().await;
+    let (holder, waiter) =
+        (coordinator(&server.endpoint(), LONG_TTL).await, coordinator(&server.endpoint(), LONG_TTL).await);
+    let (writer, lock) = (holder.rw_lock("a").write().await.unwrap(), waiter.rw_lock("a"));
+    let waiting = tokio::spawn(async move { lock.read().await });
+    let channel = key(&format!("queue:{}/a", KeyKind::RwLock.segment()));
+    let removal = format!("- {} {}", writer.fencing_token().order() + 1_000_000_000, writer.attempt());
+    until(async || {
+        server.command(&["PUBLISH", &channel, &removal]).await;
+        waiting.is_finished()
+    })
+    .await;
+    let misled = waiting.await.unwrap().unwrap();
+    assert_eq!(soon(misled.lost()).await, LossReason::FalseGrant);
+    writer.release().await.unwrap();
+    soon(waiter.rw_lock("a").write()).await.unwrap().release().await.unwrap();
 }
