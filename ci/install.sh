@@ -52,6 +52,7 @@ if [ "$level" != test ]; then
 fi
 if [ "$level" = nightly ]; then
     need etcd-client command -v etcdctl
+    need pgpool2 command -v "${LEASEHOLD_PGPOOL_BIN:-/usr/sbin/pgpool}"
     need golang-go command -v "${LEASEHOLD_GO_BIN:-go}"
     need npm command -v npm
     need curl command -v curl

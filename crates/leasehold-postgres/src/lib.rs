@@ -151,6 +151,8 @@
 //! nothing changes. Renewals wait for a place in the pool, so a pool that stays exhausted costs the
 //! locks. Give leasehold its own pool, or connect directly.
 //!
+//! Behind Pgpool-II, each request asks for the primary. Keep its query cache off.
+//!
 //! # Synchronous standbys
 //!
 //! A grant waits for the standbys in `synchronous_standby_names`, whatever the default of

@@ -29,7 +29,7 @@ use crate::config::PostgresConfig;
 use crate::connection::encryption::Encryption;
 use crate::connection::handshake_pid::handshake_pid;
 use crate::connection::route::{Route, Server, Socket};
-use crate::connection::settings::{Settings, stalled_commit_error};
+use crate::connection::settings::{MARKER, Settings, stalled_commit_error};
 use crate::error::{corrupt, dial_error, socket_error};
 
 const GREETING: &str = "SELECT pg_catalog.pg_backend_pid(), pg_catalog.pg_is_in_recovery(),
@@ -294,10 +294,12 @@ pub(super) async fn start<T: TlsStream + Unpin + Send + 'static>(
 
 /// Runs a simple query, and returns its first row.
 pub(crate) async fn first_row(client: &Client, query: &str) -> Result<Option<SimpleQueryRow>, Error> {
-    Ok(client.simple_query(query).await?.into_iter().find_map(|message| match message {
-        SimpleQueryMessage::Row(row) => Some(row),
-        _ => None,
-    }))
+    Ok(client.simple_query(&format!("{MARKER} {query}")).await?.into_iter().find_map(
+        |message| match message {
+            SimpleQueryMessage::Row(row) => Some(row),
+            _ => None,
+        },
+    ))
 }
 
 /// The value of a failure as an explanation, in rising order.

@@ -7,8 +7,9 @@ use leasehold_core::backend::{BackendError, BackendErrorKind};
 use crate::schema::owner_check_sql;
 use crate::sql::sql;
 
-/// The start of each request, which tells the request from the application's statements.
-const MARKER: &str = "/* leasehold */";
+/// The start of each request, which tells the request from the application's statements. The
+/// first comment makes Pgpool-II send the request to the primary.
+pub(super) const MARKER: &str = "/*NO LOAD BALANCE*//* leasehold */";
 
 /// The database's owner can set a default path, on which its functions hide the built-in ones.
 pub(crate) const SEARCH_PATH: &str = "search_path = pg_catalog, pg_temp";

@@ -1,13 +1,13 @@
 //! The backend behind PgBouncer, beyond `conformance_postgres_pooled`.
 
 use futures_util::future::join_all;
-use leasehold_fixtures::servers::{PgBouncerServer, PoolMode};
+use leasehold_fixtures::servers::{PgBouncerServer, PgpoolServer, PoolMode};
 use leasehold_fixtures::{spawn_lock, until_queued};
 use leasehold_testkit::{TEST_TIMEOUT, soon};
 
 use crate::contention::Contended;
 use crate::service::command_pooler;
-use crate::support::{Admin, LONG_TTL, coordinator, server_with};
+use crate::support::{Admin, LONG_TTL, coordinator, server_with, synchronous_pair};
 
 /// Describes the connection's process and its state. The pooler itself sets the name and the
 /// encoding for each client, and the server sets the isolation level for each transaction.
@@ -79,4 +79,20 @@ async fn no_state_is_left_on_a_pooled_connection() {
         drop((leaders, node));
         assert_eq!(state().await, before, "{mode:?}");
     }
+}
+
+#[tokio::test]
+#[ignore = "needs Pgpool-II"]
+async fn requests_reach_the_primary_behind_pgpool() {
+    let (primary, standby) = synchronous_pair().await;
+    let pgpool = PgpoolServer::in_front_of(&primary.endpoint(), &standby.endpoint()).await;
+    assert_eq!(Admin::at(&pgpool.endpoint()).await.text("SELECT pg_is_in_recovery()").await, "t");
+    let (first, second) =
+        (coordinator(pgpool.endpoint(), LONG_TTL).await, coordinator(pgpool.endpoint(), LONG_TTL).await);
+    let (guard, waiting) = (soon(first.mutex("a").lock()).await.unwrap(), spawn_lock(second.mutex("a")));
+    until_queued(&first.mutex("a"), 2).await;
+    first.register("r").write_held(&guard, "v").await.unwrap();
+    guard.release().await.unwrap();
+    soon(waiting).await.unwrap().unwrap().release().await.unwrap();
+    assert_eq!(second.register("r").read().await.unwrap().unwrap().value, "v");
 }
