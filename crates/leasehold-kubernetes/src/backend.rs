@@ -14,6 +14,7 @@ use crate::connection::{Api, Connector, MAX_CALLS};
 use crate::diagnostics;
 use crate::layout::{FORMAT, Layout};
 use crate::store::KubernetesStore;
+use crate::store::leftovers::FirstSeen;
 use crate::store::reader::KubernetesReader;
 
 /// The annotations of a Lease have 256 KiB. A staged write stores two values in base64.
@@ -36,6 +37,7 @@ const MIN_TTL: Duration = Duration::from_secs(2);
 #[derive(Clone)]
 pub struct KubernetesBackend {
     connector: Arc<Connector>,
+    first_seen: Arc<FirstSeen>,
 }
 
 impl KubernetesBackend {
@@ -45,7 +47,7 @@ impl KubernetesBackend {
     /// [`InvalidConfig`](BackendErrorKind::InvalidConfig) if the namespace is not a valid name.
     pub fn new(config: KubernetesConfig) -> Result<Self, BackendError> {
         check_namespace(&config.namespace)?;
-        Ok(Self { connector: Arc::new(Connector::new(config, None)) })
+        Ok(Self { connector: Arc::new(Connector::new(config, None)), first_seen: Arc::default() })
     }
 
     /// Creates a backend over the application's client, for the Kubernetes namespace `namespace`.
@@ -59,7 +61,10 @@ impl KubernetesBackend {
     /// As [`new`](Self::new).
     pub fn from_client(client: kube::Client, namespace: &str) -> Result<Self, BackendError> {
         check_namespace(namespace)?;
-        Ok(Self { connector: Arc::new(Connector::new(KubernetesConfig::new(namespace), Some(client))) })
+        Ok(Self {
+            connector: Arc::new(Connector::new(KubernetesConfig::new(namespace), Some(client))),
+            first_seen: Arc::default(),
+        })
     }
 }
 
@@ -111,7 +116,7 @@ impl LockBackend for KubernetesBackend {
 
     async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
         let api = Api::new(self.connector.clone(), options.request_timeout);
-        let connect = |session| KubernetesStore::connect(api, &options, session);
+        let connect = |session| KubernetesStore::connect(api, self.first_seen.clone(), &options, session);
         store::open_session(self, &options, FORMAT, connect).await
     }
 }

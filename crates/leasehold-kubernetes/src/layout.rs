@@ -15,7 +15,7 @@ use crate::Result;
 use crate::lease::{Lease, Object, Record};
 
 /// The version of the stored data.
-pub(crate) const FORMAT: u32 = 1;
+pub(crate) const FORMAT: u32 = 2;
 
 const NAME_PREFIX: &str = "leasehold-";
 const SESSION_PREFIX: &str = "leasehold-session-";

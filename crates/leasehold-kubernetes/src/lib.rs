@@ -28,8 +28,8 @@
 //!
 //! # Guarantees
 //!
-//! * **No lock passes on before the holder's local deadline.** A session is removed only by a
-//!   session that has seen no renewal for the holder's TTL, on a monotonic clock.
+//! * **No lock passes on before the holder's local deadline.** A holder is removed only by a
+//!   process that has seen no renewal for the holder's TTL, on a monotonic clock.
 //! * **Grants are in FIFO order, and tokens rise**, also after a deletion of the namespace. A token
 //!   is a resource version, which [KEP-5504] makes comparable.
 //! * **A guarded write takes effect only while its entry exists.**
@@ -42,8 +42,11 @@
 //!
 //! * **Only living sessions remove a dead session**, and a new session needs the dead session's TTL
 //!   for that. If such a holder blocks a try, the try waits that long. So does any try while over
-//!   100 dead sessions remain. The timeouts of cohorts, single flights, multi-locks and quorum
+//!   100 dead holders remain. The timeouts of cohorts, single flights, multi-locks and quorum
 //!   locks are not extended, so give them more than the TTL in a short-lived process.
+//! * A new session removes up to 64 overdue sessions without entries at once. If dead holders fill
+//!   a `ResourceQuota`, a process must try to connect for their TTL: use `connect_lazy`, a longer
+//!   `connect_timeout`, or the command's `--wait`.
 //! * **Deleting a Lease, or editing a `leasehold/…` label or annotation, is a forced release.**
 //!   For a session's Lease, this applies to all its holds. The next holder can start before the
 //!   former holder is told. If the edit is undone, the entry counts again until a session has

@@ -104,6 +104,9 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
     outcome
 }
 
+/// The time that the record of a finished job still gets after a signal.
+const RECORD_GRACE: Duration = Duration::from_secs(5);
+
 /// The outcome of a call of the job. Only after `Ended` may the command have run.
 enum Attempt {
     Ended(Exit),
@@ -195,7 +198,15 @@ async fn attempt(
         }
         held.mark_finished();
         let _ = succeed.send(());
-        if let Err(CliError { status, message }) = completion.await.map_err(CliError::from) {
+        let given_up = async {
+            signals.next_terminating(|| ()).await;
+            sleep(RECORD_GRACE).await;
+        };
+        let recorded = tokio::select! {
+            recorded = completion => recorded.map_err(CliError::from),
+            () = given_up => Err(CliError::new(LOST, "a signal has ended the wait for the service")),
+        };
+        if let Err(CliError { status, message }) = recorded {
             let problem = "the command succeeded, but may run again: its completion is not confirmed";
             return Err(CliError::new(status, format!("{problem}: {message}")));
         }

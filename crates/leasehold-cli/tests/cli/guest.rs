@@ -1,8 +1,8 @@
-//! The command on a cluster that others operate: a read-only role, and an election.
+//! The command on a cluster that others operate: a read-only role, an election and a full service.
 
 use futures_util::future::join_all;
 use leasehold_fixtures::servers::{
-    Cluster, Etcd, EtcdServer, ServerOptions, Service, ZooKeeper, ZooKeeperServer,
+    Cluster, Etcd, EtcdServer, RedisServer, ServerOptions, Service, ZooKeeper, ZooKeeperServer,
 };
 use leasehold_fixtures::until;
 use leasehold_testkit::contract::Access;
@@ -71,4 +71,17 @@ async fn thirty_jobs_wait_out_an_election_of_etcd() {
 #[ignore = "needs an idle machine"]
 async fn thirty_jobs_wait_out_an_election_of_zookeeper() {
     thirty_jobs_wait_out_an_election::<ZooKeeper>("zookeeper").await;
+}
+
+#[tokio::test]
+async fn a_signal_ends_the_wait_for_room_for_a_record() {
+    let server = RedisServer::start(ServerOptions::default()).await;
+    let url = format!("redis://{}?ttl=1h&connect_timeout=60s", server.endpoint());
+    let mut runner = spawn_cli(&url, &["once", "a", "--", "sh", "-c", "echo in; read line"]);
+    runner.expect("in").await;
+    server.command(&["CONFIG", "SET", "maxmemory", "1"]).await;
+    runner.send("end").await;
+    until(async || server.command(&["INFO", "errorstats"]).await.text().contains("OOM")).await;
+    runner.terminate();
+    assert_eq!(wait_for_exit_code(&mut runner).await, Some(74));
 }

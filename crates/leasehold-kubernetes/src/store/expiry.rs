@@ -9,8 +9,8 @@
 //!    owner's local deadline has passed, even if the observer's cache was stale.
 //! 3. An entry counts until it is deleted. Any session deletes it after a read has shown that its
 //!    session has ended. So a dropped sweep leaves only work for the next sweep.
-//! 4. A session is *overdue* if the server's wall clock suggests its death. That never ends the
-//!    session. It only makes a try wait for the expiry, instead of reporting a busy lock.
+//! 4. A session is *overdue* if the server's wall clock suggests its death. That never ends a
+//!    hold. It makes a try wait for the expiry, instead of reporting a busy lock.
 //! 5. Only the sessions that await an expiry sweep on time. The rest sweep three times per TTL, so
 //!    few sessions send the same deletions.
 
@@ -30,8 +30,8 @@ use crate::lease::Lease;
 
 const WHAT: &str = "removal of a session";
 
-/// The number of overdue sessions above which every try waits for their expiry. Otherwise
-/// short-lived processes that never close their sessions would fill the namespace.
+/// The number of overdue sessions with entries above which every try waits for their expiry.
+/// Otherwise short-lived processes that die with unique locks would fill the namespace.
 const MAX_OVERDUE_SESSIONS: usize = 100;
 
 /// Runs all steps, even if some fail.
@@ -131,7 +131,11 @@ impl LeaseSession {
         let blocked_until =
             owned().map(|(_, owner)| owner).filter(is_overdue).map(|seen| seen.expires_at).max();
         let expiries = || {
-            let all = state.sessions.values().filter(is_overdue).map(|seen| seen.expires_at);
+            let has_entry = |seen: &&SeenSession| {
+                state.owned.values().any(|lease| lease.owner.as_ref() == Some(&seen.lease.name))
+            };
+            let all =
+                state.sessions.values().filter(is_overdue).filter(has_entry).map(|seen| seen.expires_at);
             all.filter(|at| *at <= now + self.ttl)
         };
         let crowded_until = expiries().nth(MAX_OVERDUE_SESSIONS).and_then(|_| expiries().max());

@@ -3,6 +3,7 @@
 
 mod entries;
 mod expiry;
+pub(crate) mod leftovers;
 pub(crate) mod reader;
 mod registers;
 mod session;
@@ -53,10 +54,11 @@ impl KubernetesStore {
     /// Returns the store and its task.
     pub(crate) async fn connect(
         api: Api,
+        first_seen: Arc<leftovers::FirstSeen>,
         options: &SessionOptions,
         new: NewSession,
     ) -> Result<(Self, impl Future<Output = ()> + Send + use<>)> {
-        let session = Arc::new(LeaseSession::new(api, options, new));
+        let session = Arc::new(LeaseSession::new(api, first_seen, options, new));
         session.check_rights().await.map_err(without_effect)?;
         Ok((Self(session.clone()), async move { session.serve().await }))
     }

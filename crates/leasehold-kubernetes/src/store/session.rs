@@ -22,6 +22,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use super::expiry::remove_all;
+use super::leftovers::{FirstSeen, is_marked};
 use crate::Result;
 use crate::cache::{Cache, State};
 use crate::connection::{Api, Call, Watch};
@@ -35,6 +36,7 @@ pub(super) struct LeaseSession {
     pub(super) ttl: Duration,
     /// Keeps the sweeps of this session from sending the same requests.
     pub(super) sweeping: tokio::sync::Mutex<()>,
+    pub(super) first_seen: Arc<FirstSeen>,
     open_by: Instant,
     uid: OnceLock<String>,
     renewals: AtomicU64,
@@ -46,9 +48,15 @@ pub(super) struct LeaseSession {
 }
 
 impl LeaseSession {
-    pub(super) fn new(api: Api, options: &SessionOptions, new: NewSession) -> Self {
+    pub(super) fn new(
+        api: Api,
+        first_seen: Arc<FirstSeen>,
+        options: &SessionOptions,
+        new: NewSession,
+    ) -> Self {
         Self {
             api,
+            first_seen,
             layout: Layout::new(&options.namespace, &new.id),
             cache: Cache::default(),
             ttl: new.ttl,
@@ -67,7 +75,7 @@ impl LeaseSession {
         let is_alive = state
             .sessions
             .get(&self.layout.session)
-            .is_some_and(|own| Some(&own.lease.uid) == self.uid.get());
+            .is_some_and(|own| Some(&own.lease.uid) == self.uid.get() && !is_marked(&own.lease));
         if is_alive { Ok(()) } else { Err(BackendError::session_ended(what)) }
     }
 
@@ -137,14 +145,23 @@ impl LeaseSession {
     pub(super) async fn open(&self) -> Result<()> {
         let call = self.opening();
         let created =
-            self.put(&call, None, self.layout.encode(&self.layout.session, &self.next_record())?).await?;
-        let lease = created.ok_or_else(|| call.error(BackendErrorKind::Unavailable, "the name is taken"))?;
+            self.put(&call, None, self.layout.encode(&self.layout.session, &self.next_record())?).await;
+        if created.as_ref().is_err_and(|error| error.message().contains("quota: ")) {
+            // The next attempt may find room.
+            let _ = Box::pin(self.remove_leftovers(&call)).await;
+        }
+        let lease = created?.ok_or_else(|| call.error(BackendErrorKind::Unavailable, "the name is taken"))?;
         let _ = self.uid.set(lease.uid);
         let watch = self.cache.open(&call, &self.layout).await;
         if watch.is_err() {
             let _ = call.delete_named(&lease.name).await;
         }
         *self.first_watch.lock() = Some(watch?);
+        if self.has_leftovers() {
+            // No renewal is sent meanwhile.
+            let limit = ((self.open_by - Instant::now()) / 3).min(self.ttl / 6);
+            let _ = Box::pin(self.remove_leftovers(&self.api.upkeep_within(call.what, limit))).await;
+        }
         Ok(())
     }
 

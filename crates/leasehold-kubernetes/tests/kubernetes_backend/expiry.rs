@@ -81,8 +81,11 @@ async fn a_wrong_clock_of_the_server_ends_no_session() {
     for time in ["2001-01-01T00:00:00Z", "2101-01-01T00:00:00Z"] {
         let session = place.session_of(&holder).await;
         let mut fields = session["metadata"]["managedFields"].clone();
+        // The server ignores a change of the time alone.
         fields[0]["time"] = time.into();
-        place.edit(&session, json!({"managedFields": fields})).await;
+        place
+            .edit(&session, json!({"managedFields": fields, "labels": {"edit": random_id().unwrap()}}))
+            .await;
         assert!(place.node().await.mutex("a").try_lock().await.unwrap().is_none());
     }
     assert_kept(&guard, TTL).await;
@@ -100,8 +103,66 @@ async fn sessions_that_were_never_closed_do_not_pile_up() {
         drop(backend.open_session(options.clone()).await.unwrap());
     }
     sleep(OVERDUE).await;
-    assert!(place.node().await.mutex("a").try_lock().await.unwrap().is_some());
-    assert!(place.leases("session").await.len() <= 101);
+    let _nodes = (place.node().await, place.node().await);
+    assert_eq!(place.leases("session").await.len(), 2);
+}
+
+/// The remover has a wrong clock, and is paused before its mark or before its deletion.
+#[tokio::test]
+#[ignore = "needs kube-apiserver"]
+async fn an_idle_session_that_locks_during_its_removal_gives_no_second_holder() {
+    for method in ["PATCH", "DELETE"] {
+        let place = Place::new().await;
+        let idle = place.connect(place.via_proxy(), HOUR).await;
+        let session = place.session_of(&idle).await;
+        let mut fields = session["metadata"]["managedFields"].clone();
+        fields[0]["time"] = "2001-01-01T00:00:00Z".into();
+        place
+            .edit(&session, json!({"managedFields": fields, "labels": {"edit": random_id().unwrap()}}))
+            .await;
+        let caught = place.gateway.catch(&[method, &path(&session)]);
+        let (remover, guard) = tokio::join!(place.connect(place.via_gateway(), HOUR), async {
+            let _paused = soon(caught).await;
+            let guard = idle.mutex("a").lock().await.unwrap();
+            place.proxy.black_hole();
+            guard
+        });
+        assert!(remover.mutex("a").try_lock().await.unwrap().is_none() && guard.is_held(), "{method}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs kube-apiserver"]
+async fn a_quota_that_dead_holders_have_filled_heals() {
+    let place = Place::new().await;
+    let guard = place.connect(place.via_proxy(), TTL).await.mutex("a").lock().await.unwrap();
+    place.api().set_quota_full(&place.namespace, true).await;
+    place.proxy.cut();
+    let (next, ()) = tokio::join!(place.node(), async {
+        until(async || place.leases("session").await.is_empty()).await;
+        assert!(!guard.is_held());
+        place.api().set_quota_full(&place.namespace, false).await;
+    });
+    soon(next.mutex("a").lock()).await.unwrap().release().await.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs kube-apiserver"]
+async fn a_quota_that_expired_records_have_filled_heals() {
+    let place = Place::new().await;
+    let job = place.node().await.once("job").retention(Duration::from_secs(1));
+    let (first, second) = (job.occurrence("1"), job.occurrence("2"));
+    first.run(async |_| std::io::Result::Ok("")).await.unwrap().unwrap();
+    let record = path(&place.leases("once").await[0]);
+    let running = second.run(async |_| {
+        place.api().set_quota_full(&place.namespace, true).await;
+        std::io::Result::Ok("")
+    });
+    let (done, ()) = tokio::join!(soon(running), async {
+        until(async || place.leases("once").await.iter().all(|lease| path(lease) != record)).await;
+        place.api().set_quota_full(&place.namespace, false).await;
+    });
+    assert!(done.unwrap().unwrap().ran_here());
 }
 
 #[tokio::test]

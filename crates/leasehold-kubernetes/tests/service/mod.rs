@@ -243,26 +243,8 @@ impl TestService for KubernetesTestService {
         self.gateway.replace_in_heads(users.into_iter().chain([anonymous]));
     }
 
-    /// Exhausts a quota. No controller runs, so this also writes the quota's status.
     async fn set_storage_full(&self, full: bool) {
-        let (api, quotas) =
-            (&self.servers.api, format!("/api/v1/namespaces/{}/resourcequotas", self.namespace));
-        if full {
-            let count = json!({"count/leases.coordination.k8s.io": "1"});
-            api.send("POST", &quotas, json!({"metadata": {"name": "full"}, "spec": {"hard": count}})).await;
-            api.send(
-                "PATCH",
-                &format!("{quotas}/full/status"),
-                json!({"status": {"hard": count, "used": count}}),
-            )
-            .await;
-        } else {
-            api.send("DELETE", &format!("{quotas}/full"), Value::Null).await;
-        }
-        let dry_run = format!("{}?dryRun=All", self.path());
-        while api.try_send("POST", &dry_run, json!({"metadata": {"name": "probe"}})).await.is_err() != full {
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
+        self.servers.api.set_quota_full(&self.namespace, full).await;
     }
 
     async fn set_connections_full(&self, _full: bool) {

@@ -11,12 +11,15 @@
 //! 3. **Deletion** requires the version that was read. So a new record of the same occurrence is
 //!    never deleted, even by a late request.
 //! 4. **Clocks.** A runner with a clock far ahead would take every record for expired. So the
-//!    [`RecentTimes`] in a register limit the runner's time. The register is written at most once
-//!    per completion, and a conflict is ignored.
+//!    [`RecentTimes`] in a register limit the runner's time. The register is written at most twice
+//!    per completion, and a failure is ignored.
 //! 5. The caller waits for at most a request timeout. After a drop or an error, requests already
 //!    sent may still be applied, and the remaining expired records stay for a later sample.
+//! 6. A full service refuses the record, so no completion would take a sample. So a runner also
+//!    goes through the records while its write takes long.
 
-use std::time::SystemTime;
+use std::convert::Infallible;
+use std::time::{Duration, SystemTime};
 
 use futures_util::future::{join, join_all, try_join};
 
@@ -29,6 +32,8 @@ use crate::error::{Error, ErrorKind};
 
 /// The number of records examined per completion.
 const SAMPLE_SIZE: usize = 8;
+
+const ROOM_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Once {
     /// Replaces the job's latest record, and deletes the expired records in a sample.
@@ -46,6 +51,26 @@ impl Once {
             () = self.resource.sleep(engine.request_timeout) => {
                 Err(self.resource.error(ErrorKind::Unavailable, operation, "the service did not answer in time"))
             }
+        }
+    }
+
+    /// Deletes expired records, a sample per [`ROOM_INTERVAL`], until the future is dropped.
+    pub(super) async fn make_room(&self, operation: &'static str) -> Infallible {
+        // Only once, or the runner would confirm its own clock.
+        let times = loop {
+            self.resource.sleep(ROOM_INTERVAL).await;
+            if let Ok(times) = self.recent_times(operation).await {
+                break times;
+            }
+        };
+        let mut after = String::new();
+        loop {
+            let page = self.resource.list_registers_after(operation, KeyKind::Once, &after, SAMPLE_SIZE);
+            let mut page = page.await.unwrap_or_default();
+            page.truncate(SAMPLE_SIZE);
+            join_all(page.iter().map(|path| self.remove_if_expired(operation, path, &times))).await;
+            after = page.get(SAMPLE_SIZE - 1).map_or("", KeyPath::last_segment).to_owned();
+            self.resource.sleep(ROOM_INTERVAL).await;
         }
     }
 
@@ -71,7 +96,8 @@ impl Once {
         if let Some(next) = recent.after_completion(host, now) {
             let if_version = Some(stored.map_or(0, |stored| stored.version));
             let write = RegisterWrite { value: next.encode().into(), if_version, if_held: None };
-            self.resource.write_register(operation, &path, write).await?;
+            // A full service refuses the write, but accepts deletions.
+            let _ = self.resource.write_register(operation, &path, write).await;
         }
         Ok(recent)
     }

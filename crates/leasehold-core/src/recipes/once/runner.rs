@@ -96,7 +96,11 @@ impl Once {
             host: engine.holder.host.clone(),
             result,
         };
-        let recorded = self.write_record(operation, held, record, version).await?;
+        let recorded = tokio::select! {
+            biased;
+            recorded = self.write_record(operation, held, record, version) => recorded?,
+            never = Box::pin(self.make_room(operation)) => match never {},
+        };
         Ok(Ok(Completion { ran_here: recorded.attempt == held.attempt(), record: recorded }))
     }
 
