@@ -77,7 +77,8 @@
 //! Each session has a thread, and checks the whole file for damage when it opens. An acquisition
 //! costs a flush of the disk. A session that holds or waits reads the file every 50 ms, and probes
 //! its predecessor. On a semaphore, a read/write lock or a group, it probes all sessions in the
-//! queue.
+//! queue. A waiter with ten or more entries ahead reads less often, so a long queue that dies or
+//! drains at once can take up to a second to pass a dead holder.
 //!
 //! [corrupts]: https://www.sqlite.org/howtocorrupt.html
 //! [rare bug]: https://www.sqlite.org/wal.html#the_wal_reset_bug

@@ -164,7 +164,9 @@ impl Store for SqliteStore {
     /// Returns no time, because the watches probe the awaited sessions.
     async fn sweep(&self, _is_awaited: bool) -> Result<Option<Duration>> {
         const WHAT: &str = "removal of sessions";
-        if self.select(WHAT, |tx| tx.is_any_over(&tx.texts("SELECT id FROM sessions", [])?)).await? {
+        // Every session sweeps, so a sample suffices.
+        let sample = "SELECT id FROM sessions ORDER BY random() LIMIT 8";
+        if self.select(WHAT, |tx| tx.is_any_over(&tx.texts(sample, [])?)).await? {
             self.database.run(WHAT, Access::Write, |tx| tx.remove_sessions_that_are_over()).await?;
         }
         Ok(None)

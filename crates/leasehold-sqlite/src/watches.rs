@@ -14,6 +14,8 @@
 //!    all rows again.
 //! 6. A dropped stream leaves its row until the next check. A failed check is repeated at the next
 //!    interval. Without watches, the task sleeps.
+//! 7. The checks of hundreds of waiters would occupy the machine. So a session that only waits for
+//!    a single mutex checks less often while it is far from the front.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -32,6 +34,14 @@ use crate::database::{Access, Database, Transaction};
 
 /// Leaves enough of the promised 100 ms to remove a dead holder and grant the lock.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The number of entries ahead that add an interval, and the most intervals between two checks.
+const ENTRIES_PER_INTERVAL: u32 = 5;
+const MAX_INTERVALS: u32 = 20;
+
+/// Counts the entries ahead of a session's first entry.
+const AHEAD: &str = "SELECT count(*) FROM entries WHERE queue = ?1
+    AND entry_order < (SELECT min(entry_order) FROM entries WHERE queue = ?1 AND session = ?2)";
 
 /// A path, and `true` if all its changes are watched.
 type Key = (String, bool);
@@ -55,6 +65,7 @@ pub(crate) struct Watches {
 struct Seen {
     revision: u64,
     schema_version: u64,
+    entries_ahead: u32,
 }
 
 fn key(path: &KeyPath, scope: ReplicaScope) -> Key {
@@ -89,10 +100,11 @@ impl Watches {
         let mut seen = Seen::default();
         loop {
             let is_idle = self.all.lock().is_empty();
+            let intervals = (seen.entries_ahead / ENTRIES_PER_INTERVAL).clamp(1, MAX_INTERVALS);
             tokio::select! {
                 _ = wake_ups.readable() => while matches!(wake_ups.try_read(&mut [0; 512]), Ok(1..)) {},
                 () = self.added.notified() => {}
-                () = sleep(CHECK_INTERVAL), if !is_idle => {}
+                () = sleep(CHECK_INTERVAL * intervals), if !is_idle => {}
             }
             let results = [self.update_rows(database).await, self.check(database, &mut seen).await];
             // The renewal reports the loss.
@@ -143,12 +155,24 @@ impl Watches {
     async fn check(&self, database: &Database, seen: &mut Seen) -> Result<(), BackendError> {
         let awaited: HashSet<_> = self.all.lock().values().flat_map(|watch| watch.awaited.clone()).collect();
         let (awaited, before) = (Vec::from_iter(awaited), *seen);
+        let only_mutex = {
+            let all = self.all.lock();
+            all.keys()
+                .next()
+                .filter(|(_, is_whole)| !is_whole && all.len() == 1 && !awaited.is_empty())
+                .cloned()
+        };
         let read = move |tx: &Transaction<'_>| {
             tx.check_session()?;
             let sql = "SELECT path, is_whole FROM watches WHERE changed_at > ? AND session = ?";
             let changed: Vec<Key> = tx.rows(sql, (before.revision.cast_signed(), tx.session))?;
-            let now =
-                Seen { revision: tx.revision()?, schema_version: tx.number("PRAGMA schema_version", [])? };
+            let entries_ahead =
+                only_mutex.as_ref().map_or(Ok(0), |(path, _)| tx.number(AHEAD, (path, tx.session)))? as u32;
+            let now = Seen {
+                revision: tx.revision()?,
+                schema_version: tx.number("PRAGMA schema_version", [])?,
+                entries_ahead,
+            };
             Ok((changed, now, tx.is_any_over(&awaited)?))
         };
         let (changed, now, is_any_over) = database.run("check of the watches", Access::Read, read).await?;

@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use futures_util::future::join_all;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
@@ -88,4 +89,13 @@ async fn deleting_the_file_ends_the_job() {
     fs::remove_file(directory.path().join("locks.db")).unwrap();
     assert_eq!(wait_for_exit_code(&mut holder).await, Some(74));
     wait_until_exited(job).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs an idle machine"]
+async fn two_hundred_simultaneous_jobs_all_run() {
+    let (_directory, url) = new_file();
+    for job in join_all((0..200).map(|_| output(&url, &["run", "job", "--", "echo", "ran"]))).await {
+        assert!(job.status.success() && job.stdout == b"ran\n", "{job:?}");
+    }
 }

@@ -12,6 +12,9 @@
 //! 5. The index has the lock for writers, and the connections of a process share the index. So
 //!    after its deletion, an opening waits until the older connections have closed. Across
 //!    processes, their shared `flock` on the log shows that.
+//! 6. SQLite's own checkpoint never catches up with steady writers, so the log would grow for ever.
+//!    Above its limit, every writer first helps to empty the log. A long read of another program
+//!    prevents that, so a writer soon gives up until the log has grown further.
 
 use std::fs::{self, File, Metadata, Permissions};
 use std::io;
@@ -19,7 +22,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown, lchown};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use leasehold_core::backend::BackendErrorKind::{Corrupt, InvalidConfig, PermissionDenied, Unsupported};
 use leasehold_core::backend::sync::Mutex;
@@ -44,6 +47,12 @@ const PAGE_BYTES: u32 = 1024;
 /// The time for which the creator of a database may still be setting the modes of its files.
 const CREATION_TIME: Duration = Duration::from_secs(3);
 
+/// The size above which the log is emptied.
+const MAX_LOG_BYTES: u64 = 4 << 20;
+
+/// The longest time that a writer waits for an empty log.
+const CHECKPOINT_TIME: Duration = Duration::from_millis(250);
+
 /// The database, its log and the log's index.
 type Identity = [Option<FileId>; 3];
 
@@ -53,8 +62,10 @@ static OPEN: Mutex<Vec<Weak<Identity>>> = Mutex::new(Vec::new());
 /// An open and checked database.
 pub(super) struct DatabaseFile {
     pub(super) connection: Connection,
-    /// Dropped after the connection.
-    _log_lock: File,
+    /// Has a shared `flock`, and is dropped after the connection.
+    log: File,
+    /// The size of the log when it could last not be emptied, or 0.
+    stuck_log_bytes: u64,
     pub(super) sessions: SessionFiles,
     pub(super) clock_shift: i64,
     /// The configured path, which may be a symbolic link, and the paths of the log and the index.
@@ -120,7 +131,8 @@ impl DatabaseFile {
         let identity = register_open(&paths);
         let file = Self {
             connection,
-            _log_lock: log_lock,
+            log: log_lock,
+            stuck_log_bytes: 0,
             sessions,
             clock_shift,
             paths,
@@ -140,6 +152,27 @@ impl DatabaseFile {
         }
         file.connection.set_db_config(SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, false)?;
         Ok(file)
+    }
+
+    /// Empties a log that is above its limit.
+    pub(super) fn limit_log(&mut self) -> Result<()> {
+        let give_up_at = Instant::now() + CHECKPOINT_TIME;
+        loop {
+            let bytes = self.log.metadata()?.len();
+            if bytes < self.stuck_log_bytes {
+                self.stuck_log_bytes = 0;
+            }
+            if bytes <= MAX_LOG_BYTES.max(self.stuck_log_bytes + MAX_LOG_BYTES / 4) {
+                return Ok(());
+            }
+            if Instant::now() >= give_up_at {
+                self.stuck_log_bytes = bytes;
+            } else if self.connection.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |row| row.get(0))
+                != Ok(0)
+            {
+                std::thread::sleep(Duration::from_millis(2));
+            }
+        }
     }
 
     /// Checks that the file has not been deleted, replaced or overwritten with foreign data.
@@ -268,7 +301,7 @@ fn connect(path: &Path, has_log: bool) -> Result<Connection> {
     // Without `fullfsync`, macOS leaves a commit in the disk's cache.
     connection.execute_batch("PRAGMA fullfsync = ON; PRAGMA synchronous = FULL")?;
     // A long read of another program inflates the log.
-    connection.query_row("PRAGMA journal_size_limit = 4194304", [], |_| Ok(()))?;
+    connection.query_row(&format!("PRAGMA journal_size_limit = {MAX_LOG_BYTES}"), [], |_| Ok(()))?;
     if !has_tables(&connection)? {
         let schema = include_str!("../schema.sql");
         // The header is written before there is a log, so `is_ours` finds the id.

@@ -33,6 +33,9 @@ pub(crate) use self::file::FORMAT;
 pub(crate) use self::transaction::Transaction;
 use crate::error::{Failure, Result};
 
+/// The most time that a long wait adds to each pause, so that many writers do not occupy the CPU.
+const MAX_EXTRA_PAUSE: Duration = Duration::from_millis(20);
+
 /// The kind of a transaction.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Access {
@@ -123,11 +126,15 @@ impl Database {
 
 impl ThreadState {
     fn run<T>(&mut self, access: Access, give_up_at: Instant, work: &impl Work<T>) -> Result<T> {
-        let mut backoff = Backoff::new(Duration::from_micros(50), Duration::from_millis(2));
-        let mut may_reuse_log = true;
+        // A try to open costs much. Many such tries would starve the process that has the turn.
+        let max_pause = Duration::from_millis(if self.was_opened { 2 } else { 200 });
+        let mut backoff = Backoff::new(max_pause / 40, max_pause);
+        let (begun, mut may_reuse_log) = (Instant::now(), true);
         loop {
             match self.transact(access, work) {
-                Err(Failure::Busy) if Instant::now() < give_up_at => thread::sleep(backoff.next_delay()),
+                Err(Failure::Busy) if Instant::now() < give_up_at => {
+                    thread::sleep(backoff.next_delay() + (begun.elapsed() / 32).min(MAX_EXTRA_PAUSE))
+                }
                 // After a checkpoint, the next commit overwrites the log instead of extending it.
                 Err(failure) if failure.is_disk_full() && std::mem::take(&mut may_reuse_log) => {
                     let Some(file) = &self.file else { return Err(failure) };
@@ -152,6 +159,9 @@ impl ThreadState {
                 return Err(Failure::SessionEnded);
             }
             checked => checked?,
+        }
+        if matches!(access, Access::Write | Access::Durable) {
+            file.limit_log()?;
         }
         let DatabaseFile { ref connection, ref sessions, clock_shift, .. } = *file;
         let tx = Transaction {

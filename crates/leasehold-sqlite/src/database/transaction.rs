@@ -66,8 +66,7 @@ impl Transaction<'_> {
     }
 
     pub(crate) fn open_session(&self, ttl: Duration) -> Result<OwnFiles> {
-        self.sessions.remove_except(&self.texts("SELECT id FROM sessions", [])?);
-        self.remove_sessions_that_are_over()?;
+        self.clean_up()?;
         let files = self.sessions.create_for(self.session)?;
         let (ttl, lock_file) = (ttl.as_millis() as i64, FileId::of(&files.lock.metadata()?).to_string());
         self.execute(
@@ -84,6 +83,18 @@ impl Transaction<'_> {
 
     pub(crate) fn close_session(&self) -> Result<()> {
         self.remove_session(self.session.to_owned())?;
+        self.clean_up()
+    }
+
+    /// Removes dead sessions and their files. Beyond eight sessions, does so only sometimes, so the
+    /// average time in the transaction does not grow with the sessions.
+    fn clean_up(&self) -> Result<()> {
+        if self.number("SELECT abs(random() % (count(*) + 1)) <= 8 FROM sessions", [])? == 0 {
+            return Ok(());
+        }
+        let mut known = self.texts("SELECT id FROM sessions", [])?;
+        known.push(self.session.to_owned());
+        self.sessions.remove_except(&known);
         self.remove_sessions_that_are_over()
     }
 

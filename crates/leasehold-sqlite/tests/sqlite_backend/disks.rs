@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use leasehold::ErrorKind::{InvalidConfig, PermissionDenied, Unavailable};
+use leasehold_fixtures::until;
 use leasehold_testkit::soon;
 use tokio::time::timeout;
 
@@ -159,4 +161,19 @@ async fn the_log_shrinks_after_a_long_read() {
     }
     let size = place.path("locks.db-wal").metadata().unwrap().len();
     assert!(size < 10 << 20, "{size}");
+}
+
+#[tokio::test]
+#[ignore = "needs strace, and the right to trace"]
+async fn steady_writers_on_a_slow_disk_keep_the_log_small() {
+    let (place, inject) = (Place::new(), "--inject=fsync,fdatasync:delay_exit=5000");
+    let slow = ["strace", "-f", "--seccomp-bpf", "--output=/dev/null", "--trace=fsync,fdatasync", inject];
+    let url = place.url("1h&connect_timeout=60s&request_timeout=60s");
+    let mut workers = [(); 8].map(|()| start_worker(&url, &slow));
+    let cycles = join_all(workers.iter_mut().map(|worker| worker.request("cycle", "cycled")));
+    let is_large = async || place.path("locks.db-wal").metadata().is_ok_and(|log| log.len() > 8 << 20);
+    tokio::select! {
+        _ = cycles => {}
+        () = until(is_large) => panic!("the log has twice its limit"),
+    }
 }

@@ -93,7 +93,7 @@ pub(crate) fn start_worker(url: &str, wrapper: &[&str]) -> Worker {
     Worker::start_test_behind(wrapper, "support::worker", &[url])
 }
 
-/// A process that obeys the commands `lock`, `lost`, `release`, `who` and `write`.
+/// A process that obeys the commands `cycle`, `lock`, `lost`, `release`, `who` and `write`.
 #[tokio::test]
 #[ignore = "runs only as a worker process"]
 async fn worker() {
@@ -112,6 +112,12 @@ async fn obey(url: &str) -> Result<(), Error> {
             "lock" => println!("held {}", guard.insert(coordinator.mutex("a").lock().await?).fencing_token()),
             "lost" => println!("lost {:?}", guard.take().unwrap().lost().await),
             "release" => guard.take().unwrap().release().await.map(|()| println!("released"))?,
+            "cycle" => {
+                for _ in 0..200 {
+                    coordinator.mutex(std::process::id().to_string()).lock().await?.release().await?;
+                }
+                println!("cycled");
+            }
             "who" => println!("contenders {}", coordinator.mutex("a").contenders().await?.len()),
             "write" => coordinator.register("r").write("value").await.map(|_| println!("written"))?,
             _ => panic!("unknown command {command}"),
