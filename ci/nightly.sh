@@ -71,7 +71,7 @@ behind_a_session_pool() {
 # The last two modules check times, so they get the machine for themselves.
 processes() {
     local status=0
-    tests_in tests/system --skip={byte_sweep,recovery,cut_from_quorum}:: || status=$?
+    tests_in tests/system --skip={application,byte_sweep,recovery,cut_from_quorum}:: || status=$?
     all_tests --test system -- recovery:: || status=$?
     all_tests --test system -- cut_from_quorum:: || status=$?
     return "$status"
@@ -84,6 +84,18 @@ kubernetes() {
     export "${selected?}"
     cargo build "${without_tools[@]}" --example controller
     tests_in crates/leasehold-kubernetes
+}
+
+# Builds a package outside the workspace, with its own versions and cryptography, and runs it.
+application() {
+    local selected target manifest=$PWD/examples/application/Cargo.toml
+    selected=$(ci/lib/servers.sh kubernetes 1.34.3)
+    target=$(realpath "${CARGO_TARGET_DIR:-target}")/application
+    cargo fmt --check --manifest-path "$manifest"
+    # Inside the checkout, .cargo/config.toml would select a version of k8s-openapi.
+    (cd / && cargo build --examples --manifest-path "$manifest" --target-dir "$target")
+    export "${selected?}" LEASEHOLD_APPLICATION=$target/debug/examples/application
+    all_tests --test security -- application::
 }
 
 # The tools of the tests: servers, proxy, history checker, chaos harness, benchmark. Also runs any
@@ -174,6 +186,7 @@ nightly tables '' tables
 nightly cli 'leasehold core postgres sqlite kubernetes cli' tests_in crates/leasehold-cli
 nightly tools 'testkit fixtures history bench chaos' test_tools
 nightly examples 'leasehold core memory postgres sqlite examples' ci/steps/examples.sh
+nightly application 'leasehold core tls etcd zookeeper redis postgres kubernetes examples' application
 nightly monitoring 'core examples' ci/steps/monitoring.sh
 nightly byte-sweep 'core etcd zookeeper redis' byte_sweep
 nightly simulation 'core memory history testkit simulation' ci/simulation.sh 200000

@@ -73,7 +73,7 @@
 //! | `postgres` | `postgres://`, [`postgres`] | none |
 //! | `postgres-tls` | also the `sslmode`s with TLS | a provider |
 //! | `kubernetes` | `kubernetes://`, [`kubernetes`] | a provider; see [`guide::leases`] |
-//! | `ring`, `aws-lc-rs` | a provider of rustls, unless the program installs its own | a C compiler |
+//! | `ring`, `aws-lc-rs` | a provider of rustls; see [`guide::adding`] | a C compiler |
 //! | `sqlite` | `sqlite://`, [`sqlite`]; only on Unix | the system's SQLite |
 //! | `sqlite-bundled` | the same, with an SQLite of its own | a C compiler |
 //! | `blocking` | [`blocking`], for programs without async | none |

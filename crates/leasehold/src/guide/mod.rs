@@ -14,6 +14,10 @@ pub mod locking {
     #![doc = include_str!("links.txt")]
     #![doc = include_str!("locking.md")]
 }
+pub mod adding {
+    #![doc = include_str!("links.txt")]
+    #![doc = include_str!("adding.md")]
+}
 pub mod choosing {
     #![doc = include_str!("links.txt")]
     #![doc = include_str!("choosing.md")]

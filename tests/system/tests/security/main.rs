@@ -2,6 +2,7 @@
 
 #![cfg(target_os = "linux")]
 
+mod application;
 mod etcd;
 mod fixture;
 mod hostile;
