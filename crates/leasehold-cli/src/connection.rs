@@ -95,7 +95,10 @@ impl ConnectionArgs {
         if !url.to_ascii_lowercase().starts_with(scheme) {
             return Ok(url.to_owned());
         }
-        let (address, options) = url.split_once('?').unwrap_or((url, ""));
+        // After a `?` in a password, the `@` comes before any `=`.
+        let mut splits = url.match_indices('?').map(|(at, _)| (&url[..at], &url[at + 1..]));
+        let (address, options) =
+            splits.find(|(_, rest)| rest.matches(['@', '=']).next() != Some("@")).unwrap_or((url, ""));
         let options = options.split_terminator('&').filter(|option| option.split('=').next() != Some(name));
         Ok(format!(
             "{address}?{}{name}={value}",

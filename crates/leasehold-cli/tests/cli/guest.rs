@@ -11,7 +11,7 @@ use leasehold_testkit::proxy::Proxy;
 use crate::support::*;
 
 async fn a_reader_can_look(scheme: &str, endpoint: &str) {
-    let url = |user| format!("{scheme}://{user}:pw@{endpoint}/prod?connect_timeout=60s");
+    let url = |user| format!("{scheme}://{user}:p?w@{endpoint}/prod?connect_timeout=60s");
     let reader = url(Access::READER);
     assert_eq!(status(&reader, &["ls"]).await, Some(0));
     let _holder = spawn_holder(&url(Access::USER), "nightly", &[]).await;
@@ -26,14 +26,14 @@ async fn a_reader_can_look(scheme: &str, endpoint: &str) {
 #[tokio::test]
 async fn a_reader_can_look_at_etcd() {
     let server = EtcdServer::start(ServerOptions::default().arg("--bcrypt-cost=4")).await;
-    server.require_users("prod/", "pw").await;
+    server.require_users("prod/", "p?w").await;
     a_reader_can_look("etcd", &server.endpoint()).await;
 }
 
 #[tokio::test]
 async fn a_reader_can_look_at_zookeeper() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
-    server.require_users("/prod", "pw").await;
+    server.require_users("/prod", "p?w").await;
     a_reader_can_look("zookeeper", &server.endpoint()).await;
 }
 

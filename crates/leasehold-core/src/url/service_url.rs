@@ -71,6 +71,10 @@ impl ServiceUrl {
                 "the URL has an @ after its hosts; write it as %40, and in a password write / as %2F and ? as %3F",
             ));
         }
+        // Some clients list their options and the password after the host.
+        if hosts.contains(',') && hosts.contains('=') {
+            return Err(invalid("the URL has options among its hosts; put them after a ?, separated by &"));
+        }
         // Other clients end the URL here, so the rest must not become a part of a name.
         if rest.contains('#') {
             return Err(invalid("the URL has a fragment; remove it, or write # as %23"));
@@ -100,6 +104,12 @@ impl ServiceUrl {
             let (name, value) = pair.split_once('=').ok_or_else(|| {
                 invalid(format!("the URL's option {pair:?} has no value; write NAME=VALUE"))
             })?;
+            // The value would swallow an option, such as `sslmode`.
+            if value.split_once(['?', ';']).is_some_and(|(_, rest)| rest.contains('=')) {
+                return Err(invalid(format!(
+                    "the URL's option {name:?} seems to contain another; separate options with &, or write = as %3D"
+                )));
+            }
             url.set_option(&decode("option", name)?, decode("option", value)?)?;
         }
         Ok(url)
@@ -349,13 +359,13 @@ impl ServiceUrl {
     }
 }
 
-/// Splits off the user and the password. As for libpq, a password may contain a `?`, unless the
-/// text is also valid with options from there on.
+/// Splits off the user and the password. As for libpq, a password may contain a `?`, unless a
+/// `=` follows in the password.
 fn split_user_info(text: &str) -> (Option<&str>, &str) {
-    let (authority, _, options) = split_hosts(text);
+    let (authority, ..) = split_hosts(text);
     let at = authority.rfind('@').or_else(|| {
         let at = text.split('/').next().filter(|start| start.matches('@').count() == 1)?.find('@')?;
-        (authority.contains(':') && may_contain_password(authority, "", options)).then_some(at)
+        (authority.contains(':') && !text[authority.len()..at].contains('=')).then_some(at)
     });
     at.map_or((None, text), |at| (Some(&text[..at]), &text[at + 1..]))
 }

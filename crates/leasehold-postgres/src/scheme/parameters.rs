@@ -34,9 +34,10 @@ const IGNORED: &str = "schema currentSchema client_encoding fallback_application
     keepalives keepalives_idle keepalives_interval keepalives_count tcp_user_timeout";
 
 /// The options of leasehold's remaining services, each with its replacement.
-const FOREIGN_OPTIONS: [(&str, &str); 4] = [
+const FOREIGN_OPTIONS: [(&str, &str); 5] = [
     ("database", "the path /DATABASE/NAMESPACE"),
     ("tls_ca", "sslrootcert"),
+    ("tls_pin", "sslrootcert with sslmode=verify-ca"),
     ("tls_cert", "sslcert"),
     ("tls_key", "sslkey"),
 ];

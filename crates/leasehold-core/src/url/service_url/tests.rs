@@ -93,6 +93,8 @@ fn no_password_is_ever_shown() {
         "etcd://me:x@b/secret@a",
         "etcd://me:secret?w/ord@a",
         "etcd://me:x?y@secret@a",
+        "etcd://a:1?password=a&b@secret",
+        "redis://a:1,password=secret",
     ] {
         assert!(!fails(bad).contains("secret"), "{bad}");
     }
@@ -139,6 +141,7 @@ fn error_names_the_invalid_part() {
     assert!(fails("etcd://a?epoch=-1").contains("epoch"));
     assert!(fails("etcd://a?tls=yes").contains("\"tls\""));
     assert!(fails("etcd://a/x%00").contains("namespace"));
+    assert!(fails("pg://a?schema=public?sslmode=require").contains("with &"));
     assert!(fails("redis://a/#insecure").contains("fragment"));
     assert_eq!(
         ServiceUrl::parse("pg://me:a#b?c[d]@a/x?ttl=1s").unwrap().password(),
