@@ -91,7 +91,9 @@ fn remedy(state: &str) -> &'static str {
         }
         "3F000" | "42P01" | "42883" => "run the SQL that `leasehold schema` prints in this database",
         "42501" => "have the schema's owner run the output of `leasehold schema --grant ROLE`",
-        "LH005" => "put this role or a member of it in the URL; SET ROLE is no protection",
+        "LH005" => {
+            "put this role or a member of it in the URL; neither SET ROLE nor a new owner removes its code"
+        }
         "25006" => "name the primary in the URL, and leave default_transaction_read_only off",
         "53100" => "free space on the server's disk",
         "53300" => "raise max_connections or the CONNECTION LIMIT, or close connections of other programs",

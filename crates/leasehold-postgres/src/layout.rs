@@ -81,7 +81,6 @@ pub(crate) async fn ensure_layout(
         let created = run("creation of the schema", schema::creation_sql()).await;
         created.map_err(|error| error.with_remedy(BackendErrorKind::PermissionDenied, remedy))?;
     }
-    // The schema may be newer than the connection's own check.
     let query = schema::owner_check_sql() + "SELECT version FROM leasehold.layout";
     let mut versions = run("check of the layout", query).await?;
     if versions.is_empty() {

@@ -131,6 +131,9 @@
 //! Each new connection makes this check. The administrators of hosted services are no superusers,
 //! and are not checked: use the application's role there too.
 //!
+//! A new owner passes the check, but does not remove planted code. To take a schema over, drop it
+//! and create it again.
+//!
 //! # Connections and notifications
 //!
 //! A session has two connections, for any number of locks: the first for requests, and the second

@@ -28,9 +28,9 @@ impl Reply {
             "behind" => {
                 let message = format!(
                     "{what}: the sequence leasehold.revision is behind its rows, as after a move by logical \
-                     replication, so tokens would fall"
+                     replication or a restore into a used database, so tokens would fall"
                 );
-                let remedy = "have the schema's owner run SELECT leasehold.advance_revision()";
+                let remedy = "repeat such a restore; otherwise have the schema's owner run SELECT leasehold.advance_revision()";
                 let kind = BackendErrorKind::Corrupt;
                 Err(BackendError::new(kind, message).with_remedy(kind, remedy))
             }

@@ -37,8 +37,8 @@ pub(crate) mod settings;
 pub(crate) mod subscriber;
 
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use leasehold_core::backend::sync::Mutex as SyncMutex;
@@ -99,13 +99,25 @@ pub(crate) struct Destination {
     pub(crate) connect_timeout: Duration,
     pub(crate) request_timeout: Duration,
     pub(crate) is_read_only: bool,
+    /// Set once the session has checked the server and its schema.
+    pub(crate) opened: OnceLock<()>,
 }
 
 impl Destination {
     pub(crate) fn new(dialer: Arc<Dialer>, options: &SessionOptions) -> Self {
         let SessionOptions { ttl, connect_timeout, request_timeout, .. } = *options;
-        let (inbox, reconnected, instance_id, is_read_only) = Default::default();
-        Self { dialer, inbox, reconnected, instance_id, ttl, connect_timeout, request_timeout, is_read_only }
+        let (inbox, reconnected, instance_id, is_read_only, opened) = Default::default();
+        Self {
+            dialer,
+            inbox,
+            reconnected,
+            instance_id,
+            ttl,
+            connect_timeout,
+            request_timeout,
+            is_read_only,
+            opened,
+        }
     }
 
     /// Returns the time after which a renewal gives up its connection. This is shortly before the
@@ -118,7 +130,12 @@ impl Destination {
     /// up its connection, so the replacement finds the stalled commit.
     pub(crate) fn settings(&self) -> Settings {
         let stall_limit = self.renewal_limit().min(self.request_timeout).mul_f32(0.8);
-        Settings { request_timeout: self.request_timeout, stall_limit, is_read_only: self.is_read_only }
+        Settings {
+            request_timeout: self.request_timeout,
+            stall_limit,
+            is_read_only: self.is_read_only,
+            is_open: self.opened.get().is_some(),
+        }
     }
 
     /// Returns the error of a request that has timed out.

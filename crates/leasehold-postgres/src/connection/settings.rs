@@ -34,13 +34,16 @@ pub(crate) struct Settings {
     pub(super) stall_limit: Duration,
     /// `true` if the server need not be able to commit.
     pub(super) is_read_only: bool,
+    /// `true` if requests use the schema without a further check of its owner.
+    pub(super) is_open: bool,
 }
 
 impl Settings {
     /// Returns the statements that prepare a connection. They return a row if commits are stalled.
     pub(super) fn setup_sql(self, is_pooled: bool) -> String {
         let check = if self.is_read_only { String::new() } else { stalled_commit_sql(self.stall_limit) };
-        settings_sql(is_pooled, self.request_timeout) + &owner_check_sql() + &check
+        let owner_check = if self.is_open { owner_check_sql() } else { String::new() };
+        settings_sql(is_pooled, self.request_timeout) + &owner_check + &check
     }
 
     /// Returns the text that precedes each request.

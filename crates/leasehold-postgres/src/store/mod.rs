@@ -91,6 +91,7 @@ impl PostgresStore {
             .dialer
             .check_single_primary(WHAT, &server.instance, destination.settings(), limit)
             .await?;
+        let _ = destination.opened.set(());
         let (batcher, batches) = Batcher::new(requests.clone());
         let subscriber = PostgresSubscriber::new(renewals.clone(), session.id.clone());
         let (subscriptions, subscribed) = Subscriptions::new(subscriber, session.renew_now);

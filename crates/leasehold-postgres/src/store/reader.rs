@@ -38,6 +38,7 @@ impl PostgresReader {
         let deadline = Instant::now() + options.connect_timeout;
         requests.server(deadline, "opening of a session").await?;
         ensure_layout(&requests, deadline).await?;
+        let _ = requests.destination.opened.set(());
         Ok(Self { requests, namespace: options.namespace.clone() })
     }
 

@@ -104,7 +104,7 @@ async fn a_superuser_runs_no_code_of_a_lesser_role() {
         CREATE VIEW leasehold.registers AS SELECT public.split_part('', '', 1)::bigint AS version";
     for (setup, advice) in [
         (as_app(&format!("{creation}{view}")), "app"),
-        (as_app("CREATE SCHEMA leasehold"), "app"),
+        (as_app("CREATE SCHEMA leasehold; CREATE TABLE leasehold.layout ()"), "app"),
         (format!("{creation}ALTER FUNCTION leasehold.record_revision OWNER TO app"), "app"),
         (format!("{creation}GRANT ALL ON leasehold.sessions TO app"), "app"),
         (
@@ -123,6 +123,16 @@ async fn a_superuser_runs_no_code_of_a_lesser_role() {
         assert_eq!(admin.try_text(&creation).await.unwrap_err().code().unwrap().code(), "LH005");
         admin.run("DROP SCHEMA leasehold CASCADE").await;
     }
+    // The owner hides its schema from the check.
+    let view = view.replace("registers", "layout");
+    admin.run(&as_app(&format!("{creation}{view}"))).await;
+    let renaming = "DO $$ BEGIN SET synchronous_commit = off; FOR i IN 1..200 LOOP
+        ALTER SCHEMA leasehold RENAME TO away; COMMIT; ALTER SCHEMA away RENAME TO leasehold; COMMIT; END LOOP; END $$";
+    for _ in 0..150 {
+        let (_, looked) = tokio::join!(admin.run(renaming), as_role("leasehold").read_only(true).connect());
+        assert!(looked.is_err());
+    }
+    admin.run("DROP SCHEMA leasehold CASCADE").await;
     admin.run(&(creation + &grant_sql("app").unwrap())).await;
     cycle(&as_role("leasehold").connect().await.unwrap().mutex("a"), 1).await;
     assert_eq!(admin.count("pg_roles WHERE rolname = 'app' AND rolsuper").await, 0);
