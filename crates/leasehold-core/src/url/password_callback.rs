@@ -80,7 +80,7 @@ impl PasswordCallback {
         };
         self.demand.send_modify(|demand| *demand = next.max(*demand));
         let Ok(Ok(state)) = timeout(WAIT_TIMEOUT, state.wait_for(|state| state.calls >= next)).await else {
-            return Err(failure("has not answered yet"));
+            return Err(failure("has not answered yet; a slow source needs a longer connect_timeout"));
         };
         match &state.error {
             Some(error) => Err(error.duplicate()),

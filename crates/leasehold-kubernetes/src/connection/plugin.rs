@@ -1,7 +1,7 @@
 //! The credential plugin of a kubeconfig.
 //!
 //! `kube` runs a plugin three times per client, and for each request in a token's last minute. So
-//! the backend runs the plugin itself, as `kubectl` does: again after the expiry or a refusal.
+//! the backend runs the plugin itself, as `kubectl` does: again at the expiry, or after a refusal.
 
 use std::io::{self, IsTerminal};
 use std::process::{Child, Command, Stdio};
@@ -13,12 +13,14 @@ use kube::config::{AuthInfo, ExecConfig, ExecInteractiveMode};
 use leasehold_core::backend::Secret;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
 
 use super::error::unauthenticated;
 use crate::Result;
 
-/// The shortest life of a credential, which limits the runs on a machine with a wrong clock.
-const MIN_LIFE: Duration = Duration::from_secs(10);
+/// The time before the expiry at which the plugin runs again. Also the shortest time until this
+/// run, because a plugin with a cache returns the same credential.
+const LEAD: Duration = Duration::from_secs(10);
 
 /// The `status` in a plugin's output.
 #[derive(Default, Deserialize)]
@@ -59,7 +61,7 @@ pub(super) fn secret(plugin: ExecConfig) -> Result<Secret> {
         if credential.token.is_none() && credential.client_key_data.is_none() {
             return Err(unauthenticated("the credential plugin has failed"));
         }
-        Ok((json, credential.time_left().map_or(Duration::MAX, |time| time.max(MIN_LIFE))))
+        Ok((json, credential.time_left().map_or(Duration::MAX, |time| time.saturating_sub(LEAD).max(LEAD))))
     })
 }
 
@@ -87,6 +89,11 @@ async fn run(plugin: &ExecConfig) -> Result<String> {
     let mut child = KillOnDrop(command.spawn().map_err(cannot_start)?);
     let stdout = child.0.stdout.take();
     let output = tokio::task::spawn_blocking(|| io::read_to_string(stdout?).ok()).await;
+    // The plugin may still be saving its cache.
+    let give_up_at = Instant::now() + Duration::from_secs(2);
+    while matches!(child.0.try_wait(), Ok(None)) && Instant::now() < give_up_at {
+        sleep(Duration::from_millis(5)).await;
+    }
     Ok(output.ok().flatten().unwrap_or_default())
 }
 
