@@ -137,6 +137,10 @@ impl<A: BackendHooks> Session for HookedSession<A> {
         self.session.hold_condition(held)
     }
 
+    fn is_polling(&self) -> bool {
+        self.session.is_polling()
+    }
+
     fn liveness(&self) -> &Arc<LivenessCell> {
         self.session.liveness()
     }

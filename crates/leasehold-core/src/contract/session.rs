@@ -77,6 +77,11 @@ pub trait Session: Send + Sync + 'static {
         None
     }
 
+    /// Returns `true` if the session receives no notifications now, so none can mislead it.
+    fn is_polling(&self) -> bool {
+        false
+    }
+
     /// Returns the session's liveness cell.
     fn liveness(&self) -> &Arc<LivenessCell>;
 

@@ -22,6 +22,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
@@ -101,6 +102,7 @@ pub struct LivenessCell {
     /// Cancelled after the state has become lost.
     ended: CancellationToken,
     reconnected: Notify,
+    reconnections: AtomicU64,
     /// The largest margin of [`LivenessCell::expiring`].
     max_margin: Duration,
     /// Renewals do not count while a clone exists.
@@ -118,6 +120,7 @@ impl LivenessCell {
             state,
             ended,
             reconnected: Notify::new(),
+            reconnections: AtomicU64::new(0),
             max_margin: ttl / 4,
             ignoring: Arc::default(),
         }
@@ -181,7 +184,12 @@ impl LivenessCell {
     /// Records that the session has a new connection. The server may be a different one, or may
     /// have lost data, so the engine compares its beliefs with the service at once.
     pub fn mark_reconnected(&self) {
+        self.reconnections.fetch_add(1, Ordering::Relaxed);
         self.reconnected.notify_one();
+    }
+
+    pub(crate) fn reconnections(&self) -> u64 {
+        self.reconnections.load(Ordering::Relaxed)
     }
 
     /// Waits for a reconnection since the previous wait ended. For a single task.

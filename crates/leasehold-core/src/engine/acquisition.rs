@@ -323,7 +323,7 @@ impl Acquisition {
                 return if caller.is_answered() { AttemptOutcome::Done } else { ended };
             }
         };
-        let order = own.order;
+        let (order, is_polling) = (own.order, own.live.session.is_polling());
         let token = FencingToken::new(self.engine.epoch, order, 0);
         let span = Span::hold(&self.subject(), own.attempt, token);
         let reporter = self.subject().in_span(&span);
@@ -340,7 +340,7 @@ impl Acquisition {
         caller.respond(Ok(Some(grant)));
         // Let the caller run first. If it releases immediately, the hold needs no watches.
         yield_now().await;
-        if needs_check {
+        if needs_check && !is_polling {
             hold_task.check_grant(self.request.rule);
         }
         hold_task.run(announce).await;

@@ -174,27 +174,39 @@ impl QueueEntry {
 
     /// Applies the rule to the service's own listing, after a delay. Completes only if the entry
     /// must still wait. The holder's watch reports a missing entry.
+    ///
+    /// A crash can bring a released entry back, until its session removes it or expires. So after a
+    /// reconnection, only a second listing a TTL later refutes the grant.
     pub(crate) fn wait_grant_refuted(
         &self,
         rule: &'static dyn GrantRule,
     ) -> impl Future<Output = ()> + use<> {
         let (queue, attempt) = (self.queue.clone(), self.attempt);
         let mut backoff = transient_backoff(&self.live.random_source);
+        let (liveness, ttl) = (self.live.liveness().clone(), self.live.session.ttl());
+        let reconnections = liveness.reconnections();
         async move {
-            sleep(GRANT_CHECK_DELAY).await;
-            let contenders: Contenders = loop {
-                let contender = |&Entry { attempt, order, mode, .. }: &Entry| Contender {
-                    attempt,
-                    position: order,
-                    mode,
+            for delay in [GRANT_CHECK_DELAY, ttl] {
+                sleep(delay).await;
+                let contenders: Contenders = loop {
+                    let contender = |&Entry { attempt, order, mode, .. }: &Entry| Contender {
+                        attempt,
+                        position: order,
+                        mode,
+                    };
+                    if let Ok(entries) = queue.entries().await {
+                        break entries.iter().map(contender).collect();
+                    }
+                    sleep(backoff.next_delay()).await;
                 };
-                if let Ok(entries) = queue.entries().await {
-                    break entries.iter().map(contender).collect();
+                if matches!(rule.decide(&contenders, attempt), Decision::Granted { .. } | Decision::NotQueued)
+                {
+                    drop(contenders);
+                    return std::future::pending().await;
                 }
-                sleep(backoff.next_delay()).await;
-            };
-            if matches!(rule.decide(&contenders, attempt), Decision::Granted { .. } | Decision::NotQueued) {
-                std::future::pending().await
+                if liveness.reconnections() == reconnections {
+                    return;
+                }
             }
         }
     }

@@ -191,6 +191,10 @@ impl<S: Store> Session for StoreSession<S> {
         Some(watch::channel(self.state.store.warnings()).1)
     }
 
+    fn is_polling(&self) -> bool {
+        self.state.store.needs_polling()
+    }
+
     fn liveness(&self) -> &Arc<LivenessCell> {
         &self.state.liveness
     }

@@ -114,6 +114,10 @@ impl Session for ReconciledSession {
         self.inner.warnings()
     }
 
+    fn is_polling(&self) -> bool {
+        self.inner.is_polling()
+    }
+
     fn liveness(&self) -> &Arc<LivenessCell> {
         self.inner.liveness()
     }
