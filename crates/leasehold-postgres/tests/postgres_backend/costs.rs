@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join_all, try_join_all};
 use leasehold_fixtures::{spawn_lock, until_queued};
 use leasehold_testkit::proxy::Proxy;
 use leasehold_testkit::soon;
@@ -77,7 +77,7 @@ async fn a_burst_of_locks_needs_few_commits_and_two_connections() {
     proxy.delay(Duration::from_millis(50));
     let before = admin.number(NEXT_TRANSACTION).await;
     let guards = soon(join_all(mutexes.iter().map(async |mutex| mutex.lock().await.unwrap()))).await;
-    soon(join_all(guards.into_iter().map(async |guard| guard.release().await.unwrap()))).await;
+    soon(try_join_all(guards.into_iter().map(|guard| guard.release()))).await.unwrap();
     let commits = admin.number(NEXT_TRANSACTION).await - before;
     assert!(commits < BURST as u64 / 5, "{commits} commits");
     assert_eq!(admin.count(CONNECTIONS).await, 2);
