@@ -12,6 +12,9 @@ use crate::warnings;
 /// Minimum timeout for connecting, even if the timeout for the lock is shorter.
 const MIN_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The time for opening an SQLite file without `--wait`. Simultaneous jobs open the file in turn.
+const FILE_CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
+
 /// The maximum wait for a lock.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum AcquireTimeout {
@@ -38,7 +41,10 @@ impl AcquireTimeout {
         purpose: &str,
     ) -> Result<Coordinator, CliError> {
         let builder = connection.builder(ttl, Some(purpose))?;
-        let connected = match self.connect_limit() {
+        let is_patient = matches!(self, Self::Never)
+            && builder.backend_name() == "sqlite"
+            && connection.parsed_url()?.connect_timeout().is_none();
+        let connected = match self.connect_limit().or(is_patient.then_some(FILE_CONNECT_TIMEOUT)) {
             Some(limit) => builder.connect_within(limit).await,
             None => builder.connect().await,
         };

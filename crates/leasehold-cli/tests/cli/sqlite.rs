@@ -5,10 +5,11 @@ use std::fs;
 use futures_util::future::join_all;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
+use tokio::time::timeout;
 
 use crate::support::{
-    is_running, json_output, output, spawn_cli, spawn_holder, status, text, wait_for_exit_code,
-    wait_until_exited, wait_until_queued,
+    TEST_TIMEOUT, command, is_running, json_output, output, spawn_cli, spawn_holder, status, text,
+    wait_for_exit_code, wait_until_exited, wait_until_queued,
 };
 
 /// The TTL is longer than any test, so only a proof of death can free a lock.
@@ -92,10 +93,12 @@ async fn deleting_the_file_ends_the_job() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs an idle machine"]
+#[ignore = "starts a thousand processes"]
 async fn two_hundred_simultaneous_jobs_all_run() {
     let (_directory, url) = new_file();
-    for job in join_all((0..200).map(|_| output(&url, &["run", "job", "--", "echo", "ran"]))).await {
+    let jobs = join_all((0..200).map(|_| command(&url, &["run", "job", "--", "echo", "ran"]).output()));
+    for job in timeout(TEST_TIMEOUT * 10, jobs).await.unwrap() {
+        let job = job.unwrap();
         assert!(job.status.success() && job.stdout == b"ran\n", "{job:?}");
     }
 }
