@@ -14,6 +14,9 @@ use tokio::time::{Duration, Instant, sleep};
 use crate::support::{BINARY, TEST_TIMEOUT};
 
 /// A worker that needs a moment to stop after SIGTERM or SIGINT, and then logs its argument.
+///
+/// The write has no buffer: `timeout` repeats the signal, and Perl removes its handlers before the
+/// last flush.
 const TIDY_WORKER: &str = r#"
 $SIG{TERM} = $SIG{INT} = sub { $stop = 1 };
 $SIG{HUP} = "IGNORE" if $ARGV[0] eq "group";
@@ -22,7 +25,7 @@ print "ready\n";
 select(undef, undef, undef, 0.02) until $stop;
 select(undef, undef, undef, 0.3);
 open(LOG, ">>log");
-print LOG "$ARGV[0]\n";
+syswrite(LOG, "$ARGV[0]\n");
 "#;
 
 /// A script with a shell that dies at once. Its workers log `group`, `orphan`, `setsid` and
