@@ -1,5 +1,7 @@
 //! Sessions that track only the predecessors of their own entries.
 
+use std::time::{Duration, UNIX_EPOCH};
+
 use leasehold_core::backend::{
     AttemptId, AttemptIds, KeyKind, LossReason, Mode, Queue, QueueScope, UpdateEntry,
 };
@@ -196,4 +198,23 @@ async fn a_grant_from_a_forged_message_ends() {
     assert_eq!(soon(misled.lost()).await, LossReason::FalseGrant);
     writer.release().await.unwrap();
     soon(waiter.rw_lock("a").write()).await.unwrap().release().await.unwrap();
+}
+
+/// The message moves the holder to the end of the queue. The holds are too short for a check.
+#[tokio::test]
+async fn a_forged_message_does_not_mislead_later_attempts_for_good() {
+    let server = server().await;
+    let holder = coordinator(&server.endpoint(), LONG_TTL).await;
+    let waiter = coordinator(&server.endpoint(), Duration::from_secs(6)).await;
+    let (writer, lock) = (holder.rw_lock("a").write().await.unwrap(), waiter.rw_lock("a"));
+    let channel = key(&format!("queue:{}/a", KeyKind::RwLock.segment()));
+    let attempt = async || lock.try_write_for(Duration::from_secs(1)).await.map(|guard| guard.is_some());
+    until(async || {
+        let now = UNIX_EPOCH.elapsed().unwrap().as_micros();
+        let forgery = format!("+ {now} {} {} s", writer.attempt(), now * 2);
+        server.command(&["PUBLISH", &channel, &forgery]).await;
+        matches!(attempt().await, Ok(true))
+    })
+    .await;
+    until(async || matches!(attempt().await, Ok(false))).await;
 }

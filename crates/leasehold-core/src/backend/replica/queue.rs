@@ -26,9 +26,11 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::Notify;
 use tokio::sync::futures::OwnedNotified;
+use tokio::time::Instant;
 
 use super::{Registration, Replica, ReplicaSource, ReplicaTask, Waiters, WakeList};
 use crate::contract::backend_error::BackendError;
@@ -132,6 +134,8 @@ struct QueueReplicaState {
     versions: HashMap<AttemptId, u64>,
     /// The revision of the last snapshot. Events up to this revision are skipped.
     loaded_revision: u64,
+    /// The time of the last snapshot.
+    loaded_at: Option<Instant>,
     revision: u64,
     min_revision: u64,
     /// The length of the queue when the entry at a position was created, according to the first of
@@ -168,6 +172,13 @@ impl QueueReplica {
             if position > state.loaded_revision {
                 state.compare_len(position, len);
             }
+        });
+    }
+
+    /// Makes reads wait for a new snapshot, if the last is older than `max_age`.
+    pub(in crate::backend) fn limit_age(&self, max_age: Duration) {
+        self.update_and_wake(|state, _| {
+            state.is_incomplete |= state.loaded_at.is_some_and(|at| at.elapsed() > max_age);
         });
     }
 
@@ -416,6 +427,7 @@ impl QueueReplicaState {
         // Keep only the replies that still wait for their events.
         self.lens_at_creation.retain(|position, _| *position > revision.max(self.revision));
         self.loaded_revision = revision;
+        self.loaded_at = Some(Instant::now());
         self.revision = revision;
         self.wake_revision_waiters(wake_list);
     }
@@ -433,6 +445,7 @@ impl Replica for QueueReplica {
         state.contenders.set_revision(revision);
         state.versions = HashMap::new();
         state.lens_at_creation = HashMap::new();
+        state.loaded_at = None;
         state.is_incomplete = false;
     }
 

@@ -295,3 +295,19 @@ fn reads_wait_for_a_load_if_reply_and_event_disagree_on_the_length() {
         assert_eq!(visible_attempts(&replica).unwrap(), [missed, own]);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn only_a_snapshot_renews_an_old_replica() {
+    let ([a], max_age) = (attempts(), Duration::from_secs(5));
+    let replica = loaded(10, &[listed(a, 9, X)]);
+    tokio::time::advance(max_age).await;
+    replica.limit_age(max_age);
+    assert_eq!(visible_attempts(&replica), Some(vec![a]));
+    tokio::time::advance(max_age).await;
+    replica.apply(removed(a, 11));
+    replica.limit_age(max_age);
+    assert_eq!(visible_attempts(&replica), None);
+    replica.load(10, snapshot(10, &[listed(a, 9, X)]));
+    replica.limit_age(max_age);
+    assert_eq!(visible_attempts(&replica), Some(vec![a]));
+}

@@ -7,6 +7,8 @@
 //!    entries is raised only for changes of own entries, because it receives no others.
 //! 3. An entry that the store lacks is removed only from the replica of the whole queue. The
 //!    replica of own entries must learn the new predecessor in the same step.
+//! 4. A forged notification can falsify a replica for good, and the engine checks no short hold. So
+//!    where notifications are not trusted, a new entry beside others needs a recent snapshot.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,6 +39,15 @@ impl<S: Store> StoreQueue<S> {
         for task in scopes.filter_map(|scope| self.session.replicas.find_queue(&self.path, scope)) {
             task.replica().require_revision(revision);
             task.poll_soon();
+        }
+    }
+
+    fn limit_age_of_replicas(&self) {
+        let Some(max_age) = self.session.max_replica_age else { return };
+        for scope in [ReplicaScope::Whole, ReplicaScope::Own] {
+            if let Some(task) = self.session.replicas.find_queue(&self.path, scope) {
+                task.replica().limit_age(max_age);
+            }
         }
     }
 
@@ -73,6 +84,9 @@ impl<S: Store> Queue for StoreQueue<S> {
                     && let Some(task) = self.session.replicas.find_queue(&self.path, ReplicaScope::Whole)
                 {
                     task.require_len(order, len);
+                }
+                if contenders.as_ref().is_none_or(|all| all.len() > 1) {
+                    self.limit_age_of_replicas();
                 }
                 Ok(EnqueueOutcome::Placed { order, contenders })
             }

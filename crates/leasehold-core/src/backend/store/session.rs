@@ -107,6 +107,7 @@ where
         store,
         server,
         request_timeout: options.request_timeout,
+        max_replica_age: (!capabilities.trusted_notifications).then_some(ttl / 3),
         max_value_bytes: capabilities.max_value_bytes,
         liveness,
     });
@@ -125,6 +126,8 @@ pub(super) struct SessionState<S: Store> {
     /// The store's name and address, for error messages.
     pub(super) server: String,
     pub(super) request_timeout: Duration,
+    /// The age of a snapshot above which a new entry needs a new snapshot.
+    pub(super) max_replica_age: Option<Duration>,
     max_value_bytes: usize,
     liveness: Arc<LivenessCell>,
 }
