@@ -71,9 +71,15 @@ impl ServiceUrl {
                 "the URL has an @ after its hosts; write it as %40, and in a password write / as %2F and ? as %3F",
             ));
         }
-        // Some clients list their options and the password after the host.
-        if hosts.contains(',') && hosts.contains('=') {
-            return Err(invalid("the URL has options among its hosts; put them after a ?, separated by &"));
+        // Options would become a part of a name, and errors would quote a password among them.
+        if [hosts, path].iter().any(|part| has_option_after(part, &['&', ';', ',', ' '])) {
+            return Err(invalid(
+                "the URL has options in its hosts or its path; put them after a ?, or write = as %3D",
+            ));
+        }
+        let start = rest.split('?').next().unwrap_or_default();
+        if options.split('&').chain([start]).any(|part| part.ends_with(' ')) {
+            return Err(invalid("a part of the URL ends with a space; remove it, or write it as %20"));
         }
         // Other clients end the URL here, so the rest must not become a part of a name.
         if rest.contains('#') {
@@ -92,7 +98,7 @@ impl ServiceUrl {
             password: password.map(Secret::from),
             hosts: hosts.split(',').filter(|host| !host.is_empty()).map(str::to_owned).collect(),
             path: path.trim_end_matches('/').to_owned(),
-            has_final_slash: rest.split('?').next().is_some_and(|start| start.ends_with('/')),
+            has_final_slash: start.ends_with('/'),
             ttl: None,
             connect_timeout: None,
             request_timeout: None,
@@ -101,11 +107,12 @@ impl ServiceUrl {
             backend_options: Vec::new(),
         };
         for pair in options.split('&').filter(|pair| !pair.is_empty()) {
-            let (name, value) = pair.split_once('=').ok_or_else(|| {
-                invalid(format!("the URL's option {pair:?} has no value; write NAME=VALUE"))
+            let (name, value) = pair.split_once('=').ok_or_else(|| match options.contains("password=") {
+                true => invalid("an option of the URL has no value; in a password, write & as %26"),
+                false => invalid(format!("the URL's option {pair:?} has no value; write NAME=VALUE")),
             })?;
             // The value would swallow an option, such as `sslmode`.
-            if value.split_once(['?', ';']).is_some_and(|(_, rest)| rest.contains('=')) {
+            if has_option_after(value, &['?', ';']) {
                 return Err(invalid(format!(
                     "the URL's option {name:?} seems to contain another; separate options with &, or write = as %3D"
                 )));
@@ -375,6 +382,11 @@ fn split_hosts(text: &str) -> (&str, &str, &str) {
     let (start, options) = text.split_once('?').unwrap_or((text, ""));
     let (hosts, path) = start.split_once('/').unwrap_or((start, ""));
     (hosts, path, options)
+}
+
+/// Returns `true` if a separator in `text` is followed by something like `name=value`.
+fn has_option_after(text: &str, separators: &[char]) -> bool {
+    text.split_once(separators).is_some_and(|(_, rest)| rest.contains('='))
 }
 
 /// Returns `true` if hosts, path or options may contain part of a password that was not

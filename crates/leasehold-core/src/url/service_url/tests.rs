@@ -95,6 +95,9 @@ fn no_password_is_ever_shown() {
         "etcd://me:x?y@secret@a",
         "etcd://a:1?password=a&b@secret",
         "redis://a:1,password=secret",
+        "redis://a:1;password=secret",
+        "pg://a/shop&password=secret",
+        "pg://a?password=top&secret",
     ] {
         assert!(!fails(bad).contains("secret"), "{bad}");
     }
@@ -130,6 +133,20 @@ fn password_can_come_from_outside_the_url() {
     assert_eq!(url.take_secret("y").unwrap(), Some("2".into()));
     assert_eq!(url.take_secret("x").unwrap(), None);
     assert!(url.take_secret("z").is_err());
+}
+
+#[test]
+fn a_slip_does_not_name_other_locks() {
+    for slip in ["&ttl=5s", ";ttl=5s", ",ttl=5s", " ttl=5s", "&sslmode=require?read_only=true"] {
+        assert!(fails(&format!("etcd://a/prod{slip}")).contains("after a ?"), "{slip}");
+    }
+    for slip in [" ", " ?ttl=5s", "?root=/app ", "?root=/app &ttl=5s"] {
+        assert!(fails(&format!("etcd://a/prod{slip}")).contains("space"), "{slip}");
+    }
+    for (path, name) in [("env=prod", "env=prod"), ("r&d", "r&d"), ("a&b%3Dc%20", "a&b=c ")] {
+        let url = ServiceUrl::parse(&format!("etcd://me:a&b=c@a,b/{path}")).unwrap();
+        assert_eq!(url.namespace().unwrap(), Some(Namespace::parse(name).unwrap()));
+    }
 }
 
 #[test]
