@@ -55,8 +55,13 @@ impl PasswordCallback {
     ) -> io::Result<Self> {
         let ((sender, state), (demand, demanded)) = (watch::channel(State::default()), watch::channel(0));
         std::thread::Builder::new().name("leasehold-login".to_owned()).spawn(move || {
-            let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else {
-                return;
+            let runtime = loop {
+                match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+                    Ok(runtime) => break runtime,
+                    Err(_) if sender.is_closed() => return,
+                    // The process may be out of file descriptors.
+                    Err(_) => std::thread::sleep(MIN_PAUSE),
+                }
             };
             runtime.block_on(async {
                 tokio::select! {

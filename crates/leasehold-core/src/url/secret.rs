@@ -61,6 +61,7 @@ impl Secret {
     /// `callback` returns a password, and the time until it wants the next call. Choose about half
     /// of the password's lifetime. The first login causes the first call, and a refused login
     /// causes a further call. Calls are at least a second apart, and are dropped after a minute.
+    /// A call that blocks its thread cannot be dropped, and holds all later calls back.
     ///
     /// `callback` runs on a thread and a Tokio runtime of its own. While it fails or hangs, logins
     /// use the last password without any delay. If the service refuses that password, they fail
