@@ -46,10 +46,10 @@
 //!
 //! These options of other clients are **ignored**:
 //!
-//! * `schema`, `currentSchema`, and a `search_path` in `options`. So all schemas of a database
+//! * `schema`, `currentSchema`, and `search_path`, also in `options`. So all schemas of a database
 //!   share the same locks. Give each tenant a namespace.
-//! * `pgbouncer`, `supa`, `connection_limit`, `pool_timeout`, `statement_cache_size` and
-//!   `statement-cache-capacity`.
+//! * `pgbouncer`, `supa`, `workaround`, `uselibpqcompat`, `connection_limit`, `pool_timeout`,
+//!   `statement_cache_size` and `statement-cache-capacity`.
 //! * `keepalives`, `keepalives_idle`, `keepalives_interval`, `keepalives_count`,
 //!   `tcp_user_timeout`, `client_encoding` and `fallback_application_name`.
 //!

@@ -29,9 +29,9 @@ const UNSUPPORTED: &[(&str, &str, &[&str])] = &[
 ];
 
 /// The options of other clients that change neither the server, nor the locks, nor the security.
-const IGNORED: &str = "schema currentSchema client_encoding fallback_application_name pgbouncer supa \
-    connection_limit pool_timeout statement_cache_size statement-cache-capacity \
-    keepalives keepalives_idle keepalives_interval keepalives_count tcp_user_timeout";
+const IGNORED: &str = "schema currentSchema search_path client_encoding fallback_application_name \
+    pgbouncer supa workaround uselibpqcompat connection_limit pool_timeout statement_cache_size \
+    statement-cache-capacity keepalives keepalives_idle keepalives_interval keepalives_count tcp_user_timeout";
 
 /// The options of leasehold's remaining services, each with its replacement.
 const FOREIGN_OPTIONS: [(&str, &str); 5] = [

@@ -59,6 +59,7 @@ async fn the_urls_of_hosted_services_name_the_same_lock() {
         "schema=public&pgbouncer=true&connection_limit=1",
         "supa=base-pooler.x&statement-cache-capacity=0",
         "options=-csearch_path%3Dapp",
+        "workaround=supabase-pooler.vercel&uselibpqcompat=true&search_path=app",
         "keepalives=1&keepalives_idle=30&gssencmode=disable&client_encoding=utf8",
     ] {
         assert!(connect(options).await.unwrap().mutex("a").try_lock().await.unwrap().is_none(), "{options}");
