@@ -129,7 +129,8 @@
 //! So a superuser is refused, also for looking, if a lesser role owns a part of the schema or has
 //! the right `CREATE`, `TRIGGER` or `REFERENCES` there. The error names the role to use instead.
 //! Each new connection makes this check. The administrators of hosted services are no superusers,
-//! and are not checked: use the application's role there too.
+//! and are not checked: use the application's role there too. The creation of the schema revokes
+//! these three rights again, if `ALTER DEFAULT PRIVILEGES` has granted them.
 //!
 //! A new owner passes the check, but does not remove planted code. To take a schema over, drop it
 //! and create it again.

@@ -20,6 +20,8 @@
 //! 2. An advisory lock lets the sessions take turns until their commits.
 //! 3. After the wait, a session looks for each part through the catalog cache, because the
 //!    transaction's snapshot can be older than the wait. Locking a catalog refreshes this cache.
+//! 4. Default privileges can let other roles put code into the new objects, which would lock
+//!    superusers out. So the statement revokes such rights, only on the objects that it has created.
 
 use leasehold_core::backend::{BackendError, BackendErrorKind};
 
@@ -91,14 +93,30 @@ fn create(parts: &[Part]) -> String {
 DO $schema$
 DECLARE
     callers_path pg_catalog.text := pg_catalog.current_setting('search_path');
+    is_new boolean;
+    old_tables pg_catalog.oid[];
+    revocation pg_catalog.text;
 BEGIN
 SET LOCAL search_path = pg_catalog, pg_temp;
 PERFORM pg_advisory_xact_lock(7235139570);
 PERFORM FROM pg_namespace LIMIT 1; -- refreshes the catalog cache after the wait
-IF to_regnamespace('leasehold') IS NULL THEN CREATE SCHEMA leasehold; END IF;
+is_new := to_regnamespace('leasehold') IS NULL;
+IF is_new THEN CREATE SCHEMA leasehold; ELSE
+{OWNER_CHECK}END IF;
+old_tables := ARRAY(SELECT oid FROM pg_class WHERE relnamespace = to_regnamespace('leasehold'));
 
-{OWNER_CHECK}
-{parts}PERFORM set_config('search_path', callers_path, true);
+{parts}-- Default privileges must not let further roles put code into the new objects.
+FOR revocation IN
+    SELECT format('REVOKE %s ON %s FROM %s', privilege_type, object,
+        coalesce(nullif(grantee, 0)::regrole::text, 'PUBLIC'))
+    FROM (
+        SELECT 'SCHEMA leasehold', nspowner, nspacl FROM pg_namespace WHERE nspname = 'leasehold' AND is_new
+        UNION ALL SELECT oid::regclass::text, relowner, relacl FROM pg_class
+            WHERE relnamespace = to_regnamespace('leasehold') AND oid <> ALL (old_tables)
+    ) AS created (object, owner, acl), aclexplode(acl)
+    WHERE grantee <> owner AND privilege_type IN ('CREATE', 'TRIGGER', 'REFERENCES')
+LOOP EXECUTE revocation; END LOOP;
+PERFORM set_config('search_path', callers_path, true);
 END $schema$;
 "
     )

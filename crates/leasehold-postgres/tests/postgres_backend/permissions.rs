@@ -13,7 +13,7 @@ use leasehold_core::config::Namespace;
 use leasehold_core::{ErrorKind, LossReason};
 use leasehold_fixtures::servers::{PostgresServer, ServerOptions};
 use leasehold_fixtures::{spawn_lock, until};
-use leasehold_postgres::schema::{creation_sql, grant_sql};
+use leasehold_postgres::schema::{creation_sql, fence_creation_sql, grant_sql};
 use leasehold_postgres::{PostgresBackend, PostgresConfig};
 use leasehold_testkit::conformance::record_behaviours;
 use leasehold_testkit::soon;
@@ -136,6 +136,23 @@ async fn a_superuser_runs_no_code_of_a_lesser_role() {
     admin.run(&(creation + &grant_sql("app").unwrap())).await;
     cycle(&as_role("leasehold").connect().await.unwrap().mutex("a"), 1).await;
     assert_eq!(admin.count("pg_roles WHERE rolname = 'app' AND rolsuper").await, 0);
+}
+
+#[tokio::test]
+async fn default_privileges_do_not_lock_the_superuser_out() {
+    let server = PostgresServer::start(ServerOptions::default()).await;
+    let admin = Admin::of(&server).await;
+    admin
+        .run(
+            r#"CREATE ROLE "the app"; ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO "the app", PUBLIC;
+            ALTER DEFAULT PRIVILEGES GRANT ALL ON SCHEMAS TO "the app""#,
+        )
+        .await;
+    admin.run(&fence_creation_sql()).await;
+    cycle(&coordinator(server.endpoint(), LONG_TTL).await.mutex("a"), 1).await;
+    admin.run(&creation_sql()).await;
+    let may_write = "SELECT has_table_privilege('the app', 'leasehold.entries', 'INSERT')";
+    assert_eq!(admin.text(may_write).await, "t");
 }
 
 #[tokio::test]
