@@ -69,6 +69,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::OptionFuture;
 use tokio::sync::oneshot;
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -340,11 +341,12 @@ impl Acquisition {
         caller.respond(Ok(Some(grant)));
         // Let the caller run first. If it releases immediately, the hold needs no watches.
         yield_now().await;
-        if needs_check && !is_polling {
-            hold_task.check_grant(self.request.rule);
+        let check = (needs_check && !is_polling).then(|| Box::pin(hold_task.check_grant(self.request.rule)));
+        tokio::select! {
+            biased;
+            () = hold_task.run(announce) => AttemptOutcome::Done,
+            Some(never) = OptionFuture::from(check) => match never {},
         }
-        hold_task.run(announce).await;
-        AttemptOutcome::Done
     }
 
     /// Waits for an expiry that is due after `time`, unless the caller will be in the queue then.

@@ -17,6 +17,8 @@
 //!      release.
 //!    - The maximum hold time passes.
 //!    - The service refutes a grant that rests on a notification. No command restarts this check.
+//!      The check runs beside [`HoldTask::run`] until the task ends. A request that is neither
+//!      polled nor dropped could keep a lock of the connection, which the withdrawal needs.
 //!    - The coordinator abandons the hold at the end of a shutdown's grace period.
 //! 4. **The end of the hold interrupts a running change**, so a stalled change cannot delay a
 //!    release. The abandoned request may still arrive. It then finds no entry, or an entry about to
@@ -48,15 +50,17 @@
 //!
 //! [`_keep_alive`]: crate::engine::acquisition::AcquireRequest::_keep_alive
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_channel::mpsc;
-use futures_util::future::{BoxFuture, FutureExt, OptionFuture, Shared};
+use futures_util::future::OptionFuture;
 use futures_util::stream::StreamExt;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until};
+use tokio_util::sync::CancellationToken;
 
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::contenders::Mode;
@@ -178,17 +182,19 @@ struct EndConditions {
     liveness: Arc<LivenessCell>,
     /// The end of the maximum hold time. `None` without a limit or on overflow.
     max_hold_deadline: Option<Instant>,
-    refuted: Option<Shared<BoxFuture<'static, ()>>>,
+    /// Cancelled if the check of the grant fails. `None` without a check.
+    refuted: Option<CancellationToken>,
 }
 
 impl EndConditions {
     async fn reached(&self) -> LossReason {
+        let refuted = self.refuted.as_ref().map(CancellationToken::cancelled);
         tokio::select! {
             biased;
             reason = self.liveness.wait_loss_noticed() => reason,
             () = self.engine.abandon.cancelled() => LossReason::ShutDown,
             () = environment::sleep_until_deadline(self.max_hold_deadline) => LossReason::MaxHoldPassed,
-            Some(()) = OptionFuture::from(self.refuted.clone()) => LossReason::FalseGrant,
+            Some(()) = OptionFuture::from(refuted) => LossReason::FalseGrant,
         }
     }
 }
@@ -244,9 +250,19 @@ impl HoldTask {
         (grant, hold_task)
     }
 
-    /// Makes the hold end if `rule` does not grant the entry in the service's own state.
-    pub(crate) fn check_grant(&mut self, rule: &'static dyn GrantRule) {
-        self.end_conditions.refuted = Some(self.own_entry.wait_grant_refuted(rule).boxed().shared());
+    /// Returns a check that ends the hold if `rule` does not grant the entry in the service's own
+    /// state. Poll the check beside [`Self::run`].
+    pub(crate) fn check_grant(
+        &mut self,
+        rule: &'static dyn GrantRule,
+    ) -> impl Future<Output = Infallible> + use<> {
+        let refuted = self.end_conditions.refuted.insert(CancellationToken::new()).clone();
+        let check = self.own_entry.wait_grant_refuted(rule);
+        async move {
+            check.await;
+            refuted.cancel();
+            std::future::pending().await
+        }
     }
 
     /// Runs the hold until it ends, then withdraws the entry.

@@ -3,12 +3,15 @@
 //! The operating system survives these crashes, so the server loses only the log in its own memory.
 //! A slow WAL writer leaves asynchronous commits there for as long as possible.
 
+use std::time::Duration;
+
 use futures_util::future::join_all;
 use leasehold_core::Coordinator;
 use leasehold_fixtures::servers::{PgBouncerServer, PoolMode, PostgresServer};
 use leasehold_fixtures::{spawn_lock, until, until_queued};
 use leasehold_testkit::proxy::Proxy;
 use leasehold_testkit::{TEST_TIMEOUT, soon};
+use tokio::time::sleep;
 
 use crate::contention::Contended;
 use crate::support::{
@@ -133,4 +136,23 @@ async fn a_release_lost_in_a_crash_only_delays() {
 #[tokio::test]
 async fn a_release_lost_in_a_crash_behind_a_pooler_only_delays() {
     a_lost_release_only_delays(Some(PoolMode::Transaction)).await;
+}
+
+/// The check of the grant waits for a new connection when the release begins.
+#[tokio::test]
+async fn a_release_during_the_check_of_a_grant_does_not_block_the_session() {
+    let server = server_with(&[]).await;
+    let proxy = Proxy::start(&server.endpoint()).await;
+    let direct = coordinator(server.endpoint(), LONG_TTL).await.mutex("a");
+    let cut_off = coordinator(proxy.endpoint(), LONG_TTL).await.mutex("a");
+    let (guard, waiting) = (direct.lock().await.unwrap(), spawn_lock(cut_off.clone()));
+    until_queued(&direct, 2).await;
+    drop(guard);
+    let guard = soon(waiting).await.unwrap().unwrap();
+    proxy.black_hole();
+    proxy.close_clients();
+    sleep(Duration::from_secs(1)).await;
+    drop(guard);
+    proxy.heal();
+    soon(cut_off.lock()).await.unwrap();
 }
