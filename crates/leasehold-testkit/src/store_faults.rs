@@ -54,7 +54,7 @@ impl StoreFaults {
         self.0.send_modify(|faults| faults.is_cut = true);
     }
 
-    /// Applies the requests, but loses their replies.
+    /// Applies the requests, but loses their replies, also if they come after the healing.
     pub fn cut_replies(&self) {
         self.0.send_modify(|faults| faults.drops_replies = true);
     }
@@ -91,14 +91,15 @@ pub struct FaultyStore<S> {
 
 impl<S: Store> FaultyStore<S> {
     async fn send<T: Send>(&self, effect: Idempotency, request: impl Request<T>) -> Result<T, BackendError> {
-        if self.faults.0.borrow().is_cut {
+        let before = *self.faults.0.borrow();
+        if before.is_cut {
             return Err(BackendError::new(BackendErrorKind::Unavailable, "the test has cut the store off"));
         }
         let replied = async {
             let reply = request.await;
             self.faults.wait_for(|faults| effect == ReadOnly || !faults.holds_replies).await;
             let Faults { is_cut, drops_replies, .. } = *self.faults.0.borrow();
-            (!is_cut && !drops_replies).then_some(reply)
+            (!is_cut && !drops_replies && !before.drops_replies).then_some(reply)
         };
         let reply = timeout(self.request_timeout, replied).await.ok().flatten();
         reply.unwrap_or_else(|| {
