@@ -104,14 +104,17 @@ async fn a_job_that_ends_during_a_planned_failover_is_recorded() {
     let pair = Pair::start().await;
     let node = pair.connect("replicas=1&ttl=60s&request_timeout=30s").await;
     let says = async |section, words| pair.primary.command(&["INFO", section]).await.text().contains(words);
-    let once = node.once("billing");
+    let (once, killed) = (node.once("billing"), tokio::sync::Notify::new());
     let job = once.run(async |_| {
         pair.primary.command(&["FAILOVER"]).await;
         until(async || says("replication", "master_link_status:up").await).await;
         pair.primary.command(&["CLIENT", "KILL", "TYPE", "normal"]).await;
+        killed.notify_one();
         Ok::<_, Error>("done")
     });
     let failback = async {
+        // The kill would also end the connections of these commands.
+        soon(killed.notified()).await;
         until(async || {
             let stats = pair.primary.command(&["INFO", "commandstats"]).await;
             stats
