@@ -21,7 +21,7 @@
 //! 3. After the wait, a session looks for each part through the catalog cache, because the
 //!    transaction's snapshot can be older than the wait. Locking a catalog refreshes this cache.
 //! 4. Default privileges can let other roles put code into the new objects, which would lock
-//!    superusers out. So the statement revokes such rights, only on the objects that it has created.
+//!    superusers out. So the statement revokes such rights, only on its own new objects.
 
 use leasehold_core::backend::{BackendError, BackendErrorKind};
 

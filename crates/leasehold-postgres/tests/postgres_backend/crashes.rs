@@ -154,5 +154,5 @@ async fn a_release_during_the_check_of_a_grant_does_not_block_the_session() {
     sleep(Duration::from_secs(1)).await;
     drop(guard);
     proxy.heal();
-    soon(cut_off.lock()).await.unwrap();
+    soon(cut_off.lock()).await.unwrap().release().await.unwrap();
 }
