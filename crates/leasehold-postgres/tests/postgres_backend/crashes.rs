@@ -151,6 +151,7 @@ async fn a_release_during_the_check_of_a_grant_does_not_block_the_session() {
     let guard = soon(waiting).await.unwrap().unwrap();
     proxy.black_hole();
     proxy.close_clients();
+    // The check starts after half a second. The server cannot see it, because no request arrives.
     sleep(Duration::from_secs(1)).await;
     drop(guard);
     proxy.heal();

@@ -19,7 +19,7 @@
 //!    missed entry would let a later entry be granted too early. So the reply to an enqueue and the
 //!    event of the same entry must agree on the length of the queue. If they differ, or if the
 //!    service lacks an entry that the replica shows, the replica is *incomplete*: reads wait, and
-//!    the task loads it again.
+//!    the task loads it again. A backend can also declare an old replica incomplete.
 //! 6. A single lock protects the state. Except for a load, it is held for O(log n) steps, and never
 //!    across an await. Waiters register under the lock and are woken after unlocking ([`Waiters`]).
 //!    A dropped future unregisters itself.
