@@ -3,7 +3,7 @@
 use clap::{Parser, Subcommand};
 
 use crate::commands::{
-    ask, completions, doctor, elect, force_release, forget, history, leader, ls, once, run, watch, who,
+    ask, completions, doctor, elect, force_release, forget, history, leader, ls, once, run, watch, who, why,
 };
 use crate::connection::ConnectionArgs;
 use crate::exit::EXIT_STATUS_HELP;
@@ -36,6 +36,7 @@ pub(crate) enum Command {
     Leader(leader::Arguments),
     Ls(ls::Arguments),
     Who(who::Arguments),
+    Why(why::Arguments),
     Ask(ask::Arguments),
     ForceRelease(force_release::Arguments),
     Watch(watch::Arguments),

@@ -68,7 +68,9 @@ impl ConnectionArgs {
         purpose: Option<&str>,
     ) -> Result<CoordinatorBuilder, CliError> {
         // If this process is killed, its lock must stay until the watchdog has ended the job.
-        let mut builder = leasehold::builder(&self.url_with("sqlite:", "include_children", "true")?)?;
+        let builder = leasehold::builder(self.url()?)?.supervised();
+        let is_file = builder.backend_name() == "sqlite";
+        let mut builder = builder.include_children(is_file);
         if let Some(ttl) = ttl {
             builder = builder.ttl(ttl);
         }
@@ -81,16 +83,17 @@ impl ConnectionArgs {
     /// Returns the same service, but with a URL that creates no schema in PostgreSQL. A new table
     /// can stop the logical replication of the application.
     pub(crate) fn without_schema_creation(&self) -> Result<Self, CliError> {
-        Ok(Self { url: Some(self.url_with("postgres", "create_schema", "false")?) })
+        Ok(Self { url: Some(self.url_with("postgres", "create_schema", Some("false"))?) })
     }
 
     /// Returns the same service, but with a URL that only reads.
     pub(crate) fn read_only(&self) -> Result<Self, CliError> {
-        Ok(Self { url: Some(self.url_with("", "read_only", "true")?) })
+        Ok(Self { url: Some(self.url_with("", "read_only", Some("true"))?) })
     }
 
-    /// Returns the URL. If it starts with `scheme`, the option `name` is set to `value`.
-    fn url_with(&self, scheme: &str, name: &str, value: &str) -> Result<String, CliError> {
+    /// Returns the URL. If it starts with `scheme`, the option `name` is set to `value`, or
+    /// removed.
+    fn url_with(&self, scheme: &str, name: &str, value: Option<&str>) -> Result<String, CliError> {
         let url = self.url()?;
         if !url.to_ascii_lowercase().starts_with(scheme) {
             return Ok(url.to_owned());
@@ -100,15 +103,15 @@ impl ConnectionArgs {
         let (address, options) =
             splits.find(|(_, rest)| rest.matches(['@', '=']).next() != Some("@")).unwrap_or((url, ""));
         let options = options.split_terminator('&').filter(|option| option.split('=').next() != Some(name));
-        Ok(format!(
-            "{address}?{}{name}={value}",
-            options.map(|option| format!("{option}&")).collect::<String>()
-        ))
+        let added = value.map(|value| format!("{name}={value}"));
+        Ok(format!("{address}?{}", options.chain(added.as_deref()).collect::<Vec<_>>().join("&")))
     }
 
     /// Connects with the URL's options, for a command that acts only on existing data.
     pub(crate) async fn connect(&self) -> Result<Coordinator, CliError> {
-        Ok(self.without_schema_creation()?.builder(None, None)?.connect().await?)
+        // The recovery directory may belong to another user than the operator.
+        let url = self.without_schema_creation()?.url_with("", "recovery_dir", None)?;
+        Ok(Self { url: Some(url) }.builder(None, None)?.connect().await?)
     }
 }
 

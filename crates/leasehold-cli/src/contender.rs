@@ -3,6 +3,7 @@
 use clap::ValueEnum;
 use leasehold::admin::{ContenderInfo, Recipe};
 use leasehold::backend::Mode;
+use leasehold::config::HolderInfo;
 use serde_json::{Value, json};
 
 use crate::output::{format_duration, format_timestamp};
@@ -39,14 +40,27 @@ impl RecipeArg {
         chosen.map_or_else(|| RecipeArg::value_variants().to_vec(), |kind| vec![kind])
     }
 
+    pub(crate) fn name_of(recipe: Recipe) -> String {
+        let kind = RecipeArg::value_variants().iter().find(|kind| kind.recipe() == recipe);
+        kind.map_or_else(|| recipe.to_string(), |kind| kind.cli_name())
+    }
+
     pub(crate) fn cli_name(self) -> String {
         self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
     }
 }
 
+/// Returns a contender's host, process id and purpose, on a single line.
+pub(crate) fn describe(contender: &ContenderInfo) -> String {
+    let Some(details) = &contender.details else { return "another program".to_owned() };
+    let HolderInfo { host, pid, purpose } = &details.holder;
+    let purpose = if purpose.is_empty() { String::new() } else { format!(" ({})", purpose.escape_debug()) };
+    format!("{} pid {pid}{purpose}", host.escape_debug())
+}
+
 /// Returns the column headers for [`row`].
 pub(crate) fn column_headers() -> Vec<String> {
-    ["#", "STANDING", "HOST", "PID", "AGE", "MODE", "TOKEN", "PURPOSE"].map(str::to_owned).into()
+    ["#", "STANDING", "HOST", "PID", "WAIT+HOLD", "MODE", "TOKEN", "PURPOSE"].map(str::to_owned).into()
 }
 
 /// Returns a contender's table row. `position` starts at 1.
@@ -87,21 +101,23 @@ fn mode(mode: Mode) -> String {
     }
 }
 
-pub(crate) fn contender_json(position: usize, contender: &ContenderInfo) -> Value {
+pub(crate) fn contender_json(position: Option<usize>, contender: &ContenderInfo) -> Value {
     let mut document = json!({
-        "place": position,
         "entry": contender.entry.to_string(),
         "holds": contender.holds(),
         "mode": mode(contender.mode),
         "token": contender.token.to_string(),
     });
+    if let Some(position) = position {
+        document["place"] = position.into();
+    }
     if let (Some(fields), Some(details)) = (document.as_object_mut(), &contender.details) {
         fields.extend([
             ("host".to_owned(), json!(details.holder.host)),
             ("pid".to_owned(), json!(details.holder.pid)),
             ("purpose".to_owned(), json!(details.holder.purpose)),
             ("since".to_owned(), json!(format_timestamp(details.since))),
-            ("age_seconds".to_owned(), json!(details.age.as_secs_f64())),
+            ("queued_seconds".to_owned(), json!(details.age.as_secs_f64())),
             ("payload".to_owned(), json!(String::from_utf8_lossy(&details.payload))),
             ("asked_to_release_by".to_owned(), json!(details.asked_to_release)),
             ("released_by_force_by".to_owned(), json!(details.released_by_force)),
@@ -112,7 +128,7 @@ pub(crate) fn contender_json(position: usize, contender: &ContenderInfo) -> Valu
 
 pub(crate) fn queue_json(kind: RecipeArg, name: &str, contenders: &[ContenderInfo]) -> Value {
     let queue = contenders.iter().enumerate();
-    let queue: Vec<_> = queue.map(|(index, contender)| contender_json(index + 1, contender)).collect();
+    let queue: Vec<_> = queue.map(|(index, contender)| contender_json(Some(index + 1), contender)).collect();
     json!({ "recipe": kind.cli_name(), "name": name, "queue": queue })
 }
 

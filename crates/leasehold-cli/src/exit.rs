@@ -5,7 +5,7 @@ use std::io;
 use leasehold::{Error, ErrorKind};
 use rustix::process::Signal;
 
-/// `who` or `ask` found no holder.
+/// `who`, `why` or `ask` found no holder.
 pub(crate) const NO_HOLDER: u8 = 1;
 /// `history` or `forget` found no record.
 pub(crate) const NO_RECORD: u8 = 1;
@@ -35,7 +35,7 @@ pub(crate) const EXIT_STATUS_HELP: &str = "\
 Exit status:
   0    success; with a command to run: the command's exit status
          once: also if another process has completed the job
-  1    who, ask: the lock has no holder
+  1    who, why, ask: the lock has no holder
          history, forget: the job has no such record
   64   the command line, the URL or a name is invalid
   69   the service is unreachable

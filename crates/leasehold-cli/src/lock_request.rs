@@ -1,12 +1,13 @@
 //! A common request and guard type for all kinds of lock.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use leasehold::admin::Recipe;
 use leasehold::{
-    Coordinator, Error, FencingToken, Held, Leadership, LossReason, MutexGuard, RwLockReadGuard,
-    RwLockWriteGuard, SemaphorePermit,
+    Coordinator, Error, FencingToken, Held, Leadership, Loss, MutexGuard, RwLockReadGuard, RwLockWriteGuard,
+    SemaphorePermit,
 };
 
 use crate::acquire_timeout::AcquireTimeout;
@@ -160,7 +161,7 @@ impl Hold for AnyGuard {
         }
     }
 
-    fn lost(&self) -> BoxFuture<'static, LossReason> {
+    fn lost(&self) -> BoxFuture<'static, Loss> {
         match self {
             #[cfg(feature = "redis")]
             AnyGuard::SingleKey(guard) => Box::pin(guard.lost()),
@@ -169,6 +170,18 @@ impl Hold for AnyGuard {
                 None => Box::pin(std::future::pending()),
             },
         }
+    }
+
+    fn impending_loss(&self) -> Option<Loss> {
+        match self {
+            #[cfg(feature = "redis")]
+            AnyGuard::SingleKey(guard) => guard.impending_loss(),
+            other => other.held()?.impending_loss(),
+        }
+    }
+
+    fn recovery_file(&self) -> Option<PathBuf> {
+        self.held()?.recovery_file()
     }
 
     fn expiring(&self, margin: Duration) -> BoxFuture<'static, ()> {

@@ -2,6 +2,7 @@
 
 mod acquire_timeout;
 mod args;
+mod blocker;
 mod commands;
 mod connection;
 mod contender;
@@ -28,7 +29,7 @@ use exit::{CliError, CliResult, Exit};
 fn main() -> ExitCode {
     let mut arguments = std::env::args_os().skip(1);
     let outcome = match arguments.next() {
-        Some(word) if word == supervise::WATCHDOG_ARG => supervise::run_watchdog(),
+        Some(word) if word == supervise::WATCHDOG_ARG => supervise::run_watchdog(arguments.next()),
         Some(word) if word == supervise::WITNESS_ARG => Ok(supervise::run_witness()),
         Some(word) if word == supervise::LAUNCH_ARG => supervise::launch(arguments),
         _ => match usage::parse_args() {
@@ -76,6 +77,7 @@ async fn dispatch(Cli { connection, command }: Cli) -> CliResult {
         Command::Leader(arguments) => commands::leader::run(&connection, &arguments).await,
         Command::Ls(arguments) => commands::ls::run(&connection, &arguments).await,
         Command::Who(arguments) => commands::who::run(&connection, &arguments).await,
+        Command::Why(arguments) => commands::why::run(&connection, &arguments).await,
         Command::Ask(arguments) => commands::ask::run(&connection, &arguments).await,
         Command::ForceRelease(arguments) => commands::force_release::run(&connection, &arguments).await,
         Command::Watch(arguments) => commands::watch::run(&connection, &arguments).await,

@@ -1,17 +1,17 @@
 //! Progress display during an acquisition.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use futures_util::future::OptionFuture;
 use leasehold::admin::ContenderInfo;
-use leasehold::config::HolderInfo;
 use rustix::process::Signal;
 use tokio::time::sleep;
 
 use crate::acquire_timeout::AcquireTimeout;
+use crate::blocker::{Blocker, holders_text, is_own};
 use crate::exit::CliError;
 use crate::lock_request::{AnyGuard, LockRequest};
 use crate::lock_target::LockTarget;
-use crate::output::format_duration;
 use crate::service::Service;
 use crate::status_line::StatusLine;
 use crate::supervise::Signals;
@@ -19,7 +19,7 @@ use crate::supervise::Signals;
 /// Delay before progress is first shown.
 const PROGRESS_DELAY: Duration = Duration::from_millis(300);
 
-/// Interval for updating the displayed ages.
+/// Interval for redrawing the display.
 pub(crate) const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) enum WaitOutcome {
@@ -37,12 +37,25 @@ pub(crate) async fn acquire_with_progress(
     signals: &mut Signals,
 ) -> Result<WaitOutcome, CliError> {
     let (name, line) = (place.name_or_path(), StatusLine::new());
+    let blocker = match service {
+        Service::Queues(coordinator) => {
+            Some(Blocker::new(coordinator, place.admin(coordinator), request.recipe(), name))
+        }
+        #[cfg(feature = "redis")]
+        Service::SingleKey(_) => None,
+    };
+    let notes = blocker.as_ref().filter(|_| !quiet && !line.is_visible()).map(Blocker::keep_noting);
     let acquired = tokio::select! {
         acquired = request.acquire(service, place, acquire_timeout) => acquired?,
         signal = signals.next_terminating(|| line.clear()) => return Ok(WaitOutcome::Signalled(signal)),
         never = show_progress(service, place, request, &line), if !quiet => never?,
+        Some(never) = OptionFuture::from(notes) => match never {},
     };
-    acquired.map(WaitOutcome::Acquired).ok_or_else(|| acquire_timeout.error(name, quiet))
+    match (acquired, blocker) {
+        (Some(guard), _) => Ok(WaitOutcome::Acquired(guard)),
+        (None, Some(blocker)) => Err(blocker.explain(acquire_timeout.error(name, quiet)).await),
+        (None, None) => Err(acquire_timeout.error(name, quiet)),
+    }
 }
 
 /// Shows progress on a terminal until dropped. Without a terminal, only waits.
@@ -62,44 +75,26 @@ async fn show_progress<T>(
         Service::SingleKey(lock) => return crate::single_key::show_waiting(lock, line).await,
     };
     let mut queue = place.admin(coordinator).watch(request.recipe(), place.name_or_path())?;
-    let us = HolderInfo::this_process();
-    let mut seen: Option<(Vec<ContenderInfo>, Instant)> = None;
+    let mut seen = None;
     loop {
         tokio::select! {
             state = queue.next() => match state {
-                Some(state) => seen = Some((state, Instant::now())),
+                Some(state) => seen = Some(state),
                 None => return std::future::pending().await,
             },
             () = sleep(REFRESH_INTERVAL) => {}
         }
-        if let Some((contenders, at)) = &seen {
-            line.show(&progress_text(place.name_or_path(), contenders, at.elapsed(), &us));
+        if let Some(contenders) = &seen {
+            line.show(&progress_text(place.name_or_path(), contenders));
         }
     }
 }
 
-/// Describes our queue position and the holder. `later` is the age of the `contenders` snapshot.
-fn progress_text(name: &str, contenders: &[ContenderInfo], later: Duration, us: &HolderInfo) -> String {
-    let is_us = |contender: &ContenderInfo| {
-        let holder = contender.details.as_ref().map(|details| &details.holder);
-        holder.is_some_and(|holder| (&holder.host, holder.pid) == (&us.host, us.pid))
-    };
+/// Describes our queue position and the holder.
+fn progress_text(name: &str, contenders: &[ContenderInfo]) -> String {
     let mut text = format!("waiting for {name:?}");
-    if let Some(place) = contenders.iter().position(|contender| is_us(contender) && !contender.holds()) {
+    if let Some(place) = contenders.iter().position(|contender| is_own(contender) && !contender.holds()) {
         text += &format!(", place {} of {}", place + 1, contenders.len());
     }
-    if let Some(holder) = contenders.iter().find(|contender| contender.holds()) {
-        text += &match &holder.details {
-            Some(details) => {
-                let host = details.holder.host.escape_debug();
-                format!(
-                    "; held by {host} pid {} for {}",
-                    details.holder.pid,
-                    format_duration(details.age + later)
-                )
-            }
-            None => "; held by another program".to_owned(),
-        };
-    }
-    text
+    text + &holders_text(contenders)
 }

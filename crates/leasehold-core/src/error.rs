@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
-use crate::contract::session_deadline::LossReason;
+use crate::contract::loss::{Loss, LossReason};
 
 /// The category of an [`Error`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -85,7 +85,7 @@ pub struct Error {
     detail: String,
     name: Option<Arc<str>>,
     backend: Option<&'static str>,
-    loss: Option<LossReason>,
+    loss: Option<Loss>,
     source: Option<Arc<dyn StdError + Send + Sync>>,
 }
 
@@ -118,8 +118,10 @@ impl Error {
     }
 
     /// Creates the error for an operation on a lock that is no longer held.
-    pub fn lost(operation: &'static str, reason: LossReason) -> Self {
-        Self { loss: Some(reason), ..Self::new(ErrorKind::Lost, operation, reason.to_string()) }
+    pub fn lost(operation: &'static str, loss: impl Into<Loss>) -> Self {
+        let loss = loss.into();
+        let error = Self::new(ErrorKind::Lost, operation, loss.to_string());
+        Self { loss: Some(loss), ..error }
     }
 
     /// Sets the lock name.
@@ -170,10 +172,10 @@ impl Error {
         &self.detail
     }
 
-    /// Returns the backend's advice, if any. The advice also ends [`Error::detail`], after a
-    /// semicolon.
+    /// Returns the advice, if any. The advice also ends [`Error::detail`], after a semicolon.
     pub fn remedy(&self) -> Option<&str> {
-        self.source.as_deref()?.downcast_ref::<BackendError>()?.remedy()
+        let of_backend = || self.source.as_deref()?.downcast_ref::<BackendError>()?.remedy();
+        self.loss.as_ref().map_or_else(of_backend, Loss::remedy)
     }
 
     pub(crate) fn with_detail(mut self, detail: impl Into<String>) -> Self {
@@ -191,9 +193,14 @@ impl Error {
         self.backend
     }
 
-    /// Returns the reason for the loss, if the kind is [`ErrorKind::Lost`].
+    /// Returns the loss with its cause, if the kind is [`ErrorKind::Lost`].
+    pub fn loss(&self) -> Option<&Loss> {
+        self.loss.as_ref()
+    }
+
+    /// Returns the reason of the [loss](Error::loss).
     pub fn loss_reason(&self) -> Option<LossReason> {
-        self.loss
+        self.loss.as_ref().map(Loss::reason)
     }
 }
 

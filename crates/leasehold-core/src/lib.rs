@@ -51,7 +51,7 @@ pub use client::coordinator::Coordinator;
 pub use client::guard::{Guard, SharedGuard};
 pub use client::lock::Lock;
 pub use contract::fencing_token::FencingToken;
-pub use contract::session_deadline::LossReason;
+pub use contract::loss::{Loss, LossCause, LossReason};
 pub use engine::held::Held;
 pub use engine::hold::Hold;
 pub use error::{Error, ErrorKind};

@@ -10,7 +10,7 @@ use crate::client::register_record::check_record as record;
 use crate::contract::contenders::{AttemptId, Mode};
 use crate::contract::fencing_token::FencingToken;
 use crate::contract::key_path::{KeyKind, KeyPath, Namespace};
-use crate::engine::queue_entry::check_entry_value as entry_value;
+use crate::engine::entry_value::check_entry_value as entry_value;
 use crate::fencing::Fence;
 use crate::recipes::double_barrier::check_double_barrier as double_barrier;
 use crate::recipes::latch::check_latch as latch;

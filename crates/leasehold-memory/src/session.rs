@@ -225,7 +225,7 @@ impl RenewalTask {
         loop {
             tokio::select! {
                 () = sleep(pause) => {}
-                () = connection.network.wait_broken(network_state) => self.liveness.mark_suspect(),
+                () = connection.network.wait_broken(network_state) => self.liveness.mark_suspect(None),
             }
             connection.network.wait_until(|network| !network.is_cut()).await;
             let previous = std::mem::replace(&mut network_state, connection.network.state());
@@ -242,8 +242,8 @@ impl RenewalTask {
                 Ok(()) => return,
                 // `call` has already ended the liveness.
                 Err(error) if error.kind() == BackendErrorKind::SessionLost => return,
-                Err(_) => {
-                    self.liveness.mark_suspect();
+                Err(error) => {
+                    self.liveness.mark_suspect(Some(&error));
                     retry
                 }
             };

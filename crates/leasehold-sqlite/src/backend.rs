@@ -36,7 +36,6 @@ const MIN_TTL: Duration = Duration::from_millis(100);
 #[derive(Debug, Clone)]
 pub struct SqliteBackend {
     pub(crate) path: PathBuf,
-    pub(crate) include_children: bool,
 }
 
 impl SqliteBackend {
@@ -52,18 +51,7 @@ impl SqliteBackend {
             return Err(invalid("processes cannot share :memory:; name a file, or use memory://".into()));
         }
         let path = std::path::absolute(path).map_err(|error| invalid(format!("invalid path: {error}")))?;
-        Ok(Self { path, include_children: false })
-    }
-
-    /// Sets whether child processes inherit the session's file lock. Defaults to `false`.
-    ///
-    /// Set this if children work under a lock. After this process has died, the lock then stays
-    /// until these children have exited too, but not beyond the TTL. A release is not affected.
-    /// A child must not unlock the inherited descriptor, or the session counts as dead.
-    #[must_use]
-    pub fn include_children(mut self, include: bool) -> Self {
-        self.include_children = include;
-        self
+        Ok(Self { path })
     }
 }
 
@@ -125,7 +113,6 @@ impl Scheme for SqliteScheme {
     }
 
     fn backend(&self, url: &mut ServiceUrl) -> Result<Arc<dyn LockBackend>, BackendError> {
-        let backend = SqliteBackend::new(url.take_file_path()?)?;
-        Ok(Arc::new(backend.include_children(url.take_flag("include_children")?.unwrap_or(false))))
+        Ok(Arc::new(SqliteBackend::new(url.take_file_path()?)?))
     }
 }

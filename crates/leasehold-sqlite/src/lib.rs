@@ -16,12 +16,9 @@
 //! `sqlite://locks.db`, starts at the working directory. `~` is not expanded. Percent-encode `%`,
 //! `?`, `:`, `@` and `,`. The namespace is an option, as in `sqlite://locks.db?namespace=prod`.
 //!
-//! | Option | Default |
-//! |---|---|
-//! | `namespace` | `leasehold` |
-//! | [`include_children`](SqliteBackend::include_children) | `false` |
-//!
-//! `ttl`, `connect_timeout`, `request_timeout` and `epoch` work as for every service.
+//! The options of the coordinator, such as `ttl`, work as for every service. If child processes
+//! work under a lock, set
+//! [`include_children=true`](leasehold_core::CoordinatorBuilder::include_children).
 //!
 //! # Guarantees
 //!

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::Stream;
+use leasehold_core::backend::file_lock;
 use leasehold_core::backend::replica::{EntryChange, ListedEntry, QueueSnapshot, RegisterState, WatchEvent};
 use leasehold_core::backend::store::{
     EnqueueReply, EntryRevision, LoadedQueue, NewSession, ReplicaScope, Store, UpdateReply,
@@ -22,7 +23,6 @@ use leasehold_core::backend::{
     GrantConfirmation, Idempotency, KeyKind, KeyPath, Mode, Namespace, NewEntry, OwnEntry, RegisterWrite,
     RegisterWriteOutcome, SessionOptions, UpdateEntry, VersionedValue,
 };
-use rustix::io::{FdFlags, fcntl_setfd};
 use tokio::net::unix::pipe;
 
 use crate::backend::SqliteBackend;
@@ -76,8 +76,8 @@ impl SqliteStore {
             BackendErrorKind::Indeterminate => error.reworded(BackendErrorKind::Unavailable, error.message()),
             _ => error,
         })?;
-        if backend.include_children {
-            fcntl_setfd(&files.lock, FdFlags::empty()).map_err(|error| failed(Failure::Io(error.into())))?;
+        if options.include_children {
+            file_lock::pass_to_children(&files.lock).map_err(|error| failed(Failure::Io(error)))?;
         }
         let wake_ups = pipe::Receiver::from_file(files.pipe).map_err(|error| failed(error.into()))?;
         let (watches, namespace) = (Arc::<Watches>::default(), options.namespace.clone());

@@ -27,8 +27,10 @@ use crate::connector::Connector;
 /// Options follow a `?` and are separated by `&`. The defaults are:
 ///
 /// * All services: `ttl=15s`, `connect_timeout=5s`, `request_timeout=5s`, `epoch=0`,
-///   [`read_only=false`](CoordinatorBuilder::read_only).
-/// * SQLite: `namespace=leasehold`, `include_children=false`; see [`sqlite`](crate::sqlite).
+///   [`read_only=false`](CoordinatorBuilder::read_only),
+///   [`include_children=false`](CoordinatorBuilder::include_children), and no
+///   [`recovery_dir`](CoordinatorBuilder::recovery_dir).
+/// * SQLite: `namespace=leasehold`; see [`sqlite`](crate::sqlite).
 /// * Kubernetes: `kubeconfig` and `context`, with the defaults of `kubectl`.
 /// * etcd and ZooKeeper: no `root`. A [root](crate::guide::migrating#roots) is etcd's key prefix or
 ///   ZooKeeper's chroot. `etcd://HOST/prod?root=/` uses the keys that begin with `/prod/`.

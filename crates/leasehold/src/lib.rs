@@ -94,8 +94,8 @@ pub use connector::Connector;
 pub use leasehold_core::{Bytes, CancellationToken, Stream, tokio};
 pub use leasehold_core::{
     Coordinator, CoordinatorBuilder, Election, Error, ErrorKind, FencingToken, Guard, Held, Hold, Leadership,
-    Lock, LossReason, Mutex, MutexGuard, Once, Register, RwLock, RwLockReadGuard, RwLockWriteGuard,
-    Semaphore, SemaphorePermit, SharedGuard, SingleFlight,
+    Lock, Loss, LossCause, LossReason, Mutex, MutexGuard, Once, Register, RwLock, RwLockReadGuard,
+    RwLockWriteGuard, Semaphore, SemaphorePermit, SharedGuard, SingleFlight,
 };
 #[doc(inline)]
 pub use leasehold_core::{

@@ -19,8 +19,8 @@ use crate::stored_names::StoredNames;
 
 /// List the names that have a holder, a waiter or stored data
 ///
-/// Shows the first holder of each name, the age of its queue entry, and the number of waiters. A
-/// running job of leasehold once is named NAME/OCCURRENCE.
+/// Shows the first holder of each name, the time since it joined the queue, and the number of
+/// waiters. A running job of leasehold once is named NAME/OCCURRENCE.
 ///
 /// A second table shows the stored data: registers (also of counters), barriers, latches and the
 /// records of completed jobs. A job with more than 5 records gets a single line, except with
@@ -137,7 +137,7 @@ async fn read_queues(admin: &Admin, arguments: &Arguments) -> Result<Vec<Queue>,
 }
 
 fn table(queues: &[Queue]) -> String {
-    let mut rows = vec![["RECIPE", "NAME", "HOLDER", "AGE", "WAITERS"].map(str::to_owned).to_vec()];
+    let mut rows = vec![["RECIPE", "NAME", "HOLDER", "WAIT+HOLD", "WAITERS"].map(str::to_owned).to_vec()];
     rows.extend(queues.iter().map(Queue::row));
     output::table(&rows)
 }

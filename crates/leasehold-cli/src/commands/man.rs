@@ -14,6 +14,7 @@ const ENVIRONMENT: &str = "\
 LEASEHOLD_URL         the service, if --url is not given
 LEASEHOLD_NAME        set for the command: the name of the lock
 LEASEHOLD_TOKEN       set for the command: the fencing token
+LEASEHOLD_JOB         set for the command: the ids that why follows
 LEASEHOLD_OCCURRENCE  set for the command of once: the occurrence";
 
 const EXAMPLES: &str = "\
@@ -26,6 +27,7 @@ leasehold run table --shared -- ./report.sh
 leasehold run exports --permits 1/3 --max-hold 1h -- ./export.sh
 leasehold elect boss --value \"$HOSTNAME\" -- ./serve.sh
 leasehold who nightly
+leasehold why nightly
 leasehold run --path /app/lock --layout etcd-v3 -- ./beside-etcdctl.sh
 leasehold doctor";
 

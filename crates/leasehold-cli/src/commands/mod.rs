@@ -16,3 +16,4 @@ pub(crate) mod run;
 pub(crate) mod schema;
 pub(crate) mod watch;
 pub(crate) mod who;
+pub(crate) mod why;

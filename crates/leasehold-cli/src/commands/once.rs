@@ -15,14 +15,17 @@ use std::pin::pin;
 use std::time::Duration;
 
 use clap::Args;
+use futures_util::future::OptionFuture;
+use leasehold::admin::Recipe;
 use leasehold::config::parse_duration;
 use leasehold::{Held, Once};
-use leasehold_core::backend::Backoff;
+use leasehold_core::backend::{Backoff, join_names};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use super::run::purpose_of;
 use crate::acquire_timeout::AcquireTimeout;
+use crate::blocker::Blocker;
 use crate::connection::{ConnectionArgs, close_session};
 use crate::exit::{CliError, CliResult, Exit, LOST};
 use crate::lock_request::AnyGuard;
@@ -99,7 +102,9 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
     if let Some(occurrence) = &arguments.occurrence {
         job = job.occurrence(occurrence);
     }
-    let outcome = run_within(&job, arguments, timeout, &mut signals).await;
+    let lock = join_names(&arguments.name, arguments.occurrence.as_deref().unwrap_or_default());
+    let blocker = Blocker::new(&coordinator, coordinator.admin(), Recipe::Once, &lock);
+    let outcome = run_within(&job, &blocker, arguments, timeout, &mut signals).await;
     close_session(&coordinator).await;
     outcome
 }
@@ -118,6 +123,7 @@ enum Attempt {
 /// Waits out other runners and outages, like the wait for a lock.
 async fn run_within(
     job: &Once,
+    blocker: &Blocker,
     arguments: &Arguments,
     timeout: AcquireTimeout,
     signals: &mut Signals,
@@ -141,14 +147,21 @@ async fn run_within(
                 arguments.report("is running in another process; waiting");
                 last_error = timeout.error(&arguments.name, arguments.quiet);
             }
-            Attempt::Busy | Attempt::TimedOut => return Err(last_error),
+            Attempt::Busy | Attempt::TimedOut => return Err(blocker.explain(last_error).await),
             Attempt::Unavailable(error) => tokio::select! {
                 biased;
                 () = &mut elapsed => return Err(error),
                 () = sleep(backoff.next_delay()) => last_error = error,
             },
         }
-        outcome = attempt(job, arguments, is_busy, &mut elapsed, signals).await?;
+        let notes = (is_busy && !arguments.quiet).then(|| blocker.keep_noting());
+        let waiting = async {
+            tokio::select! {
+                () = &mut elapsed => {}
+                Some(never) = OptionFuture::from(notes) => match never {},
+            }
+        };
+        outcome = attempt(job, arguments, is_busy, waiting, signals).await?;
     }
 }
 
@@ -187,7 +200,7 @@ async fn attempt(
     let guard = AnyGuard::Once(held.clone());
     let variables = [("LEASEHOLD_OCCURRENCE", occurrence.clone())];
     let Outcome { exit, is_interrupted } =
-        supervise(name, &guard, command, &variables, limits, signals).await?;
+        supervise(name, &guard, command, &variables, limits, held.recovery_file(), signals).await?;
     if exit == Exit::SUCCESS {
         // Many programs exit with 0 after a graceful stop, although their work is unfinished.
         if is_interrupted {

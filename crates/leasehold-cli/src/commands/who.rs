@@ -15,10 +15,11 @@ use crate::output::{self, Format};
 
 /// Show the holders and waiters of a name
 ///
-/// Prints the queue: each contender's host, process id, age, mode, token and purpose, as stated by
-/// the contender. Each recipe (lock, read/write lock, semaphore and so on) has its own queue for a
-/// name. Empty queues are omitted. A redis-py key shows only the holder's token and the expiry. The
-/// exit status is 1 if there is no holder.
+/// Prints the queue: each contender's host, process id, mode, token and purpose, as stated by the
+/// contender. WAIT+HOLD is the time since it joined the queue, so a holder may have spent most of
+/// this time waiting. Each recipe (lock, read/write lock, semaphore and so on) has its own queue
+/// for a name. Empty queues are omitted. A redis-py key shows only the holder's token and the
+/// expiry. The exit status is 1 if there is no holder.
 ///
 /// For a job of leasehold once, prints the queue of each running occurrence, and the latest 5
 /// records. NAME/OCCURRENCE selects a single occurrence.

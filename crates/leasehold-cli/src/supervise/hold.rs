@@ -1,9 +1,10 @@
 //! A held lock, as the supervisor sees it.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use leasehold::{Error, FencingToken, LossReason};
+use leasehold::{Error, FencingToken, Loss};
 
 /// The lock under which a job runs.
 pub(crate) trait Hold {
@@ -13,7 +14,13 @@ pub(crate) trait Hold {
     fn is_held(&self) -> bool;
 
     /// Waits until the lock is no longer held.
-    fn lost(&self) -> BoxFuture<'static, LossReason>;
+    fn lost(&self) -> BoxFuture<'static, Loss>;
+
+    /// Returns the same as [`leasehold::Held::impending_loss`].
+    fn impending_loss(&self) -> Option<Loss>;
+
+    /// Returns the lock file in the URL's `recovery_dir`, if any.
+    fn recovery_file(&self) -> Option<PathBuf>;
 
     /// Waits like [`leasehold::Held::expiring`].
     fn expiring(&self, margin: Duration) -> BoxFuture<'static, ()>;

@@ -22,6 +22,7 @@
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal};
+use std::path::Path;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal};
@@ -89,12 +90,13 @@ impl Job {
     pub(super) async fn start(
         command: &[OsString],
         environment: &[(&str, Option<String>)],
+        record: Option<&Path>,
         grace: Duration,
     ) -> Result<Self, CliError> {
         let cannot_start = |error| CliError::os("cannot start the command", error);
         become_subreaper().map_err(cannot_start)?;
         let (inherited, terminal) = (own_descendants(), Terminal::open_controlling());
-        let mut link = Link::spawn(command, environment).map_err(cannot_start)?;
+        let mut link = Link::spawn(command, environment, record).map_err(cannot_start)?;
         let mut early = Vec::new();
         let (first, group, witness, root) = loop {
             match link.next_report().await {

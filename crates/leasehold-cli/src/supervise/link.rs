@@ -17,6 +17,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
+use std::path::Path;
 use std::process::Child;
 
 use rustix::cmsg_space;
@@ -158,11 +159,15 @@ pub(super) struct Link {
 
 impl Link {
     /// Starts a watchdog for `command`. Sets the variables in `environment`, or removes them if
-    /// they are `None`.
-    pub(super) fn spawn(command: &[OsString], environment: &[(&str, Option<String>)]) -> io::Result<Self> {
+    /// they are `None`. `record` is the lock file for the watchdog's record.
+    pub(super) fn spawn(
+        command: &[OsString],
+        environment: &[(&str, Option<String>)],
+        record: Option<&Path>,
+    ) -> io::Result<Self> {
         let ((socket, peer), (witness_stdin, witness_input)) = (UnixStream::pair()?, io::pipe()?);
         let mut watchdog = own_command()?;
-        watchdog.arg(WATCHDOG_ARG).process_group(0).stdin(OwnedFd::from(peer));
+        watchdog.arg(WATCHDOG_ARG).args(record).process_group(0).stdin(OwnedFd::from(peer));
         for (name, value) in environment {
             match value {
                 Some(value) => watchdog.env(name, value),

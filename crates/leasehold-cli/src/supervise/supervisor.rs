@@ -13,9 +13,11 @@
 //!    did not end the command. [`run`] checks for a loss afterwards.
 
 use std::ffi::OsString;
+use std::path::PathBuf;
 use std::time::Duration;
 
-use leasehold::{ErrorKind, LossReason};
+use leasehold::{ErrorKind, Loss, LossReason};
+use leasehold_core::backend::{JOB_VARIABLE, job_ids};
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
 
@@ -44,7 +46,10 @@ pub(crate) async fn run(
     signals: &mut Signals,
 ) -> CliResult {
     let acquired = Instant::now();
-    let mut outcome = supervise(name, &guard, command, &[], limits, signals).await.map(|ended| ended.exit);
+    // Without the watchdog's record, no recovery can cut the minimum hold short.
+    let record = guard.recovery_file().filter(|_| min_hold.is_zero());
+    let mut outcome =
+        supervise(name, &guard, command, &[], limits, record, signals).await.map(|ended| ended.exit);
     let lost = limits.on_lost != OnLost::Warn && !guard.is_held();
     // `Mutex::min_hold` would cover only mutexes, and a signal could not end its wait.
     if let (Ok(Exit::Status(_)), Some(rest)) = (&outcome, min_hold.checked_sub(acquired.elapsed()))
@@ -65,7 +70,10 @@ pub(crate) async fn run(
     match guard.release().await {
         Ok(()) => outcome,
         Err(error) if error.kind() == ErrorKind::Lost && lost => outcome.and_then(|_| {
-            Err(CliError::new(LOST, format!("{name:?} was lost before the command had ended")))
+            Err(CliError::new(
+                LOST,
+                format!("{name:?} was lost before the command had ended: {}", error.detail()),
+            ))
         }),
         // The outcome already reports the loss, or the loss does not matter.
         Err(error) if error.kind() == ErrorKind::Lost => outcome,
@@ -77,24 +85,28 @@ pub(crate) async fn run(
 }
 
 /// Runs the command while the lock is held. Sets the `variables`, or removes them if they are
-/// `None`. Dropping the future kills the job.
+/// `None`. Dropping the future kills the job. If this process dies, the watchdog records the end
+/// of the job in the lock file `record`.
 pub(crate) async fn supervise(
     name: &str,
     guard: &impl Hold,
     command: &[OsString],
     variables: &[(&str, Option<String>)],
     limits: &Limits,
+    record: Option<PathBuf>,
     signals: &mut Signals,
 ) -> Result<Outcome, CliError> {
     if limits.on_lost != OnLost::Warn && !guard.is_held() {
-        return Err(CliError::new(LOST, format!("{name:?} was lost before the command had started")));
+        let loss = guard.lost().await;
+        return Err(CliError::new(LOST, format!("{name:?} was lost before the command had started: {loss}")));
     }
     let mut environment = vec![
         ("LEASEHOLD_TOKEN", guard.fencing_token().map(|token| token.to_string())),
         ("LEASEHOLD_NAME", Some(name.to_owned())),
+        (JOB_VARIABLE, Some(job_ids().to_string())),
     ];
     environment.extend_from_slice(variables);
-    let job = Job::start(command, &environment, limits.grace).await?;
+    let job = Job::start(command, &environment, record.as_deref(), limits.grace).await?;
     let mut supervisor = Supervisor { name, limits, job, cause: None, is_expiring: false, is_lost: false };
     let mut max_hold_at = limits.max_hold.and_then(|time| Instant::now().checked_add(time));
     let (mut lost, mut expiring) = (guard.lost(), guard.expiring(limits.grace));
@@ -131,14 +143,15 @@ pub(crate) async fn supervise(
                 }
                 JobEvent::WatchdogDied => supervisor.record(OS, "the watchdog process has died".to_owned()),
             },
-            reason = &mut lost, if !*is_lost => supervisor.handle_loss(reason),
+            loss = &mut lost, if !*is_lost => supervisor.handle_loss(&loss),
             () = &mut expiring, if limits.on_lost == OnLost::Term && !*is_expiring && !*is_lost => {
                 if guard.is_held() {
                     *is_expiring = true;
                     job.terminate(limits.grace);
-                    supervisor.record(LOST, format!("{name:?} is about to be lost: its renewals fail"));
+                    let cause = guard.impending_loss().map_or("a renewal was late".to_owned(), |loss| loss.to_string());
+                    supervisor.record(LOST, format!("{name:?} is about to be lost: {cause}"));
                 } else {
-                    supervisor.handle_loss(guard.lost().await);
+                    supervisor.handle_loss(&guard.lost().await);
                 }
             }
             () = sleep_until_some(max_hold_at) => {
@@ -175,12 +188,12 @@ struct Supervisor<'a> {
 }
 
 impl Supervisor<'_> {
-    fn handle_loss(&mut self, reason: LossReason) {
+    fn handle_loss(&mut self, loss: &Loss) {
         self.is_lost = true;
-        let why = format!("{:?} was lost: {reason}", self.name);
+        let why = format!("{:?} was lost: {loss}", self.name);
         match self.limits.on_lost {
             OnLost::Warn => note(&format!("{why}; the command continues without the lock")),
-            _ => self.end_job(self.is_expiring || reason == LossReason::DeadlinePassed, why),
+            _ => self.end_job(self.is_expiring || *loss == LossReason::DeadlinePassed, why),
         }
     }
 

@@ -20,7 +20,10 @@
 //!    process, the watchdog continues leasehold.
 //! 8. The watchdog inherits the file lock of a session on SQLite, and exits only after the job. So
 //!    the lock of a killed leasehold is not free while its job runs.
+//! 9. With a recovery directory, the death of leasehold counts only with the watchdog's record that
+//!    no process of the job is left. Only a subreaper can know this, so the record needs Linux.
 
+use std::ffi::OsString;
 use std::io::{self, Read};
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
@@ -29,6 +32,7 @@ use std::process::Child;
 use std::sync::{Arc, mpsc};
 use std::thread;
 
+use leasehold_core::backend::JobRecord;
 use nix::sys::signal::{SigSet, Signal::SIGTERM};
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, WaitOptions, getppid, kill_process, wait};
@@ -40,18 +44,26 @@ use super::procfs::{own_id, set_own_name};
 use super::witness::{spawn_group_witness, spawn_signal_witness};
 use crate::exit::{CliError, CliResult, Exit};
 
-/// Runs the watchdog until leasehold has exited and the job is gone.
-pub(crate) fn run_watchdog() -> CliResult {
+/// Runs the watchdog until leasehold has exited and the job is gone. `record` is the path of
+/// leasehold's lock file in the recovery directory.
+pub(crate) fn run_watchdog(record: Option<OsString>) -> CliResult {
     let socket = io::stdin().as_fd().try_clone_to_owned();
     let socket = socket.map_err(|error| CliError::os("cannot read the standard input", error))?;
     let socket = Arc::new(UnixStream::from(socket));
+    // Without a record, the lock is free after the TTL.
+    let record =
+        record.filter(|_| cfg!(target_os = "linux")).and_then(|path| JobRecord::open(path.as_ref()).ok());
     // The watchdog never prints, because stderr may block.
-    if let Err(error) = watch(&socket) {
-        Report::Failed { errno: error.raw_os_error().unwrap_or(Errno::IO.raw_os_error()) }.send(&socket);
+    match watch(&socket) {
+        Ok(()) => drop(record.map(JobRecord::record_end)),
+        Err(error) => {
+            Report::Failed { errno: error.raw_os_error().unwrap_or(Errno::IO.raw_os_error()) }.send(&socket)
+        }
     }
     Ok(Exit::SUCCESS)
 }
 
+/// Returns `Ok` only when no process of the job is left.
 fn watch(socket: &Arc<UnixStream>) -> io::Result<()> {
     SigSet::all().thread_block()?;
     become_subreaper()?;

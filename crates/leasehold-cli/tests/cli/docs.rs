@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use crate::support::{TEST_TIMEOUT, output, text};
 
-const SUBCOMMANDS: [&str; 15] = [
+const SUBCOMMANDS: [&str; 16] = [
     "run",
     "once",
     "history",
@@ -17,6 +17,7 @@ const SUBCOMMANDS: [&str; 15] = [
     "leader",
     "ls",
     "who",
+    "why",
     "ask",
     "force-release",
     "watch",

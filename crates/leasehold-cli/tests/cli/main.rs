@@ -11,6 +11,7 @@ mod elections;
 mod foreign_path;
 mod guest;
 mod history;
+mod incidents;
 mod inherited;
 mod job;
 mod keys;

@@ -253,7 +253,7 @@ async fn waiting_is_shown_and_can_be_stopped_and_ended() {
     let mut shell = Shell::start(&url);
     let (mut first, child) = spawn_holder(&url, "a", &[]).await;
     let line = format!(
-        "waiting for \"a\", place 2 of 2; held by {} pid {} for ",
+        "waiting for \"a\", place 2 of 2; held by {} pid {}",
         host(&url, "a").await,
         first.pid().unwrap()
     );

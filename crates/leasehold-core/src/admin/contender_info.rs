@@ -12,7 +12,7 @@ use crate::contract::contenders::{AttemptId, Mode};
 use crate::contract::fencing_token::FencingToken;
 use crate::contract::holder_info::HolderInfo;
 use crate::contract::queue::Entry;
-use crate::engine::queue_entry::ValueFormat;
+use crate::engine::entry_value::ValueFormat;
 
 /// The id of a queue entry, and thus of an acquisition. Ids are never reused.
 ///
@@ -80,7 +80,8 @@ pub struct EntryDetails {
     pub holder: HolderInfo,
     /// The creation time, by the owner's wall clock.
     pub since: SystemTime,
-    /// The entry's age by the local wall clock, or zero if `since` is in the future.
+    /// The entry's age by the local wall clock, or zero if `since` is in the future. The age of a
+    /// holder includes its wait: the time of the grant is not stored.
     pub age: Duration,
     /// The data published by the owner.
     pub payload: Bytes,
@@ -88,6 +89,7 @@ pub struct EntryDetails {
     pub asked_to_release: Option<String>,
     /// The requester of a forced release in progress, if any.
     pub released_by_force: Option<String>,
+    pub(super) job: Arc<str>,
 }
 
 impl ContenderInfo {
@@ -107,6 +109,7 @@ impl ContenderInfo {
             payload: value.payload,
             asked_to_release: value.release_requested_by,
             released_by_force: value.force_released_by,
+            job: value.job,
         });
         Self {
             entry: EntryId(entry.attempt),
@@ -136,7 +139,7 @@ impl fmt::Display for ContenderInfo {
         if !purpose.is_empty() {
             write!(f, ", {purpose:?}")?;
         }
-        write!(f, ", for {:?}", Duration::from_millis(details.age.as_millis() as u64))?;
+        write!(f, ", enqueued {:?} ago", Duration::from_millis(details.age.as_millis() as u64))?;
         if let Some(requester) = &details.asked_to_release {
             write!(f, ", asked to release by {requester:?}")?;
         }
@@ -163,7 +166,7 @@ impl fmt::Display for DisplayMode {
 mod tests {
     use super::*;
     use crate::contract::contenders::AttemptIds;
-    use crate::engine::queue_entry::EntryValue;
+    use crate::engine::entry_value::EntryValue;
 
     #[test]
     fn display_names_the_holder_and_escapes_line_breaks() {
@@ -181,7 +184,7 @@ mod tests {
         assert_eq!(
             found.to_string(),
             format!(
-                r#"{attempt} holds (exclusive), a\nb pid 7, "x\ny", for 3s, asked to release by "ops\n""#
+                r#"{attempt} holds (exclusive), a\nb pid 7, "x\ny", enqueued 3s ago, asked to release by "ops\n""#
             )
         );
         assert_eq!(found.token, FencingToken::new(1, 5, 0));

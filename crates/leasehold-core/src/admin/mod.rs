@@ -1,10 +1,11 @@
-//! Administration: listing contenders, requesting a release and forcing a release.
+//! Administration: listing contenders, explaining a wait, and requesting or forcing a release.
 
 mod contender_info;
 mod contender_state;
 mod queue_admin;
 mod queue_stream;
 mod stored;
+mod wait_chain;
 
 use std::fmt;
 use std::time::Duration;
@@ -14,6 +15,7 @@ pub use contender_state::ContenderState;
 pub use queue_admin::Released;
 pub use queue_stream::QueueStream;
 pub use stored::Stored;
+pub use wait_chain::{WaitChain, WaitLink};
 
 pub use crate::contract::recipe::Recipe;
 

@@ -48,7 +48,8 @@ use crate::contract::queue::{
 };
 use crate::contract::recipe::Recipe;
 use crate::engine::Engine;
-use crate::engine::queue_entry::{EntryValue, ValueFormat, transient_backoff};
+use crate::engine::entry_value::{EntryValue, ValueFormat};
+use crate::engine::queue_entry::transient_backoff;
 use crate::error::{Error, ErrorKind};
 use crate::util::environment::deadline_after;
 

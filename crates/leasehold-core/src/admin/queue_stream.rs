@@ -20,7 +20,7 @@ use super::contender_state::contender_states;
 use crate::client::coordinator::{Coordinator, Resource};
 use crate::client::queue_watcher::{QueueStates, WatchScope};
 use crate::contract::recipe::Recipe;
-use crate::engine::queue_entry::ValueFormat;
+use crate::engine::entry_value::ValueFormat;
 use crate::error::Error;
 
 /// A stream of a queue's contenders. See [`Admin::watch`](crate::admin::Admin::watch).

@@ -17,6 +17,7 @@
 //! | Local copies of queues | [`replica`] |
 //! | Servers and URLs | [`Endpoints`], [`Scheme`], [`ServiceUrl`], [`CredentialFile`] |
 //! | Further locks | [`work_while_held`], [`work_and_release`], [`StopSignal`], [`Withdrawals`] |
+//! | Proofs of death on Unix | `file_lock` |
 //! | Reports for `leasehold doctor` | [`ServerReport`] |
 //! | Deterministic tests | [`ManualClock`], [`RandomSource`], [`PollHook`] |
 //!
@@ -104,10 +105,16 @@ pub use crate::endpoints::{ATTEMPT_DELAY, Endpoint, Endpoints};
 pub use crate::engine::driver_runtime;
 pub use crate::engine::held::work::StopSignal;
 pub use crate::engine::hold::work_while_held;
+#[doc(hidden)]
+pub use crate::engine::recovery::JobRecord;
 pub use crate::url::credential_file::CredentialFile;
 pub use crate::url::scheme::Scheme;
 pub use crate::url::service_url::ServiceUrl;
 pub use crate::util::environment::{Backoff, Clock, ManualClock, RandomSource, Timestamp, deadline_after};
+#[cfg(unix)]
+pub use crate::util::file_lock;
+#[doc(hidden)]
+pub use crate::util::job::{JOB_VARIABLE, job_ids};
 pub use crate::util::poll_hook::PollHook;
 pub use crate::util::withdrawals::{Withdrawal, Withdrawals};
 

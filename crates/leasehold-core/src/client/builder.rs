@@ -1,5 +1,6 @@
 //! The builder for coordinators.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use crate::contract::backend_error::BackendError;
 use crate::contract::holder_info::HolderInfo;
 use crate::contract::key_path::Namespace;
 use crate::contract::server_report::ServerReport;
+use crate::engine::recovery::{Recovery, RecoveryOptions};
 use crate::engine::session_manager::{FirstSession, SessionManager};
 use crate::engine::{CurrentSession, Driver, Engine};
 use crate::error::{Error, ErrorKind};
@@ -62,6 +64,8 @@ pub struct CoordinatorBuilder {
     holder: HolderInfo,
     epoch: u32,
     is_read_only: bool,
+    include_children: bool,
+    recovery: RecoveryOptions,
     runtime: Option<Handle>,
     poll_hook: Option<PollHook>,
     random_source: RandomSource,
@@ -92,6 +96,8 @@ impl CoordinatorBuilder {
             holder: HolderInfo::this_process(),
             epoch: 0,
             is_read_only: false,
+            include_children: false,
+            recovery: RecoveryOptions::default(),
             runtime: None,
             poll_hook: None,
             random_source: RandomSource::system(),
@@ -109,6 +115,8 @@ impl CoordinatorBuilder {
             holder: HolderInfo::clone(&engine.holder),
             epoch: engine.epoch,
             is_read_only: engine.is_read_only,
+            include_children: engine.options.include_children,
+            recovery: engine.recovery_options.clone(),
             runtime: (engine.origin().delivery == Delivery::InPlace).then(|| engine.driver.handle().clone()),
             poll_hook: engine.driver.poll_hook().cloned(),
             random_source: engine.random_source.clone(),
@@ -176,7 +184,51 @@ impl CoordinatorBuilder {
         self
     }
 
-    /// Applies the namespace, TTL, timeouts, epoch and `read_only` that `url` specifies.
+    /// Sets the directory for fast recovery after a crash, on Unix. By default there is none, and
+    /// the locks of a dead process stay taken for the TTL.
+    ///
+    /// The coordinator keeps a kernel file lock in the directory while its process lives. A later
+    /// process with the same directory can take this file lock, which proves the death. It then
+    /// removes the dead process's entries from the queues that it uses. A hold is never resumed.
+    ///
+    /// - A request that the dead process has sent can still arrive after the next grant. Check the
+    ///   [fencing token](crate::FencingToken).
+    /// - If child processes work under a lock, set [`include_children`](Self::include_children).
+    /// - Do not use the option on a machine that is cloned with its memory. The process must not
+    ///   close descriptors that it does not own.
+    /// - Entries with a [minimum hold](crate::Mutex::min_hold), or in another client's layout, wait
+    ///   for the TTL.
+    ///
+    /// A missing directory is created with the mode 700. Connecting fails with
+    /// [`ErrorKind::InvalidConfig`] if another user can write the directory, or if it is on a
+    /// network file system. A read-only coordinator ignores the option.
+    ///
+    /// A free lock costs no further request. For some minutes after a death, each name with further
+    /// contenders costs a read.
+    pub fn recovery_dir(mut self, directory: impl Into<PathBuf>) -> Self {
+        self.recovery.directory = Some(directory.into());
+        self
+    }
+
+    /// Sets whether child processes work under this process's locks. The default is `false`.
+    ///
+    /// On SQLite and with a [recovery directory](Self::recovery_dir), a file lock proves the death
+    /// of a process. With `true`, later children inherit this file lock. So the locks of a dead
+    /// process stay until these children have exited too, but not beyond the TTL. A release is not
+    /// affected. A child must not close or unlock the inherited descriptor.
+    pub fn include_children(mut self, include: bool) -> Self {
+        self.include_children = include;
+        self
+    }
+
+    /// Makes a [`JobRecord`](crate::backend::JobRecord) a part of the proof of death.
+    #[doc(hidden)]
+    pub fn supervised(mut self) -> Self {
+        self.recovery.needs_job_record = true;
+        self
+    }
+
+    /// Applies the namespace and the options of the coordinator that `url` specifies.
     ///
     /// # Errors
     /// As [`ServiceUrl::namespace`].
@@ -187,6 +239,8 @@ impl CoordinatorBuilder {
         self.request_timeout = url.request_timeout.unwrap_or(self.request_timeout);
         self.epoch = url.epoch.unwrap_or(self.epoch);
         self.is_read_only |= url.is_read_only();
+        self.include_children |= url.include_children;
+        self.recovery.directory = url.recovery_dir.clone().or(self.recovery.directory);
         Ok(self)
     }
 
@@ -273,7 +327,8 @@ impl CoordinatorBuilder {
     /// [`Coordinator::status`] shows the progress.
     ///
     /// # Errors
-    /// [`ErrorKind::InvalidConfig`] if the TTL or a timeout is zero, or the TTL exceeds a year.
+    /// [`ErrorKind::InvalidConfig`] if the TTL or a timeout is zero, the TTL exceeds a year, or
+    /// the recovery directory is refused.
     /// [`ErrorKind::DriverGone`] if the library's thread cannot be started.
     pub fn connect_lazy(self) -> Result<Coordinator, Error> {
         self.start(None)
@@ -347,17 +402,24 @@ impl CoordinatorBuilder {
             ttl: None,
             stalled_loops: 0,
             last_error: None,
+            last_loss: None,
             warnings: Vec::new(),
         };
+        let options = SessionOptions {
+            namespace: self.namespace,
+            ttl: self.ttl,
+            connect_timeout: self.connect_timeout,
+            request_timeout: self.request_timeout,
+            clock: self.backend.clock(),
+            include_children: self.include_children,
+        };
+        let recovery = (self.recovery.directory.as_deref().filter(|_| !self.is_read_only))
+            .map(|directory| Recovery::open(directory, self.recovery.needs_job_record, &options))
+            .transpose()
+            .map_err(|error| Error::from_backend("connect", Arc::new(error)).with_backend(backend))?;
         let engine = Arc::new(Engine {
             backend_name: backend,
-            options: SessionOptions {
-                namespace: self.namespace,
-                ttl: self.ttl,
-                connect_timeout: self.connect_timeout,
-                request_timeout: self.request_timeout,
-                clock: self.backend.clock(),
-            },
+            options,
             backend: self.backend,
             holder: Arc::new(self.holder),
             epoch: self.epoch,
@@ -366,7 +428,9 @@ impl CoordinatorBuilder {
             driver: driver.clone(),
             random_source: self.random_source,
             alerts: Arc::new(AlertSink { alerts: self.alerts, delivery, runtime: driver.handle().clone() }),
-            local_holds: Default::default(),
+            long_waits: Default::default(),
+            recovery_options: self.recovery,
+            recovery,
             withdrawals: Default::default(),
             current_session,
             status: watch::Sender::new(Arc::new(status)),

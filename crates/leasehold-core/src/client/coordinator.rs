@@ -17,7 +17,7 @@ use crate::client::update_turns::{Active, Activity, Turn, UpdateTurns};
 use crate::contract::backend::Capabilities;
 use crate::contract::contenders::Mode;
 use crate::contract::key_path::{KeyKind, KeyPath, NameError, Namespace};
-use crate::contract::session_deadline::LossReason;
+use crate::contract::loss::LossReason;
 use crate::engine::Engine;
 use crate::engine::acquisition::{self, AcquireRequest};
 use crate::engine::held::{Held, HoldLimits};

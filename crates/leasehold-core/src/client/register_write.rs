@@ -44,8 +44,8 @@ use tokio::time::Instant;
 use crate::client::coordinator::Resource;
 use crate::client::register_record::{RegisterRecord, WriteId, WriteStatus, encode_first};
 use crate::contract::key_path::KeyPath;
+use crate::contract::loss::LossReason;
 use crate::contract::session::{HeldEntry, RegisterWrite, RegisterWriteOutcome};
-use crate::contract::session_deadline::LossReason;
 use crate::engine::held::Held;
 use crate::engine::queue_entry::transient_backoff;
 use crate::error::{Error, ErrorKind};
@@ -203,7 +203,10 @@ impl Resource {
             let detail = "the service reported a lost hold for a write that required none";
             return self.error(ErrorKind::Lost, operation, detail);
         };
-        self.add_context(Error::lost(operation, held.state().refusal_reason(entry.mode)))
+        self.add_context(Error::lost(
+            operation,
+            held.state().explain(held.state().refusal_reason(entry.mode)),
+        ))
     }
 
     /// Determines the outcome of a write after a lost reply.
@@ -382,7 +385,7 @@ impl Resource {
     /// Returns the error for a guarded write after the hold has ended.
     pub(crate) fn lost_error(&self, operation: &'static str, held: &Held) -> Error {
         let reason = held.state().end_reason().unwrap_or(LossReason::EntryRemoved);
-        self.add_context(Error::lost(operation, reason))
+        self.add_context(Error::lost(operation, held.state().explain(reason)))
     }
 
     pub(crate) fn random_nonce(&self, operation: &'static str) -> Result<u64, Error> {

@@ -121,6 +121,9 @@ pub struct SessionOptions {
     pub request_timeout: Duration,
     /// The clock for local deadlines.
     pub clock: Clock,
+    /// `true` if child processes work under the session's locks. A backend that ends a session at
+    /// the death of its process must then wait for the children too.
+    pub include_children: bool,
 }
 
 #[async_trait]

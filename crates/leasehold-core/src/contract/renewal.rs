@@ -25,7 +25,8 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
 use crate::contract::backend_error::BackendError;
-use crate::contract::session_deadline::{Liveness, LivenessCell, LossReason};
+use crate::contract::loss::LossReason;
+use crate::contract::session_deadline::{Liveness, LivenessCell};
 use crate::util::environment::Backoff;
 
 /// Returns the time after which a renewal without a reply makes its session suspect.
@@ -91,8 +92,8 @@ pub async fn keep_renewed<R>(
                 Ok(Renewal::Ended(_)) if answered > Some(sent_at) => next = Instant::now(),
                 Ok(Renewal::Ended(reason)) => return liveness.end(reason),
                 Err(_) if answered > Some(sent_at) => {}
-                Err(_) => {
-                    liveness.mark_suspect();
+                Err(error) => {
+                    liveness.mark_suspect(Some(&error));
                     next = next.min(Instant::now() + backoff.next_delay());
                 }
             },
@@ -103,7 +104,7 @@ pub async fn keep_renewed<R>(
                 }
                 sent = Instant::now();
                 if sent.duration_since(*waits_since.get_or_insert(sent)) >= renewal_timeout(ttl) {
-                    liveness.mark_suspect();
+                    liveness.mark_suspect(None);
                 }
                 let (sent_at, renewal) = (liveness.clock().now(), renew());
                 in_flight.push(async move { (sent_at, renewal.await) });

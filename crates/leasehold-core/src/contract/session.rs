@@ -27,7 +27,7 @@ use crate::contract::session_deadline::LivenessCell;
 ///    the next session finds it expired, which [can take a TTL](Queue::pending_expiry).
 /// 2. The session renews itself until it is closed or dropped, and updates its [`LivenessCell`]:
 ///    - It records each acknowledged renewal with the time *before the request was sent*.
-///    - It marks the cell as suspect as soon as a problem occurs.
+///    - It marks the cell as suspect as soon as a problem occurs, and passes each error to it.
 ///    - It records [`SessionEnded`](crate::LossReason::SessionEnded) when the service reports the
 ///      end of the session.
 ///    - It records each [reconnection](LivenessCell::mark_reconnected).

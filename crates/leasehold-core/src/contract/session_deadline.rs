@@ -19,21 +19,21 @@
 //!    the task.
 //! 7. The engine gives up a live session only by ignoring its renewals. So the holders get their
 //!    early warning, and keep their locks until the deadline.
+//! 8. The transition to `Lost` stores the explanation first, so all observers get the same
+//!    [`Loss`]. The record's lock is never held while the state's lock is taken.
 
-use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::contract::backend_error::BackendError;
+use crate::contract::loss::{Loss, LossReason};
+use crate::contract::renewal_record::{MAX_SLEEP, RenewalRecord};
 use crate::util::environment::{Clock, Timestamp};
-
-/// The longest single sleep in [`LivenessCell::lost`]. Timers stop while the machine is suspended,
-/// but the deadline's clock keeps running.
-const MAX_SLEEP: Duration = Duration::from_secs(1);
+use crate::util::sync::Mutex;
 
 /// The state of a session, as known to this process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,48 +52,6 @@ pub enum Liveness {
     Lost(LossReason),
 }
 
-/// The reason why a hold or a session ended.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-#[non_exhaustive]
-pub enum LossReason {
-    /// The local deadline passed without an acknowledged renewal.
-    DeadlinePassed,
-    /// The service no longer has the session: the session expired, an administrator ended it, or
-    /// the service lost its data.
-    SessionEnded,
-    /// The entry is gone although its session still appears alive. An administrator deleted the
-    /// entry, changed its mode, or has just ended the session.
-    EntryRemoved,
-    /// An administrator or another process released the lock by force.
-    ForceReleased,
-    /// The grant rested on a false notification: the service has other contenders ahead.
-    FalseGrant,
-    /// The maximum hold time has passed.
-    MaxHoldPassed,
-    /// The coordinator was shut down, or its last handle was dropped, during the hold.
-    ShutDown,
-    /// The guard was released or dropped.
-    Released,
-    /// The driver's runtime has shut down.
-    DriverGone,
-}
-
-impl fmt::Display for LossReason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            LossReason::DeadlinePassed => "the local deadline passed without a renewal",
-            LossReason::SessionEnded => "the service no longer has the session",
-            LossReason::EntryRemoved => "the entry was removed from the service",
-            LossReason::ForceReleased => "it was released by force",
-            LossReason::FalseGrant => "the service does not confirm the grant: a notification was false",
-            LossReason::MaxHoldPassed => "the maximum hold time has passed",
-            LossReason::ShutDown => "the coordinator was shut down",
-            LossReason::Released => "it was released",
-            LossReason::DriverGone => "the session's driver is gone",
-        })
-    }
-}
-
 /// The shared [`Liveness`] of a session, updated by the backend.
 #[derive(Debug)]
 pub struct LivenessCell {
@@ -107,6 +65,9 @@ pub struct LivenessCell {
     max_margin: Duration,
     /// Renewals do not count while a clone exists.
     ignoring: Arc<()>,
+    record: Mutex<RenewalRecord>,
+    /// The loss, if failed renewals have caused it.
+    explained: OnceLock<Loss>,
 }
 
 impl LivenessCell {
@@ -116,6 +77,8 @@ impl LivenessCell {
         let until = local_deadline(sent_at, ttl);
         let (state, ended) = (watch::Sender::new(Liveness::Live { until }), CancellationToken::new());
         Self {
+            record: Mutex::new(RenewalRecord::new(clock.now(), ttl)),
+            explained: OnceLock::new(),
             clock,
             state,
             ended,
@@ -136,6 +99,11 @@ impl LivenessCell {
         self
     }
 
+    /// Names the servers in the explanation of a loss. The engine calls this method for a session.
+    pub fn set_endpoint(&self, endpoint: String) {
+        self.record.lock().endpoint = endpoint;
+    }
+
     /// Returns the clock for the deadline.
     pub fn clock(&self) -> &Clock {
         &self.clock
@@ -149,6 +117,7 @@ impl LivenessCell {
             _ if Arc::strong_count(&self.ignoring) > 1 => {}
             Liveness::Live { until } | Liveness::Suspect { until } => {
                 *state = Liveness::Live { until: until.max(local_deadline(sent_at, ttl)) };
+                self.record.lock().record_answer(self.clock.now());
             }
             Liveness::Lost(_) => {}
         });
@@ -167,18 +136,22 @@ impl LivenessCell {
 
     /// Lets the deadline pass, unless the result is dropped in time for a further renewal.
     pub(crate) fn ignore_renewals(&self) -> impl Sized + use<> {
-        let ignoring = self.ignoring.clone();
-        self.mark_suspect();
-        ignoring
+        self.ignoring.clone()
     }
 
-    /// Records that the service stopped replying.
-    pub fn mark_suspect(&self) {
+    /// Records that the service stopped replying, or that a renewal failed with `error`. The error
+    /// will explain the loss, so pass every error.
+    pub fn mark_suspect(&self, error: Option<&BackendError>) {
+        let mut is_new_cause = false;
         self.transition(|state| {
-            if let Liveness::Live { until } = *state {
+            if let Liveness::Live { until } | Liveness::Suspect { until } = *state {
                 *state = Liveness::Suspect { until };
+                is_new_cause = self.record.lock().record_failure(self.clock.now(), error);
             }
         });
+        if is_new_cause {
+            self.state.send_modify(|_| {});
+        }
     }
 
     /// Records that the session has a new connection. The server may be a different one, or may
@@ -204,6 +177,28 @@ impl LivenessCell {
                 *state = Liveness::Lost(reason);
             }
         });
+    }
+
+    /// Marks the session as ended, because the client has given up after `error`.
+    pub fn end_after(&self, error: &BackendError) {
+        self.mark_suspect(Some(error));
+        self.transition(|state| self.lose(state, LossReason::SessionEnded));
+    }
+
+    /// Adds the observed cause to `reason`, if failed renewals have ended the session with it.
+    pub fn explain(&self, reason: LossReason) -> Loss {
+        self.explained.get().filter(|loss| **loss == reason).cloned().unwrap_or_else(|| reason.into())
+    }
+
+    /// Returns the loss that follows unless a renewal succeeds, or `None` for a healthy session.
+    /// For a lost session, returns its loss.
+    pub fn impending_loss(&self) -> Option<Loss> {
+        let until = match self.current() {
+            Liveness::Lost(reason) => return Some(self.explain(reason)),
+            Liveness::Live { until } if self.clock.now() + self.max_margin < until => return None,
+            Liveness::Live { until } | Liveness::Suspect { until } => until,
+        };
+        Some(self.record.lock().explain(LossReason::DeadlinePassed, self.clock.now(), until))
     }
 
     /// Returns the current state. Marks the session as lost if the deadline has passed.
@@ -261,7 +256,8 @@ impl LivenessCell {
                 Liveness::Lost(reason) => return reason,
                 Liveness::Live { until } | Liveness::Suspect { until } => until,
             };
-            let remaining = until.saturating_since(self.clock.now()).min(MAX_SLEEP);
+            let now = self.clock.now();
+            let remaining = until.saturating_since(now).min(self.record.lock().record_run(now, until));
             let ends_earlier = states.wait_for(|state| match *state {
                 Liveness::Live { until: new } | Liveness::Suspect { until: new } => new < until,
                 Liveness::Lost(_) => true,
@@ -312,6 +308,14 @@ impl LivenessCell {
         }
     }
 
+    /// Ends a session with failed renewals, inside a transition.
+    fn lose(&self, state: &mut Liveness, reason: LossReason) {
+        if let Liveness::Live { until } | Liveness::Suspect { until } = *state {
+            self.explained.get_or_init(|| self.record.lock().explain(reason, self.clock.now(), until));
+            *state = Liveness::Lost(reason);
+        }
+    }
+
     /// Applies the deadline, then `transition`, as one step.
     fn transition(&self, transition: impl FnOnce(&mut Liveness)) {
         self.state.send_if_modified(|state| {
@@ -319,7 +323,7 @@ impl LivenessCell {
             if let Liveness::Live { until } | Liveness::Suspect { until } = *state
                 && self.clock.now() >= until
             {
-                *state = Liveness::Lost(LossReason::DeadlinePassed);
+                self.lose(state, LossReason::DeadlinePassed);
             }
             transition(state);
             *state != before
@@ -413,7 +417,7 @@ mod tests {
         let late = clock.now();
         assert!(cell.record_renewal(late, TTL) && cell.record_renewal(early, TTL));
         assert_eq!(cell.current(), Liveness::Live { until: local_deadline(late, TTL) });
-        cell.mark_suspect();
+        cell.mark_suspect(None);
         assert_eq!(cell.current(), Liveness::Suspect { until: local_deadline(late, TTL) });
         hand.advance(TTL - Duration::from_millis(111));
         assert!(cell.is_alive());
@@ -459,7 +463,7 @@ mod tests {
         let mut noticed = pin!(cell.wait_loss_noticed());
         assert!(noticed.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
         assert!(cell.record_renewal(clock.now(), TTL));
-        cell.mark_suspect();
+        cell.mark_suspect(None);
         assert_eq!(wakes.0.load(Ordering::SeqCst), 0, "the session lives");
         hand.advance(TTL);
         assert!(!cell.is_alive());

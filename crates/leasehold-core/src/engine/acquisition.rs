@@ -59,6 +59,8 @@
 //! 14. **An enqueue waits for the [window](crate::engine::window).** A caller that stops meanwhile
 //!     has sent nothing. A try has no timeout of its own, so it awaits its first requests, which
 //!     the window and the backend bound. After an error, the request timeout ends the try.
+//! 15. **[Reports](crate::engine::long_waits) and [recovery](crate::engine::recovery)** run beside
+//!     a wait. Their requests have tasks of their own, so they delay no grant.
 
 use std::any::Any;
 use std::convert::Infallible;
@@ -71,24 +73,24 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::OptionFuture;
 use tokio::sync::oneshot;
-use tokio::task::yield_now;
+use tokio::task::{JoinHandle, yield_now};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::contenders::{AttemptId, Contenders, Mode};
 use crate::contract::fencing_token::FencingToken;
 use crate::contract::key_path::KeyPath;
+use crate::contract::loss::LossReason;
 use crate::contract::queue::{EnqueueOutcome, NewEntry, WaitOutcome};
-use crate::contract::session_deadline::LossReason;
+use crate::engine::entry_value::{EntryValue, ValueFormat};
 use crate::engine::held::{HoldLimits, HoldState};
 use crate::engine::hold_task::{Grant, HoldTask, value_of_new_entry};
-use crate::engine::local_holds::WARN_AFTER;
-use crate::engine::queue_entry::{EntryValue, QueueEntry, ValueFormat, transient_backoff};
+use crate::engine::queue_entry::{QueueEntry, transient_backoff};
 use crate::engine::stall::Stall;
 use crate::engine::window::Lane;
-use crate::engine::{Engine, LiveSession, NoSession};
+use crate::engine::{Engine, LiveSession, NoSession, long_waits};
 use crate::error::{Error, ErrorKind};
-use crate::observability::{AcquireOutcome, Reporter, Span};
+use crate::observability::{AcquireOutcome, Reporter, Span, Tracked};
 use crate::rules::{Decision, GrantRule};
 use crate::util::acquire_timeout::AcquireTimeout;
 use crate::util::environment::{Backoff, deadline_after, sleep_until_deadline};
@@ -147,6 +149,8 @@ struct Caller {
     /// `true` during the first requests of a try, which the deadline does not interrupt.
     ignores_deadline: bool,
     phase: AcquirePhase,
+    /// Counts the caller in the gauge of waiters.
+    waiter: Option<Tracked>,
     reporter: Reporter,
     attempt: Option<AttemptId>,
     /// The latest transient error of this attempt.
@@ -212,7 +216,7 @@ impl Caller {
     }
 
     fn respond_with_outcome(&mut self, outcome: AcquireOutcome, answer: AcquireResult) {
-        self.stall = None;
+        (self.stall, self.waiter) = (None, None);
         if let Some(reply) = self.reply.take() {
             let token = answer.as_ref().map(|grant| grant.as_ref().map(|grant| grant.held().fencing_token()));
             // Report first, so the acquisition precedes any report of its release.
@@ -264,6 +268,7 @@ impl Acquisition {
             deadline,
             ignores_deadline: false,
             phase,
+            waiter: None,
             reporter,
             attempt: None,
             last_error: None,
@@ -296,8 +301,7 @@ impl Acquisition {
     async fn attempt(&self, live: Arc<LiveSession>, caller: &mut Caller) -> AttemptOutcome {
         self.set_phase(caller, AcquirePhase::Enqueuing);
         caller.last_error = None;
-        let queue = live.session.queue(&self.request.path);
-        let mut own = QueueEntry::new(live, queue, self.request.mode, self.request.rule);
+        let mut own = QueueEntry::new(live, &self.request.path, self.request.mode, self.request.rule);
         let is_first_attempt = caller.attempt.replace(own.attempt).is_none();
         if self.request.only_if_free || caller.deadline.is_some() {
             let withdrawn = pin!(self.engine.withdrawals.wait(self.request.path.as_str()));
@@ -310,7 +314,7 @@ impl Acquisition {
         {
             return ended;
         }
-        let value = value_of_new_entry(&self.engine, &self.request.payload);
+        let value = value_of_new_entry(&self.engine, &self.request.payload, self.request.limits);
         caller.ignores_deadline = is_first_attempt && self.request.timeout == AcquireTimeout::Immediate;
         let waited = match self.enqueue(&mut own, &value, caller).await {
             Ok(contenders) => self.wait_for_grant(&own, contenders, caller).await,
@@ -328,14 +332,7 @@ impl Acquisition {
         let token = FencingToken::new(self.engine.epoch, order, 0);
         let span = Span::hold(&self.subject(), own.attempt, token);
         let reporter = self.subject().in_span(&span);
-        let state = HoldState::new(
-            &self.engine,
-            reporter,
-            self.request.path.clone(),
-            &own,
-            token,
-            self.request.limits,
-        );
+        let state = HoldState::new(&self.engine, reporter, &own, token, self.request.limits);
         // An entry's initial version is its order.
         let (grant, mut hold_task) = HoldTask::begin(self.engine.clone(), own, state, (value, order));
         caller.respond(Ok(Some(grant)));
@@ -361,6 +358,7 @@ impl Acquisition {
         let Some(deadline) = caller.deadline.take_if(would_miss) else { return Ok(()) };
         let decided = pin!(async {
             while begun.elapsed() < limit && own.queue.pending_expiry(own.mode).is_some() {
+                self.remove_dead(own);
                 sleep(EXPIRY_CHECK_INTERVAL).await;
             }
         });
@@ -375,6 +373,9 @@ impl Acquisition {
 
     fn set_phase(&self, caller: &mut Caller, phase: AcquirePhase) {
         caller.phase = phase;
+        if phase == AcquirePhase::Waiting {
+            caller.waiter.get_or_insert_with(|| caller.reporter.track_waiter());
+        }
         if let (Some(stall), AcquirePhase::Waiting) = (&mut caller.stall, phase) {
             stall.end();
         }
@@ -444,10 +445,7 @@ impl Acquisition {
                     }
                     return Ok(contenders);
                 }
-                Ok(EnqueueOutcome::Busy) => {
-                    caller.respond(Ok(None));
-                    return Err(AttemptOutcome::Done);
-                }
+                Ok(EnqueueOutcome::Busy) => return Err(self.give_up(own, caller).await),
                 Err(error) => {
                     if error.kind() == BackendErrorKind::Indeterminate {
                         own.mark_enqueue_unknown();
@@ -472,9 +470,10 @@ impl Acquisition {
         let rule = self.request.rule;
         let mut backoff = transient_backoff(&self.engine.random_source);
         let mut first_recheck_at = Some(Instant::now() + FIRST_RECHECK_DELAY);
-        // Waiting for the permits of local tasks is the purpose of a semaphore.
-        let may_warn = cfg!(feature = "tracing") && !matches!(own.mode, Mode::Permits { .. });
-        let mut unchecked_since = may_warn.then_some(caller.since);
+        let mut beside = pin!(self.beside_wait(own, caller.since));
+        // A dead reader or member does not block this entry, but blocks or misleads other clients.
+        let may_have_company = (own.mode != Mode::Exclusive || !rule.excludes())
+            && contenders.as_ref().is_none_or(|contenders| contenders.len() > 1);
         // A rule that grants every entry cannot be misled.
         let may_be_misled = rule.excludes() && !self.engine.backend.capabilities().trusted_notifications;
         let mut needs_check = may_be_misled && contenders.is_none();
@@ -493,12 +492,14 @@ impl Acquisition {
             let target = match decision {
                 // Check the deadline last, so an expired session never gets a grant.
                 Ok(Decision::Granted { announce }) if own.live.liveness().is_alive() => {
+                    if may_have_company {
+                        self.remove_dead(own);
+                    }
                     return Ok((announce, needs_check));
                 }
                 Ok(Decision::Granted { .. } | Decision::NotQueued) => return Err(AttemptOutcome::Retry),
                 Ok(Decision::WaitFor(_) | Decision::WaitOrPoll(_)) if self.request.only_if_free => {
-                    caller.respond(Ok(None));
-                    return Err(AttemptOutcome::Done);
+                    return Err(self.give_up(own, caller).await);
                 }
                 Ok(Decision::WaitFor(target)) => Ok((target, false)),
                 Ok(Decision::WaitOrPoll(target)) => Ok((target, true)),
@@ -512,7 +513,7 @@ impl Acquisition {
                     let changed = pin!(async {
                         tokio::select! {
                             changed = own.wait_target_or_own_changed(target) => changed,
-                            never = self.warn_of_local_holder(&mut unchecked_since) => match never {},
+                            never = &mut beside => match never {},
                             () = self.wait_for_recheck(own, &mut first_recheck_at), if polls => Ok(WaitOutcome::ReadAgain),
                         }
                     });
@@ -534,22 +535,40 @@ impl Acquisition {
     async fn wait_for_recheck(&self, own: &QueueEntry, first_recheck_at: &mut Option<Instant>) {
         match *first_recheck_at {
             Some(first) => sleep_until(first).await,
-            None => own.wait_reloaded(&self.request.path).await,
+            None => own.wait_reloaded().await,
         }
         *first_recheck_at = None;
     }
 
-    /// Warns if a hold of this coordinator has blocked the caller for [`WARN_AFTER`]. Never
-    /// completes, so the check causes no read of the queue.
-    async fn warn_of_local_holder(&self, unchecked_since: &mut Option<Instant>) -> Infallible {
-        if let Some(since) = *unchecked_since {
-            sleep_until(since + WARN_AFTER).await;
-            *unchecked_since = None;
-            if self.engine.local_holds.take_held_since(&self.request.path, since) {
-                self.subject().for_step(self.request.is_step).waiting_for_own_process(since.elapsed());
+    /// Reports a long wait, and removes the entries of dead processes.
+    async fn beside_wait(&self, own: &QueueEntry, since: Instant) -> Infallible {
+        tokio::select! {
+            never = long_waits::keep_reporting(&self.engine, own, since, || self.subject()) => never,
+            never = self.keep_removing_dead(own) => never,
+        }
+    }
+
+    async fn keep_removing_dead(&self, own: &QueueEntry) -> Infallible {
+        let Some(recovery) = &self.engine.recovery else { return std::future::pending().await };
+        Box::pin(recovery.keep_removing(&self.engine, own, || self.subject())).await
+    }
+
+    fn remove_dead(&self, own: &QueueEntry) -> Option<JoinHandle<bool>> {
+        self.engine.recovery.as_ref()?.remove_dead(&self.engine, own, || self.subject())
+    }
+
+    /// Ends a try on a busy lock, unless entries of dead processes have just been removed.
+    async fn give_up(&self, own: &QueueEntry, caller: &mut Caller) -> AttemptOutcome {
+        if let Some(removal) = self.remove_dead(own) {
+            caller.ignores_deadline = false;
+            match self.unless_stopped(own, caller, pin!(removal)).await {
+                Ok(Ok(true)) => return AttemptOutcome::Retry,
+                Ok(_) => {}
+                Err(ended) => return ended,
             }
         }
-        std::future::pending().await
+        caller.respond(Ok(None));
+        AttemptOutcome::Done
     }
 
     /// Waits for `output`, unless the session is lost or the caller stops.

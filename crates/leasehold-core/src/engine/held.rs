@@ -34,8 +34,9 @@ use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::contenders::{AttemptId, Mode};
 use crate::contract::fencing_token::FencingToken;
 use crate::contract::key_path::KeyPath;
+use crate::contract::loss::{Loss, LossReason};
 use crate::contract::session::HeldEntry;
-use crate::contract::session_deadline::{Liveness, LivenessCell, LossReason};
+use crate::contract::session_deadline::{Liveness, LivenessCell};
 use crate::engine::hold::{Hold, work_while_held};
 use crate::engine::queue_entry::QueueEntry;
 use crate::engine::{Engine, LiveSession};
@@ -65,6 +66,8 @@ pub(crate) struct HoldState {
     stop: OnceLock<StopSignal>,
     /// The requester of the first release request.
     release_requested_by: SetOnce<Arc<str>>,
+    /// The loss, once a forced release has been seen.
+    forced: OnceLock<Loss>,
     /// `true` once the application has received the guard.
     delivered: AtomicBool,
     presence: Mutex<Presence>,
@@ -110,7 +113,6 @@ impl HoldState {
     pub(crate) fn new(
         engine: &Arc<Engine>,
         reporter: Reporter,
-        path: KeyPath,
         own: &QueueEntry,
         token: FencingToken,
         limits: HoldLimits,
@@ -118,7 +120,7 @@ impl HoldState {
         reporter.hold_began();
         Self {
             reporter,
-            path,
+            path: own.path.clone(),
             attempt: own.attempt,
             modes: Mutex::new(EntryModes { confirmed: own.mode, requested: own.mode }),
             engine: Arc::downgrade(engine),
@@ -129,6 +131,7 @@ impl HoldState {
             ended: SetOnce::new(),
             stop: OnceLock::new(),
             release_requested_by: SetOnce::new(),
+            forced: OnceLock::new(),
             delivered: AtomicBool::new(false),
             presence: Mutex::new(Presence::Queued),
             since: Instant::now(),
@@ -167,6 +170,17 @@ impl HoldState {
     /// Records a release request. The first requester is kept.
     pub(crate) fn request_release(&self, requester: &str) {
         let _ = self.release_requested_by.set(requester.into());
+    }
+
+    /// Records the requester of a forced release, before the end of the hold.
+    pub(crate) fn record_forced_release(&self, requester: &str) {
+        self.forced.get_or_init(|| Loss::forced(requester));
+    }
+
+    /// Adds the observed facts to `reason`.
+    pub(crate) fn explain(&self, reason: LossReason) -> Loss {
+        let forced = self.entry_hold().forced.get().filter(|loss| **loss == reason);
+        forced.cloned().unwrap_or_else(|| self.liveness.explain(reason))
     }
 
     pub(crate) fn is_release_requested(&self) -> bool {
@@ -225,7 +239,7 @@ impl HoldState {
         });
         // Report outside `get_or_init`, because a report in place may call back into this hold.
         if let Some(held) = held {
-            self.reporter.hold_ended(self.attempt, self.token, held, reason);
+            self.reporter.hold_ended(self.attempt, self.token, held, self.explain(reason));
         }
         // Cancel the token first, so tasks woken by `ended` see it cancelled.
         fence(Ordering::SeqCst);
@@ -341,7 +355,7 @@ impl HoldState {
     }
 
     pub(crate) fn unconfirmed_release_error(&self, cause: Option<BackendError>) -> Error {
-        const UNCONFIRMED: &str = "the service did not confirm it in time";
+        const UNCONFIRMED: &str = "the service did not confirm the release in time";
         self.add_context(match cause {
             Some(cause) => {
                 let message = format!("{UNCONFIRMED}: {}", cause.message());
@@ -354,7 +368,7 @@ impl HoldState {
     }
 
     pub(crate) fn error(&self, operation: &'static str, reason: LossReason) -> Error {
-        self.add_context(Error::lost(operation, reason))
+        self.add_context(Error::lost(operation, self.explain(reason)))
     }
 
     pub(crate) fn add_context(&self, error: Error) -> Error {
@@ -402,6 +416,12 @@ impl Held {
         self.state.entry().1
     }
 
+    /// Returns the coordinator's lock file, for a [`JobRecord`](crate::backend::JobRecord).
+    #[doc(hidden)]
+    pub fn recovery_file(&self) -> Option<std::path::PathBuf> {
+        self.state.engine.upgrade()?.recovery.as_ref()?.own_file()
+    }
+
     /// Returns `true` if the lock is still held, according to the local deadline.
     ///
     /// The result becomes `false` before the service can reassign the lock, on two conditions. This
@@ -416,8 +436,8 @@ impl Held {
         self.state.end_reason().is_none()
     }
 
-    /// Waits until the hold ends, and returns the reason. The reason is [`LossReason::Released`] if
-    /// the guard was released or dropped.
+    /// Waits until the hold ends, and returns the loss with its cause. The reason is
+    /// [`LossReason::Released`] if the guard was released or dropped.
     ///
     /// The driver, or a call of [`Held::is_held`], detects a passed deadline. The library's own
     /// driver thread does so in time. If the driver is a blocked [application
@@ -427,9 +447,17 @@ impl Held {
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
-    pub fn lost(&self) -> impl Future<Output = LossReason> + Send + 'static + use<> {
+    pub fn lost(&self) -> impl Future<Output = Loss> + Send + 'static + use<> {
         let state = self.state.clone();
-        async move { state.wait_ended().await }
+        async move { state.explain(state.wait_ended().await) }
+    }
+
+    /// Returns the loss that follows unless a renewal succeeds, for example to explain the [early
+    /// warning](Held::expiring). Returns `None` while the renewals work, and the actual loss after
+    /// the end of the hold.
+    pub fn impending_loss(&self) -> Option<Loss> {
+        let ended = self.state.end_reason().map(|reason| self.state.explain(reason));
+        ended.or_else(|| self.state.liveness.impending_loss())
     }
 
     /// Waits until renewals have failed for so long that the hold will end within `margin`. Also
@@ -535,7 +563,7 @@ impl Hold for Held {
         self.state.end_reason().map_or(Ok(()), |reason| Err(self.state.error("hold", reason)))
     }
 
-    fn lost(&self) -> impl Future<Output = LossReason> + Send + 'static + use<> {
+    fn lost(&self) -> impl Future<Output = Loss> + Send + 'static + use<> {
         self.lost()
     }
 

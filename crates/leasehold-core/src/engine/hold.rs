@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 
-use crate::contract::session_deadline::LossReason;
+use crate::contract::loss::Loss;
 use crate::error::Error;
 
 /// The future of a trait method that runs work. With `impl Future`, a generic caller could not be
@@ -41,15 +41,14 @@ pub trait Hold: Clone + fmt::Debug + Send + Sync + 'static {
     /// Checks that the lock is still held, like [`Hold::is_held`].
     ///
     /// # Errors
-    /// [`Lost`](crate::ErrorKind::Lost), with its [reason](Error::loss_reason), if the hold has
-    /// ended.
+    /// [`Lost`](crate::ErrorKind::Lost), with its [cause](Error::loss), if the hold has ended.
     fn check(&self) -> Result<(), Error>;
 
-    /// Waits until the hold ends, and returns the reason. See [`Held::lost`](crate::Held::lost).
+    /// Waits until the hold ends, and returns the loss. See [`Held::lost`](crate::Held::lost).
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
-    fn lost(&self) -> impl Future<Output = LossReason> + Send + 'static + use<Self>;
+    fn lost(&self) -> impl Future<Output = Loss> + Send + 'static + use<Self>;
 
     /// Waits until the hold will end within `margin`, or has ended. See
     /// [`Held::expiring`](crate::Held::expiring).
@@ -102,8 +101,8 @@ where
             let ended = ended.as_mut().poll(cx);
             // After a pause, the runtime may poll the work before the task that reports the loss.
             held.check()?;
-            if let Poll::Ready(reason) = ended {
-                return Poll::Ready(Err(Error::lost("hold", reason)));
+            if let Poll::Ready(loss) = ended {
+                return Poll::Ready(Err(Error::lost("hold", loss)));
             }
             // The hold may have ended while the work ran.
             work.as_mut().poll(cx).map(|output| held.check().map(|()| output))

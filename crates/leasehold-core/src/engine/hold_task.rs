@@ -59,17 +59,19 @@ use futures_channel::mpsc;
 use futures_util::future::OptionFuture;
 use futures_util::stream::StreamExt;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::contenders::Mode;
+use crate::contract::loss::LossReason;
 use crate::contract::queue::{Entry, UpdateEntry, UpdateEntryOutcome};
-use crate::contract::session_deadline::{LivenessCell, LossReason};
+use crate::contract::session_deadline::LivenessCell;
 use crate::engine::Engine;
-use crate::engine::held::{Held, HoldState};
-use crate::engine::local_holds::Registration;
-use crate::engine::queue_entry::{EntryValue, QueueEntry, ReleaseOutcome, ValueFormat, transient_backoff};
+use crate::engine::entry_value::{EntryValue, ValueFormat};
+use crate::engine::held::{Held, HoldLimits, HoldState};
+use crate::engine::queue_entry::{QueueEntry, ReleaseOutcome, transient_backoff};
+use crate::engine::recovery::Recovery;
 use crate::error::Error;
 use crate::rules::GrantRule;
 use crate::util::environment;
@@ -170,7 +172,6 @@ pub(crate) struct HoldTask {
     min_hold: Duration,
     /// The time of the `HeldLong` alert, if pending.
     alert_at: Option<Instant>,
-    registration: Option<Box<Registration>>,
     end_conditions: EndConditions,
     _fail_closed: EndOnDrop,
 }
@@ -243,7 +244,6 @@ impl HoldTask {
             since,
             min_hold: min,
             alert_at,
-            registration: None,
             end_conditions,
             _fail_closed,
         };
@@ -307,20 +307,11 @@ impl HoldTask {
     }
 
     async fn next_event(&mut self) -> HoldEvent {
-        let modified = async {
-            if cfg!(feature = "tracing") && self.registration.is_none() {
-                sleep_until(self.own_entry.watch_from).await;
-                let (path, attempt) = (self.state.entry().0, self.own_entry.attempt);
-                self.registration =
-                    Some(Box::new(self.engine.local_holds.register(path, attempt, self.since)));
-            }
-            self.own_entry.wait_modified(self.version).await
-        };
         tokio::select! {
             biased;
             command = self.commands.next() => HoldEvent::Command(command),
             reason = self.end_conditions.reached() => HoldEvent::Ended(reason),
-            entry = modified => HoldEvent::EntryChanged(entry),
+            entry = self.own_entry.wait_modified(self.version) => HoldEvent::EntryChanged(entry),
             () = environment::sleep_until_deadline(self.alert_at) => HoldEvent::HeldLong,
         }
     }
@@ -414,7 +405,8 @@ impl HoldTask {
             // The value is not in leasehold's format. The holder's next change replaces it.
             return Ok(());
         };
-        if value.force_released_by.is_some() {
+        if let Some(requester) = &value.force_released_by {
+            self.state.record_forced_release(requester);
             return Err(LossReason::ForceReleased);
         }
         if let Some(requester) = &value.release_requested_by {
@@ -521,8 +513,11 @@ impl Drop for EndOnDrop {
     }
 }
 
-pub(crate) fn value_of_new_entry(engine: &Engine, payload: &Bytes) -> EntryValue {
-    EntryValue::new(engine.holder.clone(), engine.options.clock.wall_time(), payload.clone())
+pub(crate) fn value_of_new_entry(engine: &Engine, payload: &Bytes, limits: HoldLimits) -> EntryValue {
+    let mut value = EntryValue::new(engine.holder.clone(), engine.options.clock.wall_time(), payload.clone());
+    // A recovery would cut a minimum hold short.
+    value.recovery_id = engine.recovery.as_ref().filter(|_| limits.min.is_zero()).and_then(Recovery::own_id);
+    value
 }
 
 #[cfg(test)]

@@ -10,11 +10,11 @@ use crate::client::coordinator::{AcquireOptions, HeldGuard, Resource};
 use crate::contract::backend_error::BackendErrorKind;
 use crate::contract::contenders::Mode;
 use crate::contract::key_path::KeyKind;
+use crate::contract::loss::LossReason;
 use crate::contract::queue::Entry;
-use crate::contract::session_deadline::LossReason;
+use crate::engine::entry_value::EntryValue;
 use crate::engine::fake_backend::{FakeBackend, UpdateFault, set_raw_value};
 use crate::engine::held::HoldLimits;
-use crate::engine::queue_entry::EntryValue;
 use crate::error::{Error, ErrorKind};
 use crate::rules::FifoRule;
 use crate::util::acquire_timeout::AcquireTimeout;
@@ -193,7 +193,7 @@ async fn release_succeeds_behind_a_stalled_change() {
     }
     let held = guard.held().clone();
     guard.release().await.unwrap();
-    assert_eq!((held.lost().await, fake.first_entry()), (LossReason::Released, None));
+    assert_eq!((held.lost().await.reason(), fake.first_entry()), (LossReason::Released, None));
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,14 +1,16 @@
 //! The shared state of a coordinator's tasks, and the driver: the runtime on which they run.
 
 pub(crate) mod acquisition;
+pub(crate) mod entry_value;
 #[cfg(test)]
 pub(crate) mod fake_backend;
 pub(crate) mod held;
 pub(crate) mod hold;
 pub(crate) mod hold_task;
-mod local_holds;
+mod long_waits;
 pub(crate) mod queue_entry;
 pub(crate) mod reconciliation;
+pub(crate) mod recovery;
 pub(crate) mod register_view;
 pub(crate) mod session_manager;
 pub(crate) mod stall;
@@ -29,11 +31,13 @@ use tokio_util::task::TaskTracker;
 use crate::contract::backend::{LockBackend, SessionOptions};
 use crate::contract::backend_error::BackendError;
 use crate::contract::holder_info::HolderInfo;
+use crate::contract::loss::LossReason;
 use crate::contract::path_cache::PathCache;
 use crate::contract::session::Session;
-use crate::contract::session_deadline::{Liveness, LivenessCell, LossReason};
-use crate::engine::local_holds::LocalHolds;
+use crate::contract::session_deadline::{Liveness, LivenessCell};
+use crate::engine::long_waits::LongWaits;
 use crate::engine::reconciliation::Beliefs;
+use crate::engine::recovery::{Recovery, RecoveryOptions};
 use crate::engine::register_view::RegisterView;
 use crate::engine::window::Window;
 use crate::error::{Error, ErrorKind};
@@ -57,7 +61,9 @@ pub(crate) struct Engine {
     pub(crate) driver: Driver,
     pub(crate) random_source: RandomSource,
     pub(crate) alerts: Arc<AlertSink>,
-    pub(crate) local_holds: LocalHolds,
+    pub(crate) long_waits: LongWaits,
+    pub(crate) recovery_options: RecoveryOptions,
+    pub(crate) recovery: Option<Recovery>,
     pub(crate) withdrawals: Withdrawals,
     pub(crate) current_session: watch::Receiver<CurrentSession>,
     pub(crate) status: watch::Sender<Arc<Status>>,

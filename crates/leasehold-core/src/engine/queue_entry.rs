@@ -1,4 +1,4 @@
-//! The entry of an attempt, and the format of its value.
+//! The entry of an attempt.
 //!
 //! # Implementation
 //!
@@ -16,28 +16,21 @@
 //! 6. A session can outlive its rights, and its entry would then block all contenders. So after a
 //!    TTL of denied withdrawals, the owner lets the session's deadline pass. Closing the session at
 //!    once would give its remaining locks away under running work.
-//!
-//! The value is a list of percent-encoded `name=value` pairs, readable with the service's own
-//! tools. Unknown fields are preserved, because an entry's writers may run different versions of
-//! leasehold.
 
-use std::fmt::Write;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
-use bytes::Bytes;
-use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::contenders::{AttemptId, Contender, Contenders, Mode};
-use crate::contract::holder_info::HolderInfo;
 use crate::contract::key_path::KeyPath;
+use crate::contract::loss::LossReason;
 use crate::contract::queue::{
     EnqueueStatus, Entry, GrantConfirmation, Queue, QueueScope, WaitOutcome, WatchTarget, WithdrawOutcome,
 };
-use crate::contract::session_deadline::{Liveness, LossReason};
+use crate::contract::session_deadline::Liveness;
 use crate::engine::reconciliation::{Awaited, Ownership};
 use crate::engine::{Engine, LiveSession};
 use crate::observability;
@@ -59,6 +52,7 @@ const GRANT_CHECK_DELAY: Duration = Duration::from_millis(500);
 pub(crate) struct QueueEntry {
     pub(crate) live: Arc<LiveSession>,
     pub(crate) queue: Arc<dyn Queue>,
+    pub(crate) path: KeyPath,
     pub(crate) attempt: AttemptId,
     pub(crate) mode: Mode,
     /// The order from the enqueue reply, or 0 before the reply.
@@ -67,7 +61,7 @@ pub(crate) struct QueueEntry {
     enqueue_status: EnqueueStatus,
     ownership: Ownership,
     needs_only_predecessor: bool,
-    pub(crate) watch_from: Instant,
+    watch_from: Instant,
 }
 
 /// The outcome of a withdrawal.
@@ -82,16 +76,12 @@ pub(crate) enum ReleaseOutcome {
 
 impl QueueEntry {
     /// Creates a new attempt without sending a request.
-    pub(crate) fn new(
-        live: Arc<LiveSession>,
-        queue: Arc<dyn Queue>,
-        mode: Mode,
-        rule: &dyn GrantRule,
-    ) -> Self {
+    pub(crate) fn new(live: Arc<LiveSession>, path: &KeyPath, mode: Mode, rule: &dyn GrantRule) -> Self {
         let ownership = live.beliefs.begin_attempt();
         Self {
+            queue: live.session.queue(path),
+            path: path.clone(),
             live,
-            queue,
             attempt: ownership.attempt(),
             ownership,
             mode,
@@ -235,9 +225,9 @@ impl QueueEntry {
         Ok(if self.enqueue_status == EnqueueStatus::Confirmed { outcome } else { WaitOutcome::ReadAgain })
     }
 
-    /// Waits until the session's reconciliation has reloaded the queue at `path`.
-    pub(crate) async fn wait_reloaded(&self, path: &KeyPath) {
-        self.live.beliefs.wait_outdated(Arc::new(path.clone()), Awaited::Queue).await;
+    /// Waits until the session's reconciliation has reloaded the queue.
+    pub(crate) async fn wait_reloaded(&self) {
+        self.live.beliefs.wait_outdated(Arc::new(self.path.clone()), Awaited::Queue).await;
     }
 
     /// Waits until the holder's entry has a version different from `seen`. Returns the entry, or
@@ -343,6 +333,7 @@ impl QueueEntry {
                         && denied_since.get_or_insert_with(Instant::now).elapsed() >= self.live.session.ttl()
                     {
                         ignoring.get_or_insert_with(|| self.live.liveness().ignore_renewals());
+                        self.live.liveness().mark_suspect(Some(&error));
                     }
                     unanswered |= error.kind() == BackendErrorKind::Indeterminate;
                     *last_error.lock() = Some(Box::new(error));
@@ -357,177 +348,4 @@ impl QueueEntry {
 /// Returns the backoff for retries on a live session.
 pub(crate) fn transient_backoff(random_source: &RandomSource) -> Backoff {
     Backoff::with_random_source(Duration::from_millis(10), Duration::from_secs(1), random_source.clone())
-}
-
-/// The decoded value of an entry.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct EntryValue {
-    /// The process that created the entry.
-    pub(crate) holder: Arc<HolderInfo>,
-    /// The creation time on the creator's wall clock. For display, never for deadlines.
-    pub(crate) since: SystemTime,
-    /// The application's data, such as a leader's or a member's value.
-    pub(crate) payload: Bytes,
-    /// The requester of a release, stored as `asked`.
-    pub(crate) release_requested_by: Option<String>,
-    /// The requester of a forced release in progress, stored as `broken`.
-    pub(crate) force_released_by: Option<String>,
-    /// The pairs unknown to this version, kept verbatim.
-    unknown_fields: String,
-}
-
-const KNOWN_FIELDS: [&str; 7] = ["host", "pid", "since", "purpose", "value", "asked", "broken"];
-
-impl EntryValue {
-    pub(crate) fn new(holder: Arc<HolderInfo>, since: SystemTime, payload: Bytes) -> Self {
-        Self {
-            holder,
-            since,
-            payload,
-            release_requested_by: None,
-            force_released_by: None,
-            unknown_fields: String::new(),
-        }
-    }
-
-    pub(crate) fn encode(&self) -> Bytes {
-        let millis = self.since.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
-        let mut text = String::with_capacity(128 + self.payload.len());
-        fn add(text: &mut String, name: &str, value: &[u8]) {
-            text.push_str(name);
-            text.extend(percent_encode(value, NON_ALPHANUMERIC));
-        }
-        add(&mut text, "host=", self.holder.host.as_bytes());
-        // Writing to a `String` cannot fail.
-        let _ = write!(text, "&pid={}&since={millis}", self.holder.pid);
-        add(&mut text, "&purpose=", self.holder.purpose.as_bytes());
-        if !self.payload.is_empty() {
-            add(&mut text, "&value=", &self.payload);
-        }
-        for (name, requester) in
-            [("&asked=", &self.release_requested_by), ("&broken=", &self.force_released_by)]
-        {
-            if let Some(requester) = requester {
-                add(&mut text, name, requester.as_bytes());
-            }
-        }
-        if !self.unknown_fields.is_empty() {
-            text.push('&');
-            text.push_str(&self.unknown_fields);
-        }
-        text.into()
-    }
-
-    /// Decodes a value. Returns `None` if it is not in leasehold's format.
-    pub(crate) fn decode(value: &[u8]) -> Option<Self> {
-        let text = std::str::from_utf8(value).ok()?;
-        let raw = |name: &str| text.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='));
-        let decoded = |raw: &str| Some(percent_decode_str(raw).decode_utf8().ok()?.into_owned());
-        let optional = |name: &str| match raw(name) {
-            Some(raw) => decoded(raw).map(Some),
-            None => Some(None),
-        };
-        let is_known =
-            |pair: &&str| KNOWN_FIELDS.contains(&pair.split_once('=').map_or(*pair, |(name, _)| name));
-        let others: Vec<_> = text.split('&').filter(|pair| !is_known(pair)).collect();
-        let holder = HolderInfo {
-            host: decoded(raw("host")?)?,
-            pid: raw("pid")?.parse().ok()?,
-            purpose: decoded(raw("purpose")?)?,
-        };
-        Some(Self {
-            holder: Arc::new(holder),
-            since: UNIX_EPOCH.checked_add(Duration::from_millis(raw("since")?.parse().ok()?))?,
-            payload: raw("value")
-                .map(|raw| percent_decode_str(raw).collect::<Vec<u8>>().into())
-                .unwrap_or_default(),
-            release_requested_by: optional("asked")?,
-            force_released_by: optional("broken")?,
-            unknown_fields: others.join("&"),
-        })
-    }
-}
-
-/// The format of the entry values in a queue.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ValueFormat {
-    /// The format of [`EntryValue`].
-    Native,
-    /// Only the payload, for a foreign layout. The bytes are arbitrary and never interpreted.
-    PayloadOnly,
-}
-
-impl ValueFormat {
-    pub(crate) fn of(path: &KeyPath) -> Self {
-        if path.foreign_layout().is_some() { Self::PayloadOnly } else { Self::Native }
-    }
-
-    pub(crate) fn encode(self, value: &EntryValue) -> Bytes {
-        match self {
-            Self::Native => value.encode(),
-            Self::PayloadOnly => value.payload.clone(),
-        }
-    }
-
-    /// Decodes a value. Returns `None` for an invalid value and for `PayloadOnly`.
-    pub(crate) fn decode(self, value: &[u8]) -> Option<EntryValue> {
-        match self {
-            Self::Native => EntryValue::decode(value),
-            Self::PayloadOnly => None,
-        }
-    }
-}
-
-/// Checks that a decoded value survives encoding and decoding.
-#[cfg(any(test, fuzzing))]
-pub(crate) fn check_entry_value(bytes: &[u8]) -> bool {
-    let Some(value) = EntryValue::decode(bytes) else { return false };
-    let encoded = value.encode();
-    assert!(encoded.is_ascii() || !value.unknown_fields.is_ascii(), "{value:?}");
-    assert_eq!(EntryValue::decode(&encoded).as_ref(), Some(&value), "{encoded:?}");
-    true
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn entry_value_round_trips_and_foreign_values_are_rejected() {
-        let holder = Arc::new(HolderInfo::this_process().with_purpose("naïve & a=b\n"));
-        let since = UNIX_EPOCH + Duration::from_millis(1_234_567);
-        let plain = EntryValue::new(holder, since, Bytes::new());
-        let full = EntryValue {
-            payload: Bytes::from_static(b"\xff\0&value=x\n"),
-            release_requested_by: Some("ops & co".into()),
-            force_released_by: Some(String::new()),
-            ..plain.clone()
-        };
-        for value in [plain, full] {
-            let encoded = value.encode();
-            assert!(encoded.is_ascii() && !encoded.contains(&b'\n'));
-            assert_eq!(EntryValue::decode(&encoded), Some(value));
-        }
-        for foreign in [
-            &b""[..],
-            b"host=a",
-            b"\xff",
-            b"host=a&pid=x&since=1&purpose=",
-            b"host=%FF&pid=1&since=1&purpose=",
-            b"host=a&pid=1&since=99999999999999999999&purpose=",
-            b"host=a&pid=1&since=1&purpose=&asked=%FF",
-        ] {
-            assert_eq!(EntryValue::decode(foreign), None);
-        }
-    }
-
-    #[test]
-    fn unknown_fields_are_preserved() {
-        let found = b"host=a&later=1%26&pid=1&since=1&purpose=&flag&broken=b";
-        let mut value = EntryValue::decode(found).unwrap();
-        value.release_requested_by = Some("somebody".into());
-        let written = value.encode();
-        assert_eq!(written, "host=a&pid=1&since=1&purpose=&asked=somebody&broken=b&later=1%26&flag");
-        assert_eq!(EntryValue::decode(&written), Some(value));
-    }
 }

@@ -25,19 +25,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_channel::mpsc;
+use futures_util::future::OptionFuture;
 use futures_util::stream::StreamExt;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::contract::backend::SessionOptions;
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::connect_retry::retry_connect;
 use crate::contract::contenders::AttemptIds;
+use crate::contract::loss::LossReason;
 use crate::contract::path_cache::PathCache;
 use crate::contract::server_report::Finding;
 use crate::contract::session::Session;
-use crate::contract::session_deadline::{Liveness, LossReason};
+use crate::contract::session_deadline::Liveness;
 use crate::engine::reconciliation::{Beliefs, ReconciledSession, Reconciler};
+use crate::engine::recovery::Recovery;
 use crate::engine::window::Window;
 use crate::engine::{CurrentSession, Engine, LiveSession};
 use crate::observability::status::SessionState;
@@ -81,6 +85,13 @@ impl SessionManager {
     pub(crate) async fn run(mut self, mut first: Option<FirstSession>) {
         let mut backoff = self.backoff();
         let mut expired: Option<Arc<LiveSession>> = None;
+        let _scanner = self.engine.recovery.is_some().then(|| {
+            let engine = self.engine.clone();
+            let scanning = async move {
+                OptionFuture::from(engine.recovery.as_ref().map(Recovery::keep_scanning)).await
+            };
+            AbortOnDropHandle::new(self.engine.driver.spawn(scanning))
+        });
         loop {
             let opened = tokio::select! {
                 opened = open(&self.engine, first.as_ref().map(|first| first.limit)) => opened,
@@ -111,6 +122,7 @@ impl SessionManager {
                     let error = Arc::new(error.with_connect_remedy());
                     observability::session_refused(self.engine.origin(), &error);
                     if let Some(first) = first.take() {
+                        self.close_recovery().await;
                         self.engine.set_state(SessionState::Closed);
                         self.engine.origin().delivery.flush().await;
                         let _ = first.opened.send(Err(error));
@@ -152,9 +164,10 @@ impl SessionManager {
 
     /// Copies the session's warnings to the status until the session ends, and reports new ones.
     fn follow_warnings(&self, session: &dyn Session) {
-        let Some(mut warnings) = session.warnings() else { return };
+        let mut warnings = session.warnings().unwrap_or_else(|| watch::channel(Vec::new()).1);
         let (engine, ended) = (self.engine.clone(), session.liveness().cancellation_token());
-        let publish = move |current: Vec<Finding>| {
+        let publish = move |mut current: Vec<Finding>| {
+            current.extend(engine.recovery.as_ref().and_then(Recovery::warning));
             let mut known = current.clone();
             engine.update_status(|status| std::mem::swap(&mut status.warnings, &mut known));
             for warning in current.into_iter().filter(|warning| !known.contains(warning)) {
@@ -180,11 +193,13 @@ impl SessionManager {
         loop {
             tokio::select! {
                 reason = &mut lost => {
-                    observer.on_lost(reason);
+                    let loss = liveness.explain(reason);
+                    observer.on_lost(&loss);
                     self.engine.update_status(|status| {
                         status.state = SessionState::Connecting;
                         status.session = None;
-                        status.last_error = Some(reason.to_string());
+                        status.last_error = Some(loss.to_string());
+                        status.last_loss = Some(loss);
                     });
                     return StopReason::SessionLost(reason);
                 }
@@ -192,12 +207,14 @@ impl SessionManager {
                 Ok(()) = states.changed() => {
                     let seen = *states.borrow_and_update();
                     observer.on_liveness_changed(seen);
-                    let state = match seen {
-                        Liveness::Live { .. } => SessionState::Live,
-                        Liveness::Suspect { .. } => SessionState::Suspect,
-                        Liveness::Lost(_) => continue,
-                    };
-                    self.engine.set_state(state);
+                    match (seen, liveness.impending_loss()) {
+                        (Liveness::Live { .. }, _) => self.engine.set_state(SessionState::Live),
+                        (Liveness::Suspect { .. }, Some(loss)) => self.engine.update_status(|status| {
+                            (status.state, status.last_error) = (SessionState::Suspect, Some(loss.to_string()));
+                        }),
+                        // A further change is pending.
+                        _ => {}
+                    }
                 }
                 command = self.commands.next() => return StopReason::Command(command),
             }
@@ -237,6 +254,9 @@ impl SessionManager {
                 });
             }
         }
+        if drained {
+            self.close_recovery().await;
+        }
         engine.set_state(SessionState::Closed);
         engine.origin().delivery.flush().await;
         self.commands.close();
@@ -244,6 +264,13 @@ impl SessionManager {
         while let Some(command) = next {
             let _ = command.done.send(left);
             next = self.commands.next().await;
+        }
+    }
+
+    /// Deletes the lock file of a coordinator that has no entries any more.
+    async fn close_recovery(&self) {
+        if let Some(recovery) = &self.engine.recovery {
+            let _ = timeout(Duration::from_secs(1), recovery.close()).await;
         }
     }
 
@@ -287,6 +314,7 @@ async fn try_open(engine: &Engine, connect_timeout: Duration) -> Result<Arc<Live
         }
         _ => error,
     })?;
+    session.liveness().set_endpoint(engine.backend.endpoint());
     let (beliefs, request_timeout) = (Arc::new(Beliefs::new(attempts)), engine.request_timeout);
     let reconciler =
         Reconciler::new(session.clone(), beliefs.clone(), request_timeout, engine.abandon.clone());

@@ -9,7 +9,7 @@ use tokio::runtime::Handle;
 use super::Delivery;
 use super::report_queue::ALERTS;
 use crate::contract::fencing_token::FencingToken;
-use crate::contract::session_deadline::LossReason;
+use crate::contract::loss::Loss;
 
 /// A condition that needs an operator's attention.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,8 +40,8 @@ pub enum Alert {
     SessionLost {
         /// The backend name.
         backend: &'static str,
-        /// The reason for the loss.
-        reason: LossReason,
+        /// The loss, with its cause.
+        loss: Loss,
     },
     /// The session has no room for all items of a [`Partition`](crate::group::Partition) member, so
     /// some items have no owner. Raised when the first item is refused.
@@ -63,7 +63,7 @@ impl fmt::Display for Alert {
             Alert::Suspect { backend, remaining } => {
                 write!(f, "{backend} does not answer; all locks will be lost in {remaining:?}")
             }
-            Alert::SessionLost { backend, reason } => write!(f, "the session on {backend} is lost: {reason}"),
+            Alert::SessionLost { backend, loss } => write!(f, "the session on {backend} is lost: {loss}"),
             Alert::PartitionFull { name, backend } => {
                 write!(
                     f,

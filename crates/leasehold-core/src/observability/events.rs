@@ -2,6 +2,7 @@
 //!
 //! Even a disabled macro of `tracing` can call the subscriber, so each macro is inside a report.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tracing::field::display;
@@ -10,13 +11,15 @@ use tracing::{debug, debug_span, info, warn};
 use super::report_queue::EVENTS;
 use super::span::is_debug_enabled;
 pub(crate) use super::span::{CallerSpan, Scope, Span};
-use super::{AcquireOutcome, Origin, Reporter, error_name, reason_name};
+use super::{AcquireOutcome, LongWait, Origin, Reporter, error_name, reason_name};
 use crate::contract::backend_error::BackendError;
 use crate::contract::contenders::AttemptId;
 use crate::contract::fencing_token::FencingToken;
+use crate::contract::holder_info::HolderInfo;
+use crate::contract::key_path::KeyKind;
+use crate::contract::loss::{Loss, LossCause, LossReason};
 use crate::contract::server_report::Finding;
 use crate::contract::session::Session;
-use crate::contract::session_deadline::LossReason;
 use crate::error::Error;
 
 const TARGET: &str = "leasehold";
@@ -48,6 +51,16 @@ fn lock_event(reporter: &Reporter, event: impl FnOnce(&str, &str, &str) + Send +
 fn session_event(origin: Origin, session: &dyn Session, event: impl FnOnce(&str, &str) + Send + 'static) {
     let session = session.id();
     origin.delivery.deliver(&EVENTS, move || event(origin.backend, &session));
+}
+
+fn cause_name(loss: &Loss) -> Option<&'static str> {
+    Some(match loss.cause()? {
+        LossCause::Paused => "paused",
+        LossCause::NoAnswer => "no_answer",
+        LossCause::ConnectionRefused => "connection_refused",
+        LossCause::LoginRefused => "login_refused",
+        LossCause::RenewalRefused => "renewal_refused",
+    })
 }
 
 pub(super) fn acquisition_ended(
@@ -86,25 +99,52 @@ pub(super) fn hold_ended(
     attempt: AttemptId,
     token: FencingToken,
     held: Duration,
-    reason: LossReason,
+    loss: Loss,
 ) {
     let held = held.as_secs_f64();
-    match reason {
+    match loss.reason() {
         LossReason::Released if !is_debug_enabled() => {}
         LossReason::Released => lock_event(reporter, move |lock, kind, backend| {
             debug!(target: TARGET, lock, kind, backend, %attempt, %token, held, "released");
         }),
         reason => lock_event(reporter, move |lock, kind, backend| {
-            let reason = reason_name(reason);
-            warn!(target: TARGET, lock, kind, backend, %attempt, %token, held, reason, "lost");
+            let (reason, cause, detail) = (reason_name(reason), cause_name(&loss), display(loss));
+            warn!(target: TARGET, lock, kind, backend, %attempt, %token, held, reason, cause, detail, "lost");
         }),
     }
 }
 
-pub(super) fn waiting_for_own_process(reporter: &Reporter, waited: Duration) {
-    let waited = waited.as_secs_f64();
+pub(super) fn waiting_long(reporter: &Reporter, wait: LongWait) {
+    let LongWait { waited, waiters, holder_attempt, holder, is_own_process: own_process } = wait;
+    let (waited, holder_attempt) = (waited.as_secs_f64(), holder_attempt.map(display));
     lock_event(reporter, move |lock, kind, backend| {
-        warn!(target: TARGET, lock, kind, backend, waited, "waiting for own process");
+        let (holder_host, holder_pid, holder_purpose) = match holder.as_deref() {
+            Some(HolderInfo { host, pid, purpose }) => {
+                (Some(host.as_str()), Some(*pid), Some(purpose.as_str()))
+            }
+            None => (None, None, None),
+        };
+        macro_rules! emit {
+            ($level:ident, $name:literal) => {
+                $level!(
+                    target: TARGET, lock, kind, backend, waited, waiters, holder_host, holder_pid,
+                    holder_purpose, holder_attempt, own_process, $name
+                )
+            };
+        }
+        // A candidate is meant to wait.
+        if [KeyKind::Election, KeyKind::Partition].map(KeyKind::segment).contains(&kind) {
+            emit!(info, "standing by");
+        } else {
+            emit!(warn, "waiting long");
+        }
+    });
+}
+
+pub(super) fn dead_entry_removed(reporter: &Reporter, attempt: AttemptId, owner: Arc<HolderInfo>) {
+    lock_event(reporter, move |lock, kind, backend| {
+        let (pid, purpose) = (owner.pid, owner.purpose.as_str());
+        info!(target: TARGET, lock, kind, backend, %attempt, pid, purpose, "dead entry removed");
     });
 }
 
@@ -144,9 +184,9 @@ pub(super) fn ttl_shortened(origin: Origin, session: &dyn Session, requested: Du
 }
 
 pub(super) fn session_suspect(origin: Origin, session: &dyn Session, remaining: Duration) {
-    let remaining = remaining.as_secs_f64();
+    let (remaining, detail) = (remaining.as_secs_f64(), session.liveness().impending_loss().map(display));
     session_event(origin, session, move |backend, session| {
-        warn!(target: TARGET, backend, session, remaining, "session suspect");
+        warn!(target: TARGET, backend, session, remaining, detail, "session suspect");
     });
 }
 
@@ -157,10 +197,10 @@ pub(super) fn session_recovered(origin: Origin, session: &dyn Session, remaining
     });
 }
 
-pub(super) fn session_lost(origin: Origin, session: &dyn Session, reason: LossReason) {
-    let reason = reason_name(reason);
+pub(super) fn session_lost(origin: Origin, session: &dyn Session, loss: Loss) {
+    let (reason, cause, detail) = (reason_name(loss.reason()), cause_name(&loss), display(loss));
     session_event(origin, session, move |backend, session| {
-        warn!(target: TARGET, backend, session, reason, "session lost");
+        warn!(target: TARGET, backend, session, reason, cause, detail, "session lost");
     });
 }
 

@@ -7,12 +7,14 @@ use metrics::{Unit, describe_counter, describe_gauge, describe_histogram, histog
 use super::report_queue::METRICS;
 use super::series::{DROPPED_REPORTS, Series};
 use super::{AcquireOutcome, Origin, Reporter, reason_name};
-use crate::contract::session_deadline::LossReason;
+use crate::contract::loss::LossReason;
 
 const ACQUISITIONS: &str = "leasehold_acquisitions_total";
 const WAIT: &str = "leasehold_wait_seconds";
 const HOLD: &str = "leasehold_hold_seconds";
 const HOLDS: &str = "leasehold_holds";
+const WAITERS: &str = "leasehold_waiters";
+const LONG_WAITERS: &str = "leasehold_long_waiters";
 const LOSSES: &str = "leasehold_losses_total";
 const LATE_RENEWALS: &str = "leasehold_late_renewals_total";
 const WITHDRAWALS: &str = "leasehold_withdrawals_pending";
@@ -26,6 +28,8 @@ pub fn describe_metrics() {
     describe_histogram!(WAIT, Unit::Seconds, "Time from the call to the grant.");
     describe_histogram!(HOLD, Unit::Seconds, "Time from the grant to the release or the loss.");
     describe_gauge!(HOLDS, Unit::Count, "Current holds.");
+    describe_gauge!(WAITERS, Unit::Count, "Acquisitions that wait for other contenders.");
+    describe_gauge!(LONG_WAITERS, Unit::Count, "Acquisitions that have waited for more than 10 s.");
     describe_counter!(LOSSES, Unit::Count, "Holds that ended without a release, by reason.");
     describe_counter!(
         LATE_RENEWALS,
@@ -76,8 +80,43 @@ pub(super) fn hold_ended(reporter: &Reporter, held: Duration, reason: LossReason
     }
 }
 
-pub(super) fn withdrawals_pending(origin: Origin, change: i64) {
-    Series::gauge(WITHDRAWALS, &[("backend", origin.backend)]).add(origin.delivery, change);
+/// A count in a gauge, until dropped.
+pub(crate) struct Tracked {
+    name: &'static str,
+    origin: Origin,
+    kind: Option<&'static str>,
+}
+
+impl Tracked {
+    fn begin(name: &'static str, origin: Origin, kind: Option<&'static str>) -> Self {
+        let tracked = Self { name, origin, kind };
+        tracked.add(1);
+        tracked
+    }
+
+    fn add(&self, change: i64) {
+        let labels = [("backend", self.origin.backend), ("kind", self.kind.unwrap_or_default())];
+        Series::gauge(self.name, &labels[..=usize::from(self.kind.is_some())])
+            .add(self.origin.delivery, change);
+    }
+}
+
+impl Drop for Tracked {
+    fn drop(&mut self) {
+        self.add(-1);
+    }
+}
+
+pub(super) fn track_withdrawal(origin: Origin) -> Tracked {
+    Tracked::begin(WITHDRAWALS, origin, None)
+}
+
+pub(super) fn track_waiter(reporter: &Reporter) -> Tracked {
+    Tracked::begin(WAITERS, reporter.origin, Some(reporter.kind))
+}
+
+pub(super) fn track_long_waiter(reporter: &Reporter) -> Tracked {
+    Tracked::begin(LONG_WAITERS, reporter.origin, Some(reporter.kind))
 }
 
 pub(super) fn session_changed(origin: Origin, change: &'static str) {

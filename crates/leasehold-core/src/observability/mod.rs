@@ -85,10 +85,12 @@ use std::time::Duration;
 
 use crate::contract::contenders::AttemptId;
 use crate::contract::fencing_token::FencingToken;
+use crate::contract::holder_info::HolderInfo;
 use crate::contract::key_path::KeyPath;
-use crate::contract::session_deadline::LossReason;
+use crate::contract::loss::{Loss, LossReason};
 use crate::error::{Error, ErrorKind};
 
+pub(crate) use self::metrics::Tracked;
 #[cfg(feature = "metrics")]
 pub use self::metrics::describe_metrics;
 pub(crate) use alerts::AlertSink;
@@ -101,9 +103,8 @@ pub(crate) use session::{SessionObserver, risky_setup, session_closed, session_r
 pub use status::{SessionState, Status, StatusReceiver};
 
 /// Counts a pending withdrawal until the returned value is dropped.
-pub(crate) fn track_withdrawal(origin: Origin) -> PendingWithdrawal {
-    metrics::withdrawals_pending(origin, 1);
-    PendingWithdrawal { origin }
+pub(crate) fn track_withdrawal(origin: Origin) -> Tracked {
+    metrics::track_withdrawal(origin)
 }
 
 pub(crate) fn partition_full(origin: Origin, alerts: &AlertSink, name: Arc<str>) {
@@ -111,15 +112,17 @@ pub(crate) fn partition_full(origin: Origin, alerts: &AlertSink, name: Arc<str>)
     alerts.raise(Alert::PartitionFull { name, backend: origin.backend });
 }
 
-/// A withdrawal that the service has not confirmed yet.
-pub(crate) struct PendingWithdrawal {
-    origin: Origin,
-}
-
-impl Drop for PendingWithdrawal {
-    fn drop(&mut self) {
-        metrics::withdrawals_pending(self.origin, -1);
-    }
+/// The long waiters of a coordinator for a lock, and the lock's first holder.
+#[cfg_attr(not(feature = "tracing"), expect(dead_code))]
+pub(crate) struct LongWait {
+    /// The time since the oldest call.
+    pub(crate) waited: Duration,
+    pub(crate) waiters: usize,
+    /// `None` if the queue could not be read.
+    pub(crate) holder_attempt: Option<AttemptId>,
+    /// `None` for another client's entry too.
+    pub(crate) holder: Option<Arc<HolderInfo>>,
+    pub(crate) is_own_process: bool,
 }
 
 /// Returns the name of a loss reason, for fields and labels.
@@ -260,10 +263,22 @@ impl Reporter {
         }
     }
 
-    pub(crate) fn waiting_for_own_process(&self, waited: Duration) {
-        if !self.is_internal {
-            events::waiting_for_own_process(self, waited);
-        }
+    /// Counts a waiter until the returned value is dropped.
+    pub(crate) fn track_waiter(&self) -> Tracked {
+        metrics::track_waiter(self)
+    }
+
+    /// Counts a long waiter until the returned value is dropped.
+    pub(crate) fn track_long_waiter(&self) -> Tracked {
+        metrics::track_long_waiter(self)
+    }
+
+    pub(crate) fn waiting_long(&self, wait: LongWait) {
+        events::waiting_long(self, wait);
+    }
+
+    pub(crate) fn dead_entry_removed(&self, attempt: AttemptId, owner: Arc<HolderInfo>) {
+        events::dead_entry_removed(self, attempt, owner);
     }
 
     pub(crate) fn hold_began(&self) {
@@ -272,7 +287,7 @@ impl Reporter {
         }
     }
 
-    /// Reports that a runner could not remove expired records.
+    /// Reports that expired records or dead entries could not be removed.
     pub(crate) fn cleanup_failed(&self, error: &Error) {
         events::cleanup_failed(self, error);
     }
@@ -290,18 +305,12 @@ impl Reporter {
         alerts.raise(Alert::HeldLong { name: self.name.clone(), backend: self.backend(), token, held });
     }
 
-    pub(crate) fn hold_ended(
-        &self,
-        attempt: AttemptId,
-        token: FencingToken,
-        held: Duration,
-        reason: LossReason,
-    ) {
+    pub(crate) fn hold_ended(&self, attempt: AttemptId, token: FencingToken, held: Duration, loss: Loss) {
         if !self.is_internal {
-            metrics::hold_ended(self, held, reason);
+            metrics::hold_ended(self, held, loss.reason());
         }
         if !self.is_turn {
-            events::hold_ended(self, attempt, token, held, reason);
+            events::hold_ended(self, attempt, token, held, loss);
         }
     }
 }

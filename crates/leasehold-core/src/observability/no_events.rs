@@ -1,14 +1,16 @@
 //! No-op stubs for builds without the `tracing` feature.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use super::{AcquireOutcome, Origin, Reporter};
+use super::{AcquireOutcome, LongWait, Origin, Reporter};
 use crate::contract::backend_error::BackendError;
 use crate::contract::contenders::AttemptId;
 use crate::contract::fencing_token::FencingToken;
+use crate::contract::holder_info::HolderInfo;
+use crate::contract::loss::Loss;
 use crate::contract::server_report::Finding;
 use crate::contract::session::Session;
-use crate::contract::session_deadline::LossReason;
 use crate::error::Error;
 
 #[derive(Clone, Default)]
@@ -56,9 +58,11 @@ pub(super) fn acquisition_ended(
 ) {
 }
 
-pub(super) fn hold_ended(_: &Reporter, _: AttemptId, _: FencingToken, _: Duration, _: LossReason) {}
+pub(super) fn hold_ended(_: &Reporter, _: AttemptId, _: FencingToken, _: Duration, _: Loss) {}
 
-pub(super) fn waiting_for_own_process(_: &Reporter, _: Duration) {}
+pub(super) fn waiting_long(_: &Reporter, _: LongWait) {}
+
+pub(super) fn dead_entry_removed(_: &Reporter, _: AttemptId, _: Arc<HolderInfo>) {}
 
 pub(super) fn held_long(_: &Reporter, _: AttemptId, _: FencingToken, _: Duration) {}
 
@@ -74,7 +78,7 @@ pub(super) fn session_suspect(_: Origin, _: &dyn Session, _: Duration) {}
 
 pub(super) fn session_recovered(_: Origin, _: &dyn Session, _: Duration) {}
 
-pub(super) fn session_lost(_: Origin, _: &dyn Session, _: LossReason) {}
+pub(super) fn session_lost(_: Origin, _: &dyn Session, _: Loss) {}
 
 pub(super) fn session_refused(_: Origin, _: &BackendError) {}
 

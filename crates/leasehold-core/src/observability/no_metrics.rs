@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{AcquireOutcome, Origin, Reporter};
-use crate::contract::session_deadline::LossReason;
+use crate::contract::loss::LossReason;
 
 pub(super) fn acquisition_ended(_: &Reporter, _: AcquireOutcome) {}
 
@@ -11,7 +11,19 @@ pub(super) fn hold_began(_: &Reporter) {}
 
 pub(super) fn hold_ended(_: &Reporter, _: Duration, _: LossReason) {}
 
-pub(super) fn withdrawals_pending(_: Origin, _: i64) {}
+pub(crate) struct Tracked;
+
+pub(super) fn track_withdrawal(_: Origin) -> Tracked {
+    Tracked
+}
+
+pub(super) fn track_waiter(_: &Reporter) -> Tracked {
+    Tracked
+}
+
+pub(super) fn track_long_waiter(_: &Reporter) -> Tracked {
+    Tracked
+}
 
 pub(super) fn session_changed(_: Origin, _: &'static str) {}
 

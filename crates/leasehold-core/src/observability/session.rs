@@ -10,9 +10,10 @@ use std::time::Duration;
 
 use super::{Alert, AlertSink, Origin, events, metrics};
 use crate::contract::backend_error::BackendError;
+use crate::contract::loss::Loss;
 use crate::contract::server_report::Finding;
 use crate::contract::session::Session;
-use crate::contract::session_deadline::{Liveness, LossReason};
+use crate::contract::session_deadline::Liveness;
 use crate::util::environment::Timestamp;
 
 /// A renewal is late if less than the TTL divided by this value remains. Backends renew at least
@@ -64,11 +65,11 @@ impl SessionObserver {
         self.until = deadline(liveness);
     }
 
-    pub(crate) fn on_lost(&self, reason: LossReason) {
+    pub(crate) fn on_lost(&self, loss: &Loss) {
         let origin = self.origin;
         metrics::session_changed(origin, "lost");
-        events::session_lost(origin, &*self.session, reason);
-        self.alert("session_lost", Alert::SessionLost { backend: origin.backend, reason });
+        events::session_lost(origin, &*self.session, loss.clone());
+        self.alert("session_lost", Alert::SessionLost { backend: origin.backend, loss: loss.clone() });
     }
 
     fn alert(&self, name: &'static str, alert: Alert) {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
+use crate::contract::loss::Loss;
 use crate::contract::server_report::Finding;
 use crate::error::{Error, ErrorKind};
 
@@ -43,8 +44,10 @@ pub struct Status {
     /// The number of leader loops, items of partitions, persistent members and watchers that are
     /// waiting out an error, such as a refused login, missing rights or a full service.
     pub stalled_loops: usize,
-    /// The reason for the latest session loss, failure to open a session, or stalled loop.
+    /// The latest problem: failing renewals, a lost or refused session, or a stalled loop.
     pub last_error: Option<String>,
+    /// The latest loss of a session, with its cause.
+    pub last_loss: Option<Loss>,
     /// The risks that the latest session has found in the setup. They do not affect the health.
     pub warnings: Vec<Finding>,
 }
@@ -141,6 +144,7 @@ mod tests {
                 ttl: Some(Duration::from_millis(granted_millis)),
                 stalled_loops: 0,
                 last_error: None,
+                last_loss: None,
                 warnings: Vec::new(),
             };
             status.shortened_ttl().map(|granted| granted.as_millis())

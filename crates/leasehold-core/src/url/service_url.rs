@@ -1,6 +1,7 @@
 //! The parser for service URLs.
 
 use std::fmt;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use percent_encoding::percent_decode_str;
@@ -49,6 +50,8 @@ pub struct ServiceUrl {
     pub(crate) request_timeout: Option<Duration>,
     pub(crate) epoch: Option<u32>,
     is_read_only: bool,
+    pub(crate) include_children: bool,
+    pub(crate) recovery_dir: Option<PathBuf>,
     backend_options: Vec<(String, String)>,
 }
 
@@ -104,6 +107,8 @@ impl ServiceUrl {
             request_timeout: None,
             epoch: None,
             is_read_only: false,
+            include_children: false,
+            recovery_dir: None,
             backend_options: Vec::new(),
         };
         for pair in options.split('&').filter(|pair| !pair.is_empty()) {
@@ -140,6 +145,11 @@ impl ServiceUrl {
             }
             "request_timeout" => self.request_timeout = Some(duration(name, &value)?),
             "read_only" => self.is_read_only = flag(name, &value)?,
+            "include_children" => self.include_children = flag(name, &value)?,
+            "recovery_dir" if value.is_empty() => {
+                return Err(invalid("the URL's option recovery_dir takes a path"));
+            }
+            "recovery_dir" => self.recovery_dir = Some(value.into()),
             "epoch" => {
                 let epoch =
                     value.parse().map_err(|_| invalid("the URL's option epoch takes a number below 2^32"))?;

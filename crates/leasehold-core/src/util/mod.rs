@@ -2,6 +2,9 @@
 
 pub(crate) mod acquire_timeout;
 pub(crate) mod environment;
+#[cfg(unix)]
+pub mod file_lock;
+pub(crate) mod job;
 pub(crate) mod off_thread;
 pub(crate) mod poll_hook;
 pub(crate) mod sync;

@@ -57,7 +57,7 @@ async fn assert_holder_is_notified(
     first.black_hole();
     operator.admin().grace(Duration::ZERO).force_release(Recipe::Mutex, "a", "a test").await.unwrap();
     let next = soon(operator.mutex("a").lock()).await.unwrap();
-    let reason = soon(guard.lost()).await;
+    let reason = soon(guard.lost()).await.reason();
     assert!(matches!(reason, LossReason::EntryRemoved | LossReason::ForceReleased), "{reason}");
     assert!(next.is_held());
     assert_eq!(holder.status().borrow().session, session, "the session survives");

@@ -98,7 +98,14 @@ async fn sessions_that_were_never_closed_do_not_pile_up() {
     let backend =
         KubernetesBackend::new(KubernetesConfig::new(&place.namespace).kubeconfig(place.direct())).unwrap();
     let (namespace, clock) = (Default::default(), backend.clock());
-    let options = SessionOptions { namespace, ttl: TTL, connect_timeout: HOUR, request_timeout: HOUR, clock };
+    let options = SessionOptions {
+        namespace,
+        ttl: TTL,
+        connect_timeout: HOUR,
+        request_timeout: HOUR,
+        clock,
+        include_children: false,
+    };
     for _ in 0..101 {
         drop(backend.open_session(options.clone()).await.unwrap());
     }

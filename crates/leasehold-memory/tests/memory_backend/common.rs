@@ -24,6 +24,7 @@ pub(crate) fn options(backend: &MemoryBackend) -> SessionOptions {
         connect_timeout: REQUEST_TIMEOUT,
         request_timeout: REQUEST_TIMEOUT,
         clock: backend.clock(),
+        include_children: false,
     }
 }
 

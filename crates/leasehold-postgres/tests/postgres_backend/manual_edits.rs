@@ -63,7 +63,7 @@ async fn a_renewal_corrects_a_distant_session_expiry() {
     let id = holder.status().borrow().session.clone().unwrap();
     let end = "UPDATE leasehold.sessions SET expires_at = clock_timestamp() WHERE id = $1";
     admin.execute(end, &[&id]).await.unwrap();
-    let lost = soon(guard.lost()).await;
+    let lost = soon(guard.lost()).await.reason();
     assert!(matches!(lost, LossReason::SessionEnded | LossReason::EntryRemoved), "{lost:?}");
     assert!(began.elapsed() < TTL, "the server reports the loss within the TTL");
     soon(waiting).await.unwrap().unwrap().release().await.unwrap();

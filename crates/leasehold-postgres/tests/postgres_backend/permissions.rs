@@ -27,6 +27,7 @@ async fn open(endpoint: &str, role: &str) -> Result<Arc<dyn Session>, BackendErr
         connect_timeout: Duration::from_secs(30),
         request_timeout: Duration::from_secs(10),
         clock: backend.clock(),
+        include_children: false,
     };
     backend.open_session(options).await
 }

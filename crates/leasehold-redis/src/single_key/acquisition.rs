@@ -181,6 +181,7 @@ async fn acquire_once(owner: KeyOwner, limit: Duration) -> Result<AttemptOutcome
     match owner.acquire(limit).await {
         Ok(AcquireReply::Acquired) => {
             let liveness = Arc::new(LivenessCell::new(clock, sent_at, owner.ttl()));
+            liveness.set_endpoint(owner.endpoint().to_owned());
             if !liveness.is_alive() {
                 // The reply took longer than the TTL.
                 tokio::spawn(owner.clean_up());

@@ -68,7 +68,7 @@ impl SingleKeyGuard {
     /// After the first poll, the release continues even if the future is dropped.
     pub async fn release(mut self) -> Result<(), Error> {
         if let Some(reason) = self.end() {
-            return Err(self.add_context(Error::lost("release", reason)));
+            return Err(self.add_context(Error::lost("release", self.liveness.explain(reason))));
         }
         let (reply, outcome) = oneshot::channel();
         self.request_removal(Some(reply));

@@ -5,8 +5,8 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::backend::{Liveness, LivenessCell, LossReason, StopSignal, work_while_held};
-use leasehold_core::{Error, Hold};
+use leasehold_core::backend::{Liveness, LivenessCell, StopSignal, work_while_held};
+use leasehold_core::{Error, Hold, Loss};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -47,18 +47,23 @@ impl SingleKeyHeld {
         self.liveness.is_alive()
     }
 
-    /// Waits until the hold ends, and returns the reason.
+    /// Waits until the hold ends, and returns the loss with its cause.
     ///
-    /// [`LossReason::EntryRemoved`] means the key is missing or has another holder, which is
-    /// noticed within a third of the TTL. [`LossReason::Released`] means the guard released the
-    /// lock.
+    /// [`EntryRemoved`](leasehold_core::LossReason::EntryRemoved) means the key is missing or has
+    /// another holder, which is noticed within a third of the TTL.
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
-    pub fn lost(&self) -> impl Future<Output = LossReason> + Send + 'static + use<> {
+    pub fn lost(&self) -> impl Future<Output = Loss> + Send + 'static + use<> {
         let liveness = self.liveness.clone();
         // The hold task enforces the deadline.
-        async move { liveness.wait_loss_noticed().await }
+        async move { liveness.explain(liveness.wait_loss_noticed().await) }
+    }
+
+    /// Returns the loss that follows unless a renewal succeeds. See
+    /// [`Held::impending_loss`](leasehold_core::Held::impending_loss).
+    pub fn impending_loss(&self) -> Option<Loss> {
+        self.liveness.impending_loss()
     }
 
     /// Waits until the local deadline is nearer than `margin`, or the hold has ended.
@@ -107,12 +112,14 @@ impl Hold for SingleKeyHeld {
 
     fn check(&self) -> Result<(), Error> {
         match self.liveness.current() {
-            Liveness::Lost(reason) => Err(self.add_context(Error::lost("hold", reason))),
+            Liveness::Lost(reason) => {
+                Err(self.add_context(Error::lost("hold", self.liveness.explain(reason))))
+            }
             Liveness::Live { .. } | Liveness::Suspect { .. } => Ok(()),
         }
     }
 
-    fn lost(&self) -> impl Future<Output = LossReason> + Send + 'static + use<> {
+    fn lost(&self) -> impl Future<Output = Loss> + Send + 'static + use<> {
         self.lost()
     }
 

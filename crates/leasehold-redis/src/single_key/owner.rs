@@ -54,6 +54,10 @@ impl KeyOwner {
         Ok(Self { previous_token: self.token.clone(), ..again })
     }
 
+    pub(super) fn endpoint(&self) -> &str {
+        self.connection.endpoint()
+    }
+
     pub(super) fn ttl(&self) -> Duration {
         self.ttl
     }

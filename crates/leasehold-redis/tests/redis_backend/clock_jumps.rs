@@ -99,7 +99,7 @@ async fn clock_set_forward_ends_hold_and_waiter_continues() {
     until(async || contenders(&*queue).await.len() == 2).await;
     let began = Instant::now();
     clock.set(ClockOffset::Forward(JUMP));
-    let lost = soon(first.lost()).await;
+    let lost = soon(first.lost()).await.reason();
     assert!(matches!(lost, LossReason::SessionEnded | LossReason::EntryRemoved), "{lost:?}");
     let next = soon(waiting).await.unwrap().unwrap();
     assert!(began.elapsed() < SHORT_TTL, "the server reports the loss before the deadline");

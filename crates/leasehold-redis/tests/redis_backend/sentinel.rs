@@ -161,7 +161,7 @@ async fn a_failover_that_loses_everything_ends_the_holds_and_the_waiters_go_on()
     fail_over(&sentinels, primary).await;
     // The new primary knows neither the session nor its entry. If the holder reconnects first, its
     // renewal reports the ended session. If the waiter does, its new entry reveals the removal.
-    let lost = soon(guard.lost()).await;
+    let lost = soon(guard.lost()).await.reason();
     assert!(matches!(lost, LossReason::SessionEnded | LossReason::EntryRemoved), "{lost:?}");
     let next = soon(waiting).await.unwrap().unwrap();
     assert!(failed_at.elapsed() < OUTLIVES_FAILOVERS, "the server reports the loss before the deadline");

@@ -25,6 +25,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant, SystemTime};
 
 use leasehold_core::backend::BackendErrorKind::{Corrupt, InvalidConfig, PermissionDenied, Unsupported};
+use leasehold_core::backend::file_lock::FileId;
 use leasehold_core::backend::sync::Mutex;
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use rusqlite::config::DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE;
@@ -32,7 +33,7 @@ use rusqlite::{Connection, ErrorCode, OpenFlags};
 use rustix::fs::Access;
 
 use super::location;
-use super::session_files::{FileId, SessionFiles};
+use super::session_files::SessionFiles;
 use crate::error::{DAMAGED, Failure, Result};
 
 /// The version of `schema.sql`.

@@ -5,6 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use leasehold_core::backend::BackendErrorKind::InvalidConfig;
+use leasehold_core::backend::file_lock::remote_file_system;
 use rustix::fs::{Access, AtFlags, CWD, accessat, statfs};
 
 use crate::error::{Failure, Result};
@@ -25,32 +26,11 @@ pub(super) fn check_file(path: &Path, access: Access) -> Result<()> {
 
 /// Checks that the directory permits `access`, and that no second machine can share it.
 pub(super) fn check_directory(path: &Path, access: Access) -> Result<()> {
-    if let Some(name) = remote_file_system(&statfs(path).map_err(io::Error::from)?) {
+    if let Some(name) = remote_file_system(path)? {
         let cause = format!("the file system ({name}) may be shared with another machine");
         return Err(Failure::Refused(InvalidConfig, cause, "use a local disk, or a service with a server"));
     }
     Ok(accessat(CWD, path, access, AtFlags::EACCESS).map_err(io::Error::from)?)
-}
-
-/// The numbers are from statfs(2), and from the sources of the file systems that it omits.
-#[cfg(target_os = "linux")]
-fn remote_file_system(status: &rustix::fs::StatFs) -> Option<&'static str> {
-    Some(match status.f_type as u32 {
-        0x6969 => "NFS",
-        0x517b | 0xfe53_4d42 | 0xff53_4d42 => "SMB",
-        0x6573_5546 => "FUSE",
-        0x0102_1997 => "9P",
-        0x00c3_6400 => "Ceph",
-        0x5346_414f | 0x6b41_4653 => "AFS",
-        0x786f_4256 => "VirtualBox",
-        0x0116_1970 | 0x7461_636f | 0x0bd0_0bd0 | 0x4750_4653 | 0x1983_0326 => "a cluster file system",
-        _ => return None,
-    })
-}
-
-#[cfg(not(target_os = "linux"))]
-fn remote_file_system(status: &rustix::fs::StatFs) -> Option<&'static str> {
-    (status.f_flags as u64 & nix::libc::MNT_LOCAL as u64 == 0).then_some("not local")
 }
 
 fn is_mount_point(_path: &Path) -> bool {

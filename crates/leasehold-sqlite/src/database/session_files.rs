@@ -2,22 +2,19 @@
 //!
 //! # Implementation
 //!
-//! 1. A session keeps an exclusive `flock` on its lock file. The kernel releases the lock when the
-//!    last process with this descriptor has exited. So a free lock proves the death.
-//! 2. A missing or replaced lock file proves nothing, because a cleaner may have deleted the file.
-//! 3. A byte in the pipe only wakes the session sooner. So errors of a wake-up are ignored.
-//! 4. The files are created inside the transaction that adds the session's row, and removed after
+//! 1. A session keeps the [`file_lock`] of its lock file, and its row has the file's identity.
+//! 2. A byte in the pipe only wakes the session sooner. So errors of a wake-up are ignored.
+//! 3. The files are created inside the transaction that adds the session's row, and removed after
 //!    the row. So at the start of a write transaction, a file without a row belongs to no session.
 
-use std::fmt;
-use std::fs::{self, DirBuilder, File, Metadata, Permissions, TryLockError};
+use std::fs::{self, DirBuilder, File, Metadata, Permissions};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
-use std::time::UNIX_EPOCH;
 
 use leasehold_core::backend::BackendErrorKind::PermissionDenied;
-use rustix::fs::{Access, AtFlags, CWD, Mode, OFlags, accessat};
+use leasehold_core::backend::file_lock::{self, FileId};
+use rustix::fs::{Access, AtFlags, CWD, OFlags, accessat};
 use rustix::io::Errno;
 use rustix::process::geteuid;
 
@@ -25,27 +22,6 @@ use crate::error::{Failure, Result};
 
 /// The file that names the last log and its database.
 const LOG_RECORD: &str = "log";
-
-/// The identity of a file. Inode numbers are reused, so the time of creation counts too.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct FileId(u64, u128);
-
-impl FileId {
-    pub(super) fn of(metadata: &Metadata) -> Self {
-        let created = metadata.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-        Self(metadata.ino(), created.unwrap_or_default().as_nanos())
-    }
-
-    pub(super) fn at(path: &Path) -> Option<Self> {
-        path.metadata().ok().as_ref().map(Self::of)
-    }
-}
-
-impl fmt::Display for FileId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}", self.0, self.1)
-    }
-}
 
 /// The open files of a session.
 pub(crate) struct OwnFiles {
@@ -130,11 +106,9 @@ impl SessionFiles {
     /// Returns whether a process has the session's file lock, or `None` if this is unknown.
     pub(super) fn probe(&self, session: &str, lock_file: &str) -> Option<bool> {
         let file = open(&self.path(session, "lock"), OFlags::RDONLY).ok()?;
-        match file.try_lock_shared() {
-            Ok(()) => (FileId::of(&file.metadata().ok()?).to_string() == lock_file).then_some(false),
-            Err(TryLockError::WouldBlock) => Some(true),
-            Err(TryLockError::Error(_)) => None,
-        }
+        file_lock::probe(&file).filter(|is_locked| {
+            *is_locked || file.metadata().is_ok_and(|found| FileId::of(&found).to_string() == lock_file)
+        })
     }
 
     pub(super) fn wake(&self, session: &str) {
@@ -185,6 +159,5 @@ impl SessionFiles {
 
 /// Opens a file without following a link that another user may have placed.
 fn open(path: &Path, flags: OFlags) -> io::Result<File> {
-    let flags = flags | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-    Ok(rustix::fs::open(path, flags, Mode::RUSR | Mode::WUSR)?.into())
+    file_lock::open_at(CWD, path, flags.bits())
 }

@@ -21,9 +21,11 @@ use std::{fs, io};
 use rustix::fs::Access;
 use rustix::process::geteuid;
 
+use leasehold_core::backend::file_lock::FileId;
+
 use super::file::{check_ours, connect_read_only, has_tables, register_open, with_suffix};
 use super::location;
-use super::session_files::{FileId, SessionFiles};
+use super::session_files::SessionFiles;
 use super::transaction::Transaction;
 use crate::error::{Failure, Result};
 

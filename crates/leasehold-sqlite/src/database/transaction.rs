@@ -12,9 +12,10 @@ use std::cell::RefCell;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use leasehold_core::backend::Clock;
+use leasehold_core::backend::file_lock::FileId;
 use rusqlite::{Connection, Params, Row};
 
-use super::session_files::{FileId, OwnFiles, SessionFiles};
+use super::session_files::{OwnFiles, SessionFiles};
 use crate::error::{Failure, Result};
 
 /// A tuple with the columns of a row.

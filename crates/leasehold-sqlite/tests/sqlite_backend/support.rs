@@ -110,7 +110,7 @@ async fn obey(url: &str) -> Result<(), Error> {
     while let Some(command) = commands.recv().await {
         match command.as_str() {
             "lock" => println!("held {}", guard.insert(coordinator.mutex("a").lock().await?).fencing_token()),
-            "lost" => println!("lost {:?}", guard.take().unwrap().lost().await),
+            "lost" => println!("lost {:?}", guard.take().unwrap().lost().await.reason()),
             "release" => guard.take().unwrap().release().await.map(|()| println!("released"))?,
             "cycle" => {
                 for _ in 0..200 {

@@ -21,7 +21,7 @@ pub(super) async fn a_lost_session_is_reported_and_hands_over(fixture: MutexFixt
     fixture.observer().await.wait_for_len("one", 2).await;
     fixture.expire(&node).await;
     let next = granted("the next is granted", waiting).await;
-    let reason = soon("the loss is reported", guard.lost()).await;
+    let reason = soon("the loss is reported", guard.lost()).await.reason();
     assert_lost_with_session(reason);
     assert!(!guard.is_held() && stop.is_cancelled());
     assert!(next.fencing_token() > guard.fencing_token());

@@ -1,5 +1,5 @@
 //! The conformance suite for the events that operators meet: silent and frozen servers, password
-//! rotations, a full service, refused connections, and read-only users.
+//! rotations, a full service, refused connections, read-only users, and the causes of losses.
 //!
 //! Each case checks the kind of every error, and that the message is one short line. A backend runs
 //! every case, or [declares a reason](crate::conformance#skipped-cases).
@@ -7,6 +7,7 @@
 mod addresses;
 mod full_service;
 mod helpers;
+mod loss_causes;
 mod read_only;
 mod refusals;
 mod rotation;
@@ -37,4 +38,9 @@ crate::recipes::table! {
     read_only::a_reader_refuses_another_format [100]
     read_only::a_reader_works_on_a_full_service [101] {if conditional_writes}
     read_only::the_least_rights_suffice_for_locking_and_looking [102] {if conditional_writes}
+    loss_causes::a_loss_names_a_pause [103]
+    loss_causes::a_loss_names_a_silent_service [103]
+    loss_causes::a_loss_names_an_ended_session [103]
+    loss_causes::a_loss_names_a_refused_connection [104]
+    loss_causes::a_loss_names_a_refused_login [105]
 }

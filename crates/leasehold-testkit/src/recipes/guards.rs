@@ -131,7 +131,7 @@ async fn use_guard<G: Guard>(
     };
     held.expiring(TEST_TIMEOUT).await;
     assert!(!held.is_held() && stop.is_cancelled());
-    assert_eq!(held.check().expect_err("ended").loss_reason(), Some(held.lost().await));
+    assert_eq!(held.check().expect_err("ended").loss(), Some(&held.lost().await));
     outcome
 }
 

@@ -267,7 +267,7 @@ async fn losing_one_member_loses_the_multi_lock(fixture: Fixture) {
     let (held, lost, stop) = (guard.held(), guard.lost(), guard.cancellation_token());
     assert!(guard.is_held() && !stop.is_cancelled());
     fixture.expire(&two).await;
-    let loss = soon("the loss is reported", lost).await;
+    let loss = soon("the loss is reported", lost).await.reason();
     let losses: Vec<_> = held.members().iter().map(|member| member.loss_reason()).collect();
     assert_eq!(losses, [None, Some(loss)]);
     assert_lost_with_session(loss);

@@ -5,9 +5,13 @@
 //! restarts the TTL of every session. A [`SessionCloser`] can then close the session with a new
 //! client.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
+use leasehold_core::backend::{BackendError, BackendErrorKind};
+use tokio::net::TcpStream;
 use tokio::time::timeout;
 use zookeeper_client::{Client, Error, SessionInfo, SessionState};
 
@@ -37,6 +41,17 @@ impl Dialer {
     pub(crate) async fn touch(&self, session: SessionInfo) -> Result<Duration, Error> {
         let connecting = timeout(3 * self.silence_timeout(), self.connect(session, true));
         Ok(connecting.await.unwrap_or(Err(Error::Timeout))?.session_timeout())
+    }
+
+    /// Returns an error if all hosts refuse a connection. The client hides this cause.
+    pub(crate) async fn find_refusal(self) -> Option<BackendError> {
+        let addresses = self.settings.entries.iter().map(|entry| entry.trim_start_matches("tcp+tls://"));
+        let tries =
+            timeout(self.silence_timeout(), join_all(addresses.map(TcpStream::connect))).await.ok()?;
+        let refusal =
+            |tried: io::Result<_>| tried.err().filter(|it| it.kind() == io::ErrorKind::ConnectionRefused);
+        let refusal = tries.into_iter().map(refusal).collect::<Option<Vec<_>>>()?.pop()?;
+        Some(BackendError::new(BackendErrorKind::Unavailable, format!("renewal: {refusal}")))
     }
 }
 

@@ -23,6 +23,7 @@
 //! 7. A restarted server may grant less than the counted TTL. So a reconnection starts a
 //!    [survey](crate::connection::survey). A shorter TTL moves the deadline earlier, and no further
 //!    renewal counts. The next session then has timers that fit the new TTL.
+//! 8. After a failed short connection, a probe looks for the cause. The probe delays no renewal.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,12 +31,13 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
-use leasehold_core::backend::{LossReason, Timestamp};
+use leasehold_core::backend::{BackendError, BackendErrorKind, LossReason, Timestamp};
 use tokio::time::Instant;
 use zookeeper_client::{Client, Error, SessionState};
 
 use crate::connection::Connection;
 use crate::connection::survey::granted_ttl;
+use crate::error::{Idempotency, backend_error};
 use crate::session::extra_client::Dialer;
 use crate::session::renewal_window::RenewalWindow;
 
@@ -79,6 +81,7 @@ pub(crate) async fn keep_renewed(
     };
     let mut renewals = RenewalTracker { window, renewed_at: opened_at, ttl, is_shortened: false };
     let mut survey = FuturesUnordered::new();
+    let mut probe = FuturesUnordered::new();
     let mut states = connection.states();
     let mut state = states.state();
     let (mut sync, mut sync_at): (Renewal<()>, _) = (None, Instant::now());
@@ -88,6 +91,9 @@ pub(crate) async fn keep_renewed(
             SessionState::SyncConnected | SessionState::Disconnected | SessionState::ConnectedReadOnly => {}
             // The session has ended, so the service deletes its entries.
             SessionState::Expired | SessionState::AuthFailed | SessionState::Closed => {
+                if state == SessionState::AuthFailed {
+                    connection.liveness.end_after(&renewal_error(Error::AuthFailed));
+                }
                 connection.shut_down(LossReason::SessionEnded);
                 return;
             }
@@ -105,6 +111,7 @@ pub(crate) async fn keep_renewed(
                 if state == SessionState::SyncConnected {
                     (sync, sync_at, touch) = (None, Instant::now(), None);
                     survey.clear();
+                    probe.clear();
                     if let Some(Dialer { settings, .. }) = connection.dialer() {
                         for entry in &settings.entries {
                             survey.push(granted_ttl(settings, entry, ttl));
@@ -112,7 +119,7 @@ pub(crate) async fn keep_renewed(
                     }
                     connection.liveness.mark_reconnected();
                 } else {
-                    connection.liveness.mark_suspect();
+                    connection.liveness.mark_suspect(None);
                     if let Some(dialer) = connection.dialer().cloned() {
                         tokio::spawn(async move { dialer.settings.refresh_certificates().await });
                     }
@@ -132,9 +139,15 @@ pub(crate) async fn keep_renewed(
                     connection.shut_down(LossReason::SessionEnded);
                     return;
                 }
+                if outcome.is_err() && probe.is_empty() {
+                    probe.extend(connection.dialer().cloned().map(Dialer::find_refusal));
+                }
                 let outcome = outcome.map(|granted| renewals.limit_ttl(&connection, granted));
                 renewals.handle_response(&connection, outcome, |window, now| window.on_connected(sent_at, now));
             }
+            Some(refusal) = probe.next() => if refusal.is_some() {
+                connection.liveness.mark_suspect(refusal.as_ref());
+            },
             Some(granted) = survey.next() => renewals.limit_ttl(&connection, granted),
             () = tokio::time::sleep_until(sync_at), if sync.is_none() => {
                 let Ok(client) = connection.client() else { continue };
@@ -161,6 +174,10 @@ async fn wait_response<T>(in_flight: &mut Option<BoxFuture<'static, T>>) -> T {
     }
 }
 
+fn renewal_error(error: Error) -> BackendError {
+    backend_error("renewal", Idempotency::ReadOnly, error)
+}
+
 struct RenewalTracker {
     window: RenewalWindow,
     renewed_at: Timestamp,
@@ -182,9 +199,15 @@ impl RenewalTracker {
         outcome: Result<(), Error>,
         note: impl FnOnce(&mut RenewalWindow, Timestamp) -> Option<Timestamp>,
     ) {
-        if outcome.is_err() || self.is_shortened {
-            connection.liveness.mark_suspect();
-            return;
+        if self.is_shortened {
+            let (kind, remedy) =
+                (BackendErrorKind::InvalidConfig, "give all servers the same maxSessionTimeout");
+            let error =
+                BackendError::new(kind, "a server now grants a shorter TTL").with_remedy(kind, remedy);
+            return connection.liveness.mark_suspect(Some(&error));
+        }
+        if let Err(error) = outcome {
+            return connection.liveness.mark_suspect(Some(&renewal_error(error)));
         }
         if let Some(proven) = note(&mut self.window, connection.liveness.clock().now()) {
             self.renewed_at = self.renewed_at.max(proven);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_core::admin::{ContenderInfo, EntryId, Recipe, Released, Stored};
+use leasehold_core::admin::{ContenderInfo, EntryId, Recipe, Released, Stored, WaitChain};
 
 use super::twin;
 
@@ -35,6 +35,11 @@ impl Admin {
     twin::waits! {
         /// Returns the holders and waiters of `name` in queue order, or an empty list.
         contenders(recipe: Recipe, name: impl AsRef<str>) => Vec<ContenderInfo>
+    }
+
+    twin::waits! {
+        /// Explains a wait for `name`; see [`Admin::why`](crate::admin::Admin::why).
+        why(recipe: Recipe, name: impl AsRef<str>) => WaitChain
     }
 
     twin::waits! {

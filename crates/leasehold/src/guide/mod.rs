@@ -54,6 +54,10 @@ pub mod shutdown {
     #![doc = include_str!("links.txt")]
     #![doc = include_str!("shutdown.md")]
 }
+pub mod crashes {
+    #![doc = include_str!("links.txt")]
+    #![doc = include_str!("crashes.md")]
+}
 pub mod kubernetes {
     #![doc = include_str!("links.txt")]
     #![doc = include_str!("kubernetes.md")]

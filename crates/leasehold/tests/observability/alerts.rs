@@ -56,11 +56,11 @@ async fn suspect_and_lost() {
     guard.lost().await;
     run_until_idle().await;
     let recorded = recorded.lock().unwrap();
-    let [Alert::Suspect { remaining, .. }, Alert::SessionLost { reason, .. }] = &recorded[..] else {
+    let [Alert::Suspect { remaining, .. }, Alert::SessionLost { loss, .. }] = &recorded[..] else {
         panic!("{recorded:?}")
     };
     assert!(*remaining > Duration::ZERO && *remaining < TTL);
-    assert_eq!(*reason, LossReason::DeadlinePassed);
+    assert_eq!(*loss, LossReason::DeadlinePassed);
     assert_eq!((raised(&test_service, "suspect"), raised(&test_service, "session_lost")), (1.0, 1.0));
 }
 

@@ -4,8 +4,8 @@
 
 mod alerts;
 mod holds;
+mod long_waits;
 mod names;
-mod own_process;
 mod parents;
 mod recipes;
 mod recording;

@@ -18,3 +18,4 @@ mod single_flight;
 mod single_flight_random;
 mod stalls;
 mod timing;
+mod why;

@@ -222,6 +222,7 @@ async fn the_requests_do_not_grow_with_holds_or_local_waiters() {
         tokio::spawn(async move { mutex.lock().await });
     }
     sleep(secs(2)).await;
-    let with_waiters = HashMap::from([(Operation::OwnEntries, 3 + 3), (Operation::Entries, 3 + 3)]);
+    // The last read is for the report of the long wait.
+    let with_waiters = HashMap::from([(Operation::OwnEntries, 3 + 3), (Operation::Entries, 3 + 3 + 1)]);
     assert_eq!(requests_in_a_ttl(&service).await, with_waiters);
 }

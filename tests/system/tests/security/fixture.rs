@@ -94,7 +94,7 @@ pub(crate) async fn run_lock_lifecycle(url: &str, end: impl AsyncFnOnce(&str)) {
     // The service ends the session, and the holder is notified.
     let session = theirs.status().borrow().session.clone().unwrap();
     end(&session).await;
-    let reason = soon(guard.lost()).await;
+    let reason = soon(guard.lost()).await.reason();
     use LossReason::{DeadlinePassed, EntryRemoved, SessionEnded};
     assert!(matches!(reason, SessionEnded | EntryRemoved | DeadlinePassed), "{reason:?}");
     soon(mutex.lock()).await.unwrap().release().await.unwrap();

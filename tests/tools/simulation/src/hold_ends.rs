@@ -28,7 +28,7 @@ pub(crate) struct HoldEnds {
 struct OpenHold {
     op: OpId,
     recorder: Recorder,
-    lost: Pin<Box<dyn Future<Output = LossReason> + Send>>,
+    lost: Pin<Box<dyn Future<Output = leasehold_core::Loss> + Send>>,
 }
 
 impl HoldEnds {
@@ -53,7 +53,9 @@ impl HoldEnds {
         let mut context = Context::from_waker(Waker::noop());
         let mut awaited = self.open_holds.lock();
         awaited.retain_mut(|OpenHold { op, recorder, lost }| {
-            let Poll::Ready(reason) = lost.as_mut().poll(&mut context) else { return true };
+            let Poll::Ready(reason) = lost.as_mut().poll(&mut context).map(|loss| loss.reason()) else {
+                return true;
+            };
             if reason != LossReason::Released {
                 self.log.count(loss_label(reason));
                 recorder.record(EventKind::Lost { hold: *op, reason: format!("{reason:?}") });

@@ -22,13 +22,14 @@ use crate::contract::backend::{LockBackend, SessionOptions};
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::format::compare_format;
 use crate::contract::key_path::{KeyKind, KeyPath};
+use crate::contract::loss::LossReason;
 use crate::contract::path_cache::PathCache;
 use crate::contract::queue::Queue;
 use crate::contract::renewal::{Renewal, keep_renewed, renewal_timeout};
 use crate::contract::session::{
     DeleteOutcome, OwnEntry, RegisterWrite, RegisterWriteOutcome, Session, VersionedValue,
 };
-use crate::contract::session_deadline::{LivenessCell, LossReason, SessionTasks};
+use crate::contract::session_deadline::{LivenessCell, SessionTasks};
 
 /// No service checks the TTL. A shorter TTL would only cause requests.
 const MIN_TTL: Duration = Duration::from_secs(2);

@@ -26,6 +26,7 @@ use crate::contract::backend::{LockBackend, MAX_SESSION_TIME, SessionOptions, ra
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::format::{check_deletable, check_format};
 use crate::contract::key_path::{KeyKind, KeyPath, Namespace};
+use crate::contract::loss::LossReason;
 use crate::contract::queue::Queue;
 use crate::contract::register_scan::scan_registers;
 use crate::contract::renewal::{Renewal, keep_renewed, renewal_timeout};
@@ -33,7 +34,7 @@ use crate::contract::server_report::Finding;
 use crate::contract::session::{
     DeleteOutcome, OwnEntry, RegisterWrite, RegisterWriteOutcome, Session, VersionedValue,
 };
-use crate::contract::session_deadline::{LivenessCell, LossReason, SessionTasks};
+use crate::contract::session_deadline::{LivenessCell, SessionTasks};
 use crate::util::environment::Backoff;
 
 /// The properties of a session that is about to be opened.

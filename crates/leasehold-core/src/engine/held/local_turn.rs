@@ -71,6 +71,7 @@ impl Held {
             ended: SetOnce::new(),
             stop: OnceLock::new(),
             release_requested_by: SetOnce::new(),
+            forced: OnceLock::new(),
             delivered: AtomicBool::new(true),
             presence: Mutex::new(Presence::Gone),
             since: Instant::now(),

@@ -26,7 +26,7 @@ use std::sync::{Arc, OnceLock};
 use tokio_util::sync::CancellationToken;
 
 use super::Held;
-use crate::contract::session_deadline::LossReason;
+use crate::contract::loss::LossReason;
 use crate::engine::hold::work_while_held;
 use crate::error::Error;
 use crate::util::sync::Mutex;

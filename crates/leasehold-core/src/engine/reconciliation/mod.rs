@@ -52,9 +52,9 @@ pub(crate) use self::session::ReconciledSession;
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::contenders::AttemptId;
 use crate::contract::key_path::KeyPath;
+use crate::contract::loss::LossReason;
 use crate::contract::queue::{EnqueueStatus, Entry, Queue};
 use crate::contract::session::{OwnEntry, Session};
-use crate::contract::session_deadline::LossReason;
 use crate::util::sync::Mutex;
 
 /// The number of entries in a queue above which one listing replaces the single reads.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::shared::CohortShared;
 use crate::client::guard::guard_methods;
-use crate::contract::session_deadline::LossReason;
+use crate::contract::loss::LossReason;
 use crate::engine::held::Held;
 use crate::error::Error;
 

@@ -16,7 +16,7 @@ use super::queue_watch;
 use super::shared::{CohortShared, WeakShared};
 use super::state::MaintenanceAction;
 use crate::client::coordinator::{AcquireOptions, HeldGuard};
-use crate::contract::session_deadline::LossReason;
+use crate::contract::loss::LossReason;
 use crate::error::{Error, ErrorKind};
 use crate::util::acquire_timeout::AcquireTimeout;
 

@@ -16,7 +16,7 @@ use super::guard::Turn;
 use super::maintenance;
 use super::state::{Arrival, CohortState, HandoffAction, TurnResult, Waiter};
 use crate::client::coordinator::HeldGuard;
-use crate::contract::session_deadline::LossReason;
+use crate::contract::loss::LossReason;
 use crate::engine::held::Held;
 use crate::error::{Error, ErrorKind};
 use crate::recipes::mutex::Mutex;

@@ -6,7 +6,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{CohortConfig, CohortMutex};
 use crate::client::coordinator::Coordinator;
-use crate::contract::session_deadline::LossReason;
+use crate::contract::loss::LossReason;
 use crate::engine::fake_backend::FakeBackend;
 use crate::error::ErrorKind;
 
@@ -90,7 +90,7 @@ async fn ended_turn_stays_ended_during_the_next_turn() {
     drop(first);
     let second = mutex.lock().await.unwrap();
     assert!(!held.is_held() && second.is_held());
-    assert_eq!((lost.await, held.lost().await), (LossReason::Released, LossReason::Released));
+    assert_eq!([lost.await, held.lost().await], [LossReason::Released; 2]);
     assert!(held.cancellation_token().is_cancelled() && !second.cancellation_token().is_cancelled());
     assert_eq!(held.while_held(async {}).await.unwrap_err().loss_reason(), Some(LossReason::Released));
     second.release().await.unwrap();

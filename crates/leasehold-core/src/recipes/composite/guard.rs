@@ -11,7 +11,7 @@ use super::held::CompositeHeld;
 use super::state::CompositeState;
 use crate::client::coordinator::HeldGuard;
 use crate::client::guard::guard_methods;
-use crate::contract::session_deadline::LossReason;
+use crate::contract::loss::LossReason;
 use crate::error::{Error, ErrorKind};
 use crate::util::environment::{deadline_after, sleep_until_deadline};
 

@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 use super::member::CompositeMember;
 use super::state::CompositeState;
 use crate::contract::fencing_token::FencingToken;
-use crate::contract::session_deadline::LossReason;
+use crate::contract::loss::Loss;
 use crate::engine::hold::{Hold, work_while_held};
 use crate::error::Error;
 
@@ -38,7 +38,7 @@ impl CompositeHeld {
     ///
     /// ```
     /// # async fn example(held: leasehold_core::composite::CompositeHeld) {
-    /// let reason = held.lost().await;
+    /// held.lost().await;
     /// for member in held.members().iter().filter(|member| !member.is_held()) {
     ///     eprintln!("{member}");
     /// }
@@ -80,14 +80,14 @@ impl CompositeHeld {
         remaining.get(self.state.required - 1).copied().unwrap_or_default()
     }
 
-    /// Waits until the hold ends, and returns the reason of the first lost member in lock order.
+    /// Waits until the hold ends, and returns the loss of the first lost member in lock order.
     ///
-    /// After a release by the guard, the reason is [`LossReason::Released`]. All callers get the
-    /// same result. [`CompositeHeld::members`] has the details.
+    /// After a release by the guard, the reason is [`Released`](crate::LossReason::Released). All
+    /// callers get the same result. [`CompositeHeld::members`] has the details.
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
-    pub fn lost(&self) -> impl Future<Output = LossReason> + Send + 'static + use<> {
+    pub fn lost(&self) -> impl Future<Output = Loss> + Send + 'static + use<> {
         let state = self.state.clone();
         async move { state.wait_ended().await }
     }
@@ -134,7 +134,7 @@ impl Hold for CompositeHeld {
         self.state.check_members().map_or(Ok(()), |end| Err(end.error))
     }
 
-    fn lost(&self) -> impl Future<Output = LossReason> + Send + 'static + use<> {
+    fn lost(&self) -> impl Future<Output = Loss> + Send + 'static + use<> {
         self.lost()
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::contract::fencing_token::FencingToken;
 use crate::contract::key_path::Namespace;
-use crate::contract::session_deadline::LossReason;
+use crate::contract::loss::LossReason;
 use crate::engine::held::Held;
 use crate::recipes::mutex::Mutex;
 
@@ -76,10 +76,10 @@ impl CompositeMember {
 impl fmt::Display for CompositeMember {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "member {:?}: ", self.label)?;
-        match self.loss_reason() {
-            Some(reason) => reason.fmt(f),
-            None if self.hold.is_some() => f.write_str("held"),
-            None => f.write_str("not taken"),
+        match (&self.hold, self.loss_reason()) {
+            (Some(hold), Some(reason)) => hold.state().explain(reason).fmt(f),
+            (Some(_), None) => f.write_str("held"),
+            (None, _) => f.write_str("not taken"),
         }
     }
 }

@@ -32,7 +32,7 @@ use futures_util::future::{FutureExt, select_all};
 use tokio_util::sync::CancellationToken;
 
 use super::member::CompositeMember;
-use crate::contract::session_deadline::LossReason;
+use crate::contract::loss::{Loss, LossReason};
 use crate::engine::held::work::StopSignal;
 use crate::engine::held::{Held, any_lost};
 use crate::error::Error;
@@ -108,13 +108,13 @@ impl CompositeState {
         self.stop.token()
     }
 
-    /// Waits until the hold has ended, and returns the reason.
-    pub(super) async fn wait_ended(&self) -> LossReason {
+    /// Waits until the hold has ended, and returns the loss.
+    pub(super) async fn wait_ended(&self) -> Loss {
         loop {
             // Read first: if fewer than m members are held here, the check finds the loss.
             let held = self.holds(Held::is_held);
             if let Some(end) = self.check_members() {
-                return end.reason;
+                return end.error.loss().cloned().unwrap_or_else(|| end.reason.into());
             }
             self.ended.run_until_cancelled(any_lost(held.iter())).await;
         }
@@ -189,6 +189,7 @@ impl CompositeState {
             members.iter().filter(|member| !member.is_held()).map(ToString::to_string).collect();
         let (left, all) = (members.len() - missing.len(), members.len());
         let detail = format!("{left} of {all} members are left; {}", missing.join("; "));
-        End { reason, error: self.add_context(Error::lost("hold", reason).with_detail(detail)) }
+        let error = Error::lost("hold", held.state().explain(reason)).with_detail(detail);
+        End { reason, error: self.add_context(error) }
     }
 }

@@ -123,7 +123,7 @@ use self::enter_leave::{BarrierFailure, Enter, Leave, PartyView, entering_mode, 
 use self::round::Round;
 use crate::client::coordinator::{AcquireOptions, Coordinator, HeldGuard, Resource};
 use crate::contract::key_path::KeyKind;
-use crate::contract::session_deadline::LossReason;
+use crate::contract::loss::LossReason;
 use crate::engine::held::Held;
 use crate::engine::hold::work_while_held;
 use crate::engine::hold_task::EntryPatch;

@@ -25,7 +25,7 @@ use crate::client::queue_watcher::{QueueStates, WatchScope};
 use crate::contract::fencing_token::FencingToken;
 use crate::contract::holder_info::HolderInfo;
 use crate::contract::queue::{Entry, QueueScope};
-use crate::engine::queue_entry::{EntryValue, ValueFormat};
+use crate::engine::entry_value::{EntryValue, ValueFormat};
 use crate::error::Error;
 
 /// A candidate in an election.

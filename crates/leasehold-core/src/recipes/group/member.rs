@@ -10,7 +10,7 @@ use crate::contract::contenders::{AttemptId, Mode};
 use crate::contract::fencing_token::FencingToken;
 use crate::contract::holder_info::HolderInfo;
 use crate::contract::queue::Entry;
-use crate::engine::queue_entry::EntryValue;
+use crate::engine::entry_value::EntryValue;
 
 /// The id of a membership, equal in all processes. Every join creates a new id.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]

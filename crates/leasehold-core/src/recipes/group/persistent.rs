@@ -30,7 +30,7 @@ use tokio::time::sleep;
 use super::member::MemberId;
 use super::{Group, Membership};
 use crate::contract::contenders::Mode;
-use crate::contract::session_deadline::LossReason;
+use crate::contract::loss::LossReason;
 use crate::engine::stall::Stall;
 use crate::error::{Error, ErrorKind};
 

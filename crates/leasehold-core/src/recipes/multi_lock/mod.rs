@@ -31,7 +31,7 @@ use futures_util::future::{FutureExt, select_all};
 
 use crate::client::lock::impl_lock;
 use crate::contract::key_path::KeyPath;
-use crate::contract::session_deadline::LossReason;
+use crate::contract::loss::LossReason;
 use crate::engine::held::any_lost;
 use crate::error::{Error, ErrorKind};
 use crate::recipes::composite::guard::{AcquiredMember, MemberOwner, release_all};

@@ -29,7 +29,7 @@ use tokio::sync::oneshot;
 use super::QuorumLock;
 use super::acquire::MemberRequest;
 use crate::client::coordinator::HeldGuard;
-use crate::contract::session_deadline::LossReason;
+use crate::contract::loss::LossReason;
 use crate::engine::held::Held;
 use crate::error::{Error, ErrorKind};
 use crate::recipes::composite::guard::{MemberOwner, ReleaseReply, release_members};
@@ -169,7 +169,7 @@ impl QuorumMaintenance {
         self.state.stop_token().cancel();
         if let Some(guard) = &self.acquired[index] {
             let lost = guard.held().lost();
-            self.events.push(async move { MemberEvent::Ended(index, lost.await) }.boxed());
+            self.events.push(async move { MemberEvent::Ended(index, lost.await.reason()) }.boxed());
         }
     }
 
@@ -204,7 +204,7 @@ fn wait_for_hold_end(index: usize, held: Held) -> BoxFuture<'static, MemberEvent
     async move {
         tokio::select! {
             biased;
-            reason = lost => MemberEvent::Ended(index, reason),
+            loss = lost => MemberEvent::Ended(index, loss.reason()),
             () = stop.cancelled() => match held.state().end_reason() {
                 Some(reason) => MemberEvent::Ended(index, reason),
                 None => MemberEvent::ReleaseRequested(index),

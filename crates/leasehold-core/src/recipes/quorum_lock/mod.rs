@@ -49,7 +49,7 @@ use tokio::sync::oneshot;
 use crate::client::coordinator::Coordinator;
 use crate::client::lock::impl_lock;
 use crate::contract::backend::Capabilities;
-use crate::contract::session_deadline::LossReason;
+use crate::contract::loss::LossReason;
 use crate::error::{Error, ErrorKind};
 use crate::observability::CallerSpan;
 use crate::observability::status::SessionState;

@@ -96,5 +96,5 @@ async fn a_hold_is_awaited_without_a_runtime() {
         (wait_for(held.expiring(TTL), Duration::MAX), wait_for(held.lost(), Duration::ZERO))
     });
     let ended = soon(tokio::task::spawn_blocking(|| waiting.join())).await.unwrap().unwrap();
-    assert_eq!(ended, (Some(()), Some(LossReason::Released)));
+    assert_eq!(ended, (Some(()), Some(LossReason::Released.into())));
 }

@@ -51,14 +51,14 @@ pub(super) async fn a_live_holder_is_released_by_force(fixture: Fixture) {
     let broken = admin.force_release(Recipe::Mutex, "one", "a test").await;
     assert_eq!(broken.expect("broken"), Released::ByForce);
     let (worked, guard) = joined("the work is dropped", working).await;
-    let reason = soon("the loss is reported", held.lost()).await;
-    assert!(is_forced_loss(reason), "{reason}");
-    assert_eq!(worked.expect_err("lost").loss_reason(), Some(reason));
+    let loss = soon("the loss is reported", held.lost()).await;
+    assert!(loss.released_by() == Some("a test") || loss == LossReason::EntryRemoved, "{loss}");
+    assert_eq!(worked.expect_err("lost").loss(), Some(&loss));
     assert!(!held.is_held());
     let next = granted("the next is granted", waiting).await;
     assert!(next.fencing_token() > held.fencing_token());
     let error = guard.release().await.expect_err("lost");
-    assert_eq!(error.loss_reason(), Some(reason));
+    assert_eq!(error.loss(), Some(&loss));
     assert!(next.is_held() && next.fencing_token() > held.fencing_token());
     next.release().await.expect("released");
     let again = soon("its session lives", node.mutex("one").lock()).await.expect("locked");

@@ -18,10 +18,12 @@
 //! * The entry of a dead or disconnected holder is removed. Neither the old holder nor a racing
 //!   forced release affects the next holder.
 //! * A removed waiter enqueues again at the end.
+//! * The explanation of a wait follows holders and waiters, and finds a cycle.
 
 mod ask_to_release;
 mod force_release;
 mod listing;
+mod why;
 
 use leasehold_core::Coordinator;
 use leasehold_core::admin::EntryId;
@@ -46,6 +48,7 @@ table! {
     force_release::a_cut_holder_is_released_by_force [5]
     force_release::force_races_the_release
     force_release::a_waiter_is_removed_and_queues_again
+    why::why_follows_a_chain_and_finds_its_cycle [106]
 }
 
 /// Returns the entry ids of a lock, in queue order.

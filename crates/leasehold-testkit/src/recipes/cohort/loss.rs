@@ -25,7 +25,7 @@ pub(super) async fn a_loss_is_reported_to_the_task_that_has_the_turn(fixture: Fi
             }
             false => fixture.service.remove_queue(&fixture.path("one")).await,
         }
-        let reason = soon("the loss is reported", second.lost()).await;
+        let reason = soon("the loss is reported", second.lost()).await.reason();
         assert!(matches!(reason, LossReason::EntryRemoved | LossReason::ForceReleased), "{reason}");
         assert_eq!(soon("the first turn ended before the loss", first.lost()).await, LossReason::Released);
         // A waiting task does not wait for the guard of a lost hold.

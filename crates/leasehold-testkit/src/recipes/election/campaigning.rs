@@ -40,7 +40,7 @@ pub(super) async fn next_candidate_leads_after_crash_expiry_or_release(fixture: 
     fixture.expire(&second).await;
     let releases = wait_until_elected(third_stands).await;
     // The session was ended externally, not by its deadline, so the notification takes some time.
-    let reason = soon("the loss is reported", expires.lost()).await;
+    let reason = soon("the loss is reported", expires.lost()).await.reason();
     leaders.record(&releases);
     assert_lost_with_session(reason);
     assert!(expires.release().await.expect_err("lost").loss_reason().is_some());

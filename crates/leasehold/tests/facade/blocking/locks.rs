@@ -118,7 +118,7 @@ fn loss_during_the_work_is_returned_afterwards() {
     let reason = receiver.recv().unwrap();
     assert_ne!(reason, LossReason::Released);
     let error = worked.unwrap_err();
-    assert_eq!((error.kind(), error.loss_reason()), (ErrorKind::Lost, Some(reason)));
+    assert_eq!((error.kind(), error.loss_reason()), (ErrorKind::Lost, Some(reason.reason())));
     assert_eq!(coordinator.mutex("one").with(|_| 7).unwrap(), 7, "the next session");
 }
 

@@ -60,7 +60,7 @@ async fn a_release_that_races_the_maximum() {
         let held = guard.held();
         sleep(at - millis(2) + Duration::from_micros(offset * 100)).await;
         let outcome = guard.release().await;
-        let reason = held.lost().await;
+        let reason = held.lost().await.reason();
         match outcome {
             Ok(()) => {
                 released += 1;

@@ -153,7 +153,7 @@ async fn loss_is_signalled_and_remaining_entries_stay() {
     assert!(stop.is_cancelled());
     assert_eq!(held(&guard), [false, false, true]);
     let error = guard.while_held(async { panic!("no work is begun after a loss") }).await.unwrap_err();
-    assert_eq!((error.kind(), error.loss_reason()), (ErrorKind::Lost, Some(lost)), "{error}");
+    assert_eq!((error.kind(), error.loss_reason()), (ErrorKind::Lost, Some(lost.reason())), "{error}");
     assert!(error.detail().starts_with("1 of 3 members are left; member \"1\": "), "{error}");
     // `other` acquires the majority, while `one` still holds the third member.
     let next = soon(other.lock.lock()).await.unwrap();
@@ -293,7 +293,7 @@ async fn a_loss_after_the_shutdown_of_a_member_is_not_a_release() {
         contender.nodes[shut_down].shutdown(secs(1)).await.unwrap();
         assert!(guard.is_held());
         members.0[expired].expire_sessions();
-        let reason = guard.lost().await;
+        let reason = guard.lost().await.reason();
         assert!(matches!(reason, LossReason::SessionEnded | LossReason::EntryRemoved), "{reason:?}");
         assert_eq!(guard.release().await.unwrap_err().loss_reason(), Some(reason));
     }

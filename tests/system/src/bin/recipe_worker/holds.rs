@@ -61,9 +61,9 @@ impl Actor {
         let (mut is_lost, mut is_asked) = (false, false);
         loop {
             let command = tokio::select! {
-                reason = &mut lost, if !is_lost => {
+                loss = &mut lost, if !is_lost => {
                     is_lost = true;
-                    self.report(format_args!("lost {reason:?}"));
+                    self.report(format_args!("lost {:?}", loss.reason()));
                     continue;
                 }
                 requester = &mut asked, if !is_asked => {

@@ -120,7 +120,7 @@ impl Actor {
                         loss = &mut lost, if !is_lost => {
                             is_lost = true;
                             let member = held.members().into_iter().find(|member| !member.is_held());
-                            self.report(format_args!("lost {} {loss:?}", member.expect("a lost member").name()));
+                            self.report(format_args!("lost {} {:?}", member.expect("a lost member").name(), loss.reason()));
                             continue;
                         }
                         command = self.next() => command,

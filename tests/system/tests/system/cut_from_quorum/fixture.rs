@@ -43,7 +43,7 @@ impl Hold {
 
     /// Waits until the lock is lost, and records the loss.
     pub(crate) async fn lost(&self) -> leasehold_core::LossReason {
-        let reason = soon(self.guard.lost()).await;
+        let reason = soon(self.guard.lost()).await.reason();
         self.recorder.record(EventKind::Lost { hold: self.op, reason: format!("{reason:?}") });
         assert!(!self.is_held());
         reason

@@ -13,6 +13,7 @@ mod one_lock;
 mod partition;
 mod process;
 mod registers;
+mod restart;
 mod rw_lock;
 mod semaphore;
 

@@ -15,8 +15,14 @@ const LONG: Duration = Duration::from_secs(60);
 
 async fn open(backend: &dyn LockBackend) -> Arc<dyn Session> {
     let (namespace, clock) = (Namespace::default(), Clock::system());
-    let options =
-        SessionOptions { namespace, clock, ttl: LONG, connect_timeout: LONG, request_timeout: LONG };
+    let options = SessionOptions {
+        namespace,
+        clock,
+        ttl: LONG,
+        connect_timeout: LONG,
+        request_timeout: LONG,
+        include_children: false,
+    };
     backend.open_session(options).await.unwrap()
 }
 

@@ -53,7 +53,7 @@ async fn locks_are_kept(scheme: impl Scheme, url: String) {
         let (broken, kept) =
             (holder.mutex("a").lock().await.unwrap(), holder.mutex("b").lock().await.unwrap());
         rival.admin().grace(Duration::ZERO).force_release(Recipe::Mutex, "a", "a test").await.unwrap();
-        assert!(matches!(broken.lost().await, LossReason::ForceReleased | LossReason::EntryRemoved));
+        assert!(matches!(broken.lost().await.reason(), LossReason::ForceReleased | LossReason::EntryRemoved));
 
         sleep(holder.status().borrow().ttl.unwrap() * 3 / 2).await;
         assert!(kept.is_held() && rival.mutex("b").try_lock().await.unwrap().is_none());

@@ -101,7 +101,7 @@ impl Actor {
         self.recorder.ok(op, Outcome::Granted { token, session });
         let (recorder, lost) = (self.recorder.clone(), held.lost());
         tokio::spawn(async move {
-            let reason = lost.await;
+            let reason = lost.await.reason();
             if reason != LossReason::Released {
                 recorder.record(EventKind::Lost { hold: op, reason: format!("{reason:?}") });
             }

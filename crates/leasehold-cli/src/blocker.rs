@@ -1,0 +1,76 @@
+//! The messages that name the holder of an awaited lock.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use leasehold::Coordinator;
+use leasehold::admin::{Admin, ContenderInfo, Recipe};
+use leasehold::config::HolderInfo;
+use leasehold::observability::{SessionState, StatusReceiver};
+use tokio::time::{Instant, sleep};
+
+use crate::contender::describe;
+use crate::exit::{CliError, NOT_OBTAINED};
+use crate::output::{format_duration, note};
+
+const FIRST_NOTE: Duration = Duration::from_secs(10);
+const MAX_GAP: Duration = Duration::from_secs(3_600);
+
+/// The source of the holders of an awaited lock.
+pub(crate) struct Blocker {
+    admin: Admin,
+    status: StatusReceiver,
+    recipe: Recipe,
+    name: String,
+}
+
+impl Blocker {
+    pub(crate) fn new(coordinator: &Coordinator, admin: Admin, recipe: Recipe, name: &str) -> Self {
+        Self { admin, status: coordinator.status(), recipe, name: name.to_owned() }
+    }
+
+    /// Adds the holder to the message about a lock that was not obtained.
+    pub(crate) async fn explain(&self, mut error: CliError) -> CliError {
+        if error.status == NOT_OBTAINED && !error.message.is_empty() {
+            error.message += &self.read().await;
+        }
+        error
+    }
+
+    /// Prints a note after 10 s, and whenever the wait has doubled.
+    pub(crate) async fn keep_noting(&self) -> Infallible {
+        let begun = Instant::now();
+        loop {
+            sleep(begun.elapsed().clamp(FIRST_NOTE, MAX_GAP)).await;
+            let waited = format_duration(begun.elapsed());
+            note(&format!("still waiting for {:?} after {waited}{}", self.name, self.read().await));
+        }
+    }
+
+    /// Returns the [`holders_text`], or the reason why the service cannot be asked.
+    async fn read(&self) -> String {
+        let status = self.status.borrow();
+        if status.state != SessionState::Live {
+            return status.last_error.as_ref().map(|error| format!("; {error}")).unwrap_or_default();
+        }
+        holders_text(&self.admin.contenders(self.recipe, &self.name).await.unwrap_or_default())
+    }
+}
+
+/// Returns the end of a message that names the holders, or an empty text.
+pub(crate) fn holders_text(contenders: &[ContenderInfo]) -> String {
+    let mut holders = contenders.iter().filter(|contender| contender.holds() && !is_own(contender));
+    match (holders.next().map(describe), holders.count()) {
+        (None, _) => String::new(),
+        (Some(first), 0) => format!("; held by {first}"),
+        (Some(first), more) => format!("; held by {first} and {more} more"),
+    }
+}
+
+pub(crate) fn is_own(contender: &ContenderInfo) -> bool {
+    let HolderInfo { host, pid, .. } = HolderInfo::this_process();
+    contender
+        .details
+        .as_ref()
+        .is_some_and(|details| (&details.holder.host, details.holder.pid) == (&host, pid))
+}

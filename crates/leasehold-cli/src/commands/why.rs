@@ -1,0 +1,128 @@
+//! `leasehold why`.
+
+use clap::Args;
+use leasehold::Coordinator;
+use leasehold::admin::{ContenderInfo, WaitChain, WaitLink};
+use leasehold_core::backend::join_names;
+use serde_json::{Value, json};
+
+use crate::connection::{ConnectionArgs, close_session};
+use crate::contender::{RecipeArg, contender_json, describe};
+use crate::exit::{CliError, CliResult, Exit, NO_HOLDER};
+use crate::output::{self, Format};
+
+/// Explain a wait, and find a deadlock
+///
+/// Follows NAME to its holder, the holder to the locks that its process waits for, and so on. The
+/// commands under a leasehold run count as one job. A cycle that is unchanged after two seconds is
+/// reported as a possible deadlock, with the command that would end it.
+///
+/// Only reads: all locks of the URL's namespace, if NAME is held. A campaign in an election does
+/// not count as a wait. The exit status is 1 if there is no holder.
+#[derive(Debug, Args)]
+pub(crate) struct Arguments {
+    /// The name; for a job of leasehold once also NAME/OCCURRENCE
+    name: String,
+    /// Only the queue of this recipe
+    #[arg(long, value_enum, value_name = "RECIPE")]
+    recipe: Option<RecipeArg>,
+    #[command(flatten)]
+    format: Format,
+}
+
+pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> CliResult {
+    let coordinator = connection.read_only()?.connect().await?;
+    let outcome = explain(&coordinator, arguments).await;
+    close_session(&coordinator).await;
+    outcome
+}
+
+async fn explain(coordinator: &Coordinator, arguments: &Arguments) -> CliResult {
+    let (admin, mut is_held) = (coordinator.admin(), false);
+    for kind in RecipeArg::or_all(arguments.recipe) {
+        let mut names = vec![arguments.name.clone()];
+        if kind == RecipeArg::Once {
+            names.extend(admin.names(kind.recipe(), join_names(&arguments.name, "")).await?);
+        }
+        for name in names {
+            let chain = admin.why(kind.recipe(), &name).await?;
+            if !chain.links.is_empty() {
+                is_held = true;
+                print(kind, &name, &chain, arguments.format)?;
+            }
+        }
+    }
+    if !is_held && !arguments.format.json {
+        output::line(&format!("{:?} has no holder", arguments.name))?;
+    }
+    Ok(if is_held { Exit::SUCCESS } else { Exit::Status(NO_HOLDER) })
+}
+
+fn print(kind: RecipeArg, name: &str, chain: &WaitChain, format: Format) -> Result<(), CliError> {
+    let remedy = chain.deadlock.first().map(release_command);
+    if !format.json {
+        return output::write(&(draw(&chain.links) + &verdict(chain, remedy)));
+    }
+    let [links, deadlock] =
+        [&chain.links, &chain.deadlock].map(|links| Value::from_iter(links.iter().map(link_json)));
+    output::json(&json!({
+        "recipe": kind.cli_name(), "name": name, "chain": links, "deadlock": deadlock, "remedy": remedy,
+    }))
+}
+
+fn draw(links: &[WaitLink]) -> String {
+    let line = |link: &WaitLink| {
+        let (lock, holder) = (lock_name(link), describe(&link.holder));
+        match (link.depth.checked_sub(1), &link.waiter) {
+            (Some(above), Some(waiter)) => format!(
+                "{}└─ {} waits for {lock}, held by {holder}{}\n",
+                "   ".repeat(above),
+                describe(waiter),
+                if link.is_repeated { ", as above" } else { "" }
+            ),
+            _ => format!("{lock} is held by {holder}; waiters: {}\n", link.waiters),
+        }
+    };
+    links.iter().map(line).collect()
+}
+
+fn verdict(chain: &WaitChain, remedy: Option<String>) -> String {
+    let (Some(first), Some(remedy)) = (chain.deadlock.first(), remedy) else {
+        return match chain.links.iter().any(|link| link.is_repeated) {
+            true => "no deadlock: these waits have moved, or can still end\n".to_owned(),
+            false => "no deadlock: the last holder of a chain works, hangs, or has died within its TTL\n"
+                .to_owned(),
+        };
+    };
+    let cycle: Vec<_> = chain.deadlock.iter().chain([first]).map(lock_name).collect();
+    format!(
+        "possible deadlock, unchanged for 2s: {}\n\
+         unless the holders and waiters are independent tasks, end it with the same URL:\n  {remedy}\n",
+        cycle.join(" → ")
+    )
+}
+
+fn lock_name(link: &WaitLink) -> String {
+    format!("{} {:?}", RecipeArg::name_of(link.recipe), link.name)
+}
+
+/// Returns the command that takes the link's lock from its holders, quoted for a shell.
+fn release_command(link: &WaitLink) -> String {
+    let is_plain = link.name.chars().all(|it| it.is_ascii_alphanumeric() || "-_./:".contains(it));
+    let name = if is_plain { link.name.clone() } else { format!("'{}'", link.name.replace('\'', r"'\''")) };
+    let separator = if link.name.starts_with('-') { "-- " } else { "" };
+    format!("leasehold force-release --recipe {} {separator}{name}", RecipeArg::name_of(link.recipe))
+}
+
+fn link_json(link: &WaitLink) -> Value {
+    let json = |contender: &ContenderInfo| contender_json(None, contender);
+    json!({
+        "depth": link.depth,
+        "recipe": RecipeArg::name_of(link.recipe),
+        "name": link.name,
+        "waiter": link.waiter.as_ref().map(json),
+        "waiters": link.waiters,
+        "holder": json(&link.holder),
+        "repeated": link.is_repeated,
+    })
+}

@@ -1,0 +1,155 @@
+//! The output that explains an incident, and the recovery after a crash.
+
+use std::time::Duration;
+
+use leasehold_fixtures::process::Worker;
+use leasehold_fixtures::servers::{RedisServer, ServerOptions};
+use rustix::process::Signal;
+
+use crate::job::{Job, children, send, start_redis};
+use crate::support::{
+    json_output, output, spawn_cli, spawn_holder, status, text, wait_for_exit_code, wait_until_queued,
+};
+
+/// A TTL that no test outlasts.
+const LONG_TTL: &str = "--ttl 10m";
+
+fn with_recovery(url: &str, job: &Job) -> String {
+    let separator = if url.contains('?') { '&' } else { '?' };
+    format!("{url}{separator}recovery_dir={}", job.path("recovery").display())
+}
+
+/// Checks that the restart of each kind of run follows its killed job, without waiting for the TTL.
+pub(crate) async fn check_restart(url: &str) {
+    let job = Job::new("(setsid sleep 100 &); echo ready; sleep 100");
+    let url = &with_recovery(url, &job);
+    for lock in ["run restarted", "once restarted", "elect restarted --value v"] {
+        let arguments = format!("{lock} {LONG_TTL}");
+        job.start(url, &arguments, 1).await.kill().await;
+        let mut next = job.start_next(url, &arguments);
+        assert_eq!(next.expect("next").await, "alone", "{lock}");
+        assert_eq!(wait_for_exit_code(&mut next).await, Some(0), "{lock}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_the_record_of_the_watchdog_a_restart_waits_for_the_ttl() {
+    let (_server, url) = &start_redis().await;
+    let assert_taken = async |url: &str, name| {
+        let ended = output(url, &["run", name, "--wait", "1s", "--", "echo", "ran"]).await;
+        assert_eq!(text(&ended.stdout), "", "{name}");
+    };
+    // The worker outlives both processes of leasehold.
+    let job = Job::new("setsid sh -c 'echo ready; read line' <&0 & wait");
+    let recovering = &with_recovery(url, &job);
+    let mut run = job.start(recovering, &format!("run both {LONG_TTL}"), 1).await;
+    let watchdog = children(run.pid().unwrap())[0];
+    run.pause();
+    send(watchdog, Signal::KILL);
+    run.kill().await;
+    assert_taken(recovering, "both").await;
+
+    let job = Job::new("echo ready; sleep 100");
+    job.start(recovering, &format!("run minimum --min-hold 10m {LONG_TTL}"), 1).await.kill().await;
+    job.wait_until_gone().await;
+    assert_taken(recovering, "minimum").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shared_recovery_directory_is_refused_only_for_holding() {
+    let (_server, url) = &start_redis().await;
+    let url = &format!("{url}?recovery_dir=/tmp");
+    let refused = output(url, &["run", "a", "--", "true"]).await;
+    assert!(
+        refused.status.code() == Some(64) && text(&refused.stderr).contains("subdirectory"),
+        "{refused:?}"
+    );
+    for command in ["who", "why", "ask"] {
+        assert_eq!(status(url, &[command, "a"]).await, Some(1), "{command}");
+    }
+}
+
+/// Starts a job that holds `held`, and waits for `awaited` after a line of input.
+async fn start_nested(job: &Job, url: &str, held: &str, awaited: &str) -> Worker {
+    let nested = format!("echo ready; read line; $L run \"{awaited}\" -- echo granted");
+    job.start_with(url, &format!("exec $L run \"{held}\" {LONG_TTL} -- sh -c '{nested}'"), 1).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn why_finds_a_cycle_of_nested_runs_and_prints_a_command_that_ends_it() {
+    let ((_server, url), job) = (&start_redis().await, Job::new(""));
+    for names in [&["self"][..], &["a b", "c"], &["d", "e", "f"]] {
+        let mut runs = Vec::new();
+        for (held, awaited) in names.iter().zip(names.iter().cycle().skip(1)) {
+            runs.push(start_nested(&job, url, held, awaited).await);
+        }
+        for (run, awaited) in runs.iter_mut().zip(names.iter().cycle().skip(1)) {
+            assert_eq!(
+                json_output(url, &["why", names[0], "--json"]).await["remedy"],
+                serde_json::Value::Null
+            );
+            run.send("").await;
+            wait_until_queued(url, awaited, 2).await;
+        }
+        let found = json_output(url, &["why", names[0], "--json"]).await;
+        let holders = found["deadlock"].as_array().unwrap().iter().map(|link| link["holder"]["pid"].as_u64());
+        assert!(holders.eq(runs.iter().map(|run| run.pid().map(u64::from))), "{found}");
+        let drawn = text(&output(url, &["why", names[0]]).await.stdout);
+        let remedy = drawn.lines().last().unwrap().trim();
+        assert!(drawn.contains("possible deadlock") && remedy == found["remedy"], "{drawn}");
+        job.shell(url, &format!("{} --yes", remedy.replacen("leasehold", "$L", 1))).wait().await;
+        for run in &mut runs[1..] {
+            run.expect("granted").await;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn children_of_a_job_that_take_turns_are_no_deadlock() {
+    let (_server, url) = &start_redis().await;
+    let job = Job::new("for n in 1 2; do $L run inner -- sh -c 'echo ready; sleep 100' & done; wait");
+    let _run = job.start(url, "run outer", 1).await;
+    wait_until_queued(url, "inner", 2).await;
+    let found = json_output(url, &["why", "outer", "--json"]).await;
+    assert_eq!((&found["chain"][1]["name"], &found["deadlock"]), (&"inner".into(), &serde_json::json!([])));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_long_wait_and_a_timeout_name_the_holder() {
+    let (_server, url) = &start_redis().await;
+    let (holder, _) = spawn_holder(url, "a", &["--purpose", "import", "--ttl", "10m"]).await;
+    let named = format!(" pid {} (import)", holder.pid().unwrap());
+    let mut waiter = spawn_cli(url, &["run", "a", "--", "true"]);
+    let refused = output(url, &["run", "a", "--wait", "5s", "--", "true"]).await;
+    assert!(text(&refused.stderr).trim_end().ends_with(&named), "{refused:?}");
+    assert!(waiter.expect("leasehold: still waiting for \"a\" after ").await.ends_with(&named));
+    assert!(text(&output(url, &["who", "a"]).await.stdout).contains("WAIT+HOLD"));
+}
+
+/// Returns the rest of the first message about the loss of `name`.
+async fn loss_message(run: &mut Worker, name: &str) -> String {
+    run.expect(&format!("leasehold: {name:?} ")).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_loss_names_its_cause() {
+    let server = RedisServer::start(ServerOptions::default()).await;
+    let url = &format!("redis://{}/cli", server.endpoint());
+    let (mut paused, _) = spawn_holder(url, "paused", &["--ttl", "5s"]).await;
+    paused.pause();
+    let (mut forced, _) = spawn_holder(url, "forced", &["--ttl", "10m"]).await;
+    assert_eq!(status(url, &["force-release", "forced", "--yes", "--grace", "0s"]).await, Some(0));
+    let message = loss_message(&mut forced, "forced").await;
+    // A slow holder finds its entry removed.
+    assert!(message.contains("by \"leasehold force-release on ") || message.contains("removed"), "{message}");
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    paused.resume();
+    assert!(loss_message(&mut paused, "paused").await.contains("this process did not run for at least"));
+
+    let (mut refused, _) = spawn_holder(url, "refused", &["--ttl", "8s"]).await;
+    server.kill().await;
+    let message = loss_message(&mut refused, "refused").await;
+    let cause = format!("the connection to {} was refused; check", server.endpoint());
+    // A busy machine can pause the process.
+    assert!(message.contains(&cause) || message.contains("did not run"), "{message}");
+}

@@ -1,0 +1,189 @@
+//! The observations that explain why a session is not renewed. They never affect the deadline.
+//!
+//! 1. The timer that enforces the deadline also shows that this process runs. A late timer is a
+//!    *pause*.
+//! 2. Only the last TTL before the deadline matters. A pause is the cause if it took more of this
+//!    time than the renewals that failed while the process ran.
+//! 3. A timeout often follows a refusal, and says less. So a refusal counts for half a TTL.
+
+use std::error::Error;
+use std::io;
+use std::time::Duration;
+
+use crate::contract::backend_error::{BackendError, BackendErrorKind};
+use crate::contract::loss::{Loss, LossCause, LossReason};
+use crate::util::environment::Timestamp;
+
+/// The longest interval of the timer. Timers stop while the machine is suspended, but the
+/// deadline's clock keeps running.
+pub(super) const MAX_SLEEP: Duration = Duration::from_secs(1);
+
+/// The start and the end of a period.
+type Period = (Timestamp, Timestamp);
+
+#[derive(Debug)]
+pub(super) struct RenewalRecord {
+    ttl: Duration,
+    pub(super) endpoint: String,
+    ran_at: Timestamp,
+    pause: Option<Period>,
+    answered_at: Timestamp,
+    failing_since: Option<Timestamp>,
+    failure: Option<Failure>,
+}
+
+#[derive(Debug)]
+struct Failure {
+    cause: LossCause,
+    error: BackendError,
+    at: Timestamp,
+}
+
+impl RenewalRecord {
+    pub(super) fn new(now: Timestamp, ttl: Duration) -> Self {
+        let endpoint = "the service".to_owned();
+        Self { ttl, endpoint, ran_at: now, pause: None, answered_at: now, failing_since: None, failure: None }
+    }
+
+    /// Records that the timer runs, and returns the longest time until its next run.
+    pub(super) fn record_run(&mut self, now: Timestamp, until: Timestamp) -> Duration {
+        (self.pause, self.ran_at) = (self.longest_pause(now, until), now);
+        self.interval()
+    }
+
+    pub(super) fn record_answer(&mut self, now: Timestamp) {
+        (self.answered_at, self.failing_since, self.failure) = (now, None, None);
+    }
+
+    /// Returns `true` if the error gives a new cause.
+    pub(super) fn record_failure(&mut self, now: Timestamp, error: Option<&BackendError>) -> bool {
+        self.failing_since.get_or_insert(now);
+        let Some(error) = error else { return false };
+        let (cause, known) = (cause_of(error), self.refusal(now));
+        if cause != LossCause::NoAnswer || known.is_none() {
+            self.failure = Some(Failure { cause, error: error.duplicate(), at: now });
+        }
+        self.refusal(now) != known
+    }
+
+    /// Describes the failure of the renewals, for a session with the deadline `until`.
+    pub(super) fn explain(&self, reason: LossReason, now: Timestamp, until: Timestamp) -> Loss {
+        let (end, pause) = (now.min(until), self.longest_pause(now, until));
+        let failing = self.failing_since.map_or(Duration::ZERO, |since| {
+            end.saturating_since(since).saturating_sub(overlap(pause, (since, end)))
+        });
+        if let Some((from, to)) = pause
+            && reason == LossReason::DeadlinePassed
+            && overlap(pause, (until - self.ttl, until)) > failing
+        {
+            let time = to.saturating_since(from);
+            let description = format!("this process did not run for at least {time:.1?}");
+            return Loss::observed(reason, (LossCause::Paused, time), description, None);
+        }
+        let (cause, endpoint) = (self.refusal(end).unwrap_or(LossCause::NoAnswer), &self.endpoint);
+        let time = end.saturating_since(self.answered_at);
+        let mut description = match cause {
+            LossCause::ConnectionRefused => format!("the connection to {endpoint} was refused"),
+            LossCause::LoginRefused => format!("the login at {endpoint} was refused"),
+            LossCause::RenewalRefused => format!("the session at {endpoint} could not be renewed"),
+            _ if self.failing_since.is_none() && time < self.ttl / 3 => {
+                format!("the answers from {endpoint} did not extend the session")
+            }
+            _ => format!("no answer from {endpoint} for {time:.1?}"),
+        };
+        let error = self.failure.as_ref().map(|failure| &failure.error);
+        if let Some(error) = error.filter(|_| cause != LossCause::ConnectionRefused) {
+            description += &format!(" (last error: {})", error.message());
+        }
+        Loss::observed(reason, (cause, time), description, error.and_then(BackendError::remedy))
+    }
+
+    fn interval(&self) -> Duration {
+        (self.ttl / 8).min(MAX_SLEEP)
+    }
+
+    /// Returns the pause that has taken most of the TTL before `until`, including a present pause.
+    fn longest_pause(&self, now: Timestamp, until: Timestamp) -> Option<Period> {
+        let due = self.ran_at + self.interval();
+        let present = (now > due + self.interval()).then_some((due, now));
+        [self.pause, present].into_iter().max_by_key(|pause| overlap(*pause, (until - self.ttl, until)))?
+    }
+
+    fn refusal(&self, now: Timestamp) -> Option<LossCause> {
+        let failure = self.failure.as_ref()?;
+        (failure.cause != LossCause::NoAnswer && now <= failure.at + self.ttl / 2).then_some(failure.cause)
+    }
+}
+
+fn overlap(pause: Option<Period>, (start, end): Period) -> Duration {
+    pause.map_or(Duration::ZERO, |(from, to)| to.min(end).saturating_since(from.max(start)))
+}
+
+fn cause_of(error: &BackendError) -> LossCause {
+    // Some client crates keep only the text of the system's error.
+    let is_refusal = |error: &(dyn Error + 'static)| {
+        error
+            .downcast_ref::<io::Error>()
+            .is_some_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
+            || error.to_string().to_lowercase().contains("connection refused")
+    };
+    let mut chain = std::iter::successors(Some(error as &dyn Error), |error| (*error).source());
+    match error.kind() {
+        BackendErrorKind::Unauthenticated => LossCause::LoginRefused,
+        _ if !error.is_transient() => LossCause::RenewalRefused,
+        _ if chain.any(is_refusal) => LossCause::ConnectionRefused,
+        _ => LossCause::NoAnswer,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use BackendErrorKind::{PermissionDenied, Unauthenticated, Unavailable};
+
+    use super::*;
+    use crate::util::environment::Clock;
+
+    /// Returns the loss of a session with a TTL of 15 s. `script` has a letter for each second:
+    /// the process runs (`.`), is paused (` `), or runs and sees an error.
+    fn loss_after(script: &str) -> Loss {
+        let (start, ttl) = (Clock::manual().0.now(), Duration::from_secs(15));
+        let (mut record, mut now) = (RenewalRecord::new(start, ttl), start);
+        for letter in script.chars() {
+            now = now + Duration::from_secs(1);
+            let error = match letter {
+                ' ' => continue,
+                'c' => Some(BackendError::new(Unavailable, "renewal: Connection refused (os error 111)")),
+                't' => Some(BackendError::new(Unavailable, "renewal: timed out")),
+                'l' => Some(BackendError::new(Unauthenticated, "WRONGPASS")),
+                'p' => Some(BackendError::new(PermissionDenied, "NOPERM")),
+                _ => None,
+            };
+            record.record_run(now, start + ttl);
+            if error.is_some() {
+                record.record_failure(now, error.as_ref());
+            }
+        }
+        record.explain(LossReason::DeadlinePassed, now, start + ttl)
+    }
+
+    #[test]
+    fn the_obstacle_that_took_most_time_is_the_cause() {
+        for (script, cause, seconds) in [
+            ("..                  ", LossCause::Paused, 17),
+            ("..           tt", LossCause::Paused, 11),
+            (".....t                    ", LossCause::Paused, 19),
+            (".....tttttttt                   ", LossCause::NoAnswer, 15),
+            ("    .tttttttttt", LossCause::NoAnswer, 15),
+            (".....ccccccccct", LossCause::ConnectionRefused, 15),
+            (".....cttttttttt", LossCause::NoAnswer, 15),
+            (".....c.........", LossCause::NoAnswer, 15),
+            (".....cccclllltt", LossCause::LoginRefused, 15),
+            (".....pppppppppp", LossCause::RenewalRefused, 15),
+        ] {
+            let loss = loss_after(script);
+            let found = (loss.cause(), loss.duration());
+            assert_eq!(found, (Some(cause), Some(Duration::from_secs(seconds))), "{script:?}: {loss}");
+            assert!(loss.to_string().ends_with(loss.remedy().unwrap()), "{loss}");
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! The reports of long waits, which name the holder.
+//!
+//! # Implementation
+//!
+//! 1. A waiter wakes after 10 s, and then whenever its wait has doubled, at least hourly. Before
+//!    the first time, it costs only a timer.
+//! 2. The long waiters of a path share a [`Waiters`]. Only the oldest reports, and reports are at
+//!    least [`MIN_GAP`] apart. So many tasks cost a single read of the queue.
+//! 3. A task of its own reads and reports. So the waiter's future has no request, and may be
+//!    suspended or dropped at any time. The task keeps the `Waiters` for `MIN_GAP`, so a series of
+//!    waiters that do not overlap shares reports too.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use crate::contract::contenders::AttemptId;
+use crate::contract::path_cache::PathCache;
+use crate::engine::Engine;
+use crate::engine::entry_value::ValueFormat;
+use crate::engine::queue_entry::QueueEntry;
+use crate::observability::{LongWait, Reporter};
+use crate::util::job::job_ids;
+use crate::util::sync::Mutex;
+
+const FIRST_REPORT: Duration = Duration::from_secs(10);
+const MIN_GAP: Duration = Duration::from_secs(5);
+const MAX_GAP: Duration = Duration::from_secs(3_600);
+
+/// The long waiters of a coordinator, by path.
+#[derive(Default)]
+pub(crate) struct LongWaits(PathCache<Mutex<Waiters>>);
+
+#[derive(Default)]
+struct Waiters {
+    /// The waiters with the times of their calls, oldest first.
+    by_age: BTreeSet<(Instant, AttemptId)>,
+    reported_at: Option<Instant>,
+}
+
+/// A waiter's place among the [`Waiters`], until dropped.
+struct Place {
+    waiters: Arc<Mutex<Waiters>>,
+    key: (Instant, AttemptId),
+}
+
+impl Place {
+    fn claim_report(&self) -> bool {
+        let mut waiters = self.waiters.lock();
+        let is_due = waiters.by_age.first() == Some(&self.key)
+            && waiters.reported_at.is_none_or(|time| time.elapsed() >= MIN_GAP);
+        if is_due {
+            waiters.reported_at = Some(Instant::now());
+        }
+        is_due
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        self.waiters.lock().by_age.remove(&self.key);
+    }
+}
+
+/// Reports the wait of a call that began at `since`, until dropped.
+pub(crate) async fn keep_reporting(
+    engine: &Engine,
+    own: &QueueEntry,
+    since: Instant,
+    reporter: impl Fn() -> Reporter,
+) -> Infallible {
+    let (mut due, mut registered) = (FIRST_REPORT, None);
+    loop {
+        while due <= since.elapsed() {
+            due += due.min(MAX_GAP);
+        }
+        sleep_until(since + due).await;
+        let (place, _gauge) = &**registered.get_or_insert_with(|| {
+            let waiters = engine.long_waits.0.get_or_insert_with(&own.path, Mutex::default);
+            waiters.lock().by_age.insert((since, own.attempt));
+            Box::new((Place { waiters, key: (since, own.attempt) }, reporter().track_long_waiter()))
+        });
+        if cfg!(feature = "tracing") && place.claim_report() {
+            engine.driver.spawn(report(engine, own, place, reporter()));
+        }
+    }
+}
+
+fn report(
+    engine: &Engine,
+    own: &QueueEntry,
+    place: &Place,
+    reporter: Reporter,
+) -> impl Future<Output = ()> + use<> {
+    let (queue, format, us) = (own.queue.clone(), ValueFormat::of(&own.path), engine.holder.clone());
+    let (waiters, (since, attempt), limit) = (place.waiters.clone(), place.key, engine.request_timeout);
+    async move {
+        // Under every rule, the first entry holds.
+        let entries = timeout(limit, async move { queue.entries().await }).await;
+        let first = entries.ok().and_then(Result::ok).and_then(|entries| entries.into_iter().next());
+        let count = waiters.lock().by_age.len();
+        if count > 0 && first.as_ref().is_none_or(|first| first.attempt != attempt) {
+            let value = first.as_ref().and_then(|first| format.decode(&first.value));
+            reporter.waiting_long(LongWait {
+                waited: since.elapsed(),
+                waiters: count,
+                holder_attempt: first.map(|first| first.attempt),
+                is_own_process: value.as_ref().is_some_and(|value| {
+                    (&value.holder.host, value.holder.pid) == (&us.host, us.pid) && value.job == job_ids()
+                }),
+                holder: value.map(|value| value.holder),
+            });
+        }
+        drop(reporter);
+        sleep(MIN_GAP).await;
+        drop(waiters);
+    }
+}

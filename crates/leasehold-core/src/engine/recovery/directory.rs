@@ -1,0 +1,219 @@
+//! The recovery directory, with a [lock file](crate::backend::file_lock) per coordinator.
+//!
+//! # Implementation
+//!
+//! 1. A coordinator creates `<id>.lock`, locks the file, and then writes a single line: the id, the
+//!    boot, the device, the inode, the kind of proof, and the TTL. So a file with a valid line was
+//!    locked, and a copy or a file from another machine does not match its line.
+//! 2. The descriptor is closed only when the coordinator has no entries and will create none. Work
+//!    can outlive a coordinator, so a drop leaves the descriptor open until the process exits.
+//! 3. A matching file with a free lock thus proves that no entry with its id has an owner. A
+//!    supervisor's file also needs the [`JobRecord`].
+//! 4. Only this user can write the directory, which is checked on its descriptor. So no other user
+//!    can forge a file, or exchange the directory.
+//! 5. The first scan that finds a free lock renames the file to `<id>.dead`, and sets its time.
+//!    Further processes may need the file, so it is deleted only when its session must have
+//!    expired. A file that is deleted too early only costs a TTL.
+
+use std::collections::BTreeSet;
+use std::fs::{DirBuilder, File};
+use std::io::{self, Read, Write};
+use std::mem::ManuallyDrop;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use rustix::fs::{AtFlags, CWD, Dir, Mode, OFlags, renameat, unlinkat};
+use rustix::process::geteuid;
+
+use crate::contract::backend::{SessionOptions, random_id};
+use crate::contract::backend_error::{BackendError, BackendErrorKind};
+use crate::util::file_lock::{self, FileId};
+use crate::util::sync::Mutex;
+
+const FORMAT: &str = "leasehold-recovery-1";
+
+/// The kinds of proof: the exit of the process, or also the [`JobRecord`].
+const PROCESS: &str = "process";
+const JOB: &str = "job";
+
+/// The second line of a supervisor's file.
+const JOB_ENDED: &str = "ended\n";
+
+/// The time for which a file is kept beyond two TTLs. Also the time that a new file has for its
+/// line.
+const SLACK: Duration = Duration::from_secs(60);
+
+/// A watchdog's handle for recording that no process of a supervised job is left.
+///
+/// For the `leasehold` command. Its job can outlive it, so its own death proves nothing.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct JobRecord(File);
+
+impl JobRecord {
+    /// Opens the [lock file](crate::Held::recovery_file) of the supervisor.
+    ///
+    /// # Errors
+    /// The error of the system.
+    pub fn open(path: &Path) -> io::Result<Self> {
+        file_lock::open_at(CWD, path, (OFlags::WRONLY | OFlags::APPEND).bits()).map(Self)
+    }
+
+    /// Records the end of the job.
+    ///
+    /// # Errors
+    /// The error of the system.
+    pub fn record_end(mut self) -> io::Result<()> {
+        self.0.write_all(JOB_ENDED.as_bytes())
+    }
+}
+
+pub(super) struct Directory {
+    path: PathBuf,
+    descriptor: File,
+    boot: String,
+    own_id: Option<Arc<str>>,
+    own_lock: Mutex<Option<ManuallyDrop<File>>>,
+}
+
+impl Directory {
+    /// Checks the directory, and creates the coordinator's file unless the disk is full.
+    pub(super) fn open(
+        path: &Path,
+        needs_record: bool,
+        options: &SessionOptions,
+    ) -> Result<Self, BackendError> {
+        let refused = |cause: String, remedy: &str| {
+            let kind = BackendErrorKind::InvalidConfig;
+            BackendError::new(kind, format!("recovery_dir {path:?}: {cause}")).with_remedy(kind, remedy)
+        };
+        let failed =
+            |error: io::Error| refused(error.to_string(), "name a directory that this user can write");
+        let path = std::path::absolute(path).map_err(failed)?;
+        DirBuilder::new().recursive(true).mode(0o700).create(&path).map_err(failed)?;
+        let descriptor = rustix::fs::open(&path, OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty());
+        let descriptor = File::from(descriptor.map_err(|error| failed(error.into()))?);
+        let metadata = descriptor.metadata().map_err(failed)?;
+        if metadata.uid() != geteuid().as_raw() && metadata.mode() & 0o022 == 0 {
+            let cause = format!("the directory belongs to another user (uid {})", metadata.uid());
+            return Err(refused(cause, "give each user its own directory"));
+        }
+        if metadata.mode() & 0o022 != 0 {
+            let cause = "other users can write the directory, and could so free a held lock".to_owned();
+            return Err(refused(cause, "name a new subdirectory, which is created for this user alone"));
+        }
+        if let Some(name) = file_lock::remote_file_system(&path).map_err(failed)? {
+            let cause = format!("the file system ({name}) may be shared with another machine");
+            return Err(refused(cause, "use a local disk"));
+        }
+        let boot = boot_id().ok_or_else(|| refused("the system has no boot id".to_owned(), "mount /proc"))?;
+        let mut directory = Self { path, descriptor, boot, own_id: None, own_lock: Mutex::default() };
+        let id = random_id()?;
+        match directory.create_file(&id, if needs_record { JOB } else { PROCESS }, options) {
+            Ok(file) => {
+                (directory.own_id, directory.own_lock) =
+                    (Some(id.into()), Mutex::new(Some(ManuallyDrop::new(file))));
+            }
+            Err(error)
+                if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => {}
+            Err(error) => return Err(failed(error)),
+        }
+        Ok(directory)
+    }
+
+    fn create_file(&self, id: &str, proof: &str, options: &SessionOptions) -> io::Result<File> {
+        let mut file =
+            self.open_file(&format!("{id}.lock"), OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL)?;
+        file.try_lock()?;
+        let line = format!("{} {proof} {}\n", self.identity(id, &file)?, options.ttl.as_secs());
+        file.write_all(line.as_bytes())?;
+        if options.include_children {
+            file_lock::pass_to_children(&file)?;
+        }
+        Ok(file)
+    }
+
+    pub(super) fn own_id(&self) -> Option<Arc<str>> {
+        self.own_id.clone()
+    }
+
+    pub(super) fn own_file(&self) -> Option<PathBuf> {
+        self.own_id.as_ref().map(|id| self.path.join(format!("{id}.lock")))
+    }
+
+    pub(super) fn remove_own_file(&self) -> io::Result<()> {
+        let Some((id, lock)) = self.own_id.as_ref().zip(self.own_lock.lock().take()) else { return Ok(()) };
+        let removed = unlinkat(&self.descriptor, format!("{id}.lock"), AtFlags::empty());
+        drop(ManuallyDrop::into_inner(lock));
+        Ok(removed?)
+    }
+
+    /// Returns the ids with a proof of death, and deletes old files. An error proves nothing.
+    pub(super) fn scan(&self) -> BTreeSet<Arc<str>> {
+        let files = Dir::read_from(&self.descriptor).into_iter().flatten().map_while(Result::ok);
+        let names: Vec<_> = files.map(|file| file.file_name().to_string_lossy().into_owned()).collect();
+        names.iter().filter_map(|name| self.examine(name)).map(Arc::from).collect()
+    }
+
+    /// Returns the id of the file `name`, if the file proves a death.
+    fn examine<'a>(&self, name: &'a str) -> Option<&'a str> {
+        let (id, state @ ("lock" | "dead")) = name.split_once('.')? else { return None };
+        if id.len() != 32 || !id.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+            return None;
+        }
+        let file = self.open_file(name, OFlags::RDONLY).ok()?;
+        let metadata = file.metadata().ok().filter(|it| it.is_file() && it.uid() == geteuid().as_raw())?;
+        let age = metadata.modified().ok()?.elapsed().unwrap_or_else(|future| future.duration());
+        let mut text = String::new();
+        let _ = (&file).take(512).read_to_string(&mut text);
+        let line = text.strip_prefix(&self.identity(id, &file).ok()?).and_then(|rest| {
+            let (line, record) = rest.strip_prefix(' ')?.split_once('\n')?;
+            let (proof, ttl) = line.split_once(' ')?;
+            Some((proof == PROCESS || (proof, record) == (JOB, JOB_ENDED), ttl.parse::<u32>().ok()?))
+        });
+        // A probe could make the creator of a new file fail to lock it.
+        if (line.is_none() && age < SLACK) || file_lock::probe(&file)? {
+            return None;
+        }
+        let (is_proof, ttl) = line.unwrap_or_default();
+        if age > SLACK + 2 * Duration::from_secs(ttl.into()) && (state == "dead" || line.is_none()) {
+            let _ = unlinkat(&self.descriptor, name, AtFlags::empty());
+            return None;
+        }
+        if state == "lock" && file.set_modified(SystemTime::now()).is_ok() {
+            let _ = renameat(&self.descriptor, name, &self.descriptor, format!("{id}.dead"));
+        }
+        is_proof.then_some(id)
+    }
+
+    /// Returns the start of the line that belongs into `file`.
+    fn identity(&self, id: &str, file: &File) -> io::Result<String> {
+        let metadata = file.metadata()?;
+        Ok(format!("{FORMAT} {id} {} {} {}", self.boot, metadata.dev(), FileId::of(&metadata)))
+    }
+
+    fn open_file(&self, name: &str, flags: OFlags) -> io::Result<File> {
+        file_lock::open_at(&self.descriptor, Path::new(name), flags.bits())
+    }
+}
+
+/// Returns a word that differs for each boot of each machine.
+fn boot_id() -> Option<String> {
+    let text = if cfg!(any(target_os = "linux", target_os = "android")) {
+        std::fs::read("/proc/sys/kernel/random/boot_id").ok()?
+    } else {
+        let (program, name) = match cfg!(target_vendor = "apple") {
+            true => ("/usr/sbin/sysctl", "kern.bootsessionuuid"),
+            false => ("/sbin/sysctl", "kern.boottime"),
+        };
+        std::process::Command::new(program).args(["-n", name]).output().ok()?.stdout
+    };
+    let word: String = text.into_iter().filter(u8::is_ascii_alphanumeric).map(char::from).collect();
+    (!word.is_empty()).then_some(word)
+}
+
+#[cfg(test)]
+#[path = "directory_tests.rs"]
+mod tests;

@@ -1,0 +1,37 @@
+//! The refusal of a recovery directory outside of Unix.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use crate::contract::backend::SessionOptions;
+use crate::contract::backend_error::{BackendError, BackendErrorKind};
+
+/// A type without values, because only Unix has recovery directories.
+#[derive(Debug)]
+pub enum JobRecord {}
+
+pub(super) enum Directory {}
+
+impl Directory {
+    pub(super) fn open(_: &Path, _: bool, _: &SessionOptions) -> Result<Self, BackendError> {
+        Err(BackendError::new(BackendErrorKind::InvalidConfig, "recovery_dir needs Unix; remove the option"))
+    }
+
+    pub(super) fn own_id(&self) -> Option<Arc<str>> {
+        match *self {}
+    }
+
+    pub(super) fn own_file(&self) -> Option<PathBuf> {
+        match *self {}
+    }
+
+    pub(super) fn remove_own_file(&self) -> io::Result<()> {
+        match *self {}
+    }
+
+    pub(super) fn scan(&self) -> BTreeSet<Arc<str>> {
+        match *self {}
+    }
+}

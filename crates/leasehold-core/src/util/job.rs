@@ -1,0 +1,40 @@
+//! The ids by which tools recognise the entries of a process and of its descendants.
+//!
+//! Host names and process ids repeat in containers, so each process draws an id. `leasehold run`
+//! passes its ids to its command. The ids never affect a grant.
+
+use std::sync::{Arc, LazyLock};
+
+use crate::util::environment::RandomSource;
+
+/// The environment variable with the [`job_ids`] of the nearest ancestor that has set it.
+pub const JOB_VARIABLE: &str = "LEASEHOLD_JOB";
+
+/// The most ids in an entry.
+const MAX_IDS: usize = 8;
+
+const ID_DIGITS: usize = 12;
+
+/// Returns the ids in [`JOB_VARIABLE`], followed by this process's id, and separated by dots.
+pub fn job_ids() -> Arc<str> {
+    static IDS: LazyLock<Arc<str>> = LazyLock::new(|| {
+        let own = RandomSource::system().next_u64().unwrap_or_default() >> (64 - 4 * ID_DIGITS);
+        append(&std::env::var(JOB_VARIABLE).unwrap_or_default(), &format!("{own:0ID_DIGITS$x}")).into()
+    });
+    IDS.clone()
+}
+
+fn append(inherited: &str, own: &str) -> String {
+    let is_valid = |id: &&str| id.len() == ID_DIGITS && id.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let ids: Vec<_> = inherited.split('.').filter(is_valid).chain([own]).collect();
+    ids[ids.len().saturating_sub(MAX_IDS)..].join(".")
+}
+
+#[cfg(test)]
+#[test]
+fn only_the_nearest_valid_ids_are_kept() {
+    let (outer, own) = ("0123456789ab", "ffffffffffff");
+    assert_eq!(append("", own), own);
+    assert_eq!(append(&format!("x&recovery=1.{outer}."), own), format!("{outer}.{own}"));
+    assert_eq!(append(&[outer; 20].join("."), own), format!("{}.{own}", [outer; MAX_IDS - 1].join(".")));
+}

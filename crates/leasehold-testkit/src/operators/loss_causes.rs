@@ -1,0 +1,116 @@
+//! The cause of each loss, on which the hold, its error, the status and the alert agree.
+
+use std::fs;
+use std::sync::mpsc;
+
+use leasehold_core::config::Secret;
+use leasehold_core::observability::{Alert, Alerts};
+use leasehold_core::{CoordinatorBuilder, ErrorKind, Held, Loss, LossCause, LossReason};
+use tokio::runtime::Builder;
+use tokio::sync::watch;
+
+use super::helpers::{PASSWORD, access, assert_short_error, builder};
+use crate::contract::Access;
+use crate::fixture::{Fixture, soon, wait_until};
+
+/// Returns the loss of a lock after `fault`, and checks that all reports agree.
+async fn lose(fixture: &Fixture, builder: CoordinatorBuilder, fault: impl AsyncFnOnce(Held)) -> Loss {
+    let (alert, mut alerted) = watch::channel(None::<Loss>);
+    let alerts = Alerts::new(move |raised| {
+        if let Alert::SessionLost { loss, .. } = raised {
+            alert.send_modify(|first| *first = first.take().or(Some(loss)));
+        }
+    });
+    let node = fixture.connect(builder.alerts(alerts)).await;
+    let name = crate::fixture::new_attempt().to_string();
+    let guard = soon("the holder locks", node.mutex(name).lock()).await.expect("locked");
+    fault(guard.held()).await;
+    let loss = soon("the loss is reported", guard.lost()).await;
+    let error = assert_short_error(guard.release().await, &[ErrorKind::Lost]);
+    assert_eq!((error.loss(), error.detail()), (Some(&loss), &*loss.to_string()));
+    assert!(error.remedy().is_some_and(|remedy| error.detail().ends_with(remedy)), "{error}");
+    let mut status = node.status();
+    let status =
+        soon("the status", status.wait_for(|status| status.last_loss.is_some())).await.expect("open");
+    let alerted = soon("the alert", alerted.wait_for(Option::is_some)).await.expect("open").clone();
+    assert_eq!((status.last_loss.as_ref(), alerted.as_ref()), (Some(&loss), Some(&loss)));
+    loss
+}
+
+/// Repeats `lose` while a busy machine pauses the process. Checks the cause, and returns the loss.
+async fn assert_cause(fixture: &Fixture, cause: LossCause, lose: impl AsyncFn() -> Loss) -> Loss {
+    let mut loss = lose().await;
+    for _ in 0..3 {
+        if loss.cause() == Some(LossCause::Paused) {
+            fixture.service.heal().await;
+            loss = lose().await;
+        }
+    }
+    assert_eq!((loss.reason(), loss.cause()), (LossReason::DeadlinePassed, Some(cause)), "{loss}");
+    loss
+}
+
+pub(super) async fn a_loss_names_a_pause(fixture: Fixture) {
+    let fixture = fixture.with_expiry();
+    let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
+    let pause = async |held: Held| {
+        let (resume, resumed) = mpsc::channel::<()>();
+        runtime.spawn(async move { resumed.recv() });
+        wait_until("the deadline passes", async || !held.is_held()).await;
+        drop(resume);
+    };
+    let loss = lose(&fixture, fixture.builder().runtime(runtime.handle().clone()), pause).await;
+    runtime.shutdown_background();
+    assert_eq!(loss.cause(), Some(LossCause::Paused), "{loss}");
+    assert!(loss.to_string().starts_with("this process did not run for"), "{loss}");
+}
+
+pub(super) async fn a_loss_names_a_silent_service(fixture: Fixture) {
+    let fixture = fixture.with_expiry();
+    let silence = async |_| fixture.service.cut_replies().await;
+    let lose = async || lose(&fixture, fixture.builder(), silence).await;
+    let loss = assert_cause(&fixture, LossCause::NoAnswer, lose).await;
+    let endpoint = fixture.service.backend().endpoint();
+    assert!(loss.to_string().starts_with(&format!("no answer from {endpoint} for")), "{loss}");
+}
+
+pub(super) async fn a_loss_names_a_refused_connection(fixture: Fixture) {
+    let fixture = fixture.with_expiry();
+    let lose = async || lose(&fixture, fixture.builder(), async |_| fixture.service.cut().await).await;
+    let loss = assert_cause(&fixture, LossCause::ConnectionRefused, lose).await;
+    assert!(loss.to_string().contains(&fixture.service.address()), "{loss}");
+}
+
+pub(super) async fn a_loss_names_a_refused_login(fixture: Fixture) {
+    let (fixture, directory) = (fixture.with_session_kills(), tempfile::tempdir().expect("a directory"));
+    let (service, file) = (&fixture.service, directory.path().join("password"));
+    service.require_password(&fixture.namespace, PASSWORD).await;
+    fs::write(&file, PASSWORD).expect("the file is written");
+    let lose = async || {
+        let login =
+            access(&fixture).with_login(Access::USER, Secret::from_file(&file).expect("the file is read"));
+        let next = fs::read_to_string(&file).expect("the file is read") + "x";
+        let change = async |_| {
+            service.change_password(&next).await;
+            service.cut().await;
+            service.heal().await;
+        };
+        let loss = lose(&fixture, builder(&fixture, login), change).await;
+        fs::write(&file, next).expect("the file is written");
+        loss
+    };
+    assert_cause(&fixture, LossCause::LoginRefused, lose).await;
+}
+
+pub(super) async fn a_loss_names_an_ended_session(fixture: Fixture) {
+    let fixture = fixture.with_session_kills();
+    let node = fixture.node().await;
+    let guard = node.mutex("one").lock().await.expect("locked");
+    fixture.expire_and_wait_for_new_session(&node).await;
+    let of_session = node.status().borrow().last_loss.clone().expect("a loss");
+    assert_eq!(of_session, LossReason::SessionEnded);
+    // The removal of the entry can arrive before the end of the session.
+    let of_hold = soon("the loss is reported", guard.lost()).await;
+    assert!(of_hold == of_session || of_hold == LossReason::EntryRemoved, "{of_hold}");
+    assert!(of_hold.remedy().is_some_and(|remedy| remedy.contains("session")), "{of_hold}");
+}

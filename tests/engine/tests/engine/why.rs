@@ -1,0 +1,89 @@
+//! The difference between a deadlock and a healthy system, for `Admin::why`.
+
+use std::time::Duration;
+
+use leasehold::Coordinator;
+use leasehold::admin::Recipe;
+use leasehold::config::HolderInfo;
+use leasehold::memory::MemoryService;
+use tokio::time::sleep;
+
+use crate::fixture::{SeededRng, TICK, builder_for};
+
+/// Connects coordinators that count as separate processes.
+async fn processes<const N: usize>() -> [Coordinator; N] {
+    let (service, mut nodes) = (MemoryService::with_tokio_time(), Vec::new());
+    for pid in 0..N as u32 {
+        let holder = HolderInfo { pid, ..HolderInfo::this_process() };
+        nodes.push(builder_for(service.backend()).holder(holder).connect().await.unwrap());
+    }
+    nodes.try_into().unwrap()
+}
+
+/// Starts a task with `wait`, and lets it reach its queue.
+async fn start<T: Send + 'static>(wait: impl Future<Output = T> + Send + 'static) {
+    tokio::spawn(wait);
+    sleep(TICK).await;
+}
+
+async fn deadlock(node: &Coordinator, recipe: Recipe, name: &str) -> Vec<String> {
+    node.admin().why(recipe, name).await.unwrap().deadlock.into_iter().map(|link| link.name).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_busy_system_has_cycles_but_no_deadlock() {
+    let nodes = processes::<4>().await;
+    for (seed, node) in nodes.iter().cycle().take(24).cloned().enumerate() {
+        tokio::spawn(async move {
+            let random = SeededRng::new(seed as u64);
+            loop {
+                let (name, millis) = (random.below(3).to_string(), random.below(1_900));
+                node.mutex(name).with(async |_| sleep(Duration::from_millis(millis)).await).await.unwrap();
+            }
+        });
+    }
+    let mut cycles = 0;
+    for _ in 0..100 {
+        sleep(Duration::from_millis(333)).await;
+        let chain = nodes[0].admin().why(Recipe::Mutex, "0").await.unwrap();
+        assert!(chain.deadlock.is_empty(), "{chain:?}");
+        cycles += usize::from(chain.links.iter().any(|link| link.is_repeated));
+    }
+    assert!(cycles > 50, "{cycles}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn leaders_that_stand_by_for_each_other_are_no_deadlock() {
+    let [one, two] = processes().await;
+    let _leading =
+        (one.election("a").campaign("").await.unwrap(), two.election("b").campaign("").await.unwrap());
+    for election in [one.election("b"), two.election("a")] {
+        start(async move { election.campaign("").await }).await;
+    }
+    assert_eq!(one.admin().why(Recipe::Election, "a").await.unwrap().links.len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cycle_through_a_semaphore_is_a_deadlock_only_if_no_permit_can_return() {
+    let [one, two, three] = processes().await;
+    let _permits =
+        (one.semaphore("s", 2).acquire().await.unwrap(), two.semaphore("s", 2).acquire().await.unwrap());
+    let _guard = three.mutex("m").lock().await.unwrap();
+    let semaphore = three.semaphore("s", 2);
+    start(async move { semaphore.acquire().await }).await;
+    for (mutex, expected) in [(one.mutex("m"), &[][..]), (two.mutex("m"), &["m", "s"])] {
+        start(async move { mutex.lock().await }).await;
+        assert_eq!(deadlock(&one, Recipe::Mutex, "m").await, expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reader_behind_a_waiting_writer_closes_a_cycle() {
+    let [reader, writer, late] = processes().await;
+    let _guards = (reader.rw_lock("rw").read().await.unwrap(), late.mutex("m").lock().await.unwrap());
+    let (writing, reading, locking) = (writer.rw_lock("rw"), late.rw_lock("rw"), reader.mutex("m"));
+    start(async move { writing.write().await }).await;
+    start(async move { reading.read().await }).await;
+    start(async move { locking.lock().await }).await;
+    assert_eq!(deadlock(&writer, Recipe::RwLock, "rw").await, ["rw", "m"]);
+}

@@ -1,0 +1,180 @@
+//! The recovery after a crash, with the option `recovery_dir`.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use leasehold::admin::Recipe;
+use leasehold::interop::ClientLayout;
+use leasehold::{Coordinator, FencingToken};
+use leasehold_fixtures::process::{Worker, commands, test_arguments};
+use leasehold_fixtures::{spawn_lock, test_module};
+use leasehold_testkit::proxy::Proxy;
+use leasehold_testkit::soon;
+use tempfile::TempDir;
+use tokio::time::sleep;
+
+use super::process::{Service, on_every_service};
+
+on_every_service!(a_restart_removes_the_dead_entries_of_every_recipe, a_living_process_loses_nothing);
+test_module!(postgres, super::Service::postgres().await,
+    a_restart_removes_the_dead_entries_of_every_recipe a_living_process_loses_nothing);
+
+/// No session expires during a test, so only a recovery can remove an entry.
+const TTL: u64 = 600;
+
+/// The time for several scans and a removal.
+const QUIET: Duration = Duration::from_millis(500);
+
+fn url(service: &Service, directory: &Path) -> String {
+    format!("{}&recovery_dir={}", service.url(TTL), directory.display())
+}
+
+fn new_directory() -> (TempDir, PathBuf) {
+    let parent = tempfile::tempdir().unwrap();
+    let directory = parent.path().join("recovery");
+    (parent, directory)
+}
+
+/// The process that dies. Starts a child for `child`, and prints the token of its last mutex.
+#[tokio::test]
+#[ignore = "runs only as a worker process"]
+async fn holder() {
+    let Some([url, what]) = test_arguments() else { return };
+    let node = leasehold::connect(&url).await.unwrap();
+    let mut kept = Vec::<Box<dyn Send>>::new();
+    for word in what.split(' ') {
+        kept.push(match word {
+            "writer" => Box::new(node.rw_lock(word).write().await.unwrap()),
+            "reader" => Box::new(node.rw_lock(word).read().await.unwrap()),
+            "permit" => Box::new(node.semaphore(word, 1).acquire().await.unwrap()),
+            "leader" => Box::new(node.election(word).campaign("old").await.unwrap()),
+            "member" => Box::new(node.group(word).join("old").await.unwrap()),
+            "waiter" => Box::new(spawn_lock(node.mutex(word))),
+            "minimum" => Box::new(node.mutex(word).min_hold(Duration::from_secs(TTL)).lock().await.unwrap()),
+            "/foreign" => {
+                // The value of an own entry, which has the id of this process.
+                let value = node.mutex("plain").contenders().await.unwrap().remove(0).raw_value;
+                let election = node.at(ClientLayout::EtcdV3, word).election().unwrap();
+                Box::new(election.campaign(value).await.unwrap())
+            }
+            "child" => {
+                let mut child = Command::new("sleep");
+                println!("child {}", child.arg("600").stdout(Stdio::null()).spawn().unwrap().id());
+                continue;
+            }
+            _ => Box::new(node.mutex(word).lock().await.unwrap()),
+        });
+    }
+    let guard = node.mutex("last").lock().await.unwrap();
+    println!("holds {}", guard.fencing_token());
+    commands().recv().await;
+}
+
+fn start(url: &str, what: &str) -> Worker {
+    Worker::start_test("processes::restart::holder", &[url, what])
+}
+
+async fn wait_for_len(node: &Coordinator, recipe: Recipe, name: &str, length: usize) {
+    soon(async { while node.admin().contenders(recipe, name).await.unwrap().len() != length {} }).await;
+}
+
+async fn a_restart_removes_the_dead_entries_of_every_recipe(service: Service) {
+    let (_parent, directory) = new_directory();
+    let (url, other) = (url(&service, &directory), leasehold::connect(&service.url(TTL)).await.unwrap());
+    let blocking = other.mutex("waiter").lock().await.unwrap();
+    let mut old = start(&url, "writer reader permit leader member waiter minimum next unused");
+    let token: FencingToken = old.expect("holds ").await.parse().unwrap();
+    let next = spawn_lock(other.mutex("next"));
+    for name in ["waiter", "next"] {
+        wait_for_len(&other, Recipe::Mutex, name, 2).await;
+    }
+    old.kill().await;
+
+    let node = leasehold::connect(&url).await.unwrap();
+    assert!(node.mutex("last").try_lock().await.unwrap().unwrap().fencing_token() > token);
+    drop(soon(node.rw_lock("writer").read()).await.unwrap());
+    drop(soon(node.semaphore("permit", 1).acquire()).await.unwrap());
+    drop(soon(node.election("leader").campaign("new")).await.unwrap());
+    let _shared =
+        (node.rw_lock("reader").read().await.unwrap(), node.group("member").join("new").await.unwrap());
+    wait_for_len(&other, Recipe::RwLock, "reader", 1).await;
+    wait_for_len(&other, Recipe::Group, "member", 1).await;
+
+    // The restarted process does not overtake, and removes no living holder.
+    let behind = ["next", "waiter"].map(|name| spawn_lock(node.mutex(name)));
+    let next = soon(next).await.unwrap().unwrap();
+    assert!(node.mutex("minimum").try_lock_for(QUIET).await.unwrap().is_none());
+    assert!(blocking.is_held() && next.is_held() && !behind.iter().any(|wait| wait.is_finished()));
+    drop((next, blocking));
+    for wait in behind {
+        drop(soon(wait).await.unwrap().unwrap());
+    }
+    wait_for_len(&other, Recipe::Mutex, "unused", 1).await;
+    drop(_shared);
+    node.shutdown(Duration::from_secs(TTL)).await.unwrap();
+    soon(async {
+        while fs::read_dir(&directory).unwrap().count() != 1 {
+            sleep(QUIET / 10).await;
+        }
+    })
+    .await;
+}
+
+async fn a_living_process_loses_nothing(service: Service) {
+    let (parent, directory) = new_directory();
+    let direct = url(&service, &directory);
+    let endpoint = direct.split(['/', '@', '?']).find(|part| part.starts_with("127.")).unwrap();
+    let link = Proxy::start(endpoint).await;
+    let mut holder = start(&direct.replace(endpoint, &link.endpoint()), "plain");
+    holder.expect("holds ").await;
+    let file = fs::read_dir(&directory).unwrap().next().unwrap().unwrap().path();
+    let assert_kept = async |case: &str, directory: &Path| {
+        let node = leasehold::connect(&url(&service, directory)).await.unwrap();
+        assert!(node.mutex("last").try_lock().await.unwrap().is_none(), "{case}");
+        // A slow service gives an error.
+        assert!(!matches!(node.mutex("last").try_lock_for(QUIET).await, Ok(Some(_))), "{case}");
+    };
+    assert_kept("a second start", &directory).await;
+    holder.pause();
+    assert_kept("SIGSTOP", &directory).await;
+    holder.resume();
+    link.cut();
+    assert_kept("a cut connection", &directory).await;
+    let copy = parent.path().join("copy");
+    assert!(Command::new("cp").arg("-a").args([&directory, &copy]).status().unwrap().success());
+    assert_kept("a copied directory", &copy).await;
+    fs::copy(&file, copy.join("file")).unwrap();
+    fs::remove_file(&file).unwrap();
+    assert_kept("a deleted file", &directory).await;
+    fs::rename(copy.join("file"), &file).unwrap();
+    assert_kept("a restored file", &directory).await;
+}
+
+#[tokio::test]
+async fn included_children_keep_the_lock_and_a_foreign_value_is_no_proof() {
+    let (service, (_parent, directory)) = (Service::etcd().await, new_directory());
+    let url = url(&service, &directory);
+    for include in [true, false] {
+        let what = if include { "plain /foreign child" } else { "child" };
+        let mut old = start(&format!("{url}&include_children={include}"), what);
+        let child = old.expect("child ").await;
+        old.expect("holds ").await;
+        old.kill().await;
+        let kill_child = || assert!(Command::new("kill").arg(&child).status().unwrap().success());
+        let node = leasehold::connect(&url).await.unwrap();
+        let waiting = spawn_lock(node.mutex("last"));
+        if include {
+            sleep(QUIET).await;
+            assert!(!waiting.is_finished());
+            kill_child();
+        }
+        soon(waiting).await.unwrap().unwrap().release().await.unwrap();
+        if !include {
+            kill_child();
+        }
+        let foreign = node.at(ClientLayout::EtcdV3, "/foreign").election().unwrap();
+        assert!(foreign.try_campaign("").await.unwrap().is_none());
+    }
+}
