@@ -23,6 +23,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: The service does not confirm releases. Run leasehold doctor.
+      - alert: LeaseholdLongWait # candidates are meant to wait; exclude a lock's standby processes too
+        expr: leasehold_long_waiters{kind!~"elections|partitions"} > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: Locks are awaited for long. The event "waiting long" has the name; run leasehold why NAME.
       - alert: LeaseholdNoSession
         expr: rate(leasehold_session_changes_total{change="refused"}[2m]) > 0
         for: 3m
