@@ -149,14 +149,17 @@ fn connect(
     let sessions = Arc::<Sessions>::default();
     let watched = SessionRecorder { recorder: recorder.clone(), sessions: Arc::clone(&sessions) };
     let holder = HolderInfo { host: "chaos".into(), pid: std::process::id(), purpose: plan.process.clone() };
-    let coordinator = Coordinator::builder(HookedBackend::new(inner, watched))
+    let mut builder = Coordinator::builder(HookedBackend::new(inner, watched))
         .namespace(Namespace::parse(&plan.namespace)?)
         .ttl(Duration::from_millis(plan.ttl_ms))
         .request_timeout(Duration::from_millis(plan.request_timeout_ms))
         .connect_timeout(Duration::from_millis(plan.request_timeout_ms))
-        .holder(holder)
-        .connect_lazy()?;
-    Ok((coordinator, sessions))
+        .holder(holder);
+    // The entries of the remaining sessions still wait for the TTL.
+    if session.is_multiple_of(2) {
+        builder = builder.recovery_dir(plan.history.with_file_name("recovery"));
+    }
+    Ok((builder.connect_lazy()?, sessions))
 }
 
 async fn print_heartbeats() {
