@@ -27,6 +27,7 @@ pub(crate) fn overview(results: &Results) -> String {
         columns.push((format!("{locks} at once"), Work::AtOnce(locks), "locks/s", 0));
     }
     columns.push(("Takeover, s".to_owned(), Work::Takeover, "seconds", 2));
+    columns.push(("Restart, s".to_owned(), Work::Restart, "seconds", 2));
     let rows = distinct(samples().map(|sample| sample.who.as_str())).into_iter().map(|who| {
         let cells = columns.iter().map(|(_, work, figure, digits)| {
             let samples = samples().filter(|sample| sample.who == who && sample.work == *work);
@@ -131,6 +132,11 @@ fn write(page: &mut String, service: Service, results: &Results) -> std::fmt::Re
         if !takeovers.is_empty() {
             writeln!(page, "\n### From `kill -9` of the holder to the next grant\n")?;
             rows(page, &takeovers, &[("seconds", 3)], None)?;
+        }
+        let restarts = those(|work| work == Work::Restart);
+        if !restarts.is_empty() {
+            writeln!(page, "\n### The same with a restart, and leasehold with `recovery_dir`\n")?;
+            rows(page, &restarts, &[("seconds", 3)], None)?;
         }
         let handoffs = those(|work| work == Work::Handoff);
         if !handoffs.is_empty() {

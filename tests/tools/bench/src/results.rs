@@ -56,6 +56,8 @@ pub(crate) enum Work {
     Join(usize),
     /// A waiter takes over from a killed holder.
     Takeover,
+    /// A killed holder is started again at once, and acquires its lock.
+    Restart,
     /// A holder releases the lock to a waiter in another process.
     Handoff,
 }
@@ -64,7 +66,7 @@ impl Work {
     /// Returns the number of locks or clients, or 0 if the workload has none.
     pub(crate) fn number(self) -> usize {
         match self {
-            Work::Alone | Work::Takeover | Work::Handoff => 0,
+            Work::Alone | Work::Takeover | Work::Restart | Work::Handoff => 0,
             Work::AtOnce(number) | Work::Contended(number) | Work::Held(number) => number,
             Work::IdleGroup(number) | Work::Join(number) => number,
         }

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use async_trait::async_trait;
-use futures::future::try_join_all;
+use futures::future::{join_all, try_join_all};
 use leasehold_fixtures::servers::{self, Server};
 use tokio::time::sleep;
 
@@ -13,7 +13,7 @@ use crate::peers::{Leasehold, OneCohort, Peer, Variant};
 use crate::process::ServerUsage;
 use crate::relay::Relay;
 use crate::results::{MissingPeer, Results, Run, Sample, Work};
-use crate::takeover::Takeover;
+use crate::takeover::{Takeover, restart};
 use crate::{Failure, etcd, kubernetes, machine, postgres, process, redis, sqlite, zookeeper};
 
 /// The time for each idle lock to open its watch, before the measurement.
@@ -142,6 +142,7 @@ pub(crate) async fn run(options: &Options, service: Service) -> Result<Results, 
     }
     run.contended(&mut peers[locks], rest).await?;
     run.takeovers(&peers).await?;
+    run.restarts(&peers).await?;
     // Last, because it leaves thousands of threads, connections and directories.
     run.at_once(&mut peers[locks]).await?;
     let mut samples = run.samples;
@@ -278,6 +279,20 @@ impl Runner<'_> {
         for (name, time) in try_join_all(takeovers).await? {
             let values = vec![("seconds".into(), time.as_secs_f64()), ("TTL".into(), ttl.as_secs_f64())];
             self.record_sample(Work::Takeover, &name, values);
+        }
+        Ok(())
+    }
+
+    /// Restarts the holders of one peer at a time, because the start of a process needs the CPU.
+    async fn restarts(&mut self, peers: &[Box<dyn Peer>]) -> Result<(), Failure> {
+        let (kills, ttl, directory) = (self.options.kills, self.options.ttl(), tempfile::tempdir()?);
+        for peer in peers {
+            let Some(command) = peer.restart_command(&directory.path().join("recovery")) else { continue };
+            let ages = (0..kills).map(|kill| ttl / 3 * (2 * kill + 1) / (2 * kills));
+            for time in join_all(ages.map(|age| restart(&command, ttl, age))).await {
+                let values = vec![("seconds".into(), time.as_secs_f64()), ("TTL".into(), ttl.as_secs_f64())];
+                self.record_sample(Work::Restart, &peer.name(), values);
+            }
         }
         Ok(())
     }

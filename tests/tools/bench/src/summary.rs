@@ -38,11 +38,12 @@ const PAIRS: [Pair; 5] = [
     },
 ];
 
-const COLUMNS: [(&str, Work); 4] = [
+const COLUMNS: [(&str, Work); 5] = [
     ("Free lock", Work::Alone),
     ("8 contenders", Work::Contended(8)),
     ("1,000 locks at once", Work::AtOnce(1_000)),
     ("Takeover after `kill -9`", Work::Takeover),
+    ("Restart", Work::Restart),
 ];
 
 /// A smaller ratio between two speeds is within the noise of a machine.
@@ -68,7 +69,7 @@ impl Pair {
 fn speed(sample: &Sample) -> Option<f64> {
     match sample.work {
         Work::Alone => sample.value("µs").map(f64::recip),
-        Work::Takeover => sample.value("seconds").map(f64::recip),
+        Work::Takeover | Work::Restart => sample.value("seconds").map(f64::recip),
         Work::AtOnce(_) => sample.value("locks/s"),
         Work::Contended(_) => sample.value("acquisitions/s"),
         Work::Held(_) | Work::IdleGroup(_) | Work::Join(_) | Work::Handoff => None,
@@ -81,6 +82,7 @@ fn cell(ratios: &[f64]) -> String {
     let disagreeing = ratios.iter().filter(|ratio| (**ratio > 1.0) != (median > 1.0)).count();
     match median {
         _ if median.max(median.recip()) < NOISE || disagreeing * 5 > ratios.len() => "level".to_owned(),
+        10.0.. => format!("**{median:.0}×**"),
         1.0.. => format!("**{median:.1}×**"),
         0.1.. => format!("{median:.1}×"),
         _ => "below 0.1×".to_owned(),

@@ -1,4 +1,4 @@
-//! The time from `kill -9` of a holder, or from its release, to the grant of its waiter.
+//! The time from `kill -9` of a holder, or from its release, to the next grant.
 //!
 //! Holder and waiter are processes that obey the command `hold` of the [line
 //! protocol](crate::peers::Program). For the peers in Rust, these are copies of this program,
@@ -68,6 +68,24 @@ impl Holder {
         }
         Ok(())
     }
+}
+
+/// Kills a holder after a hold of `age`, and starts it again. Returns the time from the kill to the
+/// new process's grant.
+pub(crate) async fn restart(command: &[String], ttl: Duration, age: Duration) -> Duration {
+    let hold = format!("hold {} {}", fastrand::u32(1_000..1 << 30), ttl.as_secs());
+    let start = async || {
+        let mut holder = Worker::start(&command[0], &command[1..]);
+        holder.expect("ready").await;
+        holder.request(&hold, "done").await;
+        holder
+    };
+    let mut holder = start().await;
+    sleep(age).await;
+    let killed = Instant::now();
+    holder.kill().await;
+    let _restarted = start().await;
+    killed.elapsed()
 }
 
 /// Two processes that are ready to contend.

@@ -46,11 +46,13 @@ impl RunOutput {
         let is_floor = |name: &&str| self.row(&["20", name]).is_some();
         assert!(["the floor", "the same two scripts, bare"].iter().any(is_floor), "{}", self.page);
         let takeovers = self.page.split("###").find(|section| section.contains("kill -9")).unwrap();
-        // One variant of each library runs these two workloads.
+        let restarts = self.page.split("###").find(|section| section.contains("a restart")).unwrap();
+        // One variant of each library runs these workloads.
         for library in ["leasehold"].iter().chain(others).filter(|peer| !peer.contains(',')) {
             let is_at_once = |line: &str| line.starts_with("| 20 ") && line.contains(library);
             assert!(self.page.lines().any(is_at_once), "20 locks of {library} at once: {}", self.page);
             assert!(takeovers.contains(library), "{library} took over no lock: {takeovers}");
+            assert!(restarts.contains(library), "{library} was not restarted: {restarts}");
         }
         assert!(self.row(&["leasehold, guard dropped"]).is_some(), "{}", self.page);
         let held = self.page.lines().filter(|line| line.starts_with("| 5 ")).count();

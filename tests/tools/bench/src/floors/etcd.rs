@@ -24,7 +24,7 @@ const BLOCK: u64 = 120;
 const MAX_IN_FLIGHT: usize = 1_000;
 
 /// The same length as leasehold's values.
-const VALUE: &str = "f10000000000000f0000000000000001 x\nhost=a%2Dserver%2Din%2Da%2Drack&pid=12345&since=1764181234567&purpose=";
+const VALUE: &str = "f10000000000000f0000000000000001 x\nhost=a%2Dserver%2Din%2Da%2Drack&pid=12345&since=1764181234567&purpose=&job=0123456789ab";
 
 /// About the length of leasehold's tombstone keys.
 const TOMBSTONE: &str = "leasehold/floor/alone!gone-f10000000000000f0000000000000001";

@@ -20,7 +20,8 @@ macro_rules! source {
 
 // The same lengths as in leasehold, because Redis stores short values differently.
 const SESSION: &str = "f100000000000000000000000000000f";
-const VALUE: &[u8] = b"host=a%2Dserver%2Din%2Da%2Drack&pid=12345&since=1764181234567&purpose=";
+const VALUE: &[u8] =
+    b"host=a%2Dserver%2Din%2Da%2Drack&pid=12345&since=1764181234567&purpose=&job=0123456789ab";
 
 /// Returns scripts that do less than leasehold's, to show where the server's time goes. They are
 /// not locks. Each entry has a name, and replacements for the two scripts.

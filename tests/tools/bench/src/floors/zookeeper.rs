@@ -17,7 +17,8 @@ use crate::{Failure, process};
 const BLOCK: u64 = 200;
 
 /// The same length as leasehold's values.
-const VALUE: &[u8] = b"host=a%2Dserver%2Din%2Da%2Drack&pid=12345&since=1764181234567&purpose=";
+const VALUE: &[u8] =
+    b"host=a%2Dserver%2Din%2Da%2Drack&pid=12345&since=1764181234567&purpose=&job=0123456789ab";
 
 const DIRECTORY: &str = "/floor";
 

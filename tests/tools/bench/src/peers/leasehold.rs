@@ -1,6 +1,7 @@
 //! leasehold, with its sessions on their own thread (the default) or on the application's runtime.
 
 use std::fmt::Display;
+use std::path::Path;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -136,6 +137,12 @@ impl Peer for Leasehold {
 
     fn holder_command(&self) -> Option<Vec<String>> {
         (self.variant == Variant::Default).then(|| Holder::Leasehold.command(&self.url))
+    }
+
+    fn restart_command(&self, directory: &Path) -> Option<Vec<String>> {
+        let separator = if self.url.contains('?') { '&' } else { '?' };
+        let url = format!("{}{separator}recovery_dir={}", self.url, directory.display());
+        self.holder_command().map(|_| Holder::Leasehold.command(&url))
     }
 
     async fn uncontended(&mut self, rounds: usize) -> Result<Cost, Failure> {

@@ -11,6 +11,7 @@ mod sql_lock;
 mod sql_transaction;
 mod zookeeper_client;
 
+use std::path::Path;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -66,6 +67,11 @@ pub(crate) trait Peer: Send + Sync {
     /// Returns the command line of a process for a [takeover](crate::takeover), if supported.
     fn holder_command(&self) -> Option<Vec<String>> {
         None
+    }
+
+    /// Returns the command line of a holder that is restarted, with a `directory` for its use.
+    fn restart_command(&self, _directory: &Path) -> Option<Vec<String>> {
+        self.holder_command()
     }
 
     /// Measures `rounds` acquisitions and releases by a single client.
