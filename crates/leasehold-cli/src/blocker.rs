@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use leasehold::Coordinator;
 use leasehold::admin::{Admin, ContenderInfo, Recipe};
-use leasehold::config::HolderInfo;
 use leasehold::observability::{SessionState, StatusReceiver};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::contender::describe;
 use crate::exit::{CliError, NOT_OBTAINED};
@@ -15,6 +14,9 @@ use crate::output::{format_duration, note};
 
 const FIRST_NOTE: Duration = Duration::from_secs(10);
 const MAX_GAP: Duration = Duration::from_secs(3_600);
+
+/// The longest delay of a message by the read of the holders.
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The source of the holders of an awaited lock.
 pub(crate) struct Blocker {
@@ -53,24 +55,20 @@ impl Blocker {
         if status.state != SessionState::Live {
             return status.last_error.as_ref().map(|error| format!("; {error}")).unwrap_or_default();
         }
-        holders_text(&self.admin.contenders(self.recipe, &self.name).await.unwrap_or_default())
+        match timeout(READ_TIMEOUT, self.admin.contenders(self.recipe, &self.name)).await {
+            Ok(contenders) => holders_text(&contenders.unwrap_or_default()),
+            Err(_) => "; the service does not answer at present".to_owned(),
+        }
     }
 }
 
 /// Returns the end of a message that names the holders, or an empty text.
 pub(crate) fn holders_text(contenders: &[ContenderInfo]) -> String {
-    let mut holders = contenders.iter().filter(|contender| contender.holds() && !is_own(contender));
+    let mut holders =
+        contenders.iter().filter(|contender| contender.holds() && !contender.is_of_this_process());
     match (holders.next().map(describe), holders.count()) {
         (None, _) => String::new(),
         (Some(first), 0) => format!("; held by {first}"),
         (Some(first), more) => format!("; held by {first} and {more} more"),
     }
-}
-
-pub(crate) fn is_own(contender: &ContenderInfo) -> bool {
-    let HolderInfo { host, pid, .. } = HolderInfo::this_process();
-    contender
-        .details
-        .as_ref()
-        .is_some_and(|details| (&details.holder.host, details.holder.pid) == (&host, pid))
 }

@@ -80,10 +80,12 @@ impl ConnectionArgs {
         Ok(builder)
     }
 
-    /// Returns the same service, but with a URL that creates no schema in PostgreSQL. A new table
-    /// can stop the logical replication of the application.
-    pub(crate) fn without_schema_creation(&self) -> Result<Self, CliError> {
-        Ok(Self { url: Some(self.url_with("postgres", "create_schema", Some("false"))?) })
+    /// Returns the same service, but with a URL that sets nothing up. A new table in PostgreSQL can
+    /// stop the application's logical replication. A recovery directory would belong to the
+    /// operator's user, and not to the application's.
+    pub(crate) fn without_setup(&self) -> Result<Self, CliError> {
+        let without_schema = Self { url: Some(self.url_with("postgres", "create_schema", Some("false"))?) };
+        Ok(Self { url: Some(without_schema.url_with("", "recovery_dir", None)?) })
     }
 
     /// Returns the same service, but with a URL that only reads.
@@ -109,9 +111,7 @@ impl ConnectionArgs {
 
     /// Connects with the URL's options, for a command that acts only on existing data.
     pub(crate) async fn connect(&self) -> Result<Coordinator, CliError> {
-        // The recovery directory may belong to another user than the operator.
-        let url = self.without_schema_creation()?.url_with("", "recovery_dir", None)?;
-        Ok(Self { url: Some(url) }.builder(None, None)?.connect().await?)
+        Ok(self.without_setup()?.builder(None, None)?.connect().await?)
     }
 }
 

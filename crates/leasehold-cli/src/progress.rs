@@ -8,7 +8,7 @@ use rustix::process::Signal;
 use tokio::time::sleep;
 
 use crate::acquire_timeout::AcquireTimeout;
-use crate::blocker::{Blocker, holders_text, is_own};
+use crate::blocker::{Blocker, holders_text};
 use crate::exit::CliError;
 use crate::lock_request::{AnyGuard, LockRequest};
 use crate::lock_target::LockTarget;
@@ -93,7 +93,9 @@ async fn show_progress<T>(
 /// Describes our queue position and the holder.
 fn progress_text(name: &str, contenders: &[ContenderInfo]) -> String {
     let mut text = format!("waiting for {name:?}");
-    if let Some(place) = contenders.iter().position(|contender| is_own(contender) && !contender.holds()) {
+    if let Some(place) =
+        contenders.iter().position(|contender| contender.is_of_this_process() && !contender.holds())
+    {
         text += &format!(", place {} of {}", place + 1, contenders.len());
     }
     text + &holders_text(contenders)

@@ -3,6 +3,7 @@
 use clap::Args;
 use leasehold::Coordinator;
 use leasehold::admin::{ContenderInfo, WaitChain, WaitLink};
+use leasehold::backend::Mode;
 use leasehold_core::backend::join_names;
 use serde_json::{Value, json};
 
@@ -59,7 +60,9 @@ async fn explain(coordinator: &Coordinator, arguments: &Arguments) -> CliResult 
 }
 
 fn print(kind: RecipeArg, name: &str, chain: &WaitChain, format: Format) -> Result<(), CliError> {
-    let remedy = chain.deadlock.first().map(release_command);
+    // A forced release takes a shared lock from uninvolved holders too.
+    let victim = chain.deadlock.iter().min_by_key(|link| link.holder.mode != Mode::Exclusive);
+    let remedy = victim.map(release_command);
     if !format.json {
         return output::write(&(draw(&chain.links) + &verdict(chain, remedy)));
     }
@@ -88,11 +91,15 @@ fn draw(links: &[WaitLink]) -> String {
 
 fn verdict(chain: &WaitChain, remedy: Option<String>) -> String {
     let (Some(first), Some(remedy)) = (chain.deadlock.first(), remedy) else {
-        return match chain.links.iter().any(|link| link.is_repeated) {
-            true => "no deadlock: these waits have moved, or can still end\n".to_owned(),
-            false => "no deadlock: the last holder of a chain works, hangs, or has died within its TTL\n"
-                .to_owned(),
+        let is_own_wait = |link: &WaitLink| {
+            link.is_repeated
+                && link.waiter.as_ref().is_some_and(|waiter| describe(waiter) == describe(&link.holder))
         };
+        let hint = match chain.links.iter().any(is_own_wait) {
+            true => "a process waits for its own lock: its tasks take turns, or a task has locked twice",
+            false => "the last holder of a chain works, hangs, or has died within its TTL",
+        };
+        return format!("no deadlock found; {hint}\n");
     };
     let cycle: Vec<_> = chain.deadlock.iter().chain([first]).map(lock_name).collect();
     format!(

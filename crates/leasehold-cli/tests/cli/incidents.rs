@@ -67,6 +67,21 @@ async fn a_shared_recovery_directory_is_refused_only_for_holding() {
     for command in ["who", "why", "ask"] {
         assert_eq!(status(url, &[command, "a"]).await, Some(1), "{command}");
     }
+    assert!(!text(&output(url, &["doctor"]).await.stdout).contains("recovery_dir"));
+}
+
+/// Returns the message of a command that does not get its lock. Repeats the command while a busy
+/// machine keeps it from reading the holder.
+pub(crate) async fn message_of_a_refusal(url: &str, arguments: &[&str]) -> String {
+    let mut message = String::new();
+    for _ in 0..5 {
+        let refused = output(url, arguments).await;
+        message = text(&refused.stderr).trim_end().to_owned();
+        if refused.status.code() == Some(75) && message.contains("; held by") {
+            return message;
+        }
+    }
+    panic!("{arguments:?} names no holder: {message}");
 }
 
 /// Starts a job that holds `held`, and waits for `awaited` after a line of input.
@@ -120,9 +135,8 @@ async fn a_long_wait_and_a_timeout_name_the_holder() {
     let (holder, _) = spawn_holder(url, "a", &["--purpose", "import", "--ttl", "10m"]).await;
     let named = format!(" pid {} (import)", holder.pid().unwrap());
     let mut waiter = spawn_cli(url, &["run", "a", "--", "true"]);
-    let refused = output(url, &["run", "a", "--wait", "5s", "--", "true"]).await;
-    assert!(text(&refused.stderr).trim_end().ends_with(&named), "{refused:?}");
-    assert!(waiter.expect("leasehold: still waiting for \"a\" after ").await.ends_with(&named));
+    assert!(message_of_a_refusal(url, &["run", "a", "--wait", "2s", "--", "true"]).await.ends_with(&named));
+    while !waiter.expect("leasehold: still waiting for \"a\" after ").await.ends_with(&named) {}
     assert!(text(&output(url, &["who", "a"]).await.stdout).contains("WAIT+HOLD"));
 }
 

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use leasehold::config::HolderInfo;
 
+use crate::incidents::message_of_a_refusal;
 use crate::job::start_redis;
 use crate::support::{output, spawn_cli, status, text, wait_for_exit_code};
 
@@ -24,13 +25,8 @@ async fn once_takes_over_after_a_failure_and_skips_after_a_success() {
     let mut failing = spawn_cli(url, &job("once a", "echo in; read line; exit 7"));
     failing.expect("in").await;
     let (host, pid) = (HolderInfo::this_process().host, failing.pid().unwrap());
-    check(
-        url,
-        "once a --no-wait",
-        75,
-        &format!("leasehold: \"a\" is taken; held by {host} pid {pid} (sh)\n"),
-    )
-    .await;
+    let message = message_of_a_refusal(url, &job("once a --no-wait", "echo ran")).await;
+    assert_eq!(message, format!("leasehold: \"a\" is taken; held by {host} pid {pid} (sh)"));
     check(url, "once a --quiet --wait 1s", 75, "").await;
     let mut waiter = spawn_cli(url, &job("once a", "echo in"));
     waiter.expect("leasehold: \"a\" is running").await;

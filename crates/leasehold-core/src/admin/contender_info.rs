@@ -13,6 +13,7 @@ use crate::contract::fencing_token::FencingToken;
 use crate::contract::holder_info::HolderInfo;
 use crate::contract::queue::Entry;
 use crate::engine::entry_value::ValueFormat;
+use crate::util::job::job_ids;
 
 /// The id of a queue entry, and thus of an acquisition. Ids are never reused.
 ///
@@ -119,6 +120,12 @@ impl ContenderInfo {
             details,
             raw_value: entry.value,
         }
+    }
+
+    /// Returns `true` if this process has created the entry. An earlier process with the same host
+    /// name and process id, as in a restarted container, does not count.
+    pub fn is_of_this_process(&self) -> bool {
+        self.details.as_ref().is_some_and(|details| details.job == job_ids())
     }
 
     /// Returns `true` if the contender is a holder.

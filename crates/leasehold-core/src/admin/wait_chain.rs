@@ -3,7 +3,8 @@
 //! # Implementation
 //!
 //! 1. A holder *depends* on each waiter of its process, and on each waiter in the job below its
-//!    process. So two children of a `leasehold run` do not depend on each other.
+//!    process. So two children of a `leasehold run` do not depend on each other. A process
+//!    that waits for a lock that it holds is shown, but is no cycle: tasks take turns in this way.
 //! 2. A candidate of an election or a partition stands by, and does not block its process. So only
 //!    the [`BLOCKING`] recipes are searched for waiters.
 //! 3. A holder is *stuck* if it depends on a stuck waiter. A waiter is stuck if it, or a waiter
@@ -11,10 +12,10 @@
 //!    removes holders until this rule holds. So a cycle through a semaphore is no deadlock while
 //!    enough permits can return.
 //! 4. The reads are no snapshot, and tasks of a process can be independent. So the locks with stuck
-//!    waiters are read again. Only entries with an unchanged state count for the second search.
+//!    waiters are read again. Only unchanged holders count for the second search.
 //! 5. Every request is a read, so dropping the future has no effect.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use std::time::Duration;
 
 use futures_util::stream::{self, StreamExt, TryStreamExt};
@@ -74,7 +75,7 @@ impl Admin {
     ///
     /// A cycle is read again after two seconds. If it is unchanged, it is a *possible*
     /// [deadlock](WaitChain::deadlock): the holder and the waiter in a process may be independent
-    /// tasks.
+    /// tasks. A process that only waits for a lock that it holds is not reported as a deadlock.
     ///
     /// If `name` is held, the call reads each lock of the namespace that has a contender.
     ///
@@ -119,9 +120,9 @@ impl Admin {
         let names = suspects.iter().map(|lock| (locks[*lock].recipe, locks[*lock].name.clone()));
         let mut again = self.read_locks(names.collect()).await?;
         for (now, before) in again.iter_mut().zip(&suspects) {
-            let states: HashSet<_> =
-                locks[*before].contenders.iter().map(|it| (it.entry, it.state)).collect();
-            now.contenders.retain(|contender| states.contains(&(contender.entry, contender.state)));
+            let holders = locks[*before].contenders.iter().filter(|contender| contender.holds());
+            let holders: HashSet<_> = holders.map(|holder| holder.entry).collect();
+            now.contenders.retain(|contender| !contender.holds() || holders.contains(&contender.entry));
         }
         Ok(WaitChain { links, deadlock: Graph::new(&again).cycle() })
     }
@@ -189,6 +190,15 @@ impl<'a> Graph<'a> {
         self.waiters.get(own_id).into_iter().flatten().copied().filter(is_related).collect()
     }
 
+    /// Returns the `stuck` waiters that can keep `holder` from releasing.
+    fn stuck_waits_of(&self, holder: Node, stuck: &HashSet<Node>) -> impl Iterator<Item = Node> {
+        let job = |node| self.contender(node).details.as_ref().map(|details| &details.job);
+        let counts = move |waiter: &Node| {
+            stuck.contains(waiter) && (waiter.0 != holder.0 || job(*waiter) != job(holder))
+        };
+        self.waits_of(holder).into_iter().filter(counts)
+    }
+
     fn link(&self, depth: usize, waiter: Option<Node>, holder: Node, is_repeated: bool) -> WaitLink {
         let Lock { recipe, name, .. } = &self.locks[holder.0];
         WaitLink {
@@ -205,20 +215,20 @@ impl<'a> Graph<'a> {
     /// Returns the links from the first lock, and the locks that they reach.
     fn follow(&self) -> (Vec<WaitLink>, BTreeSet<usize>) {
         let (mut links, mut reached) = (Vec::new(), BTreeSet::new());
+        let mut last_holders = HashMap::new();
         // Each step has a depth, a waiter, a lock, and a holder once the lock has been entered.
         let mut steps = vec![(0, self.nodes(0, false).next(), 0, None)];
         while let Some((depth, waiter, lock, holder)) = steps.pop() {
             if let Some(holder) = holder {
                 links.push(self.link(depth, waiter, holder, false));
+                last_holders.insert(lock, holder);
                 let mut waits = self.waits_of(holder);
                 waits.dedup_by_key(|(lock, _)| *lock);
                 steps.extend(waits.into_iter().rev().map(|wait| (depth + 1, Some(wait), wait.0, None)));
             } else if reached.insert(lock) {
                 steps.extend(self.nodes(lock, true).rev().map(|holder| (depth, waiter, lock, Some(holder))));
             } else {
-                links.extend(
-                    self.nodes(lock, true).next().map(|holder| self.link(depth, waiter, holder, true)),
-                );
+                links.extend(last_holders.get(&lock).map(|holder| self.link(depth, waiter, *holder, true)));
             }
         }
         (links, reached)
@@ -228,7 +238,7 @@ impl<'a> Graph<'a> {
         let mut stuck: BTreeSet<_> = locks.iter().flat_map(|lock| self.nodes(*lock, true)).collect();
         loop {
             let (waiters, count) = (self.stuck_waiters(&stuck), stuck.len());
-            stuck.retain(|holder| self.waits_of(*holder).iter().any(|waiter| waiters.contains(waiter)));
+            stuck.retain(|holder| self.stuck_waits_of(*holder, &waiters).next().is_some());
             if stuck.len() == count {
                 return stuck;
             }
@@ -250,29 +260,31 @@ impl<'a> Graph<'a> {
         stuck
     }
 
-    /// Returns a cycle of stuck entries, or an empty list.
+    /// Returns a shortest cycle of stuck entries through the earliest possible holder, or an empty
+    /// list.
     fn cycle(&self) -> Vec<WaitLink> {
         let holders = self.stuck_holders(&(0..self.locks.len()).collect());
         let waiters = self.stuck_waiters(&holders);
-        // Each stuck holder has a stuck waiter, and each stuck waiter has a stuck holder.
-        let next = |holder: Node| {
-            let waits = self.waits_of(holder).into_iter().filter(|waiter| waiters.contains(waiter));
-            // A wait for the holder's own lock is most often an independent task.
-            let waiter = waits.min_by_key(|waiter| waiter.0 == holder.0)?;
-            let ahead = holders.range((waiter.0, 0)..(waiter.0 + 1, 0));
-            Some((waiter, *ahead.min_by_key(|other| **other == holder)?))
-        };
-        let (mut path, mut holder) = (Vec::<(Node, Node)>::new(), holders.first().copied());
-        while let Some(step) = holder.and_then(next) {
-            if let Some(start) = path.iter().position(|known| *known == step) {
-                let mut cycle = path.split_off(start);
-                let first = (0..cycle.len()).min_by_key(|index| cycle[*index].1).unwrap_or_default();
-                cycle.rotate_left(first);
-                let link = |(depth, (waiter, holder))| self.link(depth, Some(waiter), holder, false);
+        for start in &holders {
+            // The waiter and the former holder through which each holder was reached.
+            let (mut reached, mut pending) = (HashMap::new(), VecDeque::from([*start]));
+            while let Some(former) = pending.pop_front().filter(|_| !reached.contains_key(start)) {
+                for waiter in self.stuck_waits_of(former, &waiters) {
+                    for holder in holders.range((waiter.0, 0)..(waiter.0 + 1, 0)) {
+                        reached.entry(*holder).or_insert_with(|| {
+                            pending.push_back(*holder);
+                            (waiter, former)
+                        });
+                    }
+                }
+            }
+            if reached.contains_key(start) {
+                let earlier = |holder: &Node| Some(reached[holder].1).filter(|former| former != start);
+                let mut cycle: Vec<_> = std::iter::successors(Some(*start), earlier).collect();
+                cycle[1..].reverse();
+                let link = |(depth, holder)| self.link(depth, Some(reached[&holder].0), holder, false);
                 return cycle.into_iter().enumerate().map(link).collect();
             }
-            path.push(step);
-            holder = Some(step.1);
         }
         Vec::new()
     }

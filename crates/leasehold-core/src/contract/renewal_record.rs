@@ -2,8 +2,8 @@
 //!
 //! 1. The timer that enforces the deadline also shows that this process runs. A late timer is a
 //!    *pause*.
-//! 2. Only the last TTL before the deadline matters. A pause is the cause if it took more of this
-//!    time than the renewals that failed while the process ran.
+//! 2. A renewal is due two thirds of a TTL before the deadline. A pause is the cause if it took
+//!    most of the time that the failed renewal had. A shorter pause is only mentioned.
 //! 3. A timeout often follows a refusal, and says less. So a refusal counts for half a TTL.
 
 use std::error::Error;
@@ -28,7 +28,8 @@ pub(super) struct RenewalRecord {
     ran_at: Timestamp,
     pause: Option<Period>,
     answered_at: Timestamp,
-    failing_since: Option<Timestamp>,
+    /// `true` if the last answer left less than half of the TTL.
+    is_answered_late: bool,
     failure: Option<Failure>,
 }
 
@@ -42,7 +43,15 @@ struct Failure {
 impl RenewalRecord {
     pub(super) fn new(now: Timestamp, ttl: Duration) -> Self {
         let endpoint = "the service".to_owned();
-        Self { ttl, endpoint, ran_at: now, pause: None, answered_at: now, failing_since: None, failure: None }
+        Self {
+            ttl,
+            endpoint,
+            ran_at: now,
+            pause: None,
+            answered_at: now,
+            is_answered_late: false,
+            failure: None,
+        }
     }
 
     /// Records that the timer runs, and returns the longest time until its next run.
@@ -51,14 +60,13 @@ impl RenewalRecord {
         self.interval()
     }
 
-    pub(super) fn record_answer(&mut self, now: Timestamp) {
-        (self.answered_at, self.failing_since, self.failure) = (now, None, None);
+    pub(super) fn record_answer(&mut self, now: Timestamp, until: Timestamp) {
+        self.is_answered_late = until.saturating_since(now) < self.ttl / 2;
+        (self.answered_at, self.failure) = (now, None);
     }
 
     /// Returns `true` if the error gives a new cause.
-    pub(super) fn record_failure(&mut self, now: Timestamp, error: Option<&BackendError>) -> bool {
-        self.failing_since.get_or_insert(now);
-        let Some(error) = error else { return false };
+    pub(super) fn record_failure(&mut self, now: Timestamp, error: &BackendError) -> bool {
         let (cause, known) = (cause_of(error), self.refusal(now));
         if cause != LossCause::NoAnswer || known.is_none() {
             self.failure = Some(Failure { cause, error: error.duplicate(), at: now });
@@ -69,16 +77,13 @@ impl RenewalRecord {
     /// Describes the failure of the renewals, for a session with the deadline `until`.
     pub(super) fn explain(&self, reason: LossReason, now: Timestamp, until: Timestamp) -> Loss {
         let (end, pause) = (now.min(until), self.longest_pause(now, until));
-        let failing = self.failing_since.map_or(Duration::ZERO, |since| {
-            end.saturating_since(since).saturating_sub(overlap(pause, (since, end)))
-        });
-        if let Some((from, to)) = pause
-            && reason == LossReason::DeadlinePassed
-            && overlap(pause, (until - self.ttl, until)) > failing
-        {
-            let time = to.saturating_since(from);
-            let description = format!("this process did not run for at least {time:.1?}");
-            return Loss::observed(reason, (LossCause::Paused, time), description, None);
+        let (from, to) = pause.unwrap_or((end, end));
+        let (due, paused) =
+            ((until - self.ttl * 2 / 3).max(self.answered_at.min(from)), to.saturating_since(from));
+        let taken = overlap(pause, (due, end));
+        if reason == LossReason::DeadlinePassed && taken > end.saturating_since(due) / 2 {
+            let description = format!("this process did not run for at least {paused:.1?}");
+            return Loss::observed(reason, (LossCause::Paused, paused), description, None);
         }
         let (cause, endpoint) = (self.refusal(end).unwrap_or(LossCause::NoAnswer), &self.endpoint);
         let time = end.saturating_since(self.answered_at);
@@ -86,11 +91,14 @@ impl RenewalRecord {
             LossCause::ConnectionRefused => format!("the connection to {endpoint} was refused"),
             LossCause::LoginRefused => format!("the login at {endpoint} was refused"),
             LossCause::RenewalRefused => format!("the session at {endpoint} could not be renewed"),
-            _ if self.failing_since.is_none() && time < self.ttl / 3 => {
-                format!("the answers from {endpoint} did not extend the session")
+            _ if self.failure.is_none() && time < self.ttl / 3 && self.is_answered_late => {
+                format!("the answers from {endpoint} came too late, or granted too little time")
             }
             _ => format!("no answer from {endpoint} for {time:.1?}"),
         };
+        if !taken.is_zero() {
+            description += &format!(", and this process did not run for {paused:.1?}");
+        }
         let error = self.failure.as_ref().map(|failure| &failure.error);
         if let Some(error) = error.filter(|_| cause != LossCause::ConnectionRefused) {
             description += &format!(" (last error: {})", error.message());
@@ -159,8 +167,8 @@ mod tests {
                 _ => None,
             };
             record.record_run(now, start + ttl);
-            if error.is_some() {
-                record.record_failure(now, error.as_ref());
+            if let Some(error) = error {
+                record.record_failure(now, &error);
             }
         }
         record.explain(LossReason::DeadlinePassed, now, start + ttl)
@@ -174,6 +182,7 @@ mod tests {
             (".....t                    ", LossCause::Paused, 19),
             (".....tttttttt                   ", LossCause::NoAnswer, 15),
             ("    .tttttttttt", LossCause::NoAnswer, 15),
+            ("....    .......", LossCause::NoAnswer, 15),
             (".....ccccccccct", LossCause::ConnectionRefused, 15),
             (".....cttttttttt", LossCause::NoAnswer, 15),
             (".....c.........", LossCause::NoAnswer, 15),

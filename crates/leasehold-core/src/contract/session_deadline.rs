@@ -116,8 +116,9 @@ impl LivenessCell {
         self.transition(|state| match *state {
             _ if Arc::strong_count(&self.ignoring) > 1 => {}
             Liveness::Live { until } | Liveness::Suspect { until } => {
-                *state = Liveness::Live { until: until.max(local_deadline(sent_at, ttl)) };
-                self.record.lock().record_answer(self.clock.now());
+                let until = until.max(local_deadline(sent_at, ttl));
+                *state = Liveness::Live { until };
+                self.record.lock().record_answer(self.clock.now(), until);
             }
             Liveness::Lost(_) => {}
         });
@@ -146,7 +147,8 @@ impl LivenessCell {
         self.transition(|state| {
             if let Liveness::Live { until } | Liveness::Suspect { until } = *state {
                 *state = Liveness::Suspect { until };
-                is_new_cause = self.record.lock().record_failure(self.clock.now(), error);
+                is_new_cause =
+                    error.is_some_and(|error| self.record.lock().record_failure(self.clock.now(), error));
             }
         });
         if is_new_cause {

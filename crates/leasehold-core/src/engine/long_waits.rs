@@ -4,10 +4,11 @@
 //!
 //! 1. A waiter wakes after 10 s, and then whenever its wait has doubled, at least hourly. Before
 //!    the first time, it costs only a timer.
-//! 2. The long waiters of a path share a [`Waiters`]. Only the oldest reports, and reports are at
-//!    least [`MIN_GAP`] apart. So many tasks cost a single read of the queue.
+//! 2. The long waiters of a path share a [`Waiters`], with the schedule of the first among them.
+//!    Any waiter that wakes after the due time reports. So many tasks cost a single read of the
+//!    queue, and waiters that time out in turn do not end the reports.
 //! 3. A task of its own reads and reports. So the waiter's future has no request, and may be
-//!    suspended or dropped at any time. The task keeps the `Waiters` for `MIN_GAP`, so a series of
+//!    suspended or dropped at any time. The task keeps the `Waiters` for [`LINGER`], so a series of
 //!    waiters that do not overlap shares reports too.
 
 use std::collections::BTreeSet;
@@ -27,18 +28,19 @@ use crate::util::job::job_ids;
 use crate::util::sync::Mutex;
 
 const FIRST_REPORT: Duration = Duration::from_secs(10);
-const MIN_GAP: Duration = Duration::from_secs(5);
+const LINGER: Duration = Duration::from_secs(5);
 const MAX_GAP: Duration = Duration::from_secs(3_600);
 
 /// The long waiters of a coordinator, by path.
 #[derive(Default)]
 pub(crate) struct LongWaits(PathCache<Mutex<Waiters>>);
 
-#[derive(Default)]
 struct Waiters {
     /// The waiters with the times of their calls, oldest first.
     by_age: BTreeSet<(Instant, AttemptId)>,
-    reported_at: Option<Instant>,
+    /// The time of the first waiter's call.
+    since: Instant,
+    report_at: Instant,
 }
 
 /// A waiter's place among the [`Waiters`], until dropped.
@@ -50,10 +52,9 @@ struct Place {
 impl Place {
     fn claim_report(&self) -> bool {
         let mut waiters = self.waiters.lock();
-        let is_due = waiters.by_age.first() == Some(&self.key)
-            && waiters.reported_at.is_none_or(|time| time.elapsed() >= MIN_GAP);
+        let is_due = Instant::now() >= waiters.report_at;
         if is_due {
-            waiters.reported_at = Some(Instant::now());
+            waiters.report_at = next_report(waiters.since);
         }
         is_due
     }
@@ -65,6 +66,15 @@ impl Drop for Place {
     }
 }
 
+/// Returns the next time in the schedule of a wait that began at `since`.
+fn next_report(since: Instant) -> Instant {
+    let mut waited = FIRST_REPORT;
+    while waited <= since.elapsed() {
+        waited += waited.min(MAX_GAP);
+    }
+    since + waited
+}
+
 /// Reports the wait of a call that began at `since`, until dropped.
 pub(crate) async fn keep_reporting(
     engine: &Engine,
@@ -72,14 +82,12 @@ pub(crate) async fn keep_reporting(
     since: Instant,
     reporter: impl Fn() -> Reporter,
 ) -> Infallible {
-    let (mut due, mut registered) = (FIRST_REPORT, None);
+    let mut registered = None;
     loop {
-        while due <= since.elapsed() {
-            due += due.min(MAX_GAP);
-        }
-        sleep_until(since + due).await;
+        sleep_until(next_report(since)).await;
         let (place, _gauge) = &**registered.get_or_insert_with(|| {
-            let waiters = engine.long_waits.0.get_or_insert_with(&own.path, Mutex::default);
+            let first = || Mutex::new(Waiters { by_age: BTreeSet::new(), since, report_at: since });
+            let waiters = engine.long_waits.0.get_or_insert_with(&own.path, first);
             waiters.lock().by_age.insert((since, own.attempt));
             Box::new((Place { waiters, key: (since, own.attempt) }, reporter().track_long_waiter()))
         });
@@ -96,7 +104,8 @@ fn report(
     reporter: Reporter,
 ) -> impl Future<Output = ()> + use<> {
     let (queue, format, us) = (own.queue.clone(), ValueFormat::of(&own.path), engine.holder.clone());
-    let (waiters, (since, attempt), limit) = (place.waiters.clone(), place.key, engine.request_timeout);
+    let (waiters, attempt, limit) = (place.waiters.clone(), own.attempt, engine.request_timeout);
+    let since = waiters.lock().by_age.first().unwrap_or(&place.key).0;
     async move {
         // Under every rule, the first entry holds.
         let entries = timeout(limit, async move { queue.entries().await }).await;
@@ -115,7 +124,7 @@ fn report(
             });
         }
         drop(reporter);
-        sleep(MIN_GAP).await;
+        sleep(LINGER).await;
         drop(waiters);
     }
 }

@@ -46,19 +46,22 @@ async fn many_waiters_share_reports_that_name_the_holder_at_growing_intervals() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiters_that_each_just_pass_the_threshold_share_reports_too() {
-    let test_service = TestService::new();
-    let node = test_service.node().await;
-    let _guard = node.mutex("a").lock().await.unwrap();
-    for _ in 0..100 {
-        let mutex = node.mutex("a");
-        tokio::spawn(async move { mutex.try_lock_for(SECOND * 10 + SECOND / 10).await });
-        sleep(SECOND / 5).await;
+async fn waiters_that_time_out_in_turn_share_the_schedule() {
+    for limit in [SECOND * 10 + SECOND / 10, SECOND * 15] {
+        let test_service = TestService::new();
+        let node = test_service.node().await;
+        let _guard = node.mutex("a").lock().await.unwrap();
+        for _ in 0..100 {
+            let mutex = node.mutex("a");
+            tokio::spawn(async move { mutex.try_lock_for(limit).await });
+            sleep(SECOND).await;
+        }
+        sleep(SECOND * 60).await;
+        let reports = test_service.trace.events(WARNING);
+        assert!(reports.len() >= 4 && reports.len() <= 20 && reports[0].fields["own_process"] == "true");
+        assert_eq!(reports.len() == 4, limit == SECOND * 15, "overlapping waiters keep the schedule");
+        assert_eq!(gauges(&test_service), [0.0, 0.0]);
     }
-    sleep(SECOND * 60).await;
-    let reports = test_service.trace.events(WARNING);
-    assert_eq!((reports.len(), &*reports[0].fields["own_process"]), (4, "true"));
-    assert_eq!(gauges(&test_service), [0.0, 0.0]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -87,3 +87,31 @@ async fn a_reader_behind_a_waiting_writer_closes_a_cycle() {
     start(async move { locking.lock().await }).await;
     assert_eq!(deadlock(&writer, Recipe::RwLock, "rw").await, ["rw", "m"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn tasks_that_take_long_turns_are_no_deadlock_and_hide_none() {
+    let [one, two, busy] = processes().await;
+    let _guards = (
+        one.mutex("a").lock().await.unwrap(),
+        two.mutex("z").lock().await.unwrap(),
+        busy.mutex("h").lock().await.unwrap(),
+    );
+    for mutex in [busy.mutex("h"), one.mutex("h"), one.mutex("z"), two.mutex("a")] {
+        start(async move { mutex.lock().await }).await;
+    }
+    assert!(deadlock(&one, Recipe::Mutex, "h").await.is_empty());
+    assert_eq!(deadlock(&one, Recipe::Mutex, "a").await, ["a", "z"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn holders_that_retry_each_others_locks_are_a_deadlock() {
+    let [one, two] = processes().await;
+    let _guards = (one.mutex("a").lock().await.unwrap(), two.mutex("b").lock().await.unwrap());
+    for mutex in [one.mutex("b"), two.mutex("a")] {
+        start(
+            async move { while mutex.try_lock_for(Duration::from_millis(700)).await.unwrap().is_none() {} },
+        )
+        .await;
+    }
+    assert_eq!(deadlock(&one, Recipe::Mutex, "b").await, ["b", "a"]);
+}

@@ -71,7 +71,7 @@ async fn run_checks(
     sessions: &mut Sessions,
     findings: &mut Findings,
 ) -> CliResult {
-    let builder = connection.without_schema_creation()?.builder(ttl, Some("leasehold doctor"))?;
+    let builder = connection.without_setup()?.builder(ttl, Some("leasehold doctor"))?;
     // The server reports matter most when no session can be opened.
     let servers = builder.clone().server_reports().await;
     for server in servers.iter().flatten() {

@@ -12,7 +12,7 @@
 //!    or after it has met other contenders: often at first, because a killed predecessor may still
 //!    be exiting, and then every second. A scan sends no request.
 //! 5. An acquisition that meets other contenders [removes](Recovery::remove_dead) the dead entries
-//!    of its queue, once for each set of deaths. Without a recent death, it sends nothing.
+//!    of its queue, once after each new death. Without a recent death, it sends nothing.
 //! 6. A removal is a task of its own, and ends with the session or at a shutdown. So the future of
 //!    an acquisition has no request, and may be suspended or dropped at any time.
 
@@ -111,8 +111,12 @@ impl Recovery {
                 self.scan_wanted.notified().await;
             }
             let directory = self.directory.clone();
+            // The expiry of a single id is no reason for further removals.
+            let is_news = |ids: &BTreeSet<_>, known: &BTreeSet<_>| {
+                !ids.is_subset(known) || ids.is_empty() != known.is_empty()
+            };
             if let Ok(ids) = off_thread(move || Ok(directory.scan())).await
-                && ids != self.deaths.borrow().ids
+                && is_news(&ids, &self.deaths.borrow().ids)
             {
                 self.deaths.send_replace(Arc::new(Deaths { ids, ..Deaths::default() }));
             }
