@@ -163,7 +163,7 @@ async fn a_loss_names_its_cause() {
     let (mut refused, _) = spawn_holder(url, "refused", &["--ttl", "8s"]).await;
     server.kill().await;
     let message = loss_message(&mut refused, "refused").await;
-    let cause = format!("the connection to {} was refused; check", server.endpoint());
+    let cause = format!("the connection to {} was refused", server.endpoint());
     // A busy machine can pause the process.
     assert!(message.contains(&cause) || message.contains("did not run"), "{message}");
 }

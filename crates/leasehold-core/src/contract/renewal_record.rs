@@ -100,7 +100,7 @@ impl RenewalRecord {
             description += &format!(", and this process did not run for {paused:.1?}");
         }
         let error = self.failure.as_ref().map(|failure| &failure.error);
-        if let Some(error) = error.filter(|_| cause != LossCause::ConnectionRefused) {
+        if let Some(error) = error {
             description += &format!(" (last error: {})", error.message());
         }
         Loss::observed(reason, (cause, time), description, error.and_then(BackendError::remedy))

@@ -51,7 +51,10 @@ impl Dialer {
         let refusal =
             |tried: io::Result<_>| tried.err().filter(|it| it.kind() == io::ErrorKind::ConnectionRefused);
         let refusal = tries.into_iter().map(refusal).collect::<Option<Vec<_>>>()?.pop()?;
-        Some(BackendError::new(BackendErrorKind::Unavailable, format!("renewal: {refusal}")))
+        Some(BackendError::new(
+            BackendErrorKind::Unavailable,
+            format!("renewal: ZooKeeper at {}: {refusal}", self.settings.entries.join(",")),
+        ))
     }
 }
 

@@ -187,6 +187,20 @@ async fn nodes_are_shared_with_users_named_in_the_url() {
     }
 }
 
+/// The session survives the restart, but its next login fails.
+#[tokio::test]
+async fn a_loss_names_a_changed_sasl_password() {
+    let (server, jaas) = with_sasl(None).await;
+    let url = format!("zookeeper://app:app-hunter2@{}/prod?tick=500ms&auth=sasl&ttl=60s", server.endpoint());
+    let guard = connect(&url).await.mutex("a").lock().await.unwrap();
+    let file = jaas.path().join("jaas.conf");
+    std::fs::write(&file, std::fs::read_to_string(&file).unwrap().replace("app-", "new-")).unwrap();
+    server.kill().await;
+    server.restart().await;
+    let loss = leasehold_testkit::soon(guard.lost()).await;
+    assert_eq!(loss.cause(), Some(leasehold::LossCause::LoginRefused), "{loss}");
+}
+
 #[tokio::test]
 async fn sasl_users() {
     let (server, _jaas) = with_sasl(None).await;
