@@ -3,10 +3,13 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use leasehold::admin::Recipe;
 use leasehold::interop::ClientLayout;
+use leasehold::memory::{Fault, MemoryService, Operation};
 use leasehold::{Coordinator, FencingToken};
 use leasehold_fixtures::process::{Worker, commands, test_arguments};
 use leasehold_fixtures::{spawn_lock, test_module};
@@ -177,4 +180,35 @@ async fn included_children_keep_the_lock_and_a_foreign_value_is_no_proof() {
         let foreign = node.at(ClientLayout::EtcdV3, "/foreign").election().unwrap();
         assert!(foreign.try_campaign("").await.unwrap().is_none());
     }
+}
+
+#[tokio::test]
+async fn after_a_death_free_locks_cost_nothing_and_a_busy_name_costs_a_read() {
+    let (_parent, directory) = new_directory();
+    let mut old = start(&format!("memory://?ttl={TTL}s&recovery_dir={}", directory.display()), "plain");
+    old.expect("holds ").await;
+    old.kill().await;
+    let (service, reads) = (MemoryService::new(), Arc::new(AtomicU64::new(0)));
+    let counted = reads.clone();
+    service.on_call(move |call| {
+        counted.fetch_add(u64::from(call.operation == Operation::Entries), Ordering::Relaxed);
+        Fault::None
+    });
+    let builder = Coordinator::builder(service.backend()).ttl(Duration::from_secs(TTL));
+    let node = builder.recovery_dir(&directory).connect().await.unwrap();
+    let files = || {
+        let describe = |file: fs::DirEntry| (file.file_name(), file.metadata().unwrap().modified().unwrap());
+        fs::read_dir(&directory).unwrap().flatten().map(describe).collect::<Vec<_>>()
+    };
+    let before = files();
+    let _free = (
+        node.mutex("a").lock().await.unwrap(),
+        node.rw_lock("a").read().await.unwrap(),
+        node.semaphore("a", 2).acquire().await.unwrap(),
+        node.group("a").join("").await.unwrap(),
+    );
+    for _ in 0..3 {
+        assert!(node.mutex("a").try_lock().await.unwrap().is_none());
+    }
+    assert_eq!((reads.load(Ordering::Relaxed), files()), (1, before));
 }
