@@ -12,7 +12,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let url = |n| std::env::args().nth(n).unwrap_or(format!("memory://service-{n}"));
     let old = leasehold::connect(&url(1)).await?;
     // The epoch makes every new token higher than all old tokens.
-    let new = leasehold::builder(&url(2))?.epoch(1).connect().await?;
+    let new = leasehold::builder(url(2))?.epoch(1).connect().await?;
     let store = FencedRegister::new(0);
     let add_order = |token| store.update(token, |orders| *orders += 1);
 

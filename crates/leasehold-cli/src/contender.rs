@@ -53,7 +53,7 @@ impl RecipeArg {
 /// Returns a contender's host, process id and purpose, on a single line.
 pub(crate) fn describe(contender: &ContenderInfo) -> String {
     let Some(details) = &contender.details else { return "another program".to_owned() };
-    let HolderInfo { host, pid, purpose } = &details.holder;
+    let HolderInfo { host, pid, purpose, .. } = &details.holder;
     let purpose = if purpose.is_empty() { String::new() } else { format!(" ({})", purpose.escape_debug()) };
     format!("{} pid {pid}{purpose}", host.escape_debug())
 }
@@ -75,7 +75,7 @@ pub(crate) fn row(position: usize, contender: &ContenderInfo) -> Vec<String> {
         ]),
         None => row.extend(["?".to_owned(), "?".to_owned(), "?".to_owned()]),
     }
-    row.extend([mode(contender.mode), contender.token.to_string()]);
+    row.extend([mode(contender.mode), contender.fencing_token.to_string()]);
     row.push(match &contender.details {
         Some(details) => {
             let mut text = details.holder.purpose.escape_debug().to_string();
@@ -106,7 +106,7 @@ pub(crate) fn contender_json(position: Option<usize>, contender: &ContenderInfo)
         "entry": contender.entry.to_string(),
         "holds": contender.holds(),
         "mode": mode(contender.mode),
-        "token": contender.token.to_string(),
+        "token": contender.fencing_token.to_string(),
     });
     if let Some(position) = position {
         document["place"] = position.into();
@@ -118,7 +118,7 @@ pub(crate) fn contender_json(position: Option<usize>, contender: &ContenderInfo)
             ("purpose".to_owned(), json!(details.holder.purpose)),
             ("since".to_owned(), json!(format_timestamp(details.since))),
             ("queued_seconds".to_owned(), json!(details.age.as_secs_f64())),
-            ("payload".to_owned(), json!(String::from_utf8_lossy(&details.payload))),
+            ("payload".to_owned(), json!(String::from_utf8_lossy(&details.value))),
             ("asked_to_release_by".to_owned(), json!(details.asked_to_release)),
             ("released_by_force_by".to_owned(), json!(details.released_by_force)),
         ]);

@@ -29,7 +29,7 @@ pub(crate) fn subject(name: &str, occurrence: Option<&str>) -> String {
 pub(crate) fn completed_at(occurrence: &Occurrence) -> Option<SystemTime> {
     match &occurrence.state {
         OccurrenceState::Completed(completion) => Some(completion.completed_at()),
-        OccurrenceState::Running(_) | OccurrenceState::Damaged => None,
+        _ => None,
     }
 }
 
@@ -45,6 +45,7 @@ fn state_name(state: &OccurrenceState) -> &'static str {
         OccurrenceState::Completed(_) => "completed",
         OccurrenceState::Running(_) => "running",
         OccurrenceState::Damaged => "damaged",
+        _ => "unknown",
     }
 }
 
@@ -71,7 +72,7 @@ fn occurrence_json(name: &str, occurrence: &Occurrence) -> Value {
                 "duration_seconds": details.map(|details| details.age.as_secs_f64()),
             })
         }
-        OccurrenceState::Damaged => json!({}),
+        _ => json!({}),
     };
     document["name"] = json!(name);
     document["occurrence"] = json!(occurrence.name);
@@ -100,7 +101,7 @@ fn row(occurrence: &Occurrence) -> Vec<String> {
             let details = runner.details.iter();
             row.extend(details.flat_map(|details| run(details.since, &details.holder.host, details.age)));
         }
-        OccurrenceState::Damaged => {}
+        _ => {}
     }
     row
 }

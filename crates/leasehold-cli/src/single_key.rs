@@ -58,7 +58,7 @@ pub(crate) fn holder_json(lock: &SingleKeyLock, holder: Option<&SingleKeyHolder>
             "place": 1,
             "holds": true,
             "mode": "exclusive",
-            "owner": String::from_utf8_lossy(holder.token()),
+            "owner": String::from_utf8_lossy(holder.value()),
             "expires_in_seconds": holder.expires_in().map(|left| left.as_secs_f64()),
         })
     };
@@ -68,5 +68,5 @@ pub(crate) fn holder_json(lock: &SingleKeyLock, holder: Option<&SingleKeyHolder>
 
 /// Returns the token with line breaks escaped, because another process wrote it.
 fn token(holder: &SingleKeyHolder) -> String {
-    String::from_utf8_lossy(holder.token()).escape_debug().to_string()
+    String::from_utf8_lossy(holder.value()).escape_debug().to_string()
 }

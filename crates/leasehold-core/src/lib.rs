@@ -56,6 +56,7 @@ pub use engine::held::Held;
 pub use engine::hold::Hold;
 pub use error::{Error, ErrorKind};
 pub use recipes::election::{Election, Leadership};
+pub use recipes::into_value::IntoValue;
 pub use recipes::mutex::{Mutex, MutexGuard};
 pub use recipes::once::Once;
 pub use recipes::register::Register;
@@ -100,7 +101,7 @@ pub mod election {
 /// Groups of processes, and the division of work among their members.
 pub mod group {
     pub use crate::recipes::group::{
-        Group, GroupEvent, Member, MemberEvents, MemberId, MemberStream, Membership, PersistentMembership,
+        Group, GroupEvent, GroupEventStream, Member, MemberId, MemberStream, Membership, PersistentMembership,
     };
     pub use crate::recipes::partition::{OwnedItem, Partition};
 }
@@ -113,7 +114,7 @@ pub mod interop {
 
 /// The results and the history of a [`Once`].
 pub mod once {
-    pub use crate::recipes::once::{Completion, JobResult, Occurrence, OccurrenceState};
+    pub use crate::recipes::once::{Completion, Occurrence, OccurrenceState};
 }
 
 /// The values of a [`Register`], and counters.

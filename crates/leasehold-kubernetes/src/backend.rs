@@ -59,7 +59,8 @@ impl KubernetesBackend {
     ///
     /// # Errors
     /// As [`new`](Self::new).
-    pub fn from_client(client: kube::Client, namespace: &str) -> Result<Self, BackendError> {
+    pub fn from_client(client: kube::Client, namespace: impl AsRef<str>) -> Result<Self, BackendError> {
+        let namespace = namespace.as_ref();
         check_namespace(namespace)?;
         Ok(Self {
             connector: Arc::new(Connector::new(KubernetesConfig::new(namespace), Some(client))),

@@ -58,6 +58,7 @@ impl MemoryBackend {
     /// To simulate a paused process, block this hook together with [the
     /// coordinator's](leasehold_core::CoordinatorBuilder::poll_hook). Requests already sent still
     /// reach the service.
+    #[doc(hidden)]
     pub fn poll_hook(self, poll_hook: PollHook) -> Self {
         Self { poll_hook: Some(poll_hook), ..self }
     }

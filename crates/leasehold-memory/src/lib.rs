@@ -20,10 +20,9 @@
 //! can [reject](Fault::Refuse), [delay](Fault::Delay) or [lose](Fault::LoseRequest) a request,
 //! [lose the reply](Fault::LoseReply), or [apply the request](Fault::DeliverLate) after the caller
 //! has given up. A test can also [expire](MemoryService::expire_session) a session,
-//! [remove](MemoryService::remove_entry) an entry, [pause](MemoryService::pause) the service, or
-//! [cut](MemoryBackend::cut) a coordinator's connection. The service can
-//! [forget its last writes](MemoryService::restore), and a connection can
-//! [lose all notifications](MemoryBackend::drop_notifications).
+//! [pause](MemoryService::pause) the service, or [cut](MemoryBackend::cut) a coordinator's
+//! connection. The service can [forget its last writes](MemoryService::restore), and a connection
+//! can [lose all notifications](MemoryBackend::drop_notifications).
 //!
 //! On paused Tokio time ([`MemoryService::for_test`]), such a test is instant and
 //! deterministic:
@@ -65,4 +64,5 @@ pub use connection::fault::{Call, Fault, Operation};
 pub use scheme::MemoryScheme;
 pub use service::MemoryService;
 pub use service::backup::Backup;
+#[doc(hidden)]
 pub use service::events::{EntryEvent, EntryEventKind, RemovalReason};

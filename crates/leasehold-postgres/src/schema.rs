@@ -69,7 +69,8 @@ pub fn fence_creation_sql() -> String {
 ///
 /// # Errors
 /// `InvalidConfig` if `role` is empty, has more than 63 bytes, or contains a control character.
-pub fn grant_sql(role: &str) -> Result<String, BackendError> {
+pub fn grant_sql(role: impl AsRef<str>) -> Result<String, BackendError> {
+    let role = role.as_ref();
     let tables = "SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA leasehold";
     grant(role, &[tables, "USAGE, SELECT ON ALL SEQUENCES IN SCHEMA leasehold"])
 }
@@ -78,8 +79,8 @@ pub fn grant_sql(role: &str) -> Result<String, BackendError> {
 ///
 /// # Errors
 /// As for [`grant_sql`].
-pub fn fence_grant_sql(role: &str) -> Result<String, BackendError> {
-    grant(role, &["SELECT, INSERT, UPDATE ON leasehold.fences"])
+pub fn fence_grant_sql(role: impl AsRef<str>) -> Result<String, BackendError> {
+    grant(role.as_ref(), &["SELECT, INSERT, UPDATE ON leasehold.fences"])
 }
 
 fn create(parts: &[Part]) -> String {

@@ -57,25 +57,8 @@ impl RedisBackend {
         Ok(Self { dialer: Dialer::new(config)? })
     }
 
-    /// Reads the safety-related settings of the primary, or of all primaries of a cluster, within
-    /// `limit`.
-    ///
-    /// Opening a session already fails on settings that would give locks away. The application must
-    /// judge the rest, such as persistence and Redis replicas.
-    ///
-    /// # Errors
-    /// `Unavailable` or `Unauthenticated`; `PermissionDenied` if the user may not run `INFO`;
-    /// `InvalidConfig` if the endpoints are not sentinels or cluster nodes as configured, or do not
-    /// know the primary.
-    ///
-    /// # Panics
-    /// If polled outside a Tokio runtime, because the calling task makes the requests.
-    /// [`Coordinator::server_reports`](leasehold_core::Coordinator::server_reports) uses the
-    /// library's own thread instead.
-    ///
-    /// # Cancel safety
-    /// Dropping the future closes the connections.
-    pub async fn inspect(&self, limit: Duration) -> Result<Vec<ServerSettings>, BackendError> {
+    /// Reads the settings of the primary, or of all primaries of a cluster, within `limit`.
+    async fn inspect(&self, limit: Duration) -> Result<Vec<ServerSettings>, BackendError> {
         let limit = limit.min(MAX_SESSION_TIME);
         let topology = Topology::of(self.dialer.config(), &Namespace::default());
         let asking = topology.inspect(&self.dialer, "opening of a session", limit);

@@ -29,7 +29,7 @@
 //! promoted server's clock is behind). `Capabilities` therefore reports neither durable tokens nor
 //! a safe deadline. After a `FLUSHALL` or a restored backup, raise the coordinator's epoch.
 //!
-//! [`RedisBackend::inspect`] returns the [`ServerSettings`] for health checks and logs. Unsafe
+//! `Coordinator::server_reports` lists risky settings for health checks and logs. Unsafe
 //! settings are rejected only when a session opens, so configure Redis replicas like their primary.
 //!
 //! # A clock that is set
@@ -233,7 +233,6 @@ pub use config::RedisConfig;
 #[cfg(feature = "tls")]
 pub use leasehold_tls::{Tls, TlsErrorKind};
 pub use scheme::RedisScheme;
-pub use server_settings::ServerSettings;
 pub use single_key::{
     SingleKeyClient, SingleKeyClientBuilder, SingleKeyGuard, SingleKeyHeld, SingleKeyHolder, SingleKeyLock,
 };

@@ -11,48 +11,47 @@ use crate::error::{Idempotency, backend_error, corrupt};
 /// The oldest tested version. Older servers may replicate scripts instead of their effects.
 const MIN_VERSION: (u32, u32) = (6, 0);
 
-/// The server settings that affect the guarantees of a lock; see the crate documentation.
+/// The server settings that affect the guarantees of a lock.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct ServerSettings {
+pub(crate) struct ServerSettings {
     /// The server's address.
-    pub endpoint: String,
+    pub(crate) endpoint: String,
     /// The implemented Redis version, such as `7.0.15`.
-    pub version: String,
+    pub(crate) version: String,
     /// The Valkey version, if the server is Valkey.
-    pub valkey_version: Option<String>,
+    pub(crate) valkey_version: Option<String>,
     /// `true` if the server is a primary. A Redis replica refuses writes.
-    pub primary: bool,
+    pub(crate) primary: bool,
     /// `true` if the server is a cluster node.
-    pub cluster: bool,
+    pub(crate) cluster: bool,
     /// The number of connected Redis replicas. Their data may lag behind in a failover.
-    pub replicas: u32,
+    pub(crate) replicas: u32,
     /// `true` if the append-only file is enabled. Otherwise a crash loses the locks and counters
     /// written since the last snapshot.
-    pub append_only: bool,
+    pub(crate) append_only: bool,
     /// The `appendfsync` setting: `always`, `everysec` or `no`; `None` if not reported. Except with
     /// `always`, a machine crash loses the latest acknowledged writes.
-    pub append_fsync: Option<String>,
+    pub(crate) append_fsync: Option<String>,
     /// `maxmemory` in bytes, or 0 for no limit. [`u64::MAX`] if not reported; then the eviction
     /// policy alone decides.
-    pub max_memory: u64,
+    pub(crate) max_memory: u64,
     /// `maxmemory-policy`, or `unknown` if not reported.
-    pub eviction_policy: String,
+    pub(crate) eviction_policy: String,
     /// The server's wall clock at the time of the reply, if reported.
-    pub time: Option<SystemTime>,
+    pub(crate) time: Option<SystemTime>,
     /// The identity of the server's process, if reported.
     pub(crate) run_id: Option<String>,
 }
 
 impl ServerSettings {
     /// Returns `true` if a crash loses no acknowledged write.
-    pub fn is_durable(&self) -> bool {
+    pub(crate) fn is_durable(&self) -> bool {
         self.append_only && self.append_fsync.as_deref() == Some("always")
     }
 
     /// Returns `true` if the server may evict leasehold's keys when short of memory. Session keys
     /// have an expiry, so the `volatile-*` policies evict them first.
-    pub fn may_evict(&self) -> bool {
+    pub(crate) fn may_evict(&self) -> bool {
         self.max_memory > 0 && self.eviction_policy != "noeviction"
     }
 

@@ -39,6 +39,7 @@ const MAX_REPLIED_CONTENDERS: usize = 16;
 /// The [`Store`] of a session. Applications need only [`SqliteBackend`]; tests can wrap the store
 /// to inject faults.
 #[derive(Debug)]
+#[doc(hidden)]
 pub struct SqliteStore {
     database: Arc<Database>,
     watches: Arc<Watches>,

@@ -48,8 +48,8 @@ pub(crate) enum Pem {
 }
 
 impl Pem {
-    fn given(pem: impl Into<Vec<u8>>) -> Self {
-        Self::Given(pem.into().into())
+    fn given(pem: impl AsRef<[u8]>) -> Self {
+        Self::Given(pem.as_ref().into())
     }
 
     fn open(path: &Path) -> Result<Self, BackendError> {
@@ -81,14 +81,14 @@ impl Tls {
     }
 
     /// Trusts only the given CA certificates, in PEM.
-    pub fn authorities(mut self, pem: impl Into<Vec<u8>>) -> Self {
+    pub fn authorities(mut self, pem: impl AsRef<[u8]>) -> Self {
         (self.authorities, self.is_pinned) = (Some(Pem::given(pem)), false);
         self
     }
 
     /// Sets the client certificate and its private key, both in PEM. `certificates` is the chain,
     /// starting with the client's own certificate.
-    pub fn identity(mut self, certificates: impl Into<Vec<u8>>, key: impl Into<Vec<u8>>) -> Self {
+    pub fn identity(mut self, certificates: impl AsRef<[u8]>, key: impl AsRef<[u8]>) -> Self {
         self.identity = Some((Pem::given(certificates), Pem::given(key)));
         self
     }

@@ -97,7 +97,7 @@ use crate::connector::Connector;
 ///
 /// # Cancel safety
 /// Same as [`CoordinatorBuilder::connect`].
-pub async fn connect(url: &str) -> Result<Coordinator, Error> {
+pub async fn connect(url: impl AsRef<str>) -> Result<Coordinator, Error> {
     builder(url)?.connect().await
 }
 
@@ -107,7 +107,7 @@ pub async fn connect(url: &str) -> Result<Coordinator, Error> {
 ///
 /// # Errors
 /// The URL errors of [`connect`], and the errors of [`CoordinatorBuilder::connect_lazy`].
-pub fn connect_lazy(url: &str) -> Result<Coordinator, Error> {
+pub fn connect_lazy(url: impl AsRef<str>) -> Result<Coordinator, Error> {
     builder(url)?.connect_lazy()
 }
 
@@ -115,6 +115,6 @@ pub fn connect_lazy(url: &str) -> Result<Coordinator, Error> {
 ///
 /// # Errors
 /// The URL errors of [`connect`].
-pub fn builder(url: &str) -> Result<CoordinatorBuilder, Error> {
+pub fn builder(url: impl AsRef<str>) -> Result<CoordinatorBuilder, Error> {
     Connector::new().builder(url)
 }

@@ -146,7 +146,7 @@ impl Connector {
     ///
     /// # Cancel safety
     /// Same as [`connect`](crate::connect).
-    pub async fn connect(&self, url: &str) -> Result<Coordinator, Error> {
+    pub async fn connect(&self, url: impl AsRef<str>) -> Result<Coordinator, Error> {
         self.builder(url)?.connect().await
     }
 
@@ -154,18 +154,19 @@ impl Connector {
     ///
     /// # Errors
     /// Same as [`connect_lazy`](crate::connect_lazy).
-    pub fn connect_lazy(&self, url: &str) -> Result<Coordinator, Error> {
+    pub fn connect_lazy(&self, url: impl AsRef<str>) -> Result<Coordinator, Error> {
         self.builder(url)?.connect_lazy()
     }
 
     /// Returns a builder, like [`builder`](crate::builder).
     ///
-    /// [`blocking::Coordinator::open`](crate::blocking::Coordinator::open) also accepts the
+    /// [`blocking::Coordinator::connect`](crate::blocking::Coordinator::connect) also accepts the
     /// builder.
     ///
     /// # Errors
     /// Same as [`builder`](crate::builder).
-    pub fn builder(&self, url: &str) -> Result<CoordinatorBuilder, Error> {
+    pub fn builder(&self, url: impl AsRef<str>) -> Result<CoordinatorBuilder, Error> {
+        let url = url.as_ref();
         let mut url = ServiceUrl::parse(url).map_err(connect_error)?;
         let Some(scheme) = self.schemes.get(url.scheme()) else {
             return Err(self.no_backend_error(url.scheme()));

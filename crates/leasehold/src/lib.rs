@@ -93,9 +93,9 @@ pub use connector::Connector;
 #[doc(no_inline)]
 pub use leasehold_core::{Bytes, CancellationToken, Stream, tokio};
 pub use leasehold_core::{
-    Coordinator, CoordinatorBuilder, Election, Error, ErrorKind, FencingToken, Guard, Held, Hold, Leadership,
-    Lock, Loss, LossCause, LossReason, Mutex, MutexGuard, Once, Register, RwLock, RwLockReadGuard,
-    RwLockWriteGuard, Semaphore, SemaphorePermit, SharedGuard, SingleFlight,
+    Coordinator, CoordinatorBuilder, Election, Error, ErrorKind, FencingToken, Guard, Held, Hold, IntoValue,
+    Leadership, Lock, Loss, LossCause, LossReason, Mutex, MutexGuard, Once, Register, RwLock,
+    RwLockReadGuard, RwLockWriteGuard, Semaphore, SemaphorePermit, SharedGuard, SingleFlight,
 };
 #[doc(inline)]
 pub use leasehold_core::{
@@ -112,9 +112,7 @@ pub mod tls {
 /// The in-process backend, with [`MemoryService`](memory::MemoryService) for application tests.
 #[cfg(feature = "memory")]
 pub mod memory {
-    pub use leasehold_memory::{
-        Call, EntryEvent, EntryEventKind, Fault, MemoryBackend, MemoryService, Operation, RemovalReason,
-    };
+    pub use leasehold_memory::{Backup, Call, Fault, MemoryBackend, MemoryService, Operation};
 }
 
 /// The etcd backend, for configuration in code or use of an existing client.
@@ -139,13 +137,13 @@ pub mod postgres {
     pub use leasehold_postgres::{PostgresBackend, PostgresConfig, schema};
 }
 
-/// The Redis backend, for configuration in code, checks of server settings, and
-/// [locks](redis::SingleKeyLock) shared with redis-py.
+/// The Redis backend, for configuration in code and for [locks](redis::SingleKeyLock) shared with
+/// redis-py.
 #[cfg(feature = "redis")]
 pub mod redis {
     pub use leasehold_redis::{
-        RedisBackend, RedisConfig, ServerSettings, SingleKeyClient, SingleKeyClientBuilder, SingleKeyGuard,
-        SingleKeyHeld, SingleKeyHolder, SingleKeyLock,
+        RedisBackend, RedisConfig, SingleKeyClient, SingleKeyClientBuilder, SingleKeyGuard, SingleKeyHeld,
+        SingleKeyHolder, SingleKeyLock,
     };
 }
 

@@ -99,7 +99,7 @@ async fn watch(admin: &Admin, arguments: &Arguments) -> CliResult {
         let entries = queues.as_ref().ok().map(|queues| {
             let contenders = queues.iter().flat_map(|queue| &queue.contenders);
             contenders
-                .map(|contender| (contender.entry.to_string(), contender.token, contender.holds()))
+                .map(|contender| (contender.entry.to_string(), contender.fencing_token, contender.holds()))
                 .collect::<Vec<_>>()
         });
         let show = |body: String| {

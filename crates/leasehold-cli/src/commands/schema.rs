@@ -26,7 +26,7 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) fn run(arguments: &Arguments) -> CliResult {
-    let (mut sql, grant_sql): (_, fn(&str) -> _) = match arguments.fence_only {
+    let (mut sql, grant_sql): (_, fn(_) -> _) = match arguments.fence_only {
         true => (schema::fence_creation_sql(), schema::fence_grant_sql),
         false => (schema::creation_sql(), schema::grant_sql),
     };

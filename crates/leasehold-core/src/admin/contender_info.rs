@@ -54,7 +54,7 @@ impl FromStr for EntryId {
 
 /// A holder or waiter, as listed by [`Admin::contenders`](crate::admin::Admin::contenders).
 ///
-/// `Display` writes a single human-readable line, without the payload.
+/// `Display` writes a single human-readable line, without the value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ContenderInfo {
@@ -66,7 +66,7 @@ pub struct ContenderInfo {
     pub mode: Mode,
     /// The contender's current or future fencing token, assuming the epoch of the coordinator that
     /// read the queue.
-    pub token: FencingToken,
+    pub fencing_token: FencingToken,
     /// The decoded value, or `None` if the value is not in leasehold's format.
     pub details: Option<EntryDetails>,
     /// The undecoded value of the entry.
@@ -84,8 +84,8 @@ pub struct EntryDetails {
     /// The entry's age by the local wall clock, or zero if `since` is in the future. The age of a
     /// holder includes its wait: the time of the grant is not stored.
     pub age: Duration,
-    /// The data published by the owner.
-    pub payload: Bytes,
+    /// The value published by a candidate or a group member. Empty for a lock.
+    pub value: Bytes,
     /// The requester of a release, if any.
     pub asked_to_release: Option<String>,
     /// The requester of a forced release in progress, if any.
@@ -107,7 +107,7 @@ impl ContenderInfo {
             age: now.duration_since(value.since).unwrap_or_default(),
             holder: Arc::unwrap_or_clone(value.holder),
             since: value.since,
-            payload: value.payload,
+            value: value.payload,
             asked_to_release: value.release_requested_by,
             released_by_force: value.force_released_by,
             job: value.job,
@@ -116,7 +116,7 @@ impl ContenderInfo {
             entry: EntryId(entry.attempt),
             state,
             mode: entry.mode,
-            token: FencingToken::new(epoch, entry.order, 0),
+            fencing_token: FencingToken::new(epoch, entry.order, 0),
             details,
             raw_value: entry.value,
         }
@@ -194,11 +194,11 @@ mod tests {
                 r#"{attempt} holds (exclusive), a\nb pid 7, "x\ny", enqueued 3s ago, asked to release by "ops\n""#
             )
         );
-        assert_eq!(found.token, FencingToken::new(1, 5, 0));
+        assert_eq!(found.fencing_token, FencingToken::new(1, 5, 0));
         assert_eq!(found.entry.to_string().parse(), Ok(found.entry));
         assert_eq!("x".parse::<EntryId>(), Err(ParseEntryIdError));
         let details = info(&entry, 50).details.unwrap();
-        assert_eq!((details.age, &details.payload[..]), (Duration::ZERO, &b"payload"[..]));
+        assert_eq!((details.age, &details.value[..]), (Duration::ZERO, &b"payload"[..]));
         let foreign = Entry { value: Bytes::from_static(b"\xff\n"), ..entry.clone() };
         let found = info(&foreign, 103);
         assert_eq!((found.details.is_none(), &found.raw_value[..]), (true, &b"\xff\n"[..]));

@@ -19,7 +19,7 @@
 //! | Further locks | [`work_while_held`], [`work_and_release`], [`StopSignal`], [`Withdrawals`] |
 //! | Proofs of death on Unix | `file_lock` |
 //! | Reports for `leasehold doctor` | [`ServerReport`] |
-//! | Deterministic tests | [`ManualClock`], [`RandomSource`], [`PollHook`] |
+//! | Tests | [`ManualClock`] |
 //!
 //! # Reconciliation
 //!
@@ -100,23 +100,27 @@ pub use crate::contract::server_report::{ClockSkew, Finding, ServerReport, Sever
 pub use crate::contract::session::{
     DeleteOutcome, HeldEntry, OwnEntry, RegisterWrite, RegisterWriteOutcome, Session,
 };
-pub use crate::contract::session_deadline::{Liveness, LivenessCell, SessionTasks, local_deadline};
+pub use crate::contract::session_deadline::{Liveness, LivenessCell, SessionTasks};
 pub use crate::endpoints::{ATTEMPT_DELAY, Endpoint, Endpoints};
 pub use crate::engine::driver_runtime;
 pub use crate::engine::held::work::StopSignal;
 pub use crate::engine::hold::work_while_held;
-#[doc(hidden)]
-pub use crate::engine::recovery::JobRecord;
 pub use crate::url::credential_file::CredentialFile;
 pub use crate::url::scheme::Scheme;
 pub use crate::url::service_url::ServiceUrl;
 pub use crate::util::environment::{Backoff, Clock, ManualClock, RandomSource, Timestamp, deadline_after};
 #[cfg(unix)]
 pub use crate::util::file_lock;
-#[doc(hidden)]
-pub use crate::util::job::{JOB_VARIABLE, job_ids};
-pub use crate::util::poll_hook::PollHook;
 pub use crate::util::withdrawals::{Withdrawal, Withdrawals};
+
+// Only for the command and for the tests of this repository.
+#[doc(hidden)]
+pub use crate::{
+    contract::session_deadline::local_deadline,
+    engine::recovery::JobRecord,
+    util::job::{JOB_VARIABLE, job_ids},
+    util::poll_hook::PollHook,
+};
 
 // Applications use these types too.
 #[doc(no_inline)]

@@ -261,6 +261,7 @@ impl CoordinatorBuilder {
 
     /// Sets a hook that runs before each poll of the coordinator's tasks. Tests use it to simulate
     /// a paused process. The backend's and the application's tasks are not affected.
+    #[doc(hidden)]
     pub fn poll_hook(mut self, poll_hook: PollHook) -> Self {
         self.poll_hook = Some(poll_hook);
         self
@@ -268,6 +269,7 @@ impl CoordinatorBuilder {
 
     /// Sets the source of random numbers. The default is the operating system. For deterministic
     /// tests, see [`RandomSource::seeded`].
+    #[doc(hidden)]
     pub fn random_source(mut self, random_source: RandomSource) -> Self {
         self.random_source = random_source;
         self

@@ -300,7 +300,7 @@ impl AttemptIds {
     ///
     /// # Errors
     /// As [`AttemptIds::new`].
-    pub fn with_random_source(random_source: &RandomSource) -> std::io::Result<Self> {
+    pub(crate) fn with_random_source(random_source: &RandomSource) -> std::io::Result<Self> {
         Ok(Self { session_nonce: random_source.next_u64()?, next: AtomicU64::new(1) })
     }
 

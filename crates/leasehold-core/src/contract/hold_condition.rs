@@ -3,7 +3,8 @@
 /// The comparisons that make an etcd transaction fail once a hold's entry is gone.
 ///
 /// [`Held::etcd_condition`](crate::Held::etcd_condition) returns the condition. A transaction needs
-/// all comparisons, because keys are reused and a restore repeats revisions.
+/// all comparisons, because keys are reused and a restore repeats revisions. So the struct is
+/// exhaustive on purpose: a pattern without `..` fails to compile if a version adds a comparison.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EtcdCondition {
     /// The whole key of the entry, including the URL's `root`.

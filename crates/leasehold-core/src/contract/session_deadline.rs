@@ -339,6 +339,7 @@ impl LivenessCell {
 /// Returns the local deadline after a renewal sent at `sent_at` and granted for `ttl`.
 ///
 /// A margin of 1 % of the TTL plus 10 ms covers clock drift and timer resolution.
+#[doc(hidden)]
 pub fn local_deadline(sent_at: Timestamp, ttl: Duration) -> Timestamp {
     sent_at + ttl.saturating_sub(ttl / 100 + Duration::from_millis(10))
 }

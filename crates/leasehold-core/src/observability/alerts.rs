@@ -23,13 +23,13 @@ pub enum Alert {
         /// The backend name.
         backend: &'static str,
         /// The hold's fencing token.
-        token: FencingToken,
+        fencing_token: FencingToken,
         /// The time since the grant.
         held: Duration,
     },
     /// The service is not replying. All locks are lost unless it replies within `remaining`.
     #[non_exhaustive]
-    Suspect {
+    SessionSuspect {
         /// The backend name.
         backend: &'static str,
         /// The time until the local deadline.
@@ -57,10 +57,10 @@ pub enum Alert {
 impl fmt::Display for Alert {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Alert::HeldLong { name, backend, token, held } => {
-                write!(f, "{name:?} on {backend} is held for {held:?} under token {token}")
+            Alert::HeldLong { name, backend, fencing_token, held } => {
+                write!(f, "{name:?} on {backend} is held for {held:?} under token {fencing_token}")
             }
-            Alert::Suspect { backend, remaining } => {
+            Alert::SessionSuspect { backend, remaining } => {
                 write!(f, "{backend} does not answer; all locks will be lost in {remaining:?}")
             }
             Alert::SessionLost { backend, loss } => write!(f, "the session on {backend} is lost: {loss}"),

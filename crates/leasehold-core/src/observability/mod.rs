@@ -302,7 +302,12 @@ impl Reporter {
     ) {
         events::held_long(self, attempt, token, held);
         metrics::alert(self.origin, "held_long");
-        alerts.raise(Alert::HeldLong { name: self.name.clone(), backend: self.backend(), token, held });
+        alerts.raise(Alert::HeldLong {
+            name: self.name.clone(),
+            backend: self.backend(),
+            fencing_token: token,
+            held,
+        });
     }
 
     pub(crate) fn hold_ended(&self, attempt: AttemptId, token: FencingToken, held: Duration, loss: Loss) {

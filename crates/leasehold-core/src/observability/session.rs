@@ -58,7 +58,7 @@ impl SessionObserver {
                 let remaining = until.saturating_since(now);
                 metrics::session_changed(origin, "suspect");
                 events::session_suspect(origin, &*self.session, remaining);
-                self.alert("suspect", Alert::Suspect { backend: origin.backend, remaining });
+                self.alert("suspect", Alert::SessionSuspect { backend: origin.backend, remaining });
             }
             Liveness::Suspect { .. } | Liveness::Lost(_) => {}
         }

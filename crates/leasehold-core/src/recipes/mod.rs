@@ -7,6 +7,7 @@ pub(crate) mod counter;
 pub(crate) mod double_barrier;
 pub(crate) mod election;
 pub(crate) mod group;
+pub(crate) mod into_value;
 pub(crate) mod latch;
 pub(crate) mod multi_lock;
 pub(crate) mod mutex;

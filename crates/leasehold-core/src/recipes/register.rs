@@ -22,6 +22,7 @@ use crate::contract::session::VersionedValue;
 use crate::engine::held::Held;
 use crate::engine::stall::Stall;
 use crate::error::{Error, ErrorKind};
+use crate::recipes::into_value::IntoValue;
 use crate::util::acquire_timeout::AcquireTimeout;
 
 /// A small value shared by all nodes, with a version for optimistic locking.
@@ -127,8 +128,7 @@ impl Register {
     /// Converts to a register of `T`, stored as JSON. Needs the feature `serde`.
     ///
     /// The service does not store the type. During a rolling update, each version of `T` must
-    /// decode the values of both versions. Writes take `impl Into<T>`, so a number literal needs
-    /// its suffix: `write(5_u64)`.
+    /// decode the values of both versions.
     ///
     /// ```
     /// # use leasehold_core::{Coordinator, Error};
@@ -186,8 +186,8 @@ impl<T> Register<T> {
     ///
     /// # Cancel safety
     /// Once polled, the write may be applied even if the future is dropped.
-    pub async fn write(&self, value: impl Into<T>) -> Result<u64, Error> {
-        self.put("write", value.into(), None).await
+    pub async fn write(&self, value: impl IntoValue<T>) -> Result<u64, Error> {
+        self.put("write", value.into_value(), None).await
     }
 
     /// Writes like [`Register::write`], but only if `held` is still held.
@@ -210,8 +210,8 @@ impl<T> Register<T> {
     ///
     /// # Cancel safety
     /// Same as [`Register::write`].
-    pub async fn write_held(&self, held: &Held, value: impl Into<T>) -> Result<u64, Error> {
-        self.put("write_held", value.into(), Some(held)).await
+    pub async fn write_held(&self, held: &Held, value: impl IntoValue<T>) -> Result<u64, Error> {
+        self.put("write_held", value.into_value(), Some(held)).await
     }
 
     /// Writes `value` if the register has `version`. Returns the new version, or `None` if the
@@ -224,8 +224,12 @@ impl<T> Register<T> {
     ///
     /// # Cancel safety
     /// Same as [`Register::write`].
-    pub async fn compare_and_set(&self, version: u64, value: impl Into<T>) -> Result<Option<u64>, Error> {
-        self.swap("compare_and_set", version, value.into(), None).await
+    pub async fn compare_and_set(
+        &self,
+        version: u64,
+        value: impl IntoValue<T>,
+    ) -> Result<Option<u64>, Error> {
+        self.swap("compare_and_set", version, value.into_value(), None).await
     }
 
     /// Writes like [`Register::compare_and_set`], but only if `held` is still held.
@@ -240,9 +244,9 @@ impl<T> Register<T> {
         &self,
         held: &Held,
         version: u64,
-        value: impl Into<T>,
+        value: impl IntoValue<T>,
     ) -> Result<Option<u64>, Error> {
-        self.swap("compare_and_set_held", version, value.into(), Some(held)).await
+        self.swap("compare_and_set_held", version, value.into_value(), Some(held)).await
     }
 
     /// Replaces the value with the result of `compute`. A result of `None` keeps the value.

@@ -99,7 +99,8 @@ impl Secret {
     /// # Errors
     /// `InvalidConfig`, naming the variable, if it is unset, empty or not UTF-8, or the name is
     /// invalid.
-    pub fn from_env(name: &str) -> Result<Self, BackendError> {
+    pub fn from_env(name: impl AsRef<str>) -> Result<Self, BackendError> {
+        let name = name.as_ref();
         let refused = |why: &str| Err(invalid(format!("the password variable {name:?} {why}")));
         // Such a name is invalid, and the lookup panics on some systems.
         if name.is_empty() || name.contains(['=', '\0']) {

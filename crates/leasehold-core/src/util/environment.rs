@@ -163,13 +163,17 @@ impl Backoff {
 
     /// Creates the backoff for failed renewals. The delays stay short, because a recovered service
     /// may soon fail again.
-    pub fn between_renewals(ttl: Duration) -> Self {
+    pub(crate) fn between_renewals(ttl: Duration) -> Self {
         const FIRST: Duration = Duration::from_millis(20);
         Self::new(FIRST, (ttl / 6).clamp(FIRST, Duration::from_millis(500)))
     }
 
     /// Creates a backoff like [`Backoff::new`], with jitter from `random_source`.
-    pub fn with_random_source(first: Duration, max_delay: Duration, random_source: RandomSource) -> Self {
+    pub(crate) fn with_random_source(
+        first: Duration,
+        max_delay: Duration,
+        random_source: RandomSource,
+    ) -> Self {
         let max_delay = max_delay.min(MAX_DELAY);
         Self { next: first.min(max_delay), max_delay, random_source }
     }
@@ -209,6 +213,7 @@ impl RandomSource {
     /// Returns a deterministic source for tests. Clones share the sequence.
     ///
     /// Coordinators on the same service need different seeds, or their attempt ids collide.
+    #[doc(hidden)]
     pub fn seeded(seed: u64) -> Self {
         Self(Generator::Seeded(Arc::new(AtomicU64::new(seed))))
     }

@@ -13,6 +13,7 @@ use std::task::{Context, Poll, ready};
 /// ([`CoordinatorBuilder::poll_hook`](crate::CoordinatorBuilder::poll_hook)), or to count or trace
 /// polls.
 #[derive(Clone)]
+#[doc(hidden)]
 pub struct PollHook(Arc<HookFn>);
 
 type HookFn = dyn Fn(&mut Context<'_>) -> Poll<()> + Send + Sync;

@@ -29,7 +29,7 @@ async fn restricted_server() -> EtcdServer {
 }
 
 fn builder(user: &str, hosts: &str, rest: &str) -> CoordinatorBuilder {
-    let builder = leasehold::builder(&format!("etcd://{user}{hosts}{rest}")).unwrap();
+    let builder = leasehold::builder(format!("etcd://{user}{hosts}{rest}")).unwrap();
     builder.connect_timeout(TEST_TIMEOUT).request_timeout(TEST_TIMEOUT)
 }
 

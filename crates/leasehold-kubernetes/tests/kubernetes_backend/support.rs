@@ -68,7 +68,7 @@ impl Place {
     }
 
     pub(crate) async fn try_connect(&self, kubeconfig: PathBuf, ttl: Duration) -> Result<Coordinator, Error> {
-        let builder = leasehold::builder(&KubernetesServer::url(&self.namespace, &kubeconfig))?;
+        let builder = leasehold::builder(KubernetesServer::url(&self.namespace, &kubeconfig))?;
         builder.ttl(ttl).connect_timeout(TEST_TIMEOUT).connect().await
     }
 

@@ -9,6 +9,7 @@ use leasehold_core::backend::{AttemptId, KeyPath, Mode};
 /// [`MemoryService::on_change`](crate::MemoryService::on_change).
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(hidden)]
 pub struct EntryEvent {
     /// The queue.
     pub path: KeyPath,
@@ -21,6 +22,7 @@ pub struct EntryEvent {
 /// The kind of change to an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(hidden)]
 pub enum EntryEventKind {
     /// The entry was appended to the queue.
     Created {
@@ -40,6 +42,7 @@ pub enum EntryEventKind {
 /// The reason for an entry's removal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(hidden)]
 pub enum RemovalReason {
     /// The owning session withdrew the entry.
     Withdrawn,

@@ -90,7 +90,8 @@ impl MemoryService {
 
     /// Returns the process-wide service for `memory://NAME`. The service is created on first use,
     /// and lives until the process exits.
-    pub fn named(name: &str) -> Self {
+    pub fn named(name: impl AsRef<str>) -> Self {
+        let name = name.as_ref();
         let mut named = NAMED_SERVICES.lock();
         named
             .entry(name.into())
@@ -136,6 +137,7 @@ impl MemoryService {
 
     /// Returns the number of [stale](Fault::Stale) reads that returned an outdated state since the
     /// last `on_call`. A read of an unchanged queue does not count.
+    #[doc(hidden)]
     pub fn stale_reads(&self) -> u64 {
         self.0.transact(|state, _| state.undo_log.as_ref().map_or(0, |undo_log| undo_log.stale_reads))
     }
@@ -144,6 +146,7 @@ impl MemoryService {
     /// that made the change returns.
     ///
     /// The hook runs with no mutex held, but must not change the service.
+    #[doc(hidden)]
     pub fn on_change(&self, hook: impl Fn(&EntryEvent) + Send + Sync + 'static) {
         self.0.event_hook.set(Arc::new(hook));
         self.0.transact(|state, _| state.changes = Some(Vec::new()));
@@ -200,6 +203,7 @@ impl MemoryService {
     /// `false` violates the backend contract, like a follower that acknowledges renewals while cut
     /// off from its leader. A session then expires while its owner still considers its locks held,
     /// and only fencing protects the resource.
+    #[doc(hidden)]
     pub fn relay_renewals(&self, relay: bool) {
         self.0.transact(|state, _| state.ignores_renewals = !relay);
     }
@@ -210,7 +214,8 @@ impl MemoryService {
     }
 
     /// Ends a session as if its TTL had passed. Returns `true` if the session existed.
-    pub fn expire_session(&self, id: &str) -> bool {
+    pub fn expire_session(&self, id: impl AsRef<str>) -> bool {
+        let id = id.as_ref();
         let Ok(id) = id.parse() else { return false };
         self.0.transact(|state, _| state.end_session(id, RemovalReason::Forced))
     }
@@ -221,12 +226,14 @@ impl MemoryService {
     }
 
     /// Returns the entries of a queue, in order.
+    #[doc(hidden)]
     pub fn entries(&self, path: &KeyPath) -> Vec<Entry> {
         self.0.transact(|state, _| state.queues.get(path).map(QueueRecord::entries).unwrap_or_default())
     }
 
     /// Removes an entry, as an administrator would, without ending its session. Returns `true` if
     /// the entry existed.
+    #[doc(hidden)]
     pub fn remove_entry(&self, path: &KeyPath, attempt: AttemptId) -> bool {
         let path = Arc::new(path.clone());
         self.0.transact(|state, _| state.remove_entry(&path, attempt, RemovalReason::Forced).is_some())
@@ -234,12 +241,14 @@ impl MemoryService {
 
     /// Removes a queue's entries and the tombstones of its withdrawn attempts, as an administrator
     /// would.
+    #[doc(hidden)]
     pub fn remove_queue(&self, path: &KeyPath) {
         let path = Arc::new(path.clone());
         self.0.transact(|state, _| state.remove_queue(&path));
     }
 
     /// Returns all registers with their values.
+    #[doc(hidden)]
     pub fn registers(&self) -> Vec<(KeyPath, VersionedValue)> {
         self.0.transact(|state, _| {
             state.registers.iter().map(|(path, value)| (KeyPath::clone(path), value.clone())).collect()
@@ -248,7 +257,9 @@ impl MemoryService {
 
     /// Returns the sorted keys that start with `prefix`. Keys have the form
     /// `<queue>/entries/<attempt>`, `<queue>/tombstones/<attempt>` or `<register>`.
-    pub fn keys(&self, prefix: &str) -> Vec<String> {
+    #[doc(hidden)]
+    pub fn keys(&self, prefix: impl AsRef<str>) -> Vec<String> {
+        let prefix = prefix.as_ref();
         let mut keys: Vec<String> = self.0.transact(|state, _| {
             let entries = state.queues.iter().flat_map(|(path, queue)| {
                 queue.contenders.iter().map(move |entry| format!("{path}/entries/{}", entry.attempt))
@@ -264,6 +275,7 @@ impl MemoryService {
 
     /// Returns `true` if there are no sessions, entries or waits. Registers outlive sessions and do
     /// not count.
+    #[doc(hidden)]
     pub fn is_empty(&self) -> bool {
         self.0.transact(|state, _| {
             state.sessions.is_empty()

@@ -102,7 +102,7 @@ async fn an_ended_session_is_reported_at_once_and_its_waits_fail() {
     let waiting = queue.wait(QueueScope::Whole, until_deleted(theirs));
     let ended = async {
         run_ready_tasks().await;
-        assert!(service.expire_session(&a.id()) && !service.expire_session(&a.id()));
+        assert!(service.expire_session(a.id()) && !service.expire_session(a.id()));
         let before = Instant::now();
         assert_eq!(a.liveness().lost().await, LossReason::SessionEnded);
         assert_eq!(Instant::now(), before);

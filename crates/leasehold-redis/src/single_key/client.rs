@@ -79,7 +79,8 @@ impl SingleKeyClient {
     /// # Errors
     /// [`ErrorKind::InvalidConfig`] if the URL is malformed or has an unknown option;
     /// [`ErrorKind::UnknownScheme`] if it is not a Redis URL.
-    pub fn from_url(url: &str) -> Result<SingleKeyClientBuilder, Error> {
+    pub fn from_url(url: impl AsRef<str>) -> Result<SingleKeyClientBuilder, Error> {
+        let url = url.as_ref();
         let mut url = ServiceUrl::parse(url).map_err(connect_error)?;
         if !RedisScheme.names().contains(&url.scheme()) {
             let detail = format!(

@@ -12,7 +12,7 @@ use super::owner::{REMOVE, parse_done, parse_expiry, wrong_type_error};
 use crate::connection::Call;
 use crate::error::{Idempotency, corrupt};
 
-/// The holder of a key: its token and remaining time.
+/// The holder of a key: its value and remaining time.
 ///
 /// The key does not record the holder's identity or host, the acquisition time, or any waiters.
 #[derive(Clone, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub struct SingleKeyHolder {
 
 impl SingleKeyHolder {
     /// Returns the key's value: random bytes that differ for each hold.
-    pub fn token(&self) -> &[u8] {
+    pub fn value(&self) -> &[u8] {
         &self.token
     }
 
@@ -36,7 +36,7 @@ impl SingleKeyHolder {
 impl fmt::Debug for SingleKeyHolder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("SingleKeyHolder")
-            .field("token", &String::from_utf8_lossy(&self.token))
+            .field("value", &String::from_utf8_lossy(&self.token))
             .field("expires_in", &self.expires_in)
             .finish()
     }

@@ -181,19 +181,19 @@ async fn a_server_that_may_evict_is_refused_unless_it_is_accepted() {
 #[tokio::test]
 async fn server_settings_are_reported() {
     let server = server().await;
-    let backend = RedisBackend::new(RedisConfig::new(server.endpoint())).unwrap();
-    let report = backend.inspect(Duration::from_secs(2)).await.unwrap().remove(0);
-    assert_eq!(report.endpoint, server.endpoint());
-    assert!(report.primary && !report.cluster && report.is_durable() && !report.may_evict(), "{report:?}");
+    let findings = async |config| {
+        let reports =
+            RedisBackend::new(config).unwrap().server_reports(Duration::from_secs(60)).await.unwrap();
+        let [report] = reports.as_slice() else { panic!("{reports:?}") };
+        assert_eq!((&report.endpoint, report.role.as_deref()), (&server.endpoint(), Some("primary")));
+        report.findings.iter().map(|finding| finding.description.clone()).collect::<Vec<_>>()
+    };
+    let durable = findings(RedisConfig::new(server.endpoint())).await;
+    assert!(matches!(&durable[..], [only] if only.contains("no replica")), "{durable:?}");
     server.command(&["CONFIG", "SET", "appendfsync", "everysec"]).await;
-    let report = backend.inspect(Duration::from_secs(2)).await.unwrap().remove(0);
-    assert_eq!(report.append_fsync.as_deref(), Some("everysec"));
-    assert!(!report.is_durable());
+    assert!(findings(RedisConfig::new(server.endpoint())).await[0].contains("appendfsync everysec"));
     // A user without access to `CONFIG` still gets the remaining settings.
-    let config = user(&server, "app", &RIGHTS).await;
-    let reports = RedisBackend::new(config).unwrap().inspect(Duration::from_secs(2)).await.unwrap();
-    let [report] = reports.as_slice() else { panic!("{reports:?}") };
-    assert_eq!((report.append_only, &report.append_fsync), (true, &None));
+    assert!(findings(user(&server, "app", &RIGHTS).await).await[0].contains("cannot read the setting"));
 }
 
 #[tokio::test]

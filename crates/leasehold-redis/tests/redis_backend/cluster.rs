@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_core::Coordinator;
-use leasehold_core::backend::{AttemptIds, BackendErrorKind, Session};
+use leasehold_core::backend::{AttemptIds, BackendErrorKind, LockBackend, Session};
 use leasehold_fixtures::servers::{RedisClient, RedisCluster, ServerOptions};
 use leasehold_fixtures::until;
 use leasehold_redis::{RedisBackend, RedisConfig};
@@ -49,13 +49,13 @@ async fn any_node_leads_to_the_slot_owner() {
         );
     }
     let reports = RedisBackend::new(RedisConfig::cluster([&owner])).unwrap();
-    let reports = reports.inspect(Duration::from_secs(2)).await.unwrap();
+    let reports = reports.server_reports(Duration::from_secs(2)).await.unwrap();
     let mut reported: Vec<_> = reports.iter().map(|report| report.endpoint.clone()).collect();
     let mut all = cluster.endpoints();
     reported.sort();
     all.sort();
     assert_eq!(reported, all);
-    assert!(reports.iter().all(|report| report.cluster && report.primary));
+    assert!(reports.iter().all(|report| report.role.as_deref() == Some("primary")));
     // A cluster node cannot be used as a standalone server.
     let opened = try_open(RedisConfig::new(owner)).await;
     assert_fails(opened, BackendErrorKind::Unsupported, "redis+cluster://");

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use leasehold_core::Coordinator;
-use leasehold_core::backend::{AttemptIds, BackendErrorKind};
+use leasehold_core::backend::{AttemptIds, BackendErrorKind, LockBackend};
 use leasehold_core::config::Resolver;
 use leasehold_fixtures::servers::{RedisCluster, RedisServer, ServerOptions};
 use leasehold_fixtures::{spawn_lock, until, until_queued};
@@ -42,7 +42,7 @@ async fn all_connections_skip_a_frozen_server_and_a_replica() {
     let _waiting = spawn_lock(node.mutex("a"));
     until(async || !channels(&primary).await.is_empty()).await;
     assert_eq!(channels(&replica).await, [""; 0]);
-    let settings = RedisBackend::new(config).unwrap().inspect(Duration::from_secs(60)).await.unwrap();
+    let settings = RedisBackend::new(config).unwrap().server_reports(Duration::from_secs(60)).await.unwrap();
     assert_eq!(settings[0].endpoint, format!("{NAME} ({})", primary.endpoint()));
 }
 
@@ -50,7 +50,8 @@ async fn all_connections_skip_a_frozen_server_and_a_replica() {
 async fn a_replica_alone_is_inspected() {
     let replica = replica_of(&server().await).await;
     let backend = RedisBackend::new(RedisConfig::new(replica.endpoint())).unwrap();
-    assert!(!backend.inspect(Duration::from_secs(60)).await.unwrap()[0].primary);
+    let reports = backend.server_reports(Duration::from_secs(60)).await.unwrap();
+    assert_eq!(reports[0].role.as_deref(), Some("replica"));
 }
 
 #[tokio::test]

@@ -43,7 +43,7 @@ async fn single_key_lock_survives_a_dropped_idle_connection() {
     let server = RedisServer::start(ServerOptions::default()).await;
     let proxy = Proxy::start(&server.endpoint()).await;
     let builder =
-        SingleKeyClient::from_url(&format!("redis://{}?request_timeout=10s", proxy.endpoint())).unwrap();
+        SingleKeyClient::from_url(format!("redis://{}?request_timeout=10s", proxy.endpoint())).unwrap();
     let lock = builder.connect().await.unwrap().lock("k").ttl(LONG_TTL);
     lock.try_lock().await.unwrap().unwrap().release().await.unwrap();
     proxy.hold_requests();
@@ -75,7 +75,7 @@ async fn a_path_that_begins_with_a_number_names_a_database() {
 #[tokio::test]
 async fn single_key_lock_accepts_the_longest_durations() {
     let server = RedisServer::start(ServerOptions::default()).await;
-    let builder = SingleKeyClient::from_url(&format!("redis://{}", server.endpoint())).unwrap();
+    let builder = SingleKeyClient::from_url(format!("redis://{}", server.endpoint())).unwrap();
     let client =
         builder.connect_timeout(Duration::MAX).request_timeout(Duration::MAX).connect().await.unwrap();
     let refused = client.lock("k").ttl(Duration::MAX).lock().await.map(drop).unwrap_err();

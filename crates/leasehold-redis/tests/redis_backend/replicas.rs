@@ -133,7 +133,7 @@ async fn a_job_that_ends_during_a_planned_failover_is_recorded() {
 async fn tries_fail_without_replicas_and_leave_nothing() {
     let server = server().await;
     let node = connect(&server.endpoint(), IMPATIENT).await;
-    let keys = SingleKeyClient::from_url(&format!("redis://{}?{IMPATIENT}", server.endpoint())).unwrap();
+    let keys = SingleKeyClient::from_url(format!("redis://{}?{IMPATIENT}", server.endpoint())).unwrap();
     let (mutex, other, key) = (node.mutex("a"), node.mutex("b"), keys.connect().await.unwrap().lock("key"));
     let (semaphore, shared) = (node.semaphore("s", 2), node.rw_lock("rw"));
     tokio::join!(
@@ -285,7 +285,7 @@ async fn a_full_server_still_confirms_a_handoff() {
 #[tokio::test]
 async fn a_single_key_is_reported_when_the_replica_has_it() {
     let pair = Pair::start().await;
-    let keys = SingleKeyClient::from_url(&format!("redis://{}?{PATIENT}", pair.primary.endpoint())).unwrap();
+    let keys = SingleKeyClient::from_url(format!("redis://{}?{PATIENT}", pair.primary.endpoint())).unwrap();
     let lock = keys.connect().await.unwrap().lock("key");
     pair.cut().await;
     let locking = tokio::spawn(async move { lock.lock().await });
@@ -343,7 +343,7 @@ async fn a_server_without_wait_is_refused_when_connecting() {
 #[tokio::test]
 async fn a_bad_number_of_replicas_is_refused() {
     for value in ["", "-1", "1.5", "all", "true", "4294967296"] {
-        let error = leasehold::builder(&format!("redis://a?replicas={value}")).map(drop).unwrap_err();
+        let error = leasehold::builder(format!("redis://a?replicas={value}")).map(drop).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::InvalidConfig, "{value}");
         assert!(error.to_string().contains("replicas"), "{error}");
     }

@@ -319,7 +319,7 @@ async fn sentinel_refusal_is_reported() {
     coordinator.mutex("a").lock().await.unwrap().release().await.unwrap();
     assert!(primary.keys("{team/prod}:*").await.iter().any(|key| key.ends_with(":seq")));
     let backend = RedisBackend::new(config("mymaster").sentinel_password("pass")).unwrap();
-    let reports = backend.inspect(Duration::from_secs(2)).await.unwrap();
+    let reports = backend.server_reports(Duration::from_secs(2)).await.unwrap();
     assert_eq!(reports.iter().map(|report| &report.endpoint).collect::<Vec<_>>(), [&endpoint]);
 }
 

@@ -171,7 +171,7 @@ async fn invalid_tls_option_is_named_in_the_error() {
         ("tls_cert=a.pem", "tls_key"),
         ("tls_key=a.pem", "tls_cert"),
     ] {
-        let error = leasehold::builder(&format!("rediss://a:1?{options}")).map(drop).unwrap_err();
+        let error = leasehold::builder(format!("rediss://a:1?{options}")).map(drop).unwrap_err();
         assert_eq!(error.kind(), leasehold::ErrorKind::InvalidConfig, "{options}");
         assert!(error.to_string().contains(named), "{error}");
     }

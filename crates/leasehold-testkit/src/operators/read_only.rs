@@ -30,7 +30,7 @@ async fn assert_state(reader: &Coordinator, exists: bool) {
     assert_eq!(reader.admin().names(Recipe::Mutex, NAME).await.expect("listed"), [NAME].repeat(count));
     assert!(reader.admin().names(Recipe::Mutex, "b").await.expect("listed").is_empty());
     let leader = reader.election(NAME).leader().await.expect("read");
-    assert_eq!(leader.map(|leader| leader.value() == b"first"), exists.then_some(true));
+    assert_eq!(leader.map(|leader| leader.value() == "first"), exists.then_some(true));
     assert_eq!(reader.once(NAME).history().await.expect("listed").len(), count);
     let read = reader.register(NAME).read().await.expect("read");
     assert_eq!(read.map(|read| read.value == "value"), exists.then_some(true));
@@ -100,7 +100,7 @@ pub(super) async fn a_reader_follows_changes_across_an_outage(fixture: Fixture) 
         member.set_value(value).await.expect("published");
         node.register(NAME).write(value).await.expect("written");
         fixture.service.heal().await;
-        next_matching(&mut members, value, |members| members.iter().any(|member| member.value == value))
+        next_matching(&mut members, value, |members| members.iter().any(|member| member.value() == value))
             .await;
         next_matching(&mut values, value, |read| matches!(read, Ok(Some(read)) if read.value == value))
             .await

@@ -16,7 +16,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use leasehold_core::backend::{KeyKind, Mode, NewEntry};
-use leasehold_core::group::{Group, GroupEvent, Member, MemberEvents, MemberId, MemberStream};
+use leasehold_core::group::{Group, GroupEvent, GroupEventStream, Member, MemberId, MemberStream};
 use leasehold_core::{ErrorKind, LossReason};
 use tokio::time::{sleep, timeout};
 
@@ -40,7 +40,7 @@ table! {
 }
 
 fn values(members: &[Member]) -> Vec<String> {
-    members.iter().map(|member| String::from_utf8_lossy(&member.value).into_owned()).collect()
+    members.iter().map(|member| String::from_utf8_lossy(member.value()).into_owned()).collect()
 }
 
 /// Waits until the stream shows members with these values, in this order.
@@ -62,9 +62,9 @@ async fn all_watchers_see_joins_changes_and_leaves(fixture: Fixture) {
     assert!(a.fencing_token() < b.fencing_token() && b.fencing_token() < again.fencing_token());
     for stream in &mut streams {
         let members = wait_for_members(stream, &["a", "b", "a too"]).await;
-        assert_eq!(members.iter().map(|m| m.id).collect::<Vec<_>>(), [a.id(), b.id(), again.id()]);
-        assert_eq!(members[1].token, b.fencing_token());
-        assert_eq!(members[0].holder.pid, std::process::id());
+        assert_eq!(members.iter().map(|m| m.id()).collect::<Vec<_>>(), [a.id(), b.id(), again.id()]);
+        assert_eq!(members[1].fencing_token(), b.fencing_token());
+        assert_eq!(members[0].holder().pid, std::process::id());
     }
     assert_eq!(values(&node.group("one").members().await.expect("answered")), ["a", "b", "a too"]);
     assert!(node.group("two").members().await.expect("answered").is_empty());
@@ -74,7 +74,7 @@ async fn all_watchers_see_joins_changes_and_leaves(fixture: Fixture) {
     a.release().await.expect("released");
     for stream in &mut streams {
         let members = wait_for_members(stream, &["b changed", "a too"]).await;
-        assert_eq!(members[0].id, b.id(), "a new value keeps the member id");
+        assert_eq!(members[0].id(), b.id(), "a new value keeps the member id");
     }
     drop(b);
     drop(again);
@@ -93,11 +93,11 @@ async fn a_dead_member_causes_a_left_event(fixture: Fixture) {
     let mut events = node.group("one").events().expect("a valid name");
     for expected in [&dead, &alive] {
         let event = soon("an event for each existing member", events.next()).await;
-        assert!(matches!(event, Some(GroupEvent::Joined(member)) if member.id == expected.id()));
+        assert!(matches!(event, Some(GroupEvent::Joined(member)) if member.id() == expected.id()));
     }
     killable.kill();
     let event = soon("its session ends", events.next()).await;
-    assert!(matches!(event, Some(GroupEvent::Left(member)) if member.id == dead.id()));
+    assert!(matches!(event, Some(GroupEvent::Left(member)) if member.id() == dead.id()));
     assert_eq!(values(&node.group("one").members().await.expect("answered")), ["alive"]);
     assert!(alive.is_held() && !dead.is_held());
     alive.release().await.expect("released");
@@ -112,23 +112,23 @@ impl ReplayedMembers {
     fn apply(&mut self, event: GroupEvent) {
         match event {
             GroupEvent::Joined(member) => {
-                assert!(self.0.insert(member.id, member).is_none(), "a joining member is new");
+                assert!(self.0.insert(member.id(), member).is_none(), "a joining member is new");
             }
             GroupEvent::Changed(member) => {
-                let before = self.0.insert(member.id, member.clone()).expect("a changed member exists");
+                let before = self.0.insert(member.id(), member.clone()).expect("a changed member exists");
                 assert_ne!(before, member, "a change event changes the member");
             }
             GroupEvent::Left(member) => {
-                assert!(self.0.remove(&member.id).is_some(), "a leaving member exists");
+                assert!(self.0.remove(&member.id()).is_some(), "a leaving member exists");
             }
         }
     }
 
     fn matches(&self, members: &[Member]) -> bool {
-        self.0.len() == members.len() && members.iter().all(|m| self.0.get(&m.id) == Some(m))
+        self.0.len() == members.len() && members.iter().all(|m| self.0.get(&m.id()) == Some(m))
     }
 
-    async fn replay_until(&mut self, events: &mut MemberEvents, members: &[Member]) {
+    async fn replay_until(&mut self, events: &mut GroupEventStream, members: &[Member]) {
         soon("the replayed events match the members", async {
             while !self.matches(members) {
                 self.apply(events.next().await.expect("the coordinator is not shut down"));
@@ -143,7 +143,7 @@ impl ReplayedMembers {
     /// state that was read earlier.
     async fn catch_up(
         &mut self,
-        events: &mut MemberEvents,
+        events: &mut GroupEventStream,
         group: &Group,
         predicate: impl Fn(&[Member]) -> bool + Sync,
     ) {
@@ -200,8 +200,8 @@ async fn replaying_the_events_gives_the_member_list(fixture: Fixture) {
         let mut watch = nodes[0].group("one").watch().expect("a valid name");
         let mut state = next_matching(&mut watch, "all members are visible", |state| {
             state.len() == there.len() + 1
-                && state.iter().filter(|member| member.value.ends_with(b"!")).count() == 6
-                && state[0].value == format!("early, round {round}")
+                && state.iter().filter(|member| member.value().ends_with(b"!")).count() == 6
+                && *state[0].value() == format!("early, round {round}")
         })
         .await;
         for (events, replayed) in &mut followers {
@@ -234,14 +234,14 @@ async fn foreign_entries_are_not_members(fixture: Fixture) {
     let last = node.group("one").join("b").await.expect("joined");
     for expected in [&member, &last] {
         let event = soon("an event", events.next()).await;
-        assert!(matches!(event, Some(GroupEvent::Joined(seen)) if seen.id == expected.id()));
+        assert!(matches!(event, Some(GroupEvent::Joined(seen)) if seen.id() == expected.id()));
     }
     assert_eq!(values(&node.group("one").members().await.expect("answered")), ["a", "b"]);
     session.close().await;
     last.set_value("still b").await.expect("changed");
     let event = soon("an event", events.next()).await;
     assert!(
-        matches!(event, Some(GroupEvent::Changed(seen)) if seen.id == last.id()),
+        matches!(event, Some(GroupEvent::Changed(seen)) if seen.id() == last.id()),
         "the foreign entry causes no event"
     );
     member.release().await.expect("released");
@@ -274,7 +274,7 @@ async fn a_persistent_member_rejoins_after_session_loss(fixture: Fixture) {
     let mut watch = other.group("one").watch().expect("a valid name");
     let persistent = node.group("one").join_persistent("a").await.expect("joined");
     let dropped = node.group("one").join_persistent("dropped").await.expect("joined");
-    let first = wait_for_members(&mut watch, &["a", "dropped"]).await[0].id;
+    let first = wait_for_members(&mut watch, &["a", "dropped"]).await[0].id();
     assert_eq!(persistent.id(), Some(first));
     let (left, given_up) = (persistent.ended(), dropped.ended());
     drop(dropped);
@@ -287,12 +287,12 @@ async fn a_persistent_member_rejoins_after_session_loss(fixture: Fixture) {
     persistent.set_value("b");
     wait_for_members(&mut watch, &["b"]).await;
     fixture.expire(&node).await;
-    let has_rejoined = |members: &Vec<Member>| members.first().is_some_and(|member| member.id != first);
+    let has_rejoined = |members: &Vec<Member>| members.first().is_some_and(|member| member.id() != first);
     let second = next_matching(&mut watch, "the member rejoins", has_rejoined).await.remove(0);
-    assert_eq!(second.value, "b", "the newest value");
+    assert_eq!(second.value(), "b", "the newest value");
     persistent.set_value("c");
     wait_for_members(&mut watch, &["c"]).await;
-    assert_eq!(persistent.id(), Some(second.id));
+    assert_eq!(persistent.id(), Some(second.id()));
     persistent.release().await.expect("released");
     let reported = soon("the end is reported", left).await;
     assert_eq!(
@@ -322,7 +322,7 @@ async fn work_of_a_persistent_member_ends_only_with_the_membership(fixture: Fixt
         let first = membership.id();
         fixture.expire(&node).await;
         membership.set_value("b");
-        let has_rejoined = |members: &Vec<Member>| values(members) == ["b"] && Some(members[0].id) != first;
+        let has_rejoined = |members: &Vec<Member>| values(members) == ["b"] && Some(members[0].id()) != first;
         next_matching(&mut watch, "the member rejoins", has_rejoined).await;
         "done"
     });
@@ -353,11 +353,11 @@ async fn streams_continue_across_cuts_and_restarts(fixture: Fixture) {
     fixture.service.cut().await;
     sleep(fixture.longer_than_the_ttl()).await;
     fixture.service.heal().await;
-    let is_another = |members: &[Member]| members.len() == 1 && Some(members[0].id) != before;
+    let is_another = |members: &[Member]| members.len() == 1 && Some(members[0].id()) != before;
     replayed.catch_up(&mut events, &group, is_another).await;
     fixture.service.restart().await;
     persistent.set_value("b");
-    replayed.catch_up(&mut events, &group, |members| members.len() == 1 && members[0].value == "b").await;
+    replayed.catch_up(&mut events, &group, |members| members.len() == 1 && members[0].value() == "b").await;
     wait_for_members(&mut watch, &["b"]).await;
     persistent.release().await.expect("released");
     replayed.replay_until(&mut events, &[]).await;

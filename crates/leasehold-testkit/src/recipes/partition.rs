@@ -364,7 +364,7 @@ async fn plain_members_get_nothing(fixture: Fixture) {
     let a = run(&node, "a", ITEMS, &tracker);
     tracker.wait_until_divided(ITEMS, &["a"]).await;
     let members = node.group("one").members().await.expect("answered");
-    assert!(members.len() == 5 && members[4].value == "a", "the run is listed as a member");
+    assert!(members.len() == 5 && members[4].value() == "a", "the run is listed as a member");
     a.stop().await.expect("stopped");
     drop(plain);
     fixture.wait_until_empty().await;

@@ -28,15 +28,15 @@ twin::handle! {
 /// # Panics
 /// Panics in async code; see [the module](crate::blocking#panics).
 #[track_caller]
-pub fn connect(url: &str) -> Result<Coordinator, Error> {
-    Coordinator::open(crate::builder(url)?)
+pub fn connect(url: impl AsRef<str>) -> Result<Coordinator, Error> {
+    Coordinator::connect(crate::builder(url)?)
 }
 
 /// Returns immediately and connects in the background. Acquisitions wait for the connection.
 ///
 /// # Errors
 /// Same as [`leasehold::connect_lazy`](crate::connect_lazy).
-pub fn connect_lazy(url: &str) -> Result<Coordinator, Error> {
+pub fn connect_lazy(url: impl AsRef<str>) -> Result<Coordinator, Error> {
     crate::connect_lazy(url).map(From::from)
 }
 
@@ -49,7 +49,7 @@ impl Coordinator {
     /// # Panics
     /// Panics in async code; see [the module](crate::blocking#panics).
     #[track_caller]
-    pub fn open(builder: CoordinatorBuilder) -> Result<Self, Error> {
+    pub fn connect(builder: CoordinatorBuilder) -> Result<Self, Error> {
         wait(builder.connect()).map(From::from)
     }
 
@@ -122,7 +122,7 @@ impl Coordinator {
     }
 
     /// Returns a builder for a separate session on the same backend, to pass to
-    /// [`Coordinator::open`]. See [`Coordinator::to_builder`](crate::Coordinator::to_builder).
+    /// [`Coordinator::connect`]. See [`Coordinator::to_builder`](crate::Coordinator::to_builder).
     pub fn to_builder(&self) -> CoordinatorBuilder {
         self.inner.to_builder()
     }

@@ -4,9 +4,8 @@ use std::cell::RefCell;
 use std::future::{Future, ready};
 use std::time::Duration;
 
-use bytes::Bytes;
 use leasehold_core::election::Candidate;
-use leasehold_core::{Error, Held};
+use leasehold_core::{Error, Held, IntoValue};
 
 use super::twin;
 use super::wait::wait;
@@ -21,7 +20,7 @@ twin::handle! {
     /// let election = blocking::connect("memory://")?.election("scheduler");
     /// let leadership = election.campaign("10.0.0.7:4000")?;
     /// let leader = election.leader()?.expect("there is a leader");
-    /// assert_eq!(leader.value(), b"10.0.0.7:4000");
+    /// assert_eq!(leader.value(), "10.0.0.7:4000");
     /// leadership.release()?;
     /// # Ok(()) }
     /// ```
@@ -46,7 +45,7 @@ impl Election {
 
     /// Sets the value that [`Election::lead`] publishes. The default is empty.
     #[must_use]
-    pub fn value(self, value: impl Into<Bytes>) -> Self {
+    pub fn value(self, value: impl IntoValue) -> Self {
         self.inner.value(value).into()
     }
 
@@ -68,18 +67,18 @@ impl Election {
 
     twin::waits! {
         /// Campaigns with `value` and waits until elected.
-        campaign(value: impl Into<Bytes>) -> Leadership
+        campaign(value: impl IntoValue) -> Leadership
     }
 
     twin::waits! {
         /// Becomes the leader if there is no candidate. Otherwise returns `Ok(None)`.
-        try_campaign(value: impl Into<Bytes>) -> Option<Leadership>
+        try_campaign(value: impl IntoValue) -> Option<Leadership>
     }
 
     twin::waits! {
         /// Campaigns with `value`. Returns `Ok(None)` if another candidate still leads after
         /// `timeout`.
-        try_campaign_for(value: impl Into<Bytes>, timeout: Duration) -> Option<Leadership>
+        try_campaign_for(value: impl IntoValue, timeout: Duration) -> Option<Leadership>
     }
 
     twin::waits! {
@@ -147,6 +146,6 @@ impl Election {
 impl Leadership {
     twin::waits! {
         /// Publishes a new value. The leadership and its token do not change.
-        set_value(value: impl Into<Bytes>) => ()
+        set_value(value: impl IntoValue) => ()
     }
 }

@@ -2,9 +2,8 @@
 
 use std::future::Future;
 
-use bytes::Bytes;
 use leasehold_core::group::{GroupEvent, Member, MemberId};
-use leasehold_core::{Error, Held};
+use leasehold_core::{Error, Held, IntoValue};
 
 use super::twin;
 use super::wait::wait;
@@ -41,7 +40,7 @@ twin::stream! {
 
 twin::stream! {
     /// An iterator over the events of a group; see [`Group::events`].
-    MemberEvents in group of GroupEvent
+    GroupEventStream in group of GroupEvent
 }
 
 impl Group {
@@ -52,13 +51,13 @@ impl Group {
 
     twin::waits! {
         /// Joins the group and publishes `value`.
-        join(value: impl Into<Bytes>) -> Membership
+        join(value: impl IntoValue) -> Membership
     }
 
     twin::waits! {
         /// Joins the group, and rejoins after each loss; see
         /// [`Group::join_persistent`](crate::group::Group::join_persistent).
-        join_persistent(value: impl Into<Bytes>) -> PersistentMembership
+        join_persistent(value: impl IntoValue) -> PersistentMembership
     }
 
     twin::waits! {
@@ -80,7 +79,7 @@ impl Group {
     ///
     /// # Errors
     /// Same as the async method.
-    pub fn events(&self) -> Result<MemberEvents, Error> {
+    pub fn events(&self) -> Result<GroupEventStream, Error> {
         self.inner.events().map(From::from)
     }
 }
@@ -93,7 +92,7 @@ impl Membership {
 
     twin::waits! {
         /// Publishes a new value. The order of the members does not change.
-        set_value(value: impl Into<Bytes>) => ()
+        set_value(value: impl IntoValue) => ()
     }
 }
 
@@ -114,7 +113,7 @@ impl PersistentMembership {
     }
 
     /// Sets the value for this and later memberships, and publishes it in the background.
-    pub fn set_value(&self, value: impl Into<Bytes>) {
+    pub fn set_value(&self, value: impl IntoValue) {
         self.inner.set_value(value);
     }
 

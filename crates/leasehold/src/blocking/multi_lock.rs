@@ -1,6 +1,5 @@
 //! The blocking multi-lock.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_core::composite::CompositeHeld;
@@ -28,7 +27,7 @@ impl MultiLock {
 
     /// Adds a member. See [`MultiLock`](crate::composite::MultiLock#labels) for the meaning of the
     /// label.
-    pub fn member(self, label: impl Into<Arc<str>>, mutex: Mutex) -> Self {
+    pub fn member(self, label: impl AsRef<str>, mutex: Mutex) -> Self {
         self.inner.member(label, mutex.as_async().clone()).into()
     }
 

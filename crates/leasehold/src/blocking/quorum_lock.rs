@@ -1,6 +1,5 @@
 //! The blocking quorum lock.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_core::Error;
@@ -21,7 +20,7 @@ impl QuorumLock {
     ///
     /// # Errors
     /// Same as [`QuorumLock::new`](crate::composite::QuorumLock::new).
-    pub fn new<L: Into<Arc<str>>>(
+    pub fn new<L: AsRef<str>>(
         members: impl IntoIterator<Item = (L, Coordinator)>,
         name: impl AsRef<str>,
     ) -> Result<Self, Error> {

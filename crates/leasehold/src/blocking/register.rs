@@ -4,8 +4,8 @@ use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
-use leasehold_core::Held;
 use leasehold_core::register::{Updated, VersionedValue};
+use leasehold_core::{Held, IntoValue};
 
 use super::twin;
 
@@ -40,22 +40,22 @@ impl<T> Register<T> {
 
     twin::waits! {
         /// Writes unconditionally and returns the new version.
-        write(value: impl Into<T>) => u64
+        write(value: impl IntoValue<T>) => u64
     }
 
     twin::waits! {
         /// Writes if `held` is still held.
-        write_held(held: &Held, value: impl Into<T>) => u64
+        write_held(held: &Held, value: impl IntoValue<T>) => u64
     }
 
     twin::waits! {
         /// Writes if the current version is `version`. Otherwise returns `None`.
-        compare_and_set(version: u64, value: impl Into<T>) => Option<u64>
+        compare_and_set(version: u64, value: impl IntoValue<T>) => Option<u64>
     }
 
     twin::waits! {
         /// Writes if the current version is `version` and `held` is still held.
-        compare_and_set_held(held: &Held, version: u64, value: impl Into<T>) => Option<u64>
+        compare_and_set_held(held: &Held, version: u64, value: impl IntoValue<T>) => Option<u64>
     }
 
     twin::waits! {

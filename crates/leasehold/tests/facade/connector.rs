@@ -123,6 +123,6 @@ async fn the_name_of_a_backend_that_was_not_compiled_in_is_free() {
 fn a_program_without_async_connects_too() {
     let connector = connector_with(&CustomScheme::named(&["mine"]));
     let coordinator =
-        leasehold::blocking::Coordinator::open(connector.builder("mine://host").unwrap()).unwrap();
+        leasehold::blocking::Coordinator::connect(connector.builder("mine://host").unwrap()).unwrap();
     coordinator.mutex("one").lock().unwrap().release().unwrap();
 }

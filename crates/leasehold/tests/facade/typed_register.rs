@@ -61,3 +61,11 @@ fn a_float_keeps_all_digits() {
     exact.write(51.248178375505404).unwrap();
     assert_eq!(exact.read().unwrap().unwrap().value, 51.248178375505404);
 }
+
+#[test]
+fn a_literal_gets_the_type_of_the_register() {
+    let (number, text) = (register("number").json::<u64>(), register("text").json::<String>());
+    number.write(5).unwrap();
+    text.write("five").unwrap();
+    assert_eq!((number.read().unwrap().unwrap().value, &*text.read().unwrap().unwrap().value), (5, "five"));
+}

@@ -14,7 +14,7 @@ use leasehold::config::{HolderInfo, NameError, Namespace};
 use leasehold::election::{Candidate, LeaderStream};
 use leasehold::fencing::{Fence, FencedRegister, ParseFenceError, ParseTokenError, StaleToken};
 use leasehold::group::{
-    Group, GroupEvent, Member, MemberEvents, MemberId, MemberStream, Membership, OwnedItem, Partition,
+    Group, GroupEvent, GroupEventStream, Member, MemberId, MemberStream, Membership, OwnedItem, Partition,
     PersistentMembership,
 };
 use leasehold::interop::{ClientLayout, ForeignPath};
@@ -114,7 +114,7 @@ fn guards_and_streams_are_owned() {
     owned::<LeaderStream>();
     owned::<MemberStream>();
     owned::<QueueStream>();
-    owned::<MemberEvents>();
+    owned::<GroupEventStream>();
     owned::<CoordinatorBuilder>();
 }
 
@@ -152,7 +152,7 @@ fn blocking_types_have_the_same_bounds() {
     owned::<blocking::PersistentMembership>();
     owned::<blocking::LeaderStream>();
     owned::<blocking::MemberStream>();
-    owned::<blocking::MemberEvents>();
+    owned::<blocking::GroupEventStream>();
 }
 
 #[test]
@@ -306,7 +306,7 @@ fn futures_of_groups_are_send(
     membership: Membership,
     persistent: PersistentMembership,
     partition: &Partition,
-    (mut states, mut events): (MemberStream, MemberEvents),
+    (mut states, mut events): (MemberStream, GroupEventStream),
 ) {
     send(&group.join("x"));
     send(&group.join_persistent("x"));

@@ -34,7 +34,7 @@ async fn long_hold_raises_one_alert() {
     assert!(guard.is_held());
     {
         let recorded = recorded.lock().unwrap();
-        let [Alert::HeldLong { name, backend, token, held, .. }] = &recorded[..] else {
+        let [Alert::HeldLong { name, backend, fencing_token: token, held, .. }] = &recorded[..] else {
             panic!("{recorded:?}")
         };
         assert_eq!((&**name, *backend, *token), ("a", "memory", guard.fencing_token()));
@@ -56,7 +56,7 @@ async fn suspect_and_lost() {
     guard.lost().await;
     run_until_idle().await;
     let recorded = recorded.lock().unwrap();
-    let [Alert::Suspect { remaining, .. }, Alert::SessionLost { loss, .. }] = &recorded[..] else {
+    let [Alert::SessionSuspect { remaining, .. }, Alert::SessionLost { loss, .. }] = &recorded[..] else {
         panic!("{recorded:?}")
     };
     assert!(*remaining > Duration::ZERO && *remaining < TTL);

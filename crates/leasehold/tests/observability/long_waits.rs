@@ -23,7 +23,7 @@ fn gauges(test_service: &TestService) -> [f64; 2] {
 async fn many_waiters_share_reports_that_name_the_holder_at_growing_intervals() {
     let test_service = TestService::new();
     let node = test_service.node().await;
-    let holder = HolderInfo { host: "web-1".into(), pid: 7, purpose: "import".into() };
+    let holder = HolderInfo::new("web-1", 7).with_purpose("import");
     let remote = node.to_builder().holder(holder).connect().await.unwrap();
     let guard = remote.mutex("a").lock().await.unwrap();
     let mut tasks = JoinSet::new();

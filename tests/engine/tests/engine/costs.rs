@@ -106,7 +106,7 @@ async fn a_missed_value_of_a_member_heals_within_a_period_per_member() {
     wait_until_idle().await;
     backend.drop_notifications();
     join_all(members.iter().map(async |member| member.set_value("new").await.unwrap())).await;
-    let healed = async { while stream.next().await.unwrap().iter().any(|member| member.value == "old") {} };
+    let healed = async { while stream.next().await.unwrap().iter().any(|member| member.value() == "old") {} };
     timeout(TTL / 3 * (MEMBERS + 1), healed).await.expect("all values are read in time");
 }
 

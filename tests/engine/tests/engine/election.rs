@@ -53,7 +53,7 @@ async fn a_release_does_not_wait_for_set_value() {
     let next = other.election("one").campaign("next").await.unwrap();
     sleep(secs(2)).await;
     let leader = other.election("one").leader().await.unwrap().unwrap();
-    assert_eq!((leader.value(), leader.fencing_token()), (&b"next"[..], next.fencing_token()));
+    assert_eq!((&leader.value()[..], leader.fencing_token()), (&b"next"[..], next.fencing_token()));
 }
 
 /// The first replica has a runtime of its own, which stops running as in a paused process.

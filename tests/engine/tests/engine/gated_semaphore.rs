@@ -157,7 +157,7 @@ async fn session_loss_in_either_step_requeues_at_the_end() {
     let service = MemoryService::with_tokio_time();
     let (holder, first, second) = (node(&service).await, node(&service).await, node(&service).await);
     let held = semaphore(&holder, 1).acquire().await.unwrap();
-    let expire = |node: &Coordinator| assert!(service.expire_session(&session_of(node).unwrap()));
+    let expire = |node: &Coordinator| assert!(service.expire_session(session_of(node).unwrap()));
     let (mut one, mut two) = (waiting(&first), waiting(&second));
     sleep(millis(100)).await;
     // `first` loses its session while waiting for a permit, then while waiting for the gate lock.

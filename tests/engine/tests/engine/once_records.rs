@@ -170,7 +170,7 @@ async fn the_record_of_another_host_is_removed_only_if_two_hosts_agree() {
     sleep(DAY * 365).await;
     let service = MemoryService::with_tokio_time();
     let run_minutes = async |host: &str, clock: Clock| {
-        let holder = HolderInfo { host: host.into(), ..HolderInfo::this_process() };
+        let holder = HolderInfo::new(host, 7);
         let node =
             builder_for(HookedBackend::new(service.backend(), clock)).holder(holder).connect().await.unwrap();
         for minute in 0..30 {

@@ -141,7 +141,7 @@ async fn a_watcher_sees_another_value_under_a_repeated_version() {
     let backup = service.backup();
     leadership.set_value("forgotten").await.unwrap();
     let mut leaders = observer.election("one").watch().unwrap();
-    assert_eq!(leaders.next().await.unwrap().unwrap().value(), b"forgotten");
+    assert_eq!(leaders.next().await.unwrap().unwrap().value(), "forgotten");
     // Hide the state between the restore and the next write.
     service.on_call({
         let session = session_of(&observer);
@@ -159,7 +159,7 @@ async fn a_watcher_sees_another_value_under_a_repeated_version() {
     sleep(millis(100)).await;
     leadership.set_value("second").await.unwrap();
     assert_eq!(service.entries(&path)[0].version, seen);
-    assert_eq!(within(TTL, "the new value", leaders.next()).await.unwrap().unwrap().value(), b"second");
+    assert_eq!(within(TTL, "the new value", leaders.next()).await.unwrap().unwrap().value(), "second");
 }
 
 /// The listing is made before the grant, and arrives long after it.

@@ -14,7 +14,7 @@ use crate::fixture::{SeededRng, TICK, builder_for};
 async fn processes<const N: usize>() -> [Coordinator; N] {
     let (service, mut nodes) = (MemoryService::with_tokio_time(), Vec::new());
     for pid in 0..N as u32 {
-        let holder = HolderInfo { pid, ..HolderInfo::this_process() };
+        let holder = HolderInfo::new(HolderInfo::this_process().host, pid);
         nodes.push(builder_for(service.backend()).holder(holder).connect().await.unwrap());
     }
     nodes.try_into().unwrap()

@@ -41,7 +41,7 @@ async fn a_password_comes_from_a_file_or_the_environment() {
         ("password_env=LEASEHOLD_TEST_NO_SUCH", "LEASEHOLD_TEST_NO_SUCH"),
         ("password_file=/x&password_env=Y", "exclude each other"),
     ] {
-        let error = leasehold::builder(&format!("redis://app@a?{options}")).map(drop).unwrap_err();
+        let error = leasehold::builder(format!("redis://app@a?{options}")).map(drop).unwrap_err();
         assert_error(&error, ErrorKind::InvalidConfig, named);
     }
 }

@@ -182,7 +182,7 @@ async fn nodes_are_shared_with_users_named_in_the_url() {
     let anybody = connect(&format!("zookeeper://{}/open?tick=500ms", server.endpoint())).await;
     anybody.mutex("a").lock().await.unwrap().release().await.unwrap();
     for wrong in ["share=nobody", "share=x509:", "auth=kerberos"] {
-        let error = leasehold::builder(&format!("zookeeper://a:b@c?{wrong}")).map(drop).unwrap_err();
+        let error = leasehold::builder(format!("zookeeper://a:b@c?{wrong}")).map(drop).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::InvalidConfig, "{wrong}: {error}");
     }
 }

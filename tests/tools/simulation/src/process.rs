@@ -140,7 +140,7 @@ impl Incarnation {
             outages: Arc::clone(&simulation.outages),
             recorder: self.recorder.clone(),
         };
-        let holder = HolderInfo { host: "simulated".into(), pid: 1, purpose: self.name.to_string() };
+        let holder = HolderInfo::new("simulated", 1).with_purpose(self.name.to_string());
         let coordinator = Coordinator::builder(HookedBackend::new(self.backend.clone(), watched))
             .ttl(Duration::from_millis(settings.ttl))
             .request_timeout(Duration::from_millis(settings.request_timeout))

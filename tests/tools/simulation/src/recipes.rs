@@ -232,7 +232,7 @@ impl Actor {
         }
         match group.members().await {
             Ok(members) => {
-                let is_in = members.iter().any(|member| member.id == membership.id());
+                let is_in = members.iter().any(|member| member.id() == membership.id());
                 if !is_in && membership.is_held() {
                     self.simulation.log.count("member_unseen");
                 }

@@ -50,7 +50,8 @@ impl CompositeHeld {
 
     /// Returns the member with this label and name. Returns `None` if there is no match, or several
     /// in different namespaces.
-    pub fn member(&self, label: &str, name: &str) -> Option<CompositeMember> {
+    pub fn member(&self, label: impl AsRef<str>, name: impl AsRef<str>) -> Option<CompositeMember> {
+        let (label, name) = (label.as_ref(), name.as_ref());
         let mut found =
             self.members().into_iter().filter(|member| member.label() == label && member.name() == name);
         found.next().filter(|_| found.next().is_none())
@@ -58,7 +59,11 @@ impl CompositeHeld {
 
     /// Returns the fencing token of a multi-lock's [member](CompositeHeld::member). Returns `None`
     /// for a quorum lock; see [`CompositeMember::held`].
-    pub fn member_fencing_token(&self, label: &str, name: &str) -> Option<FencingToken> {
+    pub fn member_fencing_token(
+        &self,
+        label: impl AsRef<str>,
+        name: impl AsRef<str>,
+    ) -> Option<FencingToken> {
         self.member(label, name)?.fencing_token()
     }
 

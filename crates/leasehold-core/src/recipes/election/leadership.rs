@@ -1,12 +1,11 @@
 //! The leader's guard.
 
-use bytes::Bytes;
-
 use crate::client::coordinator::HeldGuard;
 use crate::client::guard::guard_methods;
 use crate::client::local_leaders::Registration;
 use crate::engine::hold_task::EntryPatch;
 use crate::error::Error;
+use crate::recipes::into_value::IntoValue;
 
 /// The leadership of an [`Election`](crate::Election). The guard is owned and can move between
 /// tasks.
@@ -46,8 +45,8 @@ impl Leadership {
     /// # Cancel safety
     /// Once polled, the value is published even if the future is dropped, unless the leadership
     /// ends first.
-    pub async fn set_value(&self, value: impl Into<Bytes>) -> Result<(), Error> {
-        let change = EntryPatch { payload: Some(value.into()), ..EntryPatch::default() };
+    pub async fn set_value(&self, value: impl IntoValue) -> Result<(), Error> {
+        let change = EntryPatch { payload: Some(value.into_value()), ..EntryPatch::default() };
         self.inner.change("set_value", change).await
     }
 }

@@ -31,6 +31,7 @@ use crate::contract::contenders::Mode;
 use crate::contract::key_path::KeyKind;
 use crate::contract::recipe::Recipe;
 use crate::error::Error;
+use crate::recipes::into_value::IntoValue;
 use crate::rules::FifoRule;
 use crate::util::acquire_timeout::AcquireTimeout;
 
@@ -55,7 +56,7 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// println!("leading under token {}", leadership.fencing_token());
 /// leadership.set_value("10.0.0.7:4001").await?;
 /// let leader = election.leader().await?.expect("there is a leader");
-/// assert_eq!(leader.value(), b"10.0.0.7:4001");
+/// assert_eq!(leader.value(), "10.0.0.7:4001");
 /// leadership.release().await?;
 /// # Ok(()) }
 /// ```
@@ -107,8 +108,8 @@ impl Election {
 
     /// Sets the value published by [`Election::lead`] on this handle. The default is empty.
     #[must_use]
-    pub fn value(mut self, value: impl Into<Bytes>) -> Self {
-        self.value = value.into();
+    pub fn value(mut self, value: impl IntoValue) -> Self {
+        self.value = value.into_value();
         self
     }
 
@@ -134,8 +135,8 @@ impl Election {
     /// Dropping the future gives up the candidacy and its position in the queue. The entry is
     /// withdrawn in the background within about a round trip, at the latest when the session ends.
     /// This includes an entry created later by a request in flight.
-    pub async fn campaign(&self, value: impl Into<Bytes>) -> Result<Leadership, Error> {
-        let options = self.candidacy("campaign", value.into(), AcquireTimeout::Never);
+    pub async fn campaign(&self, value: impl IntoValue) -> Result<Leadership, Error> {
+        let options = self.candidacy("campaign", value.into_value(), AcquireTimeout::Never);
         Ok(Leadership::new(self.resource.acquire_without_timeout(options).await?))
     }
 
@@ -149,8 +150,8 @@ impl Election {
     ///
     /// # Cancel safety
     /// Same as [`Election::campaign`].
-    pub async fn try_campaign(&self, value: impl Into<Bytes>) -> Result<Option<Leadership>, Error> {
-        let options = self.candidacy("try_campaign", value.into(), AcquireTimeout::Immediate);
+    pub async fn try_campaign(&self, value: impl IntoValue) -> Result<Option<Leadership>, Error> {
+        let options = self.candidacy("try_campaign", value.into_value(), AcquireTimeout::Immediate);
         Ok(self.resource.acquire_within(options).await?.map(Leadership::new))
     }
 
@@ -165,10 +166,10 @@ impl Election {
     /// Same as [`Election::campaign`].
     pub async fn try_campaign_for(
         &self,
-        value: impl Into<Bytes>,
+        value: impl IntoValue,
         timeout: Duration,
     ) -> Result<Option<Leadership>, Error> {
-        let options = self.candidacy("try_campaign_for", value.into(), timeout.into());
+        let options = self.candidacy("try_campaign_for", value.into_value(), timeout.into());
         Ok(self.resource.acquire_within(options).await?.map(Leadership::new))
     }
 

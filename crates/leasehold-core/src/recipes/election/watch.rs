@@ -41,7 +41,7 @@ impl Candidate {
     fn new(value_format: ValueFormat, epoch: u32, entry: &Entry) -> Self {
         let value = value_format.decode(&entry.value).unwrap_or_else(|| {
             // A foreign entry: only its raw value is known.
-            let unknown = HolderInfo { host: String::new(), pid: 0, purpose: String::new() };
+            let unknown = HolderInfo::new("", 0);
             EntryValue::new(Arc::new(unknown), UNIX_EPOCH, entry.value.clone())
         });
         let token = FencingToken::new(epoch, entry.order, 0);
@@ -49,7 +49,7 @@ impl Candidate {
     }
 
     /// Returns the published value.
-    pub fn value(&self) -> &[u8] {
+    pub fn value(&self) -> &Bytes {
         &self.value
     }
 

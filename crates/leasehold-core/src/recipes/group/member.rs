@@ -36,20 +36,42 @@ impl fmt::Debug for MemberId {
 
 /// A member of a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Member {
-    /// The id of the membership.
-    pub id: MemberId,
-    /// The value published by the member.
-    pub value: Bytes,
-    /// The member's process, for people and tools.
-    pub holder: HolderInfo,
-    /// The join time by the member's wall clock, for display and not for deadlines.
-    pub since: SystemTime,
-    /// The token of the membership. Tokens rise in join order.
-    pub token: FencingToken,
+    id: MemberId,
+    value: Bytes,
+    token: FencingToken,
+    holder: Arc<HolderInfo>,
+    since: SystemTime,
     /// `true` if the member takes a share of the partition's items.
     pub(crate) takes_items: bool,
+}
+
+impl Member {
+    /// Returns the id of the membership.
+    pub fn id(&self) -> MemberId {
+        self.id
+    }
+
+    /// Returns the published value.
+    pub fn value(&self) -> &Bytes {
+        &self.value
+    }
+
+    /// Returns the fencing token of the membership, with the reading coordinator's epoch. Tokens
+    /// rise in join order.
+    pub fn fencing_token(&self) -> FencingToken {
+        self.token
+    }
+
+    /// Returns the member's process.
+    pub fn holder(&self) -> &HolderInfo {
+        &self.holder
+    }
+
+    /// Returns the time of the join by the member's wall clock, for display and not for deadlines.
+    pub fn since(&self) -> SystemTime {
+        self.since
+    }
 }
 
 /// The entry mode of a member that takes items.
@@ -66,7 +88,7 @@ pub(crate) fn members(entries: &[Entry], epoch: u32) -> Vec<Member> {
             token: FencingToken::new(epoch, entry.order, 0),
             takes_items: entry.mode == PARTITION_MEMBER_MODE,
             value: value.payload,
-            holder: Arc::unwrap_or_clone(value.holder),
+            holder: value.holder,
             since: value.since,
         })
     };

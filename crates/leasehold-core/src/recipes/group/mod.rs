@@ -23,6 +23,7 @@ use crate::contract::contenders::Mode;
 use crate::contract::key_path::KeyKind;
 use crate::engine::hold_task::EntryPatch;
 use crate::error::Error;
+use crate::recipes::into_value::IntoValue;
 use crate::rules::AlwaysGranted;
 use crate::util::acquire_timeout::AcquireTimeout;
 
@@ -30,7 +31,7 @@ pub(crate) use member::PARTITION_MEMBER_MODE;
 pub use member::{Member, MemberId};
 pub(crate) use persistent::MembershipState;
 pub use persistent::PersistentMembership;
-pub use streams::{GroupEvent, MemberEvents, MemberStream};
+pub use streams::{GroupEvent, GroupEventStream, MemberStream};
 
 /// A group of live members, each with a public value.
 ///
@@ -52,7 +53,7 @@ pub use streams::{GroupEvent, MemberEvents, MemberStream};
 /// let workers = coordinator.group("workers");
 /// let membership = workers.join("10.0.0.7:8080").await?;
 /// for member in workers.members().await? {
-///     println!("{:?} on {}", member.value, member.holder.host);
+///     println!("{:?} on {}", member.value(), member.holder().host);
 /// }
 /// membership.release().await?;
 /// # Ok(()) }
@@ -95,10 +96,10 @@ impl Group {
     /// Dropping the future cancels the join. The entry is withdrawn in the background within about
     /// a round trip, at the latest when the session ends. This includes an entry created later by a
     /// request in flight. Watchers may see the member until then.
-    pub async fn join(&self, value: impl Into<Bytes>) -> Result<Membership, Error> {
+    pub async fn join(&self, value: impl IntoValue) -> Result<Membership, Error> {
         let options =
             AcquireOptions::new("join", &AlwaysGranted, member::PLAIN_MEMBER_MODE, AcquireTimeout::Never);
-        let options = AcquireOptions { payload: value.into(), ..options };
+        let options = AcquireOptions { payload: value.into_value(), ..options };
         Ok(Membership { inner: self.resource.acquire_without_timeout(options).await? })
     }
 
@@ -113,8 +114,9 @@ impl Group {
     ///
     /// # Cancel safety
     /// Same as [`Group::join`].
-    pub async fn join_persistent(&self, value: impl Into<Bytes>) -> Result<PersistentMembership, Error> {
-        PersistentMembership::join(self, "join_persistent", member::PLAIN_MEMBER_MODE, value.into()).await
+    pub async fn join_persistent(&self, value: impl IntoValue) -> Result<PersistentMembership, Error> {
+        PersistentMembership::join(self, "join_persistent", member::PLAIN_MEMBER_MODE, value.into_value())
+            .await
     }
 
     /// Lists the members in join order.
@@ -159,8 +161,8 @@ impl Group {
     ///
     /// # Errors
     /// [`InvalidName`](crate::ErrorKind::InvalidName)
-    pub fn events(&self) -> Result<MemberEvents, Error> {
-        Ok(MemberEvents::new(MemberStream::new(self.resource.clone(), "events")?))
+    pub fn events(&self) -> Result<GroupEventStream, Error> {
+        Ok(GroupEventStream::new(MemberStream::new(self.resource.clone(), "events")?))
     }
 
     pub(crate) fn resource(&self) -> &Resource {
@@ -223,8 +225,8 @@ impl Membership {
     ///
     /// # Cancel safety
     /// Once polled, the operation continues even if the future is dropped.
-    pub async fn set_value(&self, value: impl Into<Bytes>) -> Result<(), Error> {
-        let change = EntryPatch { payload: Some(value.into()), ..EntryPatch::default() };
+    pub async fn set_value(&self, value: impl IntoValue) -> Result<(), Error> {
+        let change = EntryPatch { payload: Some(value.into_value()), ..EntryPatch::default() };
         self.inner.change("set_value", change).await
     }
 }

@@ -33,6 +33,7 @@ use crate::contract::contenders::Mode;
 use crate::contract::loss::LossReason;
 use crate::engine::stall::Stall;
 use crate::error::{Error, ErrorKind};
+use crate::recipes::into_value::IntoValue;
 
 /// A group membership that rejoins after each loss. See [`Group::join_persistent`].
 ///
@@ -90,8 +91,8 @@ impl PersistentMembership {
     /// too. A value too large for the service [ends](PersistentMembership::ended) the membership
     /// permanently. While the service is full, the old value stays, and the status does not show
     /// the delay.
-    pub fn set_value(&self, value: impl Into<Bytes>) {
-        self.value.send_replace(value.into());
+    pub fn set_value(&self, value: impl IntoValue) {
+        self.value.send_replace(value.into_value());
     }
 
     /// Waits until the membership ends permanently, and returns the cause.

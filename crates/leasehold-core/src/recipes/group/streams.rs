@@ -5,7 +5,7 @@
 //! 1. A [`MemberStream`] receives states from a [queue watcher](crate::client::queue_watcher),
 //!    which may skip any state except the latest. This module runs only when a stream is polled.
 //!    Dropping the last stream stops the watcher.
-//! 2. [`MemberEvents`] delivers the whole difference between two states before taking another
+//! 2. [`GroupEventStream`] delivers the whole difference between two states before taking another
 //!    state. So after the last event of a difference, the events add up to exactly the newer state.
 //! 3. Member ids are never reused, so no event undoes an earlier event of the same difference.
 
@@ -94,13 +94,13 @@ pub enum GroupEvent {
 /// The stream ends only when its coordinator shuts down.
 #[derive(Debug)]
 #[must_use = "a stream does nothing unless it is polled"]
-pub struct MemberEvents {
+pub struct GroupEventStream {
     states: MemberStream,
     known: Vec<Member>,
     pending: VecDeque<GroupEvent>,
 }
 
-impl MemberEvents {
+impl GroupEventStream {
     pub(super) fn new(states: MemberStream) -> Self {
         Self { states, known: Vec::new(), pending: VecDeque::new() }
     }
@@ -119,7 +119,7 @@ impl MemberEvents {
     }
 }
 
-impl Stream for MemberEvents {
+impl Stream for GroupEventStream {
     type Item = GroupEvent;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<GroupEvent>> {
@@ -137,42 +137,45 @@ impl Stream for MemberEvents {
 /// Returns the events from `before` to `after`: `Left`, then `Changed`, then `Joined`, each in join
 /// order.
 fn difference<'a>(before: &'a [Member], after: &'a [Member]) -> VecDeque<GroupEvent> {
-    let by_id =
-        |members: &'a [Member]| members.iter().map(|member| (member.id, member)).collect::<BTreeMap<_, _>>();
+    let by_id = |members: &'a [Member]| {
+        members.iter().map(|member| (member.id(), member)).collect::<BTreeMap<_, _>>()
+    };
     let (was, is) = (by_id(before), by_id(after));
-    let left = before.iter().filter(|member| !is.contains_key(&member.id)).cloned().map(GroupEvent::Left);
+    let left = before.iter().filter(|member| !is.contains_key(&member.id())).cloned().map(GroupEvent::Left);
     let changed = after
         .iter()
-        .filter(|member| was.get(&member.id).is_some_and(|was| was != member))
+        .filter(|member| was.get(&member.id()).is_some_and(|was| was != member))
         .cloned()
         .map(GroupEvent::Changed);
-    let joined = after.iter().filter(|member| !was.contains_key(&member.id)).cloned().map(GroupEvent::Joined);
+    let joined =
+        after.iter().filter(|member| !was.contains_key(&member.id())).cloned().map(GroupEvent::Joined);
     left.chain(changed).chain(joined).collect()
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
     use std::time::UNIX_EPOCH;
 
-    use super::super::member::MemberId;
     use super::*;
-    use crate::contract::contenders::AttemptIds;
-    use crate::contract::fencing_token::FencingToken;
+    use crate::contract::contenders::{AttemptIds, Mode};
     use crate::contract::holder_info::HolderInfo;
+    use crate::contract::queue::Entry;
+    use crate::engine::entry_value::EntryValue;
 
     #[test]
     fn difference_lists_left_changed_and_joined_members() {
         let ids = AttemptIds::new().unwrap();
-        let member = |order: u64| Member {
-            id: MemberId::from_attempt(ids.next()),
-            value: "a".into(),
-            holder: HolderInfo::this_process(),
-            since: UNIX_EPOCH,
-            token: FencingToken::new(0, order, 0),
-            takes_items: false,
+        let attempts = [(); 4].map(|()| ids.next());
+        let member = |index: usize, value: &'static str| {
+            let value =
+                EntryValue::new(Arc::new(HolderInfo::this_process()), UNIX_EPOCH, value.into()).encode();
+            let (attempt, order) = (attempts[index], index as u64);
+            let entry = Entry { attempt, order, mode: Mode::Shared, value, version: order };
+            super::super::member::members(&[entry], 0).remove(0)
         };
-        let [a, b, c, d] = [member(1), member(2), member(3), member(4)];
-        let changed = Member { value: "b".into(), ..b.clone() };
+        let [a, b, c, d] = [0, 1, 2, 3].map(|index| member(index, "a"));
+        let changed = member(1, "b");
         assert_eq!(
             difference(&[a.clone(), b.clone(), c.clone()], &[changed.clone(), c.clone(), d.clone()]),
             [GroupEvent::Left(a.clone()), GroupEvent::Changed(changed), GroupEvent::Joined(d)]

@@ -132,8 +132,8 @@ impl MultiLock {
     ///
     /// The handle's limits ([`Mutex::min_hold`], [`Mutex::max_hold`]) count from the member's own
     /// grant. The minimum applies only once all members are acquired.
-    pub fn member(mut self, label: impl Into<Arc<str>>, mutex: Mutex) -> Self {
-        self.members.push(Member { label: label.into(), mutex });
+    pub fn member(mut self, label: impl AsRef<str>, mutex: Mutex) -> Self {
+        self.members.push(Member { label: label.as_ref().into(), mutex });
         self
     }
 

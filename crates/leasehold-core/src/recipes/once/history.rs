@@ -43,6 +43,7 @@ pub struct Occurrence {
 
 /// The state of an [`Occurrence`].
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum OccurrenceState {
     /// The completion is recorded.
     Completed(Completion),

@@ -27,7 +27,6 @@
 
 mod expiry;
 mod history;
-mod job_result;
 mod latest;
 mod recent_times;
 pub(crate) mod record;
@@ -41,7 +40,6 @@ use std::time::Duration;
 use bytes::Bytes;
 
 pub use history::{Occurrence, OccurrenceState};
-pub use job_result::JobResult;
 pub use record::Completion;
 
 use crate::client::coordinator::{AcquireOptions, Coordinator, HeldGuard, Resource};
@@ -50,6 +48,7 @@ use crate::contract::key_path::{KeyKind, KeyPath, join_names};
 use crate::contract::session::VersionedValue;
 use crate::engine::held::Held;
 use crate::error::{Error, ErrorKind};
+use crate::recipes::into_value::IntoValue;
 use crate::recipes::once::record::Record;
 use crate::rules::FifoRule;
 use crate::util::acquire_timeout::AcquireTimeout;
@@ -222,7 +221,7 @@ impl Once {
     /// [`Once::MAX_RESULT_BYTES`]. The runner's call then removes [expired records](Once#records),
     /// for at most a request timeout.
     ///
-    /// The [result](JobResult) is `()`, text or bytes. A closure that ends with `Ok(…)` must name
+    /// The [result](IntoValue) is `()`, text or bytes. A closure that ends with `Ok(…)` must name
     /// its error type, like any async block: `Ok::<_, std::io::Error>(())`.
     ///
     /// # Errors
@@ -252,7 +251,7 @@ impl Once {
     where
         F: FnOnce(Held) -> W,
         W: Future<Output = Result<R, E>>,
-        R: JobResult,
+        R: IntoValue,
     {
         const OPERATION: &str = "run";
         self.check(OPERATION)?;
@@ -289,7 +288,7 @@ impl Once {
     where
         F: FnOnce(Held) -> W,
         W: Future<Output = Result<R, E>>,
-        R: JobResult,
+        R: IntoValue,
     {
         const OPERATION: &str = "try_run";
         self.check(OPERATION)?;

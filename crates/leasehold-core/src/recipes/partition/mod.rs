@@ -54,6 +54,7 @@ use crate::engine::held::work::{Ending, Scope};
 use crate::engine::queue_entry::transient_backoff;
 use crate::error::Error;
 use crate::recipes::group::{Group, MemberId, MembershipState};
+use crate::recipes::into_value::IntoValue;
 
 /// A set of items, such as shards, queues or tenants, divided among the members of a [`Group`].
 ///
@@ -151,8 +152,8 @@ impl Partition {
 
     /// Sets the member value published by runs of this handle.
     #[must_use]
-    pub fn value(mut self, value: impl Into<Bytes>) -> Self {
-        self.value = value.into();
+    pub fn value(mut self, value: impl IntoValue) -> Self {
+        self.value = value.into_value();
         self
     }
 
@@ -255,7 +256,7 @@ impl Partition {
                 }
                 seen = members.next() => match seen {
                     Some(seen) => {
-                        let eligible = seen.iter().filter(|member| member.takes_items).map(|member| member.id);
+                        let eligible = seen.iter().filter(|member| member.takes_items).map(|member| member.id());
                         is_outdated = std::mem::replace(&mut known, eligible.collect()) != known;
                     }
                     None => break Err(resource.closed_error("run")),

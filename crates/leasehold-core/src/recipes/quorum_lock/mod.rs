@@ -173,7 +173,7 @@ impl QuorumLock {
     /// - [`ErrorKind::InvalidArgument`] for fewer than three members, a duplicate label, or two
     ///   members known to use the same service.
     /// - [`ErrorKind::InvalidName`].
-    pub fn new<L: Into<Arc<str>>>(
+    pub fn new<L: AsRef<str>>(
         members: impl IntoIterator<Item = (L, Coordinator)>,
         name: impl AsRef<str>,
     ) -> Result<Self, Error> {
@@ -181,7 +181,10 @@ impl QuorumLock {
         let name: Arc<str> = name.as_ref().into();
         let mut members: Vec<_> = members
             .into_iter()
-            .map(|(label, coordinator)| Member { label: label.into(), mutex: coordinator.mutex(&name) })
+            .map(|(label, coordinator)| Member {
+                label: label.as_ref().into(),
+                mutex: coordinator.mutex(&name),
+            })
             .collect();
         let refused = |detail: String| {
             Err(Error::new(ErrorKind::InvalidArgument, OPERATION, detail).with_name(name.clone()))

@@ -16,7 +16,7 @@ const TTL_OF_ETCDCTL: Duration = Duration::from_secs(60);
 #[tokio::test]
 #[ignore = "the process that the tests start"]
 async fn worker() -> Result<(), Box<dyn std::error::Error>> {
-    leasehold_fixtures::foreign_path_worker::run(leasehold::connect).await
+    leasehold_fixtures::foreign_path_worker::run(async |url| leasehold::connect(url).await).await
 }
 
 /// Starts a leasehold process and waits until it holds the lock.
@@ -96,7 +96,7 @@ async fn leadership_passes_from_killed_go_client_to_leasehold() {
     go.kill().await;
     let leadership = timeout(SOON, standing).await.unwrap().unwrap();
     assert!(leadership.fencing_token().order() > revision);
-    assert_eq!(election.leader().await.unwrap().expect("it leads").value(), b"ours");
+    assert_eq!(election.leader().await.unwrap().expect("it leads").value(), "ours");
     leadership.release().await.unwrap();
     met.add_acquisitions(2);
 }

@@ -30,7 +30,7 @@ async fn clients_exclude_each_other_and_token_is_the_revision() {
         assert!(mutex.try_lock().await.unwrap().is_none());
         let [holder] = &mutex.contenders().await.unwrap()[..] else { panic!("expected a single holder") };
         assert!(holder.holds() && holder.details.is_none());
-        assert_eq!(holder.token.order(), revision);
+        assert_eq!(holder.fencing_token.order(), revision);
         assert_eq!(request(&mut go, &format!("unlock {PATH}")).await, "unlocked");
         met.add_acquisitions(2);
     }

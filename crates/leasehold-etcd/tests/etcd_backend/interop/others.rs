@@ -28,12 +28,12 @@ async fn leaders_are_seen_by_both_sides() {
     leadership.release().await.unwrap();
     let revision: u64 = go.expect("leading ").await.parse().unwrap();
     let leader = election.leader().await.unwrap().expect("Go leads");
-    assert_eq!(leader.value(), b"theirs");
+    assert_eq!(leader.value(), "theirs");
     assert_eq!(leader.fencing_token().order(), revision);
     assert_eq!(request(&mut go, &format!("proclaim {PATH} theirs-2")).await, "proclaimed");
     let mut leaders = election.watch().unwrap();
     let seen =
-        async { while leaders.next().await.unwrap().is_none_or(|leader| leader.value() != b"theirs-2") {} };
+        async { while leaders.next().await.unwrap().is_none_or(|leader| leader.value() != "theirs-2") {} };
     timeout(SOON, seen).await.unwrap();
     let standing = tokio::spawn(async move { election.campaign("ours-3").await.unwrap() });
     assert_eq!(request(&mut go, &format!("resign {PATH}")).await, "resigned");
@@ -143,7 +143,7 @@ async fn etcdctl_observes_and_succeeds_a_leasehold_leader() {
     assert!(timeout(Duration::from_millis(300), candidate.line()).await.is_err(), "etcdctl must wait");
     leadership.release().await.unwrap();
     candidate.expect("theirs").await;
-    assert_eq!(election.leader().await.unwrap().expect("it leads").value(), b"theirs");
+    assert_eq!(election.leader().await.unwrap().expect("it leads").value(), "theirs");
     met.add_acquisitions(2);
 }
 
@@ -198,12 +198,12 @@ async fn leadership_alternates_with_the_etcd_election_api() {
         let key = theirs.leader().expect("it leads");
         let leader = election.leader().await.unwrap().expect("it leads");
         assert_eq!(
-            (leader.value(), leader.fencing_token().order()),
+            (&leader.value()[..], leader.fencing_token().order()),
             (&b"theirs"[..], key.rev().cast_unsigned())
         );
         let proclaims = ProclaimOptions::new().with_leader(key.clone());
         calls.proclaim("theirs-2", Some(proclaims)).await.unwrap();
-        assert_eq!(election.leader().await.unwrap().expect("it leads").value(), b"theirs-2");
+        assert_eq!(election.leader().await.unwrap().expect("it leads").value(), "theirs-2");
         assert!(election.try_campaign("ours").await.unwrap().is_none());
         calls.resign(Some(ResignOptions::new().with_leader(key.clone()))).await.unwrap();
         met.add_acquisitions(2);

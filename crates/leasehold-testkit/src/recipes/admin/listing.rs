@@ -30,15 +30,15 @@ pub(super) async fn contenders_are_listed_with_their_details(fixture: Fixture) {
     let [first, second] = &listed[..] else { panic!("two: {listed:?}") };
     assert_eq!((first.state, second.state), (ContenderState::Holding, ContenderState::Waiting));
     assert_eq!((first.mode, second.mode), (Mode::Exclusive, Mode::Exclusive));
-    assert_eq!(first.token, guard.fencing_token());
-    assert!(second.token > first.token && second.entry != first.entry);
+    assert_eq!(first.fencing_token, guard.fencing_token());
+    assert!(second.fencing_token > first.fencing_token && second.entry != first.entry);
     for (contender, purpose) in [(first, "first & = %"), (second, "")] {
         let details = contender.details.as_ref().expect("created by leasehold");
         assert_eq!(details.holder, HolderInfo::this_process().with_purpose(purpose));
         assert!(details.since >= begin && details.since <= SystemTime::now(), "{details:?}");
         assert!(details.age < TEST_TIMEOUT, "{details:?}");
         assert_eq!((&details.asked_to_release, &details.released_by_force), (&None, &None));
-        assert!(details.payload.is_empty());
+        assert!(details.value.is_empty());
     }
     assert_eq!(
         holder.mutex("one").contenders().await.expect("listed").len(),
@@ -50,7 +50,7 @@ pub(super) async fn contenders_are_listed_with_their_details(fixture: Fixture) {
     let next = granted("the next is granted", waiting).await;
     let listed = admin.mutex("one").contenders().await.expect("listed");
     assert_eq!((listed.len(), listed[0].entry, listed[0].state), (1, second.entry, ContenderState::Holding));
-    assert_eq!(listed[0].token, next.fencing_token(), "the grant does not change the token");
+    assert_eq!(listed[0].fencing_token, next.fencing_token(), "the grant does not change the token");
     next.release().await.expect("released");
     assert_eq!(admin.mutex("one").contenders().await.expect("listed"), []);
     fixture.wait_until_empty().await;
@@ -104,7 +104,7 @@ pub(super) async fn watch_streams_queue_changes(fixture: Fixture) {
     let waiting = spawn_lock(other.mutex("one"));
     let seen = next_matching(&mut stream, "a holder and a waiter are listed", |queue| queue.len() == 2).await;
     assert_eq!((seen[0].state, seen[1].state), (ContenderState::Holding, ContenderState::Waiting));
-    assert_eq!(seen[0].token, guard.fencing_token());
+    assert_eq!(seen[0].fencing_token, guard.fencing_token());
     assert!(seen.iter().all(|contender| contender.details.is_some()), "created by leasehold");
     admin.ask_to_release(Recipe::Mutex, "one", "a test").await.expect("asked");
     let asked = |queue: &Vec<ContenderInfo>| {

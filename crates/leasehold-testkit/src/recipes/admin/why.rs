@@ -9,7 +9,7 @@ use crate::recipes::common::spawn_lock;
 
 /// Connects a coordinator that counts as the process `pid`.
 async fn process(fixture: &Fixture, pid: u32) -> Coordinator {
-    fixture.connect(fixture.builder().holder(HolderInfo { pid, ..HolderInfo::this_process() })).await
+    fixture.connect(fixture.builder().holder(HolderInfo::new(HolderInfo::this_process().host, pid))).await
 }
 
 /// Returns each link as the name of the lock and the process id of the holder.

@@ -44,8 +44,9 @@ pub(super) async fn next(stream: &mut LeaderStream) -> Option<Candidate> {
 
 /// Waits until the stream yields a leader with `value`, or no leader if `value` is `None`.
 pub(super) async fn wait_for_leader(stream: &mut LeaderStream, value: Option<&str>) -> Option<Candidate> {
-    let has_value =
-        |state: &Option<Candidate>| state.as_ref().map(Candidate::value) == value.map(str::as_bytes);
+    let has_value = |state: &Option<Candidate>| {
+        state.as_ref().map(|leader| &leader.value()[..]) == value.map(str::as_bytes)
+    };
     next_matching(stream, &format!("{value:?} is shown"), has_value).await
 }
 

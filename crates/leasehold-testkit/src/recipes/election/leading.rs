@@ -42,7 +42,7 @@ pub(super) async fn lead_campaigns_again_after_a_loss(fixture: Fixture) {
         }
         wait_for_candidates(&fixture.observer().await, 1).await;
         let leader = election(&node).leader().await.expect("answered").expect("a leader exists");
-        assert_eq!(leader.value(), b"leader");
+        assert_eq!(leader.value(), "leader");
         match nth {
             0 => fixture.service.remove_queue(&fixture.path_of(KeyKind::Election, NAME)).await,
             1 => fixture.expire(&node).await,

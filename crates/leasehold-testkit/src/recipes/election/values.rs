@@ -29,7 +29,7 @@ pub(super) async fn set_value_keeps_leadership_and_token(fixture: Fixture) {
     for value in [&b"plain"[..], b"", b"\0\xff&value=x=\n%", &[b'x'; 10_000]] {
         leads.set_value(value.to_vec()).await.expect("published");
         let leader = election(&node).leader().await.expect("answered").expect("a leader exists");
-        assert_eq!((leader.value(), leader.fencing_token()), (value, token));
+        assert_eq!((&leader.value()[..], leader.fencing_token()), (value, token));
         assert_eq!(next_value(&mut stream).await, value);
     }
     assert!(leads.is_held() && !next.is_finished());

@@ -22,7 +22,7 @@ pub(super) async fn an_election_without_candidates_has_no_leader(fixture: Fixtur
     fixture.wait_until_empty().await;
     let leads = become_leader(&other, "somebody").await;
     let seen = next(&mut stream).await.expect("a leader exists");
-    assert_eq!((seen.value(), seen.fencing_token()), (&b"somebody"[..], leads.fencing_token()));
+    assert_eq!((&seen.value()[..], seen.fencing_token()), (&b"somebody"[..], leads.fencing_token()));
     assert_eq!(election(&other).leader().await.expect("answered"), Some(seen));
     leads.release().await.expect("released");
     assert!(next(&mut stream).await.is_none());
@@ -71,7 +71,7 @@ pub(super) async fn the_newest_of_a_burst_is_delivered(fixture: Fixture) {
             break seen.expect("the stream goes on");
         }
     };
-    assert_eq!(seen.expect("a leader exists").value(), b"one more");
+    assert_eq!(seen.expect("a leader exists").value(), "one more");
     leads.release().await.expect("released");
     fixture.wait_until_empty().await;
 }

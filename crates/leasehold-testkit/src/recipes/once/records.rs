@@ -21,6 +21,7 @@ async fn history_of(job: &Once) -> Vec<String> {
             OccurrenceState::Completed(_) => "completed",
             OccurrenceState::Running(_) => "running",
             OccurrenceState::Damaged => "damaged",
+            _ => "unknown",
         };
         format!("{} {state}", occurrence.name.as_deref().unwrap_or("-"))
     });
@@ -56,7 +57,7 @@ pub(super) async fn a_completion_removes_the_expired_records_of_any_job(fixture:
 }
 
 pub(super) async fn the_history_shows_completed_and_running_occurrences(fixture: Fixture) {
-    let holder = HolderInfo { host: "hôte 7".into(), ..HolderInfo::this_process() };
+    let holder = HolderInfo::new("hôte 7", 7);
     let (node, other) = (fixture.connect(fixture.builder().holder(holder)).await, fixture.node().await);
     let job = other.once("billing");
     assert_eq!(history_of(&job).await, [""; 0]);

@@ -26,7 +26,7 @@ pub(super) async fn expect_entry_removed(held: &Held) {
 /// Waits until the stream shows a leader with `value`, or no leader if `value` is `None`.
 pub(super) async fn wait_for_leader(stream: &mut LeaderStream, value: Option<&str>) {
     next_matching(stream, &format!("the leader is {value:?}"), |leader| {
-        leader.as_ref().map(|leader| leader.value()) == value.map(str::as_bytes)
+        leader.as_ref().map(|leader| &leader.value()[..]) == value.map(str::as_bytes)
     })
     .await;
 }
@@ -34,7 +34,7 @@ pub(super) async fn wait_for_leader(stream: &mut LeaderStream, value: Option<&st
 /// Waits until the stream shows members with these values, in this order.
 pub(super) async fn wait_for_members(stream: &mut MemberStream, values: &[&str]) {
     next_matching(stream, &format!("the members are {values:?}"), |members| {
-        members.iter().map(|member| &member.value).eq(values)
+        members.iter().map(|member| member.value()).eq(values)
     })
     .await;
 }

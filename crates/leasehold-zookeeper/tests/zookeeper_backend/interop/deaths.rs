@@ -24,7 +24,7 @@ const PEER_TIMEOUT_MS: u32 = 30_000;
 #[tokio::test]
 #[ignore = "the process that the tests start"]
 async fn worker() -> Result<(), Box<dyn std::error::Error>> {
-    leasehold_fixtures::foreign_path_worker::run(leasehold::connect).await
+    leasehold_fixtures::foreign_path_worker::run(async |url| leasehold::connect(url).await).await
 }
 
 /// Starts a leasehold process that acquires the lock.

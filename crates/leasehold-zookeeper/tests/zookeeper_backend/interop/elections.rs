@@ -19,7 +19,7 @@ async fn both_clients_see_the_same_leader(layout: ClientLayout) {
     assert_eq!(peer.request(&format!("stand {path} theirs")).await, "standing");
     assert_eq!(peer.request("lead 10000").await, "leading");
     let theirs = soon(leaders.next()).await.unwrap().expect("it leads");
-    assert_eq!((theirs.value(), theirs.holder().pid), (&b"theirs"[..], 0));
+    assert_eq!((&theirs.value()[..], theirs.holder().pid), (&b"theirs"[..], 0));
     assert!(election.try_campaign("ours").await.unwrap().is_none());
 
     let standing = tokio::spawn({
@@ -41,7 +41,7 @@ async fn both_clients_see_the_same_leader(layout: ClientLayout) {
     assert_eq!(peer.request("resign").await, "resigned");
     let leadership = soon(standing).await.unwrap();
     assert!(leadership.fencing_token() > theirs.fencing_token());
-    assert_eq!(soon(leaders.next()).await.unwrap().unwrap().value(), b"ours");
+    assert_eq!(soon(leaders.next()).await.unwrap().unwrap().value(), "ours");
     assert_eq!(peer.request(&format!("stand {path} again")).await, "standing");
     assert_eq!(peer.request("lead 300").await, "waiting");
     let proclaimed = leadership.set_value("ours-too").await;
@@ -52,13 +52,13 @@ async fn both_clients_see_the_same_leader(layout: ClientLayout) {
         assert_eq!(peer.request("participants").await, "ours again");
     } else {
         proclaimed.unwrap();
-        assert_eq!(soon(leaders.next()).await.unwrap().unwrap().value(), b"ours-too");
+        assert_eq!(soon(leaders.next()).await.unwrap().unwrap().value(), "ours-too");
         assert_eq!(peer.request("participants").await, "ours-too again");
     }
     assert!(leadership.is_held());
     leadership.release().await.unwrap();
     assert_eq!(peer.request("lead 10000").await, "leading");
-    soon(async { while leaders.next().await.unwrap().is_none_or(|leader| leader.value() != b"again") {} })
+    soon(async { while leaders.next().await.unwrap().is_none_or(|leader| leader.value() != "again") {} })
         .await;
     interop.add_acquisitions(3);
 }

@@ -18,7 +18,7 @@ fn admin_lists_asks_and_force_releases_holders() {
     let contenders = admin.contenders(Recipe::Mutex, "cache/users").unwrap();
     assert_eq!(contenders.len(), 1);
     assert!(contenders[0].holds());
-    assert_eq!(contenders[0].token, guard.fencing_token());
+    assert_eq!(contenders[0].fencing_token, guard.fencing_token());
 
     assert_eq!(admin.ask_to_release(Recipe::Mutex, "cache/users", "ops").unwrap(), 1);
     assert_eq!(wait(guard.asked_to_release()), "ops");

@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use super::{SHORT_TIMEOUT, TIMEOUT, expire, open, wait_until_empty};
 
 fn values(candidates: &[Candidate]) -> Vec<&[u8]> {
-    candidates.iter().map(Candidate::value).collect()
+    candidates.iter().map(|candidate| &candidate.value()[..]).collect()
 }
 
 #[test]
@@ -36,7 +36,10 @@ fn next_candidate_leads_after_the_leader_releases() {
     assert!(one.is_leader() && !two.is_leader() && two.held().is_none());
     first.set_value("still the first").unwrap();
     let leader = two.leader().unwrap().unwrap();
-    assert_eq!((leader.value(), leader.fencing_token()), (&b"still the first"[..], first.fencing_token()));
+    assert_eq!(
+        (&leader.value()[..], leader.fencing_token()),
+        (&b"still the first"[..], first.fencing_token())
+    );
     let token = first.fencing_token();
     first.release().unwrap();
     let held = two.wait_until_leader().unwrap();
@@ -62,9 +65,9 @@ fn leader_stream_reports_changes_until_shutdown() {
     assert_eq!(leaders.next_for(Duration::ZERO).unwrap(), None);
     let leadership = candidate.campaign("a").unwrap();
     let leader = leaders.next_for(TIMEOUT).unwrap().expect("in time").expect("a leader");
-    assert_eq!((leader.value(), leader.fencing_token()), (&b"a"[..], leadership.fencing_token()));
+    assert_eq!((&leader.value()[..], leader.fencing_token()), (&b"a"[..], leadership.fencing_token()));
     leadership.set_value("b").unwrap();
-    assert_eq!(leaders.next().unwrap().unwrap().value(), b"b");
+    assert_eq!(leaders.next().unwrap().unwrap().value(), "b");
 
     let rest = thread::spawn(move || (leaders.by_ref().collect::<Vec<_>>(), leaders));
     leadership.release().unwrap();
@@ -86,7 +89,7 @@ fn lead_campaigns_again_after_a_loss() {
     let election = coordinator.election("one").value("me");
     let mut tokens = Vec::new();
     let led = election.lead(pending::<()>(), |held| {
-        assert_eq!(election.leader().unwrap().unwrap().value(), b"me");
+        assert_eq!(election.leader().unwrap().unwrap().value(), "me");
         tokens.push(held.fencing_token());
         if tokens.len() < 3 {
             expire(&service, &coordinator);

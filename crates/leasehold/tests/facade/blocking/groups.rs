@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use super::{SHORT_TIMEOUT, TIMEOUT, expire, open, wait_until_empty};
 
 fn values(members: &[Member]) -> Vec<&[u8]> {
-    members.iter().map(|member| &member.value[..]).collect()
+    members.iter().map(|member| &member.value()[..]).collect()
 }
 
 #[test]
@@ -30,14 +30,14 @@ fn members_come_change_and_go() {
 
     let membership = one.join("a").unwrap();
     let Some(GroupEvent::Joined(joined)) = events.next() else { panic!("expected a join") };
-    assert_eq!((joined.id, &joined.value[..]), (membership.id(), &b"a"[..]));
+    assert_eq!((joined.id(), &joined.value()[..]), (membership.id(), &b"a"[..]));
     assert_eq!(states.next_for(TIMEOUT).unwrap().expect("in time"), [joined]);
     membership.set_value("b").unwrap();
     let Some(GroupEvent::Changed(changed)) = events.next() else { panic!("expected a change") };
-    assert_eq!((changed.id, &changed.value[..]), (membership.id(), &b"b"[..]));
+    assert_eq!((changed.id(), &changed.value()[..]), (membership.id(), &b"b"[..]));
     let another = one.join("c").unwrap();
     let Some(GroupEvent::Joined(joined)) = events.next() else { panic!("expected a second join") };
-    assert_eq!(joined.id, another.id());
+    assert_eq!(joined.id(), another.id());
     assert_eq!(values(&two.members().unwrap()), [b"b", b"c"]);
     membership.release().unwrap();
     let Some(GroupEvent::Left(left)) = events.next() else { panic!("expected a departure") };
@@ -79,14 +79,14 @@ fn persistent_membership_rejoins_after_a_loss() {
     let first = persistent.id().unwrap();
     let mut states = watching.group("one").watch().unwrap();
     let mut until = |reached: &dyn Fn(&[Member]) -> bool| states.find(|state| reached(state)).unwrap();
-    until(&|state| state.iter().any(|member| member.id == first));
+    until(&|state| state.iter().any(|member| member.id() == first));
     expire(&service, &coordinator);
     persistent.set_value("b");
     let again = until(&|state| values(state) == [b"b"]);
-    assert_ne!(again[0].id, first, "another membership");
+    assert_ne!(again[0].id(), first, "another membership");
     // Observers may see the new membership before its own task does.
     let deadline = Instant::now() + TIMEOUT;
-    while persistent.id() != Some(again[0].id) {
+    while persistent.id() != Some(again[0].id()) {
         assert!(Instant::now() < deadline, "{:?}", persistent.id());
         thread::yield_now();
     }

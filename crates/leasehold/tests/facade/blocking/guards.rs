@@ -60,7 +60,7 @@ fn with_and_release_report_a_loss() {
 fn only_release_reports_a_missing_confirmation() {
     let impatient = |service: &MemoryService| {
         let builder = leasehold::Coordinator::builder(service.backend());
-        Coordinator::open(builder.ttl(Duration::from_secs(600)).request_timeout(Duration::from_millis(50)))
+        Coordinator::connect(builder.ttl(Duration::from_secs(600)).request_timeout(Duration::from_millis(50)))
             .unwrap()
     };
     for_every_guard!(impatient, |service, guard| guard.with(|_| service.pause()).unwrap());

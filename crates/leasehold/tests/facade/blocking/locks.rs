@@ -88,7 +88,7 @@ fn unresponsive_service_fails_within_the_timeout() {
     let service = MemoryService::new();
     let builder =
         leasehold::Coordinator::builder(service.backend()).request_timeout(Duration::from_millis(100));
-    let coordinator = Coordinator::open(builder).unwrap();
+    let coordinator = Coordinator::connect(builder).unwrap();
     service.pause();
     for error in [
         coordinator.mutex("one").try_lock().unwrap_err(),
@@ -98,7 +98,7 @@ fn unresponsive_service_fails_within_the_timeout() {
     }
     let builder =
         leasehold::Coordinator::builder(service.backend()).connect_timeout(Duration::from_millis(50));
-    assert_eq!(Coordinator::open(builder).unwrap_err().kind(), ErrorKind::Unavailable);
+    assert_eq!(Coordinator::connect(builder).unwrap_err().kind(), ErrorKind::Unavailable);
     service.resume();
     coordinator.mutex("one").lock().unwrap().release().unwrap();
 }

@@ -21,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 const SHORT_TIMEOUT: Duration = Duration::from_millis(200);
 
 fn open(service: &MemoryService) -> Coordinator {
-    Coordinator::open(leasehold::Coordinator::builder(service.backend())).unwrap()
+    Coordinator::connect(leasehold::Coordinator::builder(service.backend())).unwrap()
 }
 
 fn expire(service: &MemoryService, coordinator: &Coordinator) {

@@ -263,7 +263,7 @@ async fn holder_survives_data_loss_on_two_of_five_members() {
     let waiting = other.spawn_lock();
     members.until_entries(&[2, 1, 1, 1, 1]).await;
     for at in [0, 1] {
-        members.0[at].expire_session(&one.session(at));
+        members.0[at].expire_session(one.session(at));
     }
     sleep(TTL * 2).await;
     assert!(guard.is_held() && !waiting.is_finished());

@@ -108,7 +108,7 @@ fn unobserved_loss_is_permanent() {
         }
         slow(call)
     });
-    members.0[1].expire_session(&contender.session(1));
+    members.0[1].expire_session(contender.session(1));
     asking.recv_timeout(secs(60)).expect("the lost member is asked again");
     // Block the maintenance task until all the following events have happened.
     let (stopped, is_stopped) = mpsc::channel();
@@ -120,7 +120,7 @@ fn unobserved_loss_is_permanent() {
     is_stopped.recv().unwrap();
     assert!(held(&guard) == [true, false, true]);
     runtimes[1].block_on(members.until_entries(&[1, 1, 1]));
-    members.0[2].expire_session(&contender.session(2));
+    members.0[2].expire_session(contender.session(2));
     // The holder lacks two of three members for a while.
     runtimes[2].block_on(async {
         let other = node(&members.0[2]).await;
@@ -146,8 +146,8 @@ async fn loss_is_signalled_and_remaining_entries_stay() {
     let [one, other] = [members.contender().await, members.contender().await];
     let guard = one.lock_all().await;
     let (lost, stop) = (guard.lost(), guard.cancellation_token());
-    members.0[0].expire_session(&one.session(0));
-    members.0[1].expire_session(&one.session(1));
+    members.0[0].expire_session(one.session(0));
+    members.0[1].expire_session(one.session(1));
     let lost = soon(lost).await;
     assert!(lost != LossReason::Released && !guard.is_held());
     assert!(stop.is_cancelled());
@@ -189,7 +189,7 @@ async fn work_is_dropped_with_the_majority() {
     sleep(TTL).await;
     assert!(work.is_held() && !working.is_finished(), "a minority is lost");
     assert_eq!(losses(&work)[2..], [None; 3]);
-    members.0[4].expire_session(&one.session(4));
+    members.0[4].expire_session(one.session(4));
     let error = soon(working).await.unwrap().unwrap_err();
     assert_eq!((error.kind(), error.name()), (ErrorKind::Lost, Some("x")), "{error}");
     members.0.iter().for_each(MemoryService::resume);

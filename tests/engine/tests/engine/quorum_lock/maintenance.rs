@@ -16,7 +16,7 @@ async fn a_holder_outlives_a_rolling_restart() {
         let [one, other] = [members.contender().await, members.contender().await];
         let guard = one.lock_all().await;
         for at in 0..count {
-            members.0[at].expire_session(&one.session(at));
+            members.0[at].expire_session(one.session(at));
             assert!(guard.is_held());
             assert!(other.lock.try_lock().await.unwrap().is_none());
             until(async || held(&guard) == vec![true; count]).await;
@@ -57,7 +57,7 @@ async fn member_is_reacquired_after_another_client_releases() {
     let mutex = other.nodes[1].mutex("x");
     let waiting = tokio::spawn(async move { mutex.lock().await });
     wait_until_idle().await;
-    members.0[1].expire_session(&one.session(1));
+    members.0[1].expire_session(one.session(1));
     let taken = soon(waiting).await.unwrap().unwrap();
     tokio::time::sleep(TTL).await;
     assert_eq!(held(&guard), [true, false, true]);

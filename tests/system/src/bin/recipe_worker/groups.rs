@@ -20,7 +20,7 @@ impl Actor {
             ["members", name] => {
                 let members = self.coordinator.group(name).members().await?;
                 let values =
-                    members.iter().map(|member| format!(" {}", String::from_utf8_lossy(&member.value)));
+                    members.iter().map(|member| format!(" {}", String::from_utf8_lossy(member.value())));
                 self.report(format_args!("members{}", values.collect::<String>()));
                 Ok(())
             }
@@ -32,7 +32,7 @@ impl Actor {
                         GroupEvent::Changed(member) => ("changed", member),
                         GroupEvent::Left(member) => ("left", member),
                     };
-                    self.report(format_args!("{what} {}", String::from_utf8_lossy(&member.value)));
+                    self.report(format_args!("{what} {}", String::from_utf8_lossy(member.value())));
                 }
                 Ok(())
             }

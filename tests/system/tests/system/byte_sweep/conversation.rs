@@ -104,7 +104,11 @@ async fn converse(
     // The session survives the cut, so the hold must survive too.
     assert!(guard.held().is_held(), "{name}: lock lost after a brief cut");
     let first = entries.first().unwrap_or_else(|| panic!("{name}: granted without an entry"));
-    assert_eq!(first.token, guard.fencing_token(), "{name}: granted behind another entry: {entries:?}");
+    assert_eq!(
+        first.fencing_token,
+        guard.fencing_token(),
+        "{name}: granted behind another entry: {entries:?}"
+    );
     assert_eq!(entries.len(), 1, "{name}: {entries:?}");
     let tried = direct.mutex(name).try_lock().await.unwrap();
     assert!(tried.is_none(), "{name}: held twice");

@@ -16,7 +16,7 @@ const STOPS: usize = 12;
 /// Never checks the lock between a read and the write.
 async fn add_for_ever<C: OwnClient>(endpoint: &str, has_condition: bool) {
     let mut client = C::open(endpoint).await;
-    let mutex = leasehold::connect_lazy(&format!("{}://{endpoint}?ttl=5s", C::SCHEME)).unwrap().mutex("a");
+    let mutex = leasehold::connect_lazy(format!("{}://{endpoint}?ttl=5s", C::SCHEME)).unwrap().mutex("a");
     loop {
         let Ok(guard) = mutex.lock().await else { continue };
         let Ok(condition) = C::condition(&guard) else { continue };

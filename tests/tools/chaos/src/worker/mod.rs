@@ -148,7 +148,7 @@ fn connect(
     };
     let sessions = Arc::<Sessions>::default();
     let watched = SessionRecorder { recorder: recorder.clone(), sessions: Arc::clone(&sessions) };
-    let holder = HolderInfo { host: "chaos".into(), pid: std::process::id(), purpose: plan.process.clone() };
+    let holder = HolderInfo::new("chaos", std::process::id()).with_purpose(&plan.process);
     let mut builder = Coordinator::builder(HookedBackend::new(inner, watched))
         .namespace(Namespace::parse(&plan.namespace)?)
         .ttl(Duration::from_millis(plan.ttl_ms))
