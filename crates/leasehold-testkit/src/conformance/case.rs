@@ -8,33 +8,33 @@ use leasehold_core::backend::Capabilities;
 use crate::contract::TestService;
 
 /// A single test of a conformance suite.
-pub struct Case {
+pub(crate) struct Case {
     /// The name of the case, including its group.
-    pub name: &'static str,
+    pub(crate) name: &'static str,
     /// The tested clauses of the backend contract, for example `Queue 1, Session 6`.
-    pub clauses: &'static str,
+    pub(crate) clauses: &'static str,
     /// The numbers of the behaviours that the case proves.
-    pub behaviours: &'static [u32],
+    pub(crate) behaviours: &'static [u32],
     /// The capability that the backend must declare, or must lack, for the case to run.
-    pub requires: Option<Requirement>,
+    pub(crate) requires: Option<Requirement>,
     /// Runs the case on the caller's thread. Panics if the case fails.
-    pub run: fn(Arc<dyn TestService>) -> LocalBoxFuture<'static, ()>,
+    pub(crate) run: fn(Arc<dyn TestService>) -> LocalBoxFuture<'static, ()>,
 }
 
 /// A [capability](Capabilities) that a backend must declare, or must lack.
 #[derive(Debug, Clone, Copy)]
-pub struct Requirement {
+pub(crate) struct Requirement {
     /// The name of the field in `Capabilities`.
-    pub capability: &'static str,
+    pub(crate) capability: &'static str,
     /// `true` if the backend must declare the capability, `false` if it must not.
-    pub declared: bool,
+    pub(crate) declared: bool,
     /// Reads the field.
-    pub getter: fn(&Capabilities) -> bool,
+    pub(crate) getter: fn(&Capabilities) -> bool,
 }
 
 impl Requirement {
     /// Returns the reason to skip the case, or `None` if `capabilities` meet the requirement.
-    pub fn skip_reason(&self, capabilities: &Capabilities) -> Option<String> {
+    pub(crate) fn skip_reason(&self, capabilities: &Capabilities) -> Option<String> {
         match ((self.getter)(capabilities), self.declared) {
             (false, true) => Some(format!("the backend does not declare {}", self.capability)),
             (true, false) => Some(format!("the backend declares {}", self.capability)),

@@ -24,7 +24,7 @@
 //!
 //! * The backend does not [declare](leasehold_core::backend::Capabilities) the tested capability.
 //!   Another case then checks that the backend refuses the operation.
-//! * The case does not apply to a recipe that is [used as a mutex](crate::mutex::adapters).
+//! * The case does not apply to a recipe that is [used as a mutex](crate::mutex).
 //! * The case is not in the sample. On a real service, each mutex case runs with the mutex and
 //!   at most *one* further recipe, chosen in rotation. With `LEASEHOLD_NIGHTLY=1`, and always on
 //!   the memory backend, each mutex case runs with all recipes.
@@ -67,6 +67,7 @@
 mod case;
 mod document;
 mod foreign_layout;
+#[doc(hidden)]
 pub mod lines;
 mod plan;
 mod record;
@@ -82,8 +83,8 @@ use leasehold_core::backend::LockBackend;
 use libtest_mimic::{Arguments, Completion, Failed, Trial};
 
 use crate::contract::TestService;
-pub use case::{Case, Requirement};
-pub(crate) use case::{body, requirement};
+pub(crate) use case::{Case, Requirement, body, requirement};
+#[doc(hidden)]
 pub use document::document;
 pub use plan::is_nightly;
 use plan::{PlannedCase, plan};

@@ -102,7 +102,7 @@ pub(super) fn plan(service: &str, capabilities: Capabilities, everything: bool) 
     }
     planned.extend(contract.map(plain));
     // The cohort runs the same sample of cases as the adapter at index 1.
-    let cohort = (1, MutexAdapter::AsCohort);
+    let cohort = (1, MutexAdapter::Cohort);
     for (adapter_index, exclusive) in ADAPTERS.into_iter().enumerate().chain([cohort]) {
         for (index, case) in mutex::CASES.iter().enumerate() {
             let skip_reason = case.skip_reason(exclusive).map(str::to_owned);

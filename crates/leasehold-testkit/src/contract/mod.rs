@@ -40,7 +40,7 @@ use crate::conformance::{Case, body, requirement};
 macro_rules! table {
     ($($module:ident::$name:ident $clauses:literal $([$($requirement:tt)*])?)*) => {
         /// All cases.
-        pub static CASES: &[Case] = &[$(Case {
+        pub(crate) static CASES: &[Case] = &[$(Case {
             name: concat!(stringify!($module), "::", stringify!($name)),
             clauses: $clauses,
             behaviours: &[],

@@ -8,7 +8,7 @@ use leasehold_core::backend::KeyKind;
 use leasehold_core::cohort::CohortConfig;
 use leasehold_core::{Coordinator, Error, Guard, Held};
 
-use self::MutexAdapter::{AsCohort, AsElection, AsMutex, AsSemaphore, AsWriteLock};
+use self::MutexAdapter::{Cohort, Election, Mutex, Semaphore, WriteLock};
 use crate::fixture::{Fixture, Release};
 
 /// A fixture with nodes that lock through the adapter.
@@ -17,43 +17,43 @@ pub(super) type MutexFixture = Fixture<MutexNode>;
 /// A recipe that grants a name to one holder at a time, in FIFO order. The mutex suite runs with
 /// each adapter.
 #[derive(Debug, Clone, Copy)]
-pub enum MutexAdapter {
+pub(crate) enum MutexAdapter {
     /// The mutex itself.
-    AsMutex,
+    Mutex,
     /// A semaphore of one permit.
-    AsSemaphore,
+    Semaphore,
     /// The write lock of a read/write lock without readers.
-    AsWriteLock,
+    WriteLock,
     /// An election, in which campaigning acquires the lock. Elections have no `with`, so
     /// the adapter uses `while_held`.
-    AsElection,
+    Election,
     /// A new cohort for each call. There are no handovers, so this tests only how the cohort
     /// acquires on behalf of the caller.
-    AsCohort,
+    Cohort,
 }
 
-/// The adapters with their own kind of queue, the mutex first. [`AsCohort`] uses the mutex's queue.
-pub const ADAPTERS: [MutexAdapter; 4] = [AsMutex, AsSemaphore, AsWriteLock, AsElection];
+/// The adapters with their own kind of queue, the mutex first. [`Cohort`] uses the mutex's queue.
+pub(crate) const ADAPTERS: [MutexAdapter; 4] = [Mutex, Semaphore, WriteLock, Election];
 
 impl MutexAdapter {
     /// Returns the name of the adapter in case names, such as `mutex` or `semaphore`.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
-            AsMutex => "mutex",
-            AsSemaphore => "semaphore",
-            AsWriteLock => "write_lock",
-            AsElection => "election",
-            AsCohort => "cohort",
+            Mutex => "mutex",
+            Semaphore => "semaphore",
+            WriteLock => "write_lock",
+            Election => "election",
+            Cohort => "cohort",
         }
     }
 
     /// Returns the kind of the recipe's queues.
-    pub fn kind(self) -> KeyKind {
+    pub(crate) fn kind(self) -> KeyKind {
         match self {
-            AsMutex | AsCohort => KeyKind::Mutex,
-            AsSemaphore => KeyKind::Semaphore,
-            AsWriteLock => KeyKind::RwLock,
-            AsElection => KeyKind::Election,
+            Mutex | Cohort => KeyKind::Mutex,
+            Semaphore => KeyKind::Semaphore,
+            WriteLock => KeyKind::RwLock,
+            Election => KeyKind::Election,
         }
     }
 }
@@ -95,11 +95,11 @@ impl Lock {
         let Self { adapter, node, name } = self.clone();
         Box::pin(async move {
             match adapter {
-                AsMutex => node.mutex(&name).lock().await.map(erase),
-                AsSemaphore => node.semaphore(&name, 1).acquire().await.map(erase),
-                AsWriteLock => node.rw_lock(&name).write().await.map(erase),
-                AsElection => node.election(&name).campaign("candidate").await.map(erase),
-                AsCohort => node.mutex(&name).cohort(CohortConfig::new()).lock().await.map(erase),
+                Mutex => node.mutex(&name).lock().await.map(erase),
+                Semaphore => node.semaphore(&name, 1).acquire().await.map(erase),
+                WriteLock => node.rw_lock(&name).write().await.map(erase),
+                Election => node.election(&name).campaign("candidate").await.map(erase),
+                Cohort => node.mutex(&name).cohort(CohortConfig::new()).lock().await.map(erase),
             }
         })
     }
@@ -108,11 +108,11 @@ impl Lock {
         let Self { adapter, node, name } = self.clone();
         Box::pin(async move {
             Ok(match adapter {
-                AsMutex => node.mutex(&name).try_lock().await?.map(erase),
-                AsSemaphore => node.semaphore(&name, 1).try_acquire().await?.map(erase),
-                AsWriteLock => node.rw_lock(&name).try_write().await?.map(erase),
-                AsElection => node.election(&name).try_campaign("candidate").await?.map(erase),
-                AsCohort => node.mutex(&name).cohort(CohortConfig::new()).try_lock().await?.map(erase),
+                Mutex => node.mutex(&name).try_lock().await?.map(erase),
+                Semaphore => node.semaphore(&name, 1).try_acquire().await?.map(erase),
+                WriteLock => node.rw_lock(&name).try_write().await?.map(erase),
+                Election => node.election(&name).try_campaign("candidate").await?.map(erase),
+                Cohort => node.mutex(&name).cohort(CohortConfig::new()).try_lock().await?.map(erase),
             })
         })
     }
@@ -121,11 +121,11 @@ impl Lock {
         let Self { adapter, node, name } = self.clone();
         Box::pin(async move {
             Ok(match adapter {
-                AsMutex => node.mutex(&name).try_lock_for(timeout).await?.map(erase),
-                AsSemaphore => node.semaphore(&name, 1).try_acquire_for(timeout).await?.map(erase),
-                AsWriteLock => node.rw_lock(&name).try_write_for(timeout).await?.map(erase),
-                AsElection => node.election(&name).try_campaign_for("candidate", timeout).await?.map(erase),
-                AsCohort => {
+                Mutex => node.mutex(&name).try_lock_for(timeout).await?.map(erase),
+                Semaphore => node.semaphore(&name, 1).try_acquire_for(timeout).await?.map(erase),
+                WriteLock => node.rw_lock(&name).try_write_for(timeout).await?.map(erase),
+                Election => node.election(&name).try_campaign_for("candidate", timeout).await?.map(erase),
+                Cohort => {
                     node.mutex(&name).cohort(CohortConfig::new()).try_lock_for(timeout).await?.map(erase)
                 }
             })
@@ -140,10 +140,10 @@ impl Lock {
         let Self { adapter, node, name } = self.clone();
         Box::pin(async move {
             match adapter {
-                AsMutex => node.mutex(&name).with(work).await,
-                AsSemaphore => node.semaphore(&name, 1).with(work).await,
-                AsWriteLock => node.rw_lock(&name).with_write(work).await,
-                AsElection => {
+                Mutex => node.mutex(&name).with(work).await,
+                Semaphore => node.semaphore(&name, 1).with(work).await,
+                WriteLock => node.rw_lock(&name).with_write(work).await,
+                Election => {
                     let leadership = node.election(&name).campaign("candidate").await?;
                     let output = leadership.while_held(work(leadership.held())).await?;
                     // Ignore errors like `Mutex::with`: the work is done, and the entry is
@@ -151,7 +151,7 @@ impl Lock {
                     let _ = leadership.release().await;
                     Ok(output)
                 }
-                AsCohort => node.mutex(&name).cohort(CohortConfig::new()).with(work).await,
+                Cohort => node.mutex(&name).cohort(CohortConfig::new()).with(work).await,
             }
         })
     }

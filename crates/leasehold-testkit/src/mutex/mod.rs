@@ -3,7 +3,7 @@
 //! A case is an async function that uses a [`TestService`] and panics on failure.
 //! [`conformance`](crate::conformance) runs the cases.
 //!
-//! Through a [`MutexAdapter`], the same cases test the other exclusive recipes: a semaphore with
+//! Through an adapter, the same cases test the other exclusive recipes: a semaphore with
 //! one permit, the write lock and the election.
 //!
 //! The table in [`conformance`](crate::conformance#behaviours) lists the proven behaviours. Further
@@ -11,7 +11,7 @@
 //! `a_removed_waiter_is_not_granted`, `a_blocked_application_keeps_its_locks`, and the group
 //! `lifecycle`, which tests the coordinator.
 
-pub mod adapters;
+pub(crate) mod adapters;
 mod cancel;
 mod exclusion;
 mod faults;
@@ -28,11 +28,11 @@ use crate::fixture::Fixture;
 use adapters::{MutexAdapter, MutexFixture, MutexNode};
 
 /// A case of the mutex suite.
-pub struct MutexCase {
+pub(crate) struct MutexCase {
     /// The name of the case, including its group.
-    pub name: &'static str,
+    pub(crate) name: &'static str,
     /// The numbers of the behaviours that the case proves.
-    pub behaviours: &'static [u32],
+    pub(crate) behaviours: &'static [u32],
     run: fn(MutexFixture) -> LocalBoxFuture<'static, ()>,
 }
 
@@ -41,13 +41,17 @@ impl MutexCase {
     ///
     /// # Cancel safety
     /// Cancelling drops the coordinators and guards of the case.
-    pub fn run(&self, service: Arc<dyn TestService>, adapter: MutexAdapter) -> LocalBoxFuture<'static, ()> {
+    pub(crate) fn run(
+        &self,
+        service: Arc<dyn TestService>,
+        adapter: MutexAdapter,
+    ) -> LocalBoxFuture<'static, ()> {
         let make_node = move |coordinator| MutexNode { coordinator, adapter };
         (self.run)(Fixture::of_kind(&service, adapter.kind(), make_node))
     }
 
     /// Returns the reason to skip the case for this adapter, or `None` if the case applies.
-    pub fn skip_reason(&self, exclusive: MutexAdapter) -> Option<&'static str> {
+    pub(crate) fn skip_reason(&self, exclusive: MutexAdapter) -> Option<&'static str> {
         let is_it = |(case, adapter, _): &&(&str, &str, &str)| {
             *case == self.name
                 && (*adapter == exclusive.name() || *adapter == "*" && exclusive.name() != "mutex")
@@ -69,7 +73,7 @@ const SKIPPED_FOR_ADAPTERS: [(&str, &str, &str); 2] = [
 macro_rules! table {
     ($($module:ident::$name:ident $([$($behaviour:literal),*])?)*) => {
         /// All cases.
-        pub static CASES: &[MutexCase] = &[$(MutexCase {
+        pub(crate) static CASES: &[MutexCase] = &[$(MutexCase {
             name: concat!(stringify!($module), "::", stringify!($name)),
             behaviours: &[$($($behaviour),*)?],
             run: $crate::conformance::body!($module::$name, std::convert::identity),

@@ -1,39 +1,41 @@
 //! The conformance suites of all recipes except the mutex. They run on any backend.
 //!
-//! Each recipe has a module that describes its cases. A case is an async function that uses a
-//! [`TestService`](crate::contract::TestService) and panics on failure.
+//! Each recipe has a source file or folder that describes its cases. A case is an async function
+//! that uses a [`TestService`](crate::contract::TestService) and panics on failure.
 //! [`conformance`](crate::conformance) runs the cases.
 //!
 //! The table in [`conformance`](crate::conformance#behaviours) lists the proven behaviours.
 
-pub mod admin;
+mod admin;
+#[doc(hidden)]
 pub mod application;
-pub mod bad_input;
-pub mod barriers;
-pub mod cohort;
+mod bad_input;
+mod barriers;
+mod cohort;
 mod common;
-pub mod deletion;
-pub mod double_barrier;
-pub mod election;
-pub mod group;
+mod deletion;
+mod double_barrier;
+mod election;
+mod group;
+#[doc(hidden)]
 pub mod guards;
-pub mod hold_limits;
-pub mod multi_lock;
-pub mod once;
-pub mod partition;
-pub mod reconciliation;
-pub mod register;
-pub mod rw_lock;
-pub mod semaphore;
-pub mod shared_guard;
-pub mod single_flight;
+mod hold_limits;
+mod multi_lock;
+mod once;
+mod partition;
+mod reconciliation;
+mod register;
+mod rw_lock;
+mod semaphore;
+mod shared_guard;
+mod single_flight;
 mod table;
 
 use crate::conformance::Case;
 pub(crate) use table::table;
 
 /// The suites by name.
-pub static SUITES: [(&str, &[Case]); 20] = [
+pub(crate) static SUITES: [(&str, &[Case]); 20] = [
     ("admin", admin::CASES),
     ("application", application::CASES),
     ("bad_input", bad_input::CASES),

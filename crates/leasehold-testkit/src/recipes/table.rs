@@ -9,7 +9,7 @@ macro_rules! table {
     };
     ($($case:ident $([$($behaviour:literal),*])? $({$($requirement:tt)*})?)*) => {
         /// All cases.
-        pub const CASES: &[$crate::conformance::Case] = &[$($crate::conformance::Case {
+        pub(crate) const CASES: &[$crate::conformance::Case] = &[$($crate::conformance::Case {
             name: stringify!($case),
             clauses: "",
             behaviours: &[$($($behaviour),*)?],
