@@ -6,7 +6,6 @@ use clap::Args;
 use leasehold::backend::ServiceUrl;
 use leasehold::config::HolderInfo;
 use leasehold::{Coordinator, CoordinatorBuilder};
-use leasehold_core::backend::Backoff;
 
 use crate::exit::CliError;
 
@@ -113,12 +112,6 @@ impl ConnectionArgs {
     pub(crate) async fn connect(&self) -> Result<Coordinator, CliError> {
         Ok(self.without_setup()?.builder(None, None)?.connect().await?)
     }
-}
-
-/// Returns the pauses between requests to an unavailable service. The pauses are random, because
-/// scheduled jobs start together.
-pub(crate) fn retry_backoff() -> Backoff {
-    Backoff::new(Duration::from_millis(500), Duration::from_secs(8))
 }
 
 /// Closes the session. Locks that are not released in time expire after the TTL.

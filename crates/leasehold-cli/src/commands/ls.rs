@@ -1,16 +1,17 @@
 //! `leasehold ls`.
 
 use std::io::{self, IsTerminal};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use clap::Args;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use leasehold::admin::{Admin, ContenderInfo};
+use leasehold_core::backend::Backoff;
 use rustix::termios::tcgetwinsize;
 use tokio::time::sleep;
 
 use super::watch::frame;
-use crate::connection::{ConnectionArgs, close_session, retry_backoff};
+use crate::connection::{ConnectionArgs, close_session};
 use crate::contender::{RecipeArg, queue_json};
 use crate::exit::{CliError, CliResult, Exit, UNAVAILABLE};
 use crate::output::{self, Format, format_duration, format_timestamp};
@@ -93,6 +94,7 @@ async fn list(admin: &Admin, arguments: &Arguments) -> CliResult {
 /// Polls, because the backends cannot watch a whole namespace.
 async fn watch(admin: &Admin, arguments: &Arguments) -> CliResult {
     let live = io::stdout().is_terminal() && !arguments.format.json;
+    let retry_backoff = || Backoff::new(Duration::from_millis(500), Duration::from_secs(8));
     let (mut shown, mut backoff) = (None, retry_backoff());
     loop {
         let queues = read_queues(admin, arguments).await;

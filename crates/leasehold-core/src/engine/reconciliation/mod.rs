@@ -216,7 +216,7 @@ impl Reconciler {
                 plan.outdated.extend(others.map(|(wait, _)| wait));
             }
         }
-        // Only a holder or an observer waits for a version.
+        // Only a holder waits for a version.
         on_listed.retain(|_, waits| waits.iter().any(|(_, seen)| seen.version.is_some()));
         let in_rotation = self.next_in_rotation(&on_listed);
         for (attempt, waits) in on_listed {
