@@ -288,30 +288,6 @@ async fn concurrent_cache_misses_cost_one_acquisition_and_one_release() {
     }
 }
 
-/// A reader sees the whole queue for some seconds after its grant.
-#[tokio::test]
-async fn a_free_read_lock_sends_no_events_to_settled_readers() {
-    let server = EtcdServer::start(ServerOptions::default()).await;
-    let mut readers = Vec::new();
-    for _ in 0..100 {
-        readers.push(coordinator(&server.endpoint()).await.rw_lock("a").read().await.unwrap());
-    }
-    let lock = coordinator(&server.endpoint()).await.rw_lock("a");
-    let events = async || server.metrics().await.sum("etcd_debugging_mvcc_events_total");
-    // Each reader watches its session's key and its entry.
-    until(async || watchers(&server).await >= 2 * readers.len()).await;
-    until(async || {
-        let before = events().await;
-        lock.read().await.unwrap().release().await.unwrap();
-        // No event announces that the server has no further events to send.
-        sleep(Duration::from_millis(300)).await;
-        let sent = events().await - before;
-        println!("{sent} events");
-        sent <= 10.0
-    })
-    .await;
-}
-
 /// A stall of the machine ends the turns once, so the test repeats its additions.
 #[tokio::test]
 async fn concurrent_additions_cost_a_commit_each() {

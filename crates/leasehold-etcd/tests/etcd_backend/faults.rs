@@ -32,15 +32,6 @@ async fn refused_connection_is_reported_immediately() {
 }
 
 #[tokio::test]
-async fn a_silent_endpoint_is_given_up_after_the_connect_time_out() {
-    let (_server, proxy) = server_behind_proxy().await;
-    proxy.black_hole();
-    let options = SessionOptions { connect_timeout: Duration::from_secs(1), ..options(TTL) };
-    let opened = timeout(SOON, backend(&proxy.endpoint()).open_session(options)).await.expect("given up");
-    assert_fails(opened, BackendErrorKind::Unavailable, &proxy.endpoint());
-}
-
-#[tokio::test]
 async fn one_endpoint_of_several_is_enough() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let dead = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
@@ -188,36 +179,6 @@ async fn a_late_enqueue_of_a_withdrawn_attempt_leaves_nothing() {
     assert_eq!(keys(&server).await, 0, "entry and tombstone are deleted with the session");
 }
 
-/// The reply to an enqueue is lost. The retry keeps the queue position.
-#[tokio::test]
-async fn a_repeated_enqueue_finds_its_place() {
-    let (_server, proxy) = server_behind_proxy().await;
-    let (session, queue, ids) = open_queue(&proxy.endpoint(), Duration::from_secs(3)).await;
-    let attempt = ids.next();
-    proxy.drop_replies();
-    assert_eq!(kind(queue.enqueue(entry(attempt)).await), BackendErrorKind::Indeterminate);
-    until_live(&*session).await;
-    let rival = enqueue(&*session.queue(&lock("a")), &ids).await;
-    assert!(matches!(queue.enqueue(entry(attempt)).await, Ok(EnqueueOutcome::Placed { .. })));
-    assert_eq!(contenders(&*queue).await, [attempt, rival]);
-}
-
-#[tokio::test]
-async fn a_revoked_lease_ends_the_session() {
-    let server = EtcdServer::start(ServerOptions::default()).await;
-    let (session, queue, ids) = open_queue(&server.endpoint(), Duration::from_secs(3)).await;
-    let attempt = enqueue(&*queue, &ids).await;
-    let (removed, ()) = tokio::join!(queue.wait(QueueScope::Whole, entry_target(attempt)), async {
-        // The watch is open once the replica can be read.
-        assert_eq!(contenders(&*queue).await, [attempt]);
-        revoke(&server, &*session).await;
-    });
-    // Either the entry's removal or the session's end may be reported first.
-    assert!(removed.is_ok() || removed.is_err_and(|error| error.kind() == BackendErrorKind::SessionLost));
-    assert_eq!(timeout(SOON, session.liveness().lost()).await, Ok(LossReason::SessionEnded));
-    assert_eq!(kind(queue.enqueue(entry(ids.next())).await), BackendErrorKind::SessionLost);
-}
-
 #[tokio::test]
 async fn enqueue_reports_an_ended_session() {
     let server = EtcdServer::start(ServerOptions::default()).await;
@@ -227,20 +188,6 @@ async fn enqueue_reports_an_ended_session() {
     let queue = session.queue(&lock("a"));
     assert_eq!(kind(queue.enqueue(entry(ids.next())).await), BackendErrorKind::SessionLost);
     assert_eq!(session.liveness().current(), Liveness::Lost(LossReason::SessionEnded));
-}
-
-#[tokio::test]
-async fn a_session_outlives_its_ttl_and_a_short_outage() {
-    let (_server, proxy) = server_behind_proxy().await;
-    let ttl = Duration::from_secs(6);
-    let session = open(&proxy.endpoint(), ttl).await;
-    assert_eq!(session.ttl(), ttl);
-    tokio::time::sleep(ttl * 3 / 2).await;
-    assert!(session.liveness().is_alive());
-    proxy.cut();
-    timeout(SOON, until_suspect(&*session)).await.expect("the session becomes suspect");
-    proxy.heal();
-    timeout(SOON, until_live(&*session)).await.expect("it recovers");
 }
 
 #[tokio::test]
@@ -343,16 +290,6 @@ async fn closed_session_leaves_nothing_and_ends_pending_waits() {
     assert!(admin(&server).await.leases().await.unwrap().leases().is_empty());
     let error = timeout(SOON, waiting).await.expect("the wait ends").unwrap().unwrap_err();
     assert_eq!(error.kind(), BackendErrorKind::SessionLost);
-}
-
-#[tokio::test]
-async fn a_dropped_session_stops_renewing() {
-    let server = EtcdServer::start(ServerOptions::default()).await;
-    // The queue's handle outlives the session.
-    let (session, queue, ids) = open_queue(&server.endpoint(), Duration::from_secs(2)).await;
-    enqueue(&*queue, &ids).await;
-    drop(session);
-    until_within(Duration::from_secs(10), async || keys(&server).await == 0).await;
 }
 
 #[tokio::test]

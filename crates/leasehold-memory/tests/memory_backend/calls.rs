@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use crate::common::*;
 use leasehold_core::backend::{
-    AttemptIds, BackendErrorKind, EnqueueStatus, LockBackend, Mode, QueueScope, RegisterWrite,
-    RegisterWriteOutcome, WatchTarget, WithdrawOutcome,
+    AttemptIds, BackendErrorKind, EnqueueStatus, LockBackend, Mode, QueueScope, WatchTarget, WithdrawOutcome,
 };
 use leasehold_memory::{Fault, MemoryService, Operation};
 use tokio::time::Instant;
@@ -298,24 +297,6 @@ async fn orders_and_revisions_grow_over_emptied_and_removed_queues() {
         assert_eq!(withdraw(&queue, attempt).await, WithdrawOutcome::NotFound);
     }
     assert!(session.liveness().is_alive());
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_value_that_is_too_large_is_refused() {
-    let service = MemoryService::with_tokio_time();
-    let session = open(&service).await;
-    let largest = service.backend().capabilities().max_value_bytes;
-    let write = |bytes| RegisterWrite { value: vec![0; bytes].into(), if_version: None, if_held: None };
-    let written = session.write(&path("r"), write(largest)).await.unwrap();
-    assert!(matches!(written, RegisterWriteOutcome::Written { .. }));
-    let refused = session.write(&path("r"), write(largest + 1)).await.unwrap_err();
-    assert_eq!(refused.kind(), BackendErrorKind::TooLarge);
-    let [attempt] = attempts();
-    let mut entry = exclusive(attempt);
-    entry.value = vec![0; largest + 1].into();
-    let refused = session.queue(&path("q")).enqueue(entry).await.unwrap_err();
-    assert_eq!(refused.kind(), BackendErrorKind::TooLarge);
-    assert_eq!(service.registers().len(), 1);
 }
 
 #[tokio::test(start_paused = true)]

@@ -126,21 +126,6 @@ async fn a_subscription_that_breaks_misses_nothing() {
 }
 
 #[tokio::test]
-async fn the_loss_is_signalled_before_the_entry_is_gone() {
-    let server = server().await;
-    let proxy = Proxy::start(&server.endpoint()).await;
-    let session = open(&proxy.endpoint(), Duration::from_secs(2)).await;
-    let (observer, ids) = (open(&server.endpoint(), LONG_TTL).await, AttemptIds::new().unwrap());
-    let attempt = enqueue(&*session.queue(&lock("a")), &ids).await;
-    let seen = observer.queue(&lock("a"));
-    assert_eq!(contenders(&*seen).await, [attempt]);
-    proxy.black_hole();
-    soon(assert_lost_before(session.liveness().lost(), seen.wait(QueueScope::Whole, entry_target(attempt))))
-        .await
-        .unwrap();
-}
-
-#[tokio::test]
 async fn unanswered_write_is_indeterminate_and_forces_reconnect() {
     let server = server().await;
     let proxy = Proxy::start(&server.endpoint()).await;

@@ -219,9 +219,14 @@ pub(super) async fn a_value_that_is_too_large_is_refused(fixture: Fixture) {
         UpdateEntry { attempt: there, mode: Mode::Exclusive, value: too_large.clone(), if_version: None };
     assert_fails(client.try_update_entry(change).await, BackendErrorKind::TooLarge);
     let register = fixture.register("r");
-    assert_fails(client.session.write(&register, write(too_large, None)).await, BackendErrorKind::TooLarge);
+    assert_fails(
+        client.session.write(&register, write(too_large.clone(), None)).await,
+        BackendErrorKind::TooLarge,
+    );
     assert_eq!(client.attempts().await, [there]);
     assert_eq!(client.session.read(&register).await.expect("the read succeeds"), None);
     assert!(client.session.liveness().is_alive());
     client.withdraw_as(refused, EnqueueStatus::Unknown).await;
+    let largest = write(too_large.slice(1..), None);
+    client.session.write(&register, largest).await.expect("the largest value fits");
 }

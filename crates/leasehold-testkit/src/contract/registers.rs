@@ -42,7 +42,7 @@ pub(super) async fn versions_begin_absent_and_grow(fixture: Fixture) {
     {
         let version = apply(&session, &register, write(value.clone(), Some(last))).await;
         assert!(version > last, "{version} after {last}");
-        for stale in [last, 0, version + 1] {
+        for stale in [last, 0, version + 1, u64::MAX] {
             let refused = put(&session, &register, write("stale", Some(stale))).await;
             assert_eq!(refused, RegisterWriteOutcome::VersionDiffers);
         }

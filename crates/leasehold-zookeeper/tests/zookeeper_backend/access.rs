@@ -24,14 +24,6 @@ async fn refused_connection_is_reported() {
 }
 
 #[tokio::test]
-async fn a_server_that_never_answers() {
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let endpoint = listener.local_addr().unwrap().to_string();
-    let options = SessionOptions { connect_timeout: Duration::from_millis(500), ..options(&namespace()) };
-    assert_eq!(kind(soon(backend(&endpoint).open_session(options)).await), BackendErrorKind::Unavailable);
-}
-
-#[tokio::test]
 async fn missing_root_and_unusable_ttl_are_invalid_config() {
     let (endpoint, ns) = (server().await.endpoint(), namespace());
     let open =

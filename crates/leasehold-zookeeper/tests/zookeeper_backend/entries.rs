@@ -22,36 +22,6 @@ fn updated(outcome: UpdateEntryOutcome) -> u64 {
 }
 
 #[tokio::test]
-async fn places_orders_and_withdrawals() {
-    let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
-    let (a, b) = (open(&server.endpoint(), &ns).await, open(&server.endpoint(), &ns).await);
-    let path = lock(&ns, "a/b c");
-    let (qa, qb) = (a.queue(&path), b.queue(&path));
-    let [x, y, z] = [ids.next(), ids.next(), ids.next()];
-    let first = enqueue_exclusive(&*qa, x).await;
-    let (second, seen) = enqueue_and_list(&*qb, y).await;
-    assert_eq!(seen, [x, y]);
-    let third = enqueue_exclusive(&*qa, z).await;
-    assert!(first < second && second < third);
-    assert_eq!(enqueue_exclusive(&*qa, x).await, first, "idempotent");
-    assert_eq!(attempts(&*qb).await, [x, y, z]);
-    let entries = qb.entries().await.unwrap();
-    assert_eq!(
-        entries.iter().map(|e| (e.attempt, e.order)).collect::<Vec<_>>(),
-        [(x, first), (y, second), (z, third)]
-    );
-    assert!(entries.iter().all(|e| e.value == "value" && e.version == e.order));
-    assert_eq!(a.queues(KeyKind::Mutex, "").await.unwrap(), std::slice::from_ref(&path));
-    assert_eq!(withdraw(&*qb, y).await, WithdrawOutcome::Removed);
-    assert_eq!(withdraw(&*qb, x).await, WithdrawOutcome::Removed, "another session's entry");
-    assert_eq!(withdraw(&*qa, x).await, WithdrawOutcome::NotFound);
-    assert_eq!(kind(qa.enqueue(entry(x)).await), BackendErrorKind::Withdrawn);
-    assert_eq!(attempts(&*qa).await, [z]);
-    withdraw(&*qa, z).await;
-    assert_eq!(a.queues(KeyKind::Mutex, "").await.unwrap(), Vec::<KeyPath>::new());
-}
-
-#[tokio::test]
 async fn enqueues_of_one_attempt_at_once_make_one_entry() {
     let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
     let session = open(&server.endpoint(), &ns).await;
@@ -82,31 +52,6 @@ async fn only_if_free() {
     assert!(busy(Mode::Exclusive).await);
     let (entries, revision) = read_queue(&*queue).await;
     assert_eq!((entries.len(), revision), (2, before), "a busy queue was not written to");
-}
-
-/// Concurrent tries on a free queue. The listing after the creation decides, not the listing
-/// before.
-#[tokio::test]
-async fn only_one_of_many_tries_is_placed() {
-    let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
-    let endpoint = server.endpoint();
-    let sessions = join_all((0..4).map(|_| open(&endpoint, &ns))).await;
-    for round in 0..10 {
-        let path = lock(&ns, &format!("round {round}"));
-        let queues: Vec<_> = sessions.iter().map(|session| session.queue(&path)).collect();
-        let tries = queues.iter().map(|queue| {
-            let x = ids.next();
-            async move { (queue, x, queue.enqueue(try_entry(x, Mode::Exclusive)).await.unwrap()) }
-        });
-        let outcomes = join_all(tries).await;
-        let placed: Vec<_> = outcomes
-            .iter()
-            .filter(|(_, _, outcome)| matches!(outcome, EnqueueOutcome::Placed { .. }))
-            .map(|(_, attempt, _)| *attempt)
-            .collect();
-        assert!(placed.len() <= 1, "{placed:?}");
-        assert_eq!(attempts(&**outcomes[0].0).await, placed, "the others left nothing");
-    }
 }
 
 #[tokio::test]

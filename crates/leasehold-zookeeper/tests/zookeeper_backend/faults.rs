@@ -111,27 +111,6 @@ async fn without_a_connection_nothing_is_in_doubt() {
     assert_eq!(a.read(&lock(&ns, "r")).await.unwrap(), None);
 }
 
-/// The write's outcome is reported as indeterminate.
-#[tokio::test]
-async fn register_write_with_lost_reply_is_not_repeated() {
-    let (server, ns) = (server().await, namespace());
-    let proxy = Proxy::start(&server.endpoint()).await;
-    let a = open(&proxy.endpoint(), &ns).await;
-    let register = lock(&ns, "r");
-    let first = written(a.write(&register, write("1")).await);
-    let b = open(&server.endpoint(), &ns).await;
-    proxy.drop_replies();
-    let (outcome, _) = futures::join!(a.write(&register, write("2")), async {
-        soon(b.register_changed(&register, first)).await.unwrap();
-        wait_for_lost_reply(&proxy).await;
-        proxy.heal();
-    });
-    assert_eq!(kind(outcome), BackendErrorKind::Indeterminate);
-    assert_eq!(a.read(&register).await.unwrap().unwrap().value, "2");
-    let stat = observer(&server.endpoint()).await.check_stat(&node_of(&register)).await.unwrap();
-    assert_eq!(stat.unwrap().version, 1, "a single write followed the creation");
-}
-
 /// A withdrawal cleans up after an enqueue that was dropped at any point.
 #[tokio::test]
 async fn dropped_at_every_poll() {

@@ -7,7 +7,6 @@ use leasehold_core::backend::{
     AttemptIds, BackendErrorKind, DeleteOutcome, HeldEntry, KeyKind, KeyPath, Mode, RegisterWrite,
     RegisterWriteOutcome, UpdateEntry,
 };
-use leasehold_core::register::VersionedValue;
 use leasehold_fixtures::servers::{ServerOptions, ZooKeeperCluster, ZooKeeperServer};
 use zookeeper_client::{Acls, CreateMode};
 
@@ -15,30 +14,6 @@ use crate::fixture::*;
 
 pub(crate) fn write(value: &'static str, if_version: Option<u64>) -> RegisterWrite {
     RegisterWrite { value: Bytes::from_static(value.as_bytes()), if_version, if_held: None }
-}
-
-#[tokio::test]
-async fn compare_and_set() {
-    let (server, ns) = (server().await, namespace());
-    let (a, b) = (open(&server.endpoint(), &ns).await, open(&server.endpoint(), &ns).await);
-    let register = KeyPath::new(&ns, KeyKind::Register, "r").unwrap();
-    assert_eq!(a.read(&register).await.unwrap(), None);
-    for wrong in [7, u64::MAX] {
-        let refused = a.write(&register, write("x", Some(wrong))).await;
-        assert_eq!(refused.unwrap(), RegisterWriteOutcome::VersionDiffers);
-    }
-    let version = written(a.write(&register, write("x", Some(0))).await);
-    assert!(version > 0);
-    assert_eq!(b.write(&register, write("y", Some(0))).await.unwrap(), RegisterWriteOutcome::VersionDiffers);
-    let second = written(b.write(&register, write("y", Some(version))).await);
-    let third = written(a.write(&register, write("z", None)).await);
-    assert!(version < second && second < third);
-    assert_eq!(a.read(&register).await.unwrap(), Some(VersionedValue { value: "z".into(), version: third }));
-    let another = KeyPath::new(&ns, KeyKind::Barrier, "unconditional").unwrap();
-    written(a.write(&another, write("z", None)).await);
-    let most = vec![0; 1 << 20];
-    let large = RegisterWrite { value: most.into(), if_version: None, if_held: None };
-    assert_eq!(kind(a.write(&register, large).await), BackendErrorKind::TooLarge);
 }
 
 #[tokio::test]
