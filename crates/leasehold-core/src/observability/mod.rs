@@ -13,35 +13,6 @@
 #![doc = include_str!("links.txt")]
 #![doc = include_str!("names.md")]
 //!
-//! # Delivery
-//!
-//! A blocking or panicking subscriber, recorder or alert hook does not endanger a lock. Each
-//! of the three has a queue for the whole process, and a thread, started on first use.
-//!
-//! - Reports arrive in order, normally within a few milliseconds. The subscriber sees the time and
-//!   the thread of the delivery. For exact durations, use the fields `waited` and `held`.
-//! - A queue with 16,384 waiting reports drops further events, spans, histogram samples or alerts.
-//!   Counters and gauges stay exact. [`dropped_reports`] and the metric
-//!   `leasehold_dropped_reports_total` count the drops. The event `reports dropped` follows when
-//!   the queue moves again.
-//! - [`Coordinator::shutdown`](crate::Coordinator::shutdown) waits up to a second for the queues.
-//!   Without a shutdown, an exiting process can lose its last reports.
-//! - Only the global subscriber and the global recorder receive reports. Debug events and spans
-//!   need a subscriber: the feature `log` of `tracing` forwards only the higher levels.
-//!
-//! The queues do not cover these cases:
-//!
-//! - **Client crates**, such as `zookeeper-client`, `h2` and `tokio-postgres`, write to the log
-//!   directly, on the driver. If such a write blocks, the renewals stop. Filter out their targets,
-//!   or use a non-blocking writer, such as `tracing-appender`.
-//! - **A client passed to `from_client`** runs on the client's own runtime. Blocking this runtime
-//!   stops the renewals.
-//! - **With [`runtime`](crate::CoordinatorBuilder::runtime)**, leasehold calls the subscriber and
-//!   the recorder directly. So tests can use thread-local subscribers and paused time. But a
-//!   blocked log blocks the runtime, and can block the methods of a guard.
-//! - **The driver runs** custom backends, [poll hooks](crate::backend::PollHook), wakers, and the
-//!   destructor of a value passed to `Bytes::from_owner`. This code must not block.
-//!
 //! # Overhead
 //!
 //! Without the features, an uncontended lock and release on the memory backend takes 22,700
