@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # Runs the conformance suites and two minutes of chaos against other servers than Debian's, and
-# writes the table of their versions into the guide:
+# writes their versions into the guide's pages for the services:
 #
-#     ci/steps/versions.sh                      all versions below, and the table
-#     ci/steps/versions.sh SERVICE VERSION      one version, without the table
+#     ci/steps/versions.sh                      all versions below, and the tables
+#     ci/steps/versions.sh SERVICE VERSION      one version, without the tables
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
@@ -20,8 +20,8 @@ redis 8.8.0
 valkey 9.1.0
 postgres 18.6'
 
-# The file with the table. The table follows the marker and ends with an empty line.
-readonly document=crates/leasehold/src/guide/servers.md
+# A table follows the marker and ends with an empty line.
+readonly guide=crates/leasehold/src/guide
 readonly marker='<!-- ci/steps/versions.sh writes this table. -->'
 
 # try SERVICE VERSION: runs the tests against this server.
@@ -51,16 +51,12 @@ row() {
     echo "| $1 | $tested |"
 }
 
+# write_table PAGE ROW...
 write_table() {
-    local table
+    local document=$guide/$1.md table
     table=$(
-        echo "| Service | Versions tested on $(date +%F) |"
-        echo '|---|---|'
-        row etcd etcd
-        row ZooKeeper zookeeper
-        row Redis redis
-        row Valkey valkey
-        row PostgreSQL postgres
+        echo "| Server | Also passed the conformance suites and a chaos run, on $(date +%F) |"
+        printf '%s\n' '|---|---|' "${@:2}"
     )
     grep -qFx -- "$marker" "$document" || { echo "$document has no line $marker" >&2; return 1; }
     awk -v marker="$marker" -v table="$table" '
@@ -77,7 +73,10 @@ case $# in
         while read -r service version; do
             try "$service" "$version" </dev/null
         done <<<"$versions"
-        write_table
+        write_table etcd "$(row etcd etcd)"
+        write_table zookeeper "$(row ZooKeeper zookeeper)"
+        write_table postgres "$(row PostgreSQL postgres)"
+        write_table redis "$(row Redis redis)" "$(row Valkey valkey)"
         ;;
     2) try "$1" "$2" ;;
     *)

@@ -52,11 +52,11 @@ print(*(s.getsockname()[1] for s in sockets))')
 # commands HEADING N: prints the Nth command block below a heading, with a shorter TTL.
 commands() {
     local found
-    found=$(cat "$guide"/walkthrough{,_running}.md | awk -v heading="$1" -v wanted="$2" '
+    found=$(awk -v heading="$1" -v wanted="$2" '
         !block && /^#/ { below = ($0 == heading) }
         block && /^```/ { block = 0 }
         block && below && seen == wanted
-        !block && /^```sh/ { block = 1; if (below) seen++ }') # last, to skip the opening fence
+        !block && /^```sh/ { block = 1; if (below) seen++ }' "$guide/walkthrough.md") # last, to skip the opening fence
     [ -n "$found" ] || fail "the page has no such commands: $1, $2"
     sed -e "s/12379/$client/g" -e "s/12380/$peer/g" -e "s/19001/$first/g" -e "s/19002/$second/g" -e 's/ttl=5s/ttl=2s/' \
         -e "s|target/debug/job|exec $job|" -e "s|^etcd |exec ${LEASEHOLD_ETCD_BIN:-etcd} |" <<<"$found"

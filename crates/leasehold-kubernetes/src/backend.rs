@@ -122,7 +122,7 @@ impl LockBackend for KubernetesBackend {
     }
 }
 
-/// The scheme `kubernetes://`. See [URLs](crate#urls).
+/// The scheme `kubernetes://`. See `leasehold::guide::kubernetes`.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct KubernetesScheme;
 

@@ -4,28 +4,8 @@
 //! sessions, queues and registers as a real service. It needs no server and no configuration. Its
 //! data is lost when the process exits.
 //!
-//! # Guarantees
-//!
-//! - Mutual exclusion, order and expiry are exact, because there is a single clock and no network.
-//! - Queues are first come, first served. A change wakes only the affected waiters. A handoff costs
-//!   O(log n) in a queue of n entries.
-//! - Fencing tokens increase for the lifetime of the service, even if a queue becomes empty or is
-//!   removed. They restart with the process. For a resource that outlives the process, use another
-//!   backend or raise the epoch at each start. Only a test can make tokens go back, with
-//!   [`MemoryService::restore`].
-//!
-//! # Tests of applications
-//!
-//! The service can simulate the failures of a real service. With [`MemoryService::on_call`], a test
-//! can [reject](Fault::Refuse), [delay](Fault::Delay) or [lose](Fault::LoseRequest) a request,
-//! [lose the reply](Fault::LoseReply), or [apply the request](Fault::DeliverLate) after the caller
-//! has given up. A test can also [expire](MemoryService::expire_session) a session,
-//! [pause](MemoryService::pause) the service, or [cut](MemoryBackend::cut) a coordinator's
-//! connection. The service can [forget its last writes](MemoryService::restore), and a connection
-//! can [lose all notifications](MemoryBackend::drop_notifications).
-//!
-//! On paused Tokio time ([`MemoryService::for_test`]), such a test is instant and
-//! deterministic:
+//! The page `leasehold::guide::testing` has the URL, and lists the failures that a test can
+//! simulate. For example, [`MemoryService::on_call`] injects a [`Fault`] into a request:
 //!
 //! ```
 //! # mod leasehold { pub use leasehold_core::*; pub use leasehold_memory as memory; }

@@ -49,7 +49,7 @@ const MAX_ROLE_BYTES: usize = 63;
 ///
 /// The statement changes no existing part, and also works inside a transaction. The role needs
 /// `CREATE` on the schema `leasehold`, or on the database if the schema is missing. For a
-/// superuser, the statement fails if a [lesser role](crate#superusers) can change the schema.
+/// superuser, the statement fails if a lesser role can change the schema.
 pub fn creation_sql() -> String {
     create(&[LAYOUT, FENCE])
 }

@@ -177,7 +177,8 @@ impl RedisConfig {
     ///
     /// Such a server has `maxmemory` set, and its `maxmemory-policy` is not `noeviction`. Evicting
     /// a session key gives a lock away while the holder still considers it held. After a counter is
-    /// evicted, only the server's clock keeps tokens increasing.
+    /// evicted, only the server's clock keeps tokens increasing. After the record of a job is
+    /// evicted, the job runs again.
     pub fn accept_eviction(mut self, accept: bool) -> Self {
         self.accept_eviction = accept;
         self
@@ -185,7 +186,7 @@ impl RedisConfig {
 
     /// Reports a grant or a register write only when `count` Redis replicas have it. Defaults to 0.
     ///
-    /// See [what this option closes](crate#waiting-for-redis-replicas). The user needs `+wait`,
+    /// `leasehold::guide::redis` lists the cases that stay open. The user needs `+wait`,
     /// which is part of `+@connection` since Redis 7.
     pub fn replicas(mut self, count: u32) -> Self {
         self.replicas = count;

@@ -12,7 +12,7 @@
 //!    sweep removes an expired session, and publishes the removal of its entries.
 //!
 //! Eviction, a jump of the server's wall clock, and data loss in a crash or failover break this
-//! argument. The crate documentation lists the remedies.
+//! argument. `leasehold::guide::redis` lists the remedies.
 //!
 //! **Watches.** Each change of an entry is published with a new sequence number, and the messages
 //! of a channel arrive in order. A queue's channel has all changes. A session's channel has only

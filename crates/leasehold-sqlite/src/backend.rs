@@ -103,7 +103,7 @@ impl LockBackend for SqliteBackend {
     }
 }
 
-/// The scheme `sqlite://`. See [URLs](crate#urls).
+/// The scheme `sqlite://`. See `leasehold::guide::sqlite`.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct SqliteScheme;
 

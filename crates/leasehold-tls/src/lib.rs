@@ -1,20 +1,8 @@
 //! TLS support for the backends of leasehold: [settings](Tls), the [handshake](TlsClient) and
 //! [error causes](TlsErrorKind).
 //!
-//! Applications configure TLS with URL options, or with [`Tls`] from the crate `leasehold`. The
-//! remaining items are for backends.
-//!
-//! # In URLs
-//!
-//! | option | value |
-//! |---|---|
-//! | `tls_ca` | file with the CA certificates to trust instead of the system's |
-//! | `tls_pin` | file with the servers' own certificates, to trust instead of any authority |
-//! | `tls_cert` | file with the client certificate, followed by its chain |
-//! | `tls_key` | file with the client's private key |
-//! | `tls_server_name` | name in the servers' certificates, if different from the URL's host |
-//!
-//! All files are PEM. They are read again for each new connection.
+//! Applications configure TLS with the URL options in `leasehold::guide::urls`, or with [`Tls`]
+//! from the crate `leasehold`. The remaining items are for backends.
 
 mod certificates;
 mod client;

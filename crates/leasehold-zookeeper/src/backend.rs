@@ -46,7 +46,7 @@ const FORMAT: u32 = 2;
 /// ```
 ///
 /// Each session is a ZooKeeper session with its own connection. The [crate documentation](crate)
-/// describes the guarantees and the stored nodes.
+/// describes the stored nodes.
 #[derive(Clone)]
 pub struct ZooKeeperBackend {
     source: ClientSource,

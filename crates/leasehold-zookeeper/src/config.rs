@@ -131,8 +131,7 @@ impl ZooKeeperConfig {
         self
     }
 
-    /// Gives another user full access to new nodes, which then [inherit](crate#access-control) no
-    /// ACL.
+    /// Gives another user full access to new nodes, which then inherit no ACL.
     ///
     /// Examples of `scheme` and `id` are `x509` and `CN=worker-2`, or `sasl` and `locks`. Without
     /// a login, sharing has an effect only with the scheme `ip`, and must cover the own address.

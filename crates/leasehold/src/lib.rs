@@ -28,7 +28,8 @@
 //! - [Getting started](guide::starting) shows a failover on etcd in ten minutes.
 //! - The everyday jobs are [locking](guide::locking), [leading](guide::leading),
 //!   [scheduling](guide::scheduling), [caching](guide::caching) and [partitions](guide::groups).
-//! - The [`guide`] also covers testing, timeouts, Kubernetes, security and errors.
+//! - The [`guide`] also has a page per service, such as [etcd](guide::etcd) and
+//!   [ZooKeeper](guide::zookeeper), and the [known limits](guide::limits).
 //! - [`blocking`] is the API for programs without async.
 //! - Each service implements the trait [`LockBackend`](backend::LockBackend), and all share
 //!   [one generic recipe](guide::architecture). [`Connector`] adds third-party backends.
@@ -60,25 +61,9 @@
 //!
 //! # Features
 //!
-//! | Feature | Enables | Build dependencies |
-//! |---|---|---|
-//! | `memory` (default) | `memory://`, [`memory`] | none |
-//! | `etcd` | `etcd://`, [`etcd`] | `protoc` |
-//! | `etcd-tls` | also `etcds://` | `protoc`, a provider |
-//! | `zookeeper` | `zookeeper://`, [`zookeeper`] | none |
-//! | `zookeeper-sasl` | also SASL users (`auth=sasl`) | none |
-//! | `zookeeper-tls` | also `zookeepers://` | a provider, a C compiler |
-//! | `redis` | `redis://`, [`redis`] | none |
-//! | `redis-tls` | also `rediss://` | a provider |
-//! | `postgres` | `postgres://`, [`postgres`] | none |
-//! | `postgres-tls` | also the `sslmode`s with TLS | a provider |
-//! | `kubernetes` | `kubernetes://`, [`kubernetes`] | a provider; see [`guide::leases`] |
-//! | `ring`, `aws-lc-rs` | a provider of rustls; see [`guide::adding`] | a C compiler |
-//! | `sqlite` | `sqlite://`, [`sqlite`]; only on Unix | the system's SQLite |
-//! | `sqlite-bundled` | the same, with an SQLite of its own | a C compiler |
-//! | `blocking` | [`blocking`], for programs without async | none |
-//! | `tracing` (default), `metrics` | spans, events and metrics; see [`observability`] | none |
-//! | `serde` | a serializable [`FencingToken`], a typed [`Register`] | none |
+//! Each service has a feature: `etcd`, `zookeeper`, `postgres`, `redis`, `kubernetes` and `sqlite`.
+//! The defaults are `memory` and `tracing`. The guide lists
+//! [all features](guide::adding#cargo-features).
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
@@ -103,7 +88,7 @@ pub use leasehold_core::{
     once, register,
 };
 
-/// TLS settings for all services. See [`connect`] for the URL options.
+/// TLS settings for all services. A URL has [the same options](guide::urls#tls-options).
 #[cfg(any(feature = "etcd-tls", feature = "postgres-tls", feature = "redis-tls", feature = "zookeeper-tls"))]
 pub mod tls {
     pub use leasehold_tls::{Tls, TlsErrorKind};
@@ -131,7 +116,7 @@ pub mod zookeeper {
     pub use leasehold_zookeeper::{ZooKeeperBackend, ZooKeeperConfig};
 }
 
-/// The PostgreSQL backend, for configuration in code. [`leasehold_postgres`] describes the URLs.
+/// The PostgreSQL backend, for configuration in code. See also [the guide](guide::postgres).
 #[cfg(feature = "postgres")]
 pub mod postgres {
     pub use leasehold_postgres::{PostgresBackend, PostgresConfig, schema};
@@ -147,13 +132,13 @@ pub mod redis {
     };
 }
 
-/// The SQLite backend, for configuration in code. [`leasehold_sqlite`] describes the URLs.
+/// The SQLite backend, for configuration in code. See also [the guide](guide::sqlite).
 #[cfg(feature = "sqlite")]
 pub mod sqlite {
     pub use leasehold_sqlite::SqliteBackend;
 }
 
-/// The Kubernetes backend, for configuration in code. [`leasehold_kubernetes`] describes the URLs.
+/// The Kubernetes backend, for configuration in code. See also [the guide](guide::kubernetes).
 #[cfg(feature = "kubernetes")]
 pub mod kubernetes {
     pub use leasehold_kubernetes::{KubernetesBackend, KubernetesConfig};

@@ -176,7 +176,7 @@ async fn the_guides_restore_keeps_jobs_out_and_loses_no_record() {
     assert_eq!(status(&old, &["once", "billing", "--", "true"]).await, Some(0));
     run("pg_dump --format=custom --file=shop.dump").await;
     let before = token(&old).await;
-    let guide = include_str!("../../../leasehold/src/guide/migrating.md").lines();
+    let guide = include_str!("../../../leasehold/src/guide/postgres.md").lines();
     for line in guide.skip_while(|line| !line.contains("CREATE DATABASE")).take_while(|line| *line != "```") {
         let early = format!("postgres://app@{endpoint}/restored?connect_timeout=1");
         assert_ne!(status(&early, &["run", "a", "--", "true"]).await, Some(0), "before {line}");

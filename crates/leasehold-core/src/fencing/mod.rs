@@ -24,23 +24,10 @@
 //! | 4 | | writes 11 | 2: an increment is lost | 2 |
 //!
 //! The old holder's writes *before* the first touch are accepted. They are harmless, because the
-//! new holder sees them. Each resource has its own fence, so a holder must touch every resource
-//! before relying on it.
+//! new holder sees them. A holder must touch every resource before relying on it.
 //!
-//! # Limits of a fence
-//!
-//! - A fence orders the accesses to a single resource under a *single* lock. Tokens of different
-//!   names are not comparable.
-//! - A fence does not make two accesses atomic, and undoes nothing. A new holder may find a job
-//!   half done.
-//! - A fence is only as durable as its storage. Store it with the protected data, and update both
-//!   atomically. If a fence is lost, or deleted with its row, any token is accepted until the next
-//!   touch.
-//! - A fence cannot protect a target that checks no token, such as email, a device or an API
-//!   without tokens.
-//! - **A semaphore with more than one permit provides no fence.** Its holders overlap by design, so
-//!   a higher token does not make a lower token stale. With a single permit, a semaphore is a
-//!   mutex.
+//! A fence orders the accesses to a *single* resource under a *single* lock, and is only as durable
+//! as its storage. The page `leasehold::guide::fencing` lists the common mistakes.
 //!
 //! # Shared holders
 //!

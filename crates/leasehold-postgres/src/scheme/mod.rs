@@ -17,7 +17,7 @@ use crate::config::PostgresConfig;
 use crate::connection::route::{DEFAULT_PORT, is_socket};
 use crate::error::invalid_config;
 
-/// The schemes `postgres://` and `postgresql://`. See [URLs](crate#urls).
+/// The schemes `postgres://` and `postgresql://`. See `leasehold::guide::postgres`.
 ///
 /// ```text
 /// postgres://USER:PASSWORD@HOST:PORT,HOST:PORT/DATABASE/NAMESPACE?sslmode=verify-full

@@ -29,10 +29,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// # Guarantees and limits
 ///
 /// Unless the server loses keys or its clock jumps, the lock has at most one holder across all
-/// clients. The holder is notified before its key can expire. The [limits of
-/// Redis](crate#what-a-lock-over-redis-is-worth) matter even more here, because this lock has **no
-/// fencing token**. A resource cannot detect a former holder, so the lock avoids duplicate work but
-/// does not protect data.
+/// clients. The holder is notified before its key can expire. The limits of Redis in
+/// `leasehold::guide::redis` matter even more here, because this lock has **no fencing token**. A
+/// resource cannot detect a former holder, so the lock avoids duplicate work but does not protect
+/// data.
 ///
 /// The lock is **not fair**: the first request after a release wins. redis-py does not publish
 /// releases, so waiters poll. The delay starts at about 5 ms and doubles up to a random 50 to 100

@@ -1,5 +1,5 @@
 //! ACLs for new nodes. ZooKeeper has no inheritance, so the backend copies the ACL of the nearest
-//! existing node. The [crate documentation](crate#access-control) has the rules.
+//! existing node. `leasehold::guide::zookeeper` has the rules.
 
 use leasehold_core::backend::{Finding, Severity};
 use zookeeper_client::{Acl, Acls, AuthId, Client, Error, Permission, Stat};

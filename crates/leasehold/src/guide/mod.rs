@@ -4,23 +4,25 @@
 #![doc = include_str!("links.txt")]
 #![doc = include_str!("README.md")]
 
+// Start
 pub mod starting {
     #![doc = include_str!("links.txt")]
     #![doc = include_str!("starting.md")]
 }
-// An example on this page needs the feature.
-#[cfg(any(feature = "blocking", not(doctest)))]
-pub mod locking {
+pub mod choosing {
     #![doc = include_str!("links.txt")]
-    #![doc = include_str!("locking.md")]
+    #![doc = include_str!("choosing.md")]
 }
 pub mod adding {
     #![doc = include_str!("links.txt")]
     #![doc = include_str!("adding.md")]
 }
-pub mod choosing {
+
+// Jobs
+#[cfg(any(feature = "blocking", not(doctest)))] // an example needs the feature
+pub mod locking {
     #![doc = include_str!("links.txt")]
-    #![doc = include_str!("choosing.md")]
+    #![doc = include_str!("locking.md")]
 }
 pub mod leading {
     #![doc = include_str!("links.txt")]
@@ -30,10 +32,6 @@ pub mod scheduling {
     #![doc = include_str!("links.txt")]
     #![doc = include_str!("scheduling.md")]
 }
-pub mod fencing {
-    #![doc = include_str!("links.txt")]
-    #![doc = include_str!("fencing.md")]
-}
 pub mod caching {
     #![doc = include_str!("links.txt")]
     #![doc = include_str!("caching.md")]
@@ -42,9 +40,49 @@ pub mod groups {
     #![doc = include_str!("links.txt")]
     #![doc = include_str!("groups.md")]
 }
+pub mod fencing {
+    #![doc = include_str!("links.txt")]
+    #![doc = include_str!("fencing.md")]
+}
 pub mod testing {
     #![doc = include_str!("links.txt")]
     #![doc = include_str!("testing.md")]
+}
+
+// Services
+pub mod etcd {
+    #![doc = include_str!("links.txt")]
+    #![doc = include_str!("etcd.md")]
+}
+pub mod zookeeper {
+    #![doc = include_str!("links.txt")]
+    #![doc = include_str!("zookeeper.md")]
+}
+pub mod postgres {
+    #![doc = include_str!("links.txt")]
+    #![doc = include_str!("postgres.md")]
+}
+pub mod redis {
+    #![doc = include_str!("links.txt")]
+    #![doc = include_str!("redis.md")]
+}
+pub mod kubernetes {
+    #![doc = include_str!("links.txt")]
+    #![doc = include_str!("kubernetes.md")]
+}
+pub mod sqlite {
+    #![doc = include_str!("links.txt")]
+    #![doc = include_str!("sqlite.md")]
+}
+pub mod urls {
+    #![doc = include_str!("links.txt")]
+    #![doc = include_str!("urls.md")]
+}
+
+// Operation
+pub mod operating {
+    #![doc = include_str!("links.txt")]
+    #![doc = include_str!("operating.md")]
 }
 pub mod timeouts {
     #![doc = include_str!("links.txt")]
@@ -54,33 +92,21 @@ pub mod shutdown {
     #![doc = include_str!("links.txt")]
     #![doc = include_str!("shutdown.md")]
 }
-pub mod crashes {
+pub mod pods {
     #![doc = include_str!("links.txt")]
-    #![doc = include_str!("crashes.md")]
-}
-pub mod kubernetes {
-    #![doc = include_str!("links.txt")]
-    #![doc = include_str!("kubernetes.md")]
-}
-pub mod leases {
-    #![doc = include_str!("links.txt")]
-    #![doc = include_str!("leases.md")]
+    #![doc = include_str!("pods.md")]
 }
 pub mod security {
     #![doc = include_str!("links.txt")]
     #![doc = include_str!("security.md")]
 }
-pub mod errors {
+pub mod scaling {
     #![doc = include_str!("links.txt")]
-    #![doc = include_str!("errors.md")]
+    #![doc = include_str!("scaling.md")]
 }
 pub mod migrating {
     #![doc = include_str!("links.txt")]
     #![doc = include_str!("migrating.md")]
-}
-pub mod operating {
-    #![doc = include_str!("links.txt")]
-    #![doc = include_str!("operating.md")]
 }
 pub mod upgrading {
     #![doc = include_str!("links.txt")]
@@ -90,31 +116,29 @@ pub mod walkthrough {
     #![doc = include_str!("links.txt")]
     #![doc = include_str!("walkthrough.md")]
     //!
+    //! # The program
+    //!
     //! ```ignore
     #![doc = include_str!("fenced_job.rs")]
     //! ```
-    //!
-    #![doc = include_str!("walkthrough_running.md")]
 }
-pub mod recipes {
-    #![doc = include_str!("links.txt")]
-    #![doc = include_str!("recipes.md")]
-}
+
+// Reference
 pub mod guarantees {
     #![doc = include_str!("links.txt")]
     #![doc = include_str!("guarantees.md")]
 }
-pub mod servers {
+pub mod limits {
     #![doc = include_str!("links.txt")]
-    #![doc = include_str!("servers.md")]
+    #![doc = include_str!("limits.md")]
 }
-pub mod scaling {
+pub mod errors {
     #![doc = include_str!("links.txt")]
-    #![doc = include_str!("scaling.md")]
+    #![doc = include_str!("errors.md")]
 }
-pub mod forking {
+pub mod recipes {
     #![doc = include_str!("links.txt")]
-    #![doc = include_str!("forking.md")]
+    #![doc = include_str!("recipes.md")]
 }
 pub mod architecture {
     //! Architecture: the internals of leasehold.
