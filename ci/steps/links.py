@@ -3,6 +3,8 @@
 
     ci/steps/links.py              in the Markdown files, as GitHub shows them
     ci/steps/links.py DIRECTORY    in the pages that rustdoc has written to this directory
+
+A page that rustdoc includes may link to a source file only for an API item of this file.
 """
 import html
 import os
@@ -55,6 +57,18 @@ def is_dead(page, target):
     return bool(anchor) and not (file.is_file() and {anchor, unquote(anchor)} & anchors(file))
 
 
+def is_prose_in_source(page, label, target):
+    """Returns whether an included page links to a source file for no item and no example."""
+    file = page.parent / target.partition("#")[0]
+    if file.suffix != ".rs" or not (page.parent / "links.txt").exists():
+        return False
+    code = re.sub(r"//.*", "", file.read_text("utf-8"))
+    # A macro can define a method, so the method's type is enough.
+    names = label.strip("`").split("::")[-2:] if re.fullmatch(r"`[\w:]+`", label) else []
+    is_item = ({*names} - {"leasehold"}) & {file.stem, file.parent.name, *re.findall(r"\w+", code)}
+    return not is_item and "fn main(" not in code
+
+
 def markdown_problems(page):
     text = CODE_BLOCK.sub(blank, page.read_text("utf-8"))
     definitions = {label.lower(): target for label, target in DEFINITION.findall(text)}
@@ -70,6 +84,8 @@ def markdown_problems(page):
             yield f"[{label}] has no definition"
         elif is_dead(page, target):
             yield f"dead link to {target}"
+        elif is_prose_in_source(page, label, target):
+            yield f"[{label}] is no item of {target}; link to Markdown instead"
     yield from (f"the definition of [{label}] is unused" for label in sorted(unused))
 
 
