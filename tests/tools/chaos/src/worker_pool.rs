@@ -36,8 +36,6 @@ pub struct WorkerHandle {
     /// The worker's proxies, one per server.
     pub proxies: Vec<Proxy>,
     commands: mpsc::UnboundedSender<WorkerCommand>,
-    /// `true` if the process runs the previous build, which knows only the command `stop`.
-    is_previous_build: bool,
     status: Arc<WorkerStatus>,
     reserved: Arc<tokio::sync::Mutex<()>>,
 }
@@ -71,8 +69,7 @@ pub struct ReservedWorker {
 
 impl WorkerPool {
     /// Starts a process for each plan, with proxies to `upstreams`. Adds its proxies to each plan's
-    /// endpoints. The processes use the `programs` in turn. The first program is the present
-    /// build.
+    /// endpoints. The processes use the `programs` in turn.
     pub async fn start(
         programs: &[PathBuf],
         plans: Vec<WorkerPlan>,
@@ -98,14 +95,7 @@ impl WorkerPool {
                 pending_line: None,
             };
             tokio::spawn(supervisor.run(given));
-            let is_previous_build = *program != programs[0];
-            members.push(WorkerHandle {
-                proxies,
-                commands,
-                is_previous_build,
-                status,
-                reserved: Arc::default(),
-            });
+            members.push(WorkerHandle { proxies, commands, status, reserved: Arc::default() });
         }
         let pool = Self { workers: members };
         for member in 0..pool.workers.len() {
@@ -163,12 +153,9 @@ impl WorkerPool {
     /// Makes all workers stop contending, then acquire every lock, and then shut down. A blocked
     /// lock becomes one of the [problems](Self::problems).
     pub async fn stop(&self) {
-        // A worker of the previous build shuts down in the first step, and then ignores the lines.
         for line in ["idle", "probe", "stop"] {
-            let sent = self.workers.iter().enumerate().map(|(member, worker)| {
-                let line = if worker.is_previous_build { "stop" } else { line };
-                self.send_command(member, move |done| WorkerCommand::Line(line, done))
-            });
+            let sent = (0..self.workers.len())
+                .map(|member| self.send_command(member, move |done| WorkerCommand::Line(line, done)));
             futures_util::future::join_all(sent).await;
         }
     }
