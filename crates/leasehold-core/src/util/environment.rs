@@ -189,8 +189,7 @@ impl Backoff {
 
 /// A coordinator's source of random numbers, for session nonces, write nonces and jitter.
 ///
-/// Applications use [`RandomSource::system`]. With a [seed](RandomSource::seeded) and paused tokio
-/// time, a coordinator is deterministic.
+/// Applications always use [`RandomSource::system`]. Only the simulation replaces the source.
 #[derive(Debug, Clone)]
 pub struct RandomSource(Generator);
 

@@ -65,8 +65,6 @@ impl MemoryService {
     /// - **Orders and versions go back**, as on a real server. So a fencing token can occur twice,
     ///   and a version can name two values. Session IDs never repeat.
     ///
-    /// The hook of [`on_change`](Self::on_change) gets the differences as ordinary changes.
-    ///
     /// # Panics
     /// Panics if `backup` belongs to another service.
     ///
