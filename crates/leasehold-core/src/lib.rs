@@ -114,7 +114,7 @@ pub mod interop {
 
 /// The results and the history of a [`Once`].
 pub mod once {
-    pub use crate::recipes::once::{Completion, Occurrence, OccurrenceState};
+    pub use crate::recipes::once::{Completion, JobResult, Occurrence, OccurrenceState};
 }
 
 /// The values of a [`Register`], and counters.

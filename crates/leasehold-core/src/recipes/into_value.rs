@@ -1,14 +1,15 @@
 //! The values that the recipes store.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 
 /// A value for a candidate, a group member, a [`Register`](crate::Register), or the result of a
 /// [`Once`](crate::Once).
 ///
-/// Text and bytes, owned or borrowed, are stored unchanged. `()` is stored as empty bytes. A typed
-/// register takes its own type `T`. Implement the trait to encode a type of your own:
+/// Text and bytes, owned or borrowed, are stored unchanged. A typed register takes its own type `T`.
+/// Implement the trait to encode a type of your own:
 ///
 /// ```
 /// # use leasehold_core::{Bytes, IntoValue};
@@ -20,7 +21,17 @@ use bytes::{Bytes, BytesMut};
 ///     }
 /// }
 /// ```
-#[diagnostic::on_unimplemented(note = "a value is text, bytes or `()`; a typed register takes its own type")]
+///
+/// `()` is no value:
+///
+/// ```compile_fail,E0277
+/// # async fn example(register: leasehold_core::Register, mut text: String) {
+/// register.write(text.push('!')).await;
+/// # }
+/// ```
+#[diagnostic::on_unimplemented(
+    note = "pass text or bytes, such as `&*text` or `&bytes[..]`; a typed register takes its own type"
+)]
 pub trait IntoValue<T = Bytes> {
     /// Returns the value to store.
     fn into_value(self) -> T;
@@ -29,12 +40,6 @@ pub trait IntoValue<T = Bytes> {
 impl<T> IntoValue<T> for T {
     fn into_value(self) -> T {
         self
-    }
-}
-
-impl IntoValue for () {
-    fn into_value(self) -> Bytes {
-        Bytes::new()
     }
 }
 
@@ -50,24 +55,18 @@ impl<const N: usize> IntoValue for [u8; N] {
     }
 }
 
-impl IntoValue for Cow<'_, str> {
-    fn into_value(self) -> Bytes {
-        self.into_owned().into()
-    }
-}
-
-// Coherence forbids an implementation for every `Into<Bytes>` beside the implementations above.
-macro_rules! by_conversion {
+// Coherence forbids an implementation for every `AsRef<[u8]>` beside the implementations above.
+macro_rules! by_copy {
     ($($value:ty),*) => {$(
         impl IntoValue for $value {
             fn into_value(self) -> Bytes {
-                self.into()
+                self[..].into_value()
             }
         }
     )*};
 }
 
-by_conversion!(BytesMut, String, Vec<u8>, Box<[u8]>);
+by_copy!(String, Box<str>, Arc<str>, Cow<'_, str>, Vec<u8>, Box<[u8]>, Arc<[u8]>, Cow<'_, [u8]>, BytesMut);
 
 impl<S: AsRef<str> + ?Sized> IntoValue<String> for &S {
     fn into_value(self) -> String {

@@ -3,8 +3,8 @@
 use std::future::ready;
 use std::time::Duration;
 
-use leasehold_core::once::{Completion, Occurrence};
-use leasehold_core::{Error, Held, IntoValue};
+use leasehold_core::once::{Completion, JobResult, Occurrence};
+use leasehold_core::{Error, Held};
 
 use super::twin;
 use super::wait::wait;
@@ -43,7 +43,7 @@ impl Once {
     /// # Panics
     /// Panics in async code; see [the module](crate::blocking#panics).
     #[track_caller]
-    pub fn run<R: IntoValue, E>(
+    pub fn run<R: JobResult, E>(
         &self,
         work: impl FnOnce(Held) -> Result<R, E>,
     ) -> Result<Result<Completion, E>, Error> {
@@ -58,7 +58,7 @@ impl Once {
     /// # Panics
     /// Panics in async code; see [the module](crate::blocking#panics).
     #[track_caller]
-    pub fn try_run<R: IntoValue, E>(
+    pub fn try_run<R: JobResult, E>(
         &self,
         work: impl FnOnce(Held) -> Result<R, E>,
     ) -> Result<Option<Result<Completion, E>>, Error> {

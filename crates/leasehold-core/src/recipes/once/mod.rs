@@ -27,6 +27,7 @@
 
 mod expiry;
 mod history;
+mod job_result;
 mod latest;
 mod recent_times;
 pub(crate) mod record;
@@ -40,6 +41,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 pub use history::{Occurrence, OccurrenceState};
+pub use job_result::JobResult;
 pub use record::Completion;
 
 use crate::client::coordinator::{AcquireOptions, Coordinator, HeldGuard, Resource};
@@ -48,7 +50,6 @@ use crate::contract::key_path::{KeyKind, KeyPath, join_names};
 use crate::contract::session::VersionedValue;
 use crate::engine::held::Held;
 use crate::error::{Error, ErrorKind};
-use crate::recipes::into_value::IntoValue;
 use crate::recipes::once::record::Record;
 use crate::rules::FifoRule;
 use crate::util::acquire_timeout::AcquireTimeout;
@@ -221,7 +222,7 @@ impl Once {
     /// [`Once::MAX_RESULT_BYTES`]. The runner's call then removes [expired records](Once#records),
     /// for at most a request timeout.
     ///
-    /// The [result](IntoValue) is `()`, text or bytes. A closure that ends with `Ok(…)` must name
+    /// The [result](JobResult) is `()`, text or bytes. A closure that ends with `Ok(…)` must name
     /// its error type, like any async block: `Ok::<_, std::io::Error>(())`.
     ///
     /// # Errors
@@ -251,7 +252,7 @@ impl Once {
     where
         F: FnOnce(Held) -> W,
         W: Future<Output = Result<R, E>>,
-        R: IntoValue,
+        R: JobResult,
     {
         const OPERATION: &str = "run";
         self.check(OPERATION)?;
@@ -288,7 +289,7 @@ impl Once {
     where
         F: FnOnce(Held) -> W,
         W: Future<Output = Result<R, E>>,
-        R: IntoValue,
+        R: JobResult,
     {
         const OPERATION: &str = "try_run";
         self.check(OPERATION)?;

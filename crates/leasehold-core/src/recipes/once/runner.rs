@@ -15,15 +15,14 @@
 
 use std::future::{Future, pending};
 
-use super::Once;
 use super::record::{Completion, Record, stored_time, whole_millis};
+use super::{JobResult, Once};
 use crate::client::coordinator::HeldGuard;
 use crate::contract::session::{RegisterWrite, RegisterWriteOutcome};
 use crate::engine::held::Held;
 use crate::engine::held::work::{Ending, Scope};
 use crate::engine::queue_entry::transient_backoff;
 use crate::error::{Error, ErrorKind};
-use crate::recipes::into_value::IntoValue;
 
 impl Once {
     /// Runs, records and awaits the release, so the next caller finds the run lock free. An
@@ -37,7 +36,7 @@ impl Once {
     where
         F: FnOnce(Held) -> W,
         W: Future<Output = Result<R, E>>,
-        R: IntoValue,
+        R: JobResult,
     {
         let held = guard.held().clone();
         let outcome = self.run_and_record(operation, &held, work).await;
@@ -59,7 +58,7 @@ impl Once {
     where
         F: FnOnce(Held) -> W,
         W: Future<Output = Result<R, E>>,
-        R: IntoValue,
+        R: JobResult,
     {
         let (version, found) = self.read_record(operation).await?;
         if let Some(done) = found.filter(|found| !self.is_expired(found)) {
@@ -68,7 +67,7 @@ impl Once {
         let engine = self.resource.coordinator().engine();
         let begun = engine.options.clock.now();
         let result = match held.run_work(Scope::AnyHold, pending::<()>(), work).await {
-            Ending::Finished(Ok(result)) => result.into_value(),
+            Ending::Finished(Ok(result)) => result.into_bytes(),
             Ending::Finished(Err(error)) | Ending::Stopped(Err(error)) => return Ok(Err(error)),
             Ending::Stopped(Ok(_)) => {
                 let detail = "the work was asked to stop, so the job is not recorded as complete; \

@@ -3,8 +3,7 @@
 use std::convert::Infallible;
 
 use bytes::Bytes;
-use leasehold_core::IntoValue;
-use leasehold_core::once::Completion;
+use leasehold_core::once::{Completion, JobResult};
 use leasehold_core::{Coordinator, Once};
 use tokio::sync::oneshot;
 
@@ -13,7 +12,7 @@ use crate::fixture::{joined, soon, spawn};
 pub(super) type RunResult = Result<Completion, leasehold_core::Error>;
 
 /// Runs work that cannot fail.
-pub(super) async fn run<R: IntoValue>(once: &Once, work: impl Future<Output = R>) -> RunResult {
+pub(super) async fn run<R: JobResult>(once: &Once, work: impl Future<Output = R>) -> RunResult {
     let Ok(completion) = once.run(|_held| async { Ok::<_, Infallible>(work.await) }).await?;
     Ok(completion)
 }
