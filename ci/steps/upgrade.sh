@@ -3,8 +3,8 @@
 #
 #     ci/steps/upgrade.sh --service etcd --minutes 10     takes the options of ci/chaos.sh
 #
-# The previous build is the last tag before HEAD. Until the first tag, it is an early commit with the
-# formats of version 0.1. The clone needs its history.
+# The previous build is the last tag before HEAD. Until the first tag, it is an early commit with
+# the formats of version 0.1. The clone needs its history.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 

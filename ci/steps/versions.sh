@@ -10,12 +10,13 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 . ci/lib/packages.sh
 
 # etcd: the newest release of each series; Debian has the oldest supported version. ZooKeeper: the
-# oldest supported version and the newest. Redis, Valkey and PostgreSQL: those of conda-forge.
+# oldest supported version and the two newest. Redis, Valkey and PostgreSQL: those of conda-forge.
 readonly versions='etcd 3.5.36
 etcd 3.6.17
-etcd 3.7.4
+etcd 3.7.5
 zookeeper 3.6.4
 zookeeper 3.9.6
+zookeeper 3.10.0
 redis 8.8.0
 valkey 9.1.0
 postgres 18.6'

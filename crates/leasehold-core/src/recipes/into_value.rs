@@ -8,8 +8,8 @@ use bytes::{Bytes, BytesMut};
 /// A value for a candidate, a group member, a [`Register`](crate::Register), or the result of a
 /// [`Once`](crate::Once).
 ///
-/// Text and bytes, owned or borrowed, are stored unchanged. A typed register takes its own type `T`.
-/// Implement the trait to encode a type of your own:
+/// Text and bytes, owned or borrowed, are stored unchanged. A typed register takes its own type
+/// `T`. Implement the trait to encode a type of your own:
 ///
 /// ```
 /// # use leasehold_core::{Bytes, IntoValue};
