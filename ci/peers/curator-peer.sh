@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Compiles a Curator program if necessary, and prints its class path: `ci/peers/curator-peer.sh
 # [SOURCE]`. The default is the tests' peer. A pom.xml beside the source selects a Maven release of
-# Curator. Without this file or without Maven, Debian's release is used.
+# Curator. Without this file, Debian's release is used.
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
@@ -27,8 +27,10 @@ flock 9
 if [ "$(cat "$classes/made-of" 2>/dev/null)" != "$wanted" ]; then
     if [ -n "${LEASEHOLD_CURATOR_CLASSPATH:-}" ]; then
         echo "$LEASEHOLD_CURATOR_CLASSPATH" >"$classes/jars"
-    elif ! [ -e "$pom" ] ||
-        ! mvn --batch-mode --quiet --file "$pom" dependency:build-classpath -Dmdep.outputFile="$classes/jars" >&2; then
+    elif [ -e "$pom" ]; then
+        mvn --batch-mode --quiet --file "$pom" dependency:build-classpath -Dmdep.outputFile="$classes/jars" >&2 ||
+            fail "cannot download the jars of $pom (Debian package maven)"
+    else
         [ -e "${debian%%:*}" ] ||
             fail "no ${debian%%:*} (Debian package libcurator-recipes-java, or LEASEHOLD_CURATOR_CLASSPATH)"
         echo "$debian" >"$classes/jars"
