@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# Creates the Python environment for tests and benchmarks if necessary, and prints its interpreter's
-# path. ci/peers/python-requirements.txt lists the packages.
+# Creates a Python environment if necessary, and prints its interpreter's path:
+# `ci/peers/python-venv.sh [REQUIREMENTS]`. The default is the tests' list of packages.
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
-requirements=$root/ci/peers/python-requirements.txt
-venv=${CARGO_TARGET_DIR:-$root/target}/python
+requirements=$root/${1:-ci/peers/python-requirements.txt}
+venv=${CARGO_TARGET_DIR:-$root/target}/python${1:+-$(basename "${1%/*}")}
 python=${LEASEHOLD_PYTHON_BIN:-python3}
 
 fail() {
