@@ -30,7 +30,7 @@ func main() {
 	build, _ := debug.ReadBuildInfo()
 	for _, module := range build.Deps {
 		if module.Path == "k8s.io/client-go" {
-			fmt.Println("ready", module.Version)
+			fmt.Println("ready", module.Version[1:])
 		}
 	}
 	commands := bufio.NewScanner(os.Stdin)

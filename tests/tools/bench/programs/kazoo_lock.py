@@ -1,16 +1,14 @@
-"""The benchmark of kazoo's Lock. Each contender has its own client.
+"""The benchmark of kazoo's Lock.
 
     kazoo_lock.py HOST:PORT
 """
 
 import sys
+from importlib.metadata import version
 
-import kazoo
 from kazoo.client import KazooClient
 
 from contest import Contest
-
-clients = []
 
 
 def connect(ttl):
@@ -19,17 +17,13 @@ def connect(ttl):
     return client
 
 
-def prepare(contenders):
-    while len(clients) < contenders:
-        clients.append(connect(30))
+def close(client):
+    client.stop()
+    client.close()
 
 
-def lock(contender, name):
-    return clients[contender].Lock(f"/kazoo/{name}", "kazoo")
+def lock(client, name, _ttl):
+    return client.Lock(f"/kazoo/{name}", "kazoo")
 
 
-def lock_with_ttl(name, ttl):
-    return connect(ttl).Lock(f"/kazoo/{name}", "kazoo")
-
-
-Contest(lock, prepare, lock_with_ttl).serve(kazoo.__version__)
+Contest(connect, close, lock).serve(version("kazoo"))

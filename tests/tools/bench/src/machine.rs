@@ -6,17 +6,19 @@ use std::process::Command;
 /// Pairs of name and value.
 pub(crate) type Facts = Vec<(&'static str, String)>;
 
-/// Describes the hardware, the kernel and the build.
+/// Describes the hardware, the kernel, the build and the command line.
 pub(crate) fn facts() -> Facts {
     let cores = std::thread::available_parallelism().map_or(0, usize::from);
     let processor = field("/proc/cpuinfo", "model name").unwrap_or_else(|| "unknown".into());
     let memory = field("/proc/meminfo", "MemTotal").unwrap_or_else(|| "unknown".into());
     vec![
-        ("processor", format!("{processor}, {cores} in use")),
+        ("processor", format!("{processor}, {cores} cores")),
         ("memory", memory),
         ("kernel", first_line("/proc/sys/kernel/osrelease")),
-        ("compiler", first_output_line("rustc", "--version")),
+        ("compiler", first_output_line("rustc", &["--version"])),
         ("build", if cfg!(debug_assertions) { "debug" } else { "release" }.into()),
+        ("day", first_output_line("date", &["--utc", "+%F"])),
+        ("command", format!("`{}`", std::env::args().skip(1).collect::<Vec<_>>().join(" "))),
     ]
 }
 
@@ -73,8 +75,8 @@ impl CpuTicks {
     }
 }
 
-pub(crate) fn first_output_line(program: &str, argument: &str) -> String {
-    let output = Command::new(program).arg(argument).output();
+fn first_output_line(program: &str, arguments: &[&str]) -> String {
+    let output = Command::new(program).args(arguments).output();
     let text = output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default();
     text.lines().next().unwrap_or("unknown").to_owned()
 }

@@ -5,166 +5,167 @@ use std::num::{NonZeroUsize, ParseIntError};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use clap::ValueEnum;
 use leasehold_fixtures::servers::{ServerOptions, Storage};
 use serde::{Deserialize, Serialize};
 
 use crate::Failure;
-use crate::takeover::Holder;
+use crate::peers::Library;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Service {
-    Redis,
-    Etcd,
-    ZooKeeper,
-    Postgres,
-    Sqlite,
-    Kubernetes,
-}
-
-impl Service {
-    /// Without Kubernetes, which needs other options and further programs.
-    pub(crate) const ALL: [Self; 5] =
-        [Self::Redis, Self::Etcd, Self::ZooKeeper, Self::Postgres, Self::Sqlite];
-
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Service::Redis => "redis",
-            Service::Etcd => "etcd",
-            Service::ZooKeeper => "zookeeper",
-            Service::Postgres => "postgres",
-            Service::Sqlite => "sqlite",
-            Service::Kubernetes => "kubernetes",
-        }
-    }
-}
-
-/// The conditions of a run.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Setting {
-    /// As in production, where round trips and commits decide.
-    Network,
-    /// Shows the cost in CPU time.
-    Loopback,
-    /// The only setting of SQLite.
-    File,
-}
-
-impl Setting {
-    pub(crate) const ALL: [Self; 3] = [Self::Network, Self::Loopback, Self::File];
-
-    pub(crate) fn title(self) -> &'static str {
-        match self {
-            Setting::Network => "Round trip of 1 ms, data on disk",
-            Setting::Loopback => "Loopback, data in memory",
-            Setting::File => "A file on disk, without a server",
-        }
-    }
-
-    pub(crate) fn server_options(self) -> ServerOptions {
-        ServerOptions::default().storage(if self == Setting::Network {
-            Storage::Disk
-        } else {
-            Storage::Tmpfs
-        })
-    }
-}
+const RESULTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/results");
 
 #[derive(clap::Parser)]
 pub(crate) enum Command {
     Run(Box<Options>),
+    /// Writes the overview of all services, its charts, and the tables of the project's README
+    Summarize {
+        /// The directory with the results of all runs
+        #[arg(long, default_value = RESULTS)]
+        results: PathBuf,
+        /// The project's README
+        readme: PathBuf,
+    },
     #[command(hide = true)]
     Relay {
         server: SocketAddr,
     },
     #[command(hide = true)]
     Hold {
-        holder: Holder,
+        library: Library,
         address: String,
     },
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+#[value(rename_all = "lower")]
+pub(crate) enum Service {
+    Etcd,
+    ZooKeeper,
+    Postgres,
+    Redis,
+    Sqlite,
+    Kubernetes,
+}
+
+/// The conditions of a run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize, Deserialize)]
+pub(crate) enum Setting {
+    /// A round trip of 1 ms, and data on disk
+    Network,
+    /// The same with three members; only for etcd and ZooKeeper
+    Cluster,
+    /// No delay, and data in memory
+    Loopback,
+    #[value(skip)]
+    File,
+}
+
+impl Setting {
+    pub(crate) fn title(self) -> &'static str {
+        match self {
+            Setting::Network => "One server, round trip of 1 ms, data on disk",
+            Setting::Cluster => "Three members, round trip of 1 ms to a follower, data on disk",
+            Setting::Loopback => "One server on loopback, data in memory",
+            Setting::File => "A file on disk, without a server",
+        }
+    }
+
+    pub(crate) fn server_options(self) -> ServerOptions {
+        ServerOptions::default().storage(if self == Setting::Loopback {
+            Storage::Tmpfs
+        } else {
+            Storage::Disk
+        })
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Measurement {
+    /// A single client acquires and releases a mutex
+    Free,
+    /// Clients contend for a mutex
+    Contention,
+    /// Eight clients contend for a semaphore, a read/write lock and a leadership
+    Recipes,
+    /// Two processes pass a lock back and forth
+    Handoff,
+    /// A holder is killed, with and without a restart
+    Takeover,
+    /// The tasks of a process acquire many locks
+    AtOnce,
+    /// The members of a group watch each other
+    Group,
+    /// Idle sessions hold a lock each
+    Sessions,
+    /// A process holds many idle locks
+    Held,
 }
 
 /// An alias, so that clap parses the whole list as a single value.
 type Numbers = Vec<usize>;
 
 /// Starts a server, measures all peers on it, and prints a page. Writes the page to
-/// `results/<service>.md`, with its chart and samples. A partial run replaces only its results.
+/// `results/<service>.md`, with its samples. A partial run replaces only its results.
 #[derive(clap::Args)]
 #[command(args_override_self = true)]
 pub(crate) struct Options {
-    /// The service to measure; `all` leaves Kubernetes out
-    #[arg(value_parser = ["redis", "etcd", "zookeeper", "postgres", "sqlite", "kubernetes", "all"])]
-    service: String,
-    /// Measure on loopback with data in memory, instead of a round trip of 1 ms and data on disk
-    #[arg(long)]
-    loopback: bool,
-    /// Uncontended measurements per peer; 0 skips them
-    #[arg(long, default_value = "15")]
-    pub(crate) repetitions: usize,
-    /// Acquisitions per uncontended measurement
+    pub(crate) service: Service,
+    /// The conditions; SQLite ignores them
+    #[arg(long, default_value = "network")]
+    pub(crate) setting: Setting,
+    /// The measurements, in the order of their execution
+    #[arg(long, value_delimiter = ',', default_value = "free,contention,takeover,at-once")]
+    pub(crate) measure: Vec<Measurement>,
+    /// Measure only this peer; may be repeated
+    #[arg(long, value_name = "PEER")]
+    pub(crate) only: Vec<String>,
+    /// Turns per peer; four times as many for `free` and `at-once`, at most 2 for over 8 clients
+    #[arg(long, default_value = "5", value_parser = positive)]
+    pub(crate) turns: usize,
+    /// Acquisitions per turn of `free` and `handoff`
     #[arg(long, default_value = "100", value_parser = positive)]
     pub(crate) rounds: usize,
-    /// Locks acquired at once by tasks of one process, or `none`
-    #[arg(long, default_value = "1000", value_parser = numbers)]
-    pub(crate) locks: Numbers,
-    /// Idle locks, held with a session each and with shared sessions, or `none`
-    #[arg(long, default_value = "none", value_parser = numbers)]
-    pub(crate) held: Numbers,
-    /// Members that watch their group, each with its own session, or `none`
-    #[arg(long, default_value = "none", value_parser = numbers)]
-    pub(crate) members: Numbers,
-    /// Contenders for one lock, or `none`
+    /// Clients of `contention`
     #[arg(long, default_value = "2,8,32,128", value_parser = numbers)]
     pub(crate) contenders: Numbers,
-    /// Measurements per number of locks or contenders; at most 2 for over 32 contenders
-    #[arg(long, default_value = "5", value_parser = positive)]
-    pub(crate) contentions: usize,
-    /// Killed holders per peer; 0 skips them
-    #[arg(long, default_value = "5")]
-    pub(crate) kills: u32,
-    /// The TTL of the killed holders, and the duration of the idle holds, in seconds
-    #[arg(long, default_value = "15", value_parser = clap::value_parser!(u64).range(2..=30))]
-    ttl: u64,
-    /// Duration of a contention
+    /// Milliseconds under a contended lock
+    #[arg(long, value_delimiter = ',', default_value = "0,5")]
+    pub(crate) work: Vec<u64>,
+    /// The measured part of a contention
     #[arg(long = "seconds", default_value = "1.5", value_parser = seconds)]
     pub(crate) time: Duration,
+    /// Locks of `at-once`
+    #[arg(long, default_value = "1000", value_parser = numbers)]
+    pub(crate) locks: Numbers,
+    /// Members of `group`
+    #[arg(long, default_value = "100", value_parser = numbers)]
+    pub(crate) members: Numbers,
+    /// Sessions of `sessions`
+    #[arg(long, default_value = "500", value_parser = numbers)]
+    pub(crate) sessions: Numbers,
+    /// Locks of `held`
+    #[arg(long, default_value = "10000", value_parser = numbers)]
+    pub(crate) held: Numbers,
+    /// The TTL of all peers, and the duration of an idle measurement, in seconds
+    #[arg(long, default_value = "15", value_parser = clap::value_parser!(u64).range(2..=30))]
+    ttl: u64,
     /// Acquisitions to warm up the JVMs of ZooKeeper and Curator
     #[arg(long, default_value = "12000")]
     pub(crate) warm: usize,
-    /// Measure only this peer and the floor; may be repeated
-    #[arg(long, value_name = "PEER")]
-    pub(crate) only: Vec<String>,
     /// The output directory
-    #[arg(long, default_value = concat!(env!("CARGO_MANIFEST_DIR"), "/results"))]
+    #[arg(long, default_value = RESULTS)]
     pub(crate) results: PathBuf,
-    /// Write the summary of all services into this Markdown file, and draw its chart
-    #[arg(long, value_name = "FILE")]
-    pub(crate) summary: Option<PathBuf>,
 }
 
 impl Options {
-    pub(crate) fn services(&self) -> impl Iterator<Item = Service> {
-        let is_in_all = |service| self.service == "all" && !(self.loopback && service == Service::Sqlite);
-        let chosen = Service::ALL
-            .into_iter()
-            .filter(move |service| self.service == service.name() || is_in_all(*service));
-        chosen.chain((self.service == "kubernetes").then_some(Service::Kubernetes))
-    }
-
-    pub(crate) fn setting(&self, service: Service) -> Setting {
-        match service {
-            Service::Sqlite => Setting::File,
-            _ if self.loopback => Setting::Loopback,
-            _ => Setting::Network,
-        }
-    }
-
     pub(crate) fn ttl(&self) -> Duration {
         Duration::from_secs(self.ttl)
     }
+}
 
-    pub(crate) fn samples_file(&self, service: Service) -> PathBuf {
-        self.results.join(format!("{}.jsonl", service.name()))
-    }
+/// Returns the spelling of a value on the command line.
+pub(crate) fn name(value: impl ValueEnum) -> String {
+    value.to_possible_value().expect("the value is not skipped").get_name().to_owned()
 }
 
 fn positive(text: &str) -> Result<usize, ParseIntError> {
@@ -172,7 +173,7 @@ fn positive(text: &str) -> Result<usize, ParseIntError> {
 }
 
 fn numbers(list: &str) -> Result<Numbers, ParseIntError> {
-    if list == "none" { Ok(Vec::new()) } else { list.split(',').map(positive).collect() }
+    list.split(',').map(positive).collect()
 }
 
 fn seconds(text: &str) -> Result<Duration, Failure> {

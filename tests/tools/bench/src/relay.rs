@@ -1,25 +1,21 @@
 //! A TCP relay that stands in for a network, by delaying both directions.
 //!
-//! The relay is a separate process, so its CPU time counts for neither client nor server. Tokio's
-//! timers round up to milliseconds, so each direction has a timer of the kernel.
+//! The relay is a separate process, so its CPU time counts for neither client nor server.
 
 use std::io::{self, Read, Write};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use leasehold_fixtures::process::Worker;
-use rustix::time::{
-    Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create, timerfd_settime,
-};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{ReadHalf, WriteHalf};
-use tokio::net::unix::pipe;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::mpsc;
 use tokio::try_join;
 
 use crate::Failure;
-use crate::measure::Spread;
+use crate::results::Spread;
+use crate::timer::Timer;
 
 /// The delay of each direction. Sockets and wake-ups add to it, as on a real network.
 const DELAY: Duration = Duration::from_micros(500);
@@ -72,7 +68,7 @@ fn listen(server: SocketAddr) -> io::Result<SocketAddr> {
 
 /// Copies the bytes and the end of a stream. Reads on during a delay, so delays do not add up.
 async fn forward(mut from: ReadHalf<'_>, mut to: WriteHalf<'_>) -> io::Result<()> {
-    let (sender, mut in_flight) = mpsc::unbounded_channel();
+    let (sender, mut in_flight) = mpsc::unbounded_channel::<(Instant, Vec<u8>)>();
     let read = async move {
         let mut buffer = vec![0; 64 * 1024];
         loop {
@@ -83,18 +79,9 @@ async fn forward(mut from: ReadHalf<'_>, mut to: WriteHalf<'_>) -> io::Result<()
         }
     };
     let write = async {
-        // A timer is read like a pipe.
-        let timer = timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::NONBLOCK)?;
-        let mut timer = pipe::Receiver::from_owned_fd_unchecked(timer)?;
+        let mut timer = Timer::new()?;
         while let Some((due, bytes)) = in_flight.recv().await {
-            if let Some(left) = due.checked_duration_since(Instant::now()).filter(|left| !left.is_zero()) {
-                let once = Itimerspec {
-                    it_interval: Timespec::default(),
-                    it_value: left.try_into().map_err(io::Error::other)?,
-                };
-                timerfd_settime(&timer, TimerfdTimerFlags::empty(), &once)?;
-                timer.read_u64().await?;
-            }
+            timer.sleep(due.saturating_duration_since(Instant::now())).await?;
             to.write_all(&bytes).await?;
         }
         to.shutdown().await
@@ -117,7 +104,7 @@ async fn echo_time() -> Result<Duration, Failure> {
         };
         (0..500).map(time_echo).collect::<io::Result<Vec<_>>>()
     });
-    Ok(Duration::from_secs_f64(Spread::of(times.await??).median))
+    Ok(Duration::from_secs_f64(Spread::of(times.await??).expect("there are echoes").median))
 }
 
 #[cfg(test)]

@@ -1,146 +1,273 @@
-//! leasehold's speed as a multiple of the best-known client's, for the project's README.
+//! The overview of all services, its charts, and the tables of the project's README.
+//!
+//! The prose is in the folder `templates`. This file computes the `{name}` in a template.
 
-use crate::chart::{self, Line};
-use crate::measure::Spread;
-use crate::options::{Service, Setting};
-use crate::report;
-use crate::results::{Results, Sample, Work};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::Path;
 
-/// A row: leasehold's lock, and the client that it is compared with.
-struct Pair {
-    service: Service,
-    title: &'static str,
-    ours: &'static str,
-    /// Without the version.
-    theirs: &'static str,
+use clap::ValueEnum;
+
+use crate::Failure;
+use crate::chart::{self, Line, Panel};
+use crate::contest::{Contest, RATE, Recipe, USUAL_CLIENTS};
+use crate::options::Service::{self, Etcd, Kubernetes, Postgres, Redis, ZooKeeper};
+use crate::options::Setting::{self, Cluster, Loopback, Network};
+use crate::peers::{Foreign, Library};
+use crate::report::{number, table, with_range};
+use crate::results::{Results, Run, Spread, Work};
+use crate::services::SERVER;
+
+/// A service, its setting, leasehold's lock, and the name of the other client.
+#[derive(Clone, Copy)]
+struct Pair(Service, Setting, Library, &'static str);
+
+const fn curator(setting: Setting) -> Pair {
+    Pair(ZooKeeper, setting, Library::Leasehold, Foreign::Curator.name())
 }
 
-const PAIRS: [Pair; 5] = [
-    Pair {
-        service: Service::Etcd,
-        title: "etcd: Go's client",
-        ours: "leasehold",
-        theirs: "Go's concurrency.Mutex",
-    },
-    Pair { service: Service::ZooKeeper, title: "ZooKeeper: Curator", ours: "leasehold", theirs: "Curator" },
-    Pair {
-        service: Service::Postgres,
-        title: "PostgreSQL: advisory lock",
-        ours: "leasehold",
-        theirs: "pg_advisory_lock",
-    },
-    Pair { service: Service::Redis, title: "Redis: rslock", ours: "leasehold", theirs: "rslock" },
-    Pair {
-        service: Service::Redis,
-        title: "Redis, SingleKeyLock: rslock",
-        ours: "SingleKeyLock",
-        theirs: "rslock",
-    },
+/// The rows of the README: the best-known client of each service.
+const PAIRS: [Pair; 7] = [
+    Pair(Etcd, Network, Library::Leasehold, Foreign::Go.name()),
+    Pair(Etcd, Cluster, Library::Leasehold, Foreign::Go.name()),
+    curator(Network),
+    curator(Cluster),
+    Pair(Postgres, Network, Library::Leasehold, Library::AdvisoryLock.name()),
+    Pair(Redis, Network, Library::Leasehold, Library::Rslock.name()),
+    Pair(Redis, Network, Library::SingleKey, Library::Rslock.name()),
 ];
 
-const COLUMNS: [(&str, Work); 5] = [
-    ("Free lock", Work::Alone),
-    ("8 contenders", Work::Contended(8)),
-    ("1,000 locks at once", Work::AtOnce(1_000)),
-    ("Takeover after `kill -9`", Work::Takeover),
-    ("Restart", Work::Restart),
+/// The most acquisitions of a mutex per second with 5 ms of work.
+const CEILING: f64 = 200.0;
+
+/// A workload, and the name of its compared figure.
+type Figure = (Work, &'static str);
+
+const fn contended(recipe: Recipe, work_ms: u64) -> Figure {
+    (Work::Contended(Contest { recipe, work_ms, clients: USUAL_CLIENTS }), RATE)
+}
+
+/// The columns of the README: the name in the overview's template, the head, and the figure.
+const COLUMNS: [(&str, &str, Figure); 5] = [
+    ("free", "Free lock", (Work::Free, "ms")),
+    ("working", "8 contenders, 5 ms of work", contended(Recipe::Mutex, 5)),
+    ("at-once", "1,000 locks at once", (Work::AtOnce(1_000), "locks/s")),
+    ("takeover", "Takeover after `kill -9`", (Work::Takeover, "seconds")),
+    ("restart", "Restart with the option `recovery_dir`", (Work::Restart, "seconds")),
 ];
 
-/// A smaller ratio between two speeds is within the noise of a machine.
-const NOISE: f64 = 1.1;
-
-impl Pair {
-    /// Returns the ratio of the speeds in each turn, if a single run has measured both.
-    fn ratios(&self, all: &[(Service, Results)], work: Work) -> Option<Vec<f64>> {
-        let (_, results) = all.iter().find(|(service, _)| *service == self.service)?;
-        let samples = results.samples.iter().filter(|s| s.setting == Setting::Network && s.work == work);
-        // Only the variant with a shared session takes many locks at once.
-        let is_ours =
-            |who: &str| who == self.ours || matches!(work, Work::AtOnce(_)) && who.starts_with(self.ours);
-        let is_theirs = |who: &str| who.starts_with(self.theirs) && !who.contains(',');
-        let turns = samples.clone().filter(|s| is_ours(&s.who)).zip(samples.filter(|s| is_theirs(&s.who)));
-        let turns = turns.filter(|(ours, theirs)| ours.run == theirs.run);
-        let ratios: Vec<f64> =
-            turns.filter_map(|(ours, theirs)| Some(speed(ours)? / speed(theirs)?)).collect();
-        (!ratios.is_empty()).then_some(ratios)
-    }
+/// A figure of leasehold and of another client, from the same run.
+struct Comparison {
+    /// The server and the other client, with their versions.
+    names: Vec<String>,
+    ours: Spread,
+    theirs: Spread,
+    /// The ratio of the medians. Above 1, leasehold is better.
+    ratio: String,
 }
 
-fn speed(sample: &Sample) -> Option<f64> {
-    match sample.work {
-        Work::Alone => sample.value("µs").map(f64::recip),
-        Work::Takeover | Work::Restart => sample.value("seconds").map(f64::recip),
-        Work::AtOnce(_) => sample.value("locks/s"),
-        Work::Contended(_) => sample.value("acquisitions/s"),
-        Work::Held(_) | Work::IdleGroup(_) | Work::Join(_) | Work::Handoff => None,
-    }
-}
+struct Summary(BTreeMap<Service, Results>);
 
-/// Shows the median, unless it is within the noise, or more than a fifth of the turns disagree.
-fn cell(ratios: &[f64]) -> String {
-    let median = Spread::of(ratios.iter().copied()).median;
-    let disagreeing = ratios.iter().filter(|ratio| (**ratio > 1.0) != (median > 1.0)).count();
-    match median {
-        _ if median.max(median.recip()) < NOISE || disagreeing * 5 > ratios.len() => "level".to_owned(),
-        10.0.. => format!("**{median:.0}×**"),
-        1.0.. => format!("**{median:.1}×**"),
-        0.1.. => format!("{median:.1}×"),
-        _ => "below 0.1×".to_owned(),
-    }
-}
-
-/// Returns the table as Markdown, or `None` if a measurement is missing.
-pub(crate) fn table(all: &[(Service, Results)]) -> Option<String> {
-    let row = |pair: &Pair| {
-        let cells = COLUMNS.iter().map(|(_, work)| Some(cell(&pair.ratios(all, *work)?)));
-        [Some(pair.title.to_owned())].into_iter().chain(cells).collect()
+pub(crate) fn write(directory: &Path, readme: &Path) -> Result<(), Failure> {
+    let all =
+        Service::value_variants().iter().map(|&service| Ok((service, Results::read(directory, service)?)));
+    let summary = Summary(all.collect::<Result<_, Failure>>()?);
+    let parts = summary.parts()?;
+    let fill = |template: &str| {
+        parts.iter().fold(template.to_owned(), |text, (name, part)| {
+            text.replace(&format!("{{{name}}}"), part.trim_end())
+        })
     };
-    let heads: Vec<_> = ["Compared with"].into_iter().chain(COLUMNS.map(|(head, _)| head)).collect();
-    let mut table = String::new();
-    report::table(&mut table, &heads, PAIRS.iter().map(row).collect::<Option<_>>()?).ok()?;
-    Some(table)
+    fs::write(directory.join("README.md"), fill(include_str!("../templates/overview.md.in")))?;
+    fs::write(directory.join("summary.svg"), summary.chart(5, "5 ms of work under the lock (at most 200)")?)?;
+    fs::write(directory.join("empty.svg"), summary.chart(0, "an empty critical section")?)?;
+    replace(readme, "speed", |_| Ok(fill(include_str!("../templates/speed.md.in"))))?;
+    let path = directory.join("compare.md");
+    let page = fs::read_to_string(&path).map_err(|error| format!("{}: {error}", path.display()))?;
+    replace(readme, "compare", |old| same_rows(old, &page))
 }
 
-/// Returns the chart of the mutex as SVG.
-pub(crate) fn chart(all: &[(Service, Results)]) -> String {
-    let line = |pair: &Pair| {
-        let point = |clients| {
-            let work = if clients == 1 { Work::Alone } else { Work::Contended(clients) };
-            Some((clients, Spread::of(pair.ratios(all, work)?)))
-        };
-        Line {
-            name: pair.title.to_owned(),
-            points: [1, 2, 8, 32, 128].into_iter().filter_map(point).collect(),
+impl Summary {
+    fn parts(&self) -> Result<Vec<(&'static str, String)>, Failure> {
+        let mut parts = vec![("speed", self.ratios()?)];
+        let empty = ("empty", "", contended(Recipe::Mutex, 0));
+        for (name, _, figure) in COLUMNS.into_iter().chain([empty]) {
+            parts.push((name, self.details(PAIRS.map(|pair| (None, pair, figure)))?));
         }
+        let recipes = Recipe::OTHERS.into_iter().flat_map(|recipe| [5, 0].map(|work_ms| (recipe, work_ms)));
+        let recipes = recipes.map(|(recipe, work_ms)| {
+            let title = Contest { recipe, work_ms, clients: USUAL_CLIENTS }.title();
+            (Some(title), curator(Network), contended(recipe, work_ms))
+        });
+        parts.push(("recipes", self.details(recipes)?));
+        let group = [
+            ("A join, ms", (Work::Join(100), "ms")),
+            ("A join, requests", (Work::Join(100), "requests")),
+            ("A join, kB", (Work::Join(100), "kB")),
+            ("An idle member, requests per second", (Work::IdleGroup(100), "requests")),
+            ("An idle member, kB per second", (Work::IdleGroup(100), "kB")),
+        ];
+        let group = group.map(|(title, figure)| (Some(title.to_owned()), curator(Loopback), figure));
+        parts.push(("group", self.details(group)?));
+        let client_go = Pair(Kubernetes, Network, Library::Leasehold, Foreign::ClientGo.name());
+        let handoff = (Work::Handoff, "ms");
+        let rows = [("A handover, ms", handoff), ("A takeover, seconds", (Work::Takeover, "seconds"))];
+        parts.push(("kubernetes", self.details(rows.map(|row| (Some(row.0.to_owned()), client_go, row.1)))?));
+        let Comparison { names, ours, theirs, .. } = self.compare(client_go, handoff)?;
+        let ([ours, theirs], server, client) =
+            ([ours, theirs].map(|ms| number(ms.median, 3)), &names[0], &names[1]);
+        parts.push((
+            "handover",
+            format!("On {server}, a handover takes {ours} ms, and {theirs} ms with {client}"),
+        ));
+        let run = self.run(Etcd, Network, Work::Free)?;
+        parts.push(("machine", run.fact("processor").unwrap_or_default().to_owned()));
+        Ok(parts)
+    }
+
+    fn run(&self, service: Service, setting: Setting, work: Work) -> Result<&Run, Failure> {
+        let run = self.0[&service].run_of(setting, work);
+        Ok(run.ok_or_else(|| format!("no result of {service:?}, {setting:?}, {work:?}; run all.sh"))?)
+    }
+
+    fn compare(&self, pair: Pair, (work, figure): Figure) -> Result<Comparison, Failure> {
+        let Pair(service, setting, lock, other) = pair;
+        let run = self.run(service, setting, work)?;
+        let spread =
+            |peer| run.spread(work, peer, figure).ok_or(format!("no result of {peer}, {work:?}; run all.sh"));
+        let (ours, theirs) = (spread(lock.name())?, spread(other)?);
+        let ratio =
+            if figure.ends_with("/s") { ours.median / theirs.median } else { theirs.median / ours.median };
+        let variant = match (setting, lock) {
+            (Cluster, _) => ", 3 members",
+            (_, Library::SingleKey) => ", `SingleKeyLock`",
+            _ => "",
+        };
+        let names = vec![run.fact(SERVER).unwrap_or_default().to_owned() + variant, with_version(run, other)];
+        Ok(Comparison { names, ours, theirs, ratio: number(ratio, 2) + "×" })
+    }
+
+    /// Returns the table of the README.
+    fn ratios(&self) -> Result<String, Failure> {
+        let heads = ["Server", "Compared with"].into_iter().chain(COLUMNS.map(|column| column.1));
+        let mut rows = vec![heads.map(str::to_owned).collect()];
+        for pair in PAIRS {
+            let mut row = self.compare(pair, COLUMNS[0].2)?.names;
+            for (_, head, figure) in COLUMNS {
+                let Comparison { names, ratio, .. } = self.compare(pair, figure)?;
+                if !row.starts_with(&names) {
+                    return Err(
+                        format!("{head:?} was measured with other versions: {names:?}; run all.sh").into()
+                    );
+                }
+                row.push(ratio);
+            }
+            rows.push(row);
+        }
+        Ok(table(&rows))
+    }
+
+    /// Returns a table with both sides of each ratio. A row without a title names its server.
+    fn details(
+        &self,
+        rows: impl IntoIterator<Item = (Option<String>, Pair, Figure)>,
+    ) -> Result<String, Failure> {
+        let mut cells =
+            vec![["", "Compared with", "leasehold", "The other", "Ratio"].map(str::to_owned).to_vec()];
+        for (title, pair, figure) in rows {
+            let Comparison { mut names, ours, theirs, ratio } = self.compare(pair, figure)?;
+            if let Some(title) = title {
+                names[0] = title;
+            }
+            cells.push([names, vec![with_range(ours), with_range(theirs), ratio]].concat());
+        }
+        Ok(table(&cells))
+    }
+
+    /// Returns the chart of all mutexes on a single server.
+    fn chart(&self, work_ms: u64, case: &str) -> Result<String, Failure> {
+        let panel = |service| {
+            let usual = contended(Recipe::Mutex, work_ms).0;
+            let run = self.run(service, Network, usual)?;
+            let mut peers: Vec<_> = run.samples.iter().filter(|s| s.work == usual).map(|s| &s.peer).collect();
+            peers.dedup();
+            let works: BTreeSet<Work> =
+                self.0[&service].runs.iter().flat_map(|r| &r.samples).map(|s| s.work).collect();
+            let lines = peers.into_iter().map(|peer| {
+                let points = works.iter().filter_map(|&work| match work {
+                    Work::Contended(contest)
+                        if (contest.recipe, contest.work_ms) == (Recipe::Mutex, work_ms) =>
+                    {
+                        Some((
+                            contest.clients,
+                            self.run(service, Network, work).ok()?.spread(work, peer, RATE)?,
+                        ))
+                    }
+                    _ => None,
+                });
+                Line { name: with_version(run, peer), points: points.collect() }
+            });
+            Ok(Panel { title: run.fact(SERVER).unwrap_or_default().to_owned(), lines: lines.collect() })
+        };
+        let panels =
+            [Etcd, ZooKeeper, Postgres, Redis].map(panel).into_iter().collect::<Result<Vec<_>, Failure>>()?;
+        Ok(chart::svg(&format!("Acquisitions of one mutex per second, with {case}"), CEILING, &panels)?)
+    }
+}
+
+/// Returns the name of a peer with its version, but without its runtime.
+fn with_version(run: &Run, peer: &str) -> String {
+    let version = run.fact(peer).and_then(|version| version.split(',').next());
+    version.map_or_else(|| peer.to_owned(), |version| format!("{peer} {version}"))
+}
+
+/// Returns the rows of `page` that have the same first cells as the rows of `table`.
+fn same_rows(table: &str, page: &str) -> Result<String, Failure> {
+    let row = |old: &str| {
+        let new = page.lines().find(|new| new.split('|').nth(1) == old.split('|').nth(1));
+        Ok(format!("{}\n", new.ok_or_else(|| format!("compare.md has no row like {old:?}"))?))
     };
-    let lines: Vec<_> = PAIRS.iter().filter(|pair| pair.ours == "leasehold").map(line).collect();
-    chart::svg("leasehold's acquisitions a second, as a multiple of the other client's", "contenders", &lines)
+    table.lines().map(row).collect()
+}
+
+/// Replaces the text between the two comments `<!-- name -->` of a Markdown file.
+fn replace(
+    path: &Path,
+    name: &str,
+    new: impl FnOnce(&str) -> Result<String, Failure>,
+) -> Result<(), Failure> {
+    let (text, marker) = (fs::read_to_string(path)?, format!("<!-- {name} -->\n"));
+    let [before, old, after] = text.split(&marker).collect::<Vec<_>>()[..] else {
+        return Err(format!("{} lacks two lines {marker:?}", path.display()).into());
+    };
+    Ok(fs::write(path, [before, &new(old)?, after].join(&marker))?)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::results::Sample;
 
     #[test]
-    fn a_difference_within_the_noise_is_level() {
-        assert_eq!(cell(&[1.05, 1.06, 1.07]), "level");
-        assert_eq!(cell(&[0.8, 0.9, 1.4, 1.5, 1.6]), "level");
-        assert_eq!(cell(&[0.9, 1.3, 1.4, 1.5, 1.6]), "**1.4×**");
-        assert_eq!(cell(&[0.4, 0.5, 0.6]), "0.5×");
+    fn ratio_is_above_one_if_leasehold_is_better() {
+        let samples = [("leasehold", 2.0), ("Curator", 3.0)].map(|(peer, value)| Sample {
+            work: Work::Free,
+            peer: peer.into(),
+            values: vec![("ms".into(), value), (RATE.into(), value)],
+        });
+        let facts = vec![(SERVER.into(), "ZooKeeper 3".into()), ("Curator".into(), "5, Java 17".into())];
+        let runs = vec![Run { setting: Cluster, facts, samples: samples.into() }];
+        let summary = Summary([(ZooKeeper, Results { runs })].into());
+        let [time, rate] =
+            ["ms", RATE].map(|name| summary.compare(curator(Cluster), (Work::Free, name)).unwrap());
+        assert_eq!([time.ratio, rate.ratio], ["1.5×", "0.67×"]);
+        assert_eq!(time.names, ["ZooKeeper 3, 3 members", "Curator 5"]);
+        assert!(summary.compare(curator(Network), (Work::Free, "ms")).is_err());
     }
 
     #[test]
-    fn only_samples_of_the_same_run_are_compared() {
-        let ratios = |their_run| {
-            let samples =
-                [(1, "leasehold, guard dropped", 1.0), (1, "leasehold", 2.0), (their_run, "Curator 5", 3.0)];
-            let samples = samples.map(|(run, who, time)| {
-                let values = vec![("µs".into(), time)];
-                Sample { run, setting: Setting::Network, work: Work::Alone, who: who.into(), values }
-            });
-            let results = Results { samples: samples.into(), ..Results::default() };
-            PAIRS[1].ratios(&[(Service::ZooKeeper, results)], Work::Alone)
-        };
-        assert_eq!((ratios(1), ratios(2)), (Some(vec![1.5]), None));
+    fn readme_keeps_its_choice_of_rows() {
+        assert_eq!(same_rows("| b | 1 |\n", "text\n| a | 2 |\n| b | 3 |\n").unwrap(), "| b | 3 |\n");
+        assert!(same_rows("| c | 1 |\n", "| a | 2 |\n").is_err());
     }
 }

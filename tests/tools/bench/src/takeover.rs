@@ -4,69 +4,35 @@
 //! protocol](crate::peers::Program). For the peers in Rust, these are copies of this program,
 //! which also obey `again`: release if held, and otherwise acquire.
 
-use std::any::Any;
 use std::time::{Duration, Instant};
 
-use clap::ValueEnum;
 use leasehold_fixtures::process::{Worker, commands};
 use tokio::time::{sleep, timeout};
 
 use crate::Failure;
-use crate::measure::Spread;
-use crate::peers::{EtcdLock, FileLock, Leasehold, Rslock, SingleKey, SqlLock, ZooKeeperClient};
+use crate::peers::Library;
 use crate::process::processor_time;
+use crate::results::Spread;
 
-/// The values that keep a lock held.
-pub(crate) type Hold = Box<dyn Any>;
-
-/// A peer in Rust.
-#[derive(Debug, Clone, Copy, ValueEnum)]
-pub(crate) enum Holder {
-    Leasehold,
-    SingleKey,
-    Rslock,
-    EtcdLock,
-    ZooKeeperClient,
-    AdvisoryLock,
-    FileLock,
-}
-
-impl Holder {
-    /// Returns the command line that runs [`Holder::serve`].
-    pub(crate) fn command(self, address: &str) -> Vec<String> {
-        let name = self.to_possible_value().expect("no variant is skipped");
-        let program = format!("/proc/{}/exe", std::process::id());
-        [&program, "hold", name.get_name(), address].map(str::to_owned).to_vec()
-    }
-
-    /// Runs the process of a holder or a waiter.
-    pub(crate) async fn serve(self, address: &str) -> Result<(), Failure> {
-        println!("ready");
-        let mut commands = commands();
-        let line = commands.recv().await.unwrap_or_default();
-        let ["hold", lock, seconds] = line.split(' ').collect::<Vec<_>>()[..] else {
-            return Err(format!("unknown command: {line:?}").into());
-        };
-        let (name, ttl) = (format!("killed-{lock}"), Duration::from_secs(seconds.parse()?));
-        let mut hold = match self {
-            Self::Leasehold => Leasehold::acquire(address, name, ttl).await?,
-            Self::SingleKey => SingleKey::acquire(address, name, ttl).await?,
-            Self::Rslock => Rslock::acquire(address, name, ttl).await?,
-            Self::EtcdLock => EtcdLock::acquire(address, name, ttl).await?,
-            Self::ZooKeeperClient => ZooKeeperClient::acquire(address, name, ttl).await?,
-            Self::AdvisoryLock => SqlLock::acquire(address, lock.parse()?).await?,
-            Self::FileLock => FileLock::acquire(address, &name)?,
-        };
-        println!("done");
-        while commands.recv().await.is_some() {
-            match self {
-                Self::Leasehold => Leasehold::again(&mut hold).await?,
-                Self::FileLock => FileLock::again(&mut hold)?,
-                _ => return Err(format!("{self:?} takes no further command").into()),
-            }
-            println!("done");
+/// Runs the process of a holder or a waiter.
+pub(crate) async fn serve(library: Library, address: &str) -> Result<(), Failure> {
+    println!("ready");
+    let mut commands = commands();
+    let line = commands.recv().await.unwrap_or_default();
+    let ["hold", lock, seconds] = line.split(' ').collect::<Vec<_>>()[..] else {
+        return Err(format!("unknown command: {line:?}").into());
+    };
+    let client = library.connect(address, Duration::from_secs(seconds.parse()?)).await?;
+    let (name, mut held) = (format!("killed-{lock}"), None);
+    loop {
+        match held.take() {
+            None => held = Some(client.lock(&name).await?),
+            Some(release) => release.await?,
         }
-        Ok(())
+        println!("done");
+        if commands.recv().await.is_none() {
+            return Ok(());
+        }
     }
 }
 
@@ -130,7 +96,7 @@ impl Takeover {
             sleep(REST + max_hold.mul_f64(fastrand::f64())).await;
             std::mem::swap(&mut self.holder, &mut self.waiter);
         }
-        Ok((Spread::of(times).median, load))
+        Ok((Spread::of(times).ok_or("a handoff needs a round")?.median, load))
     }
 
     /// Kills the holder of lock number `lock` after a hold of `age`. Returns the waiter's further

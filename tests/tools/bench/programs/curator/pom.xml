@@ -1,9 +1,9 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- The release of Curator that is measured. -->
+<!-- The measured releases of Curator and of ZooKeeper's client. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>leasehold.test</groupId>
-  <artifactId>curator-mutex</artifactId>
+  <artifactId>curator-benchmark</artifactId>
   <version>1</version>
   <packaging>pom</packaging>
   <dependencies>
@@ -13,9 +13,20 @@
       <version>5.9.0</version>
     </dependency>
     <dependency>
+      <groupId>org.apache.zookeeper</groupId>
+      <artifactId>zookeeper</artifactId>
+      <version>3.10.0</version>
+      <exclusions>
+        <exclusion>
+          <groupId>ch.qos.logback</groupId>
+          <artifactId>*</artifactId>
+        </exclusion>
+      </exclusions>
+    </dependency>
+    <dependency>
       <groupId>org.slf4j</groupId>
       <artifactId>slf4j-nop</artifactId>
-      <version>1.7.36</version>
+      <version>2.0.13</version>
     </dependency>
   </dependencies>
 </project>

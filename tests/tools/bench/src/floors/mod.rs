@@ -1,11 +1,12 @@
-//! The floors: the minimum cost of a lock on each service, with direct requests.
+//! The floors: the minimum cost of a free lock on each service, with direct requests. A floor
+//! cannot wait for a holder.
 
-mod etcd;
-mod redis;
-mod sqlite;
-mod zookeeper;
+pub(crate) mod etcd;
+pub(crate) mod postgres;
+pub(crate) mod redis;
+pub(crate) mod sqlite;
+pub(crate) mod zookeeper;
 
-pub(crate) use self::etcd::{Conditions, EtcdFloor};
-pub(crate) use self::redis::RedisFloor;
-pub(crate) use self::sqlite::SqliteFloor;
-pub(crate) use self::zookeeper::ZooKeeperFloor;
+/// The same length as leasehold's values.
+const VALUE: &[u8] =
+    b"host=a%2Dserver%2Din%2Da%2Drack&pid=12345&since=1764181234567&purpose=&job=0123456789ab";

@@ -3,105 +3,41 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use etcd_client::{Client, LockOptions};
+use etcd_client::LockOptions;
+use tokio::task::JoinHandle;
 
-use super::Peer;
+use super::{Client, Release};
 use crate::Failure;
-use crate::measure::{self, Contender, ContentionResult, Cost, Stopwatch};
-use crate::takeover::{Hold, Holder};
 
-/// Longer than any run, so the lease needs no renewal.
-const TTL: i64 = 3_600;
-
-pub(crate) struct EtcdLock {
-    endpoint: String,
-    nodes: Vec<Node>,
+pub(super) struct EtcdLock {
+    client: etcd_client::Client,
+    lease: i64,
+    renewals: JoinHandle<()>,
 }
 
-impl EtcdLock {
-    pub(crate) async fn connect(endpoint: &str) -> Result<Self, Failure> {
-        Ok(Self { endpoint: endpoint.to_owned(), nodes: vec![Node::connect(endpoint).await?] })
-    }
-
-    /// Acquires a lock in a new session.
-    pub(crate) async fn acquire(endpoint: &str, name: String, ttl: Duration) -> Result<Hold, Failure> {
-        let mut client = Client::connect([endpoint], None).await?;
-        let lease = client.lease_grant(ttl.as_secs().try_into()?, None).await?.id();
-        let (mut renewals, replies) = client.lease_keep_alive(lease).await?;
-        tokio::spawn(async move {
+pub(super) async fn connect(endpoint: &str, ttl: Duration) -> Result<EtcdLock, Failure> {
+    let mut client = etcd_client::Client::connect([endpoint], None).await?;
+    let lease = client.lease_grant(ttl.as_secs().try_into()?, None).await?.id();
+    let (mut requests, mut replies) = client.lease_keep_alive(lease).await?;
+    let renewals = tokio::spawn(async move {
+        while requests.keep_alive().await.is_ok() && replies.message().await.is_ok() {
             // The same period as in Go's client.
-            while renewals.keep_alive().await.is_ok() {
-                tokio::time::sleep(ttl / 3).await;
-            }
-        });
-        client.lock(name, Some(LockOptions::new().with_lease(lease))).await?;
-        Ok(Box::new((client, replies)))
-    }
+            tokio::time::sleep(ttl / 3).await;
+        }
+    });
+    Ok(EtcdLock { client, lease, renewals })
 }
 
 #[async_trait]
-impl Peer for EtcdLock {
-    fn name(&self) -> String {
-        "etcd's lock call".to_owned()
+impl Client for EtcdLock {
+    async fn lock(&self, name: &str) -> Result<Release, Failure> {
+        let (mut client, options) = (self.client.lock_client(), LockOptions::new().with_lease(self.lease));
+        let held = client.lock(format!("lock call: {name}"), Some(options)).await?;
+        Ok(Box::pin(async move { Ok(client.unlock(held.key()).await.map(drop)?) }))
     }
 
-    fn holder_command(&self) -> Option<Vec<String>> {
-        Some(Holder::EtcdLock.command(&self.endpoint))
-    }
-
-    async fn at_once(&mut self, locks: usize) -> Result<Option<Cost>, Failure> {
-        let nodes = (0..locks).map(|lock| self.nodes[0].on(format!("lock call: {lock:06}")));
-        measure::at_once(nodes.collect()).await.map(Some)
-    }
-
-    async fn uncontended(&mut self, rounds: usize) -> Result<Cost, Failure> {
-        let alone = self.nodes[0].on("lock call: alone".to_owned());
-        let started = Stopwatch::now()?;
-        for _ in 0..rounds {
-            alone.lock_and_release(|| {}).await?;
-        }
-        started.cost()
-    }
-
-    async fn prepare(&mut self, contenders: usize) -> Result<(), Failure> {
-        while self.nodes.len() < contenders {
-            self.nodes.push(Node::connect(&self.endpoint).await?);
-        }
-        Ok(())
-    }
-
-    async fn contend(&mut self, contenders: usize, time: Duration) -> Result<ContentionResult, Failure> {
-        let nodes = self.nodes.iter().take(contenders);
-        let nodes = nodes.map(|node| node.on(format!("lock call: of {contenders}"))).collect();
-        measure::contend(nodes, time).await
-    }
-}
-
-struct Node {
-    client: Client,
-    lease: i64,
-    name: String,
-}
-
-impl Node {
-    async fn connect(endpoint: &str) -> Result<Self, Failure> {
-        let mut client = Client::connect([endpoint], None).await?;
-        let lease = client.lease_grant(TTL, None).await?.id();
-        Ok(Self { client, lease, name: String::new() })
-    }
-
-    fn on(&self, name: String) -> Self {
-        Self { client: self.client.clone(), lease: self.lease, name }
-    }
-}
-
-impl Contender for Node {
-    async fn lock_and_release(&self, inside: impl FnOnce() + Send) -> Result<(), Failure> {
-        let mut client = self.client.clone();
-        let options = LockOptions::new().with_lease(self.lease);
-        let held = client.lock(self.name.as_str(), Some(options)).await?;
-        inside();
-        client.unlock(held.key()).await?;
-        Ok(())
+    async fn close(&self) -> Result<(), Failure> {
+        self.renewals.abort();
+        Ok(self.client.lease_client().revoke(self.lease).await.map(drop)?)
     }
 }

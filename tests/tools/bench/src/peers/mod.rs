@@ -1,14 +1,14 @@
 //! The measured libraries.
 
-mod cohort;
+mod advisory_lock;
 mod etcd_lock;
 mod file_lock;
 mod leasehold;
+mod library;
+mod native;
 mod program;
 mod rslock;
 mod single_key;
-mod sql_lock;
-mod sql_transaction;
 mod zookeeper_client;
 
 use std::path::Path;
@@ -16,106 +16,48 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
-pub(crate) use self::cohort::OneCohort;
-pub(crate) use self::etcd_lock::EtcdLock;
-pub(crate) use self::file_lock::FileLock;
-pub(crate) use self::leasehold::{HeldLocks, Leasehold, Variant};
-pub(crate) use self::program::Program;
-pub(crate) use self::rslock::Rslock;
-pub(crate) use self::single_key::SingleKey;
-pub(crate) use self::sql_lock::SqlLock;
-pub(crate) use self::sql_transaction::SqlTransaction;
-pub(crate) use self::zookeeper_client::{Release, ZooKeeperClient};
+pub(crate) use self::library::{Client, Library, Release};
+pub(crate) use self::native::Native;
+pub(crate) use self::program::{Foreign, Program};
 use crate::Failure;
-use crate::measure::{ContentionResult, Cost};
+use crate::contest::{Contest, Grant};
+use crate::results::Work;
 
-/// A lock implementation connected to a server.
-#[async_trait]
-pub(crate) trait Peer: Send + Sync {
-    fn name(&self) -> String;
+/// A lock implementation with its clients. Each client has its own connection and session.
+#[async_trait(?Send)]
+pub(crate) trait Peer {
+    fn name(&self) -> &'static str;
 
-    /// Returns the name of the peer to compare with, if not the service's floor.
-    fn own_floor(&self) -> Option<&'static str> {
-        None
-    }
+    /// Returns the version of the running library. After a comma, its runtime may follow.
+    fn version(&self) -> Option<String>;
 
-    /// Returns the Redis commands sent to lock and release, excluding commands inside scripts.
-    fn commands(&self) -> &'static [&'static str] {
-        &[]
-    }
+    /// Returns the ID of the process that runs the clients.
+    fn pid(&self) -> u32;
 
-    /// Returns the peer's process ID, if in a separate process.
-    fn pid(&self) -> Option<u32> {
-        None
-    }
+    fn is_suited_for(&self, work: Work) -> bool;
 
-    /// Returns `true` if the peer runs only handoffs between processes and takeovers.
-    fn is_election(&self) -> bool {
-        false
-    }
+    /// Returns the command line of a process for a [takeover](crate::takeover). Only leasehold uses
+    /// the `recovery_dir`.
+    fn holder_command(&self, recovery_dir: Option<&Path>) -> Vec<String>;
 
-    /// Returns `true` if the peer supports this number of contenders.
-    fn contends(&self, _contenders: usize) -> bool {
-        true
-    }
+    /// Opens or closes clients until there are this many.
+    async fn connect(&mut self, clients: usize) -> Result<(), Failure>;
 
-    /// Returns `true` if many sessions still watch the lock for a while after a contention.
-    fn lingers(&self) -> bool {
-        false
-    }
+    /// Returns the time of `rounds` acquisitions and releases by the first client.
+    async fn free(&mut self, rounds: usize) -> Result<Duration, Failure>;
 
-    /// Returns the command line of a process for a [takeover](crate::takeover), if supported.
-    fn holder_command(&self) -> Option<Vec<String>> {
-        None
-    }
+    /// Returns the time for concurrent tasks of the first client to acquire and release a lock
+    /// each.
+    async fn at_once(&mut self, locks: usize) -> Result<Duration, Failure>;
 
-    /// Returns the command line of a holder that is restarted, with a `directory` for its use.
-    fn restart_command(&self, _directory: &Path) -> Option<Vec<String>> {
-        self.holder_command()
-    }
+    /// Lets each client acquire once, and then again until `time` is over.
+    async fn contend(&mut self, contest: Contest, time: Duration) -> Result<Vec<Grant>, Failure>;
 
-    /// Measures `rounds` acquisitions and releases by a single client.
-    async fn uncontended(&mut self, rounds: usize) -> Result<Cost, Failure>;
+    /// Lets clients join or leave until the group has this size, and each member sees all others.
+    async fn resize_group(&mut self, members: usize) -> Result<(), Failure>;
 
-    /// Measures concurrent tasks that each acquire and release their own lock. Returns `None` if
-    /// unsupported.
-    async fn at_once(&mut self, _locks: usize) -> Result<Option<Cost>, Failure> {
-        Ok(None)
-    }
-
-    /// Acquires and keeps this many locks. Returns `None` if unsupported.
-    async fn hold(&mut self, _locks: usize) -> Result<Option<HeldLocks>, Failure> {
-        Ok(None)
-    }
-
-    /// Lets members join or leave until the group has this size, and each member sees all others.
-    /// Each member uses a [prepared](Self::prepare) connection. Returns `false` if unsupported.
-    async fn resize_group(&mut self, _members: usize) -> Result<bool, Failure> {
-        Ok(false)
-    }
-
-    /// Opens any missing connections for the contenders, and keeps them open.
-    async fn prepare(&mut self, _contenders: usize) -> Result<(), Failure> {
-        Ok(())
-    }
-
-    /// Closes the prepared connections, so that their renewals do not count for the next peer.
-    async fn disconnect(&mut self) -> Result<(), Failure> {
-        Ok(())
-    }
-
-    /// Lets the clients contend for a lock, by default with a connection each.
-    async fn contend(&mut self, contenders: usize, time: Duration) -> Result<ContentionResult, Failure>;
-
-    /// Acquires about this often, with and without contention, so that a JVM compiles its code.
-    async fn warm_up(&mut self, acquisitions: usize) -> Result<(), Failure> {
-        const ALONE: usize = 200;
-        self.prepare(8).await?;
-        let mut done = 0;
-        while done < acquisitions as u64 {
-            self.uncontended(ALONE).await?;
-            done += ALONE as u64 + self.contend(8, Duration::from_secs(1)).await?.acquisitions;
-        }
-        Ok(())
+    /// Acquires or releases locks until the clients together hold this many.
+    async fn hold(&mut self, _locks: usize) -> Result<(), Failure> {
+        Err(format!("{} holds no idle locks", self.name()).into())
     }
 }

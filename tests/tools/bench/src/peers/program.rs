@@ -1,95 +1,89 @@
 //! A library of another language, run as a program with a line protocol.
 //!
-//! Once connected, the program prints `ready` and the library's version. It replies
-//! to each command with `done` and these numbers (times in nanoseconds):
+//! The program prints `ready` and its [version](Peer::version). It replies to each command with
+//! `done` and these numbers. The TTLs are in seconds, and the replies' times in nanoseconds.
 //!
-//! - `uncontended ROUNDS`: elapsed time, wake-ups.
-//! - `at-once LOCKS`: the same. All locks share a client.
-//! - `hold LOCK TTL`: none. Acquires and keeps the numbered lock, in a new session with a TTL in
-//!   seconds.
-//! - `prepare CONTENDERS`: none.
-//! - `group MEMBERS`: none. See [`Peer::resize_group`]; only Curator obeys this.
-//! - `disconnect KEPT`: none. Closes all further clients; only Curator obeys this.
-//! - `contend CONTENDERS SECONDS`: elapsed time, owner changes, all acquisitions, wake-ups, median
-//!   wait, 99th percentile wait, and the grants of each contender.
+//! | Command | Numbers |
+//! |---|---|
+//! | `connect CLIENTS TTL`, `group MEMBERS` | none |
+//! | `free ROUNDS`, `at-once LOCKS` | the elapsed time |
+//! | `contend RECIPE WORK_MS TIME_MS` | the four fields of each [`Grant`] |
+//! | `hold LOCK TTL` | none; connects, and acquires and keeps the numbered lock |
 
 use std::path::Path;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use leasehold_fixtures::build_peer;
 use leasehold_fixtures::process::Worker;
-use tokio::process::Command;
 
 use super::Peer;
-use crate::Failure;
-use crate::measure::{ContentionResult, Cost, Waits};
-
-/// The repository's root.
-const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../..");
+use crate::contest::{Contest, Grant, Recipe};
+use crate::results::Work;
+use crate::{Failure, options};
 
 /// Java and Python need a thread per lock, and etcd refuses many more requests of Go's client.
 const MAX_LOCKS_AT_ONCE: usize = 1_000;
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Foreign {
+    Go,
+    Curator,
+    Kazoo,
+    RedisPy,
+    ClientGo,
+}
+
+impl Foreign {
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Go => "Go's client",
+            Self::Curator => "Curator",
+            Self::Kazoo => "kazoo",
+            Self::RedisPy => "redis-py",
+            Self::ClientGo => "client-go",
+        }
+    }
+
+    /// Builds the program, and returns its command line. Panics if a toolchain is missing.
+    async fn build(self) -> Vec<String> {
+        let python = async |program| {
+            let interpreter = build_peer("python-venv.sh", &["tests/tools/bench/programs/requirements.txt"]);
+            // `-B` keeps bytecode out of the source directory.
+            vec![interpreter.await, "-B".into(), format!("{}/programs/{program}", env!("CARGO_MANIFEST_DIR"))]
+        };
+        match self {
+            Self::Go => vec![build_peer("go-peer.sh", &["benchmark"]).await],
+            Self::ClientGo => vec![build_peer("go-peer.sh", &["election"]).await],
+            Self::Kazoo => python("kazoo_lock.py").await,
+            Self::RedisPy => python("redis_py.py").await,
+            Self::Curator => {
+                let source = "tests/tools/bench/programs/curator/CuratorBenchmark.java";
+                let java = std::env::var("LEASEHOLD_JAVA_BIN").unwrap_or_else(|_| "java".into());
+                vec![
+                    java,
+                    "-cp".into(),
+                    build_peer("curator-peer.sh", &[source]).await,
+                    "CuratorBenchmark".into(),
+                ]
+            }
+        }
+    }
+}
+
 pub(crate) struct Program {
-    name: String,
-    commands: &'static [&'static str],
-    is_election: bool,
+    library: Foreign,
+    version: String,
+    ttl: Duration,
     line: Vec<String>,
     worker: Worker,
 }
 
 impl Program {
-    /// Starts the peer for redis-py's lock.
-    pub(crate) async fn redis_py(endpoint: &str) -> Result<Self, Failure> {
-        let own = Self::python("redis-py", "redis_py.py", endpoint).await?;
-        Ok(Self { commands: &["set", "evalsha", "eval"], ..own })
-    }
-
-    /// Starts the peer for kazoo's lock.
-    pub(crate) async fn kazoo(endpoint: &str) -> Result<Self, Failure> {
-        Self::python("kazoo", "kazoo_lock.py", endpoint).await
-    }
-
-    /// Starts the peer for the mutex of etcd's Go client.
-    pub(crate) async fn go(endpoint: &str) -> Result<Self, Failure> {
-        let program = run_build_script("ci/peers/go-peer.sh", &["benchmark"]).await?;
-        Self::start("Go's concurrency.Mutex", vec![program, endpoint.to_owned()]).await
-    }
-
-    /// Starts the peer for client-go's election, which obeys only `hold` and `again`.
-    pub(crate) async fn client_go(kubeconfig: &Path) -> Result<Self, Failure> {
-        let program = run_build_script("ci/peers/go-peer.sh", &["election"]).await?;
-        let own = Self::start("client-go", vec![program, kubeconfig.display().to_string()]).await?;
-        Ok(Self { is_election: true, ..own })
-    }
-
-    /// Starts the peer for Curator's mutex, with `warm` warm-up acquisitions.
-    pub(crate) async fn curator(endpoint: &str, warm: usize) -> Result<Self, Failure> {
-        let class_path = run_build_script(
-            "ci/peers/curator-peer.sh",
-            &["tests/tools/bench/programs/curator/CuratorMutex.java"],
-        )
-        .await?;
-        let java = std::env::var("LEASEHOLD_JAVA_BIN").unwrap_or_else(|_| "java".into());
-        let line = [&java, "-Xmx256m", "-XX:+UseSerialGC", "-cp", &class_path, "CuratorMutex", endpoint];
-        let mut curator = Self::start("Curator", line.map(str::to_owned).to_vec()).await?;
-        curator.warm_up(warm).await?;
-        Ok(curator)
-    }
-
-    async fn python(name: &str, program: &str, endpoint: &str) -> Result<Self, Failure> {
-        let interpreter = run_build_script("ci/peers/python-venv.sh", &[]).await?;
-        let program = Path::new(ROOT).join("tests/tools/bench/programs").join(program);
-        // `-B` keeps bytecode out of the source directory.
-        let line = vec![interpreter, "-B".into(), program.display().to_string(), endpoint.to_owned()];
-        Self::start(name, line).await
-    }
-
-    async fn start(name: &str, line: Vec<String>) -> Result<Self, Failure> {
+    pub(crate) async fn start(library: Foreign, address: &str, ttl: Duration) -> Box<dyn Peer> {
+        let line = [library.build().await, vec![address.to_owned()]].concat();
         let mut worker = Worker::start(&line[0], &line[1..]);
-        let version = worker.expect("ready").await;
-        let name = [name, &version].join(" ").trim_end().to_owned();
-        Ok(Self { name, commands: &[], is_election: false, line, worker })
+        Box::new(Self { library, version: worker.expect("ready").await, ttl, line, worker })
     }
 
     /// Sends a command and returns the numbers in the reply.
@@ -98,85 +92,67 @@ impl Program {
         Ok(answer.split_whitespace().map(str::parse).collect::<Result<_, _>>()?)
     }
 
-    async fn request_cost(&mut self, line: &str) -> Result<Cost, Failure> {
-        match self.request(line).await?.as_slice() {
-            [nanos, wake_ups] => Ok(Cost { time: Duration::from_nanos(*nanos), wake_ups: *wake_ups }),
-            answer => Err(self.protocol_error(answer)),
-        }
-    }
-
-    fn protocol_error(&self, answer: &[u64]) -> Failure {
-        format!("{} answered {answer:?}", self.name).into()
+    async fn request_time(&mut self, line: &str) -> Result<Duration, Failure> {
+        Ok(Duration::from_nanos(self.worker.request(line, "done").await.parse()?))
     }
 }
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Peer for Program {
-    fn name(&self) -> String {
-        self.name.clone()
+    fn name(&self) -> &'static str {
+        self.library.name()
     }
 
-    fn commands(&self) -> &'static [&'static str] {
-        self.commands
+    fn version(&self) -> Option<String> {
+        Some(self.version.clone())
     }
 
-    fn is_election(&self) -> bool {
-        self.is_election
+    fn pid(&self) -> u32 {
+        self.worker.pid().expect("the program runs")
     }
 
-    fn pid(&self) -> Option<u32> {
-        self.worker.pid()
-    }
-
-    fn holder_command(&self) -> Option<Vec<String>> {
-        Some(self.line.clone())
-    }
-
-    async fn uncontended(&mut self, rounds: usize) -> Result<Cost, Failure> {
-        self.request_cost(&format!("uncontended {rounds}")).await
-    }
-
-    async fn at_once(&mut self, locks: usize) -> Result<Option<Cost>, Failure> {
-        if locks > MAX_LOCKS_AT_ONCE {
-            return Ok(None);
-        }
-        self.request_cost(&format!("at-once {locks}")).await.map(Some)
-    }
-
-    async fn resize_group(&mut self, members: usize) -> Result<bool, Failure> {
-        Ok(self.name.starts_with("Curator") && self.request(&format!("group {members}")).await?.is_empty())
-    }
-
-    async fn prepare(&mut self, contenders: usize) -> Result<(), Failure> {
-        self.request(&format!("prepare {contenders}")).await.map(drop)
-    }
-
-    async fn disconnect(&mut self) -> Result<(), Failure> {
-        self.request("disconnect 1").await.map(drop)
-    }
-
-    async fn contend(&mut self, contenders: usize, time: Duration) -> Result<ContentionResult, Failure> {
-        match self.request(&format!("contend {contenders} {}", time.as_secs_f64())).await?.as_slice() {
-            [nanos, changes, acquisitions, wake_ups, median, p99, grants @ ..] => Ok(ContentionResult {
-                grants: grants.to_vec(),
-                changes: *changes,
-                took: Duration::from_nanos(*nanos),
-                acquisitions: *acquisitions,
-                wake_ups: *wake_ups,
-                waits: Waits { median: Duration::from_nanos(*median), p99: Duration::from_nanos(*p99) },
-            }),
-            answer => Err(self.protocol_error(answer)),
+    fn is_suited_for(&self, work: Work) -> bool {
+        match (self.library, work) {
+            (Foreign::ClientGo, _) => matches!(work, Work::Handoff | Work::Takeover),
+            (Foreign::Curator, Work::Contended(_) | Work::Join(_)) => true,
+            (_, Work::Contended(contest)) => contest.recipe == Recipe::Mutex,
+            (_, Work::AtOnce(locks)) => locks <= MAX_LOCKS_AT_ONCE,
+            _ => matches!(work, Work::Free | Work::Takeover | Work::Restart),
         }
     }
-}
 
-/// Runs a build script and returns its output, or an error naming the missing tool. Does not
-/// block, because connected clients must renew their sessions during a long build.
-async fn run_build_script(script: &str, arguments: &[&str]) -> Result<String, Failure> {
-    let made = Command::new(Path::new(ROOT).join(script)).args(arguments).output().await;
-    let made = made.map_err(|error| format!("{script}: {error}"))?;
-    if !made.status.success() {
-        return Err(String::from_utf8_lossy(&made.stderr).trim().into());
+    fn holder_command(&self, _recovery_dir: Option<&Path>) -> Vec<String> {
+        self.line.clone()
     }
-    Ok(String::from_utf8(made.stdout)?.trim().to_owned())
+
+    async fn connect(&mut self, clients: usize) -> Result<(), Failure> {
+        // The program of client-go knows only `hold` and `again`.
+        if self.library != Foreign::ClientGo {
+            self.request(&format!("connect {clients} {}", self.ttl.as_secs())).await?;
+        }
+        Ok(())
+    }
+
+    async fn free(&mut self, rounds: usize) -> Result<Duration, Failure> {
+        self.request_time(&format!("free {rounds}")).await
+    }
+
+    async fn at_once(&mut self, locks: usize) -> Result<Duration, Failure> {
+        self.request_time(&format!("at-once {locks}")).await
+    }
+
+    async fn contend(&mut self, contest: Contest, time: Duration) -> Result<Vec<Grant>, Failure> {
+        let line =
+            format!("contend {} {} {}", options::name(contest.recipe), contest.work_ms, time.as_millis());
+        let numbers = self.request(&line).await?;
+        let grants = numbers.as_chunks().0.iter().map(|&[client, asked, granted, done]| {
+            let [asked, granted, done] = [asked, granted, done].map(Duration::from_nanos);
+            Grant { client: client as usize, asked, granted, done }
+        });
+        Ok(grants.collect())
+    }
+
+    async fn resize_group(&mut self, members: usize) -> Result<(), Failure> {
+        self.request(&format!("group {members}")).await.map(drop)
+    }
 }
