@@ -1,18 +1,103 @@
 #!/usr/bin/env bash
-# Measures all results again: each service over the network and on loopback, and the load of groups
-# and of held locks.
+# Installs the current servers, measures them, and writes all pages and charts of `results`, and the
+# tables of the project's README. Takes about an hour on an idle machine.
 #
-#     tests/tools/bench/all.sh [OPTION...]   for the first part; see `leasehold-bench run --help`
+#     tests/tools/bench/all.sh [PART...] [-- OPTION...]
+#
+# The parts are etcd, zookeeper, postgres, redis, sqlite, kubernetes, clusters, loopback, idle and
+# compare. A part replaces only its own results. The part `summary` only writes the overview and the
+# README again. The options are for `leasehold-bench run`. With LEASEHOLD_BENCH_RESULTS, the script
+# writes to this directory, and to a copy of the README.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../../.."
 
-bench() { cargo run --locked --release --package leasehold-bench -- run "$@"; }
+# The clients' versions are in programs/curator/pom.xml, programs/requirements.txt, Cargo.lock, and
+# the go.mod of tests/peers/go/benchmark and tests/peers/go/election.
+readonly servers=('etcd 3.7.5' 'zookeeper 3.10.0' 'postgres 18.6' 'redis 8.8.0' 'kubernetes 1.34.3')
+readonly all=(etcd zookeeper postgres redis sqlite kubernetes clusters loopback idle compare)
+readonly results=${LEASEHOLD_BENCH_RESULTS:-tests/tools/bench/results}
 
-rm -f tests/tools/bench/results/*.jsonl
-bench all --summary README.md "$@"
-loopback=(all --loopback --kills 0 --locks none)
-bench "${loopback[@]}" --contenders 8,32 --contentions 3 --seconds 0.5 --repetitions 9
-idle=("${loopback[@]}" --repetitions 0 --contenders none --warm 0)
-bench "${idle[@]}" --members 100
-bench "${idle[@]}" --held 500 --only leasehold
-bench "${idle[@]}" --held 10000 --only 'leasehold, one process'
+parts=() options=() failed=()
+while [ $# -gt 0 ] && [ "$1" != -- ]; do
+    [[ " ${all[*]} summary " == *" $1 "* ]] || { sed -n '5,10s/^# \?//p' tests/tools/bench/all.sh >&2; exit 2; }
+    parts+=("$1")
+    shift
+done
+options=("${@:2}")
+
+bench() { cargo run --quiet --locked --release --package leasehold-bench -- "$@"; }
+
+# A failed run does not stop the other runs.
+run() { bench run "$@" --results "$results" "${options[@]}" >/dev/null || failed+=("$part: run $*"); }
+
+compare() {
+    local output jar
+    output=$(ci/compare.sh) || return
+    jar=$(basename "${LEASEHOLD_ZOOKEEPER_CLASSPATH%\*}"zookeeper-[0-9]*.jar .jar)
+    cat >"$results/compare.md" <<PAGE
+# The example \`compare\`
+
+The output of \`ci/compare.sh\` on $(date --utc +%F), on $(nproc) cores, on loopback and with data on disk.
+The servers were etcd $("$LEASEHOLD_ETCD_BIN" --version | sed -n 's/^etcd Version: //p') and ZooKeeper ${jar#*-}.
+
+$(grep '^|' <<<"$output")
+
+\`\`\`text
+$(tac <<<"$output" | sed '/^|/,$d' | tac | tail -n +2)
+\`\`\`
+PAGE
+}
+
+measure() {
+    local service
+    case $part in
+        etcd | postgres | redis) run "$part" ;;
+        zookeeper) run zookeeper --measure free,contention,recipes,takeover,at-once ;;
+        sqlite) run sqlite --measure free,contention,handoff,takeover,at-once --contenders 2,8,32 ;;
+        # The API server cannot serve 1,000 locks at once within the timeout of a request.
+        kubernetes) run kubernetes --measure free,contention,handoff,takeover --contenders 2,8,32 --work 0 ;;
+        clusters) for service in etcd zookeeper; do run "$service" --setting cluster --contenders 8; done ;;
+        loopback)
+            for service in etcd zookeeper postgres redis; do
+                run "$service" --setting loopback --measure free,contention,group --contenders 8 --work 0 --turns 3
+            done
+            ;;
+        # Each measurement gets a new server, because the growth of its memory counts.
+        idle)
+            for service in etcd zookeeper postgres redis; do
+                run "$service" --setting loopback --measure sessions --only leasehold --warm 0
+                run "$service" --setting loopback --measure held --only leasehold --warm 0
+            done
+            run kubernetes --setting loopback --measure sessions --only leasehold --sessions 30,100
+            ;;
+        compare) compare || failed+=(compare) ;;
+    esac
+}
+
+ci/install.sh test
+for server in "${servers[@]}"; do
+    selected=$(ci/lib/servers.sh "${server% *}" "${server#* }")
+    export "${selected?}"
+done
+cargo build --locked --release --package leasehold-bench
+
+mkdir -p "$results"
+if [ ${#parts[@]} -eq 0 ]; then
+    parts=("${all[@]}")
+    rm -f "$results"/*.{json,svg}
+fi
+for part in "${parts[@]}"; do
+    echo "== $part, after $((SECONDS / 60)) minutes" >&2
+    measure
+done
+if [ ${#failed[@]} -gt 0 ]; then
+    printf 'repeat the failed part %s\n' "${failed[@]}" >&2
+    exit 1
+fi
+
+readme=README.md
+if [ -n "${LEASEHOLD_BENCH_RESULTS:-}" ]; then
+    readme=$results/project.md
+    cp README.md "$readme"
+fi
+bench summarize --results "$results" "$readme"
