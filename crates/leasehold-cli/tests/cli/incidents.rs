@@ -40,7 +40,7 @@ async fn without_the_record_of_the_watchdog_a_restart_waits_for_the_ttl() {
         assert_eq!(text(&ended.stdout), "", "{name}");
     };
     // The worker outlives both processes of leasehold.
-    let job = Job::new("setsid sh -c 'echo ready; read line' <&0 & wait");
+    let job = Job::new("exec 3<&0; setsid sh -c 'echo ready; read line' <&3 & wait");
     let recovering = &with_recovery(url, &job);
     let mut run = job.start(recovering, &format!("run both {LONG_TTL}"), 1).await;
     let watchdog = children(run.pid().unwrap())[0];
