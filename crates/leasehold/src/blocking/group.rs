@@ -21,7 +21,7 @@ twin::handle! {
     /// let membership = workers.join("10.0.0.7:8080")?;
     /// let mut events = workers.events()?;
     /// let event = events.next_for(Duration::from_secs(10))?;
-    /// assert!(matches!(event, Some(GroupEvent::Joined(member)) if member.id() == membership.id()));
+    /// assert!(matches!(event, Some(GroupEvent::Joined(seen)) if seen.id() == membership.id()));
     /// membership.release()?;
     /// # Ok(()) }
     /// ```
