@@ -118,7 +118,7 @@ pub(crate) fn contender_json(position: Option<usize>, contender: &ContenderInfo)
             ("purpose".to_owned(), json!(details.holder.purpose)),
             ("since".to_owned(), json!(format_timestamp(details.since))),
             ("queued_seconds".to_owned(), json!(details.age.as_secs_f64())),
-            ("payload".to_owned(), json!(String::from_utf8_lossy(&details.value))),
+            ("value".to_owned(), json!(String::from_utf8_lossy(&details.value))),
             ("asked_to_release_by".to_owned(), json!(details.asked_to_release)),
             ("released_by_force_by".to_owned(), json!(details.released_by_force)),
         ]);

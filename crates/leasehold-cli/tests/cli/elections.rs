@@ -15,6 +15,8 @@ async fn check_elections(url: &str) {
     let mut second = spawn_cli(url, &["elect", "boss", "--value", "b:2", "--json"]);
     let leader = json_output(url, &["leader", "boss", "--json"]).await;
     assert_eq!((&leader["leader"]["value"], &leader["leader"]["token"]), (&"a:1".into(), &token.into()));
+    let listed = json_output(url, &["who", "boss", "--recipe", "election", "--json"]).await;
+    assert_eq!(listed["queue"][0]["value"], "a:1");
 
     // A signal makes the leader release.
     first.terminate();
