@@ -1,7 +1,10 @@
 //! Text is accepted as `&str`, `&String` and `String`, also in a spawned task.
 
-use leasehold::Error;
+use std::borrow::Cow;
+use std::sync::Arc;
+
 use leasehold::composite::MultiLock;
+use leasehold::{Bytes, Error, IntoValue};
 
 /// Passes `$text` as a URL, a name, a label and each kind of value. `$owned` is the same text.
 macro_rules! pass_everywhere {
@@ -47,4 +50,18 @@ async fn text_may_be_borrowed_or_owned() {
         Ok::<_, Error>(())
     });
     task.await.unwrap().unwrap();
+}
+
+#[test]
+fn further_types_are_stored_unchanged() {
+    let values: [Bytes; 7] = [
+        Arc::<str>::from("ab").into_value(),
+        Box::<str>::from("ab").into_value(),
+        Cow::from("ab").into_value(),
+        Arc::<[u8]>::from(*b"ab").into_value(),
+        Cow::from(&b"ab"[..]).into_value(),
+        b"ab".to_vec().into_value(),
+        0x6162_u16.to_be_bytes().into_value(),
+    ];
+    assert_eq!(values, ["ab"; 7]);
 }
