@@ -25,6 +25,10 @@ fn main() -> std::process::ExitCode {
     leasehold_testkit::conformance::main_ignored(
         &backend,
         || service::postgres(Some(pool_mode())),
+        &[(
+            "costs::a_contender_costs_the_waiters_of_a_mutex_nothing",
+            "behind a pooler, each waiter polls, with or without a further contender",
+        )],
         "takes minutes",
     )
 }

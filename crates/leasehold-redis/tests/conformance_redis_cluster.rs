@@ -29,6 +29,7 @@ fn main() -> std::process::ExitCode {
     leasehold_testkit::conformance::main_ignored(
         &connect(Access::new(["127.0.0.1:1"]), &[]),
         cluster,
+        &[],
         "takes minutes",
     )
 }

@@ -116,12 +116,20 @@ where
     run_selected(backend, make_service, &[], None)
 }
 
-/// Like [`main`], but as if each case had the attribute `#[ignore = reason]`.
-pub fn main_ignored<F>(backend: &dyn LockBackend, make_service: fn() -> F, reason: &str) -> ExitCode
+/// Like [`main_except`], but as if each case had the attribute `#[ignore = reason]`.
+///
+/// # Panics
+/// If a name in `skipped` is unknown.
+pub fn main_ignored<F>(
+    backend: &dyn LockBackend,
+    make_service: fn() -> F,
+    skipped: &[(&str, &str)],
+    reason: &str,
+) -> ExitCode
 where
     F: Future<Output = Arc<dyn TestService>> + 'static,
 {
-    run_selected(backend, make_service, &[], Some(reason))
+    run_selected(backend, make_service, skipped, Some(reason))
 }
 
 /// Like [`main`], but skips some cases. `skipped` has the full name and the reason of each.
