@@ -39,5 +39,8 @@ async fn a_waiter_sends_only_upkeep_and_no_read_can_be_stale() {
     sleep(TTL * 3 / 2).await;
     guard.release().await.unwrap();
     let _guard = granted(waiting).await;
-    assert_eq!(place.gateway.take_requests(), [""; 0]);
+    // The reports of a long wait list the queue after 10 s, and on a slow machine also after 20 s.
+    let requests = place.gateway.take_requests();
+    let lists_queue = |line: &String| line.starts_with("GET") && line.contains("leasehold%2Fparent");
+    assert!(requests.len() <= 2 && requests.iter().all(lists_queue), "{requests:#?}");
 }
