@@ -1,7 +1,7 @@
 //! The requests of grants and of waiters.
 
 use futures_util::future::join_all;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::support::*;
 
@@ -28,6 +28,7 @@ async fn a_waiter_sends_only_upkeep_and_no_read_can_be_stale() {
     let place = Place::new().await;
     let (holder, waiter) =
         (place.connect(place.direct(), TTL).await, place.connect(place.via_gateway(), HOUR).await);
+    let began = Instant::now();
     let (guard, waiting) = busy_lock("a", &holder, &waiter).await;
     waiter.register("r").read().await.unwrap();
     sleep(TTL / 2).await;
@@ -39,8 +40,9 @@ async fn a_waiter_sends_only_upkeep_and_no_read_can_be_stale() {
     sleep(TTL * 3 / 2).await;
     guard.release().await.unwrap();
     let _guard = granted(waiting).await;
-    // The reports of a long wait list the queue after 10 s, and on a slow machine also after 20 s.
+    // Only the reports of a long wait list the queue: after 10 s, 20 s, 40 s and so on.
     let requests = place.gateway.take_requests();
+    let reports = 1 + (began.elapsed().as_secs() / 10).ilog2() as usize;
     let lists_queue = |line: &String| line.starts_with("GET") && line.contains("leasehold%2Fparent");
-    assert!(requests.len() <= 2 && requests.iter().all(lists_queue), "{requests:#?}");
+    assert!(requests.len() <= reports && requests.iter().all(lists_queue), "{requests:#?}");
 }
