@@ -37,11 +37,11 @@ async fn an_uncontended_lock_is_one_transaction_and_its_release_another() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let coordinator = coordinator(&server.endpoint()).await;
     let before = server.metrics().await;
-    let mut long_holds = 0;
+    let mut delays = 0;
     for _ in 0..ROUNDS {
         let begun = Instant::now();
         coordinator.mutex("a").lock().await.unwrap().release().await.unwrap();
-        long_holds += usize::from(begun.elapsed() >= WATCHED_FROM);
+        delays += begun.elapsed().div_duration_f64(WATCHED_FROM) as usize;
     }
     let after = server.metrics().await;
     let counted = |method| received(&after, method) - received(&before, method);
@@ -49,9 +49,11 @@ async fn an_uncontended_lock_is_one_transaction_and_its_release_another() {
     for none in ["DeleteRange", "Put", "LeaseGrant", "LeaseRevoke"] {
         assert_eq!(counted(none), 0, "{none}");
     }
-    // Allow for the watch on the session's key, and for long holds on a busy machine.
-    assert!(received(&after, "Watch") <= 1 + 2 * long_holds);
-    assert!(listings(&after) <= 1 + long_holds);
+    // The watch on the session's key may open late. On a busy machine, a long hold is watched, and
+    // a slow request causes probes.
+    let (watches, listed) = (counted("Watch"), listings(&after).saturating_sub(listings(&before)));
+    assert!(watches <= 1 + 2 * delays, "{watches} watches, {delays} delays");
+    assert!(listed <= 1 + delays, "{listed} listings, {delays} delays");
 }
 
 #[tokio::test]
@@ -188,12 +190,12 @@ async fn a_busy_try_lists_the_queue_and_watches_nothing() {
     let (holder, other) = (coordinator(&server.endpoint()).await, coordinator(&server.endpoint()).await);
     let _permit = holder.semaphore("a", 1).acquire().await.unwrap();
     // Each session watches its own key, and the holder soon watches its entry. Each watch lists
-    // once.
+    // once, and each session reads the format version.
     let watched = 3;
     let settled = async {
         loop {
             let metrics = server.metrics().await;
-            if received(&metrics, "Watch") == watched && listings(&metrics) >= watched {
+            if received(&metrics, "Watch") == watched && listings(&metrics) >= watched + 2 {
                 return metrics;
             }
             sleep(Duration::from_millis(20)).await;
