@@ -37,11 +37,13 @@ async fn an_uncontended_lock_is_one_transaction_and_its_release_another() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let coordinator = coordinator(&server.endpoint()).await;
     let before = server.metrics().await;
-    let mut delays = 0;
+    let (mut long_holds, mut delays) = (0, 0);
     for _ in 0..ROUNDS {
         let begun = Instant::now();
         coordinator.mutex("a").lock().await.unwrap().release().await.unwrap();
-        delays += begun.elapsed().div_duration_f64(WATCHED_FROM) as usize;
+        let periods = begun.elapsed().div_duration_f64(WATCHED_FROM) as usize;
+        long_holds += usize::from(periods > 0);
+        delays += periods;
     }
     let after = server.metrics().await;
     let counted = |method| received(&after, method) - received(&before, method);
@@ -49,11 +51,10 @@ async fn an_uncontended_lock_is_one_transaction_and_its_release_another() {
     for none in ["DeleteRange", "Put", "LeaseGrant", "LeaseRevoke"] {
         assert_eq!(counted(none), 0, "{none}");
     }
-    // The watch on the session's key may open late. On a busy machine, a long hold is watched, and
-    // a slow request causes probes.
-    let (watches, listed) = (counted("Watch"), listings(&after).saturating_sub(listings(&before)));
-    assert!(watches <= 1 + 2 * delays, "{watches} watches, {delays} delays");
-    assert!(listed <= 1 + delays, "{listed} listings, {delays} delays");
+    // Allow for the watch on the session's key, and for long holds on a busy machine.
+    assert!(received(&after, "Watch") <= 1 + 2 * long_holds);
+    // The session also reads the format version, and a slow request causes probes.
+    assert!(listings(&after) <= 2 + delays, "{} listings, {delays} delays", listings(&after));
 }
 
 #[tokio::test]
