@@ -5,6 +5,9 @@
 # does a build without any test or example, which drops the features of the dev-dependencies.
 # shellcheck disable=SC2034 # for the scripts that source this
 
+# The data for incremental builds makes the first build of our crates take half as long again.
+export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
+
 # The packages of ci/test.sh: no TLS, and no client but etcd's and ZooKeeper's.
 readonly essentials=(--locked --package=leasehold-{core,memory,engine-tests,etcd,zookeeper,workspace-hack})
 readonly workspace=(--locked --workspace --all-features)

@@ -3,9 +3,6 @@
 # log, and prints a line with its time and counts. A failed step does not stop the run. The summary
 # lists the failures with the commands that repeat them.
 
-# A CI job builds only once, so the data for incremental builds would be wasted.
-[ -z "${CI:-}" ] || export CARGO_INCREMENTAL=0
-
 script=ci/$(basename "$0")
 logs=${CARGO_TARGET_DIR:-$PWD/target}/logs/$(basename "$0" .sh)
 results=$(mktemp -d)
