@@ -10,6 +10,7 @@ use leasehold_etcd::{EtcdBackend, EtcdConfig};
 use leasehold_fixtures::backup::{back_up, restore};
 use leasehold_fixtures::servers::{EtcdCluster, EtcdServer, ServerOptions, SyncFault};
 use leasehold_fixtures::{patient_builder, until_queued};
+use leasehold_testkit::soon;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::fixture::*;
@@ -252,8 +253,11 @@ async fn a_member_of_another_cluster_is_left_alone() {
     other.restart().await;
     // Now only the foreign member replies.
     ours.pause();
-    let lost = timeout(Duration::from_secs(8), session.liveness().lost()).await;
+    until_suspect(&*session).await;
+    let lost = timeout(Duration::from_secs(2), session.liveness().lost()).await;
     ours.resume();
     assert!(lost.is_err(), "{lost:?}");
-    enqueue(&*session.queue(&lock("a")), &AttemptIds::new().unwrap()).await;
+    // A ping that got no reply during the pause may close the connection just now.
+    let (queue, attempt) = (session.queue(&lock("a")), AttemptIds::new().unwrap().next());
+    soon(retry_transient(async || try_enqueue(&*queue, attempt).await)).await;
 }
