@@ -7,12 +7,12 @@ use leasehold_core::{Coordinator, ErrorKind, LossReason, MutexGuard};
 use leasehold_fixtures::servers::{
     RedisClient, RedisReply, RedisSentinels, RedisServer, Sentinel, Server, ServerOptions,
 };
-use leasehold_fixtures::until;
+use leasehold_fixtures::{patient_builder, until};
 use leasehold_redis::{RedisBackend, RedisConfig};
 use leasehold_testkit::proxy::Proxy;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::fixture::*;
 
@@ -120,18 +120,20 @@ async fn a_primary_that_is_demoted_is_left_for_its_successor() {
 /// to the new primary. The new primary still has the entry.
 #[tokio::test]
 async fn a_release_confirmed_only_by_the_old_primary_frees_the_lock() {
-    // Longer than the timeout of a renewal, and shorter than the default request timeout.
-    const FREEZE: Duration = Duration::from_millis(4500);
+    // Long enough for the sentinels to repeat a split vote.
+    const TTL: Duration = Duration::from_secs(36);
     let sentinels = RedisSentinels::start(ServerOptions::default()).await;
     let old = sentinels.primary().await;
-    let holder = node(&sentinels).await;
-    let (session, first_renewal) = (session_of(&holder), Instant::now() + OUTLIVES_FAILOVERS / 3);
+    let backend = RedisBackend::new(config(&sentinels)).unwrap();
+    let holder = patient_builder(backend).ttl(TTL).request_timeout(TTL).connect().await.unwrap();
+    let session = session_of(&holder);
     let guard = holder.mutex("a").lock().await.unwrap();
     replicated(old).await;
-    sleep_until(first_renewal - Duration::from_millis(600)).await;
     old.pause();
     tokio::join!(release(guard), async {
-        sleep(FREEZE).await;
+        // Only the new primary can reply to this read.
+        let register = holder.register("r");
+        until(async || matches!(timeout(Duration::from_secs(1), register.read()).await, Ok(Ok(_)))).await;
         old.resume();
     });
     until(async || sentinels.primary().await.endpoint() != old.endpoint()).await;
