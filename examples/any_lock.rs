@@ -22,7 +22,8 @@ async fn export<G: Guard<Target = Held>>(guard: G) -> Result<(), Error> {
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let url = std::env::args().nth(1).unwrap_or("memory://".into());
     let coordinator = leasehold::connect(&url).await?;
-    let (log, index) = (coordinator.mutex("log"), coordinator.rw_lock("index"));
+    let log = coordinator.mutex("log");
+    let index = coordinator.rw_lock("index");
     let both = MultiLock::new().member("db", log.clone()).member("db", coordinator.mutex("archive"));
 
     compact(&log, "the log").await?;

@@ -9,7 +9,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let url = std::env::args().nth(1).unwrap_or("memory://".into());
     let coordinator = leasehold::connect(&url).await?;
     // Stand-ins for two databases.
-    let (source, replica) = (["a", "b", "c", "d", "e"], FencedRegister::new(Vec::<&str>::new()));
+    let source = ["a", "b", "c", "d", "e"];
+    let replica = FencedRegister::new(Vec::<&str>::new());
 
     let mutex = coordinator.mutex("replica");
     let copy_batch = || {

@@ -16,7 +16,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let shutdown = sleep(Duration::from_secs(1));
     // After a loss, `lead` drops the work and campaigns again.
     let leading = election.lead(shutdown, async |held| {
-        let (stop, mut steps) = (held.cancellation_token(), interval(Duration::from_millis(300)));
+        let stop = held.cancellation_token();
+        let mut steps = interval(Duration::from_millis(300));
         while stop.run_until_cancelled(steps.tick()).await.is_some() {
             println!("leading with token {}", held.fencing_token());
         }

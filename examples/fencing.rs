@@ -9,7 +9,8 @@ use leasehold::fencing::FencedRegister;
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let url = std::env::args().nth(1).unwrap_or("memory://".into());
     let coordinator = leasehold::connect(&url).await?;
-    let (mutex, store) = (coordinator.mutex("balance"), FencedRegister::new(100));
+    let mutex = coordinator.mutex("balance");
+    let store = FencedRegister::new(100);
 
     let stale = mutex.lock().await?;
     let balance = store.read(stale.fencing_token())?;

@@ -46,7 +46,8 @@ async fn beside_etcd_client(host: &str) -> Result {
     let election = coordinator.at(ClientLayout::EtcdV3, "/app/leader").election()?;
     assert!(mutex.try_lock().await?.is_none() && election.try_campaign("new").await?.is_none());
     client.lease_revoke(lease).await?;
-    let (_guard, leadership) = (mutex.lock().await?, election.campaign("new").await?);
+    let _guard = mutex.lock().await?;
+    let leadership = election.campaign("new").await?;
     assert_eq!(client.leader("/app/leader").await?.kv().map(|kv| kv.value()), Some(&b"new"[..]));
 
     // In this layout, the condition has no bounds on the value.

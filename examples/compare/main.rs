@@ -36,7 +36,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
 }
 
 fn print_table(options: &Options, rows: &[Measurement]) {
-    let (workers, rounds) = (options.workers, options.rounds);
+    let workers = options.workers;
+    let rounds = options.rounds;
     let millis = |time: Duration| format!("{:.3}", time.as_secs_f64() * 1e3);
     let yes = |is_guaranteed: bool| if is_guaranteed { "yes" } else { "NO" }.to_owned();
     let line = |label: &str, cell: &dyn Fn(&Measurement) -> String| {

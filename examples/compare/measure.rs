@@ -68,7 +68,8 @@ async fn measure_uncontended(
     rounds: usize,
 ) -> Result<(Vec<Duration>, Vec<Duration>), Error> {
     let mutex = node.mutex(lock);
-    let (mut locks, mut pairs) = (Vec::new(), Vec::new());
+    let mut locks = Vec::new();
+    let mut pairs = Vec::new();
     for round in 0..rounds + rounds / 10 {
         let start = Instant::now();
         let guard = mutex.lock().await?;
@@ -93,7 +94,8 @@ async fn measure_contended(
     let start_line = Arc::new(Barrier::new(nodes.len() + 1));
     let mut workers = JoinSet::new();
     for node in nodes {
-        let (mutex, start_line) = (node.mutex(lock), start_line.clone());
+        let mutex = node.mutex(lock);
+        let start_line = start_line.clone();
         workers.spawn(async move {
             start_line.wait().await;
             let mut obtained = Instant::now();

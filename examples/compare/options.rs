@@ -26,7 +26,8 @@ impl Options {
         let [mut etcd, mut zookeeper, mut redis, mut postgres, mut sqlite] =
             ["ETCD", "ZOOKEEPER", "REDIS", "POSTGRES", "SQLITE"]
                 .map(|name| std::env::var(format!("LEASEHOLD_{name}_URL")).ok());
-        let (mut workers, mut rounds) = (8, 400);
+        let mut workers = 8;
+        let mut rounds = 400;
         let mut arguments = std::env::args().skip(1);
         while let Some(argument) = arguments.next() {
             let mut value = || arguments.next().ok_or_else(|| format!("{argument} needs a value"));

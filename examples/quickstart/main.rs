@@ -73,7 +73,8 @@ fn tell_story(url: &str, file: &Path) -> Result<()> {
     println!("the file {}", second.line()?);
     second.process.wait()?;
 
-    let (found, expected) = (total.peek()?, 3 * ADDITIONS);
+    let found = total.peek()?;
+    let expected = 3 * ADDITIONS;
     if found != expected {
         return Err(format!("the total is {found} instead of {expected}").into());
     }

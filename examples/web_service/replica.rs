@@ -76,7 +76,8 @@ async fn lead(
     let election = coordinator.election("web").value(address.clone());
     let leading = election.lead(shutdown.cancelled(), async move |held| {
         println!("{address} leads with token {}", held.fencing_token());
-        let (stop, mut ticks) = (held.cancellation_token(), interval(Duration::from_secs(10)));
+        let stop = held.cancellation_token();
+        let mut ticks = interval(Duration::from_secs(10));
         while stop.run_until_cancelled(ticks.tick()).await.is_some() {
             println!("{address} removes old exports");
         }

@@ -119,7 +119,8 @@ impl LockRequest {
                 permit.map(AnyGuard::Permits)
             }
             LockRequest::Leadership { value } => {
-                let (election, value) = (lock_target.election(coordinator)?, value.clone());
+                let election = lock_target.election(coordinator)?;
+                let value = value.clone();
                 let leadership = match acquire_timeout {
                     AcquireTimeout::Never => Some(election.campaign(value).await?),
                     AcquireTimeout::After(wait) => election.try_campaign_for(value, wait.remaining()).await?,

@@ -153,7 +153,8 @@ impl LockTarget {
         }
         if held.len() > 1 {
             let kinds: Vec<_> = held.iter().map(|(kind, _)| kind.cli_name()).collect();
-            let (name, kinds) = (self.name_or_path(), kinds.join(" and as "));
+            let name = self.name_or_path();
+            let kinds = kinds.join(" and as ");
             return Err(CliError::usage(format!("{name:?} is held as {kinds}; choose with --recipe")));
         }
         Ok(held.pop())

@@ -36,7 +36,8 @@ pub(crate) async fn acquire_with_progress(
     quiet: bool,
     signals: &mut Signals,
 ) -> Result<WaitOutcome, CliError> {
-    let (name, line) = (place.name_or_path(), StatusLine::new());
+    let name = place.name_or_path();
+    let line = StatusLine::new();
     let blocker = match service {
         Service::Queues(coordinator) => {
             Some(Blocker::new(coordinator, place.admin(coordinator), request.recipe(), name))

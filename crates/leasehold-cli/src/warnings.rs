@@ -9,8 +9,8 @@ use crate::output;
 /// Returns a warning if the service has granted less than the requested TTL.
 pub(crate) fn shortened_ttl(coordinator: &Coordinator) -> Option<Finding> {
     let status = coordinator.status().borrow();
-    let (granted, requested) =
-        (format_duration(status.shortened_ttl()?), format_duration(status.requested_ttl));
+    let granted = format_duration(status.shortened_ttl()?);
+    let requested = format_duration(status.requested_ttl);
     let what = format!("the service grants a TTL of only {granted} instead of the requested {requested}");
     let limit = match status.backend {
         "zookeeper" => "maxSessionTimeout (by default 20 ticks)",

@@ -82,7 +82,8 @@ proptest! {
     #[test]
     fn fence_admits_exactly_the_tokens_that_are_not_stale(tokens in vec((any::<bool>(), 0_u64..8), 0..20)) {
         let mut fence = Fence::new();
-        let (mut exclusive, mut shared) = (FencingToken::new(0, 0, 0), FencingToken::new(0, 0, 0));
+        let mut exclusive = FencingToken::new(0, 0, 0);
+        let mut shared = FencingToken::new(0, 0, 0);
         for (is_shared, order) in tokens {
             let token = FencingToken::new(0, order, 0);
             let (admitted, expected) = if is_shared {

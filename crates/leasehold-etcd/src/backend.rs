@@ -88,7 +88,8 @@ impl EtcdBackend {
 
     /// Adds the cause or the remedy to the error of an opening that needs `rights`.
     async fn explain(&self, error: BackendError, rights: &str, options: &SessionOptions) -> BackendError {
-        let (keys, endpoints) = (self.keyspace(options).own_key(""), self.source.known_endpoints());
+        let keys = self.keyspace(options).own_key("");
+        let endpoints = self.source.known_endpoints();
         let remedy = format!(
             "the user needs to {rights} the keys that begin with {keys}; the URL's option root sets their start"
         );
@@ -149,14 +150,16 @@ impl LockBackend for EtcdBackend {
     async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
         let limit = options.connect_timeout;
         let begun = Instant::now();
-        let (namespace, clock) = (&options.namespace, &options.clock);
+        let namespace = &options.namespace;
+        let clock = &options.clock;
         let replica_limit = match &self.source {
             ClientSource::Config(settings) => settings.config.replica_limit(),
             ClientSource::Provided(..) => DEFAULT_REPLICA_LIMIT,
         };
         let opened = timeout(limit, async {
             let connection = Connection::open(self.source.clone(), limit, options.request_timeout).await?;
-            let (connection, keyspace) = (Arc::new(connection), self.keyspace(&options));
+            let connection = Arc::new(connection);
+            let keyspace = self.keyspace(&options);
             let (lease, liveness) = Lease::grant(&connection, options.ttl, limit, clock).await?;
             let key = match SessionKey::create(&connection, &keyspace, lease.id, limit).await {
                 Ok(key) => key,

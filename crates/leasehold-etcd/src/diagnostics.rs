@@ -47,7 +47,8 @@ async fn server_report(
     limit: Duration,
 ) -> (ServerReport, Option<u64>) {
     let label = endpoint.as_ref().map_or_else(|| source.endpoint(), Endpoint::to_string);
-    let (mut report, mut cluster) = (ServerReport::new(label.clone()), None);
+    let mut report = ServerReport::new(label.clone());
+    let mut cluster = None;
     let error = match timeout(limit, status(source, endpoint.clone(), limit, &mut cluster)).await {
         Ok(Ok(status)) => {
             read_status(&status, &mut report);
@@ -188,7 +189,10 @@ mod tests {
 
     #[test]
     fn which_versions_have_which_bugs() {
-        let (revoked, renewed, data, stale) = ("15247", "20590", "3.5.0 to 3.5.2", "20418");
+        let revoked = "15247";
+        let renewed = "20590";
+        let data = "3.5.0 to 3.5.2";
+        let stale = "20418";
         for (versions, bugs) in [
             (&["3.3.27", "3.4.23", "3.4.30", "3.5.3", "3.5.12", "2.3.8"][..], &[revoked, renewed, stale][..]),
             (&["3.5.0", "3.5.2", "3.5.0-rc.1"], &[revoked, renewed, data, stale]),

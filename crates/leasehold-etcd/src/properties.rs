@@ -34,7 +34,8 @@ fn entry_value(bytes: &[u8]) -> bool {
 
 /// Checks a key from the listing of all queues of a kind.
 fn listed_key(bytes: &[u8]) -> bool {
-    let (namespace, kind) = (Namespace::default(), KeyKind::Mutex);
+    let namespace = Namespace::default();
+    let kind = KeyKind::Mutex;
     let Some(path) = keys::queue_of(&keys::Keyspace::default(), kind, bytes) else { return false };
     let prefix = keys::entry_prefix(&path);
     assert!(bytes.starts_with(prefix.as_bytes()), "{path}");

@@ -66,7 +66,8 @@ async fn write_if_held(
     write: &RegisterWrite,
     held: &HeldEntry,
 ) -> Result<RegisterWriteOutcome, BackendError> {
-    let (layout, since) = (Layout::of(&context.keyspace, &held.queue), Instant::now());
+    let layout = Layout::of(&context.keyspace, &held.queue);
+    let since = Instant::now();
     // A foreign layout stores no mode, and all its entries are exclusive.
     if layout.is_foreign() && held.mode != Mode::Exclusive {
         return Ok(RegisterWriteOutcome::NotHeld);
@@ -103,7 +104,8 @@ async fn write_if_held(
             let message = format!("{WRITE}: the lock's entry changed before each try");
             return Err(BackendError::new(BackendErrorKind::Unavailable, message));
         }
-        (key, mode) = (found.key().to_vec(), entry.mode);
+        key = found.key().to_vec();
+        mode = entry.mode;
     }
 }
 
@@ -159,7 +161,8 @@ pub(crate) async fn delete(
     check_deletable(register)?;
     context.liveness.check_alive(WHAT)?;
     let key = &*context.keyspace.key(register);
-    let (conditions, then) = (vec![exists_with_version(key, version)], vec![TxnOp::delete(key, None)]);
+    let conditions = vec![exists_with_version(key, version)];
+    let then = vec![TxnOp::delete(key, None)];
     let response = context.txn(WHAT, None, conditions, then, Vec::new()).await?;
     Ok(if response.succeeded { DeleteOutcome::Deleted } else { DeleteOutcome::VersionDiffers })
 }
@@ -178,13 +181,16 @@ pub(crate) async fn read_keys(
     let ends = HASH_RANGE_WIDTHS.into_iter().filter_map(|width| hash?.checked_add(width));
     let mut ends: Vec<_> = ends.map(|end| format!("{prefix}{end:08x}")).collect();
     ends.push(keys::prefix_end(&prefix));
-    let (mut found, mut from) = (Vec::new(), [prefix.as_bytes(), &after, b"\0"].concat());
+    let mut found = Vec::new();
+    let mut from = [prefix.as_bytes(), &after, b"\0"].concat();
     for end in ends {
         let missing = i64::try_from(limit - found.len()).unwrap_or(i64::MAX);
         let options = GetOptions::new().with_range(end.as_str()).with_limit(missing).with_keys_only();
         let response = connection
             .call(WHAT, Idempotency::ReadOnly, |server| {
-                let (mut kv, from, options) = (server.kv.clone(), from.clone(), options.clone());
+                let mut kv = server.kv.clone();
+                let from = from.clone();
+                let options = options.clone();
                 async move { kv.get(from, Some(options)).await }
             })
             .await?;

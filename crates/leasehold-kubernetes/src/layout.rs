@@ -239,8 +239,8 @@ mod tests {
 
     #[test]
     fn an_edited_or_renamed_record_is_damaged() {
-        let (layout, record) =
-            (Layout::new(&Namespace::default(), "0"), Record::Session { ttl_ms: 15_000, renewal: 0 });
+        let layout = Layout::new(&Namespace::default(), "0");
+        let record = Record::Session { ttl_ms: 15_000, renewal: 0 };
         let mut lease = layout.encode(&layout.session, &record).unwrap();
         lease["metadata"]["resourceVersion"] = "7".into();
         let decode = |text: String| layout.decode(serde_json::from_str(&text).unwrap()).unwrap().record;

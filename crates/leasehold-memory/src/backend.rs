@@ -124,7 +124,8 @@ impl LockBackend for MemoryBackend {
     }
 
     async fn open_read_only(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
-        let (service, network) = (Arc::clone(&self.service), Arc::clone(&self.network));
+        let service = Arc::clone(&self.service);
+        let network = Arc::clone(&self.network);
         let connection = Connection { service, network, session: None, timeout: options.request_timeout };
         let reader = MemoryReader { connection, session: None, namespace: options.namespace.clone() };
         // The service stores no format version.
@@ -132,7 +133,8 @@ impl LockBackend for MemoryBackend {
     }
 
     async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
-        let (network_state, sent_at) = (self.network.state(), options.clock.now());
+        let network_state = self.network.state();
+        let sent_at = options.clock.now();
         let ttl = options.ttl.max(MIN_TTL);
         let mut connection = Connection {
             service: Arc::clone(&self.service),
@@ -148,8 +150,8 @@ impl LockBackend for MemoryBackend {
         })?;
         self.service.expiry_moved.notify_waiters();
         let liveness = Arc::new(LivenessCell::new(options.clock, sent_at, ttl));
-        (connection.session, connection.timeout) =
-            (Some((session, Arc::clone(&liveness))), options.request_timeout);
+        connection.session = Some((session, Arc::clone(&liveness)));
+        connection.timeout = options.request_timeout;
         let renewal_task = RenewalTask { connection, session, ttl, ended, network_state, liveness };
         Ok(Arc::new(MemorySession::start(renewal_task, options.namespace, self.poll_hook.clone())))
     }

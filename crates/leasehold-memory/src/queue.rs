@@ -41,7 +41,8 @@ impl MemoryQueue {
 #[async_trait]
 impl Queue for MemoryQueue {
     async fn enqueue(&self, entry: NewEntry) -> Result<EnqueueOutcome, BackendError> {
-        let (session, path) = (self.session, Arc::clone(&self.path));
+        let session = self.session;
+        let path = Arc::clone(&self.path);
         self.connection
             .call(self.call_context(Operation::Enqueue, Some(entry.attempt)), move |state, _| {
                 state.enqueue(session, &path, entry)
@@ -84,7 +85,8 @@ impl Queue for MemoryQueue {
         attempt: AttemptId,
         enqueue_status: EnqueueStatus,
     ) -> Result<WithdrawOutcome, BackendError> {
-        let (session, path) = (self.session, Arc::clone(&self.path));
+        let session = self.session;
+        let path = Arc::clone(&self.path);
         self.connection
             .call(self.call_context(Operation::Withdraw, Some(attempt)), move |state, _| {
                 state.withdraw(session, &path, attempt, enqueue_status)
@@ -93,7 +95,8 @@ impl Queue for MemoryQueue {
     }
 
     async fn update_entry(&self, change: UpdateEntry) -> Result<UpdateEntryOutcome, BackendError> {
-        let (session, path) = (self.session, Arc::clone(&self.path));
+        let session = self.session;
+        let path = Arc::clone(&self.path);
         self.connection
             .call(self.call_context(Operation::UpdateEntry, Some(change.attempt)), move |state, _| {
                 state.update_entry(session, &path, change)
@@ -102,7 +105,8 @@ impl Queue for MemoryQueue {
     }
 
     async fn entry(&self, attempt: AttemptId) -> Result<Option<Entry>, BackendError> {
-        let (session, path) = (self.session, Arc::clone(&self.path));
+        let session = self.session;
+        let path = Arc::clone(&self.path);
         self.connection
             .call(self.call_context(Operation::Entries, Some(attempt)), move |state, _| {
                 state.session(session)?;
@@ -112,7 +116,8 @@ impl Queue for MemoryQueue {
     }
 
     async fn entries(&self) -> Result<Vec<Entry>, BackendError> {
-        let (session, path) = (self.session, Arc::clone(&self.path));
+        let session = self.session;
+        let path = Arc::clone(&self.path);
         self.connection
             .call(self.call_context(Operation::Entries, None), move |state, _| {
                 state.session(session)?;

@@ -21,7 +21,8 @@ pub(crate) struct MemoryReader {
 #[async_trait]
 impl Reader for MemoryReader {
     async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<KeyPath>, BackendError> {
-        let (session, start) = (self.session, prefix.to_owned());
+        let session = self.session;
+        let start = prefix.to_owned();
         let prefix = KeyPath::prefix(&self.namespace, kind);
         self.connection
             .call(CallContext::new(Operation::Queues), move |state, _| {
@@ -36,7 +37,8 @@ impl Reader for MemoryReader {
     }
 
     async fn entries(&self, queue: &KeyPath) -> Result<Vec<Entry>, BackendError> {
-        let (session, path) = (self.session, queue.clone());
+        let session = self.session;
+        let path = queue.clone();
         self.connection
             .call(CallContext::at(Operation::Entries, queue, None), move |state, _| {
                 session.map(|session| state.session(session)).transpose()?;
@@ -46,7 +48,8 @@ impl Reader for MemoryReader {
     }
 
     async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
-        let (session, path) = (self.session, register.clone());
+        let session = self.session;
+        let path = register.clone();
         self.connection
             .call(CallContext::at(Operation::Read, register, None), move |state, _| {
                 session.map(|session| state.session(session)).transpose()?;
@@ -61,7 +64,8 @@ impl Reader for MemoryReader {
         after: &str,
         count: usize,
     ) -> Result<Vec<KeyPath>, BackendError> {
-        let (session, prefix) = (self.session, KeyPath::prefix(&self.namespace, kind));
+        let session = self.session;
+        let prefix = KeyPath::prefix(&self.namespace, kind);
         let start = KeyPath::from_listing(&self.namespace, kind, after).map_or(Unbounded, Excluded);
         let after = format!("{prefix}{after}");
         self.connection

@@ -60,8 +60,10 @@ impl MemorySession {
         poll_hook: Option<PollHook>,
     ) -> Self {
         let closing = CancellationToken::new();
-        let (connection, liveness) = (renewal_task.connection.clone(), Arc::clone(&renewal_task.liveness));
-        let (session, ttl) = (renewal_task.session, renewal_task.ttl);
+        let connection = renewal_task.connection.clone();
+        let liveness = Arc::clone(&renewal_task.liveness);
+        let session = renewal_task.session;
+        let ttl = renewal_task.ttl;
         let run = renewal_task.run(closing.clone());
         let task = match poll_hook {
             Some(poll_hook) => tokio::spawn(poll_hook.wrap(run)),
@@ -123,7 +125,8 @@ impl Session for MemorySession {
         register: &KeyPath,
         write: RegisterWrite,
     ) -> Result<RegisterWriteOutcome, BackendError> {
-        let (session, path) = (self.session, Arc::new(register.clone()));
+        let session = self.session;
+        let path = Arc::new(register.clone());
         let attempt = write.if_held.as_ref().map(|held| held.attempt);
         self.connection
             .call(CallContext::at(Operation::Write, register, attempt), move |state, _| {
@@ -134,7 +137,8 @@ impl Session for MemorySession {
 
     async fn delete(&self, register: &KeyPath, version: u64) -> Result<DeleteOutcome, BackendError> {
         check_deletable(register)?;
-        let (session, path) = (self.session, Arc::new(register.clone()));
+        let session = self.session;
+        let path = Arc::new(register.clone());
         self.connection
             .call(CallContext::at(Operation::Delete, register, None), move |state, _| {
                 state.session(session)?;
@@ -218,7 +222,8 @@ impl RenewalTask {
     }
 
     async fn renew(&self) {
-        let (pace, retry) = (self.ttl / 3, self.ttl / 12);
+        let pace = self.ttl / 3;
+        let retry = self.ttl / 12;
         let connection = Connection { timeout: self.connection.timeout.min(pace), ..self.connection.clone() };
         let mut network_state = self.network_state;
         let mut pause = pace;

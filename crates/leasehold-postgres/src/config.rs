@@ -63,7 +63,8 @@ impl PostgresConfig {
 
     /// Sets the user and password. Defaults to the operating system's user, without a password.
     pub fn user(mut self, name: impl Into<String>, password: impl Into<Secret>) -> Self {
-        (self.user, self.password) = (Some(name.into()), password.into());
+        self.user = Some(name.into());
+        self.password = password.into();
         self
     }
 

@@ -46,8 +46,8 @@ pub(crate) async fn ensure_layout(
     deadline: Instant,
 ) -> Result<Durability, BackendError> {
     const WHAT: &str = "check of the server";
-    let (config, endpoint) =
-        (connection.destination.dialer.config(), connection.destination.dialer.endpoint());
+    let config = connection.destination.dialer.config();
+    let endpoint = connection.destination.dialer.endpoint();
     let writes = !connection.destination.is_read_only;
     let run =
         async |what, statements: String| connection.run_until(deadline, &Call::read(what, statements)).await;

@@ -104,7 +104,8 @@ pub(crate) fn parse_change(line: &str) -> Option<EntryChange> {
         }
         ("^", rest) => {
             let mut parts = rest.splitn(3, ' ');
-            let (revision, of) = (parse_number(parts.next()?)?, parts.next()?.parse().ok()?);
+            let revision = parse_number(parts.next()?)?;
+            let of = parts.next()?.parse().ok()?;
             let ahead = match parts.next() {
                 Some(entry) => Some(parse_listed(entry)?),
                 None => None,

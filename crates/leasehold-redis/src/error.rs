@@ -45,7 +45,8 @@ impl ErrorClass {
         use BackendErrorKind as Kind;
         match error.kind() {
             ErrorKind::Server(_) | ErrorKind::Extension => {
-                let (code, detail) = (error.code().unwrap_or_default(), error.detail().unwrap_or_default());
+                let code = error.code().unwrap_or_default();
+                let detail = error.detail().unwrap_or_default();
                 Self::of_reply(code, detail)
             }
             ErrorKind::Io | ErrorKind::Parse => ErrorClass::Unanswered,

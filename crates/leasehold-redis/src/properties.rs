@@ -16,7 +16,8 @@ fn change(message: &[u8]) -> bool {
     let words: Vec<&str> = text.split(' ').collect();
     match change {
         EntryChange::Put(ListedEntry { contender, version }) => {
-            let [attempt, mode] = [contender.attempt.to_string(), contender.mode.to_string()];
+            let attempt = contender.attempt.to_string();
+            let mode = contender.mode.to_string();
             assert_eq!([words[0], words[2], words[4]], ["+", &attempt, &mode]);
             assert_numbers([(words[1], version), (words[3], contender.position)]);
         }
@@ -30,7 +31,8 @@ fn change(message: &[u8]) -> bool {
             match ahead {
                 None => assert_eq!(words.len(), 3),
                 Some(ListedEntry { contender, version }) => {
-                    let [attempt, mode] = [contender.attempt.to_string(), contender.mode.to_string()];
+                    let attempt = contender.attempt.to_string();
+                    let mode = contender.mode.to_string();
                     assert_eq!([words[3], words[6]], [&attempt, &mode]);
                     assert_numbers([(words[4], contender.position), (words[5], version)]);
                 }
@@ -58,7 +60,8 @@ fn number(bytes: &[u8]) -> bool {
 /// Checks a script's reply, given as NUL-separated fields.
 fn rows(bytes: &[u8]) -> bool {
     let fields: Vec<Vec<u8>> = bytes.split(|byte| *byte == 0).map(<[u8]>::to_vec).collect();
-    let (rows, entries) = (codec::parse_listing(&fields), codec::parse_entries(&fields));
+    let rows = codec::parse_listing(&fields);
+    let entries = codec::parse_entries(&fields);
     if let Some(rows) = &rows {
         assert!(fields.len().is_multiple_of(4) && rows.len() <= fields.len() / 4);
         let newest = rows.iter().map(|row| row.version).max().unwrap_or(0);

@@ -75,7 +75,8 @@ impl RedisReader {
 
     /// Lists the entries of living sessions, with members of the index that start with `prefix`.
     async fn headers(&self, what: &str, prefix: &str) -> Result<Vec<Header>, BackendError> {
-        let (mut found, mut after) = (Vec::new(), Vec::from(prefix));
+        let mut found = Vec::new();
+        let mut after = Vec::from(prefix);
         loop {
             let page = self.members(what, "index", prefix, &after, PAGE_SIZE).await?;
             let Some(last) = page.last() else { return Ok(found) };

@@ -44,7 +44,8 @@ pub(crate) async fn read(
     let is_tombstone = version.is_none() && value.is_none();
     let is_current = connection.needs_replicas() && value.is_some() && unconfirmed == version;
     if unconfirmed.is_some() && (is_tombstone || is_current) {
-        let (mut keys, args) = (store.keyspace.script_keys(), store.args(&[]));
+        let mut keys = store.keyspace.script_keys();
+        let args = store.args(&[]);
         keys.push(&key);
         let call = Call {
             what: WHAT,
@@ -55,7 +56,8 @@ pub(crate) async fn read(
         };
         let (reply, receipt) = connection.run_with_receipt(connection.request_timeout(), &call).await?;
         let mut fields = reply.into_iter();
-        (version, value) = (fields.next(), fields.next());
+        version = fields.next();
+        value = fields.next();
         let kind = BackendErrorKind::Unavailable;
         if let Some(number) = version.take_if(|_| value.is_none()) {
             confirm_deletion(store, WHAT, kind, &receipt, name, &number).await?;
@@ -118,8 +120,10 @@ async fn confirm_deletion(
 
 /// Returns `true` if the server has recorded the confirmation of the change with `number`.
 async fn mark_confirmed(store: &RedisStore, what: &'static str, name: &str, number: &[u8]) -> bool {
-    let (key, index) = (store.keyspace.register_key(name), store.keyspace.register_index());
-    let (script, args) = (&scripts::MARK_CONFIRMED, &[name.as_bytes(), number]);
+    let key = store.keyspace.register_key(name);
+    let index = store.keyspace.register_index();
+    let script = &scripts::MARK_CONFIRMED;
+    let args = &[name.as_bytes(), number];
     let call = Call { what, idempotency: Idempotency::Idempotent, script, keys: &[&key, &index], args };
     store.connection.run(&call).await.is_ok()
 }
@@ -138,14 +142,16 @@ pub(crate) async fn write(
     const WHAT: &str = "write of a register";
     let keyspace = &store.keyspace;
     let name = keyspace.name(register);
-    let (key, index) = (keyspace.register_key(name), keyspace.register_index());
+    let key = keyspace.register_key(name);
+    let index = keyspace.register_index();
     let mut keys = keyspace.script_keys();
     keys.push(&key);
     if name != FORMAT_NAME {
         keys.push(&index);
     }
     let held = write.if_held.map(|held| {
-        let (order, mode) = (codec::encode_version(held.order), held.mode.without_hint().to_string());
+        let order = codec::encode_version(held.order);
+        let mode = held.mode.without_hint().to_string();
         [keyspace.name(&held.queue).to_owned(), held.attempt.to_string(), order, mode]
     });
     let if_version = write.if_version.map(codec::encode_version).unwrap_or_default();
@@ -182,12 +188,14 @@ pub(crate) async fn delete(
 ) -> Result<DeleteOutcome, BackendError> {
     const WHAT: &str = "deletion of a register";
     let keyspace = &store.keyspace;
-    let (name, version) = (keyspace.name(register), codec::encode_version(version));
-    let (key, index) = (keyspace.register_key(name), keyspace.register_index());
+    let name = keyspace.name(register);
+    let version = codec::encode_version(version);
+    let key = keyspace.register_key(name);
+    let index = keyspace.register_index();
     let keys = [keyspace.script_keys(), vec![&key, &index]].concat();
     let is_confirmed = store.connection.needs_replicas();
-    let (script, args) =
-        (&scripts::DELETE, store.args(&[name.as_bytes(), version.as_bytes(), flag(is_confirmed)]));
+    let script = &scripts::DELETE;
+    let args = store.args(&[name.as_bytes(), version.as_bytes(), flag(is_confirmed)]);
     let call = Call { what: WHAT, idempotency: Idempotency::AtMostOnce, script, keys: &keys, args: &args };
     let (reply, receipt) = store.run_with_receipt(&call).await?;
     if let Some(number) = reply.get(1) {
@@ -205,7 +213,8 @@ pub(crate) async fn load(store: &RedisStore, register: &KeyPath) -> Result<Regis
     const WHAT: &str = "wait for a register";
     let key = store.keyspace.register_key(store.keyspace.name(register));
     let keys = &[store.keyspace.script_keys(), vec![&key]].concat();
-    let (script, args) = (&scripts::VERSION, &store.args(&[]));
+    let script = &scripts::VERSION;
+    let args = &store.args(&[]);
     let call = Call { what: WHAT, idempotency: Idempotency::ReadOnly, script, keys, args };
     let state = match store.connection.run(&call).await?.as_slice() {
         [revision, version] => codec::parse_number(revision).zip(codec::parse_number(version)),
@@ -222,8 +231,10 @@ pub(crate) async fn read_keys(
     limit: usize,
 ) -> Result<Vec<Vec<u8>>, BackendError> {
     const WHAT: &str = "listing of registers";
-    let (index, prefix) = (store.keyspace.register_index(), store.keyspace.register_key(""));
-    let (script, limit) = (&scripts::REGISTERS, limit.to_string());
+    let index = store.keyspace.register_index();
+    let prefix = store.keyspace.register_key("");
+    let script = &scripts::REGISTERS;
+    let limit = limit.to_string();
     let args = &[prefix.as_bytes(), kind.segment().as_bytes(), &after, limit.as_bytes()];
     let call = Call { what: WHAT, idempotency: Idempotency::ReadOnly, script, keys: &[&index], args };
     loop {

@@ -94,7 +94,8 @@ impl RedisStore {
         script: &Script,
         more: &[&[u8]],
     ) -> Result<Reply, BackendError> {
-        let (keys, args) = (&self.keyspace.script_keys(), &self.args(more));
+        let keys = &self.keyspace.script_keys();
+        let args = &self.args(more);
         check_alive(what, self.connection.run(&Call { what, idempotency, script, keys, args }).await?)
     }
 
@@ -126,8 +127,10 @@ impl Store for RedisStore {
     const NAME: &'static str = "Redis";
 
     async fn open(&self) -> Result<(), BackendError> {
-        let (what, ttl) = ("opening of a session", self.ttl.as_millis().to_string());
-        let (keys, args) = (&self.keyspace.script_keys(), &self.args(&[ttl.as_bytes()]));
+        let what = "opening of a session";
+        let ttl = self.ttl.as_millis().to_string();
+        let keys = &self.keyspace.script_keys();
+        let args = &self.args(&[ttl.as_bytes()]);
         // If the reply is lost, the session is empty and expires.
         let call = Call { what, idempotency: ReadOnly, script: &scripts::OPEN, keys, args };
         let reply = self.connection.run_within(self.connection.connect_timeout(), &call).await.map_err(|error| {
@@ -142,8 +145,10 @@ impl Store for RedisStore {
     }
 
     async fn renew(&self) -> Result<(), BackendError> {
-        let (what, ttl) = ("renewal of the session", self.ttl.as_millis().to_string());
-        let (keys, args) = (&self.keyspace.script_keys(), &self.args(&[ttl.as_bytes()]));
+        let what = "renewal of the session";
+        let ttl = self.ttl.as_millis().to_string();
+        let keys = &self.keyspace.script_keys();
+        let args = &self.args(&[ttl.as_bytes()]);
         let call = Call { what, idempotency: ReadOnly, script: &scripts::RENEW, keys, args };
         let reply = self.connection.renew(self.ttl, &call).await?;
         if is_ok(&reply) { Ok(()) } else { Err(BackendError::session_ended(what)) }
@@ -170,7 +175,8 @@ impl Store for RedisStore {
 
     async fn enqueue(&self, queue: &KeyPath, entry: &NewEntry) -> Result<EnqueueReply, BackendError> {
         const WHAT: &str = "creation of an entry";
-        let (attempt, mode) = (entry.attempt.to_string(), entry.mode.to_string());
+        let attempt = entry.attempt.to_string();
+        let mode = entry.mode.to_string();
         let more =
             [self.name(queue), attempt.as_bytes(), mode.as_bytes(), &entry.value, flag(entry.only_if_free)];
         let reply = self.run(WHAT, AtMostOnce, &scripts::ENQUEUE, &more).await?;
@@ -194,7 +200,8 @@ impl Store for RedisStore {
 
     async fn update_entry(&self, queue: &KeyPath, change: &UpdateEntry) -> Result<UpdateReply, BackendError> {
         const WHAT: &str = "change of an entry";
-        let (attempt, mode) = (change.attempt.to_string(), change.mode.to_string());
+        let attempt = change.attempt.to_string();
+        let mode = change.mode.to_string();
         let version = change.if_version.map(codec::encode_version).unwrap_or_default();
         let more = [self.name(queue), attempt.as_bytes(), mode.as_bytes(), &change.value, version.as_bytes()];
         match self.run(WHAT, AtMostOnce, &scripts::UPDATE_ENTRY, &more).await?.as_slice() {
@@ -216,7 +223,8 @@ impl Store for RedisStore {
 
     async fn entries(&self, queue: &KeyPath) -> Result<Vec<Entry>, BackendError> {
         const WHAT: &str = "listing of entries";
-        let (mut entries, mut after) = (Vec::new(), Vec::new());
+        let mut entries = Vec::new();
+        let mut after = Vec::new();
         loop {
             let more = [self.name(queue), &after, ENTRIES_PAGE_SIZE];
             let reply = self.run(WHAT, ReadOnly, &scripts::ENTRIES, &more).await?;
@@ -263,9 +271,10 @@ impl Store for RedisStore {
             return None;
         }
         Some(Box::pin(async move {
-            let (what, attempt) = ("confirmation of the grant", attempt.to_string());
-            let (keys, args) =
-                (&self.keyspace.script_keys(), &self.args(&[self.name(queue), attempt.as_bytes()]));
+            let what = "confirmation of the grant";
+            let attempt = attempt.to_string();
+            let keys = &self.keyspace.script_keys();
+            let args = &self.args(&[self.name(queue), attempt.as_bytes()]);
             let call = Call { what, idempotency: ReadOnly, script: &scripts::CONFIRM_GRANT, keys, args };
             let (reply, receipt) = self.run_with_receipt(&call).await?;
             let rows = codec::parse_listing(&reply).ok_or_else(|| corrupt(what))?;
@@ -276,7 +285,8 @@ impl Store for RedisStore {
 
     async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<String>, BackendError> {
         const WHAT: &str = "listing of queues";
-        let (mut found, mut cursor) = (Vec::new(), Vec::new());
+        let mut found = Vec::new();
+        let mut cursor = Vec::new();
         loop {
             let more = [kind.segment().as_bytes(), prefix.as_bytes(), &cursor, QUEUES_PAGE_SIZE];
             let mut reply = self.run(WHAT, ReadOnly, &scripts::QUEUES, &more).await?.into_iter();
@@ -294,7 +304,8 @@ impl Store for RedisStore {
             let (name, attempt) = std::str::from_utf8(member).ok()?.rsplit_once('/')?;
             Some(OwnEntry { queue: self.keyspace.parse_queue(name)?, attempt: attempt.parse().ok()? })
         };
-        let (mut entries, mut cursor) = (Vec::new(), Vec::new());
+        let mut entries = Vec::new();
+        let mut cursor = Vec::new();
         loop {
             let reply =
                 self.run(WHAT, ReadOnly, &scripts::OWN_ENTRIES, &[&cursor, OWN_ENTRIES_PAGE_SIZE]).await?;

@@ -48,7 +48,8 @@ pub(crate) fn queue_names(
     let first = format!("{start}{prefix}");
     move |tx: &Transaction<'_>| {
         let sql = "SELECT DISTINCT session, queue FROM entries WHERE queue >= ?1 AND queue < ?1 || char(127) ORDER BY session";
-        let (rows, mut names) = (tx.rows::<(String, String)>(sql, [&first])?, Vec::new());
+        let rows = tx.rows::<(String, String)>(sql, [&first])?;
+        let mut names = Vec::new();
         for of_session in rows.chunk_by(|row, next| row.0 == next.0) {
             if tx.is_over(&of_session[0].0)? == Some(false) {
                 names.extend(

@@ -34,12 +34,14 @@ impl SqliteReader {
         what: &str,
         work: impl Work<T>,
     ) -> Result<T, BackendError> {
-        let (path, limit, begun) = (self.path.clone(), self.options.request_timeout, Instant::now());
+        let path = self.path.clone();
+        let limit = self.options.request_timeout;
+        let begun = Instant::now();
         let request = async {
             let turn = self.turn.clone().lock_owned().await;
             let read = spawn_blocking(move || {
-                let (_turn, mut backoff) =
-                    (turn, Backoff::new(Duration::from_millis(1), Duration::from_millis(50)));
+                let _turn = turn;
+                let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
                 loop {
                     match snapshot::read(&path, &work) {
                         Err(Failure::Busy) if begun.elapsed() < limit => {

@@ -81,7 +81,8 @@ impl SqliteStore {
             file_lock::pass_to_children(&files.lock).map_err(|error| failed(Failure::Io(error)))?;
         }
         let wake_ups = pipe::Receiver::from_file(files.pipe).map_err(|error| failed(error.into()))?;
-        let (watches, namespace) = (Arc::<Watches>::default(), options.namespace.clone());
+        let watches = Arc::<Watches>::default();
+        let namespace = options.namespace.clone();
         let store = Self {
             database: database.clone(),
             watches: watches.clone(),
@@ -107,7 +108,8 @@ fn register_version(tx: &Transaction<'_>, register: &KeyPath) -> error::Result<u
 }
 
 fn enqueue(tx: &Transaction<'_>, queue: &KeyPath, entry: &NewEntry) -> error::Result<EnqueueReply> {
-    let (path, attempt) = (queue.as_str(), entry.attempt.to_string());
+    let path = queue.as_str();
+    let attempt = entry.attempt.to_string();
     if let Some(EntryRow { contender, version, .. }) = find(tx, queue, entry.attempt)? {
         return Ok(EnqueueReply::Placed { order: contender.position, version, len: None, contenders: None });
     }
@@ -137,7 +139,8 @@ fn enqueue(tx: &Transaction<'_>, queue: &KeyPath, entry: &NewEntry) -> error::Re
             &entry.value[..],
         ),
     )?;
-    let (order, len) = (tx.revision()?, tx.number("SELECT count(*) FROM entries WHERE queue = ?", [path])?);
+    let order = tx.revision()?;
+    let len = tx.number("SELECT count(*) FROM entries WHERE queue = ?", [path])?;
     let mut contenders =
         (entry.only_if_free || len <= MAX_REPLIED_CONTENDERS as u64).then(contenders).transpose()?;
     contenders.iter_mut().for_each(|contenders| contenders.set_revision(order));
@@ -178,7 +181,8 @@ impl Store for SqliteStore {
     }
 
     async fn enqueue(&self, queue: &KeyPath, entry: &NewEntry) -> Result<EnqueueReply> {
-        let (queue, entry) = (queue.clone(), entry.clone());
+        let queue = queue.clone();
+        let entry = entry.clone();
         self.change("creation of an entry", Access::Durable, move |tx| enqueue(tx, &queue, &entry)).await
     }
 
@@ -202,7 +206,8 @@ impl Store for SqliteStore {
     }
 
     async fn update_entry(&self, queue: &KeyPath, change: &UpdateEntry) -> Result<UpdateReply> {
-        let (queue, change) = (queue.clone(), change.clone());
+        let queue = queue.clone();
+        let change = change.clone();
         let update = move |tx: &Transaction<'_>| {
             let Some(row) = find(tx, &queue, change.attempt)? else { return Ok(UpdateReply::NoEntry) };
             if change.if_version.is_some_and(|version| version != row.version) {
@@ -238,7 +243,8 @@ impl Store for SqliteStore {
     }
 
     async fn load_queue(&self, queue: &KeyPath, scope: ReplicaScope) -> Result<LoadedQueue> {
-        let (queue, watches) = (queue.clone(), self.watches.clone());
+        let queue = queue.clone();
+        let watches = self.watches.clone();
         let load = move |tx: &Transaction<'_>| {
             let rows = queue_rows(tx, &queue)?;
             let is_own = |at: usize| rows.get(at).is_some_and(|row| row.session == tx.session);

@@ -154,7 +154,8 @@ impl Watches {
 
     async fn check(&self, database: &Database, seen: &mut Seen) -> Result<(), BackendError> {
         let awaited: HashSet<_> = self.all.lock().values().flat_map(|watch| watch.awaited.clone()).collect();
-        let (awaited, before) = (Vec::from_iter(awaited), *seen);
+        let awaited = Vec::from_iter(awaited);
+        let before = *seen;
         let only_mutex = {
             let all = self.all.lock();
             all.keys()

@@ -101,7 +101,8 @@ impl SqliteTestService {
 
     /// Copies a database as the commands `.backup` and `.restore` of the shell do.
     fn copy(&self, from: &str, to: &str) {
-        let (from, mut to) = (self.admin(from), self.admin(to));
+        let from = self.admin(from);
+        let mut to = self.admin(to);
         let step = Backup::new(&from, &mut to).and_then(|backup| backup.step(-1));
         assert_eq!(step, Ok(StepResult::Done));
     }
@@ -155,7 +156,8 @@ impl TestService for SqliteTestService {
                 UNION ALL SELECT queue || '/!' || attempt FROM tombstones JOIN living ON id = session
                 UNION ALL SELECT path FROM registers
             ) WHERE substr(line, 1, length(?2)) = ?2";
-        let (admin, now) = (self.admin("locks.db"), Clock::system().now().since_origin().as_millis() as i64);
+        let admin = self.admin("locks.db");
+        let now = Clock::system().now().since_origin().as_millis() as i64;
         let keys =
             admin.prepare(sql).and_then(|mut sql| sql.query_map((now, prefix), |row| row.get(0))?.collect());
         keys.expect("the keys are listed")

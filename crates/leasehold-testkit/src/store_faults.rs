@@ -45,7 +45,8 @@ pub struct StoreFaults(watch::Sender<Faults>);
 impl StoreFaults {
     /// Returns `store` with these faults.
     pub fn wrap<S: Store>(&self, store: S, options: &SessionOptions, session: &NewSession) -> FaultyStore<S> {
-        let (request_timeout, renew_now) = (options.request_timeout, session.renew_now.clone());
+        let request_timeout = options.request_timeout;
+        let renew_now = session.renew_now.clone();
         FaultyStore { store, faults: self.clone(), request_timeout, renew_now }
     }
 

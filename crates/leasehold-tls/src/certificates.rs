@@ -40,7 +40,8 @@ impl Certificates {
             return Err(BackendError::new(BackendErrorKind::InvalidConfig, message));
         }
         let provider = provider()?;
-        let (trusted, algorithms) = (Arc::new(trusted), provider.signature_verification_algorithms);
+        let trusted = Arc::new(trusted);
+        let algorithms = provider.signature_verification_algorithms;
         let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .map_err(|error| invalid("TLS cannot be used", error))?;

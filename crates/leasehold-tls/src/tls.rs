@@ -82,7 +82,8 @@ impl Tls {
 
     /// Trusts only the given CA certificates, in PEM.
     pub fn authorities(mut self, pem: impl AsRef<[u8]>) -> Self {
-        (self.authorities, self.is_pinned) = (Some(Pem::given(pem)), false);
+        self.authorities = Some(Pem::given(pem));
+        self.is_pinned = false;
         self
     }
 

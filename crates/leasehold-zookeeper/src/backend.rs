@@ -122,7 +122,8 @@ impl ZooKeeperBackend {
                 }
             }
         };
-        let (begun, limit) = (Instant::now(), options.connect_timeout);
+        let begun = Instant::now();
+        let limit = options.connect_timeout;
         match tokio::time::timeout(limit, connecting).await.unwrap_or_else(|_| Err(self.unavailable())) {
             Ok(connected) => Ok(connected.start(options)),
             Err(error) => Err(self.diagnose(error, limit, limit.saturating_sub(begun.elapsed())).await),

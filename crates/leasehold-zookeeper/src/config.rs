@@ -102,7 +102,9 @@ impl ZooKeeperConfig {
     /// Without TLS, the password is sent in plain text.
     #[must_use]
     pub fn digest(self, user: impl Into<String>, password: impl Into<Secret>) -> Self {
-        let (method, user, password) = (AuthMethod::Digest, user.into(), password.into());
+        let method = AuthMethod::Digest;
+        let user = user.into();
+        let password = password.into();
         Self { login: Some(Login { method, user, password }), ..self }
     }
 
@@ -113,7 +115,9 @@ impl ZooKeeperConfig {
     #[cfg(feature = "sasl")]
     #[must_use]
     pub fn sasl(self, user: impl Into<String>, password: impl Into<Secret>) -> Self {
-        let (method, user, password) = (AuthMethod::Sasl, user.into(), password.into());
+        let method = AuthMethod::Sasl;
+        let user = user.into();
+        let password = password.into();
         Self { login: Some(Login { method, user, password }), ..self }
     }
 

@@ -120,7 +120,8 @@ mod tests {
                     _ => Mode::Exclusive,
                 };
                 let created = layout.name_prefix(attempt(id), mode).unwrap();
-                let (first, second) = (format!("{created}{sequence:010}"), format!("{created}{again:010}"));
+                let first = format!("{created}{sequence:010}");
+                let second = format!("{created}{again:010}");
                 let Child::Entry(entry) = layout.parse_name(&first) else { panic!("{first} in {layout:?}") };
                 prop_assert_eq!((entry.mode, entry.sequence), (mode, sequence));
                 prop_assert_eq!(layout.format_name(&entry), first);

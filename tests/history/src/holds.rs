@@ -71,7 +71,8 @@ pub(super) fn session_events(history: &History) -> HashMap<(&str, &str), Session
 
 /// Returns the session's last deadline, ignoring renewals after a missed deadline.
 fn final_deadline(history: &History, observed: &SessionEvents, grace: u64) -> Option<u64> {
-    let (mut renewals, mut until) = (observed.live.iter(), 0);
+    let mut renewals = observed.live.iter();
+    let mut until = 0;
     until = renewals.next().map_or(until, |(_, first)| *first);
     for (index, next) in renewals {
         if history.events()[*index].at > until.saturating_add(grace) {

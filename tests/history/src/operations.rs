@@ -98,7 +98,8 @@ impl History {
             EventKind::Lost { hold, .. } => self.must_be_granted(process, *hold, index),
             EventKind::Paused { whom } => {
                 let pauses = self.pauses.entry(whom.clone()).or_default();
-                let (from, to) = (Moment { at: event.at, index }, Moment { at: u64::MAX, index: usize::MAX });
+                let from = Moment { at: event.at, index };
+                let to = Moment { at: u64::MAX, index: usize::MAX };
                 match pauses.last() {
                     Some(last) if last.to == to => {
                         Some(("the process is already paused".into(), vec![last.from.index, index]))
@@ -165,7 +166,8 @@ impl History {
         {
             return Some(("the outcome does not match the call".into(), vec![operation.begin, index]));
         }
-        (operation.end, operation.completion) = (Some(index), completion);
+        operation.end = Some(index);
+        operation.completion = completion;
         None
     }
 

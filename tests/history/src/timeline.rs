@@ -99,7 +99,8 @@ impl<'a> Picture<'a> {
     fn axis(&self, svg: &mut String, lanes: usize) -> std::fmt::Result {
         for tenth in 0..=10 {
             let at = self.from + (self.to - self.from) / 10 * tenth;
-            let (x, ms) = (self.x(at), (at - self.from) / 1_000_000);
+            let x = self.x(at);
+            let ms = (at - self.from) / 1_000_000;
             let bottom = self.y(lanes);
             writeln!(svg, r##"<line x1="{x:.1}" y1="30" x2="{x:.1}" y2="{bottom}" stroke="#eee"/>"##)?;
             let anchor = if tenth == 10 { "end" } else { "middle" };
@@ -117,9 +118,11 @@ impl<'a> Picture<'a> {
         style: &str,
         title: &str,
     ) -> std::fmt::Result {
-        let (x, y) = (self.x(from), self.y(lane) + 3.0);
+        let x = self.x(from);
+        let y = self.y(lane) + 3.0;
         let width = (self.x(to) - x).max(1.5);
-        let (height, title) = (LANE - 8.0, escaped(title));
+        let height = LANE - 8.0;
+        let title = escaped(title);
         writeln!(
             svg,
             r#"<rect x="{x:.1}" y="{y}" width="{width:.1}" height="{height}" {style}><title>{title}</title></rect>"#
@@ -178,7 +181,8 @@ impl<'a> Picture<'a> {
                 continue;
             };
             if let (STALE, Some(lane)) = (error.as_str(), self.lane(&operation.process)) {
-                let (x, y) = (self.x(self.history.moment(end).at), self.y(lane) + 11.0);
+                let x = self.x(self.history.moment(end).at);
+                let y = self.y(lane) + 11.0;
                 let path = format!("M{:.1} {} l8 8 m0 -8 l-8 8", x - 4.0, y - 4.0);
                 let title = format!("stale {} rejected", operation.call.name());
                 writeln!(
@@ -217,7 +221,8 @@ mod tests {
         recorder.ok(hold, Outcome::Granted { token, session: None });
         let harness = recorder.process("harness");
         harness.record(EventKind::Paused { whom: "worker<1>".into() });
-        let (kind, target) = ("partition".into(), "server".into());
+        let kind = "partition".into();
+        let target = "server".into();
         harness.record(EventKind::Fault { id: 1, kind, target, lasting: true });
         harness.record(EventKind::Resumed { whom: "worker<1>".into() });
         let read = recorder.invoke(Call::Read { resource: "disk".into(), token, shared: false });

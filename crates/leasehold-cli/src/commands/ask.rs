@@ -37,7 +37,8 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
         return Err(CliError::usage(message));
     }
     let coordinator = connection.connect().await?;
-    let (admin, name) = (lock_target.admin(&coordinator), lock_target.name_or_path());
+    let admin = lock_target.admin(&coordinator);
+    let name = lock_target.name_or_path();
     let asked = match lock_target.holders(&admin, arguments.recipe).await? {
         Some((kind, _)) => admin.ask_to_release(kind.recipe(), name, requester_name("ask")).await?,
         None => 0,

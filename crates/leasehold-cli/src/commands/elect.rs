@@ -51,7 +51,8 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) async fn run(connection: &ConnectionArgs, arguments: Arguments) -> CliResult {
-    let (lock_target, value) = (&arguments.lock_target, arguments.value);
+    let lock_target = &arguments.lock_target;
+    let value = arguments.value;
     let request = LockRequest::Leadership { value };
     lock_target.check_supports(&request)?;
     let mut signals = Signals::listen()?;

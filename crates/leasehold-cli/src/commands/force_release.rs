@@ -57,10 +57,8 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
 }
 
 async fn release(coordinator: &Coordinator, arguments: &Arguments) -> CliResult {
-    let (admin, name) = (
-        arguments.lock_target.admin(coordinator).grace(arguments.grace),
-        arguments.lock_target.name_or_path(),
-    );
+    let admin = arguments.lock_target.admin(coordinator).grace(arguments.grace);
+    let name = arguments.lock_target.name_or_path();
     let outcome = match arguments.lock_target.holders(&admin, arguments.recipe).await? {
         None => Released::WasFree,
         Some((kind, holders)) => {

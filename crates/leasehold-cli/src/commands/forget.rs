@@ -24,7 +24,8 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> CliResult {
-    let (name, occurrence) = (&arguments.name, arguments.occurrence.as_deref());
+    let name = &arguments.name;
+    let occurrence = arguments.occurrence.as_deref();
     let coordinator = connection.connect().await?;
     let deleted = occurrence::select(&coordinator, name, occurrence).delete().await;
     close_session(&coordinator).await;

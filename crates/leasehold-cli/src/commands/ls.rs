@@ -95,7 +95,8 @@ async fn list(admin: &Admin, arguments: &Arguments) -> CliResult {
 async fn watch(admin: &Admin, arguments: &Arguments) -> CliResult {
     let live = io::stdout().is_terminal() && !arguments.format.json;
     let retry_backoff = || Backoff::new(Duration::from_millis(500), Duration::from_secs(8));
-    let (mut shown, mut backoff) = (None, retry_backoff());
+    let mut shown = None;
+    let mut backoff = retry_backoff();
     loop {
         let queues = read_queues(admin, arguments).await;
         let entries = queues.as_ref().ok().map(|queues| {

@@ -173,7 +173,8 @@ async fn attempt(
     elapsed: impl Future<Output = ()>,
     signals: &mut Signals,
 ) -> Result<Attempt, CliError> {
-    let ((grant, granted), (succeed, succeeded)) = (oneshot::channel(), oneshot::channel());
+    let (grant, granted) = oneshot::channel();
+    let (succeed, succeeded) = oneshot::channel();
     let work = |held| async {
         let _ = grant.send(held);
         succeeded.await.map(|()| "")

@@ -76,7 +76,8 @@ pub(crate) struct Arguments {
 fn parse_permits(text: &str) -> Result<(u32, u32), String> {
     let wrong = || "expected K/N with 1 ≤ K ≤ N, as in 1/3".to_owned();
     let (count, limit) = text.split_once('/').ok_or_else(wrong)?;
-    let (count, limit) = (count.parse().map_err(|_| wrong())?, limit.parse().map_err(|_| wrong())?);
+    let count = count.parse().map_err(|_| wrong())?;
+    let limit = limit.parse().map_err(|_| wrong())?;
     if (1..=limit).contains(&count) { Ok((count, limit)) } else { Err(wrong()) }
 }
 

@@ -64,7 +64,8 @@ fn update_ages(contenders: &mut [ContenderInfo]) {
 }
 
 fn render_queue(arguments: &Arguments, contenders: &[ContenderInfo]) -> String {
-    let (kind, name) = (arguments.recipe, arguments.lock_target.name_or_path());
+    let kind = arguments.recipe;
+    let name = arguments.lock_target.name_or_path();
     if arguments.format.json {
         return format!("{}\n", contender::queue_json(kind, name, contenders));
     }

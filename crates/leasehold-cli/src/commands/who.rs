@@ -48,7 +48,8 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
 }
 
 async fn show(coordinator: &Coordinator, arguments: &Arguments) -> CliResult {
-    let (admin, name) = (arguments.lock_target.admin(coordinator), arguments.lock_target.name_or_path());
+    let admin = arguments.lock_target.admin(coordinator);
+    let name = arguments.lock_target.name_or_path();
     let recipes = arguments.lock_target.recipes(arguments.recipe);
     let mut queues: Vec<_> = recipes.iter().map(|kind| (*kind, name.to_owned())).collect();
     let mut jobs = match recipes.contains(&RecipeArg::Once) {
@@ -60,7 +61,8 @@ async fn show(coordinator: &Coordinator, arguments: &Arguments) -> CliResult {
         let locks = running.map(|found| join_names(job, &found.name.unwrap_or_default()));
         queues.extend(locks.filter(|lock| lock != name).map(|lock| (RecipeArg::Once, lock)));
     }
-    let (mut is_empty, mut is_held) = (true, false);
+    let mut is_empty = true;
+    let mut is_held = false;
     for (kind, name) in &queues {
         let contenders = admin.contenders(kind.recipe(), name).await?;
         if contenders.is_empty() {

@@ -39,7 +39,8 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
 }
 
 async fn explain(coordinator: &Coordinator, arguments: &Arguments) -> CliResult {
-    let (admin, mut is_held) = (coordinator.admin(), false);
+    let admin = coordinator.admin();
+    let mut is_held = false;
     for kind in RecipeArg::or_all(arguments.recipe) {
         let mut names = vec![arguments.name.clone()];
         if kind == RecipeArg::Once {
@@ -75,7 +76,8 @@ fn print(kind: RecipeArg, name: &str, chain: &WaitChain, format: Format) -> Resu
 
 fn draw(links: &[WaitLink]) -> String {
     let line = |link: &WaitLink| {
-        let (lock, holder) = (lock_name(link), describe(&link.holder));
+        let lock = lock_name(link);
+        let holder = describe(&link.holder);
         match (link.depth.checked_sub(1), &link.waiter) {
             (Some(above), Some(waiter)) => format!(
                 "{}└─ {} waits for {lock}, held by {holder}{}\n",

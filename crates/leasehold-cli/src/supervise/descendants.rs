@@ -132,7 +132,9 @@ impl Descendants {
 
     /// Returns `None` if the system does not list descendants.
     fn members(&self, spared: &[Pid]) -> Option<Vec<Member>> {
-        let (root, tree, our_session) = (self.root?, ProcessTree::open(), unistd::getsid(None));
+        let root = self.root?;
+        let tree = ProcessTree::open();
+        let our_session = unistd::getsid(None);
         // Unlike rustix, nix allows the id 0 of a group or session in an outer PID namespace.
         let member = |id| {
             let pid = tree.pid(id)?;
@@ -148,7 +150,8 @@ impl Descendants {
 /// Lists the descendants of `root`, parents first, without the trees of `strangers`.
 fn walk(tree: &ProcessTree, root: ProcId, strangers: &[ProcId]) -> Option<Vec<ProcId>> {
     let mut seen: HashSet<_> = strangers.iter().copied().collect();
-    let (mut found, mut visited) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut visited = 0;
     // The second pass finds the processes that became orphans during the first pass.
     for _ in 0..2 {
         found.extend(tree.children(root)?.into_iter().filter(|child| seen.insert(*child)));

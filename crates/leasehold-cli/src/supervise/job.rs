@@ -95,7 +95,8 @@ impl Job {
     ) -> Result<Self, CliError> {
         let cannot_start = |error| CliError::os("cannot start the command", error);
         become_subreaper().map_err(cannot_start)?;
-        let (inherited, terminal) = (own_descendants(), Terminal::open_controlling());
+        let inherited = own_descendants();
+        let terminal = Terminal::open_controlling();
         let mut link = Link::spawn(command, environment, record).map_err(cannot_start)?;
         let mut early = Vec::new();
         let (first, group, witness, root) = loop {
@@ -306,7 +307,8 @@ impl Job {
 
     fn handle_witness_end(&mut self, signal: i32) {
         self.is_signalled |= matches!(Signal::from_named_raw(signal), Some(Signal::INT | Signal::TERM));
-        (self.witness, self.witnessed) = (None, Some((signal, Instant::now())));
+        self.witness = None;
+        self.witnessed = Some((signal, Instant::now()));
     }
 
     fn handle_group_signal(&mut self, signal: i32) -> Option<JobEvent> {

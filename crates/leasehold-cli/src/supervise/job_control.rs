@@ -105,7 +105,8 @@ impl JobControl {
 
     /// Forgets the earlier stops.
     pub(super) fn handle_continue(&mut self) {
-        (self.is_first_stopped, self.is_group_stopped) = (false, false);
+        self.is_first_stopped = false;
+        self.is_group_stopped = false;
     }
 
     /// Returns `true` once after this process has forwarded SIGTSTP.

@@ -67,7 +67,8 @@ pub(crate) fn launch(mut arguments: impl Iterator<Item = OsString>) -> CliResult
 
 /// Returns the system's error, with a hint where the error alone would mislead.
 fn explain_exec_error(program: &OsStr, error: &io::Error) -> String {
-    let (path, text) = (Path::new(program), program.to_string_lossy());
+    let path = Path::new(program);
+    let text = program.to_string_lossy();
     if text.contains('/') && path.is_dir() {
         return "it is a directory".into();
     }

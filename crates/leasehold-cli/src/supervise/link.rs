@@ -165,7 +165,8 @@ impl Link {
         environment: &[(&str, Option<String>)],
         record: Option<&Path>,
     ) -> io::Result<Self> {
-        let ((socket, peer), (witness_stdin, witness_input)) = (UnixStream::pair()?, io::pipe()?);
+        let (socket, peer) = UnixStream::pair()?;
+        let (witness_stdin, witness_input) = io::pipe()?;
         let mut watchdog = own_command()?;
         watchdog.arg(WATCHDOG_ARG).args(record).process_group(0).stdin(OwnedFd::from(peer));
         for (name, value) in environment {

@@ -69,13 +69,15 @@ impl Signals {
     fn install() -> std::io::Result<Self> {
         print_notes_aside()?;
         let is_heard = |kind: &Signal| !is_ignored_by("self", *kind);
-        let (last, exit_requested) = (Arc::<AtomicUsize>::default(), Arc::<AtomicBool>::default());
+        let last = Arc::<AtomicUsize>::default();
+        let exit_requested = Arc::<AtomicBool>::default();
         for (kind, value) in [(Signal::TSTP, STOP), (Signal::CONT, CONTINUE)] {
             if is_heard(&kind) {
                 flag::register_usize(kind.as_raw(), last.clone(), value)?;
             }
         }
-        let (mut streams, unreported) = (Vec::new(), Arc::<AtomicUsize>::default());
+        let mut streams = Vec::new();
+        let unreported = Arc::<AtomicUsize>::default();
         for kind in FORWARDED_SIGNALS.into_iter().filter(is_heard) {
             if matches!(kind, Signal::HUP | Signal::INT | Signal::QUIT | Signal::TERM) {
                 flag::register(kind.as_raw(), exit_requested.clone())?;

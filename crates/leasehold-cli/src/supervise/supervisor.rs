@@ -109,9 +109,12 @@ pub(crate) async fn supervise(
     let job = Job::start(command, &environment, record.as_deref(), limits.grace).await?;
     let mut supervisor = Supervisor { name, limits, job, cause: None, is_expiring: false, is_lost: false };
     let mut max_hold_at = limits.max_hold.and_then(|time| Instant::now().checked_add(time));
-    let (mut lost, mut expiring) = (guard.lost(), guard.expiring(limits.grace));
-    let (mut asked, mut is_asked) = (guard.asked_to_release(), false);
-    let (mut exit, mut ending) = (Exit::Status(OS), "the command was ended");
+    let mut lost = guard.lost();
+    let mut expiring = guard.expiring(limits.grace);
+    let mut asked = guard.asked_to_release();
+    let mut is_asked = false;
+    let mut exit = Exit::Status(OS);
+    let mut ending = "the command was ended";
     loop {
         let Supervisor { job, is_expiring, is_lost, .. } = &mut supervisor;
         tokio::select! {

@@ -73,7 +73,9 @@ fn watch(socket: &Arc<UnixStream>) -> io::Result<()> {
     rustix::process::set_parent_process_death_signal(Some(Signal::CONT))?;
     let Order { command, stdin, witness_stdin } = Order::receive(socket)?;
 
-    let (reports, requests, (start, started)) = (socket.clone(), socket.clone(), mpsc::channel());
+    let reports = socket.clone();
+    let requests = socket.clone();
+    let (start, started) = mpsc::channel();
     let reaper = thread::Builder::new().spawn(move || {
         if let Ok((first, witness, group_witness)) = started.recv() {
             reap(first, witness, group_witness, &reports);
@@ -87,7 +89,8 @@ fn watch(socket: &Arc<UnixStream>) -> io::Result<()> {
     })?;
 
     let group_witness = spawn_group_witness(socket)?;
-    let (group, witness) = (Pid::from_child(&group_witness), spawn_signal_witness(witness_stdin).ok());
+    let group = Pid::from_child(&group_witness);
+    let witness = spawn_signal_witness(witness_stdin).ok();
     let first = launch::command(&command)?.process_group(group.as_raw_pid()).stdin(stdin).spawn()?;
     let first = Pid::from_child(&first);
     Report::Started { first, group, witness, watchdog: own_id() }.send(socket);
@@ -106,7 +109,9 @@ fn watch(socket: &Arc<UnixStream>) -> io::Result<()> {
 /// Reaps children until none is left, and reports the changes of the first process and witnesses.
 fn reap(first: Pid, mut witness: Option<Pid>, mut group_witness: Child, socket: &UnixStream) {
     // An id is forgotten after the exit, because a later process of the job may get the same id.
-    let (mut first, mut leader, mut exit) = (Some(first), Some(Pid::from_child(&group_witness)), None);
+    let mut first = Some(first);
+    let mut leader = Some(Pid::from_child(&group_witness));
+    let mut exit = None;
     let resume = |process: Option<Pid>| process.map(|process| kill_process(process, Signal::CONT));
     loop {
         let (child, status) = match wait(WaitOptions::UNTRACED | WaitOptions::CONTINUED) {
@@ -135,7 +140,8 @@ fn reap(first: Pid, mut witness: Option<Pid>, mut group_witness: Child, socket: 
                 Report::GroupSignalled { signal }.send(socket);
             }
         } else if child == first {
-            (first, group_witness.stdin) = (None, None);
+            first = None;
+            group_witness.stdin = None;
             let exited = Report::Exited { status: status.exit_status().unwrap_or(-1) };
             exit = Some(status.terminating_signal().map_or(exited, |signal| Report::Killed { signal }));
         }

@@ -15,7 +15,8 @@ pub(crate) async fn run_doctor(url: &str, more: &[&str]) -> (Vec<Value>, Option<
     let lines = String::from_utf8(output.stdout).unwrap();
     let findings: Vec<Value> = lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     for finding in &findings {
-        let (severity, remedy) = (finding["severity"].as_str().unwrap(), &finding["remedy"]);
+        let severity = finding["severity"].as_str().unwrap();
+        let remedy = &finding["remedy"];
         assert_eq!(remedy.is_null(), severity == "ok", "each finding has its remedy: {finding}");
         assert!(!finding["what"].as_str().unwrap().is_empty());
     }

@@ -45,7 +45,8 @@ async fn thirty_jobs_wait_out_an_election<S: Service>(scheme: &str) {
     follower.kill().await;
     cluster.node(leader).kill().await;
     // Each job has its own link to the remaining server, which shows that the job has tried.
-    let (remaining, down) = (cluster.node((leader + 2) % 3).endpoint(), [follower, cluster.node(leader)]);
+    let remaining = cluster.node((leader + 2) % 3).endpoint();
+    let down = [follower, cluster.node(leader)];
     let links = join_all((0..30).map(|_| Proxy::start(&remaining))).await;
     let jobs = join_all(links.iter().enumerate().map(|(job, link)| {
         let hosts = [down[0].endpoint(), down[1].endpoint(), link.endpoint()].join(",");

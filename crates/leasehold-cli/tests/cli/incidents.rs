@@ -92,7 +92,8 @@ async fn start_nested(job: &Job, url: &str, held: &str, awaited: &str) -> Worker
 
 #[tokio::test(flavor = "multi_thread")]
 async fn why_finds_a_cycle_of_nested_runs_and_prints_a_command_that_ends_it() {
-    let ((_server, url), job) = (&start_redis().await, Job::new(""));
+    let (_server, url) = &start_redis().await;
+    let job = Job::new("");
     for names in [&["self"][..], &["a b", "c"], &["d", "e", "f"]] {
         let mut runs = Vec::new();
         for (held, awaited) in names.iter().zip(names.iter().cycle().skip(1)) {

@@ -32,7 +32,8 @@ fn start(url: &str, job: &Job, line: &str) -> (Shell, Processes) {
         output += &(shell.expect("-\r\n") + " ");
     }
     let id = |name| output.split_once(name).unwrap().1.split(' ').next().unwrap().parse().unwrap();
-    let (first, worker) = (id("first-"), id("worker-"));
+    let first = id("first-");
+    let worker = id("worker-");
     let mut ancestors = std::iter::successors(Some(first), |pid| Some(state(*pid)?.1));
     let is_leasehold = |pid: &u32| fs::read(format!("/proc/{pid}/comm")).unwrap() == b"leasehold\n";
     let leasehold = ancestors.find(is_leasehold).unwrap();

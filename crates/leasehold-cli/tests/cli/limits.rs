@@ -181,8 +181,9 @@ async fn a_command_of_another_user_is_waited_for() {
         copy
     };
     fs::set_permissions(directory.path(), fs::Permissions::from_mode(0o755)).unwrap();
+    let leasehold = copy(BINARY, 0o755);
     // The copy of setpriv is setuid root.
-    let (leasehold, as_root) = (copy(BINARY, 0o755), copy("/usr/bin/setpriv", 0o4755));
+    let as_root = copy("/usr/bin/setpriv", 0o4755);
     let mut run = tokio::process::Command::new(leasehold);
     run.args(["run", "a", "--max-hold", "1s", "--grace", "100ms", "--"]).arg(as_root);
     run.args(["--reuid=0", "--clear-groups", "sh", "-c", "setsid sh -c 'sleep 4; echo done' & sleep 2"]);

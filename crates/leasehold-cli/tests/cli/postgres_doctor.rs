@@ -38,7 +38,8 @@ async fn a_healthy_server_has_no_finding() {
 async fn settings_that_lose_commits_cause_one_warning() {
     let options = ServerOptions::default().arg("--fsync=off").arg("--full_page_writes=off");
     let server = PostgresServer::start(options).await;
-    let (url, words) = (server.url("doctor"), "with fsync and full_page_writes off");
+    let url = server.url("doctor");
+    let words = "with fsync and full_page_writes off";
     for arguments in [&LOCK[..], &["doctor"]] {
         let ended = output(&url, arguments).await;
         let printed = text(&ended.stdout) + &text(&ended.stderr);

@@ -65,7 +65,8 @@ impl Site {
 
     /// Starts the next server. With a file `<name>.crt`, the server has TLS.
     async fn start(&mut self) {
-        let (name, dir) = (char::from(b'a' + self.servers.len() as u8), self.dir.path().display());
+        let name = char::from(b'a' + self.servers.len() as u8);
+        let dir = self.dir.path().display();
         let mut settings = format!("cluster_name={name} unix_socket_directories={dir} hba_file={dir}/hba");
         if self.dir.path().join(format!("{name}.crt")).exists() {
             self.shell(&format!("[ $(id -u) != 0 ] || chown postgres {name}.key")).await;
@@ -188,7 +189,9 @@ async fn the_server_user_and_database_are_those_of_psql() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "takes too long for the gate"]
 async fn encryption_and_verification_are_those_of_psql() {
-    let (mut site, authority, stranger) = (Site::new(), Authority::new("ca"), Authority::new("stranger"));
+    let mut site = Site::new();
+    let authority = Authority::new("ca");
+    let stranger = Authority::new("stranger");
     site.write("ca.crt", &authority.pem);
     site.write("stranger.crt", &stranger.pem);
     site.write_identity("a", &authority.sign_for(&["localhost"]));
@@ -251,7 +254,8 @@ async fn encryption_and_verification_are_those_of_psql() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "takes too long for the gate"]
 async fn certificates_from_the_manual_work_as_with_psql() {
-    let (mut site, authority) = (Site::new(), Authority::new("ca"));
+    let mut site = Site::new();
+    let authority = Authority::new("ca");
     site.write("ca.crt", &authority.pem);
     site.write_identity("c", &authority.sign_flawed(Flaw::Expired));
     site.shell(

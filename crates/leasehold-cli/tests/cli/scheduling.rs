@@ -24,7 +24,8 @@ async fn once_takes_over_after_a_failure_and_skips_after_a_success() {
     let (_server, url) = &start_redis().await;
     let mut failing = spawn_cli(url, &job("once a", "echo in; read line; exit 7"));
     failing.expect("in").await;
-    let (host, pid) = (HolderInfo::this_process().host, failing.pid().unwrap());
+    let host = HolderInfo::this_process().host;
+    let pid = failing.pid().unwrap();
     let message = message_of_a_refusal(url, &job("once a --no-wait", "echo ran")).await;
     assert_eq!(message, format!("leasehold: \"a\" is taken; held by {host} pid {pid} (sh)"));
     check(url, "once a --quiet --wait 1s", 75, "").await;

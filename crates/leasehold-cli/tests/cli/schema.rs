@@ -63,7 +63,8 @@ async fn the_remedy_for_missing_rights_works() {
     // The schema is missing for the first role, and exists for the second role.
     for role in ["app", "latecomer"] {
         query(&server, &format!("CREATE ROLE {role} LOGIN; CREATE SCHEMA AUTHORIZATION {role}")).await;
-        let (url, database) = (url(&server, role), database(&server, role));
+        let url = url(&server, role);
+        let database = database(&server, role);
         assert_names_remedy(&run_example(&url, &database).await, 77, "leasehold schema --grant");
         install(&server, &["--grant", role], "").await;
         let ended = run_example(&url, &database).await;
@@ -164,7 +165,8 @@ async fn tokens_rise_although_the_schema_is_created_again() {
 async fn the_guides_restore_keeps_jobs_out_and_loses_no_record() {
     let server = PostgresServer::start(ServerOptions::default()).await;
     query(&server, "CREATE ROLE app LOGIN; ALTER DATABASE postgres OWNER TO app").await;
-    let (old, endpoint) = (url(&server, "app"), server.endpoint());
+    let old = url(&server, "app");
+    let endpoint = server.endpoint();
     let new = old.replace("/postgres/", "/restored/");
     let (host, port) = endpoint.split_once(':').unwrap();
     let run = async |line: &str| {

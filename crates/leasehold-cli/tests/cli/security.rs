@@ -55,10 +55,12 @@ async fn a_password_is_in_no_process_list() {
 
 #[tokio::test]
 async fn doctor_reports_an_untrusted_certificate() {
-    let (own, other) = (Authority::new("own"), Authority::new("other"));
+    let own = Authority::new("own");
+    let other = Authority::new("other");
     let identity = own.sign_for(&LOCAL_HOSTS);
     let dir = tempfile::tempdir().unwrap();
-    let (trusted, stranger) = (dir.path().join("ca.pem"), dir.path().join("other.pem"));
+    let trusted = dir.path().join("ca.pem");
+    let stranger = dir.path().join("other.pem");
     std::fs::write(&trusted, &own.pem).unwrap();
     std::fs::write(&stranger, other.pem).unwrap();
     let tls = ServerTls::new(identity.certificate, identity.key, own.pem);

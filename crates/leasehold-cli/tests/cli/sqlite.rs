@@ -64,7 +64,8 @@ async fn a_job_that_survives_leasehold_and_the_watchdog_keeps_the_lock() {
     let (_directory, url) = new_file();
     let mut holder = spawn_cli(&url, &["run", "a", "--", "sh", "-c", "sleep 60 & echo pids $$ $!; wait"]);
     let pids: Vec<u32> = holder.expect("pids ").await.split(' ').map(|pid| pid.parse().unwrap()).collect();
-    let (watchdog, survivor) = (parent_of(pids[0]), pids[1]);
+    let watchdog = parent_of(pids[0]);
+    let survivor = pids[1];
     holder.pause();
     signal(watchdog, Signal::KILL);
     holder.kill().await;

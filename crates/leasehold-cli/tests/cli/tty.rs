@@ -54,7 +54,8 @@ impl Shell {
             .expect("setsid (Debian package util-linux) and bash are there");
         let terminal = File::from(terminal);
         let seen = Arc::<(Mutex<String>, Condvar)>::default();
-        let (mut reader, writer) = (terminal.try_clone().unwrap(), seen.clone());
+        let mut reader = terminal.try_clone().unwrap();
+        let writer = seen.clone();
         std::thread::spawn(move || {
             let mut bytes = [0; 4096];
             // Reading ends when the last process closes the terminal.

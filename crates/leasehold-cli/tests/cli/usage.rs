@@ -65,7 +65,8 @@ async fn invalid_urls_and_arguments_exit_64_with_one_line() {
 async fn invalid_names_and_ttls_exit_64_with_one_line() {
     let server = RedisServer::start(ServerOptions::default()).await;
     let url = &format!("redis://{}/usage", server.endpoint());
-    let (long, empty) = ("x".repeat(256), "");
+    let long = "x".repeat(256);
+    let empty = "";
     for (arguments, hint) in [
         (&["run", &long, "--", "true"][..], "255"),
         (&["run", empty, "--", "true"], "at least one"),
@@ -94,7 +95,8 @@ async fn run_with_os_args(arguments: &[&OsStr], url: &OsStr) -> Output {
 async fn non_utf8_arguments_are_accepted_only_for_the_command() {
     let server = RedisServer::start(ServerOptions::default()).await;
     let url = OsString::from(format!("redis://{}/usage", server.endpoint()));
-    let (odd, word) = (OsStr::from_bytes(b"a\xffb"), OsStr::new);
+    let odd = OsStr::from_bytes(b"a\xffb");
+    let word = OsStr::new;
     for (arguments, url) in [
         (&[word("who"), odd][..], &*url),
         (&[word("run"), word("a"), word("--purpose"), odd, word("--"), word("true")], &url),

@@ -67,7 +67,8 @@ mod tests {
     #[test]
     fn contenders_granted_by_the_rule_are_holding() {
         let permits = |count, limit| Mode::Permits { count, limit, granted: false };
-        let (x, s) = (Mode::Exclusive, Mode::Shared);
+        let x = Mode::Exclusive;
+        let s = Mode::Shared;
         assert_eq!(states_of(Recipe::Mutex, &[x, x]), [Holding, Waiting]);
         assert_eq!(states_of(Recipe::RwLock, &[s, s, x, s]), [Holding, Holding, Waiting, Waiting]);
         assert_eq!(

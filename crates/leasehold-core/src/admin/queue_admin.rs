@@ -132,7 +132,8 @@ impl Resource {
             })
             .await?;
         let engine = self.coordinator().engine();
-        let (epoch, now) = (engine.epoch, engine.options.clock.wall_time());
+        let epoch = engine.epoch;
+        let now = engine.options.clock.wall_time();
         let states = contender_states(recipe, &entries);
         let infos = entries.into_iter().zip(states);
         Ok(infos.map(|(entry, state)| ContenderInfo::new(value_format, entry, state, epoch, now)).collect())
@@ -266,7 +267,8 @@ impl QueueAdmin {
         let value_format = ValueFormat::of(&self.path);
         let unanswered = AtomicBool::new(false);
         self.request_with_retry(|queue| {
-            let (flag, unanswered) = (flag.clone(), &unanswered);
+            let flag = flag.clone();
+            let unanswered = &unanswered;
             async move {
                 let outcome = write_flag(&*queue, value_format, attempt, &flag, deadline).await;
                 match &outcome {
@@ -404,7 +406,8 @@ async fn write_flag(
         if !flag.add_to(&mut value) {
             return Ok(FlagOutcome::Written);
         }
-        let (mode, if_version) = (entry.mode, Some(entry.version));
+        let mode = entry.mode;
+        let if_version = Some(entry.version);
         match queue
             .update_entry(UpdateEntry { attempt, mode, value: value_format.encode(&value), if_version })
             .await

@@ -64,7 +64,8 @@ impl Stream for QueueStream {
         let this = self.get_mut();
         let Some(entries) = ready!(this.states.poll_next(context)) else { return Poll::Ready(None) };
         let engine = this.coordinator.engine();
-        let (epoch, now) = (engine.epoch, engine.options.clock.wall_time());
+        let epoch = engine.epoch;
+        let now = engine.options.clock.wall_time();
         let placed = entries.iter().zip(contender_states(this.recipe, &entries));
         let contenders = placed
             .map(|(entry, state)| ContenderInfo::new(this.value_format, entry.clone(), state, epoch, now));

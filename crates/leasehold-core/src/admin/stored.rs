@@ -71,7 +71,8 @@ impl Admin {
     /// # Cancel safety
     /// Dropping the future has no effect.
     pub async fn stored(&self, stored: Stored, prefix: impl AsRef<str>) -> Result<Vec<String>, Error> {
-        let (kind, prefix) = (stored.kind(), prefix.as_ref());
+        let kind = stored.kind();
+        let prefix = prefix.as_ref();
         // The resource's name is only used in errors.
         let resource = Resource::new(self.coordinator.clone(), kind, prefix);
         if let Some(layout) = self.layout {

@@ -214,7 +214,8 @@ impl<'a> Graph<'a> {
 
     /// Returns the links from the first lock, and the locks that they reach.
     fn follow(&self) -> (Vec<WaitLink>, BTreeSet<usize>) {
-        let (mut links, mut reached) = (Vec::new(), BTreeSet::new());
+        let mut links = Vec::new();
+        let mut reached = BTreeSet::new();
         let mut last_holders = HashMap::new();
         // Each step has a depth, a waiter, a lock, and a holder once the lock has been entered.
         let mut steps = vec![(0, self.nodes(0, false).next(), 0, None)];
@@ -237,7 +238,8 @@ impl<'a> Graph<'a> {
     fn stuck_holders(&self, locks: &BTreeSet<usize>) -> BTreeSet<Node> {
         let mut stuck: BTreeSet<_> = locks.iter().flat_map(|lock| self.nodes(*lock, true)).collect();
         loop {
-            let (waiters, count) = (self.stuck_waiters(&stuck), stuck.len());
+            let waiters = self.stuck_waiters(&stuck);
+            let count = stuck.len();
             stuck.retain(|holder| self.stuck_waits_of(*holder, &waiters).next().is_some());
             if stuck.len() == count {
                 return stuck;
@@ -267,7 +269,8 @@ impl<'a> Graph<'a> {
         let waiters = self.stuck_waiters(&holders);
         for start in &holders {
             // The waiter and the former holder through which each holder was reached.
-            let (mut reached, mut pending) = (HashMap::new(), VecDeque::from([*start]));
+            let mut reached = HashMap::new();
+            let mut pending = VecDeque::from([*start]);
             while let Some(former) = pending.pop_front().filter(|_| !reached.contains_key(start)) {
                 for waiter in self.stuck_waits_of(former, &waiters) {
                     for holder in holders.range((waiter.0, 0)..(waiter.0 + 1, 0)) {

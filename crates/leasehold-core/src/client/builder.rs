@@ -356,7 +356,9 @@ impl CoordinatorBuilder {
     pub async fn server_reports(mut self) -> Result<Vec<ServerReport>, Error> {
         const OPERATION: &str = "server_reports";
         let (driver, _) = self.prepare(OPERATION)?;
-        let (name, backend, limit) = (self.backend.name(), self.backend, self.request_timeout);
+        let name = self.backend.name();
+        let backend = self.backend;
+        let limit = self.request_timeout;
         let asking = driver.spawn(async move { backend.server_reports(limit).await });
         let reports = match AbortOnDropHandle::new(asking).await {
             Ok(reports) => reports.map_err(|error| Error::from_backend(OPERATION, Arc::new(error))),
@@ -392,7 +394,8 @@ impl CoordinatorBuilder {
     }
 
     fn start(mut self, first: Option<FirstSession>) -> Result<Coordinator, Error> {
-        let (backend, (driver, delivery)) = (self.backend.name(), self.prepare("connect")?);
+        let backend = self.backend.name();
+        let (driver, delivery) = self.prepare("connect")?;
         let (session_sender, current_session) = watch::channel(CurrentSession::default());
         let (commands, received) = mpsc::unbounded();
         let status = Status {

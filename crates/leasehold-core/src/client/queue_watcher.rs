@@ -82,17 +82,22 @@ impl QueueViews {
     pub(crate) fn subscribe(&self, engine: &Arc<Engine>, path: KeyPath, scope: WatchScope) -> QueueStates {
         let mut new_task = None;
         let view = self.0[scope as usize].get_or_insert_with(&path, || {
-            let ((last_ticket, tickets), (sender, states)) =
-                (watch::channel(0), watch::channel(State::default()));
-            let (stop, stall) = (CancellationToken::new(), Stall::new(engine));
-            let (engine, path, backoff) =
-                (engine.clone(), path.clone(), transient_backoff(&engine.random_source));
+            let (last_ticket, tickets) = watch::channel(0);
+            let (sender, states) = watch::channel(State::default());
+            let stop = CancellationToken::new();
+            let stall = Stall::new(engine);
+            let path = path.clone();
+            let backoff = transient_backoff(&engine.random_source);
+            let engine = engine.clone();
             let task = QueueWatcher { engine, path, scope, tickets, sender, stall, backoff };
             new_task = Some(stop.clone().run_until_cancelled_owned(task.run()));
             QueueView { last_ticket, states, _stop: stop.drop_guard() }
         });
         let mut ticket = 0;
-        view.last_ticket.send_modify(|last| (*last, ticket) = (*last + 1, *last + 1));
+        view.last_ticket.send_modify(|last| {
+            *last += 1;
+            ticket = *last;
+        });
         if let Some(task) = new_task {
             engine.driver.spawn(task);
         }
@@ -179,11 +184,15 @@ impl QueueWatcher {
 
     /// Publishes the states of the queue, until a request fails.
     async fn follow(&mut self, live: &LiveSession) -> Result<Infallible, BackendError> {
-        let (queue, period) = (live.session.queue(&self.path), period(live.session.ttl()));
+        let queue = live.session.queue(&self.path);
+        let period = period(live.session.ttl());
         let mut known = KnownEntries::new(&*queue, self.scope, self.engine.request_timeout.min(period));
         let mut reconnections = live.beliefs.reconnections();
-        let (mut ticket, mut rotate_at, mut recovered_at) = (None, Instant::now() + period, None);
-        let (mut is_recovering, mut is_notified) = (true, false);
+        let mut ticket = None;
+        let mut rotate_at = Instant::now() + period;
+        let mut recovered_at = None;
+        let mut is_recovering = true;
+        let mut is_notified = false;
         loop {
             let served = match ticket {
                 Some(served) => served,
@@ -206,7 +215,8 @@ impl QueueWatcher {
                     Ok(()) = self.tickets.changed() => ticket = None,
                     Ok(()) = reconnections.changed() => ticket = None,
                     () = sleep_until(recovered_at), if is_recovering => {
-                        (is_recovering, self.backoff) = (false, transient_backoff(&self.engine.random_source));
+                        is_recovering = false;
+                        self.backoff = transient_backoff(&self.engine.random_source);
                         self.stall.end();
                         continue;
                     }
@@ -258,8 +268,14 @@ impl Drop for KnownEntry {
 
 impl<'a> KnownEntries<'a> {
     fn new(queue: &'a dyn Queue, scope: WatchScope, reload_timeout: Duration) -> Self {
-        let (entries, waits) = Default::default();
-        Self { queue, scope, reload_timeout, entries, waits, last_in_rotation: None }
+        Self {
+            queue,
+            scope,
+            reload_timeout,
+            entries: BTreeMap::new(),
+            waits: FuturesUnordered::new(),
+            last_in_rotation: None,
+        }
     }
 
     async fn forget_all(&mut self) {
@@ -304,10 +320,12 @@ impl<'a> KnownEntries<'a> {
     async fn update(&mut self, is_notified: bool) -> Result<(u64, Vec<Entry>), BackendError> {
         let mut may_skip_removed = false;
         loop {
-            let (mut revision, mut listed) = (0, Vec::new());
+            let mut revision = 0;
+            let mut listed = Vec::new();
             let count = if self.scope == WatchScope::First { 1 } else { usize::MAX };
             let visit = &mut |all: &Contenders| {
-                (revision, listed) = (all.revision(), all.iter().take(count).collect())
+                revision = all.revision();
+                listed = all.iter().take(count).collect();
             };
             self.queue.view(QueueScope::Observed, visit).await?;
             self.read_unknown(&listed, is_notified).await?;
@@ -320,7 +338,8 @@ impl<'a> KnownEntries<'a> {
                 return Ok((revision, listed.iter().filter_map(found).collect()));
             };
             // The listing is outdated. Usually, the notification of the removal is under way.
-            let (queue, target) = (self.queue, WatchTarget::Entry { attempt, mode, version: None });
+            let queue = self.queue;
+            let target = WatchTarget::Entry { attempt, mode, version: None };
             let removed = |limit| timeout(limit, queue.wait(QueueScope::Observed, target));
             // A busy queue must not delay a list for ever, but an election without its first entry
             // would seem to have no leader.
@@ -336,7 +355,9 @@ impl<'a> KnownEntries<'a> {
 
     /// Makes the known entries equal to `listed`, except for those that have been removed since.
     async fn read_unknown(&mut self, listed: &[Contender], is_notified: bool) -> Result<(), BackendError> {
-        let (queue, mut before, mut unknown) = (self.queue, std::mem::take(&mut self.entries), Vec::new());
+        let queue = self.queue;
+        let mut before = std::mem::take(&mut self.entries);
+        let mut unknown = Vec::new();
         for &Contender { attempt, mode, .. } in listed {
             match before.remove(&attempt).filter(|known| known.entry.mode == mode) {
                 Some(known) => drop(self.entries.insert(attempt, known)),

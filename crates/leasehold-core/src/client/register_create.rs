@@ -92,11 +92,13 @@ impl Resource {
         operation: &'static str,
         held: Option<&Held>,
     ) -> Result<Option<u64>, Error> {
-        let (engine, register) = (self.coordinator().engine().clone(), self.path(operation)?);
+        let engine = self.coordinator().engine().clone();
+        let register = self.path(operation)?;
         let if_held = held.map(|held| self.held_condition(operation, held)).transpose()?;
         let guard = held.zip(if_held.clone());
         let requests = async move {
-            let (register, if_held) = (&register, &if_held);
+            let register = &register;
+            let if_held = &if_held;
             let reserved = request_idempotent(&engine, |live| async move {
                 reserve_register(&*live.session, register, if_held.clone()).await
             });

@@ -41,7 +41,8 @@ impl Resource {
         operation: &'static str,
         check: impl Fn(Option<VersionedValue>) -> F,
     ) -> Result<bool, Error> {
-        let (register, mut backoff) = (self.path(operation)?, self.conflict_backoff());
+        let register = self.path(operation)?;
+        let mut backoff = self.conflict_backoff();
         loop {
             let stored = self.read_register(operation, &register).await?;
             let value = without_placeholder(stored.as_ref()).cloned();
@@ -68,7 +69,8 @@ impl Resource {
     }
 
     async fn delete_and_resolve(&self, operation: &'static str, version: u64) -> Result<Deletion, Error> {
-        let (engine, register) = (self.coordinator().engine().clone(), self.path(operation)?);
+        let engine = self.coordinator().engine().clone();
+        let register = self.path(operation)?;
         if version == 0 {
             return Ok(Deletion::Refused);
         }

@@ -253,7 +253,8 @@ mod tests {
 
     #[test]
     fn write_id_with_the_same_base_version_decides_the_status() {
-        let (mine, theirs) = (make_write_id(3, 1), make_write_id(3, 2));
+        let mine = make_write_id(3, 1);
+        let theirs = make_write_id(3, 2);
         let before = stored(absent().encode_next(make_write_id(0, 9), b"a"), 3);
         assert_eq!(before.write_status(mine), WriteStatus::Pending);
         let after_mine = stored(before.encode_next(mine, b"b"), 5);
@@ -301,7 +302,8 @@ mod tests {
 
     #[test]
     fn deletion_leaves_the_status_unknown() {
-        let (mine, placeholder) = (make_write_id(4, 1), |version| stored(PLACEHOLDER.into(), version));
+        let mine = make_write_id(4, 1);
+        let placeholder = |version| stored(PLACEHOLDER.into(), version);
         assert_eq!(
             (placeholder(4).versioned(), placeholder(4).write_status(mine)),
             (None, WriteStatus::Pending)

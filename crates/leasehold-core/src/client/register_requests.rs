@@ -132,7 +132,8 @@ impl Resource {
         prefix: &str,
     ) -> Result<Vec<KeyPath>, Error> {
         const PAGE_SIZE: usize = 1000;
-        let (mut found, start) = (Vec::new(), KeyPath::segment_prefix(kind, prefix));
+        let mut found = Vec::new();
+        let start = KeyPath::segment_prefix(kind, prefix);
         // Begin just below the prefix. Segments are printable ASCII.
         let mut after = start.clone();
         if let Some(last) = after.pop() {

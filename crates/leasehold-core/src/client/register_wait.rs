@@ -99,7 +99,8 @@ impl Resource {
         timeout: AcquireTimeout,
         check: C,
     ) -> Result<Option<C::Output>, Error> {
-        let (engine, register) = (self.coordinator().engine().clone(), register.clone());
+        let engine = self.coordinator().engine().clone();
+        let register = register.clone();
         let task = async move {
             let once = timeout == AcquireTimeout::Immediate;
             let mut condition = RegisterCondition { register, check, is_fresh: true, once, was_read: false };

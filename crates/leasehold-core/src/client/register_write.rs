@@ -280,7 +280,8 @@ impl Resource {
             AcquireTimeout::After(timeout) => deadline_after(Instant::now(), timeout),
             AcquireTimeout::Never => None,
         };
-        let (path, mut backoff) = (self.path(operation)?, self.conflict_backoff());
+        let path = self.path(operation)?;
+        let mut backoff = self.conflict_backoff();
         let (mut turn, mut in_turn) = self.take_turn(&path, deadline).await;
         loop {
             match in_turn.try_update(operation, held, &mut compute).await {

@@ -102,12 +102,15 @@ impl Resource {
         F: Future<Output = Result<T, BackendError>> + Send,
         T: Send + 'static,
     {
-        let (engine, register) = (self.coordinator().engine().clone(), register.clone());
+        let engine = self.coordinator().engine().clone();
+        let register = register.clone();
         let timeout = engine.request_timeout;
         let caller_gone = CancellationToken::new();
         let _caller = caller_gone.clone().drop_guard();
         let task = async move {
-            let (send, register, caller_gone) = (&send, &register, &caller_gone);
+            let send = &send;
+            let register = &register;
+            let caller_gone = &caller_gone;
             let send = |live: Arc<LiveSession>| async move {
                 let slot = tokio::select! {
                     biased;
@@ -187,7 +190,8 @@ impl Resource {
 
     /// Sleeps on the driver, so the caller needs no tokio runtime.
     pub(crate) async fn sleep(&self, time: Duration) {
-        let (driver, active) = (&self.coordinator().engine().driver, self.keep_turn());
+        let driver = &self.coordinator().engine().driver;
+        let active = self.keep_turn();
         // If the driver is gone, the next request reports the error.
         let _ = AbortOnDropHandle::new(driver.spawn(async move {
             let _active = active;

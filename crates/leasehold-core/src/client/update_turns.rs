@@ -87,9 +87,10 @@ impl UpdateTurns {
             }
             line.clone()
         };
-        let ((activity, mut counts), (mut go, may_go)) = (watch::channel(0), oneshot::channel::<()>());
-        let (turn, free) =
-            (Turn { line: line.clone(), activity: Activity(activity) }, line.lock.clone().try_lock_owned());
+        let (activity, mut counts) = watch::channel(0);
+        let (mut go, may_go) = oneshot::channel::<()>();
+        let turn = Turn { line: line.clone(), activity: Activity(activity) };
+        let free = line.lock.clone().try_lock_owned();
         let must_wait = free.is_err();
         driver.spawn(async move {
             let _current = current;

@@ -212,7 +212,8 @@ fn shorten(text: &str, limit: usize) -> String {
         return text.to_owned();
     }
     let half = (limit - GAP.chars().count()) / 2;
-    let (head, tail) = (&text[..starts[half]], &text[starts[starts.len() - half]..]);
+    let head = &text[..starts[half]];
+    let tail = &text[starts[starts.len() - half]..];
     let head = head.rsplit_once(SEPARATORS).map_or(head, |(words, _)| words);
     let tail = tail.split_once(SEPARATORS).map_or(tail, |(_, words)| words);
     format!("{}{GAP}{}", head.trim_end(), tail.trim_start())

@@ -90,7 +90,8 @@ mod tests {
     async fn attempts(
         connect: impl AsyncFn(Duration) -> Result<(), BackendErrorKind>,
     ) -> (Option<BackendErrorKind>, Vec<Duration>) {
-        let (begun, starts) = (Instant::now(), RefCell::new(Vec::new()));
+        let begun = Instant::now();
+        let starts = RefCell::new(Vec::new());
         let attempt = async |limit| {
             starts.borrow_mut().push(begun.elapsed());
             connect(limit).await.map_err(|kind| BackendError::new(kind, "cause"))

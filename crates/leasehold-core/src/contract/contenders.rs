@@ -172,7 +172,8 @@ impl Mode {
 /// Returns `true` if the total permits of `modes` are within their smallest limit. Stops at the
 /// first mode that does not fit.
 pub(crate) fn permits_fit(mut modes: impl Iterator<Item = Mode>) -> bool {
-    let (mut taken, mut smallest_limit) = (0, u32::MAX);
+    let mut taken = 0;
+    let mut smallest_limit = u32::MAX;
     modes.all(|mode| {
         let (count, limit) = match mode {
             Mode::Permits { count, limit, .. } => (count, limit),
@@ -322,7 +323,9 @@ mod tests {
     #[test]
     fn contenders_keep_order_membership_and_predecessors() {
         let ids = AttemptIds::new().unwrap();
-        let [a, b, c] = [ids.next(), ids.next(), ids.next()];
+        let a = ids.next();
+        let b = ids.next();
+        let c = ids.next();
         let entry = |attempt, position| Contender { attempt, position, mode: Mode::Exclusive };
         let mut queue: Contenders = [entry(b, 20), entry(a, 10), entry(c, 30)].into_iter().collect();
         assert_eq!(queue.iter().map(|e| e.attempt).collect::<Vec<_>>(), [a, b, c]);
@@ -402,7 +405,8 @@ mod tests {
     #[test]
     fn an_attempt_reads_back_and_nothing_else_is_accepted() {
         let ids = AttemptIds::new().unwrap();
-        let (a, b) = (ids.next(), ids.next());
+        let a = ids.next();
+        let b = ids.next();
         assert_ne!(a, b);
         assert_eq!(a.session_nonce(), b.session_nonce());
         assert_eq!(a.to_string().parse(), Ok(a));

@@ -39,7 +39,8 @@ pub async fn check_format(
     version: u32,
     limit: Duration,
 ) -> Result<Arc<dyn Session>, BackendError> {
-    let (path, begun) = (KeyPath::format_version(namespace), Instant::now());
+    let path = KeyPath::format_version(namespace);
+    let begun = Instant::now();
     let mut reason = BackendError::new(
         BackendErrorKind::Unavailable,
         "the service did not reply within the connect timeout",

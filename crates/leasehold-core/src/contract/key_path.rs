@@ -213,7 +213,8 @@ impl KeyPath {
             return Err(NameError::InvalidForLayout { layout: layout.client, why });
         }
         // Services with absolute paths do not distinguish `/a` from `a`.
-        let (own, other) = (format!("{}/", namespace.as_str()), format!("{}/", path.trim_matches('/')));
+        let own = format!("{}/", namespace.as_str());
+        let other = format!("{}/", path.trim_matches('/'));
         if own.starts_with(&other) || other.starts_with(&own) || other == "/" {
             return Err(NameError::OwnNamespace(namespace.as_str().to_owned()));
         }
@@ -444,8 +445,8 @@ mod tests {
         }
         assert!(matches!(verbatim(ClientLayout::Kazoo, "lock"), Err(NameError::InvalidForLayout { .. })));
         assert_eq!(verbatim(ClientLayout::EtcdV3, ""), Err(NameError::Empty));
-        let (mutex, election) =
-            (ForeignQueueLayout::new(ClientLayout::EtcdV3, KeyKind::Mutex), KeyKind::Election);
+        let mutex = ForeignQueueLayout::new(ClientLayout::EtcdV3, KeyKind::Mutex);
+        let election = KeyKind::Election;
         let election = ForeignQueueLayout { kind: election, ..mutex };
         let made = |layout| KeyPath::verbatim(&namespace, layout, "/a").unwrap();
         assert_ne!(made(mutex), made(election), "one path, two queues");

@@ -136,13 +136,15 @@ impl Loss {
         description: String,
         remedy: Option<&str>,
     ) -> Self {
-        let (cause, remedy) = (Some((cause, duration)), remedy.map(str::to_owned));
+        let cause = Some((cause, duration));
+        let remedy = remedy.map(str::to_owned);
         Self { reason, facts: Some(Arc::new(Facts { cause, description, remedy, released_by: None })) }
     }
 
     pub(crate) fn forced(requester: &str) -> Self {
         let reason = LossReason::ForceReleased;
-        let (description, released_by) = (format!("{reason} by {requester:?}"), Some(requester.to_owned()));
+        let description = format!("{reason} by {requester:?}");
+        let released_by = Some(requester.to_owned());
         Self { reason, facts: Some(Arc::new(Facts { released_by, description, ..Facts::default() })) }
     }
 

@@ -33,7 +33,8 @@ where
     F: Future<Output = Result<Vec<Vec<u8>>, BackendError>>,
 {
     let parse = |key: &Vec<u8>| KeyPath::from_listing(namespace, kind, std::str::from_utf8(key).ok()?);
-    let (mut found, mut after) = (Vec::new(), after.as_bytes().to_vec());
+    let mut found = Vec::new();
+    let mut after = after.as_bytes().to_vec();
     let mut limit = count.clamp(MIN_PAGE_SIZE, MAX_PAGE_SIZE);
     while found.len() < count {
         let keys = read_keys(after, limit).await?;

@@ -106,7 +106,8 @@ pub async fn keep_renewed<R>(
                 if sent.duration_since(*waits_since.get_or_insert(sent)) >= renewal_timeout(ttl) {
                     liveness.mark_suspect(None);
                 }
-                let (sent_at, renewal) = (liveness.clock().now(), renew());
+                let sent_at = liveness.clock().now();
+                let renewal = renew();
                 in_flight.push(async move { (sent_at, renewal.await) });
                 next = sent + resend_interval;
             }
@@ -148,7 +149,9 @@ mod tests {
         resend_interval: Duration,
         answer: impl AsyncFn(u32) -> Result<Renewal, BackendError>,
     ) -> (Duration, u32) {
-        let (clock, begun, sent) = (Clock::tokio(), Instant::now(), AtomicU32::new(0));
+        let clock = Clock::tokio();
+        let begun = Instant::now();
+        let sent = AtomicU32::new(0);
         let liveness = LivenessCell::new(clock.clone(), clock.now(), ttl);
         let renew_now = Notify::new();
         let renewals = keep_renewed(&liveness, ttl, resend_interval, &renew_now, || {

@@ -56,18 +56,21 @@ impl RenewalRecord {
 
     /// Records that the timer runs, and returns the longest time until its next run.
     pub(super) fn record_run(&mut self, now: Timestamp, until: Timestamp) -> Duration {
-        (self.pause, self.ran_at) = (self.longest_pause(now, until), now);
+        self.pause = self.longest_pause(now, until);
+        self.ran_at = now;
         self.interval()
     }
 
     pub(super) fn record_answer(&mut self, now: Timestamp, until: Timestamp) {
         self.is_answered_late = until.saturating_since(now) < self.ttl / 2;
-        (self.answered_at, self.failure) = (now, None);
+        self.answered_at = now;
+        self.failure = None;
     }
 
     /// Returns `true` if the error gives a new cause.
     pub(super) fn record_failure(&mut self, now: Timestamp, error: &BackendError) -> bool {
-        let (cause, known) = (cause_of(error), self.refusal(now));
+        let cause = cause_of(error);
+        let known = self.refusal(now);
         if cause != LossCause::NoAnswer || known.is_none() {
             self.failure = Some(Failure { cause, error: error.duplicate(), at: now });
         }
@@ -76,16 +79,18 @@ impl RenewalRecord {
 
     /// Describes the failure of the renewals, for a session with the deadline `until`.
     pub(super) fn explain(&self, reason: LossReason, now: Timestamp, until: Timestamp) -> Loss {
-        let (end, pause) = (now.min(until), self.longest_pause(now, until));
+        let end = now.min(until);
+        let pause = self.longest_pause(now, until);
         let (from, to) = pause.unwrap_or((end, end));
-        let (due, paused) =
-            ((until - self.ttl * 2 / 3).max(self.answered_at.min(from)), to.saturating_since(from));
+        let due = (until - self.ttl * 2 / 3).max(self.answered_at.min(from));
+        let paused = to.saturating_since(from);
         let taken = overlap(pause, (due, end));
         if reason == LossReason::DeadlinePassed && taken > end.saturating_since(due) / 2 {
             let description = format!("this process did not run for at least {paused:.1?}");
             return Loss::observed(reason, (LossCause::Paused, paused), description, None);
         }
-        let (cause, endpoint) = (self.refusal(end).unwrap_or(LossCause::NoAnswer), &self.endpoint);
+        let cause = self.refusal(end).unwrap_or(LossCause::NoAnswer);
+        let endpoint = &self.endpoint;
         let time = end.saturating_since(self.answered_at);
         let mut description = match cause {
             LossCause::ConnectionRefused => format!("the connection to {endpoint} was refused"),
@@ -154,8 +159,10 @@ mod tests {
     /// Returns the loss of a session with a TTL of 15 s. `script` has a letter for each second:
     /// the process runs (`.`), is paused (` `), or runs and sees an error.
     fn loss_after(script: &str) -> Loss {
-        let (start, ttl) = (Clock::manual().0.now(), Duration::from_secs(15));
-        let (mut record, mut now) = (RenewalRecord::new(start, ttl), start);
+        let start = Clock::manual().0.now();
+        let ttl = Duration::from_secs(15);
+        let mut record = RenewalRecord::new(start, ttl);
+        let mut now = start;
         for letter in script.chars() {
             now = now + Duration::from_secs(1);
             let error = match letter {

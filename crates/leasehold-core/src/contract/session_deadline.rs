@@ -75,7 +75,8 @@ impl LivenessCell {
     /// `sent_at` and acknowledged with `ttl`.
     pub fn new(clock: Clock, sent_at: Timestamp, ttl: Duration) -> Self {
         let until = local_deadline(sent_at, ttl);
-        let (state, ended) = (watch::Sender::new(Liveness::Live { until }), CancellationToken::new());
+        let state = watch::Sender::new(Liveness::Live { until });
+        let ended = CancellationToken::new();
         Self {
             record: Mutex::new(RenewalRecord::new(clock.now(), ttl)),
             explained: OnceLock::new(),
@@ -357,7 +358,8 @@ impl SessionTasks {
     /// # Panics
     /// Outside of a runtime.
     pub fn new(liveness: &Arc<LivenessCell>) -> Self {
-        let (tasks, liveness) = (Self { closing: CancellationToken::new() }, Arc::clone(liveness));
+        let tasks = Self { closing: CancellationToken::new() };
+        let liveness = Arc::clone(liveness);
         tasks.spawn(async move {
             liveness.lost().await;
         });

@@ -118,7 +118,10 @@ impl Lookup {
             let row = &mut table.rows[self.row];
             match found.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
                 Ok(addresses) if addresses.is_empty() => row.failure = Some("the name has no address".into()),
-                Ok(addresses) => (row.addresses, row.failure) = (addresses, None),
+                Ok(addresses) => {
+                    row.addresses = addresses;
+                    row.failure = None;
+                }
                 Err(error) => row.failure = Some(error.to_string()),
             }
         });
@@ -190,7 +193,8 @@ impl Endpoints {
 
     /// Returns the endpoints as of the last lookups, in the order of [`resolve`](Self::resolve).
     pub fn known(&self) -> Vec<Endpoint> {
-        let (table, mut seen) = (self.table.borrow(), HashSet::new());
+        let table = self.table.borrow();
+        let mut seen = HashSet::new();
         let per_host = self.hosts.iter().zip(&table.rows).flat_map(|(host, row)| {
             row.addresses.iter().map(|&address| Endpoint { host: host.clone(), address })
         });
@@ -252,7 +256,8 @@ impl Endpoints {
         let resolve_after = |pause| sleep(pause).then(|()| self.resolve()).fuse();
         let mut untried = VecDeque::from(self.resolve().await?);
         let mut next_round = pin!(Fuse::terminated());
-        let (mut attempts, mut running) = (FuturesUnordered::new(), HashSet::new());
+        let mut attempts = FuturesUnordered::new();
+        let mut running = HashSet::new();
         let mut backoff = Backoff::new(ATTEMPT_DELAY * 2, MAX_RETRY_DELAY);
         let mut failure: Option<BackendError> = None;
         let mut last_start: Option<Instant> = None;

@@ -68,7 +68,8 @@ async fn failures_are_skipped_at_once() {
 
 #[tokio::test(start_paused = true)]
 async fn a_restarting_server_is_tried_again_beside_a_silent_server() {
-    let (begun, tries) = (Instant::now(), AtomicU32::new(0));
+    let begun = Instant::now();
+    let tries = AtomicU32::new(0);
     let attempt = async |port| {
         if port == 1 {
             return pending().await;

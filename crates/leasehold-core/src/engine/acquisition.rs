@@ -129,7 +129,9 @@ pub(crate) type AcquireResult = Result<Option<Grant>, Error>;
 
 /// Runs an acquisition in its own task. Returns `None` if the lock stayed busy until the timeout.
 pub(crate) async fn acquire(engine: &Arc<Engine>, request: AcquireRequest) -> AcquireResult {
-    let (operation, name, backend) = (request.operation, request.name.clone(), engine.backend_name);
+    let operation = request.operation;
+    let name = request.name.clone();
+    let backend = engine.backend_name;
     let (reply, answer) = oneshot::channel();
     let span = Span::acquisition(&request.reporter(engine), operation);
     engine.spawn(Acquisition { engine: engine.clone(), request, span }.run(reply));
@@ -216,7 +218,8 @@ impl Caller {
     }
 
     fn respond_with_outcome(&mut self, outcome: AcquireOutcome, answer: AcquireResult) {
-        (self.stall, self.waiter) = (None, None);
+        self.stall = None;
+        self.waiter = None;
         if let Some(reply) = self.reply.take() {
             let token = answer.as_ref().map(|grant| grant.as_ref().map(|grant| grant.held().fencing_token()));
             // Report first, so the acquisition precedes any report of its release.
@@ -260,7 +263,8 @@ impl Acquisition {
         };
         let since = Instant::now();
         let deadline = timeout.and_then(|timeout| deadline_after(since, timeout));
-        let (phase, reporter) = (AcquirePhase::Enqueuing, self.subject().for_step(self.request.is_step));
+        let phase = AcquirePhase::Enqueuing;
+        let reporter = self.subject().for_step(self.request.is_step);
         let stall = self.request.is_persistent.then(|| Box::new(Stall::new(&self.engine)));
         let mut caller = Caller {
             reply: Some(reply),
@@ -328,7 +332,8 @@ impl Acquisition {
                 return if caller.is_answered() { AttemptOutcome::Done } else { ended };
             }
         };
-        let (order, is_polling) = (own.order, own.live.session.is_polling());
+        let order = own.order;
+        let is_polling = own.live.session.is_polling();
         let token = FencingToken::new(self.engine.epoch, order, 0);
         let span = Span::hold(&self.subject(), own.attempt, token);
         let reporter = self.subject().in_span(&span);
@@ -353,7 +358,8 @@ impl Acquisition {
         time: Duration,
         caller: &mut Caller,
     ) -> Result<(), AttemptOutcome> {
-        let (begun, limit) = (Instant::now(), time.saturating_add(self.engine.request_timeout));
+        let begun = Instant::now();
+        let limit = time.saturating_add(self.engine.request_timeout);
         let would_miss = |deadline: &mut Instant| self.request.only_if_free || *deadline - begun < limit;
         let Some(deadline) = caller.deadline.take_if(would_miss) else { return Ok(()) };
         let decided = pin!(async {
@@ -421,7 +427,8 @@ impl Acquisition {
                 value: value.clone(),
                 only_if_free: self.request.only_if_free,
             };
-            let (queue, window) = (own.queue.clone(), own.live.window.clone());
+            let queue = own.queue.clone();
+            let window = own.live.window.clone();
             let slot = match window.try_admit(Lane::New) {
                 Some(slot) => Ok(slot),
                 None => self.unless_stopped(own, caller, pin!(window.admit(Lane::New))).await?,
@@ -485,7 +492,8 @@ impl Acquisition {
             if let Ok(granted @ Decision::Granted { .. }) = &decision
                 && let Some(confirmation) = own.queue.confirm_grant(own.attempt)
             {
-                (caller.phase, needs_check) = (AcquirePhase::Confirming, false);
+                caller.phase = AcquirePhase::Confirming;
+                needs_check = false;
                 let confirmed = pin!(own.evaluate_confirmed(rule, granted.clone(), confirmation));
                 decision = self.unless_stopped(own, caller, confirmed).await?;
             }

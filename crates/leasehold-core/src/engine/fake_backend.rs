@@ -114,7 +114,10 @@ impl FakeState {
         if change.if_version.is_some_and(|version| version != entry.version) {
             return Ok(UpdateEntryOutcome::VersionDiffers);
         }
-        self.write(Some(change.attempt), |entry| (entry.mode, entry.value) = (change.mode, change.value));
+        self.write(Some(change.attempt), |entry| {
+            entry.mode = change.mode;
+            entry.value = change.value;
+        });
         Ok(UpdateEntryOutcome::Done { version: self.order })
     }
 
@@ -159,7 +162,8 @@ impl LockBackend for FakeBackend {
     }
 
     async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
-        let (clock, now) = (options.clock.clone(), options.clock.now());
+        let clock = options.clock.clone();
+        let now = options.clock.now();
         let liveness = Arc::new(LivenessCell::new(clock, now, TTL));
         Ok(Arc::new(FakeSession { fake: self.clone(), liveness }))
     }
@@ -236,7 +240,8 @@ impl Queue for FakeBackend {
         let mut state = self.0.state.lock();
         state.order += 1;
         state.revision += 1;
-        let (order, NewEntry { attempt, mode, value, .. }) = (state.order, entry);
+        let order = state.order;
+        let NewEntry { attempt, mode, value, .. } = entry;
         state.entries.push(Entry { attempt, order, mode, value, version: order });
         self.0.changed.send_replace(());
         Ok(EnqueueOutcome::Placed { order, contenders: Some(state.contenders()) })

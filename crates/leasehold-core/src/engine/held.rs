@@ -332,7 +332,8 @@ impl HoldState {
     pub(crate) async fn wait_expiring(&self, margin: Duration) {
         // The timer runs on the driver, so the caller needs no tokio runtime.
         let timer = self.engine.upgrade().map(|engine| {
-            let (liveness, warning) = (self.liveness.clone(), self.max_hold_warning(margin));
+            let liveness = self.liveness.clone();
+            let warning = self.max_hold_warning(margin);
             AbortOnDropHandle::new(engine.driver.spawn(async move {
                 tokio::select! {
                     biased;
@@ -359,7 +360,8 @@ impl HoldState {
         self.add_context(match cause {
             Some(cause) => {
                 let message = format!("{UNCONFIRMED}: {}", cause.message());
-                let (kind, remedy) = (BackendErrorKind::Indeterminate, cause.remedy().unwrap_or_default());
+                let kind = BackendErrorKind::Indeterminate;
+                let remedy = cause.remedy().unwrap_or_default();
                 let error = BackendError::new(kind, message).with_remedy(kind, remedy);
                 Error::from_backend("release", Arc::new(error.with_source(cause)))
             }

@@ -96,7 +96,8 @@ where
     let work = Box::new(work);
     async move {
         held.check()?;
-        let (mut ended, mut work) = (pin!(held.lost()), start(held, work));
+        let mut ended = pin!(held.lost());
+        let mut work = start(held, work);
         poll_fn(|cx| {
             let ended = ended.as_mut().poll(cx);
             // After a pause, the runtime may poll the work before the task that reports the loss.

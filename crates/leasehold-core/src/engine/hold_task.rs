@@ -221,7 +221,8 @@ impl HoldTask {
         (value, version): (EntryValue, u64),
     ) -> (Grant, Self) {
         own_entry.mark_granted();
-        let (limits, state) = (state.limits(), Arc::new(state));
+        let limits = state.limits();
+        let state = Arc::new(state);
         let (sender, commands) = mpsc::unbounded();
         let grant = Grant { held: Held::new(state.clone()), commands: sender };
         let _fail_closed = EndOnDrop(state.clone());
@@ -232,7 +233,8 @@ impl HoldTask {
             max_hold_deadline: limits.max.and_then(|max| environment::deadline_after(since, max)),
             refuted: None,
         };
-        let (min, alerts) = (limits.min, engine.alerts.alerts.as_ref());
+        let min = limits.min;
+        let alerts = engine.alerts.alerts.as_ref();
         let alert_at = alerts.and_then(|alerts| environment::deadline_after(since, alerts.threshold()?));
         let hold_task = Self {
             engine,
@@ -294,7 +296,8 @@ impl HoldTask {
                 HoldEvent::Ended(reason) => Some(reason),
                 HoldEvent::HeldLong => {
                     self.alert_at = None;
-                    let (token, held) = (self.state.token(), self.since.elapsed());
+                    let token = self.state.token();
+                    let held = self.since.elapsed();
                     self.state.reporter().held_long(&self.engine.alerts, self.own_entry.attempt, token, held);
                     None
                 }
@@ -318,7 +321,8 @@ impl HoldTask {
 
     /// Changes the entry, retrying while the hold lasts.
     async fn change(&mut self, change: EntryPatch) -> Result<(), ChangeError> {
-        let (end_conditions, state) = (self.end_conditions.clone(), self.state.clone());
+        let end_conditions = self.end_conditions.clone();
+        let state = self.state.clone();
         state.request_mode(change.mode.unwrap_or(self.own_entry.mode));
         let outcome = tokio::select! {
             biased;
@@ -344,10 +348,13 @@ impl HoldTask {
                 value: self.value_format().encode(&value),
                 if_version: Some(self.version),
             };
-            let (mode, encoded) = (update.mode, update.value.clone());
+            let mode = update.mode;
+            let encoded = update.value.clone();
             match self.own_entry.queue.update_entry(update).await {
                 Ok(UpdateEntryOutcome::Done { version }) => {
-                    (self.own_entry.mode, self.value, self.version) = (mode, value, version);
+                    self.own_entry.mode = mode;
+                    self.value = value;
+                    self.version = version;
                     return Ok(());
                 }
                 Ok(UpdateEntryOutcome::VersionDiffers) => {}

@@ -103,8 +103,12 @@ fn report(
     place: &Place,
     reporter: Reporter,
 ) -> impl Future<Output = ()> + use<> {
-    let (queue, format, us) = (own.queue.clone(), ValueFormat::of(&own.path), engine.holder.clone());
-    let (waiters, attempt, limit) = (place.waiters.clone(), own.attempt, engine.request_timeout);
+    let queue = own.queue.clone();
+    let format = ValueFormat::of(&own.path);
+    let us = engine.holder.clone();
+    let waiters = place.waiters.clone();
+    let attempt = own.attempt;
+    let limit = engine.request_timeout;
     let since = waiters.lock().by_age.first().unwrap_or(&place.key).0;
     async move {
         // Under every rule, the first entry holds.

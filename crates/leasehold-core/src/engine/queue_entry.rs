@@ -171,9 +171,11 @@ impl QueueEntry {
         &self,
         rule: &'static dyn GrantRule,
     ) -> impl Future<Output = ()> + use<> {
-        let (queue, attempt) = (self.queue.clone(), self.attempt);
+        let queue = self.queue.clone();
+        let attempt = self.attempt;
         let mut backoff = transient_backoff(&self.live.random_source);
-        let (liveness, ttl) = (self.live.liveness().clone(), self.live.session.ttl());
+        let liveness = self.live.liveness().clone();
+        let ttl = self.live.session.ttl();
         let reconnections = liveness.reconnections();
         async move {
             for delay in [GRANT_CHECK_DELAY, ttl] {
@@ -278,7 +280,8 @@ impl QueueEntry {
                 let _ = reply.send(outcome);
             }
         };
-        let (last_error, failed) = (Mutex::new(None), Notify::new());
+        let last_error = Mutex::new(None);
+        let failed = Notify::new();
         let unknown = || ReleaseOutcome::Unknown(last_error.lock().take());
         let after_loss = |reason| match reason {
             // The lock was held when the release began, and the service reported no loss.
@@ -318,7 +321,9 @@ impl QueueEntry {
         failed: &Notify,
     ) -> ReleaseOutcome {
         let mut backoff = transient_backoff(&self.live.random_source);
-        let (mut unanswered, mut denied_since, mut ignoring) = (false, None, None);
+        let mut unanswered = false;
+        let mut denied_since = None;
+        let mut ignoring = None;
         loop {
             match self.queue.withdraw(self.attempt, self.enqueue_status).await {
                 Ok(WithdrawOutcome::Removed) => return ReleaseOutcome::Done,

@@ -49,7 +49,9 @@ impl RegisterView {
 
     fn start_read(&self, live: &LiveSession, path: &KeyPath, ticket: u64) -> PendingRead {
         let lane = if *self.last_served.borrow() == 0 { Lane::New } else { Lane::Upkeep };
-        let (session, window, path) = (live.admitted.clone(), live.window.clone(), path.clone());
+        let session = live.admitted.clone();
+        let window = live.window.clone();
+        let path = path.clone();
         let task = live.driver.spawn(async move { window.run(lane, session.read(&path)).await });
         PendingRead { ticket, task: AbortOnDropHandle::new(task) }
     }
@@ -62,7 +64,8 @@ impl RegisterView {
             if ticket > *self.last_served.borrow() {
                 let PendingRead { ticket, task } =
                     pending.get_or_insert_with(|| self.start_read(live, path, ticket));
-                let (ticket, read) = (*ticket, task.await);
+                let ticket = *ticket;
+                let read = task.await;
                 *pending = None;
                 let read = read
                     .map_err(|_| BackendError::new(BackendErrorKind::Unavailable, "the read has ended"))??;

@@ -165,7 +165,8 @@ impl SessionManager {
     /// Copies the session's warnings to the status until the session ends, and reports new ones.
     fn follow_warnings(&self, session: &dyn Session) {
         let mut warnings = session.warnings().unwrap_or_else(|| watch::channel(Vec::new()).1);
-        let (engine, ended) = (self.engine.clone(), session.liveness().cancellation_token());
+        let engine = self.engine.clone();
+        let ended = session.liveness().cancellation_token();
         let publish = move |mut current: Vec<Finding>| {
             current.extend(engine.recovery.as_ref().and_then(Recovery::warning));
             let mut known = current.clone();
@@ -210,7 +211,8 @@ impl SessionManager {
                     match (seen, liveness.impending_loss()) {
                         (Liveness::Live { .. }, _) => self.engine.set_state(SessionState::Live),
                         (Liveness::Suspect { .. }, Some(loss)) => self.engine.update_status(|status| {
-                            (status.state, status.last_error) = (SessionState::Suspect, Some(loss.to_string()));
+                            status.state = SessionState::Suspect;
+                            status.last_error = Some(loss.to_string());
                         }),
                         // A further change is pending.
                         _ => {}
@@ -291,7 +293,8 @@ impl SessionManager {
 
 /// Opens a session. With a `limit`, repeats the attempt after transient errors.
 async fn open(engine: &Engine, limit: Option<Duration>) -> Result<Arc<LiveSession>, BackendError> {
-    let (attempt, timeout) = (|timeout| try_open(engine, timeout), engine.options.connect_timeout);
+    let attempt = |timeout| try_open(engine, timeout);
+    let timeout = engine.options.connect_timeout;
     let Some(limit) = limit else { return attempt(timeout).await };
     retry_connect(&engine.backend.endpoint(), limit, timeout, engine.random_source.clone(), attempt).await
 }
@@ -315,7 +318,8 @@ async fn try_open(engine: &Engine, connect_timeout: Duration) -> Result<Arc<Live
         _ => error,
     })?;
     session.liveness().set_endpoint(engine.backend.endpoint());
-    let (beliefs, request_timeout) = (Arc::new(Beliefs::new(attempts)), engine.request_timeout);
+    let beliefs = Arc::new(Beliefs::new(attempts));
+    let request_timeout = engine.request_timeout;
     let reconciler =
         Reconciler::new(session.clone(), beliefs.clone(), request_timeout, engine.abandon.clone());
     engine.driver.spawn(reconciler.run());

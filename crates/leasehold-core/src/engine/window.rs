@@ -78,7 +78,8 @@ impl State {
 
 impl Window {
     pub(crate) fn new(request_timeout: Duration, ttl: Duration, max_size: usize) -> Self {
-        let (now, max_size) = (Instant::now(), max_size.max(1));
+        let now = Instant::now();
+        let max_size = max_size.max(1);
         let size = INITIAL_SIZE.min(max_size);
         Self {
             request_timeout,
@@ -123,7 +124,8 @@ impl Window {
     }
 
     async fn wait_for_slot(&self, lane: Lane) -> Result<Slot<'_>, BackendError> {
-        let (since, waiters) = (Instant::now(), &self.waiters[lane as usize]);
+        let since = Instant::now();
+        let waiters = &self.waiters[lane as usize];
         let _first = waiters.first.lock().await;
         loop {
             let deadline = since.max(self.state.lock().progress_at[lane as usize]) + self.request_timeout;
@@ -140,7 +142,8 @@ impl Window {
     }
 
     fn take_slot(&self, lane: Lane) -> Option<Slot<'_>> {
-        let (now, mut state) = (Instant::now(), self.state.lock());
+        let now = Instant::now();
+        let mut state = self.state.lock();
         if !state.is_busy() && now - state.busy_at >= IDLE_TIME {
             state.size = self.initial_size;
         }
@@ -193,18 +196,22 @@ impl Slot<'_> {
 
 impl Drop for Slot<'_> {
     fn drop(&mut self) {
-        let (window, lane, now) = (self.window, self.lane as usize, Instant::now());
-        let (latency, mut state) = (now - self.since, window.state.lock());
+        let window = self.window;
+        let lane = self.lane as usize;
+        let now = Instant::now();
+        let latency = now - self.since;
+        let mut state = window.state.lock();
         let was_busy = state.is_busy();
         if was_busy {
             state.busy_at = now;
         }
-        let (size, is_small) = (state.size, state.size < window.initial_size);
+        let size = state.size;
+        let is_small = state.size < window.initial_size;
         let has_timed_out = self.outcome == Outcome::Failed && latency >= window.request_timeout / 2;
         match self.outcome {
             Outcome::Failed if has_timed_out && state.halved_at <= Some(self.since) => {
-                (state.size, state.halved_at) =
-                    ((size / 2).max(MIN_SIZE).min(window.initial_size), Some(now));
+                state.size = (size / 2).max(MIN_SIZE).min(window.initial_size);
+                state.halved_at = Some(now);
             }
             Outcome::Answered if latency > window.fast * 2 && size > window.initial_size => state.size -= 1,
             Outcome::Answered if self.is_sample => {
@@ -245,7 +252,9 @@ mod tests {
     /// It also serves abandoned requests. Returns the numbers of requests and of the most in
     /// flight.
     async fn burst(window: &Window, count: usize, cost: Duration, latency: Duration) -> (usize, usize) {
-        let (free_at, sent, most) = (Cell::new(Instant::now()), Cell::new(0), Cell::new(0));
+        let free_at = Cell::new(Instant::now());
+        let sent = Cell::new(0);
+        let most = Cell::new(0);
         let request = async || {
             sent.set(sent.get() + 1);
             most.set(most.get().max(window.state.lock().in_flight[0]));
@@ -278,7 +287,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_outage_fails_all_waiters_in_time_and_the_window_grows_again() {
-        let (window, begun) = (window(), Instant::now());
+        let window = window();
+        let begun = Instant::now();
         let silence = async || {
             sleep(TIMEOUT).await;
             Err::<(), _>(BackendError::new(BackendErrorKind::Indeterminate, "no reply"))
@@ -292,7 +302,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn quick_failures_are_no_progress() {
-        let (window, begun) = (window(), Instant::now());
+        let window = window();
+        let begun = Instant::now();
         let refusal = async || {
             sleep(Duration::from_millis(100)).await;
             Err::<(), _>(BackendError::new(BackendErrorKind::Unavailable, "connection refused"))

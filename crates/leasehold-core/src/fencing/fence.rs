@@ -116,7 +116,8 @@ impl Fence {
 
     /// Decodes the output of [`Fence::to_bytes`].
     pub fn from_bytes(bytes: [u8; 32]) -> Self {
-        let [mut exclusive, mut shared] = [[0; 16]; 2];
+        let mut exclusive = [0; 16];
+        let mut shared = [0; 16];
         exclusive.copy_from_slice(&bytes[..16]);
         shared.copy_from_slice(&bytes[16..]);
         Self { exclusive: FencingToken::from_bytes(exclusive), shared: FencingToken::from_bytes(shared) }

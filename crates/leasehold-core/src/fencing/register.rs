@@ -155,7 +155,8 @@ mod tests {
         let accepted: Vec<usize> = thread::scope(|scope| {
             let holders: Vec<_> = (0..HOLDERS)
                 .map(|holder| {
-                    let (register, start) = (&register, &start);
+                    let register = &register;
+                    let start = &start;
                     scope.spawn(move || {
                         start.wait();
                         let add = |_: &usize| register.update(token(holder), |by| by.push(holder)).is_ok();

@@ -27,14 +27,18 @@ const TARGET: &str = "leasehold";
 impl Span {
     pub(crate) fn acquisition(reporter: &Reporter, operation: &'static str) -> Self {
         Self::open(reporter.origin.delivery, &reporter.scope, || {
-            let (name, kind, backend) = (reporter.name.clone(), reporter.kind, reporter.backend());
+            let name = reporter.name.clone();
+            let kind = reporter.kind;
+            let backend = reporter.backend();
             move || debug_span!(target: TARGET, "acquisition", lock = &*name, kind, backend, operation)
         })
     }
 
     pub(crate) fn hold(reporter: &Reporter, attempt: AttemptId, token: FencingToken) -> Self {
         Self::open(reporter.origin.delivery, &reporter.scope, || {
-            let (name, kind, backend) = (reporter.name.clone(), reporter.kind, reporter.backend());
+            let name = reporter.name.clone();
+            let kind = reporter.kind;
+            let backend = reporter.backend();
             move || debug_span!(target: TARGET, "hold", lock = &*name, kind, backend, %attempt, %token)
         })
     }
@@ -42,7 +46,9 @@ impl Span {
 
 /// Reports an event inside the reporter's span. `event` receives the lock, kind and backend.
 fn lock_event(reporter: &Reporter, event: impl FnOnce(&str, &str, &str) + Send + 'static) {
-    let (name, kind, backend) = (reporter.name.clone(), reporter.kind, reporter.backend());
+    let name = reporter.name.clone();
+    let kind = reporter.kind;
+    let backend = reporter.backend();
     let scope = reporter.scope.clone();
     reporter.origin.delivery.deliver(&EVENTS, move || scope.run(|| event(&name, kind, backend)));
 }
@@ -70,10 +76,12 @@ pub(super) fn acquisition_ended(
     outcome: AcquireOutcome,
     answer: Result<Option<FencingToken>, &Error>,
 ) {
-    let (attempt, waited) = (attempt.map(display), waited.as_secs_f64());
+    let attempt = attempt.map(display);
+    let waited = waited.as_secs_f64();
     match answer {
         Err(error) => {
-            let (error_kind, error) = (error_name(error.kind()), error.to_string());
+            let error_kind = error_name(error.kind());
+            let error = error.to_string();
             lock_event(reporter, move |lock, kind, backend| {
                 warn!(target: TARGET, lock, kind, backend, attempt, waited, %error, error_kind, "failed");
             });
@@ -108,7 +116,9 @@ pub(super) fn hold_ended(
             debug!(target: TARGET, lock, kind, backend, %attempt, %token, held, "released");
         }),
         reason => lock_event(reporter, move |lock, kind, backend| {
-            let (reason, cause, detail) = (reason_name(reason), cause_name(&loss), display(loss));
+            let reason = reason_name(reason);
+            let cause = cause_name(&loss);
+            let detail = display(loss);
             warn!(target: TARGET, lock, kind, backend, %attempt, %token, held, reason, cause, detail, "lost");
         }),
     }
@@ -116,7 +126,8 @@ pub(super) fn hold_ended(
 
 pub(super) fn waiting_long(reporter: &Reporter, wait: LongWait) {
     let LongWait { waited, waiters, holder_attempt, holder, is_own_process: own_process } = wait;
-    let (waited, holder_attempt) = (waited.as_secs_f64(), holder_attempt.map(display));
+    let waited = waited.as_secs_f64();
+    let holder_attempt = holder_attempt.map(display);
     lock_event(reporter, move |lock, kind, backend| {
         let (holder_host, holder_pid, holder_purpose) = match holder.as_deref() {
             Some(HolderInfo { host, pid, purpose }) => {
@@ -143,7 +154,8 @@ pub(super) fn waiting_long(reporter: &Reporter, wait: LongWait) {
 
 pub(super) fn dead_entry_removed(reporter: &Reporter, attempt: AttemptId, owner: Arc<HolderInfo>) {
     lock_event(reporter, move |lock, kind, backend| {
-        let (pid, purpose) = (owner.pid, owner.purpose.as_str());
+        let pid = owner.pid;
+        let purpose = owner.purpose.as_str();
         info!(target: TARGET, lock, kind, backend, %attempt, pid, purpose, "dead entry removed");
     });
 }
@@ -156,14 +168,17 @@ pub(super) fn held_long(reporter: &Reporter, attempt: AttemptId, token: FencingT
 }
 
 pub(super) fn cleanup_failed(reporter: &Reporter, error: &Error) {
-    let (error_kind, error) = (error_name(error.kind()), error.to_string());
+    let error_kind = error_name(error.kind());
+    let error = error.to_string();
     lock_event(reporter, move |lock, kind, backend| {
         warn!(target: TARGET, lock, kind, backend, %error, error_kind, "cleanup failed");
     });
 }
 
 pub(crate) fn loop_stalled(origin: Origin, error: &Error) {
-    let (backend, error_kind, error) = (origin.backend, error_name(error.kind()), error.to_string());
+    let backend = origin.backend;
+    let error_kind = error_name(error.kind());
+    let error = error.to_string();
     origin
         .delivery
         .deliver(&EVENTS, move || warn!(target: TARGET, backend, %error, error_kind, "loop stalled"));
@@ -177,14 +192,16 @@ pub(super) fn session_opened(origin: Origin, session: &dyn Session) {
 }
 
 pub(super) fn ttl_shortened(origin: Origin, session: &dyn Session, requested: Duration) {
-    let (ttl, requested) = (session.ttl().as_secs_f64(), requested.as_secs_f64());
+    let ttl = session.ttl().as_secs_f64();
+    let requested = requested.as_secs_f64();
     session_event(origin, session, move |backend, session| {
         warn!(target: TARGET, backend, session, ttl, requested, "ttl shortened");
     });
 }
 
 pub(super) fn session_suspect(origin: Origin, session: &dyn Session, remaining: Duration) {
-    let (remaining, detail) = (remaining.as_secs_f64(), session.liveness().impending_loss().map(display));
+    let remaining = remaining.as_secs_f64();
+    let detail = session.liveness().impending_loss().map(display);
     session_event(origin, session, move |backend, session| {
         warn!(target: TARGET, backend, session, remaining, detail, "session suspect");
     });
@@ -198,19 +215,23 @@ pub(super) fn session_recovered(origin: Origin, session: &dyn Session, remaining
 }
 
 pub(super) fn session_lost(origin: Origin, session: &dyn Session, loss: Loss) {
-    let (reason, cause, detail) = (reason_name(loss.reason()), cause_name(&loss), display(loss));
+    let reason = reason_name(loss.reason());
+    let cause = cause_name(&loss);
+    let detail = display(loss);
     session_event(origin, session, move |backend, session| {
         warn!(target: TARGET, backend, session, reason, cause, detail, "session lost");
     });
 }
 
 pub(super) fn session_refused(origin: Origin, error: &BackendError) {
-    let (backend, error) = (origin.backend, error.to_string());
+    let backend = origin.backend;
+    let error = error.to_string();
     origin.delivery.deliver(&EVENTS, move || warn!(target: TARGET, backend, %error, "session refused"));
 }
 
 pub(super) fn risky_setup(origin: Origin, warning: Finding) {
-    let (backend, Finding { description, remedy, .. }) = (origin.backend, warning);
+    let backend = origin.backend;
+    let Finding { description, remedy, .. } = warning;
     origin
         .delivery
         .deliver(&EVENTS, move || warn!(target: TARGET, backend, description, remedy, "risky setup"));

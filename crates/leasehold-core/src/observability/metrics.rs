@@ -44,7 +44,8 @@ pub fn describe_metrics() {
 
 /// Adds a sample to a histogram.
 fn sample(reporter: &Reporter, name: &'static str, time: Duration) {
-    let (backend, kind) = (reporter.backend(), reporter.kind);
+    let backend = reporter.backend();
+    let kind = reporter.kind;
     reporter.origin.delivery.deliver(&METRICS, move || {
         histogram!(name, "backend" => backend, "kind" => kind).record(time.as_secs_f64());
     });
@@ -71,7 +72,8 @@ pub(super) fn hold_began(reporter: &Reporter) {
 }
 
 pub(super) fn hold_ended(reporter: &Reporter, held: Duration, reason: LossReason) {
-    let (backend, kind) = (("backend", reporter.backend()), ("kind", reporter.kind));
+    let backend = ("backend", reporter.backend());
+    let kind = ("kind", reporter.kind);
     Series::gauge(HOLDS, &[backend, kind]).add(reporter.origin.delivery, -1);
     sample(reporter, HOLD, held);
     if reason != LossReason::Released {

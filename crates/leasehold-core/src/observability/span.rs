@@ -82,7 +82,8 @@ impl Span {
             contain_panic(|| caller = Some(tracing::Span::current()));
         }
         let scope = Scope(Some(Arc::default()));
-        let (opened, create) = (scope.clone(), prepare());
+        let opened = scope.clone();
+        let create = prepare();
         delivery.deliver_always(&EVENTS, move || {
             within(parent.get().as_deref().or(caller.as_ref()), || opened.set(Some(create())));
         });
@@ -109,7 +110,8 @@ pub(crate) struct CallerSpan(Span);
 impl CallerSpan {
     /// Returns the current span. Call this function inside the application's call.
     pub(crate) fn current(origin: Origin) -> Self {
-        let (mut scope, delivery) = (Scope::default(), origin.delivery);
+        let mut scope = Scope::default();
+        let delivery = origin.delivery;
         if is_debug_enabled() && !is_driver_thread() && (delivery == Delivery::InPlace || EVENTS.admit()) {
             scope = Scope(Some(Arc::default()));
             contain_panic(|| scope.set(Some(tracing::Span::current())));

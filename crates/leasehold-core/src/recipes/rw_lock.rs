@@ -34,7 +34,8 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// # use leasehold_core::{Coordinator, Error};
 /// # async fn example(coordinator: Coordinator) -> Result<(), Error> {
 /// let lock = coordinator.rw_lock("routes");
-/// let (one, other) = (lock.read().await?, lock.read().await?);
+/// let one = lock.read().await?;
+/// let other = lock.read().await?;
 /// assert!(lock.try_write().await?.is_none(), "there are readers");
 /// one.release().await?;
 /// other.release().await?;

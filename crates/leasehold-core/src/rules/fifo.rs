@@ -56,7 +56,10 @@ mod tests {
     #[test]
     fn first_entry_is_granted_and_others_wait_for_their_predecessor() {
         let ids = AttemptIds::new().unwrap();
-        let [a, b, c, stranger] = [ids.next(), ids.next(), ids.next(), ids.next()];
+        let a = ids.next();
+        let b = ids.next();
+        let c = ids.next();
+        let stranger = ids.next();
         let mode = Mode::Exclusive;
         let queue: Contenders = [(a, 5), (b, 6), (c, 9)]
             .map(|(attempt, position)| Contender { attempt, position, mode })

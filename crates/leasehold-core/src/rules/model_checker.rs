@@ -77,7 +77,8 @@ impl Model {
         let attempts: Vec<_> = modes.iter().map(|_| ids.next()).collect();
         let start =
             ModelState { phases: vec![ContenderPhase::NotEnqueued; modes.len()], modes: modes.to_vec() };
-        let (mut seen, mut open) = (HashSet::from([start.clone()]), vec![start]);
+        let mut seen = HashSet::from([start.clone()]);
+        let mut open = vec![start];
         while let Some(state) = open.pop() {
             self.check(&state);
             for next in self.successors(&state, &attempts) {

@@ -57,9 +57,11 @@ impl CredentialFile {
     /// Cancel safe.
     pub async fn read(&self) -> Arc<[u8]> {
         let read_again = async {
-            let (reading, file) = (self.reading.clone().lock_owned().await, self.clone());
+            let reading = self.reading.clone().lock_owned().await;
+            let file = self.clone();
             off_thread(move || {
-                let (_reading, content) = (reading, read(&file.path, file.max_bytes)?);
+                let _reading = reading;
+                let content = read(&file.path, file.max_bytes)?;
                 *file.last.lock() = content;
                 Ok(())
             })

@@ -22,7 +22,8 @@ pub fn parse_duration(text: &str) -> Result<Duration, ParseDurationError> {
     if !text.contains('M') {
         return sum_of_terms(text).ok_or(ParseDurationError(Reason::Malformed));
     }
-    let (minutes, months) = (text.replace('M', "m"), text.replace('M', "months"));
+    let minutes = text.replace('M', "m");
+    let months = text.replace('M', "months");
     Err(ParseDurationError(match sum_of_terms(&minutes).and(sum_of_terms(&months)) {
         Some(_) => Reason::Ambiguous { minutes, months },
         None => Reason::Malformed,

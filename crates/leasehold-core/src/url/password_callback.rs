@@ -53,7 +53,8 @@ impl PasswordCallback {
     pub(super) fn start(
         callback: impl AsyncFnMut() -> Result<(String, Duration), BackendError> + Send + 'static,
     ) -> io::Result<Self> {
-        let ((sender, state), (demand, demanded)) = (watch::channel(State::default()), watch::channel(0));
+        let (sender, state) = watch::channel(State::default());
+        let (demand, demanded) = watch::channel(0);
         std::thread::Builder::new().name("leasehold-login".to_owned()).spawn(move || {
             let runtime = loop {
                 match tokio::runtime::Builder::new_current_thread().enable_all().build() {
@@ -106,7 +107,8 @@ async fn keep_calling(
     mut demand: watch::Receiver<u64>,
 ) {
     let new_backoff = || Backoff::new(MIN_PAUSE, MAX_PAUSE_AFTER_FAILURE);
-    let (mut due_in, mut backoff) = (Duration::MAX, new_backoff());
+    let mut due_in = Duration::MAX;
+    let mut backoff = new_backoff();
     for calls in 1.. {
         let _ = timeout(due_in.saturating_sub(MIN_PAUSE), demand.wait_for(|demand| *demand >= calls)).await;
         let outcome = match timeout(CALL_TIMEOUT, AssertUnwindSafe(callback()).catch_unwind()).await {
@@ -117,9 +119,14 @@ async fn keep_calling(
         state.send_modify(|state| match outcome {
             Ok((password, refresh_after)) => {
                 *state = State { calls, password: Some(password), error: None };
-                (due_in, backoff) = (refresh_after, new_backoff());
+                due_in = refresh_after;
+                backoff = new_backoff();
             }
-            Err(error) => (state.calls, state.error, due_in) = (calls, Some(error), backoff.next_delay()),
+            Err(error) => {
+                state.calls = calls;
+                state.error = Some(error);
+                due_in = backoff.next_delay();
+            }
         });
         sleep(MIN_PAUSE).await;
     }
@@ -128,8 +135,10 @@ async fn keep_calling(
 #[cfg(test)]
 #[tokio::test(start_paused = true)]
 async fn calls_follow_the_due_time_and_outlive_a_panic_and_a_hang() {
-    let (state, (_demand, demanded)) = (watch::Sender::<State>::default(), watch::channel(1));
-    let (begun, mut starts) = (tokio::time::Instant::now(), Vec::new());
+    let state = watch::Sender::<State>::default();
+    let (_demand, demanded) = watch::channel(1);
+    let begun = tokio::time::Instant::now();
+    let mut starts = Vec::new();
     let callback = async || {
         starts.push(begun.elapsed().as_secs());
         match starts.len() {

@@ -138,7 +138,8 @@ impl Secret {
             Some(Source::Callback(callback)) => callback.password(None).await?,
         };
         let mut fallback = Some(accepted).filter(|accepted| *accepted != newest && !accepted.is_empty());
-        let (mut password, mut source) = (newest.clone(), self.source.as_ref());
+        let mut password = newest.clone();
+        let mut source = self.source.as_ref();
         loop {
             let refusal = match attempt(password.clone()).await {
                 Err(error) if matches!(error.kind(), Unauthenticated | PermissionDenied) => error,

@@ -282,7 +282,8 @@ mod tests {
 
     #[test]
     fn delays_grow_to_the_longest() {
-        let (first, max_delay) = (Duration::from_millis(10), Duration::from_millis(50));
+        let first = Duration::from_millis(10);
+        let max_delay = Duration::from_millis(50);
         let mut backoff = Backoff::new(first, max_delay);
         for step in [10, 20, 40, 50, 50].map(Duration::from_millis) {
             let delay = backoff.next_delay();

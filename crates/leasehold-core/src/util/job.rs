@@ -33,7 +33,8 @@ fn append(inherited: &str, own: &str) -> String {
 #[cfg(test)]
 #[test]
 fn only_the_nearest_valid_ids_are_kept() {
-    let (outer, own) = ("0123456789ab", "ffffffffffff");
+    let outer = "0123456789ab";
+    let own = "ffffffffffff";
     assert_eq!(append("", own), own);
     assert_eq!(append(&format!("x&recovery=1.{outer}."), own), format!("{outer}.{own}"));
     assert_eq!(append(&[outer; 20].join("."), own), format!("{}.{own}", [outer; MAX_IDS - 1].join(".")));

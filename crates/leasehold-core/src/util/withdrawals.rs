@@ -37,7 +37,9 @@ fn rows_of(key: Arc<str>) -> std::ops::RangeInclusive<Row> {
 impl Withdrawals {
     /// Records the start of a withdrawal from the lock `key`.
     pub fn begin(&self, key: &str) -> Withdrawal {
-        let (key, ended, mut table) = (Arc::<str>::from(key), CancellationToken::new(), self.0.lock());
+        let key = Arc::<str>::from(key);
+        let ended = CancellationToken::new();
+        let mut table = self.0.lock();
         let number = table.range(rows_of(key.clone())).next_back().map_or(0, |((_, last), _)| last + 1);
         table.insert((key.clone(), number), ended.clone());
         Withdrawal { table: self.clone(), row: (key, number), _ended: ended.drop_guard() }

@@ -217,7 +217,9 @@ mod tests {
 
     #[test]
     fn cluster_is_chosen_by_majority_or_if_undisputed() {
-        let (a, b, untold) = (Some(1), Some(2), None);
+        let a = Some(1);
+        let b = Some(2);
+        let untold = None;
         for (clusters, endpoints, by_majority, else_by) in [
             (&[a, b, a][..], 3, Some(a), None),
             (&[a, b], 3, None, None),

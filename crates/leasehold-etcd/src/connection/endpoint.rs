@@ -90,7 +90,8 @@ impl ServerConnection {
         login: Option<Login>,
         settings: &Settings,
     ) -> Self {
-        let (cluster, request_timeout) = (settings.cluster.clone(), settings.request_timeout);
+        let cluster = settings.cluster.clone();
+        let request_timeout = settings.request_timeout;
         Self {
             kv: client.kv_client().max_decoding_message_size(MAX_MESSAGE),
             watch: client.watch_client().max_decoding_message_size(MAX_MESSAGE),

@@ -188,7 +188,8 @@ impl Connection {
 #[cfg(test)]
 #[tokio::test(start_paused = true)]
 async fn pauses_between_failovers_grow_during_an_overload_and_shrink_afterwards() {
-    let (mut checks, mut failovers) = (Checks::default(), 0);
+    let mut checks = Checks::default();
+    let mut failovers = 0;
     for _ in 0..600 {
         failovers += u32::from(checks.may_leave_overloaded());
         sleep(Duration::from_millis(100)).await;

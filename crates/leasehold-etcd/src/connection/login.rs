@@ -140,7 +140,8 @@ impl Login {
         // The number of the awaited login, and `true` if it uses `server`.
         let mut awaited: Option<(u64, bool)> = None;
         loop {
-            let (mut outcome, mut task) = (None, None);
+            let mut outcome = None;
+            let mut task = None;
             changes.mark_unchanged();
             self.state.send_if_modified(|state| {
                 outcome = state.outcome(rejected, awaited);
@@ -209,7 +210,8 @@ impl State {
         if self.generation != rejected {
             return Some(Ok(self.generation));
         }
-        let ((number, is_own), (failed_number, failed)) = (awaited?, self.failure.as_ref()?);
+        let (number, is_own) = awaited?;
+        let (failed_number, failed) = self.failure.as_ref()?;
         (number <= *failed_number && (is_own || failed.class.is_auth_error())).then(|| Err(failed.clone()))
     }
 }
@@ -233,7 +235,9 @@ impl LoginTask {
             match token.unwrap_or_else(|_| Err(unanswered())) {
                 Ok(mut token) => {
                     token.iter_mut().for_each(|token| token.set_sensitive(true));
-                    (state.token, state.backoff, state.paused_until) = (token, new_backoff(), None);
+                    state.token = token;
+                    state.backoff = new_backoff();
+                    state.paused_until = None;
                     state.silence_timeout = SILENCE_TIMEOUT;
                     state.generation += 1;
                 }

@@ -170,7 +170,8 @@ impl Members {
         #[cfg(not(feature = "tls"))]
         let scheme = "http";
         let host = endpoint.host();
-        let (members, target) = (self.clone(), endpoint.clone());
+        let members = self.clone();
+        let target = endpoint.clone();
         // Leave time to try another endpoint.
         let limit = settings.connect_timeout.min(settings.request_timeout) / 2;
         let dial = service_fn(move |_: Uri| members.clone().dial(target.clone(), limit));

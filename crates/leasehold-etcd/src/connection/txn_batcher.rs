@@ -187,7 +187,8 @@ impl Drop for InFlight {
     fn drop(&mut self) {
         let next = self.0.on_complete();
         if !next.is_empty() {
-            let (batcher, in_flight) = (self.0.clone(), InFlight(self.0.clone()));
+            let batcher = self.0.clone();
+            let in_flight = InFlight(self.0.clone());
             self.0.runtime.spawn(async move {
                 batcher.send(next).await;
                 drop(in_flight);
@@ -220,7 +221,8 @@ pub(crate) async fn transact(
 ) -> Result<TxnOutcome, BackendError> {
     let response = connection
         .call(what, idempotency, |server| {
-            let (mut kv, txn) = (server.kv.clone(), txn.clone());
+            let mut kv = server.kv.clone();
+            let txn = txn.clone();
             async move { kv.txn(txn).await }
         })
         .await?;

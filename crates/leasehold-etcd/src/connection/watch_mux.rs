@@ -246,7 +246,8 @@ impl WatchTask {
     async fn confirm_permission_denied(&mut self, id: u64) {
         let Some(Watch { range, .. }) = self.watches.get(&id) else { return };
         let read = self.connection.call("watch", Idempotency::ReadOnly, |server| {
-            let (mut kv, from) = (server.kv.clone(), range.from.as_str());
+            let mut kv = server.kv.clone();
+            let from = range.from.as_str();
             let mut options = GetOptions::new().with_keys_only().with_limit(1);
             if let Some(to) = &range.to {
                 options = options.with_range(to.as_str());
@@ -341,7 +342,9 @@ impl WatchTask {
     ) -> Result<(WatchRequestSender, WatchResponseStream), StreamEnd> {
         let Some((id, key, options)) = self.next_create_request() else { return Err(StreamEnd::Reopen) };
         let opened = active.server.request(|server| {
-            let (mut client, key, options) = (server.watch.clone(), key.as_str(), options.clone());
+            let mut client = server.watch.clone();
+            let key = key.as_str();
+            let options = options.clone();
             async move { client.watch(key, Some(options)).await }
         });
         match timeout(self.connection.request_timeout(), opened).await {
@@ -476,7 +479,8 @@ mod tests {
     /// The connection sends no request, so the paused clock is exact.
     #[tokio::test(start_paused = true)]
     async fn a_failover_ends_the_delay_and_resets_the_backoff() {
-        let (hour, short) = (Duration::from_secs(3_600), Duration::from_millis(100));
+        let hour = Duration::from_secs(3_600);
+        let short = Duration::from_millis(100);
         let source = ClientSource::new(EtcdConfig::new(["127.0.0.1:1"])).unwrap();
         let connection = Connection::open(source, hour, hour).await.unwrap();
         let failed = connection.watch_active().borrow().clone();

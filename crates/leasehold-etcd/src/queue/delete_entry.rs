@@ -190,7 +190,8 @@ impl EntryDeletion<'_> {
     }
 
     async fn list_head(&self) -> Result<HeadListing, BackendError> {
-        let (context, layout) = (&self.queue.context, self.queue.layout());
+        let context = &self.queue.context;
+        let layout = self.queue.layout();
         let first = GetOptions::new()
             .with_range(keys::prefix_end(layout.prefix()))
             .with_sort(SortTarget::Create, SortOrder::Ascend)
@@ -198,7 +199,8 @@ impl EntryDeletion<'_> {
         let response = context
             .connection
             .call(WHAT, Idempotency::ReadOnly, |server| {
-                let (mut kv, first) = (server.kv.clone(), first.clone());
+                let mut kv = server.kv.clone();
+                let first = first.clone();
                 async move { kv.get(layout.prefix(), Some(first)).await }
             })
             .await?;

@@ -189,7 +189,8 @@ fn require_placed(outcome: CreateOutcome) -> Result<EnqueueOutcome, BackendError
 /// Records and returns whether a queue with `keys` keys is long. Before marking the queue as long,
 /// lists it to exclude keys that are not entries.
 async fn update_is_long(queue: &EtcdQueue, keys: usize) -> Result<bool, BackendError> {
-    let (chooser, layout) = (&queue.chooser, queue.layout());
+    let chooser = &queue.chooser;
+    let layout = queue.layout();
     if chooser.needs_foreign_count(keys) {
         let listing = listing::list(&queue.context.connection, WHAT, layout.prefix()).await?;
         chooser.set_foreign_keys(listing.kvs.iter().filter(|kv| layout.read(kv).is_none()).count());
@@ -199,7 +200,8 @@ async fn update_is_long(queue: &EtcdQueue, keys: usize) -> Result<bool, BackendE
 
 /// Returns the operations that create the flag and, if needed, the notification key.
 fn notification_ops(queue: &EtcdQueue, entry: AttemptId, needs_key: bool) -> impl Iterator<Item = TxnOp> {
-    let (layout, lease) = (queue.layout(), PutOptions::new().with_lease(queue.context.lease.id));
+    let layout = queue.layout();
+    let lease = PutOptions::new().with_lease(queue.context.lease.id);
     let mark = layout.notify_flag_key();
     let unmarked = Compare::create_revision(mark.as_str(), CompareOp::Equal, 0);
     let put = TxnOp::put(mark, "", Some(lease.clone()));
@@ -322,7 +324,9 @@ async fn try_create_entry(
         let outcome = CreateOutcome::Placed(EnqueueOutcome::Placed { order, contenders });
         return Ok(CreateResponse { outcome, keys, is_new: true });
     }
-    let (own, buried, sample) = (got(0)?, got(1)?, got(2)?);
+    let own = got(0)?;
+    let buried = got(1)?;
+    let sample = got(2)?;
     if !buried.kvs().is_empty() {
         return Err(withdrawn_error(entry.attempt));
     }

@@ -99,10 +99,13 @@ pub(crate) fn conditions(
     let (from, to, room) = match mode {
         Mode::Shared if !layout.is_foreign() => (format!("{prefix}s-"), format!("{prefix}s."), None),
         Mode::Permits { count, limit, .. } if !layout.is_foreign() => {
-            let (mut taken, mut smallest_limit, mut weight) = (u64::from(count), limit, weight_of(count));
+            let mut taken = u64::from(count);
+            let mut smallest_limit = limit;
+            let mut weight = weight_of(count);
             for other in listed.iter() {
                 let Mode::Permits { count, limit: other_limit, .. } = other.mode else { continue };
-                (taken, smallest_limit) = (taken + u64::from(count), smallest_limit.min(other_limit));
+                taken += u64::from(count);
+                smallest_limit = smallest_limit.min(other_limit);
                 if other.position > rivals_after && other_limit == limit {
                     weight = weight.max(weight_of(count));
                 }

@@ -129,8 +129,8 @@ impl KeyPool {
     /// Returns the entries that this session has created and not deleted.
     pub(crate) fn placed(&self) -> Vec<PlacedEntry> {
         let entry = |(attempt, allocated): (&AttemptId, &Allocation)| {
-            let ((queue, order), Allocation { slot, is_verified, .. }) =
-                (allocated.placed.clone()?, allocated);
+            let (queue, order) = allocated.placed.clone()?;
+            let Allocation { slot, is_verified, .. } = allocated;
             let entry = OwnEntry { queue, attempt: *attempt };
             Some(PlacedEntry { entry, slot: *slot, order, is_verified: *is_verified })
         };
@@ -209,9 +209,12 @@ mod tests {
 
     #[tokio::test]
     async fn a_number_is_used_again_unless_a_request_went_unanswered() {
-        let (key_pool, ids) = (KeyPool::new(7), AttemptIds::new().unwrap());
+        let key_pool = KeyPool::new(7);
+        let ids = AttemptIds::new().unwrap();
         let number = |attempt| key_pool.allocate(attempt, Mode::Exclusive).number;
-        let [a, b, c] = [ids.next(), ids.next(), ids.next()];
+        let a = ids.next();
+        let b = ids.next();
+        let c = ids.next();
         assert_eq!((number(a), number(b), number(a)), (0, 1, 0));
         key_pool.track_request(a, async { Ok(()) }).await.unwrap();
         key_pool.track_request(a, async { error(BackendErrorKind::Unavailable) }).await.unwrap_err();
@@ -236,7 +239,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_response_counts_only_for_the_slot_of_its_request() {
-        let (key_pool, attempt) = (KeyPool::new(7), AttemptIds::new().unwrap().next());
+        let key_pool = KeyPool::new(7);
+        let attempt = AttemptIds::new().unwrap().next();
         let (response, answered) = tokio::sync::oneshot::channel();
         assert_eq!(key_pool.allocate(attempt, Mode::Exclusive).number, 0);
         let mut early = Box::pin(key_pool.track_request(attempt, async {

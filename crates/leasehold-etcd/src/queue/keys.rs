@@ -313,8 +313,8 @@ mod tests {
 
     #[test]
     fn values_read_back() {
-        let (attempt, mode) =
-            (AttemptIds::new().unwrap().next(), Mode::Permits { count: 1, limit: 2, granted: true });
+        let attempt = AttemptIds::new().unwrap().next();
+        let mode = Mode::Permits { count: 1, limit: 2, granted: true };
         for value in [&b""[..], b"\n", b"x\ny\xff"] {
             assert_eq!(decode(&encode(attempt, mode, value)), Some((attempt, mode, value)));
         }
@@ -324,8 +324,8 @@ mod tests {
     }
 
     fn foreign_layout(path: &str) -> Layout {
-        let (namespace, layout) =
-            (Namespace::default(), ForeignQueueLayout::new(ClientLayout::EtcdV3, KeyKind::Mutex));
+        let namespace = Namespace::default();
+        let layout = ForeignQueueLayout::new(ClientLayout::EtcdV3, KeyKind::Mutex);
         Layout::of(&Keyspace::default(), &KeyPath::verbatim(&namespace, layout, path).unwrap())
     }
 

@@ -83,7 +83,8 @@ impl EtcdQueue {
             () = self.replica_task.wait_stopped() => {}
             changed = self.replica_task.replica().changed(target) => return changed,
         }
-        let (context, key) = (self.replica_task.source().context(), self.layout().entry_key(slot));
+        let context = self.replica_task.source().context();
+        let key = self.layout().entry_key(slot);
         entry_watch::watch(context, &key, order, false, |version| version == seen).await
     }
 
@@ -303,7 +304,8 @@ impl Queue for EtcdQueue {
 
     async fn entry(&self, attempt: AttemptId) -> Result<Option<Entry>, BackendError> {
         const WHAT: &str = "read of an entry";
-        let (context, layout) = (&self.context, self.layout());
+        let context = &self.context;
+        let layout = self.layout();
         // A waiter in a long queue reads its predecessor without a listing.
         let key = match own_entry_key(context, layout, attempt) {
             Some(own) => Some(own.key),
@@ -318,7 +320,8 @@ impl Queue for EtcdQueue {
             Some(key) => context
                 .connection
                 .call(WHAT, Idempotency::ReadOnly, |server| {
-                    let (mut kv, key) = (server.kv.clone(), key.clone());
+                    let mut kv = server.kv.clone();
+                    let key = key.clone();
                     async move { kv.get(key, None).await }
                 })
                 .await?

@@ -85,7 +85,8 @@ impl QueueSource {
 
     fn record(&self, kv: &KeyValue) -> Option<ListedEntry> {
         let stored = self.layout.read(kv)?;
-        let (listed, member) = (ListedEntry::from(stored), self.is_group.then(|| Box::new(stored.into())));
+        let listed = ListedEntry::from(stored);
+        let member = self.is_group.then(|| Box::new(stored.into()));
         self.known.lock().insert(stored.attempt, KnownEntry { key: kv.key().to_vec(), listed, member });
         Some(listed)
     }

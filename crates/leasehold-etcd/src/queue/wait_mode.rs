@@ -70,7 +70,8 @@ impl WaitChooser {
 
     /// Plans an enqueue. `is_watched` is `true` while the session has a replica of the queue.
     pub(super) fn plan(&self, entry: &NewEntry, is_watched: bool) -> EnqueuePlan {
-        let (mut mode, notification) = (self.mode.lock(), WaitMode::Notification(entry.attempt));
+        let mut mode = self.mode.lock();
+        let notification = WaitMode::Notification(entry.attempt);
         if entry.only_if_free
             || entry.mode != Mode::Exclusive
             || *mode.get_or_insert(notification) != notification

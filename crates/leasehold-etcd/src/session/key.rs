@@ -41,7 +41,8 @@ impl SessionKey {
         // If the reply is lost, the key expires with the lease.
         let response = connection
             .call_within(limit, WHAT, |server| {
-                let (mut kv, txn) = (server.kv.clone(), txn.clone());
+                let mut kv = server.kv.clone();
+                let txn = txn.clone();
                 async move { kv.txn(txn).await }
             })
             .await?;

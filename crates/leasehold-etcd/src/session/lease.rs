@@ -92,7 +92,8 @@ impl Lease {
         };
         let newest_answered = watch::Sender::new(Instant::now());
         let renew = || async {
-            let (sent, mut answered) = (Instant::now(), newest_answered.subscribe());
+            let sent = Instant::now();
+            let mut answered = newest_answered.subscribe();
             let renewal = tokio::select! {
                 renewal = self.renew(&connection, &key) => renewal?,
                 _ = answered.wait_for(|newest| *newest > sent) => {

@@ -56,7 +56,8 @@ pub(crate) async fn list(context: &SessionContext) -> Result<Vec<OwnEntry>, Back
             key_pool.set_verified(own.entry.attempt, false);
         }
     }
-    let (mut entries, mut reads) = (Vec::with_capacity(placed.len()), Vec::new());
+    let mut entries = Vec::with_capacity(placed.len());
+    let mut reads = Vec::new();
     for key in attached.keys().iter().filter_map(|key| std::str::from_utf8(key).ok()) {
         let Some((path, name)) = key.strip_prefix(&keyspace.root).and_then(|key| key.rsplit_once('/')) else {
             continue;

@@ -47,7 +47,8 @@ async fn each_lock_has_one_holder_and_rising_tokens() {
         Arc::new((0..NAMES).map(|_| (AtomicBool::new(false), AtomicU64::new(0))).collect());
     let mut tasks = JoinSet::new();
     for task in 0..NAMES * TASKS {
-        let (name, inside) = (task / TASKS, inside.clone());
+        let name = task / TASKS;
+        let inside = inside.clone();
         let mutex = nodes[task % 2].mutex(format!("{name}"));
         tasks.spawn(async move {
             for _ in 0..ROUNDS {

@@ -37,7 +37,8 @@ async fn an_uncontended_lock_is_one_transaction_and_its_release_another() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let coordinator = coordinator(&server.endpoint()).await;
     let before = server.metrics().await;
-    let (mut long_holds, mut delays) = (0, 0);
+    let mut long_holds = 0;
+    let mut delays = 0;
     for _ in 0..ROUNDS {
         let begun = Instant::now();
         coordinator.mutex("a").lock().await.unwrap().release().await.unwrap();
@@ -61,8 +62,8 @@ async fn an_uncontended_lock_is_one_transaction_and_its_release_another() {
 async fn the_fast_path_reads_four_ranges_and_survives_retries() {
     const ROUNDS: usize = 100;
     let server = EtcdServer::start(ServerOptions::default()).await;
-    let (session, ids) =
-        (open(&server.endpoint(), Duration::from_secs(600)).await, AttemptIds::new().unwrap());
+    let session = open(&server.endpoint(), Duration::from_secs(600)).await;
+    let ids = AttemptIds::new().unwrap();
     // Only the first entry of a handle takes the fast path.
     let queue = || session.queue(&lock("a"));
     let ranges = async || server.metrics().await.sum("etcd_debugging_mvcc_range_total") as usize;
@@ -74,7 +75,8 @@ async fn the_fast_path_reads_four_ranges_and_survives_retries() {
     // The enqueue checks the queue and the tombstone. The withdrawal checks the flag and the entry.
     assert_eq!((ranges().await - before) / ROUNDS, 4);
 
-    let [withdrawn, repeated] = [ids.next(), ids.next()];
+    let withdrawn = ids.next();
+    let repeated = ids.next();
     queue().withdraw(withdrawn, EnqueueStatus::Unknown).await.unwrap();
     assert_eq!(kind(try_enqueue(&*queue(), withdrawn).await), BackendErrorKind::Withdrawn);
     let order = try_enqueue(&*queue(), repeated).await.unwrap();
@@ -97,7 +99,9 @@ async fn a_thousand_waiters_share_one_connection_one_stream_and_one_watch() {
     }
     let (granted, mut grants) = tokio::sync::mpsc::unbounded_channel();
     for pair in attempts.windows(2) {
-        let (ahead, own, granted) = (pair[0], pair[1], granted.clone());
+        let ahead = pair[0];
+        let own = pair[1];
+        let granted = granted.clone();
         let queue = session.queue(&lock("a"));
         tokio::spawn(async move {
             queue.wait(QueueScope::Whole, entry_target(ahead)).await.unwrap();
@@ -144,7 +148,8 @@ async fn handoffs_between_sessions_open_no_watches_and_list_nothing() {
     // A session tries the fast path until it has waited once.
     assert!(failed_fast_paths < ROUNDS, "{failed_fast_paths}");
     // Each session watches the queue and its own key. Long holds on a busy machine add watches.
-    let (watches, listings) = (received(&metrics, "Watch"), listings(&metrics));
+    let watches = received(&metrics, "Watch");
+    let listings = listings(&metrics);
     assert!(watches < ROUNDS && listings < ROUNDS, "{watches} watches, {listings} listings");
     drop(coordinators);
 }
@@ -172,7 +177,8 @@ async fn a_lock_has_few_keys_however_often_it_is_taken() {
     timeout(Duration::from_secs(240), tasks.join_all()).await.expect("no waiter hangs");
     let all = WatchOptions::new().with_prefix().with_start_revision(1);
     let mut history = admin(&server).await.watch(format!("{}/", lock("a")), Some(all)).await.unwrap();
-    let (mut keys, mut changes) = (HashSet::new(), 0);
+    let mut keys = HashSet::new();
+    let mut changes = 0;
     while changes < SESSIONS * TASKS * ROUNDS * 2 {
         let answer = timeout(Duration::from_secs(10), history.message()).await.expect("all events arrive");
         for event in answer.unwrap().unwrap().events() {
@@ -188,7 +194,8 @@ async fn a_lock_has_few_keys_however_often_it_is_taken() {
 async fn a_busy_try_lists_the_queue_and_watches_nothing() {
     const TRIES: usize = 10;
     let server = EtcdServer::start(ServerOptions::default()).await;
-    let (holder, other) = (coordinator(&server.endpoint()).await, coordinator(&server.endpoint()).await);
+    let holder = coordinator(&server.endpoint()).await;
+    let other = coordinator(&server.endpoint()).await;
     let _permit = holder.semaphore("a", 1).acquire().await.unwrap();
     // Each session watches its own key, and the holder soon watches its entry. Each watch lists
     // once, and each session reads the format version.
@@ -240,7 +247,8 @@ async fn unused_watch_is_cancelled() {
 async fn a_long_queue_is_listed_whole() {
     const ENTRIES: usize = 4_500;
     let server = EtcdServer::start(ServerOptions::default()).await;
-    let (session, observer) = (open(&server.endpoint(), TTL).await, open(&server.endpoint(), TTL).await);
+    let session = open(&server.endpoint(), TTL).await;
+    let observer = open(&server.endpoint(), TTL).await;
     let ids = AttemptIds::new().unwrap();
     let name = lock("a");
     let queue = session.queue(&name);
@@ -267,13 +275,15 @@ async fn a_long_queue_is_listed_whole() {
 async fn concurrent_cache_misses_cost_one_acquisition_and_one_release() {
     for (processes, callers) in [(3, 100), (30, 1)] {
         let server = EtcdServer::start(ServerOptions::default()).await;
-        let (endpoint, mut admin) = (server.endpoint(), admin(&server).await);
+        let endpoint = server.endpoint();
+        let mut admin = admin(&server).await;
         let nodes = join_all((0..processes).map(|_| coordinator(&endpoint))).await;
         let mut counts = async || {
             let revision = admin.get("any", None).await.unwrap().header().unwrap().revision();
             (revision, server.metrics().await.sum("etcd_server_proposals_committed_total") as usize)
         };
-        let (before, cache) = (counts().await, &*Box::leak(Box::new(OnceLock::new())));
+        let before = counts().await;
+        let cache = &*Box::leak(Box::new(OnceLock::new()));
         let get = async |node: &Coordinator| {
             let load = async move |_| {
                 sleep(Duration::from_millis(200)).await;
@@ -284,7 +294,8 @@ async fn concurrent_cache_misses_cost_one_acquisition_and_one_release() {
         let values = join_all(nodes.iter().cycle().take(processes * callers).map(get)).await;
         assert!(values.iter().all(|value| *value == Ok(42)), "{values:?}");
         let after = counts().await;
-        let (revisions, proposals) = (after.0 - before.0, after.1 - before.1);
+        let revisions = after.0 - before.0;
+        let proposals = after.1 - before.1;
         println!("{processes} x {callers}: {revisions} revisions, {proposals} proposals");
         // A busy try is a proposal too. On a busy machine, a late try can be granted.
         assert!(revisions <= 30 && proposals <= 10 * processes, "{revisions}, {proposals}");

@@ -24,7 +24,8 @@ async fn refused_connection_is_reported_immediately() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let endpoint = listener.local_addr().unwrap().to_string();
     drop(listener);
-    let (backend, options) = (backend(&endpoint), options(TTL));
+    let backend = backend(&endpoint);
+    let options = options(TTL);
     let opened = timeout(options.connect_timeout / 2, backend.open_session(options));
     let opened = opened.await.expect("fails before the timeout");
     let error = assert_fails(opened, BackendErrorKind::Unavailable, &endpoint);
@@ -95,17 +96,20 @@ async fn users_and_passwords() {
 #[tokio::test]
 async fn waiting_survives_compaction_and_restarts() {
     let server = EtcdServer::start(ServerOptions::default()).await;
-    let (holder, waiter) = (open(&server.endpoint(), TTL).await, open(&server.endpoint(), TTL).await);
+    let holder = open(&server.endpoint(), TTL).await;
+    let waiter = open(&server.endpoint(), TTL).await;
     let ids = AttemptIds::new().unwrap();
     let name = lock("a");
-    let (held, waiting) = (holder.queue(&name), waiter.queue(&name));
+    let held = holder.queue(&name);
+    let waiting = waiter.queue(&name);
     let ahead = enqueue(&*held, &ids).await;
     let own = enqueue(&*waiting, &ids).await;
     assert_eq!(contenders(&*waiting).await, [ahead, own]);
     let changed = spawn_watch(waiter.queue(&name), ahead);
     let register = path(KeyKind::Register, "r");
     let register_changed = tokio::spawn({
-        let (waiter, register) = (waiter.clone(), register.clone());
+        let waiter = waiter.clone();
+        let register = register.clone();
         async move { waiter.register_changed(&register, 0).await }
     });
     compact(&server).await;
@@ -129,10 +133,12 @@ async fn waiting_survives_compaction_and_restarts() {
 async fn changes_during_a_broken_watch_are_not_missed() {
     let _cited = record_behaviours("etcd", &[68]);
     let (server, proxy) = server_behind_proxy().await;
-    let (holder, waiter) = (open(&server.endpoint(), TTL).await, open(&proxy.endpoint(), TTL).await);
+    let holder = open(&server.endpoint(), TTL).await;
+    let waiter = open(&proxy.endpoint(), TTL).await;
     let ids = AttemptIds::new().unwrap();
     let name = lock("a");
-    let (held, waiting) = (holder.queue(&name), waiter.queue(&name));
+    let held = holder.queue(&name);
+    let waiting = waiter.queue(&name);
     for _ in 0..5 {
         let ahead = enqueue(&*held, &ids).await;
         let own = enqueue(&*waiting, &ids).await;
@@ -196,7 +202,8 @@ async fn a_silent_connection_is_left_for_a_new_one() {
     let (server, proxy) = server_behind_proxy().await;
     let ttl = Duration::from_secs(6);
     let session = open(&proxy.endpoint(), ttl).await;
-    let (rival, ids) = (open(&server.endpoint(), TTL).await, AttemptIds::new().unwrap());
+    let rival = open(&server.endpoint(), TTL).await;
+    let ids = AttemptIds::new().unwrap();
     let name = lock("a");
     let ahead = enqueue(&*rival.queue(&name), &ids).await;
     let queue = session.queue(&name);
@@ -217,13 +224,15 @@ async fn a_silent_connection_is_left_for_a_new_one() {
 #[tokio::test]
 async fn a_failover_does_not_wait_for_a_silent_endpoint() {
     let server = EtcdServer::start(ServerOptions::default()).await;
-    let (active, silent) = (Proxy::start(&server.endpoint()).await, Proxy::start(&server.endpoint()).await);
+    let active = Proxy::start(&server.endpoint()).await;
+    let silent = Proxy::start(&server.endpoint()).await;
     silent.black_hole();
     let backend = EtcdBackend::new(EtcdConfig::new([active.endpoint(), silent.endpoint()])).unwrap();
     let long = SOON * 10;
     let options = SessionOptions { connect_timeout: long, request_timeout: long, ..options(long) };
     let session = backend.open_session(options).await.unwrap();
-    let (queue, accepted) = (session.queue(&lock("a")), silent.counts().accepted);
+    let queue = session.queue(&lock("a"));
+    let accepted = silent.counts().accepted;
     active.cut();
     // The watch on the session's key starts the failover.
     timeout(SOON, silent.wait_until(|counts| counts.accepted > accepted)).await.expect("a probe");
@@ -264,7 +273,8 @@ async fn the_loss_is_signalled_before_the_entry_is_gone() {
     let _cited = record_behaviours("etcd", &[67]);
     let (server, proxy) = server_behind_proxy().await;
     let session = open(&proxy.endpoint(), Duration::from_secs(2)).await;
-    let (observer, ids) = (open(&server.endpoint(), TTL).await, AttemptIds::new().unwrap());
+    let observer = open(&server.endpoint(), TTL).await;
+    let ids = AttemptIds::new().unwrap();
     let name = lock("a");
     let attempt = enqueue(&*session.queue(&name), &ids).await;
     let seen = observer.queue(&name);
@@ -300,7 +310,8 @@ async fn sessions_outlive_the_leader() {
     let session = EtcdBackend::new(config).unwrap().open_session(options(TTL)).await.unwrap();
     let ids = AttemptIds::new().unwrap();
     let queue = session.queue(&lock("a"));
-    let (ahead, own) = (enqueue(&*queue, &ids).await, enqueue(&*queue, &ids).await);
+    let ahead = enqueue(&*queue, &ids).await;
+    let own = enqueue(&*queue, &ids).await;
     assert_eq!(contenders(&*queue).await, [ahead, own]);
     let changed = spawn_watch(session.queue(&lock("a")), ahead);
     cluster.node(cluster.leader().await).kill().await;
@@ -347,8 +358,10 @@ async fn after_a_change_of_leader_the_loss_is_still_signalled_first() {
     let [near, far] = [1, 2].map(|step| cluster.node((leader + step) % 3).endpoint());
     let proxy = Proxy::start(&near).await;
     let ttl = Duration::from_secs(3);
-    let (session, observer) = (open(&proxy.endpoint(), ttl).await, open(&far, TTL).await);
-    let (name, ids) = (lock("a"), AttemptIds::new().unwrap());
+    let session = open(&proxy.endpoint(), ttl).await;
+    let observer = open(&far, TTL).await;
+    let name = lock("a");
+    let ids = AttemptIds::new().unwrap();
     let attempt = enqueue(&*session.queue(&name), &ids).await;
     let seen = observer.queue(&name);
     assert_eq!(contenders(&*seen).await, [attempt]);

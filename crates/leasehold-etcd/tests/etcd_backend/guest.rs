@@ -50,13 +50,14 @@ async fn a_root_precedes_every_key_verbatim() {
             );
         }
     }
-    let (first, second) =
-        (at("/a?root=/prod/").connect().await.unwrap(), at("/prod/a?root=/").connect().await.unwrap());
+    let first = at("/a?root=/prod/").connect().await.unwrap();
+    let second = at("/prod/a?root=/").connect().await.unwrap();
     let foreign = |node: &leasehold::Coordinator, path| node.at(ClientLayout::EtcdV3, path).mutex().unwrap();
     for (held, awaited) in
         [(first.mutex("x"), second.mutex("x")), (foreign(&first, "x"), foreign(&second, "prod/x"))]
     {
-        let (guard, waiting) = (held.lock().await.unwrap(), spawn_lock(awaited));
+        let guard = held.lock().await.unwrap();
+        let waiting = spawn_lock(awaited);
         until_queued(&held, 2).await;
         first.register("r").write_held(&guard, "v").await.unwrap();
         guard.release().await.unwrap();
@@ -106,7 +107,8 @@ async fn a_healthy_client_causes_no_failed_request() {
             let (failures, renewals) = failures_and_renewals(&cluster).await;
             let node =
                 builder(user, &cluster.endpoints().join(","), "/prod?root=/&ttl=6s").connect().await.unwrap();
-            let (guard, waiting) = (node.mutex("a").lock().await, spawn_lock(node.mutex("a")));
+            let guard = node.mutex("a").lock().await;
+            let waiting = spawn_lock(node.mutex("a"));
             until(async || failures_and_renewals(&cluster).await.1 >= renewals + 2).await;
             drop(guard);
             drop(waiting.await);
@@ -141,10 +143,8 @@ async fn a_holder_behind_the_proxy_never_outlasts_its_lease() {
     let server = restricted_server().await;
     let proxy = GrpcProxy::start(&server).await;
     let link = Proxy::start(&proxy.endpoint).await;
-    let (holder, rival) = (
-        app(&link.endpoint()).ttl(TTL).connect().await.unwrap(),
-        app(&server.endpoint()).connect().await.unwrap(),
-    );
+    let holder = app(&link.endpoint()).ttl(TTL).connect().await.unwrap();
+    let rival = app(&server.endpoint()).connect().await.unwrap();
     let guard = holder.mutex("a").lock().await.unwrap();
     tokio::time::sleep(TTL * 5 / 6).await;
     // Only the deadline can end the hold now.

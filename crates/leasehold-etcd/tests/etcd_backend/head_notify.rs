@@ -194,13 +194,15 @@ async fn marker_key_is_deleted_after_its_waiters_leave() {
         !mark.kvs().is_empty()
     };
     let holder = open(&server.endpoint(), TTL).await;
-    let (held, ids) = (holder.queue(&lock("a")), AttemptIds::new().unwrap());
+    let held = holder.queue(&lock("a"));
+    let ids = AttemptIds::new().unwrap();
     let mut last = enqueue(&*held, &ids).await;
     let waiter = Waiter::enter(&server.endpoint()).await;
     assert!(marked().await && waiter.predecessor().await == Some(last));
     // Like the holder, this session uses a replica. The queue is never empty.
     let other = open(&server.endpoint(), TTL).await;
-    let (copied, other_ids) = (other.queue(&lock("a")), AttemptIds::new().unwrap());
+    let copied = other.queue(&lock("a"));
+    let other_ids = AttemptIds::new().unwrap();
     let mut next = enqueue(&*copied, &other_ids).await;
     withdraw(&*held, last).await;
     waiter.wait_until_first().await;
@@ -251,8 +253,10 @@ async fn foreign_keys_are_not_contenders() {
 #[ignore = "needs an idle machine"]
 async fn waiter_in_a_long_queue_drops_its_replica() {
     let server = EtcdServer::start(ServerOptions::default()).await;
-    let (session, others) = (open(&server.endpoint(), TTL).await, open(&server.endpoint(), TTL).await);
-    let (ids, queue) = (AttemptIds::new().unwrap(), others.queue(&lock("a")));
+    let session = open(&server.endpoint(), TTL).await;
+    let others = open(&server.endpoint(), TTL).await;
+    let ids = AttemptIds::new().unwrap();
+    let queue = others.queue(&lock("a"));
     for _ in 0..5 {
         enqueue(&*queue, &ids).await;
     }
@@ -297,10 +301,12 @@ async fn forced_removal_leaves_no_helper_keys() {
 async fn notification_of_a_replicating_session_has_no_effect() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let holder = Waiter::enter(&server.endpoint()).await;
-    let (session, ids) = (head_notify_session(&server.endpoint()).await, AttemptIds::new().unwrap());
+    let session = head_notify_session(&server.endpoint()).await;
+    let ids = AttemptIds::new().unwrap();
     let queue = session.queue(&lock("a"));
     // Only a handle's first entry uses head notification. The notification key outlives this entry.
-    let (first, second) = (enqueue(&*queue, &ids).await, enqueue(&*queue, &ids).await);
+    let first = enqueue(&*queue, &ids).await;
+    let second = enqueue(&*queue, &ids).await;
     withdraw(&*queue, first).await;
     assert_eq!(holder.predecessor().await, None);
     let key = format!("{}!notify-{:016x}", lock("a"), second.session_nonce());
@@ -319,7 +325,8 @@ async fn notification_of_a_replicating_session_has_no_effect() {
 #[tokio::test]
 async fn notification_of_a_withdrawn_waiter_is_passed_on() {
     let server = EtcdServer::start(ServerOptions::default()).await;
-    let (session, ids) = (head_notify_session(&server.endpoint()).await, AttemptIds::new().unwrap());
+    let session = head_notify_session(&server.endpoint()).await;
+    let ids = AttemptIds::new().unwrap();
     let head = Waiter::enter(&server.endpoint()).await;
     let withdrawn = Waiter::of(session.clone(), &ids).await;
     let next = Waiter::enter(&server.endpoint()).await;
@@ -351,7 +358,8 @@ async fn notification_of_a_withdrawn_waiter_is_passed_on() {
 #[tokio::test]
 async fn missed_notification_is_read_after_reconnect() {
     let (server, proxy) = server_behind_proxy().await;
-    let (a, b) = (Waiter::enter(&server.endpoint()).await, Waiter::enter(&proxy.endpoint()).await);
+    let a = Waiter::enter(&server.endpoint()).await;
+    let b = Waiter::enter(&proxy.endpoint()).await;
     assert_eq!((a.predecessor().await, b.predecessor().await), (None, Some(a.attempt)));
     let waits = tokio::spawn(async move { (b.wait_until_first().await, b) });
     sleep(Duration::from_millis(50)).await;
@@ -395,7 +403,8 @@ async fn mixed_contenders_exclude_each_other_and_none_starves() {
     const CLIENTS: u64 = 24;
     const ROUNDS: u64 = 40;
     let server = EtcdServer::start(ServerOptions::default()).await;
-    let (inside, newest) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
+    let inside = Arc::new(AtomicU64::new(0));
+    let newest = Arc::new(AtomicU64::new(0));
     let mut clients = JoinSet::new();
     for client in 0..CLIENTS {
         let backend = match client % 3 {
@@ -404,7 +413,8 @@ async fn mixed_contenders_exclude_each_other_and_none_starves() {
             _ => EtcdBackend::new(EtcdConfig::new([server.endpoint()]).copies_up_to(2)).unwrap(),
         };
         let coordinator = patient_builder(backend).ttl(TTL).connect().await.unwrap();
-        let (inside, newest) = (inside.clone(), newest.clone());
+        let inside = inside.clone();
+        let newest = newest.clone();
         clients.spawn(async move {
             let mutex = coordinator.mutex("a");
             let mut held = 0;

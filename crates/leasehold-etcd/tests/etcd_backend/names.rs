@@ -53,7 +53,8 @@ async fn a_session_follows_a_member_to_a_new_address() {
     for leave in [Proxy::cut, Proxy::reset, Proxy::black_hole] {
         let (server, old) = server_behind_proxy().await;
         let records = Records::new(&[old.endpoint()]);
-        let (ours, theirs) = (connect(&records).await, coordinator(&server.endpoint()).await);
+        let ours = connect(&records).await;
+        let theirs = coordinator(&server.endpoint()).await;
         let held = ours.mutex("held").lock().await.unwrap();
         let awaited = theirs.mutex("awaited").lock().await.unwrap();
         let waiting = spawn_lock(ours.mutex("awaited"));
@@ -72,7 +73,8 @@ async fn a_session_follows_a_member_to_a_new_address() {
 async fn a_name_with_mostly_silent_addresses_opens_a_session() {
     let cluster = EtcdCluster::start(ServerOptions::default()).await;
     let member = cluster.node(0).endpoint();
-    let (first, second) = (Proxy::start(&member).await, Proxy::start(&member).await);
+    let first = Proxy::start(&member).await;
+    let second = Proxy::start(&member).await;
     first.black_hole();
     second.black_hole();
     let records = Records::new(&[first.endpoint(), second.endpoint(), member]);

@@ -29,7 +29,8 @@ async fn a_frozen_leader_ends_no_session() {
     const TTL: Duration = Duration::from_secs(9);
     let cluster = EtcdCluster::start(ServerOptions::default()).await;
     let backend = || backend_for_all_members(cluster.endpoints());
-    let (mut sessions, begun) = (Vec::new(), Instant::now());
+    let mut sessions = Vec::new();
+    let begun = Instant::now();
     for _ in 0..8 {
         sessions.push(backend().open_session(options(TTL)).await.unwrap());
     }
@@ -50,7 +51,8 @@ async fn a_leader_with_a_slow_disk_ends_no_session() {
     // With the default of 1 s, the followers often elect another leader.
     let cluster = EtcdCluster::start(ServerOptions::default().arg("--election-timeout=3000")).await;
     let backend = || backend_for_all_members(cluster.endpoints());
-    let (mut guards, mut writers) = (Vec::new(), Vec::new());
+    let mut guards = Vec::new();
+    let mut writers = Vec::new();
     for number in 0..32 {
         let builder = Coordinator::builder(backend()).connect_timeout(Duration::from_secs(30));
         let coordinator = builder.connect().await.unwrap();
@@ -128,7 +130,8 @@ async fn a_learner_is_passed_over() {
 async fn a_waiter_behind_etcds_own_proxy_gets_the_lock() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let proxy = GrpcProxy::start(&server).await;
-    let (holder, waiter) = (coordinator(&proxy.endpoint).await, coordinator(&proxy.endpoint).await);
+    let holder = coordinator(&proxy.endpoint).await;
+    let waiter = coordinator(&proxy.endpoint).await;
     let guard = holder.mutex("a").lock().await.unwrap();
     let waiting = tokio::spawn(async move { waiter.mutex("a").try_lock_for(Duration::from_secs(60)).await });
     until_queued(&holder.mutex("a"), 2).await;
@@ -183,7 +186,8 @@ async fn a_lock_outlives_the_end_of_authentication() {
 #[tokio::test]
 async fn restored_backup_ends_holds_granted_after_it() {
     let server = EtcdServer::start(ServerOptions::default()).await;
-    let (holder, waiter) = (coordinator(&server.endpoint()).await, coordinator(&server.endpoint()).await);
+    let holder = coordinator(&server.endpoint()).await;
+    let waiter = coordinator(&server.endpoint()).await;
     back_up(&server).await;
     let mut admin = admin(&server).await;
     for _ in 0..50 {
@@ -258,6 +262,7 @@ async fn a_member_of_another_cluster_is_left_alone() {
     ours.resume();
     assert!(lost.is_err(), "{lost:?}");
     // A ping that got no reply during the pause may close the connection just now.
-    let (queue, attempt) = (session.queue(&lock("a")), AttemptIds::new().unwrap().next());
+    let queue = session.queue(&lock("a"));
+    let attempt = AttemptIds::new().unwrap().next();
     soon(retry_transient(async || try_enqueue(&*queue, attempt).await)).await;
 }

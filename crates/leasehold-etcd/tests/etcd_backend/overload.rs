@@ -136,7 +136,8 @@ async fn a_new_session_opens_after_a_restore_to_before_the_login() {
 async fn sessions_leave_a_member_that_defragments() {
     let cluster = EtcdCluster::start(ServerOptions::default()).await;
     let leader = cluster.leader().await;
-    let (healthy, stalled) = (cluster.node(leader), cluster.node((leader + 1) % 3));
+    let healthy = cluster.node(leader);
+    let stalled = cluster.node((leader + 1) % 3);
     let records = Records::new(&[stalled.endpoint()]);
     let backend = || EtcdBackend::new(EtcdConfig::new([HOST]).resolver(records.resolver())).unwrap();
     // With this TTL, no renewal finds the stalled member first.
@@ -145,7 +146,8 @@ async fn sessions_leave_a_member_that_defragments() {
     records.set(&cluster.endpoints());
 
     let slow = SyncFault::slow_renames(stalled.pid().unwrap(), LONG * 5).await;
-    let (mut at_stalled, at_healthy) = (admin(stalled).await, admin(healthy).await);
+    let mut at_stalled = admin(stalled).await;
+    let at_healthy = admin(healthy).await;
     let mut defragmenter = at_stalled.clone();
     tokio::spawn(async move { defragmenter.defragment().await });
     let mut is_overloaded = async || {

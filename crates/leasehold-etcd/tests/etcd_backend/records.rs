@@ -28,7 +28,8 @@ async fn twice_the_occurrences_write_twice_the_bytes() {
         }
         written.push(database_bytes(&server).await - empty);
     }
-    let (ratio, each) = (written[1] / written[0], written[1] / (2 * HALF) as f64);
+    let ratio = written[1] / written[0];
+    let each = written[1] / (2 * HALF) as f64;
     println!("{written:?} bytes: {ratio:.3} times as many, {each:.0} per occurrence");
     assert!(ratio <= 2.2 && each < 1500.0);
     assert_eq!(coordinator.once("sync").history().await.unwrap().len(), 2 * HALF);

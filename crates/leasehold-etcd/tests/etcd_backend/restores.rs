@@ -35,7 +35,8 @@ async fn write_elsewhere(server: &EtcdServer, writes: usize) {
 async fn start() -> (EtcdServer, GrpcProxy, Coordinator, Coordinator) {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let proxy = GrpcProxy::start(&server).await;
-    let (behind, direct) = (coordinator(&proxy.endpoint).await, coordinator(&server.endpoint()).await);
+    let behind = coordinator(&proxy.endpoint).await;
+    let direct = coordinator(&server.endpoint()).await;
     (server, proxy, behind, direct)
 }
 
@@ -103,7 +104,8 @@ async fn a_restored_entry_under_the_key_of_a_waiter_is_removed() {
 async fn all_holders_are_told_if_their_keys_have_earlier_entries() {
     let (server, _proxy, behind, _) = start().await;
     let locks: Vec<_> = (0..100).map(|number| behind.rw_lock(number.to_string())).collect();
-    let (mut readers, mut writers) = (Vec::new(), Vec::new());
+    let mut readers = Vec::new();
+    let mut writers = Vec::new();
     for lock in &locks {
         readers.push(lock.read().await.unwrap());
     }
@@ -142,7 +144,8 @@ async fn a_distant_session_removes_many_restored_entries_within_a_ttl() {
 async fn a_session_with_very_many_keys_lists_them_all() {
     const ENTRIES: usize = 6_000;
     let server = EtcdServer::start(ServerOptions::default()).await;
-    let (session, ids) = (open(&server.endpoint(), TTL * 10).await, AttemptIds::new().unwrap());
+    let session = open(&server.endpoint(), TTL * 10).await;
+    let ids = AttemptIds::new().unwrap();
     // Each byte of the name takes three in the key.
     let queues = (0..ENTRIES).map(|number| session.queue(&lock(&format!("{number}{}", "/".repeat(250)))));
     let enqueues = stream::iter(queues).map(async |queue| enqueue(&*queue, &ids).await);

@@ -42,7 +42,8 @@ async fn assert_holder_is_notified(
         let backend = EtcdBackend::new(adjust(EtcdConfig::new(endpoints))).unwrap();
         Coordinator::builder(backend).ttl(TTL).connect_timeout(TTL * 4).connect().await.unwrap()
     };
-    let (first, second) = (Proxy::start(&server.endpoint()).await, Proxy::start(&server.endpoint()).await);
+    let first = Proxy::start(&server.endpoint()).await;
+    let second = Proxy::start(&server.endpoint()).await;
     let operator = connect(vec![server.endpoint()]).await;
     // The session must start on the first endpoint.
     second.cut();

@@ -65,7 +65,8 @@ async fn concurrent_tries_cost_a_few_commits_each() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_try_writes_only_an_entry_that_the_queue_admits() {
     let server = EtcdServer::start(ServerOptions::default()).await;
-    let (session, ids) = (open(&server.endpoint(), TTL).await, AttemptIds::new().unwrap());
+    let session = open(&server.endpoint(), TTL).await;
+    let ids = AttemptIds::new().unwrap();
     let permits = |count, limit| Mode::Permits { count, limit, granted: false };
     let mixes = [
         vec![permits(1, 20)],
@@ -81,11 +82,14 @@ async fn a_try_writes_only_an_entry_that_the_queue_admits() {
         });
         let outcomes = join_all(tries).await;
         let placed = outcomes.iter().filter(|outcome| matches!(outcome, EnqueueOutcome::Placed { .. }));
-        let (entries, mut ahead) = (session.queue(&path).entries().await.unwrap(), Contenders::default());
+        let entries = session.queue(&path).entries().await.unwrap();
+        let mut ahead = Contenders::default();
         assert_eq!(entries.len(), placed.count());
         for entry in &entries {
             assert!(ahead.admits(entry.mode), "{entries:?}");
-            let (attempt, position, mode) = (entry.attempt, entry.order, entry.mode);
+            let attempt = entry.attempt;
+            let position = entry.order;
+            let mode = entry.mode;
             ahead.insert(Contender { attempt, position, mode });
         }
         let mut admin = admin(&server).await;

@@ -13,8 +13,10 @@ use crate::fixture::*;
 async fn each_watch_gets_its_own_events_although_replies_are_reordered() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let proxy = GrpcProxy::start(&server).await;
-    let (earlier, later) = (open(&proxy.endpoint, TTL).await, open(&proxy.endpoint, TTL).await);
-    let (writer, ids) = (open(&server.endpoint(), TTL).await, AttemptIds::new().unwrap());
+    let earlier = open(&proxy.endpoint, TTL).await;
+    let later = open(&proxy.endpoint, TTL).await;
+    let writer = open(&server.endpoint(), TTL).await;
+    let ids = AttemptIds::new().unwrap();
     let paths: Vec<_> = (0..200).map(|number| lock(&number.to_string())).collect();
     let attempts = join_all(paths.iter().map(async |path| enqueue(&*writer.queue(path), &ids).await)).await;
     join_all(paths.iter().step_by(2).map(async |path| contenders(&*earlier.queue(path)).await)).await;

@@ -168,8 +168,9 @@ impl Cache {
                 listing.objects.into_iter().map(|object| layout.decode(object)).collect::<Result<_>>()?;
             self.state.lock().load(listing.revision, leases, listing.server_time);
             let mut progress = self.progress.lock();
-            (progress.applied, progress.heard_at, progress.may_have_gap) =
-                (progress.sent, Some(Instant::now()), false);
+            progress.applied = progress.sent;
+            progress.heard_at = Some(Instant::now());
+            progress.may_have_gap = false;
             Ok(())
         });
         self.progress.lock().failure = listed.as_ref().err().map(BackendError::duplicate);
@@ -183,9 +184,11 @@ impl Cache {
     /// Updates the state until the future is dropped.
     pub(crate) async fn follow(&self, api: &Api, layout: &Layout, first: Option<Watch>, renew_now: &Notify) {
         let new_backoff = || Backoff::new(Duration::from_millis(10), MAX_RETRY_DELAY);
-        let (mut watch, mut backoff) = (first, new_backoff());
+        let mut watch = first;
+        let mut backoff = new_backoff();
         loop {
-            let (begun, mut is_broken) = (Instant::now(), true);
+            let begun = Instant::now();
+            let mut is_broken = true;
             if let Some(watch) = watch {
                 is_broken = self.follow_watch(api, layout, watch).await.is_none();
                 if is_broken {

@@ -106,7 +106,9 @@ impl State {
         self.forgotten_revision =
             self.forgotten_revision.max(went_back_from).filter(|high| revision <= *high);
         let before = std::mem::take(&mut self.sessions);
-        (self.revision, self.owned, self.queues) = (revision, HashMap::new(), HashMap::new());
+        self.revision = revision;
+        self.owned = HashMap::new();
+        self.queues = HashMap::new();
         for lease in leases {
             let is_same = |old: &Lease| {
                 old.uid == lease.uid && old.record == lease.record && old.revision <= lease.revision
@@ -163,8 +165,10 @@ impl State {
         match &lease.record {
             _ if lease.is_deleted => {}
             Some(Record::Session { ttl_ms, .. }) => {
-                let (now, ttl) = (Instant::now(), Duration::from_millis(*ttl_ms).min(MAX_SESSION_TIME));
-                let (expires_at, overdue_at) = (now + ttl, now + ttl.saturating_sub(age));
+                let now = Instant::now();
+                let ttl = Duration::from_millis(*ttl_ms).min(MAX_SESSION_TIME);
+                let expires_at = now + ttl;
+                let overdue_at = now + ttl.saturating_sub(age);
                 self.sessions.insert(lease.name.clone(), SeenSession { lease, expires_at, overdue_at });
             }
             record if lease.owner.is_some() => {

@@ -152,7 +152,10 @@ impl Pool {
         config.read_timeout = None;
         if cluster.token.is_some() {
             let user = &mut config.auth_info;
-            (user.token, user.token_file, user.exec, user.auth_provider) = (None, None, None, None);
+            user.token = None;
+            user.token_file = None;
+            user.exec = None;
+            user.auth_provider = None;
         }
         if let Some(plugin) = &cluster.plugin {
             config.auth_info.exec = None;

@@ -95,8 +95,13 @@ fn escape(text: &str) -> String {
 impl Api {
     pub(crate) fn new(connector: Arc<Connector>, request_timeout: Duration) -> Self {
         let leases = format!("/apis/coordination.k8s.io/v1/namespaces/{}/leases", connector.config.namespace);
-        let (pool, connecting) = Default::default();
-        Self { connector, leases, pool, connecting, request_timeout }
+        Self {
+            connector,
+            leases,
+            pool: Mutex::default(),
+            connecting: tokio::sync::Mutex::default(),
+            request_timeout,
+        }
     }
 
     pub(crate) fn server(&self) -> String {
@@ -201,7 +206,8 @@ impl Call<'_> {
         let date = response.headers().get(DATE).and_then(|date| date.to_str().ok());
         let server_time = date.and_then(|date| httpdate::parse_http_date(date).ok());
         let Object { metadata, items, .. } = self.parse(&Method::GET, response).await?;
-        let (revision, objects) = (metadata.revision()?, items.unwrap_or_default());
+        let revision = metadata.revision()?;
+        let objects = items.unwrap_or_default();
         Ok(Listing { objects, revision, next_page: metadata.next_page, server_time })
     }
 
@@ -218,7 +224,8 @@ impl Call<'_> {
     /// Tries one of the [`VERBS`], without changing anything.
     pub(crate) async fn probe(&self, verb: &str) -> Result<()> {
         const NAME: &str = "leasehold-probe";
-        let (lease, dry_run) = (json!({"metadata": {"name": NAME}}), format!("/{NAME}?dryRun=All"));
+        let lease = json!({"metadata": {"name": NAME}});
+        let dry_run = format!("/{NAME}?dryRun=All");
         match verb {
             "get" => self.get(NAME).await.map(drop),
             "list" => self.list("", 1, "").await.map(drop),
@@ -259,7 +266,8 @@ impl Call<'_> {
 
     /// Sends a request, and repeats it after the refusals that will pass.
     async fn send(&self, request: &Request<Bytes>) -> Result<Reply> {
-        let (mut may_be_outdated, mut is_ready) = (self.api.pool.lock().is_some(), false);
+        let mut may_be_outdated = self.api.pool.lock().is_some();
+        let mut is_ready = false;
         loop {
             let response = match self.send_once(request).await {
                 // The next pool reads the credentials again.

@@ -184,7 +184,8 @@ impl LeaseSession {
                 (None, EnqueueStatus::Confirmed) => true,
                 (Some(old), EnqueueStatus::Confirmed) => call.delete(old).await?,
                 (_, EnqueueStatus::Unknown) => {
-                    let (path, session) = (queue.to_string(), self.layout.session.clone());
+                    let path = queue.to_string();
+                    let session = self.layout.session.clone();
                     let tombstone = Record::Tombstone { path, attempt: attempt.to_string(), session };
                     self.put(call, old.as_ref(), self.layout.encode(&name, &tombstone)?).await?.is_some()
                 }
@@ -261,7 +262,8 @@ impl LeaseSession {
     }
 
     fn has_dead_entry(&self, queue: &KeyPath) -> bool {
-        let (state, now) = (self.cache.state.lock(), Instant::now());
+        let state = self.cache.state.lock();
+        let now = Instant::now();
         state
             .entries(queue.as_str())
             .any(|lease| state.owner_of(lease).is_none_or(|owner| owner.expires_at <= now))

@@ -53,7 +53,8 @@ impl LeaseSession {
     pub(super) async fn sweep(&self) -> Result<()> {
         let _sweeping = self.sweeping.lock().await;
         let expired = {
-            let (state, now) = (self.cache.state.lock(), Instant::now());
+            let state = self.cache.state.lock();
+            let now = Instant::now();
             let expired = state.sessions.values().filter(|seen| seen.expires_at <= now);
             let expired = expired.map(|seen| &seen.lease).filter(|lease| lease.name != self.layout.session);
             expired
@@ -109,7 +110,8 @@ impl LeaseSession {
 
     /// Returns the time until the next expiry that this session may await.
     pub(super) fn next_expiry(&self) -> Option<Duration> {
-        let (state, now) = (self.cache.state.lock(), Instant::now());
+        let state = self.cache.state.lock();
+        let now = Instant::now();
         let watched = state.queues.keys().filter(|queue| state.queue_signals.is_watched(queue));
         let awaited =
             watched.flat_map(|queue| state.entries(queue)).filter_map(|lease| state.owner_of(lease));
@@ -119,7 +121,8 @@ impl LeaseSession {
     }
 
     pub(super) fn pending_expiry(&self, queue: &KeyPath, mode: Mode) -> Option<Duration> {
-        let (state, now) = (self.cache.state.lock(), Instant::now());
+        let state = self.cache.state.lock();
+        let now = Instant::now();
         // Behind a broken watch, all sessions look dead. Then a try must fail in time.
         state.sessions.get(&self.layout.session).filter(|own| own.expires_at > now + self.ttl / 3)?;
         let is_overdue =

@@ -40,7 +40,8 @@ pub(super) fn is_marked(lease: &Lease) -> bool {
 impl LeaseSession {
     /// Returns `true` if the cache shows a session that [`Self::remove_leftovers`] may remove.
     pub(super) fn has_leftovers(&self) -> bool {
-        let (state, now) = (self.cache.state.lock(), Instant::now());
+        let state = self.cache.state.lock();
+        let now = Instant::now();
         let owners = owners(state.owned.values());
         let mut idle = state.sessions.values().filter(|seen| !owners.contains(&seen.lease.name));
         idle.any(|seen| seen.overdue_at <= now || is_marked(&seen.lease))
@@ -54,13 +55,16 @@ impl LeaseSession {
             .into_iter()
             .map(|object| self.layout.decode(object))
             .collect::<Result<Vec<_>>>()?;
-        let (mut expired, mut idle, busy) = (Vec::new(), Vec::new(), owners(&leases));
+        let mut expired = Vec::new();
+        let mut idle = Vec::new();
+        let busy = owners(&leases);
         {
             let mut first_seen = self.first_seen.lock();
             let earlier = std::mem::take(&mut *first_seen);
             for lease in &leases {
                 let Some(Record::Session { ttl_ms, renewal }) = lease.record else { continue };
-                let (key, ttl) = ((lease.uid.clone(), lease.revision), Duration::from_millis(ttl_ms));
+                let key = (lease.uid.clone(), lease.revision);
+                let ttl = Duration::from_millis(ttl_ms);
                 let since = earlier.get(&key).copied().unwrap_or_else(Instant::now);
                 first_seen.insert(key, since);
                 let age = listing

@@ -122,7 +122,8 @@ impl Store for KubernetesStore {
     /// Fails after the end of the session, because its entries outlive it and must not be granted.
     async fn load_queue(&self, queue: &KeyPath, _scope: ReplicaScope) -> Result<LoadedQueue> {
         self.0.cache.check_access()?;
-        let (state, now) = (self.0.cache.state.lock(), Instant::now());
+        let state = self.0.cache.state.lock();
+        let now = Instant::now();
         self.0.check_alive(&state, "listing of a queue")?;
         let listed =
             |lease: &Lease| Some(ListedEntry { contender: lease.contender()?, version: lease.version() });
@@ -165,7 +166,8 @@ impl Store for KubernetesStore {
         let call = self.0.call("listing of queues")?;
         self.0.cache.refresh(&call).await?;
         self.0.sweep_during(&call).await;
-        let (state, start) = (self.0.cache.state.lock(), KeyPath::prefix(&self.0.layout.namespace, kind));
+        let state = self.0.cache.state.lock();
+        let start = KeyPath::prefix(&self.0.layout.namespace, kind);
         let segments = state.queues.keys().filter_map(|path| path.strip_prefix(&start));
         Ok(segments.filter(|segment| segment.starts_with(prefix)).map(str::to_owned).collect())
     }
@@ -200,7 +202,8 @@ impl Store for KubernetesStore {
     }
 
     async fn delete(&self, register: &KeyPath, version: u64) -> Result<DeleteOutcome> {
-        let (call, name) = (self.0.call("deletion of a register")?, register_name(register));
+        let call = self.0.call("deletion of a register")?;
+        let name = register_name(register);
         while let Some(lease) =
             self.0.read_register(&call, &name).await?.filter(|lease| lease.version() == version)
         {

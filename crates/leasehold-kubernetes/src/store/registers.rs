@@ -61,7 +61,8 @@ impl LeaseSession {
         register: &KeyPath,
         write: &RegisterWrite,
     ) -> Result<RegisterWriteOutcome> {
-        let (name, value) = (register_name(register), Some(Base64(write.value.clone())));
+        let name = register_name(register);
+        let value = Some(Base64(write.value.clone()));
         let record = Record::Register(RegisterRecord {
             path: register.to_string(),
             value,
@@ -93,7 +94,8 @@ impl LeaseSession {
         write: &RegisterWrite,
         held: &HeldEntry,
     ) -> Result<RegisterWriteOutcome> {
-        let (name, entry) = (register_name(register), entry_name(&held.queue, held.attempt));
+        let name = register_name(register);
+        let entry = entry_name(&held.queue, held.attempt);
         let staged =
             StagedWrite { value: Base64(write.value.clone()), entry, order: held.order, mode: held.mode };
         loop {
@@ -152,7 +154,8 @@ impl LeaseSession {
         let is_held = self.is_held(call, staged).await?;
         let mut record = RegisterRecord { staged: None, ..record.clone() };
         if is_held {
-            (record.value, record.version) = (Some(staged.value.clone()), Some(lease.revision));
+            record.value = Some(staged.value.clone());
+            record.version = Some(lease.revision);
         }
         let is_done = match record.value {
             Some(_) => call
@@ -185,9 +188,10 @@ pub(super) async fn list_keys(
     let is_ranked = kind == KeyKind::Once;
     // A page also has `after` itself, and the key that shows the end of the last rank.
     let (min_rank, page_size) = if is_ranked { (rank(after), limit + 2) } else { (0, PAGE_SIZE) };
-    let (selector, prefix) =
-        (layout.select_registers(kind, min_rank), KeyPath::prefix(&layout.namespace, kind));
-    let (mut keys, mut page) = (Vec::<Vec<u8>>::new(), String::new());
+    let selector = layout.select_registers(kind, min_rank);
+    let prefix = KeyPath::prefix(&layout.namespace, kind);
+    let mut keys = Vec::<Vec<u8>>::new();
+    let mut page = String::new();
     loop {
         let listing = call.list(&selector, page_size, &page).await?;
         for object in listing.objects {

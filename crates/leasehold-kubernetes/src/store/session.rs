@@ -166,7 +166,9 @@ impl LeaseSession {
     }
 
     pub(super) async fn renew(&self) -> Result<()> {
-        let (call, record, before) = (self.api.renewal(self.ttl), self.next_record(), self.cache.revision());
+        let call = self.api.renewal(self.ttl);
+        let record = self.next_record();
+        let before = self.cache.revision();
         self.check_alive(&self.cache.state.lock(), call.what)?;
         let mut patch = self.layout.encode(&self.layout.session, &record)?;
         patch["metadata"]["uid"] = self.uid.get().cloned().into();

@@ -37,7 +37,8 @@ async fn renewals_and_releases_do_not_wait_for_the_requests_of_the_application()
         place.via_gateway().display()
     );
     let node = leasehold::builder(&url).unwrap().ttl(TTL).connect().await.unwrap();
-    let (guard, register) = (node.mutex("a").lock().await.unwrap(), node.register("r"));
+    let guard = node.mutex("a").lock().await.unwrap();
+    let register = node.register("r");
     let _stuck: Vec<_> = (0..100).map(|_| place.gateway.catch(&["registers-r"])).collect();
     tokio::select! {
         _ = join_all((0..100).map(|_| register.read())) => panic!("the reads are stuck"),
@@ -69,7 +70,8 @@ async fn a_lock_is_kept_while_each_renewal_takes_a_quarter_of_the_ttl() {
 async fn a_creation_that_arrives_after_its_504_and_the_release_fails() {
     let place = Place::new().await;
     let node = place.connect(place.via_gateway(), HOUR).await;
-    let (creation, locking) = (place.gateway.catch(&["POST"]), spawn_lock(node.mutex("a")));
+    let creation = place.gateway.catch(&["POST"]);
+    let locking = spawn_lock(node.mutex("a"));
     let mut creation = soon(creation).await;
     creation.answer("504 Gateway Timeout");
     granted(locking).await.release().await.unwrap();
@@ -87,7 +89,8 @@ async fn kube_does_not_repeat_a_write_after_a_504() {
     let backend = KubernetesBackend::from_client(client, &place.namespace).unwrap();
     for (name, node) in [("own", own), ("shared", Coordinator::builder(backend).connect().await.unwrap())] {
         node.mutex(name).lock().await.unwrap().release().await.unwrap();
-        let (counter, write) = (node.counter(name), place.gateway.catch(&["POST"]));
+        let counter = node.counter(name);
+        let write = place.gateway.catch(&["POST"]);
         let _ = tokio::join!(counter.add(1), async {
             let mut write = soon(write).await;
             write.deliver().await;
@@ -102,7 +105,8 @@ async fn kube_does_not_repeat_a_write_after_a_504() {
 async fn a_429_is_waited_out_and_a_404_of_a_proxy_ends_no_session() {
     let place = Place::new().await;
     let node = place.connect(place.via_gateway(), TTL).await;
-    let (creation, locking) = (place.gateway.catch(&["POST"]), spawn_lock(node.mutex("a")));
+    let creation = place.gateway.catch(&["POST"]);
+    let locking = spawn_lock(node.mutex("a"));
     soon(creation).await.answer("429 Too Many Requests");
     let refused_at = Instant::now();
     let guard = granted(locking).await;
@@ -117,7 +121,8 @@ async fn a_429_is_waited_out_and_a_404_of_a_proxy_ends_no_session() {
 #[ignore = "needs kube-apiserver"]
 async fn a_watch_is_replaced_after_a_410_inside_the_stream() {
     let place = Place::new().await;
-    let (holder, waiter) = (place.node().await, place.connect(place.via_gateway(), HOUR).await);
+    let holder = place.node().await;
+    let waiter = place.connect(place.via_gateway(), HOUR).await;
     let (guard, waiting) = busy_lock("a", &holder, &waiter).await;
     place
         .gateway
@@ -143,8 +148,8 @@ async fn a_watch_that_does_not_show_the_renewals_is_replaced() {
 async fn locks_exclude_each_other_after_a_restore_of_etcd_alone() {
     let place = Place::new().await;
     place.servers.retire();
-    let [holder, waiter] =
-        [place.connect(place.direct(), TTL * 4).await, place.connect(place.direct(), TTL * 4).await];
+    let holder = place.connect(place.direct(), TTL * 4).await;
+    let waiter = place.connect(place.direct(), TTL * 4).await;
     place.servers.1.back_up().await;
     for _ in 0..20 {
         holder.mutex("a").lock().await.unwrap().release().await.unwrap();
@@ -172,7 +177,8 @@ async fn a_holder_that_a_replaying_watch_has_skipped_keeps_its_lock() {
     join_all([1, 2].map(async |skipped_writes: u64| {
         let place = Place::new().await;
         place.servers.retire();
-        let (holder, waiter) = (place.node().await, place.node().await);
+        let holder = place.node().await;
+        let waiter = place.node().await;
         let write = async || {
             let lease = place.send("POST", "", json!({"metadata": {"generateName": "filler-"}})).await;
             lease["metadata"]["resourceVersion"].as_str().unwrap().parse::<u64>().unwrap()

@@ -26,8 +26,8 @@ async fn a_grant_is_a_creation_a_stamp_and_a_deletion() {
 #[ignore = "needs kube-apiserver"]
 async fn a_waiter_sends_only_upkeep_and_no_read_can_be_stale() {
     let place = Place::new().await;
-    let (holder, waiter) =
-        (place.connect(place.direct(), TTL).await, place.connect(place.via_gateway(), HOUR).await);
+    let holder = place.connect(place.direct(), TTL).await;
+    let waiter = place.connect(place.via_gateway(), HOUR).await;
     let began = Instant::now();
     let (guard, waiting) = busy_lock("a", &holder, &waiter).await;
     waiter.register("r").read().await.unwrap();

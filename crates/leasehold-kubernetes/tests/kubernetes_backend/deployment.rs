@@ -30,7 +30,8 @@ async fn the_deployed_controller_reconciles_only_while_it_leads() {
     fs::write(api.dir().join("token"), token.trim()).unwrap();
     fs::write(api.dir().join("namespace"), "default").unwrap();
     let start = |name| {
-        let (mut command, endpoint) = (Command::new("unshare"), api.endpoint());
+        let mut command = Command::new("unshare");
+        let endpoint = api.endpoint();
         command.args(["--mount", "--uts", "sh", "-c", POD, "pod"]).arg(api.dir()).arg(name).arg(&example);
         command.env_clear().env("PATH", "/usr/bin:/bin").env("HOME", "/nonexistent");
         command.envs(

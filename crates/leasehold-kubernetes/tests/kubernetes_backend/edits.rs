@@ -11,7 +11,8 @@ use crate::support::*;
 #[ignore = "needs kube-apiserver"]
 async fn foreign_labels_and_finalizers_keep_the_order_and_do_not_stop_a_release() {
     let place = Place::new().await;
-    let (holder, waiter) = (place.connect(place.via_gateway(), TTL).await, place.node().await);
+    let holder = place.connect(place.via_gateway(), TTL).await;
+    let waiter = place.node().await;
     let (guard, waiting) = busy_lock("a", &holder, &waiter).await;
     let entry = place.leases("locks").await.remove(0);
     for lease in place.leases("").await.iter().rev() {
@@ -34,13 +35,15 @@ async fn foreign_labels_and_finalizers_keep_the_order_and_do_not_stop_a_release(
 #[ignore = "needs kube-apiserver"]
 async fn an_edit_before_the_stamp_moves_an_entry_back_only_until_its_successor_waits() {
     let place = Place::new().await;
-    let (first, second) =
-        (place.connect(place.via_gateway(), HOUR).await, place.connect(place.via_gateway(), HOUR).await);
+    let first = place.connect(place.via_gateway(), HOUR).await;
+    let second = place.connect(place.via_gateway(), HOUR).await;
     for is_edit_first in [true, false] {
-        let (stamp, slow) = (place.gateway.catch(&["PATCH", r#"\"stamp\":{"#]), spawn_lock(first.mutex("a")));
-        let (stamp, entry) = (soon(stamp).await, place.leases("locks").await.remove(0));
-        let (help, successor) =
-            (place.gateway.catch(&["PATCH", &path(&entry)]), spawn_lock(second.mutex("a")));
+        let stamp = place.gateway.catch(&["PATCH", r#"\"stamp\":{"#]);
+        let slow = spawn_lock(first.mutex("a"));
+        let stamp = soon(stamp).await;
+        let entry = place.leases("locks").await.remove(0);
+        let help = place.gateway.catch(&["PATCH", &path(&entry)]);
+        let successor = spawn_lock(second.mutex("a"));
         let help = soon(help).await;
         if !is_edit_first {
             help.deliver().await;
@@ -74,7 +77,8 @@ async fn a_damaged_or_deleted_lease_ends_only_the_holds_that_depend_on_it() {
     ];
     for (round, edit) in edits.into_iter().enumerate() {
         for is_session in [false, true] {
-            let (holder, name) = (place.node().await, format!("{round}-{is_session}"));
+            let holder = place.node().await;
+            let name = format!("{round}-{is_session}");
             let second = holder.mutex(format!("second-{name}")).lock().await.unwrap();
             let (guard, waiting) = busy_lock(&name, &holder, &waiter).await;
             let lease = match is_session {
@@ -108,7 +112,8 @@ async fn neither_a_late_renewal_nor_a_copy_brings_a_deleted_lease_back() {
     }
     assert!(renewal.deliver().await.contains("404"));
     for mut lease in leases {
-        (lease["metadata"]["uid"], lease["metadata"]["resourceVersion"]) = (Value::Null, Value::Null);
+        lease["metadata"]["uid"] = Value::Null;
+        lease["metadata"]["resourceVersion"] = Value::Null;
         place.send("POST", "", lease).await;
     }
     assert!(!renewal.deliver().await.contains("200"));
@@ -140,7 +145,8 @@ async fn a_damaged_register_names_its_lease_and_a_foreign_namesake_is_never_chan
 #[ignore = "needs kube-apiserver"]
 async fn a_holder_that_misses_an_edit_and_its_undoing_is_told() {
     let place = Place::new().await;
-    let (holder, waiter) = (place.connect(place.via_proxy(), HOUR).await, place.node().await);
+    let holder = place.connect(place.via_proxy(), HOUR).await;
+    let waiter = place.node().await;
     for label in ["leasehold/scope", "leasehold/kind"] {
         let (guard, waiting) = busy_lock("a", &holder, &waiter).await;
         let entry = place.leases("locks").await.remove(0);

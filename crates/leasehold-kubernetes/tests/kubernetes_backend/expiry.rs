@@ -21,8 +21,8 @@ const OVERDUE: Duration = TTL.saturating_add(Duration::from_secs(2));
 #[ignore = "needs kube-apiserver"]
 async fn a_holder_with_hanging_renewals_is_told_before_a_waiter_with_a_shorter_ttl_is_granted() {
     let place = Place::new().await;
-    let (holder, waiter) =
-        (place.connect(place.via_proxy(), TTL * 3).await, place.connect(place.direct(), TTL).await);
+    let holder = place.connect(place.via_proxy(), TTL * 3).await;
+    let waiter = place.connect(place.direct(), TTL).await;
     let (guard, waiting) = busy_lock("a", &holder, &waiter).await;
     place.proxy.black_hole();
     let next = granted(waiting).await;
@@ -35,8 +35,8 @@ async fn a_holder_with_hanging_renewals_is_told_before_a_waiter_with_a_shorter_t
 #[ignore = "needs kube-apiserver"]
 async fn an_observer_that_sees_no_renewals_removes_no_living_session() {
     let place = Place::new().await;
-    let (holder, waiter) =
-        (place.connect(place.direct(), TTL).await, place.connect(place.via_gateway(), HOUR).await);
+    let holder = place.connect(place.direct(), TTL).await;
+    let waiter = place.connect(place.via_gateway(), HOUR).await;
     let (guard, waiting) = busy_lock("a", &holder, &waiter).await;
     let deletion = place.gateway.catch(&["DELETE", "leasehold-session"]);
     place.gateway.drop_events(true);
@@ -97,7 +97,8 @@ async fn sessions_that_were_never_closed_do_not_pile_up() {
     let place = Place::new().await;
     let backend =
         KubernetesBackend::new(KubernetesConfig::new(&place.namespace).kubeconfig(place.direct())).unwrap();
-    let (namespace, clock) = (Default::default(), backend.clock());
+    let namespace = Default::default();
+    let clock = backend.clock();
     let options = SessionOptions {
         namespace,
         ttl: TTL,
@@ -158,7 +159,8 @@ async fn a_quota_that_dead_holders_have_filled_heals() {
 async fn a_quota_that_expired_records_have_filled_heals() {
     let place = Place::new().await;
     let job = place.node().await.once("job").retention(Duration::from_secs(1));
-    let (first, second) = (job.occurrence("1"), job.occurrence("2"));
+    let first = job.occurrence("1");
+    let second = job.occurrence("2");
     first.run(async |_| std::io::Result::Ok("")).await.unwrap().unwrap();
     let record = path(&place.leases("once").await[0]);
     let running = second.run(async |_| {
@@ -176,8 +178,8 @@ async fn a_quota_that_expired_records_have_filled_heals() {
 #[ignore = "needs kube-apiserver"]
 async fn an_idle_session_removes_the_entries_of_a_deleted_session() {
     let place = Place::new().await;
-    let (dead, _idle) =
-        (place.connect(place.via_proxy(), HOUR).await, place.connect(place.direct(), TTL).await);
+    let dead = place.connect(place.via_proxy(), HOUR).await;
+    let _idle = place.connect(place.direct(), TTL).await;
     let _held = join_all((0..40).map(async |name| dead.mutex(name.to_string()).lock().await.unwrap())).await;
     place.proxy.cut();
     place.delete(&place.session_of(&dead).await).await;
@@ -188,7 +190,8 @@ async fn an_idle_session_removes_the_entries_of_a_deleted_session() {
 #[ignore = "needs kube-apiserver"]
 async fn foreign_edits_do_not_keep_a_dead_session_alive() {
     let place = Place::new().await;
-    let (dead, waiter) = (place.connect(place.via_proxy(), TTL).await, place.node().await);
+    let dead = place.connect(place.via_proxy(), TTL).await;
+    let waiter = place.node().await;
     let (_guard, waiting) = busy_lock("a", &dead, &waiter).await;
     let session = KubernetesServer::leases_path(&place.namespace) + &path(&place.session_of(&dead).await);
     place.proxy.cut();
@@ -222,8 +225,8 @@ async fn a_try_outwaits_a_dead_holder_behind_a_waiter_that_gives_up() {
 #[ignore = "needs kube-apiserver"]
 async fn foreign_edits_between_listings_do_not_keep_a_dead_session_alive() {
     let place = Place::new().await;
-    let (dead, waiter) =
-        (place.connect(place.via_proxy(), TTL).await, place.connect(place.via_gateway(), HOUR).await);
+    let dead = place.connect(place.via_proxy(), TTL).await;
+    let waiter = place.connect(place.via_gateway(), HOUR).await;
     let (_guard, waiting) = busy_lock("a", &dead, &waiter).await;
     let session = KubernetesServer::leases_path(&place.namespace) + &path(&place.session_of(&dead).await);
     place.proxy.cut();

@@ -14,8 +14,10 @@ async fn catch_write(place: &Place, is_commit: bool) -> CaughtRequest {
 #[ignore = "needs kube-apiserver"]
 async fn a_write_of_a_removed_holder_never_appears_after_the_next_holder_has_read() {
     let place = Place::new().await;
-    let (old, new) = (place.connect(place.via_gateway(), HOUR).await, place.node().await);
-    let (ours, theirs) = (old.register("r"), new.register("r"));
+    let old = place.connect(place.via_gateway(), HOUR).await;
+    let new = place.node().await;
+    let ours = old.register("r");
+    let theirs = new.register("r");
     theirs.write("before").await.unwrap();
     let before = theirs.read().await.unwrap();
     for is_commit in [false, true] {
@@ -39,9 +41,11 @@ async fn a_write_of_a_removed_holder_never_appears_after_the_next_holder_has_rea
 #[ignore = "needs kube-apiserver"]
 async fn a_writer_learns_of_a_commit_by_a_reader_even_after_a_further_write() {
     let place = Place::new().await;
-    let (writer, reader) = (place.connect(place.via_gateway(), HOUR).await, place.node().await);
-    let (ours, theirs, guard) =
-        (writer.register("r"), reader.register("r"), writer.mutex("a").lock().await.unwrap());
+    let writer = place.connect(place.via_gateway(), HOUR).await;
+    let reader = place.node().await;
+    let ours = writer.register("r");
+    let theirs = reader.register("r");
+    let guard = writer.mutex("a").lock().await.unwrap();
     let overtake = async {
         let _commit = catch_write(&place, true).await;
         let read = theirs.read().await.unwrap().unwrap();
@@ -57,8 +61,10 @@ async fn a_writer_learns_of_a_commit_by_a_reader_even_after_a_further_write() {
 #[ignore = "needs kube-apiserver"]
 async fn two_values_of_the_largest_size_fit_into_the_annotations() {
     let place = Place::new().await;
-    let (node, name) = (place.node().await, "锁".repeat(85));
-    let (register, guard) = (node.register(&name), node.mutex(&name).lock().await.unwrap());
+    let node = place.node().await;
+    let name = "锁".repeat(85);
+    let register = node.register(&name);
+    let guard = node.mutex(&name).lock().await.unwrap();
     for byte in [0xff, 0] {
         let value = vec![byte; node.capabilities().max_value_bytes - 64];
         register.write_held(&guard, value.clone()).await.unwrap();

@@ -74,7 +74,8 @@ async fn each_missing_verb_is_named_before_any_lock() {
 #[ignore = "needs kube-apiserver"]
 async fn rotated_tokens_cost_no_lock() {
     let place = Place::new().await;
-    let (api, accounts) = (place.api(), format!("/api/v1/namespaces/{}/serviceaccounts", place.namespace));
+    let api = place.api();
+    let accounts = format!("/api/v1/namespaces/{}/serviceaccounts", place.namespace);
     let mut tokens = Vec::new();
     for name in ["old", "new"] {
         api.send("POST", &accounts, json!({"metadata": {"name": name}})).await;
@@ -83,7 +84,8 @@ async fn rotated_tokens_cost_no_lock() {
         let issued = api.send("POST", &format!("{accounts}/{name}/token"), json!({})).await;
         tokens.push(issued["status"]["token"].as_str().unwrap().to_owned());
     }
-    let (file, inline) = (api.dir().join(&place.namespace), api.kubeconfig(&tokens[0]));
+    let file = api.dir().join(&place.namespace);
+    let inline = api.kubeconfig(&tokens[0]);
     fs::write(&file, &tokens[0]).unwrap();
     let from_file = api.kubeconfig_with(&format!("https://{}", api.endpoint()), json!({"tokenFile": file}));
     let first = place.connect(from_file, TTL).await.mutex("a").lock().await.unwrap();
@@ -116,7 +118,8 @@ async fn a_backend_does_not_follow_its_kubeconfig_to_another_server() {
 #[ignore = "needs kube-apiserver"]
 async fn a_bad_configuration_is_reported_without_its_secrets() {
     let place = Place::new().await;
-    let (api, url) = (place.api(), format!("https://{}", place.api().endpoint()));
+    let api = place.api();
+    let url = format!("https://{}", place.api().endpoint());
     let file = api.kubeconfig("hunter2");
     let sound = fs::read_to_string(&file).unwrap();
     for (text, kind, part) in [

@@ -40,14 +40,15 @@ pub(crate) struct Place {
 impl Place {
     pub(crate) async fn new() -> Self {
         let start = async {
-            let (etcd, _turn) = (EtcdServer::start(ServerOptions::default()).await, STARTS.acquire().await);
+            let etcd = EtcdServer::start(ServerOptions::default()).await;
+            let _turn = STARTS.acquire().await;
             (KubernetesServer::over(&etcd).await, etcd)
         };
-        let (servers, namespace) =
-            (POOL.reuse_or_start(async |_| Ok::<_, ()>(()), start).await, random_id().unwrap());
+        let servers = POOL.reuse_or_start(async |_| Ok::<_, ()>(()), start).await;
+        let namespace = random_id().unwrap();
         servers.0.create_namespace(&namespace).await;
-        let (gateway, proxy) =
-            (Gateway::start(servers.0.endpoint()).await, Proxy::start(&servers.0.endpoint()).await);
+        let gateway = Gateway::start(servers.0.endpoint()).await;
+        let proxy = Proxy::start(&servers.0.endpoint()).await;
         Self { servers, namespace, gateway, proxy }
     }
 

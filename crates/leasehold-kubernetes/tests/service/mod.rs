@@ -154,12 +154,14 @@ impl TestService for KubernetesTestService {
             })
         };
         let key = |lease: &Value| {
-            let (metadata, record) = (&lease["metadata"], record(lease));
+            let metadata = &lease["metadata"];
+            let record = record(lease);
             if let Some(path) = metadata["annotations"]["foreign"].as_str() {
                 return Some(format!("{path}/foreign-{}", text(&metadata["resourceVersion"])));
             }
             let (kind, fields) = record.as_object()?.iter().next()?;
-            let (path, mark) = (fields["path"].as_str()?, if kind == "tombstone" { "!" } else { "" });
+            let path = fields["path"].as_str()?;
+            let mark = if kind == "tombstone" { "!" } else { "" };
             match fields["attempt"].as_str() {
                 Some(attempt) => is_alive(&fields["session"]).then(|| format!("{path}/{mark}{attempt}")),
                 None => Some(path.to_owned()),

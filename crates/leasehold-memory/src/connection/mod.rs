@@ -251,7 +251,8 @@ impl Connection {
         A: FnOnce(&mut ServiceState, Timestamp) -> Result<T, BackendError> + Send + 'static,
     {
         let (response, receiver) = oneshot::channel();
-        let (service, network) = (Arc::clone(&self.service), Arc::clone(&self.network));
+        let service = Arc::clone(&self.service);
+        let network = Arc::clone(&self.network);
         tokio::spawn(async move {
             if !delay.is_zero() {
                 tokio::time::sleep(delay).await;

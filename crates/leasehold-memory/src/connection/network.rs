@@ -69,7 +69,8 @@ impl Network {
 
     pub(crate) fn heal(&self) {
         self.0.send_modify(|state| {
-            (state.connectivity, state.drops_notifications) = (Connectivity::Open, false)
+            state.connectivity = Connectivity::Open;
+            state.drops_notifications = false;
         });
     }
 

@@ -103,8 +103,11 @@ impl ServiceState {
             }
         }
         self.extend_sessions(now, Duration::ZERO);
-        (self.counter, self.emptied_at) = (backup.counter, backup.emptied_at);
-        (self.queues, self.tombstones, self.registers) = (backup.queues, backup.tombstones, backup.registers);
+        self.counter = backup.counter;
+        self.emptied_at = backup.emptied_at;
+        self.queues = backup.queues;
+        self.tombstones = backup.tombstones;
+        self.registers = backup.registers;
     }
 }
 
@@ -127,7 +130,9 @@ fn record_differences(before: &Queues, after: &Queues, changes: &mut Vec<EntryEv
     }
     for (path, queue) in after {
         for entry in queue.entries() {
-            let (attempt, order, mode) = (entry.attempt, entry.order, entry.mode);
+            let attempt = entry.attempt;
+            let order = entry.order;
+            let mode = entry.mode;
             match (mode_in(before, path, attempt, order), queue.session(attempt)) {
                 (None, Some(session)) => {
                     record(path, attempt, EntryEventKind::Created { order, mode, session })

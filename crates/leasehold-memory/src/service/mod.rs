@@ -114,7 +114,8 @@ impl MemoryService {
     /// # Panics
     /// Panics outside of a Tokio runtime with timers.
     pub fn after(&self, delay: Duration, action: impl FnOnce(&Self) + Send + 'static) {
-        let (service, due) = (self.clone(), tokio::time::sleep(delay));
+        let service = self.clone();
+        let due = tokio::time::sleep(delay);
         tokio::spawn(async move {
             due.await;
             action(&service);

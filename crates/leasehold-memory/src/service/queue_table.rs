@@ -45,7 +45,8 @@ impl QueueRecord {
     }
 
     pub(crate) fn entry(&self, attempt: AttemptId) -> Option<Entry> {
-        let (contender, record) = (self.contenders.get(attempt)?, self.entries.get(&attempt)?);
+        let contender = self.contenders.get(attempt)?;
+        let record = self.entries.get(&attempt)?;
         Some(Entry {
             attempt,
             order: contender.position,
@@ -152,7 +153,8 @@ impl ServiceState {
         let revision = self.next_revision();
         let queue = self.queues.get_mut(path)?;
         let record = queue.entries.remove(&attempt)?;
-        let (before, was) = (queue.contenders.revision(), queue.contenders.get(attempt));
+        let before = queue.contenders.revision();
+        let was = queue.contenders.get(attempt);
         queue.contenders.remove(attempt);
         queue.contenders.set_revision(revision);
         if queue.contenders.is_empty() {

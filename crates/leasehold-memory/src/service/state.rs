@@ -97,8 +97,10 @@ impl ServiceState {
     pub(crate) fn open_session(&mut self, now: Timestamp, ttl: Duration) -> (u64, CancellationToken) {
         self.last_session += 1;
         let id = self.last_session;
-        let (deadline, ended) = (now + ttl, CancellationToken::new());
-        let (entries, tombstones) = (BTreeSet::new(), BTreeSet::new());
+        let deadline = now + ttl;
+        let ended = CancellationToken::new();
+        let entries = BTreeSet::new();
+        let tombstones = BTreeSet::new();
         self.sessions.insert(id, SessionRecord { ttl, deadline, ended: ended.clone(), entries, tombstones });
         self.expiries.insert((deadline, id));
         (id, ended)
@@ -116,7 +118,8 @@ impl ServiceState {
             return Ok(());
         }
         // Keep any extra time from a leader change.
-        let (before, after) = (record.deadline, record.deadline.max(now + record.ttl));
+        let before = record.deadline;
+        let after = record.deadline.max(now + record.ttl);
         record.deadline = after;
         self.expiries.remove(&(before, session));
         self.expiries.insert((after, session));

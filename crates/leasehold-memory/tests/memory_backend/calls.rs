@@ -44,9 +44,12 @@ async fn each_fault_has_its_documented_effect() {
 #[tokio::test(start_paused = true)]
 async fn a_stale_read_hides_only_changes_of_other_sessions() {
     let service = MemoryService::with_tokio_time();
-    let (one, other) = (open(&service).await, open(&service).await);
-    let (mine, others) = (one.queue(&path("q")), other.queue(&path("q")));
-    let ([first], [second]) = (attempts(), attempts());
+    let one = open(&service).await;
+    let other = open(&service).await;
+    let mine = one.queue(&path("q"));
+    let others = other.queue(&path("q"));
+    let [first] = attempts();
+    let [second] = attempts();
     service.on_call(fault_on_each(Operation::Contenders, Fault::Stale));
     let entries = async || snapshot(&mine).await.iter().count();
     enqueue(&mine, first).await.unwrap();
@@ -89,7 +92,8 @@ async fn a_late_enqueue_of_an_ended_session_has_no_effect() {
 #[tokio::test(start_paused = true)]
 async fn a_tombstone_stays_with_the_session_that_enqueued() {
     let service = MemoryService::with_tokio_time();
-    let (owner, breaker) = (open(&service).await, open(&service).await);
+    let owner = open(&service).await;
+    let breaker = open(&service).await;
     let [attempt] = attempts();
     let queue = owner.queue(&path("q"));
     enqueue(&queue, attempt).await.unwrap();
@@ -205,7 +209,8 @@ async fn a_lost_reply_is_not_delivered_after_heal() {
     let service = MemoryService::with_tokio_time();
     let backend = service.backend();
     let session = backend.open_session(options(&backend)).await.unwrap();
-    let (queue, [attempt]) = (session.queue(&path("q")), attempts());
+    let queue = session.queue(&path("q"));
+    let [attempt] = attempts();
     backend.cut_replies();
     let mut asked = std::pin::pin!(enqueue(&queue, attempt));
     tokio::select! {
@@ -262,7 +267,8 @@ async fn a_release_wakes_one_of_ten_thousand_waiters() {
     let woken = Arc::new(Mutex::new(Vec::new()));
     let mut waiters = tokio::task::JoinSet::new();
     for (place, attempt) in all.iter().copied().take(10_000).enumerate() {
-        let (queue, woken) = (session.queue(&path("q")), Arc::clone(&woken));
+        let queue = session.queue(&path("q"));
+        let woken = Arc::clone(&woken);
         waiters.spawn(async move {
             queue.wait(QueueScope::Whole, until_deleted(attempt)).await.unwrap();
             woken.lock().unwrap().push(place);
@@ -282,10 +288,12 @@ async fn a_release_wakes_one_of_ten_thousand_waiters() {
 #[tokio::test(start_paused = true)]
 async fn orders_and_revisions_grow_over_emptied_and_removed_queues() {
     let (service, session, queue) = service_with_queue().await;
-    let (mut order, mut revision) = (0, snapshot(&queue).await.revision());
+    let mut order = 0;
+    let mut revision = snapshot(&queue).await.revision();
     for (round, attempt) in attempts::<6>().into_iter().enumerate() {
         let next = enqueue(&queue, attempt).await.unwrap();
-        let (before, now) = (std::mem::replace(&mut order, next), snapshot(&queue).await.revision());
+        let before = std::mem::replace(&mut order, next);
+        let now = snapshot(&queue).await.revision();
         assert!(next > before && now > revision);
         match round % 3 {
             0 => assert_eq!(withdraw(&queue, attempt).await, WithdrawOutcome::Removed),
@@ -302,7 +310,8 @@ async fn orders_and_revisions_grow_over_emptied_and_removed_queues() {
 #[tokio::test(start_paused = true)]
 async fn an_attempt_of_another_session_is_not_taken_for_a_repetition() {
     let service = MemoryService::with_tokio_time();
-    let (a, b) = (open(&service).await, open(&service).await);
+    let a = open(&service).await;
+    let b = open(&service).await;
     let [attempt] = attempts();
     enqueue(&a.queue(&path("q")), attempt).await.unwrap();
     let error = enqueue(&b.queue(&path("q")), attempt).await.unwrap_err();

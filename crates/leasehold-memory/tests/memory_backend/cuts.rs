@@ -17,7 +17,8 @@ async fn no_fault_carries_a_request_across_a_cut() {
         let service = MemoryService::with_tokio_time();
         let backend = service.backend();
         let session = backend.open_session(options(&backend)).await.unwrap();
-        let (queue, [attempt]) = (session.queue(&path("q")), attempts());
+        let queue = session.queue(&path("q"));
+        let [attempt] = attempts();
         service.on_call(move |_| fault);
         backend.cut();
         let errors =
@@ -34,7 +35,8 @@ async fn a_cut_loses_delayed_replies_and_holds_delayed_events_back() {
         let service = MemoryService::with_tokio_time();
         let backend = service.backend();
         let session = backend.open_session(options(&backend)).await.unwrap();
-        let (queue, [attempt, absent]) = (session.queue(&path("q")), attempts());
+        let queue = session.queue(&path("q"));
+        let [attempt, absent] = attempts();
         service.on_call(|call| match call.operation {
             Operation::Changed => Fault::Delay(SECOND),
             _ => Fault::DelayReply(SECOND),

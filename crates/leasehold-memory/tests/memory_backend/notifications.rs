@@ -12,7 +12,9 @@ async fn requests_work_but_no_wait_ends_until_the_connection_is_healed() {
     let service = MemoryService::with_tokio_time();
     let backend = service.backend();
     let session = backend.open_session(options(&backend)).await.unwrap();
-    let (queue, register, [attempt]) = (session.queue(&path("q")), path("r"), attempts());
+    let queue = session.queue(&path("q"));
+    let register = path("r");
+    let [attempt] = attempts();
     enqueue(&queue, attempt).await.unwrap();
     let mut early = queue.wait(QueueScope::Whole, until_deleted(attempt));
     assert!(timeout(TTL, &mut early).await.is_err());

@@ -27,7 +27,10 @@ async fn cost_of_a_move(items: usize) -> f64 {
         let counts = counts.clone();
         members.spawn(async move {
             let work = async |item: OwnedItem| {
-                counts.send_modify(|(owned, starts)| (*owned, *starts) = (*owned + 1, *starts + 1));
+                counts.send_modify(|(owned, starts)| {
+                    *owned += 1;
+                    *starts += 1;
+                });
                 item.cancellation_token().cancelled().await;
                 counts.send_modify(|(owned, _)| *owned -= 1);
             };

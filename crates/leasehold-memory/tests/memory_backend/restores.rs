@@ -20,7 +20,8 @@ async fn a_restore_forgets_entries_tombstones_registers_and_orders() {
     let old_order = enqueue(&queue, old).await.unwrap();
     session.write(&path("r"), write("old")).await.unwrap();
     let data = || (service.keys(""), service.entries(&path("q")), service.registers());
-    let (backup, before) = (service.backup(), data());
+    let backup = service.backup();
+    let before = data();
 
     let new_order = enqueue(&queue, new).await.unwrap();
     queue.withdraw(old, EnqueueStatus::Unknown).await.unwrap();
@@ -43,7 +44,8 @@ async fn a_restore_forgets_entries_tombstones_registers_and_orders() {
 #[tokio::test(start_paused = true)]
 async fn a_restore_gives_the_sessions_of_the_backup_a_full_ttl_and_ends_later_sessions() {
     let (service, closed, queue) = service_with_queue().await;
-    let (survivor, [attempt]) = (open(&service).await, attempts());
+    let survivor = open(&service).await;
+    let [attempt] = attempts();
     enqueue(&queue, attempt).await.unwrap();
     let backup = service.backup();
     closed.close().await;
@@ -62,7 +64,9 @@ async fn a_restore_gives_the_sessions_of_the_backup_a_full_ttl_and_ends_later_se
 #[tokio::test(start_paused = true)]
 async fn a_restore_wakes_no_waiter_but_the_next_change_does() {
     let (service, session, queue) = service_with_queue().await;
-    let (backup, register, [attempt]) = (service.backup(), path("r"), attempts());
+    let backup = service.backup();
+    let register = path("r");
+    let [attempt] = attempts();
     enqueue(&queue, attempt).await.unwrap();
     session.write(&register, write("forgotten")).await.unwrap();
     let seen = session.read(&register).await.unwrap().unwrap().version;
@@ -83,7 +87,8 @@ async fn only_a_stray_reply_of_the_former_server_arrives_after_a_restore() {
         [(Fault::StrayReply(delay), None), (Fault::DelayReply(delay), Some(BackendErrorKind::Indeterminate))]
     {
         let (service, _session, queue) = service_with_queue().await;
-        let (backup, [attempt]) = (service.backup(), attempts());
+        let backup = service.backup();
+        let [attempt] = attempts();
         service.on_call(fault_on_each(Operation::Enqueue, fault));
         service.after(delay / 2, move |service| service.restore(&backup));
         assert_eq!(enqueue(&queue, attempt).await.err().map(|error| error.kind()), error);

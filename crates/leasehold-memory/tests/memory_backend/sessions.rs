@@ -26,7 +26,8 @@ async fn a_session_lives_as_long_as_it_is_renewed() {
 #[tokio::test(start_paused = true)]
 async fn a_dropped_session_expires_exactly_a_ttl_after_its_last_renewal() {
     let service = MemoryService::with_tokio_time();
-    let (a, b) = (open(&service).await, open(&service).await);
+    let a = open(&service).await;
+    let b = open(&service).await;
     let [attempt] = attempts();
     enqueue(&a.queue(&path("q")), attempt).await.unwrap();
     let renewed = Instant::now();
@@ -49,7 +50,8 @@ async fn the_local_deadline_passes_before_the_session_expires() {
     backend.cut();
     run_ready_tasks().await;
     assert!(matches!(a.liveness().current(), Liveness::Suspect { .. }));
-    let (b_queue, seen) = (b.queue(&path("q")), until_deleted(attempt));
+    let b_queue = b.queue(&path("q"));
+    let seen = until_deleted(attempt);
     let handed_on = async {
         b_queue.wait(QueueScope::Whole, seen).await.unwrap();
         assert!(!a.liveness().is_alive());
@@ -94,7 +96,8 @@ async fn expiry_wakes_a_waiter_after_the_holder_runtime_is_dropped() {
 #[tokio::test(start_paused = true)]
 async fn an_ended_session_is_reported_at_once_and_its_waits_fail() {
     let service = MemoryService::with_tokio_time();
-    let (a, b) = (open(&service).await, open(&service).await);
+    let a = open(&service).await;
+    let b = open(&service).await;
     let [mine, theirs] = attempts();
     let queue = a.queue(&path("q"));
     enqueue(&b.queue(&path("q")), theirs).await.unwrap();

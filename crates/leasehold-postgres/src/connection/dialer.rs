@@ -161,7 +161,9 @@ impl Dialer {
             return Ok(());
         };
         // Transient: a failover may be under way.
-        let (kind, first, second) = (BackendErrorKind::Unavailable, &chosen.address, rival.address);
+        let kind = BackendErrorKind::Unavailable;
+        let first = &chosen.address;
+        let second = rival.address;
         let message = format!("{what}: PostgreSQL at {first} and at {second} are both primaries");
         Err(BackendError::new(kind, message).with_remedy(kind, "stop the old primary, or make it a standby"))
     }

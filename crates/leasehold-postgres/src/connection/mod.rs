@@ -106,17 +106,16 @@ pub(crate) struct Destination {
 impl Destination {
     pub(crate) fn new(dialer: Arc<Dialer>, options: &SessionOptions) -> Self {
         let SessionOptions { ttl, connect_timeout, request_timeout, .. } = *options;
-        let (inbox, reconnected, instance_id, is_read_only, opened) = Default::default();
         Self {
             dialer,
-            inbox,
-            reconnected,
-            instance_id,
+            inbox: Arc::default(),
+            reconnected: Notify::new(),
+            instance_id: watch::Sender::default(),
             ttl,
             connect_timeout,
             request_timeout,
-            is_read_only,
-            opened,
+            is_read_only: false,
+            opened: OnceLock::new(),
         }
     }
 
@@ -158,8 +157,12 @@ pub(crate) struct Connection {
 impl Connection {
     /// Creates a lazy connection.
     pub(crate) fn new(destination: Arc<Destination>) -> Self {
-        let (current, connect_count, discarded_up_to) = Default::default();
-        Self { destination, current, connect_count, discarded_up_to }
+        Self {
+            destination,
+            current: SyncMutex::default(),
+            connect_count: Mutex::new(0),
+            discarded_up_to: watch::Sender::new(0),
+        }
     }
 
     /// Returns the deadline of a request that starts now.
@@ -274,7 +277,8 @@ impl Connection {
 
     async fn connect(&self, what: &str, generation: u64) -> Result<ServerConnection, BackendError> {
         let Destination { dialer, inbox, instance_id, .. } = &*self.destination;
-        let (inbox, cancelled_standby_waits) = (inbox.clone(), Arc::new(AtomicU64::new(0)));
+        let inbox = inbox.clone();
+        let cancelled_standby_waits = Arc::new(AtomicU64::new(0));
         let cancelled = cancelled_standby_waits.clone();
         let on_message = move |message| match message {
             AsyncMessage::Notification(notification) => inbox.deliver(generation, notification.payload()),
@@ -287,7 +291,8 @@ impl Connection {
         let settings = self.destination.settings();
         let Dialed { client, is_pooled, instance, task } = dialer.dial(what, settings, on_message).await?;
         instance_id.send_replace(instance.id.clone());
-        let (own_id, mut newest_id) = (instance.id.clone(), instance_id.subscribe());
+        let own_id = instance.id.clone();
+        let mut newest_id = instance_id.subscribe();
         let discarded_up_to = self.discarded_up_to.clone();
         let _task = AbortOnDropHandle::new(tokio::spawn(async move {
             tokio::select! {
@@ -296,7 +301,8 @@ impl Connection {
             }
             raise_to(&discarded_up_to, generation);
         }));
-        let (prefix, is_slow) = (settings.request_prefix(is_pooled), AtomicBool::new(false));
+        let prefix = settings.request_prefix(is_pooled);
+        let is_slow = AtomicBool::new(false);
         Ok(ServerConnection {
             generation,
             is_pooled,
@@ -310,7 +316,8 @@ impl Connection {
     }
 
     async fn exchange(&self, server: &ServerConnection, call: &Call) -> Result<Rows, BackendError> {
-        let (Call { what, idempotency, statements }, endpoint) = (call, self.destination.dialer.endpoint());
+        let Call { what, idempotency, statements } = call;
+        let endpoint = self.destination.dialer.endpoint();
         let cancelled_before = server.cancelled_standby_waits.load(Ordering::SeqCst);
         let messages = server.client.simple_query(&[&server.prefix[..], statements].concat()).await;
         let messages = messages.map_err(|error| {

@@ -65,7 +65,8 @@ impl Subscriber for PostgresSubscriber {
     async fn connect(&mut self) -> Result<(), BackendError> {
         let server = self.connection.server(self.connection.deadline(), WHAT).await?;
         let messages = self.connection.destination.inbox.reset(server.generation);
-        (self.server, self.is_listening) = (Some((server, messages)), false);
+        self.server = Some((server, messages));
+        self.is_listening = false;
         Ok(())
     }
 

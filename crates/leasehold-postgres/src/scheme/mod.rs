@@ -38,7 +38,8 @@ impl Scheme for PostgresScheme {
 fn config(url: &mut ServiceUrl, environment: Environment<'_>) -> Result<PostgresConfig, BackendError> {
     let non_empty = |text: String| Some(text).filter(|text| !text.is_empty());
     let (hosts, ports) = hosts_and_ports(url)?;
-    let (user, database) = (url.user().map(str::to_owned), url.take_segment("database")?);
+    let user = url.user().map(str::to_owned);
+    let database = url.take_segment("database")?;
     let mut parameters = Parameters::new(url, environment)?;
 
     let hosts = parameters.take_or("host", non_empty(hosts), "PGHOST")?.unwrap_or_default();
@@ -66,7 +67,8 @@ fn config(url: &mut ServiceUrl, environment: Environment<'_>) -> Result<Postgres
 /// Removes the search path from the server's arguments. The backend sets its own path, and a pooler
 /// would refuse this setting.
 fn without_search_path(arguments: &str) -> String {
-    let (mut kept, mut is_escaped) = (Vec::new(), false);
+    let mut kept = Vec::new();
+    let mut is_escaped = false;
     let words = arguments.split(|c: char| {
         let ends_word = c.is_ascii_whitespace() && !is_escaped;
         is_escaped = c == '\\' && !is_escaped;
@@ -114,9 +116,11 @@ fn hosts_and_ports(url: &ServiceUrl) -> Result<(String, String), BackendError> {
 
 /// Gives each host its port. A single port applies to all hosts, and an empty item is the default.
 fn pair(hosts: &str, ports: &str) -> Result<Vec<String>, BackendError> {
-    let (hosts, ports): (Vec<_>, Vec<_>) = (hosts.split(',').collect(), ports.split(',').collect());
+    let hosts: Vec<_> = hosts.split(',').collect();
+    let ports: Vec<_> = ports.split(',').collect();
     if ports.len() != 1 && ports.len() != hosts.len() {
-        let (hosts, ports) = (hosts.len(), ports.len());
+        let hosts = hosts.len();
+        let ports = ports.len();
         return Err(invalid_config(format!(
             "{ports} ports do not match {hosts} hosts; give a port per host"
         )));

@@ -91,7 +91,8 @@ impl Batcher {
                     Some(first) = enqueues.recv() => (Operation::Enqueue, first, &mut enqueues),
                     else => return,
                 };
-                let (mut bytes, mut batch) = (first.expression.len(), vec![first]);
+                let mut bytes = first.expression.len();
+                let mut batch = vec![first];
                 while batch.len() < operation.max_batch_size()
                     && bytes < MAX_BATCH_BYTES
                     && let Ok(request) = rest.try_recv()
@@ -119,7 +120,8 @@ impl Batcher {
         expression: String,
         deadline: Instant,
     ) -> Result<Reply, BackendError> {
-        let ((reply, mut answer), is_sent) = (oneshot::channel(), Arc::new(AtomicBool::new(false)));
+        let (reply, mut answer) = oneshot::channel();
+        let is_sent = Arc::new(AtomicBool::new(false));
         let request = Request { queue: queue.clone(), expression, is_sent: is_sent.clone(), reply };
         // Without the task, the request is dropped, which closes its channel.
         let _ = self.requests[operation as usize].send(request);
@@ -144,7 +146,8 @@ struct BatchTask {
 impl BatchTask {
     /// Sends a batch and answers its callers. Returns the requests that must be sent separately.
     async fn send(&self, operation: Operation, mut batch: Vec<Request>) -> Vec<Request> {
-        let (what, deadline) = (operation.what(), self.connection.deadline());
+        let what = operation.what();
+        let deadline = self.connection.deadline();
         let server = match self.connection.server(deadline, what).await {
             Ok(server) => server,
             Err(error) => return fail(batch, &error),

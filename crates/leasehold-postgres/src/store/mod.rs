@@ -77,8 +77,8 @@ impl PostgresStore {
     ) -> Result<(Self, impl Future<Output = ()> + Send + use<>), BackendError> {
         const WHAT: &str = "opening of a session";
         let destination = Arc::new(Destination { ttl: session.ttl, ..Destination::new(dialer, options) });
-        let (requests, deadline) =
-            (Arc::new(Connection::new(destination.clone())), Instant::now() + options.connect_timeout);
+        let requests = Arc::new(Connection::new(destination.clone()));
+        let deadline = Instant::now() + options.connect_timeout;
         let server = requests.server(deadline, WHAT).await?;
         let renewals = match server.is_pooled {
             true => requests.clone(),
@@ -209,8 +209,8 @@ impl Store for PostgresStore {
     }
 
     async fn enqueue(&self, queue: &KeyPath, entry: &NewEntry) -> Result<EnqueueReply, BackendError> {
-        let (NewEntry { attempt, mode, value, only_if_free }, mut deadline) =
-            (entry, self.requests.deadline());
+        let NewEntry { attempt, mode, value, only_if_free } = entry;
+        let mut deadline = self.requests.deadline();
         loop {
             let expression = sql!(
                 "leasehold.enqueue({}, {}, {}, {}, {}, {}, {})",
@@ -225,7 +225,8 @@ impl Store for PostgresStore {
             let reply = self.batcher.run(Operation::Enqueue, queue, expression, deadline).await?;
             return Ok(match reply.outcome() {
                 "placed" => {
-                    let (order, len) = (reply.number(1)?, reply.number(2).ok());
+                    let order = reply.number(1)?;
+                    let len = reply.number(2).ok();
                     // The entry exists, so a damaged listing must not look like a refusal.
                     let contenders =
                         reply.listing().ok().filter(|listing| !listing.is_empty()).map(|listing| {
@@ -268,7 +269,8 @@ impl Store for PostgresStore {
         enqueue_status: EnqueueStatus,
     ) -> Result<Option<EntryRevision>, BackendError> {
         self.placed_first.lock().remove(&attempt);
-        let (needs_tombstone, hint) = (enqueue_status == EnqueueStatus::Unknown, self.batcher.hint(queue));
+        let needs_tombstone = enqueue_status == EnqueueStatus::Unknown;
+        let hint = self.batcher.hint(queue);
         let expression =
             sql!("leasehold.withdraw({}, {}, {}, {}, {})", self.id, queue, attempt, needs_tombstone, hint);
         let reply =
@@ -318,7 +320,8 @@ impl Store for PostgresStore {
     }
 
     async fn load_queue(&self, queue: &KeyPath, scope: ReplicaScope) -> Result<LoadedQueue, BackendError> {
-        let (only_own, hint) = (scope == ReplicaScope::Own, self.batcher.hint(queue));
+        let only_own = scope == ReplicaScope::Own;
+        let hint = self.batcher.hint(queue);
         let statement = sql!("SELECT leasehold.load_queue({}, {}, {}, {})", self.id, queue, only_own, hint);
         let call = Call::read("listing of a queue", statement);
         loop {
@@ -390,7 +393,9 @@ impl Store for PostgresStore {
         register: &KeyPath,
         write: RegisterWrite,
     ) -> Result<RegisterWriteOutcome, BackendError> {
-        let (write_id, held, deadline) = (random_id()?, write.if_held.as_ref(), self.requests.deadline());
+        let write_id = random_id()?;
+        let held = write.if_held.as_ref();
+        let deadline = self.requests.deadline();
         let statement = sql!(
             "SELECT leasehold.write_register({}, {}, {}, {}, {}, {}, {}, {}, {})",
             self.id,

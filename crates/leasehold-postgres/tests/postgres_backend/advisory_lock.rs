@@ -14,11 +14,13 @@ async fn the_advisory_lock_of_a_queue_does_not_block_renewals() {
     let backend = connect(&server.endpoint());
     // A request may wait for a queue's lock for longer than the TTL.
     let open = async |ttl| backend.open_session(session_options(ttl, 4 * TEST_TIMEOUT)).await.unwrap();
-    let (dead, alive) = (open(LONG_TTL).await, open(SHORT_TTL).await);
+    let dead = open(LONG_TTL).await;
+    let alive = open(SHORT_TTL).await;
     let path = lock("locked");
     let attempt = enqueue(&*dead.queue(&path), &AttemptIds::new().unwrap()).await;
 
-    let (admin, culprit) = (Admin::of(&server).await, Admin::of(&server).await);
+    let admin = Admin::of(&server).await;
+    let culprit = Admin::of(&server).await;
     culprit.run(&format!("BEGIN; SELECT pg_advisory_xact_lock(leasehold.path_key('{path}'))")).await;
     admin.run(&format!("UPDATE leasehold.sessions SET expires_at = now() WHERE id = '{}'", dead.id())).await;
     until(async || server.log().contains("cannot remove the expired session")).await;

@@ -33,7 +33,8 @@ impl Dead {
     async fn with_locks(server: &PostgresServer, prefix: &str, count: usize) -> Self {
         let proxy = Proxy::start(&server.endpoint()).await;
         let node = coordinator(proxy.endpoint(), LONG_TTL).await;
-        let (guards, id) = (lock_all(&node, prefix, count).await, session_of(&node));
+        let guards = lock_all(&node, prefix, count).await;
+        let id = session_of(&node);
         proxy.cut();
         Self { id, _parts: (guards, node, proxy) }
     }
@@ -68,8 +69,8 @@ async fn a_closed_session_with_20_000_locks_leaves_no_rows() {
 #[ignore = "takes too long for the gate"]
 async fn a_dead_session_with_20_000_locks_is_removed_and_blocks_no_later_expiry() {
     let server = server_with(&[SMALL_LOCK_TABLE]).await;
-    let (big, small) =
-        (Dead::with_locks(&server, "big", MANY).await, Dead::with_locks(&server, "small", 1).await);
+    let big = Dead::with_locks(&server, "big", MANY).await;
+    let small = Dead::with_locks(&server, "small", 1).await;
     let admin = Admin::of(&server).await;
     expire(&admin, [&big, &small]).await;
 
@@ -87,15 +88,17 @@ async fn a_dead_session_with_20_000_locks_is_removed_and_blocks_no_later_expiry(
 /// newer session must be removed meanwhile, and the older session after `repair`.
 async fn an_obstacle_blocks_only_its_own_session(obstacle: &str, repair: &str) {
     let server = server_with(&["log_lock_waits=on", "deadlock_timeout=50ms"]).await;
-    let (stuck, later) =
-        (Dead::with_locks(&server, "stuck", 1).await, Dead::with_locks(&server, "later", 2).await);
-    let (admin, culprit) = (Admin::of(&server).await, Admin::of(&server).await);
+    let stuck = Dead::with_locks(&server, "stuck", 1).await;
+    let later = Dead::with_locks(&server, "later", 2).await;
+    let admin = Admin::of(&server).await;
+    let culprit = Admin::of(&server).await;
     expire(&admin, [&stuck, &later]).await;
     culprit.run(&obstacle.replace("$stuck", &format!("'{}'", stuck.id))).await;
 
     let node = coordinator(server.endpoint(), SHORT_TTL).await;
     let session = session_of(&node);
-    let (kept, blocked) = (node.mutex("kept").lock().await.unwrap(), node.mutex("stuck0"));
+    let kept = node.mutex("kept").lock().await.unwrap();
+    let blocked = node.mutex("stuck0");
     let unrelated = async {
         soon(cycle(&node.mutex("later0"), 1)).await;
         // No contender asks for the second lock.
@@ -140,7 +143,8 @@ async fn a_damaged_entry_blocks_only_its_own_session() {
 #[ignore = "needs a machine that is not overloaded"]
 async fn a_try_behind_a_dead_holder_has_a_timeout_per_request() {
     let server = server_with(&[]).await;
-    let (proxy, dead) = (Proxy::start(&server.endpoint()).await, Dead::with_locks(&server, "a", 1).await);
+    let proxy = Proxy::start(&server.endpoint()).await;
+    let dead = Dead::with_locks(&server, "a", 1).await;
     let options = session_options(LONG_TTL, Duration::from_secs(8));
     let session = connect(&proxy.endpoint()).open_session(options).await.unwrap();
     expire(&Admin::of(&server).await, [&dead, &dead]).await;

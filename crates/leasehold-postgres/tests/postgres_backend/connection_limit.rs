@@ -77,7 +77,8 @@ async fn a_slow_reply_does_not_cost_the_place_in_a_full_pool() {
     let server = server_with(&[]).await;
     let behind = Proxy::start(&server.endpoint()).await;
     let pooler = PgBouncerServer::in_front_of(&behind.endpoint(), PoolMode::Session, 1).await;
-    let (admin, in_front) = (Admin::of(&server).await, Proxy::start(&pooler.endpoint()).await);
+    let admin = Admin::of(&server).await;
+    let in_front = Proxy::start(&pooler.endpoint()).await;
     let node = coordinator(in_front.endpoint(), 2 * SHORT_TTL).await;
     let guard = node.mutex("job").lock().await.unwrap();
     let application = async { Admin::at(&pooler.endpoint()).await.run("SELECT").await };
@@ -94,7 +95,8 @@ async fn a_slow_reply_does_not_cost_the_place_in_a_full_pool() {
 #[tokio::test]
 async fn a_session_at_its_connection_limit_recovers_from_a_timeout() {
     let server = server_with(&[]).await;
-    let (admin, proxy) = (Admin::of(&server).await, Proxy::start(&server.endpoint()).await);
+    let admin = Admin::of(&server).await;
+    let proxy = Proxy::start(&server.endpoint()).await;
     admin.run("CREATE ROLE app LOGIN CONNECTION LIMIT 2; GRANT CREATE ON DATABASE postgres TO app").await;
     let node = builder(config(&[proxy.endpoint()]).user("app", "")).ttl(LONG_TTL).connect().await.unwrap();
     proxy.hold_replies();

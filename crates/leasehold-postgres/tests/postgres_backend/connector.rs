@@ -13,9 +13,11 @@ async fn a_lock_is_taken_by_url_on_a_server_without_a_layout() {
     let url =
         |database: &str| format!("postgres://leasehold@{}/{database}/team/prod?ttl=5s", server.endpoint());
     // Concurrent clients create the layout only once.
-    let (one, other) = (url("postgres"), url("postgres") + "&sslmode=disable");
+    let one = url("postgres");
+    let other = url("postgres") + "&sslmode=disable";
     let (one, other) = tokio::join!(connect(&one), connect(&other));
-    let (one, other) = (one.unwrap(), other.unwrap());
+    let one = one.unwrap();
+    let other = other.unwrap();
     let held = one.mutex("job").lock().await.unwrap();
     assert!(other.mutex("job").try_lock().await.unwrap().is_none(), "the lock is held");
     let before = held.fencing_token();

@@ -42,8 +42,8 @@ async fn notifications_end_when_the_waiter_and_the_watcher_have_left() {
     const CYCLES: usize = 300;
     let server = server_with(&[]).await;
     let admin = Admin::of(&server).await;
-    let (node, rival) =
-        (coordinator(server.endpoint(), LONG_TTL).await, coordinator(server.endpoint(), LONG_TTL).await);
+    let node = coordinator(server.endpoint(), LONG_TTL).await;
+    let rival = coordinator(server.endpoint(), LONG_TTL).await;
     let guard = node.mutex("job").lock().await.unwrap();
     let waiter = spawn_lock(rival.mutex("job"));
     until_queued(&node.mutex("job"), 2).await;
@@ -70,7 +70,8 @@ async fn notifications_end_when_the_waiter_and_the_watcher_have_left() {
 #[ignore = "needs an idle machine"]
 async fn a_burst_of_locks_needs_few_commits_and_two_connections() {
     let server = server_with(&[]).await;
-    let (admin, proxy) = (Admin::of(&server).await, Proxy::start(&server.endpoint()).await);
+    let admin = Admin::of(&server).await;
+    let proxy = Proxy::start(&server.endpoint()).await;
     let node = coordinator(proxy.endpoint(), LONG_TTL).await;
     let mutexes: Vec<_> = (0..BURST).map(|index| node.mutex(index.to_string())).collect();
     // The calls arrive faster than the replies, on any machine.
@@ -87,7 +88,8 @@ async fn a_burst_of_locks_needs_few_commits_and_two_connections() {
 #[ignore = "needs an idle machine"]
 async fn a_burst_of_locks_that_time_out_needs_few_commits() {
     let server = server_with(&[]).await;
-    let (admin, proxy) = (Admin::of(&server).await, Proxy::start(&server.endpoint()).await);
+    let admin = Admin::of(&server).await;
+    let proxy = Proxy::start(&server.endpoint()).await;
     let node = coordinator(proxy.endpoint(), LONG_TTL).await;
     proxy.delay(Duration::from_millis(50));
     let before = admin.number(NEXT_TRANSACTION).await;
@@ -111,7 +113,8 @@ async fn a_burst_of_locks_that_time_out_needs_few_commits() {
 async fn the_cost_of_a_lock_stays_flat_under_an_old_snapshot() {
     const CYCLES: usize = 1000;
     let server = server_with(&[]).await;
-    let (admin, application) = (Admin::of(&server).await, Admin::of(&server).await);
+    let admin = Admin::of(&server).await;
+    let application = Admin::of(&server).await;
     admin.disconnect([coordinator(server.endpoint(), LONG_TTL).await]).await;
     application.run("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1").await;
     let mut pages = Vec::new();

@@ -34,7 +34,8 @@ async fn start(mode: Option<PoolMode>) -> (PostgresServer, Option<PgBouncerServe
 /// Runs `fault` `count` times, while six coordinators contend for three mutexes. The first mutex
 /// has a holder during each fault. The second mutex has no waiters, and the third has many.
 async fn under_load(connect: impl AsyncFn() -> Coordinator, count: usize, fault: impl AsyncFn(usize)) {
-    let (nodes, rival) = (join_all((0..6).map(|_| connect())).await, connect().await);
+    let nodes = join_all((0..6).map(|_| connect())).await;
+    let rival = connect().await;
     let [held, lonely, busy] = ["held", "lonely", "busy"].map(Contended::new);
     let load = join_all([held.load(&nodes[..3]), lonely.load(&nodes[3..4]), busy.load(&nodes)]);
     let progress = || join_all([held.until_held(5), lonely.until_held(5), busy.until_held(20)]);
@@ -92,7 +93,8 @@ async fn a_lost_release_only_delays(mode: Option<PoolMode>) {
     let (server, _pooler, endpoint) = start(mode).await;
     let proxy = Proxy::start(&endpoint).await;
     let owner = coordinator(proxy.endpoint(), TEST_TIMEOUT / 2).await;
-    let (node, session) = (coordinator(endpoint, LONG_TTL).await, session_of(&owner));
+    let node = coordinator(endpoint, LONG_TTL).await;
+    let session = session_of(&owner);
     let mutex = node.mutex("job");
     let mut successor = None;
     // Any durable commit before the crash also saves the release.
@@ -145,7 +147,8 @@ async fn a_release_during_the_check_of_a_grant_does_not_block_the_session() {
     let proxy = Proxy::start(&server.endpoint()).await;
     let direct = coordinator(server.endpoint(), LONG_TTL).await.mutex("a");
     let cut_off = coordinator(proxy.endpoint(), LONG_TTL).await.mutex("a");
-    let (guard, waiting) = (direct.lock().await.unwrap(), spawn_lock(cut_off.clone()));
+    let guard = direct.lock().await.unwrap();
+    let waiting = spawn_lock(cut_off.clone());
     until_queued(&direct, 2).await;
     drop(guard);
     let guard = soon(waiting).await.unwrap().unwrap();

@@ -22,7 +22,8 @@ struct Replication {
 impl Replication {
     async fn start() -> Self {
         let (old, new) = tokio::join!(server_with(&["wal_level=logical"]), server_with(&[]));
-        let (publisher, subscriber) = (Admin::of(&old).await, Admin::of(&new).await);
+        let publisher = Admin::of(&old).await;
+        let subscriber = Admin::of(&new).await;
         for admin in [&publisher, &subscriber] {
             admin.run("CREATE TABLE orders (id serial PRIMARY KEY)").await;
         }

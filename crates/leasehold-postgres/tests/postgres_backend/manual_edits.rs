@@ -20,7 +20,8 @@ async fn coordinator(server: &PostgresServer) -> Coordinator {
 #[tokio::test]
 async fn rejects_infinite_session_expiry() {
     let server = PostgresServer::start(ServerOptions::default()).await;
-    let (holder, node) = (coordinator(&server).await, coordinator(&server).await);
+    let holder = coordinator(&server).await;
+    let node = coordinator(&server).await;
     let guard = holder.mutex("a").lock().await.unwrap();
     let mutex = node.mutex("a");
     let waiting = tokio::spawn(async move { mutex.lock().await });
@@ -42,7 +43,8 @@ async fn rejects_infinite_session_expiry() {
 #[ignore = "needs an idle machine"]
 async fn a_renewal_corrects_a_distant_session_expiry() {
     let server = PostgresServer::start(ServerOptions::default()).await;
-    let (holder, node) = (coordinator(&server).await, coordinator(&server).await);
+    let holder = coordinator(&server).await;
+    let node = coordinator(&server).await;
     let guard = holder.mutex("a").lock().await.unwrap();
     let mutex = node.mutex("a");
     let waiting = tokio::spawn(async move { mutex.lock().await });
@@ -76,7 +78,9 @@ async fn sessions_continue_after_edits_of_numbers() {
         let builder = patient_builder(connect(&server.endpoint())).ttl(Duration::from_secs(60));
         builder.connect().await.unwrap()
     };
-    let (holder, node, admin) = (start().await, start().await, client(&server.endpoint()).await.unwrap());
+    let holder = start().await;
+    let node = start().await;
+    let admin = client(&server.endpoint()).await.unwrap();
     let witness = node.mutex("witness").lock().await.unwrap();
     for number in [i64::MAX, i64::MIN, -1, 0] {
         for column in ["entry_order", "version"] {

@@ -58,8 +58,8 @@ async fn a_role_without_privileges_is_denied_and_leaves_no_rows() {
     let refused = open(&endpoint, "stranger").await.err().unwrap();
     assert_eq!(refused.kind(), BackendErrorKind::PermissionDenied, "{refused:?}");
 
-    let (locker, visitor) =
-        (open(&endpoint, "locker").await.unwrap(), open(&endpoint, "visitor").await.unwrap());
+    let locker = open(&endpoint, "locker").await.unwrap();
+    let visitor = open(&endpoint, "visitor").await.unwrap();
     let path = KeyPath::new(&Namespace::default(), KeyKind::Mutex, "permitted").unwrap();
     let ids = AttemptIds::new().unwrap();
     let entry =
@@ -87,7 +87,8 @@ async fn a_role_without_privileges_is_denied_and_leaves_no_rows() {
 async fn a_superuser_runs_no_code_of_a_lesser_role() {
     const GRAB: &str = "LANGUAGE plpgsql AS $$ BEGIN ALTER ROLE app SUPERUSER; RETURN NULL; END $$";
     let server = PostgresServer::start(ServerOptions::default()).await;
-    let (admin, creation) = (Admin::of(&server).await, creation_sql());
+    let admin = Admin::of(&server).await;
+    let creation = creation_sql();
     admin
         .run(&format!(
             "CREATE ROLE app LOGIN; CREATE ROLE deputy LOGIN NOINHERIT IN ROLE leasehold;
@@ -159,9 +160,10 @@ async fn default_privileges_do_not_lock_the_superuser_out() {
 #[tokio::test]
 async fn a_grant_from_a_forged_notification_ends() {
     let server = PostgresServer::start(ServerOptions::default()).await;
-    let (holder, waiter) =
-        (coordinator(server.endpoint(), LONG_TTL).await, coordinator(server.endpoint(), LONG_TTL).await);
-    let (guard, waiting) = (holder.mutex("a").lock().await.unwrap(), spawn_lock(waiter.mutex("a")));
+    let holder = coordinator(server.endpoint(), LONG_TTL).await;
+    let waiter = coordinator(server.endpoint(), LONG_TTL).await;
+    let guard = holder.mutex("a").lock().await.unwrap();
+    let waiting = spawn_lock(waiter.mutex("a"));
     let reader = Admin::of(&server).await;
     reader.run("SET default_transaction_read_only = on").await;
     let forgery =

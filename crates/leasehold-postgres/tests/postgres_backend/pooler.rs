@@ -87,9 +87,10 @@ async fn requests_reach_the_primary_behind_pgpool() {
     let (primary, standby) = synchronous_pair().await;
     let pgpool = PgpoolServer::in_front_of(&primary.endpoint(), &standby.endpoint()).await;
     assert_eq!(Admin::at(&pgpool.endpoint()).await.text("SELECT pg_is_in_recovery()").await, "t");
-    let (first, second) =
-        (coordinator(pgpool.endpoint(), LONG_TTL).await, coordinator(pgpool.endpoint(), LONG_TTL).await);
-    let (guard, waiting) = (soon(first.mutex("a").lock()).await.unwrap(), spawn_lock(second.mutex("a")));
+    let first = coordinator(pgpool.endpoint(), LONG_TTL).await;
+    let second = coordinator(pgpool.endpoint(), LONG_TTL).await;
+    let guard = soon(first.mutex("a").lock()).await.unwrap();
+    let waiting = spawn_lock(second.mutex("a"));
     until_queued(&first.mutex("a"), 2).await;
     first.register("r").write_held(&guard, "v").await.unwrap();
     guard.release().await.unwrap();

@@ -15,7 +15,8 @@ use crate::support::{
 #[tokio::test]
 async fn a_removal_that_the_standby_lacks_gives_no_grant() {
     let (primary, standby) = synchronous_pair().await;
-    let (admin, holder) = (Admin::of(&primary).await, coordinator(primary.endpoint(), LONG_TTL).await);
+    let admin = Admin::of(&primary).await;
+    let holder = coordinator(primary.endpoint(), LONG_TTL).await;
     let _guard = holder.mutex("job").lock().await.unwrap();
     let mutex = coordinator(primary.endpoint(), LONG_TTL).await.mutex("job");
     let waiter = spawn_lock(mutex.clone());
@@ -41,8 +42,10 @@ async fn a_removal_that_the_standby_lacks_gives_no_grant() {
 async fn a_holder_and_a_waiter_move_to_the_new_primary(ttl: Duration) {
     let (primary, standby) = synchronous_pair().await;
     let connect = || builder(config(&[primary.endpoint(), standby.endpoint()])).ttl(ttl).connect();
-    let (holder, reader) = (connect().await.unwrap(), connect().await.unwrap());
-    let (guard, lock) = (holder.rw_lock("job").write().await.unwrap(), reader.rw_lock("job"));
+    let holder = connect().await.unwrap();
+    let reader = connect().await.unwrap();
+    let guard = holder.rw_lock("job").write().await.unwrap();
+    let lock = reader.rw_lock("job");
     let waiter = tokio::spawn(async move { lock.read().await });
     let promoted = Admin::of(&standby).await;
     promoted.until_count("leasehold.entries", 2).await;

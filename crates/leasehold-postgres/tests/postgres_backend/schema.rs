@@ -17,7 +17,8 @@ async fn value(client: &Client, expression: &str) -> String {
 async fn concurrent_creations_succeed_at_every_isolation_level() {
     let server = PostgresServer::start(ServerOptions::default()).await;
     let endpoint = server.endpoint();
-    let (first, admin) = (client(&endpoint).await.unwrap(), client(&endpoint).await.unwrap());
+    let first = client(&endpoint).await.unwrap();
+    let admin = client(&endpoint).await.unwrap();
     first.batch_execute(&format!("BEGIN; {}", schema::fence_creation_sql())).await.unwrap();
     let waiters =
         ["read committed", "repeatable read", "serializable"].repeat(3).into_iter().map(async |level| {

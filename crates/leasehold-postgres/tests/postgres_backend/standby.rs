@@ -19,7 +19,8 @@ const WAITING: &str = "pg_stat_activity WHERE wait_event = 'SyncRep'";
 async fn connections_stay_bounded_and_no_lock_is_granted_until_the_standby_returns() {
     const NODES: u64 = 3;
     let (primary, standby) = synchronous_pair().await;
-    let (admin, proxy) = (Admin::of(&primary).await, Proxy::start(&primary.endpoint()).await);
+    let admin = Admin::of(&primary).await;
+    let proxy = Proxy::start(&primary.endpoint()).await;
     let node = || {
         let config = config(&[proxy.endpoint()]).synchronous_replicas(true);
         builder(config).ttl(SHORT_TTL).request_timeout(Duration::from_secs(3))
@@ -80,7 +81,8 @@ async fn connections_stay_bounded_for_a_login_that_changes_its_role() {
 #[tokio::test]
 async fn a_fenced_batch_job_is_no_stalled_commit() {
     let (primary, _standby) = synchronous_pair().await;
-    let (admin, application) = (Admin::of(&primary).await, Admin::of(&primary).await);
+    let admin = Admin::of(&primary).await;
+    let application = Admin::of(&primary).await;
     admin.run(&(leasehold_postgres::schema::creation_sql() + "CREATE TABLE batch ()")).await;
     let job = application.run(
         "DO $$ BEGIN LOOP
@@ -107,8 +109,8 @@ async fn a_fenced_batch_job_is_no_stalled_commit() {
 async fn an_interrupted_wait_gives_no_grant(interrupt: &str, has_predecessor: bool) {
     let (primary, standby) = synchronous_pair().await;
     let admin = Admin::of(&primary).await;
-    let (holder, node) =
-        (coordinator(primary.endpoint(), LONG_TTL).await, coordinator(primary.endpoint(), LONG_TTL).await);
+    let holder = coordinator(primary.endpoint(), LONG_TTL).await;
+    let node = coordinator(primary.endpoint(), LONG_TTL).await;
     let mut predecessor = None;
     if has_predecessor {
         predecessor = Some(holder.mutex("job").lock().await.unwrap());
@@ -155,7 +157,8 @@ async fn a_terminated_wait_for_the_standby_gives_no_grant() {
 #[tokio::test]
 async fn a_claim_waits_for_the_standby_despite_local_commits() {
     let (primary, standby) = synchronous_pair().await;
-    let (admin, holder) = (Admin::of(&primary).await, Admin::of(&primary).await);
+    let admin = Admin::of(&primary).await;
+    let holder = Admin::of(&primary).await;
     admin.run(&leasehold_postgres::schema::fence_creation_sql()).await;
     holder.run("SET synchronous_commit = local").await;
     standby.kill().await;

@@ -246,7 +246,9 @@ impl TestService for PostgresTestService {
     async fn require_password(&self, _namespace: &Namespace, password: &str) {
         self.server.retire();
         self.has_users.store(true, Ordering::Relaxed);
-        let (user, reader, guest) = (Access::USER, Access::READER, Access::GUEST);
+        let user = Access::USER;
+        let reader = Access::READER;
+        let guest = Access::GUEST;
         self.admin_execute(&[
             &format!("CREATE ROLE {user} LOGIN PASSWORD '{password}'"),
             &format!("CREATE ROLE {guest} LOGIN PASSWORD '{password}'"),

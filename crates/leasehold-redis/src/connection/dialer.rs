@@ -123,7 +123,8 @@ impl Dialer {
 
     /// Returns the endpoints of a host named by a sentinel or a cluster node.
     pub(crate) fn endpoints_of(&self, advertised: Host) -> Endpoints {
-        let (host, mut known) = (mapped(&self.address_map, advertised), self.advertised.lock());
+        let host = mapped(&self.address_map, advertised);
+        let mut known = self.advertised.lock();
         if known.len() > MAX_ADVERTISED_HOSTS {
             known.clear();
         }

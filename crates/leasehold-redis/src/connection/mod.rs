@@ -113,9 +113,11 @@ impl Connection {
         connect_timeout: Duration,
         request_timeout: Duration,
     ) -> Self {
-        let (topology, name) = (Topology::of(dialer.config(), namespace), dialer.config().endpoint());
-        let (current, connecting, newest) =
-            (SyncMutex::default(), Mutex::default(), watch::Sender::default());
+        let topology = Topology::of(dialer.config(), namespace);
+        let name = dialer.config().endpoint();
+        let current = SyncMutex::default();
+        let connecting = Mutex::default();
+        let newest = watch::Sender::default();
         Self {
             dialer,
             topology,
@@ -259,8 +261,8 @@ impl Connection {
             return Ok(());
         }
         if !settings.cluster {
-            let (at, limit) =
-                ((&server.candidates, &server.endpoint), RIVAL_TIMEOUT.min(self.connect_timeout / 3));
+            let at = (&server.candidates, &server.endpoint);
+            let limit = RIVAL_TIMEOUT.min(self.connect_timeout / 3);
             topology::check_single_primary(&self.dialer, WHAT, at, &settings, limit).await?;
         }
         if self.needs_replicas() {
@@ -309,7 +311,8 @@ impl Connection {
     ) -> Result<(T, Option<Arc<WaitConnection>>), BackendError> {
         let &Request { what, idempotency, command, script, is_confirmed } = request;
         let progress = SyncMutex::new(RequestProgress::default());
-        let (at, begun) = (|| progress.lock(), Instant::now());
+        let at = || progress.lock();
+        let begun = Instant::now();
         let exchange = async {
             let mut backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(200));
             loop {
@@ -394,8 +397,9 @@ impl Connection {
             if let Some(faster) = current.as_ref().filter(|current| !current.opened.is_closed()) {
                 return Ok(faster.clone());
             }
-            let (generation, opened, wait_connection) =
-                (self.generation() + 1, Arc::new(opened), Mutex::default());
+            let generation = self.generation() + 1;
+            let opened = Arc::new(opened);
+            let wait_connection = Mutex::default();
             self.newest.send_replace((generation, Some(endpoint.clone())));
             let server = ServerConnection { generation, endpoint, candidates, opened, wait_connection };
             Ok(current.insert(Arc::new(server)).clone())

@@ -96,8 +96,10 @@ impl WaitConnection {
         let confirmed = {
             let mut round = self.round.lock();
             if round.number == earlier.number {
-                let (opened, endpoint) = (self.opened.clone(), self.endpoint.clone());
-                let (replicas, limit) = (self.replicas, self.round_timeout);
+                let opened = self.opened.clone();
+                let endpoint = self.endpoint.clone();
+                let replicas = self.replicas;
+                let limit = self.round_timeout;
                 let request =
                     async move { wait(&opened, &endpoint, replicas, limit).await.map_err(Arc::new) };
                 *round = Round { number: earlier.number + 1, confirmed: request.boxed().shared() };

@@ -52,7 +52,8 @@ pub(crate) fn parse_entries(fields: &[Vec<u8>]) -> Option<Vec<Entry>> {
 }
 
 fn parse_row(attempt: &[u8], order: &[u8], version: &[u8], mode: &[u8]) -> Option<ListedEntry> {
-    let (attempt, mode) = (text(attempt)?.parse().ok()?, text(mode)?.parse().ok()?);
+    let attempt = text(attempt)?.parse().ok()?;
+    let mode = text(mode)?.parse().ok()?;
     let contender = Contender { attempt, position: parse_number(order)?, mode };
     Some(ListedEntry { contender, version: parse_number(version)? })
 }
@@ -79,7 +80,8 @@ pub(crate) fn parse_change(message: &[u8]) -> Option<EntryChange> {
                 [attempt, order, version, mode] => Some(parse_row(attempt, order, version, mode)?),
                 _ => return None,
             };
-            let (of, revision) = (text(attempt)?.parse().ok()?, parse_number(revision)?);
+            let of = text(attempt)?.parse().ok()?;
+            let revision = parse_number(revision)?;
             Some(EntryChange::Predecessor { of, ahead, revision })
         }
         _ => None,

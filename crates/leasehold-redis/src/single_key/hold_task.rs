@@ -52,7 +52,8 @@ impl HoldTask {
     /// Renews the key until the lock is released or lost.
     pub(super) async fn run(mut self) {
         let ttl = self.owner.ttl();
-        let (liveness, by_schedule) = (&*self.liveness.0, Notify::new());
+        let liveness = &*self.liveness.0;
+        let by_schedule = Notify::new();
         tokio::select! {
             _ = liveness.lost() => {}
             () = keep_renewed(liveness, ttl, renewal_timeout(ttl), &by_schedule, || self.owner.renew()) => {}

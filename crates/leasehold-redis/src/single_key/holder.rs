@@ -96,7 +96,8 @@ impl SingleKeyLock {
 /// Uses no script, so that a read-only user can ask.
 async fn read_holder(lock: &SingleKeyLock) -> Result<Option<SingleKeyHolder>, BackendError> {
     const WHAT: &str = "read of the key";
-    let (connection, key) = (&lock.client.connection, &*lock.key);
+    let connection = &lock.client.connection;
+    let key = &*lock.key;
     let kind: String = connection.read(WHAT, cmd("TYPE").arg(key)).await?;
     if !matches!(&kind[..], "string" | "none") {
         return Err(wrong_type_error(WHAT, key, kind.as_bytes()));
@@ -115,7 +116,8 @@ async fn read_holder(lock: &SingleKeyLock) -> Result<Option<SingleKeyHolder>, Ba
 
 async fn remove(lock: &SingleKeyLock, token: &[u8]) -> Result<bool, BackendError> {
     const WHAT: &str = "removal of the key";
-    let (keys, args) = ([&*lock.key], [token]);
+    let keys = [&*lock.key];
+    let args = [token];
     let call =
         Call { what: WHAT, idempotency: Idempotency::AtMostOnce, script: &REMOVE, keys: &keys, args: &args };
     parse_done(WHAT, &lock.client.connection.run(&call).await?)

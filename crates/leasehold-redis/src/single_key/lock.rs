@@ -62,7 +62,8 @@ pub(super) struct LocalWaiters {
 
 impl SingleKeyLock {
     pub(super) fn new(client: SingleKeyClient, key: String) -> Self {
-        let (key, ttl) = (key.into(), client.ttl);
+        let key = key.into();
+        let ttl = client.ttl;
         Self { client, key, ttl, poll_interval: POLL_INTERVAL, local_waiters: Arc::default() }
     }
 

@@ -100,7 +100,8 @@ impl KeyOwner {
 
     /// Removes the key if it has our token. Retries for a TTL, after which the key has expired.
     pub(super) async fn remove(&self) -> RemoveOutcome {
-        let (until, mut backoff) = (Instant::now() + self.ttl, backoff());
+        let until = Instant::now() + self.ttl;
+        let mut backoff = backoff();
         let mut unanswered = false;
         while Instant::now() < until {
             match self.remove_once().await {
@@ -122,7 +123,8 @@ impl KeyOwner {
     /// Removes the key after an unanswered request. The request may arrive after a removal that
     /// found nothing, so removals repeat for a TTL. A key set even later expires by itself.
     pub(super) async fn clean_up(self) {
-        let (until, mut backoff) = (Instant::now() + self.ttl, backoff());
+        let until = Instant::now() + self.ttl;
+        let mut backoff = backoff();
         // A removal that cannot end within the TTL is not waited for.
         let _ = timeout_at(until, async {
             loop {

@@ -64,7 +64,8 @@ async fn passwords() {
     }
     for right in [config.clone().password("pass word"), config.user("default", "pass word")] {
         let session = try_open(right).await.unwrap();
-        let (queue, ids) = (session.queue(&lock("a")), AttemptIds::new().unwrap());
+        let queue = session.queue(&lock("a"));
+        let ids = AttemptIds::new().unwrap();
         let attempt = enqueue(&*queue, &ids).await;
         assert_eq!(contenders(&*queue).await, [attempt], "the subscription's connection authenticates too");
         session.close().await;
@@ -90,8 +91,10 @@ async fn the_documented_rights_are_enough() {
     let session = try_open(config.clone()).await.unwrap();
     let other = try_open(config).await.unwrap();
     let ids = AttemptIds::new().unwrap();
-    let (queue, theirs) = (session.queue(&lock("a")), other.queue(&lock("a")));
-    let (first, second) = (enqueue(&*queue, &ids).await, enqueue(&*theirs, &ids).await);
+    let queue = session.queue(&lock("a"));
+    let theirs = other.queue(&lock("a"));
+    let first = enqueue(&*queue, &ids).await;
+    let second = enqueue(&*theirs, &ids).await;
     assert_eq!(contenders(&*theirs).await, [first, second]);
     let withdrawal = queue.withdraw(first, leasehold_core::backend::EnqueueStatus::Unknown);
     soon(async { tokio::try_join!(theirs.wait(QueueScope::Whole, entry_target(first)), withdrawal) })
@@ -121,7 +124,8 @@ async fn missing_subscribe_permission_fails_the_wait() {
     let server = server().await;
     let rights = RIGHTS.map(|right| if right == "+@pubsub" { "+publish" } else { right });
     let session = try_open(user(&server, "app", &rights).await).await.unwrap();
-    let (queue, ids) = (session.queue(&lock("a")), AttemptIds::new().unwrap());
+    let queue = session.queue(&lock("a"));
+    let ids = AttemptIds::new().unwrap();
     let attempt = enqueue(&*queue, &ids).await;
     assert_eq!(
         kind(soon(queue.view(QueueScope::Whole, &mut |_| {})).await),

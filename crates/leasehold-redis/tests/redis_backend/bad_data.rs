@@ -181,7 +181,9 @@ async fn a_register_that_was_deleted_by_hand_is_missed_and_its_versions_go_on() 
 async fn a_counter_that_cannot_increase_is_reported_as_corrupt() {
     let server = server().await;
     let (session, queue, ids) = open_queue(&server.endpoint(), LONG_TTL).await;
-    let (first, empty, key) = (enqueue(&*queue, &ids).await, session.queue(&lock("b")), key("seq"));
+    let first = enqueue(&*queue, &ids).await;
+    let empty = session.queue(&lock("b"));
+    let key = key("seq");
     for number in ["9007199254740992", "9223372036854775807", "18446744073709551615", "inf", "nan", ""] {
         server.command(&["SET", &key, number]).await;
         for queue in [&queue, &empty] {
@@ -198,7 +200,9 @@ async fn a_counter_that_cannot_increase_is_reported_as_corrupt() {
 async fn a_queue_still_changes_after_the_largest_revision() {
     let server = server().await;
     let (_session, queue, ids) = open_queue(&server.endpoint(), LONG_TTL).await;
-    let (first, forged, most) = (enqueue(&*queue, &ids).await, ids.next(), u64::MAX);
+    let first = enqueue(&*queue, &ids).await;
+    let forged = ids.next();
+    let most = u64::MAX;
     let changed = queue.wait(QueueScope::Whole, entry_target(first));
     let forging = async {
         assert_eq!(contenders(&*queue).await, [first]);
@@ -225,8 +229,8 @@ async fn an_edited_register_version_is_reported_as_corrupt() {
 #[tokio::test]
 async fn a_lock_is_handed_over_after_an_edit_of_the_expiry_times() {
     let server = server().await;
-    let (holder, node) =
-        (coordinator(&server.endpoint(), LONG_TTL).await, coordinator(&server.endpoint(), LONG_TTL).await);
+    let holder = coordinator(&server.endpoint(), LONG_TTL).await;
+    let node = coordinator(&server.endpoint(), LONG_TTL).await;
     let id = holder.status().borrow().session.clone().unwrap();
     for time in ["inf", "-inf", "18446744073709551615", "9223372036854775807", "0"] {
         let guard = holder.mutex("a").lock().await.unwrap();

@@ -120,7 +120,8 @@ async fn clock_set_back_delays_expiry_of_dead_holder() {
     let alive_node = coordinator(&server.endpoint(), SHORT_TTL).await;
     let alive = alive_node.mutex("b").lock().await.unwrap();
     let node = coordinator(&server.endpoint(), SHORT_TTL).await;
-    let (a, b) = (node.mutex("a"), node.mutex("b"));
+    let a = node.mutex("a");
+    let b = node.mutex("b");
     let mut waiting_for_the_living = tokio::spawn(async move { b.lock().await });
     let waiting_for_the_dead = tokio::spawn(async move { a.lock().await });
     proxy.black_hole();

@@ -72,8 +72,10 @@ async fn a_server_that_is_in_no_cluster_is_refused() {
 #[tokio::test]
 async fn a_slot_moves_and_takes_its_holder_and_its_waiters_along() {
     let cluster = RedisCluster::start(ServerOptions::default(), 0).await;
-    let (first, second) = (node(&cluster).await, node(&cluster).await);
-    let (observer, ids) = (session(&cluster).await, AttemptIds::new().unwrap());
+    let first = node(&cluster).await;
+    let second = node(&cluster).await;
+    let observer = session(&cluster).await;
+    let ids = AttemptIds::new().unwrap();
     let guard = first.mutex("a").lock().await.unwrap();
     let waiting = tokio::spawn(async move { second.mutex("a").lock().await });
     let queue = observer.queue(&lock("a"));
@@ -142,7 +144,8 @@ async fn failover_keeps_the_queue_order() {
 async fn a_cluster_that_is_down_is_unavailable() {
     let cluster = RedisCluster::start(ServerOptions::default(), 0).await;
     let session = session(&cluster).await;
-    let (queue, ids) = (session.queue(&lock("a")), AttemptIds::new().unwrap());
+    let queue = session.queue(&lock("a"));
+    let ids = AttemptIds::new().unwrap();
     let owner = cluster.primary_of(NAMESPACE).await;
     // The last node stops serving once it notices that two of three are down.
     for node in cluster.nodes().iter().filter(|node| node.endpoint() != owner.endpoint()) {

@@ -91,7 +91,9 @@ async fn a_thousand_waiters_share_two_connections_and_one_subscription() {
     let before = server.command_calls("evalsha").await;
     let (granted, mut grants) = tokio::sync::mpsc::unbounded_channel();
     for pair in attempts.windows(2) {
-        let (ahead, own, granted) = (pair[0], pair[1], granted.clone());
+        let ahead = pair[0];
+        let own = pair[1];
+        let granted = granted.clone();
         let queue = session.queue(&lock("a"));
         tokio::spawn(async move {
             queue.wait(QueueScope::Whole, entry_target(ahead)).await.unwrap();
@@ -123,7 +125,8 @@ async fn handoffs_between_sessions_list_nothing() {
     for _ in 0..SESSIONS {
         coordinators.push(coordinator(&server.endpoint(), LONG_TTL).await);
     }
-    let (scripts, messages) = (server.command_calls("evalsha").await, server.command_calls("publish").await);
+    let scripts = server.command_calls("evalsha").await;
+    let messages = server.command_calls("publish").await;
     for coordinator in coordinators.clone() {
         tasks.spawn(async move {
             for _ in 0..ROUNDS {
@@ -188,8 +191,8 @@ async fn a_long_queue_is_listed_whole() {
 async fn no_script_of_a_listing_visits_all_locks() {
     const LOCKS: usize = 1_500;
     let server = server().await;
-    let (session, other) =
-        (open(&server.endpoint(), LONG_TTL).await, open(&server.endpoint(), LONG_TTL).await);
+    let session = open(&server.endpoint(), LONG_TTL).await;
+    let other = open(&server.endpoint(), LONG_TTL).await;
     let ids = AttemptIds::new().unwrap();
     for index in 0..LOCKS {
         let path = KeyPath::new(&options(LONG_TTL).namespace, KeyKind::Mutex, &format!("x{index}")).unwrap();

@@ -31,7 +31,8 @@ async fn demoted_primary_is_not_used_until_promoted() {
     let _cited = record_behaviours("redis", &[69]);
     let server = server().await;
     let (session, queue, ids) = open_queue(&server.endpoint(), Duration::from_secs(10)).await;
-    let (there, refused) = (enqueue(&*queue, &ids).await, ids.next());
+    let there = enqueue(&*queue, &ids).await;
+    let refused = ids.next();
     let before = server.command(&["INFO", "stats"]).await.text();
     server.command(&["REPLICAOF", "127.0.0.1", "1"]).await;
     for _ in 0..3 {
@@ -73,7 +74,8 @@ async fn a_silent_connection_is_left_for_a_new_one() {
     let server = server().await;
     let proxy = Proxy::start(&server.endpoint()).await;
     let session = open(&proxy.endpoint(), Duration::from_secs(6)).await;
-    let (rival, ids) = (open(&server.endpoint(), TTL).await, AttemptIds::new().unwrap());
+    let rival = open(&server.endpoint(), TTL).await;
+    let ids = AttemptIds::new().unwrap();
     let ahead = enqueue(&*rival.queue(&lock("a")), &ids).await;
     let queue = session.queue(&lock("a"));
     let own = enqueue(&*queue, &ids).await;
@@ -99,10 +101,11 @@ async fn a_silent_connection_is_left_for_a_new_one() {
 async fn a_subscription_that_breaks_misses_nothing() {
     let _cited = record_behaviours("redis", &[68]);
     let server = server().await;
-    let (session, other) =
-        (open(&server.endpoint(), LONG_TTL).await, open(&server.endpoint(), LONG_TTL).await);
+    let session = open(&server.endpoint(), LONG_TTL).await;
+    let other = open(&server.endpoint(), LONG_TTL).await;
     let ids = AttemptIds::new().unwrap();
-    let (queue, theirs) = (session.queue(&lock("a")), other.queue(&lock("a")));
+    let queue = session.queue(&lock("a"));
+    let theirs = other.queue(&lock("a"));
     for round in 0..40_u64 {
         let attempt = enqueue(&*theirs, &ids).await;
         // A read may return early while the connection is broken.
@@ -190,9 +193,10 @@ async fn a_connection_that_the_server_closed_for_being_idle_is_replaced() {
 #[tokio::test]
 async fn an_entry_that_was_withdrawn_and_is_back_is_removed_again() {
     let server = server().await;
-    let (node, rival) =
-        (coordinator(&server.endpoint(), LONG_TTL).await, coordinator(&server.endpoint(), TTL).await);
-    let (session, guard) = (session_of(&node), node.mutex("a").lock().await.unwrap());
+    let node = coordinator(&server.endpoint(), LONG_TTL).await;
+    let rival = coordinator(&server.endpoint(), TTL).await;
+    let session = session_of(&node);
+    let guard = node.mutex("a").lock().await.unwrap();
     let mut kept = Vec::new();
     for name in ["index", "entries"] {
         let key = key(name);

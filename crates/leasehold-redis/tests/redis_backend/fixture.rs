@@ -93,7 +93,8 @@ impl QueuedWaiters {
         let queue = session.queue(&lock("a"));
         let (granted, grants) = unbounded_channel();
         for number in 0..length {
-            let (node, granted) = (node().await, granted.clone());
+            let node = node().await;
+            let granted = granted.clone();
             tokio::spawn(async move {
                 let guard = node.mutex("a").lock().await.unwrap();
                 granted.send((number, guard.fencing_token())).unwrap();

@@ -80,7 +80,8 @@ impl Servers {
 #[tokio::test]
 async fn a_holder_granted_by_the_old_primary_is_notified() {
     let servers = Servers::start().await;
-    let (rival, node) = (coordinator(&servers.address, TTL).await, servers.former_holder().await);
+    let rival = coordinator(&servers.address, TTL).await;
+    let node = servers.former_holder().await;
     let session = session_of(&node);
     let guard = soon(servers.lock_during_a_failover(&node).await).await.unwrap().unwrap();
     // If the enqueue timed out, it was repeated on the new primary, and the hold is valid.
@@ -93,7 +94,8 @@ async fn a_holder_granted_by_the_old_primary_is_notified() {
 #[tokio::test]
 async fn a_waiter_enqueued_by_the_old_primary_is_granted() {
     let servers = Servers::start().await;
-    let (rival, node) = (coordinator(&servers.address, TTL).await, servers.former_holder().await);
+    let rival = coordinator(&servers.address, TTL).await;
+    let node = servers.former_holder().await;
     let session = session_of(&node);
     let guard = rival.mutex("a").lock().await.unwrap();
     let waiting = servers.lock_during_a_failover(&node).await;

@@ -11,7 +11,8 @@ use crate::fixture::*;
 #[tokio::test]
 async fn a_closed_session_leaves_a_counter_and_nothing_else() {
     let server = server().await;
-    let (session, ids) = (open(&server.endpoint(), TTL).await, AttemptIds::new().unwrap());
+    let session = open(&server.endpoint(), TTL).await;
+    let ids = AttemptIds::new().unwrap();
     for name in 0..40 {
         let queue = session.queue(&lock(&format!("order-{name}")));
         let attempt = enqueue(&*queue, &ids).await;
@@ -69,7 +70,8 @@ async fn session_expiry_wakes_the_next_waiter() {
     let server = server().await;
     let ids = AttemptIds::new().unwrap();
     // A long TTL, because the waiter's own renewals would also detect the expiry.
-    let (waiter, session) = (open(&server.endpoint(), LONG_TTL).await, open(&server.endpoint(), TTL).await);
+    let waiter = open(&server.endpoint(), LONG_TTL).await;
+    let session = open(&server.endpoint(), TTL).await;
     let attempt = enqueue(&*session.queue(&lock("a")), &ids).await;
     let queue = waiter.queue(&lock("a"));
     enqueue(&*queue, &ids).await;

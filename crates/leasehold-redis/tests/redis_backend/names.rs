@@ -33,7 +33,8 @@ async fn channels(server: &RedisServer) -> Vec<String> {
 #[tokio::test]
 async fn all_connections_skip_a_frozen_server_and_a_replica() {
     let primary = server_with(&["--repl-diskless-sync-delay", "0"]).await;
-    let (frozen, replica) = (replica_of(&primary).await, replica_of(&primary).await);
+    let frozen = replica_of(&primary).await;
+    let replica = replica_of(&primary).await;
     frozen.pause();
     let resolver = resolving_to([&frozen, &replica, &primary].map(RedisServer::endpoint));
     let config = RedisConfig::new(NAME).resolver(resolver).replicas(1);
@@ -85,7 +86,8 @@ async fn a_session_reconnects_to_a_slow_server() {
 
 #[tokio::test]
 async fn each_address_of_a_sentinel_name_has_a_vote() {
-    let (old, new) = (server().await, server().await);
+    let old = server().await;
+    let new = server().await;
     let mut sentinels = Vec::new();
     for primary in [&old, &new, &new] {
         sentinels.push(fake_sentinel(&primary.endpoint()).await);
@@ -97,7 +99,8 @@ async fn each_address_of_a_sentinel_name_has_a_vote() {
 
 #[tokio::test]
 async fn an_advertised_name_may_have_several_addresses() {
-    let (frozen, primary) = (server().await, server().await);
+    let frozen = server().await;
+    let primary = server().await;
     frozen.pause();
     let resolver = resolving_to([frozen.endpoint(), primary.endpoint()]);
     let config = RedisConfig::sentinel("m", [fake_sentinel(NAME).await]).resolver(resolver);
@@ -120,7 +123,8 @@ async fn concurrent_requests_share_a_failed_connection() {
     let server = server().await;
     server.command(&["ACL", "SETUSER", "app", "on", ">pw", "~*", "&*", "+@all"]).await;
     let session = open_over(RedisConfig::new(server.endpoint()).user("app", "pw"), LONG_TTL).await;
-    let (queue, ids) = (session.queue(&lock("a")), AttemptIds::new().unwrap());
+    let queue = session.queue(&lock("a"));
+    let ids = AttemptIds::new().unwrap();
     server.command(&["ACL", "DELUSER", "app"]).await;
     until(async || kind(try_enqueue(&*queue, ids.next()).await) == BackendErrorKind::Unauthenticated).await;
     let before = server.command_calls("auth").await;
@@ -132,7 +136,8 @@ async fn concurrent_requests_share_a_failed_connection() {
 /// After a failover, the old primary can restart as a primary until it is reconfigured.
 #[tokio::test]
 async fn a_slow_primary_is_not_replaced_by_a_second_primary_of_its_name() {
-    let (current, restarted) = (server().await, server().await);
+    let current = server().await;
+    let restarted = server().await;
     let slow = Proxy::start(&current.endpoint()).await;
     let config = RedisConfig::new(NAME).resolver(resolving_to([slow.endpoint(), restarted.endpoint()]));
     let guard = coordinator(&current.endpoint(), LONG_TTL).await.mutex("a").lock().await.unwrap();

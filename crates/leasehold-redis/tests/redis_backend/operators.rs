@@ -21,7 +21,8 @@ async fn missing_channel_permission_leaves_no_entry() {
     let server = RedisServer::start(ServerOptions::default()).await;
     server.command(&["ACL", "SETUSER", "app", "on", ">pw", "~*", "resetchannels", "+@all"]).await;
     // The first session writes the format version, which needs a channel too.
-    let (other, app) = (connect(&server, "", "60s").await, connect(&server, "app:pw@", "60s").await);
+    let other = connect(&server, "", "60s").await;
+    let app = connect(&server, "app:pw@", "60s").await;
     let refused = app.mutex("x").lock().await.map(drop).unwrap_err();
     assert_eq!(refused.kind(), ErrorKind::PermissionDenied, "{refused}");
     assert!(other.mutex("x").try_lock().await.unwrap().is_some(), "the refused acquisition left an entry");
@@ -61,8 +62,11 @@ async fn a_path_that_begins_with_a_number_names_a_database() {
     let at = async |path: &str| {
         leasehold::connect(&format!("redis://{}/{path}", server.endpoint())).await.unwrap().mutex("one")
     };
-    let (first, third, other) = (at("prod").await, at("3/prod").await, at("3/prod").await);
-    let (_held, guard) = (first.lock().await.unwrap(), third.lock().await.unwrap());
+    let first = at("prod").await;
+    let third = at("3/prod").await;
+    let other = at("3/prod").await;
+    let _held = first.lock().await.unwrap();
+    let guard = third.lock().await.unwrap();
     let keys = server.command(&["INFO", "keyspace"]).await.text();
     assert!(keys.contains("db0:") && keys.contains("db3:"), "{keys}");
     let mut waiting = tokio::spawn(async move { other.lock().await });

@@ -26,10 +26,14 @@ async fn predecessor_view(queue: &dyn Queue) -> Vec<AttemptId> {
 
 #[tokio::test]
 async fn predecessor_is_correct_after_any_withdrawal() {
-    let (server, ids) = (server().await, AttemptIds::new().unwrap());
-    let [others, own] = [open(&server.endpoint(), LONG_TTL).await, open(&server.endpoint(), LONG_TTL).await];
-    let (theirs, ours) = (others.queue(&lock("a")), own.queue(&lock("a")));
-    let [a, b] = [enqueue(&*theirs, &ids).await, enqueue(&*theirs, &ids).await];
+    let server = server().await;
+    let ids = AttemptIds::new().unwrap();
+    let others = open(&server.endpoint(), LONG_TTL).await;
+    let own = open(&server.endpoint(), LONG_TTL).await;
+    let theirs = others.queue(&lock("a"));
+    let ours = own.queue(&lock("a"));
+    let a = enqueue(&*theirs, &ids).await;
+    let b = enqueue(&*theirs, &ids).await;
     let c = enqueue(&*ours, &ids).await;
     assert_eq!(predecessor_view(&*ours).await, [b, c], "listed");
     let d = enqueue(&*theirs, &ids).await;
@@ -66,9 +70,12 @@ async fn predecessor_is_correct_after_any_withdrawal() {
 /// The cached predecessor of a withdrawn entry does not block the session's next entry.
 #[tokio::test]
 async fn stale_entry_is_never_a_predecessor() {
-    let (server, ids) = (server().await, AttemptIds::new().unwrap());
-    let [others, own] = [open(&server.endpoint(), LONG_TTL).await, open(&server.endpoint(), LONG_TTL).await];
-    let (theirs, ours) = (others.queue(&lock("a")), own.queue(&lock("a")));
+    let server = server().await;
+    let ids = AttemptIds::new().unwrap();
+    let others = open(&server.endpoint(), LONG_TTL).await;
+    let own = open(&server.endpoint(), LONG_TTL).await;
+    let theirs = others.queue(&lock("a"));
+    let ours = own.queue(&lock("a"));
     let a = enqueue(&*theirs, &ids).await;
     let b = enqueue(&*ours, &ids).await;
     assert_eq!(predecessor_view(&*ours).await, [a, b]);
@@ -81,11 +88,13 @@ async fn stale_entry_is_never_a_predecessor() {
 
 #[tokio::test]
 async fn deleted_or_dead_predecessor_is_skipped() {
-    let (server, ids) = (server().await, AttemptIds::new().unwrap());
+    let server = server().await;
+    let ids = AttemptIds::new().unwrap();
     let first = open(&server.endpoint(), LONG_TTL).await;
     let mortal = open(&server.endpoint(), TTL).await;
     let own = open(&server.endpoint(), TTL * 3).await;
-    let (firsts, ours) = (first.queue(&lock("a")), own.queue(&lock("a")));
+    let firsts = first.queue(&lock("a"));
+    let ours = own.queue(&lock("a"));
     let a = enqueue(&*firsts, &ids).await;
     let b = enqueue(&*mortal.queue(&lock("a")), &ids).await;
     let c = enqueue(&*firsts, &ids).await;
@@ -111,11 +120,13 @@ async fn deleted_or_dead_predecessor_is_skipped() {
 async fn predecessor_matches_the_full_queue_under_churn() {
     const SESSIONS: usize = 4;
     const STEPS: usize = 60;
-    let (server, mut tasks) = (server().await, JoinSet::new());
+    let server = server().await;
+    let mut tasks = JoinSet::new();
     for number in 0..SESSIONS {
         let session = open(&server.endpoint(), LONG_TTL).await;
         tasks.spawn(async move {
-            let (queue, ids) = (session.queue(&lock("a")), AttemptIds::new().unwrap());
+            let queue = session.queue(&lock("a"));
+            let ids = AttemptIds::new().unwrap();
             let mut own = Vec::new();
             for step in 0..STEPS {
                 own.push(enqueue(&*queue, &ids).await);
@@ -183,9 +194,10 @@ async fn mutex_waiter_receives_only_its_own_notifications() {
 #[tokio::test]
 async fn a_grant_from_a_forged_message_ends() {
     let server = server().await;
-    let (holder, waiter) =
-        (coordinator(&server.endpoint(), LONG_TTL).await, coordinator(&server.endpoint(), LONG_TTL).await);
-    let (writer, lock) = (holder.rw_lock("a").write().await.unwrap(), waiter.rw_lock("a"));
+    let holder = coordinator(&server.endpoint(), LONG_TTL).await;
+    let waiter = coordinator(&server.endpoint(), LONG_TTL).await;
+    let writer = holder.rw_lock("a").write().await.unwrap();
+    let lock = waiter.rw_lock("a");
     let waiting = tokio::spawn(async move { lock.read().await });
     let channel = key(&format!("queue:{}/a", KeyKind::RwLock.segment()));
     let removal = format!("- {} {}", writer.fencing_token().order() + 1_000_000_000, writer.attempt());
@@ -206,7 +218,8 @@ async fn a_forged_message_does_not_mislead_later_attempts_for_good() {
     let server = server().await;
     let holder = coordinator(&server.endpoint(), LONG_TTL).await;
     let waiter = coordinator(&server.endpoint(), Duration::from_secs(6)).await;
-    let (writer, lock) = (holder.rw_lock("a").write().await.unwrap(), waiter.rw_lock("a"));
+    let writer = holder.rw_lock("a").write().await.unwrap();
+    let lock = waiter.rw_lock("a");
     let channel = key(&format!("queue:{}/a", KeyKind::RwLock.segment()));
     let attempt = async || lock.try_write_for(Duration::from_secs(1)).await.map(|guard| guard.is_some());
     until(async || {

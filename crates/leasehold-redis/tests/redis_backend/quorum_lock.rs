@@ -77,7 +77,8 @@ async fn dead_minority_is_tolerated() {
     for count in [3, 5] {
         let servers = servers(count).await;
         let (dead, alive) = servers.split_at(count / 2);
-        let (one, other) = (contender(&servers).await, contender(&servers).await);
+        let one = contender(&servers).await;
+        let other = contender(&servers).await;
         let guard = one.lock().await.unwrap();
         until_held(&guard, &vec![true; count]).await;
         for server in dead {
@@ -105,7 +106,8 @@ async fn a_hung_minority_is_given_up_on() {
     for count in [3, 5] {
         let servers = servers(count).await;
         let (hung, alive) = servers.split_at(count / 2);
-        let (one, other) = (contender(&servers).await, contender(&servers).await);
+        let one = contender(&servers).await;
+        let other = contender(&servers).await;
         hung.iter().for_each(RedisServer::pause);
         let guard = one.lock().await.unwrap();
         assert!(other.try_lock().await.unwrap().is_none());
@@ -165,7 +167,8 @@ async fn without_a_majority_nothing_is_left() {
         for server in alive {
             assert_eq!(entries(server).await, 0, "released before the call returned");
         }
-        let (max_wait, start) = (Duration::from_millis(1500), Instant::now());
+        let max_wait = Duration::from_millis(1500);
+        let start = Instant::now();
         let error = one.try_lock_for(max_wait).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
         assert!(start.elapsed() <= max_wait + SLACK, "the timeout covers all members: {:?}", start.elapsed());
@@ -189,7 +192,8 @@ async fn without_a_majority_nothing_is_left() {
 async fn cut_off_holder_is_notified_before_the_next_grant() {
     let servers = servers(3).await;
     let proxies = proxies(&servers).await;
-    let (one, other) = (contender_at(proxies.iter().map(Proxy::endpoint)).await, contender(&servers).await);
+    let one = contender_at(proxies.iter().map(Proxy::endpoint)).await;
+    let other = contender(&servers).await;
     let guard = one.lock().await.unwrap();
     until_held(&guard, &[true; 3]).await;
     let watched = guard.held();
@@ -226,7 +230,8 @@ async fn cut_off_holder_is_notified_before_the_next_grant() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dead_majority_is_a_loss() {
     let servers = servers(5).await;
-    let (one, other) = (contender(&servers).await, contender(&servers).await);
+    let one = contender(&servers).await;
+    let other = contender(&servers).await;
     let guard = one.lock().await.unwrap();
     until_held(&guard, &[true; 5]).await;
     for server in &servers[..3] {
@@ -249,7 +254,8 @@ async fn a_dead_majority_is_a_loss() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_holder_outlives_a_rolling_restart() {
     let servers = servers(3).await;
-    let (one, other) = (contender(&servers).await, contender(&servers).await);
+    let one = contender(&servers).await;
+    let other = contender(&servers).await;
     let guard = one.lock().await.unwrap();
     until_held(&guard, &[true; 3]).await;
     for server in &servers {
@@ -275,7 +281,8 @@ async fn a_holder_outlives_a_rolling_restart() {
 async fn a_member_that_forgets_votes_twice() {
     let servers = servers(3).await;
     let proxy = Proxy::start(&servers[2].endpoint()).await;
-    let (near, far) = ([servers[0].endpoint(), servers[1].endpoint()], proxy.endpoint());
+    let near = [servers[0].endpoint(), servers[1].endpoint()];
+    let far = proxy.endpoint();
     let one = contender_at(near.into_iter().chain([far])).await;
     let other = contender(&servers).await;
     proxy.black_hole();
@@ -307,7 +314,8 @@ async fn contenders_while_members_die() {
     let last: Arc<Mutex<Option<CompositeHeld>>> = Arc::default();
     let mut tasks = Vec::new();
     for _ in 0..4 {
-        let (lock, last) = (contender(&servers).await, last.clone());
+        let lock = contender(&servers).await;
+        let last = last.clone();
         tasks.push(tokio::spawn(async move {
             let mut kept = 0;
             for _ in 0..ROUNDS {

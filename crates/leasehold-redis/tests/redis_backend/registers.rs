@@ -38,7 +38,8 @@ async fn a_listing_forgets_registers_that_were_deleted_by_hand() {
 #[tokio::test]
 async fn a_write_lists_a_register_again_after_a_loss_of_the_index() {
     let server = server().await;
-    let (session, index) = (open(&server.endpoint(), LONG_TTL).await, key("registers"));
+    let session = open(&server.endpoint(), LONG_TTL).await;
+    let index = key("registers");
     let version = written(session.write(&register("r"), write("v")).await);
     server.command(&["SET", &index, "foreign"]).await;
     assert_fails(session.registers(KeyKind::Register, "", 1).await, BackendErrorKind::Corrupt, &index);

@@ -73,7 +73,8 @@ async fn a_failover_keeps_a_reported_grant_and_a_reported_write() {
     let pair = Pair::start().await;
     let node = pair.connect(PATIENT).await;
     pair.cut().await;
-    let (locking, register) = (spawn_lock(node.mutex("a")), node.register("r"));
+    let locking = spawn_lock(node.mutex("a"));
+    let register = node.register("r");
     let writing = tokio::spawn(async move { register.write("v").await });
     pair.until_blocked().await;
     assert!(!locking.is_finished() && !writing.is_finished());
@@ -104,7 +105,8 @@ async fn a_job_that_ends_during_a_planned_failover_is_recorded() {
     let pair = Pair::start().await;
     let node = pair.connect("replicas=1&ttl=60s&request_timeout=30s").await;
     let says = async |section, words| pair.primary.command(&["INFO", section]).await.text().contains(words);
-    let (once, killed) = (node.once("billing"), tokio::sync::Notify::new());
+    let once = node.once("billing");
+    let killed = tokio::sync::Notify::new();
     let job = once.run(async |_| {
         pair.primary.command(&["FAILOVER"]).await;
         until(async || says("replication", "master_link_status:up").await).await;
@@ -134,8 +136,11 @@ async fn tries_fail_without_replicas_and_leave_nothing() {
     let server = server().await;
     let node = connect(&server.endpoint(), IMPATIENT).await;
     let keys = SingleKeyClient::from_url(format!("redis://{}?{IMPATIENT}", server.endpoint())).unwrap();
-    let (mutex, other, key) = (node.mutex("a"), node.mutex("b"), keys.connect().await.unwrap().lock("key"));
-    let (semaphore, shared) = (node.semaphore("s", 2), node.rw_lock("rw"));
+    let mutex = node.mutex("a");
+    let other = node.mutex("b");
+    let key = keys.connect().await.unwrap().lock("key");
+    let semaphore = node.semaphore("s", 2);
+    let shared = node.rw_lock("rw");
     tokio::join!(
         async { assert_unconfirmed(mutex.try_lock().await, ErrorKind::Unavailable) },
         async {
@@ -153,7 +158,8 @@ async fn tries_fail_without_replicas_and_leave_nothing() {
 #[tokio::test]
 async fn a_waiter_outlasts_missing_replicas_and_keeps_its_place() {
     let pair = Pair::start().await;
-    let (holder, waiter) = (pair.connect(PATIENT).await, pair.connect(IMPATIENT).await);
+    let holder = pair.connect(PATIENT).await;
+    let waiter = pair.connect(IMPATIENT).await;
     let guard = holder.mutex("a").lock().await.unwrap();
     let first = spawn_lock(waiter.mutex("a"));
     until_queued(&holder.mutex("a"), 2).await;
@@ -173,7 +179,8 @@ async fn a_waiter_outlasts_missing_replicas_and_keeps_its_place() {
 #[tokio::test]
 async fn a_handoff_at_a_replaced_primary_is_no_grant() {
     let pair = Pair::start().await;
-    let (route, holder) = (Proxy::start(&pair.primary.endpoint()).await, pair.connect(PATIENT).await);
+    let route = Proxy::start(&pair.primary.endpoint()).await;
+    let holder = pair.connect(PATIENT).await;
     let resolver = resolving_to([route.endpoint(), pair.replica.endpoint()]);
     let config = RedisConfig::new("redis.test:6379").resolver(resolver).replicas(1);
     let waiter = coordinator_over(config, LONG_TTL).await;
@@ -195,11 +202,13 @@ async fn a_handoff_at_a_replaced_primary_is_no_grant() {
 #[tokio::test]
 async fn an_unconfirmed_write_is_never_reported_as_done() {
     let pair = Pair::start().await;
-    let (patient, node) = (pair.connect(PATIENT).await, pair.connect(IMPATIENT).await);
+    let patient = pair.connect(PATIENT).await;
+    let node = pair.connect(IMPATIENT).await;
     patient.register("old").write("v").await.unwrap();
     patient.counter("c").add(1).await.unwrap();
     pair.cut().await;
-    let (register, counter) = (node.register("r"), node.counter("c"));
+    let register = node.register("r");
+    let counter = node.counter("c");
     tokio::join!(async { assert_unconfirmed(register.write("v").await, ErrorKind::Indeterminate) }, async {
         assert_unconfirmed(counter.add(1).await, ErrorKind::Indeterminate)
     },);
@@ -240,7 +249,8 @@ async fn a_blocked_wait_delays_no_renewal_and_no_release() {
     pair.cut().await;
     let waiting = spawn_lock(node.mutex("b"));
     pair.until_blocked().await;
-    let (session, waits) = (session_of(&node).unwrap(), pair.primary.command_calls("wait").await);
+    let session = session_of(&node).unwrap();
+    let waits = pair.primary.command_calls("wait").await;
     let expiry = async || pair.primary.command(&["ZSCORE", &key("sessions"), &session]).await.text();
     let before = expiry().await;
     until(async || expiry().await != before).await;

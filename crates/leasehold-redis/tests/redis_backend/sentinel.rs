@@ -78,9 +78,10 @@ async fn a_failover_that_loses_nothing_keeps_the_holder_the_order_and_the_tokens
 #[tokio::test]
 async fn a_failover_keeps_the_listing_and_a_waiter_learns_of_a_later_deletion() {
     let sentinels = RedisSentinels::start(ServerOptions::default()).await;
-    let (session, waiter) =
-        (open_over(config(&sentinels), LONG_TTL).await, open_over(config(&sentinels), LONG_TTL).await);
-    let (deleted, kept) = (register("deleted"), register("kept"));
+    let session = open_over(config(&sentinels), LONG_TTL).await;
+    let waiter = open_over(config(&sentinels), LONG_TTL).await;
+    let deleted = register("deleted");
+    let kept = register("kept");
     let version = written(session.write(&deleted, write("v")).await);
     session.delete(&deleted, version).await.unwrap();
     let version = written(session.write(&kept, write("v")).await);
@@ -98,7 +99,8 @@ async fn a_failover_keeps_the_listing_and_a_waiter_learns_of_a_later_deletion() 
 #[tokio::test]
 async fn a_primary_that_is_demoted_is_left_for_its_successor() {
     let sentinels = RedisSentinels::start(ServerOptions::default()).await;
-    let (first, second) = (node(&sentinels).await, node(&sentinels).await);
+    let first = node(&sentinels).await;
+    let second = node(&sentinels).await;
     let guard = first.mutex("a").lock().await.unwrap();
     let waiting = tokio::spawn(async move { second.mutex("a").lock().await });
     let before = sentinels.primary().await;
@@ -152,7 +154,8 @@ async fn release(guard: MutexGuard) {
 #[tokio::test]
 async fn a_failover_that_loses_everything_ends_the_holds_and_the_waiters_go_on() {
     let sentinels = RedisSentinels::start(ServerOptions::default()).await;
-    let (first, second) = (node(&sentinels).await, node(&sentinels).await);
+    let first = node(&sentinels).await;
+    let second = node(&sentinels).await;
     let guard = first.mutex("a").lock().await.unwrap();
     let session = first.status().borrow().session.clone();
     let waiting = tokio::spawn(async move { second.mutex("a").lock().await });
@@ -236,7 +239,8 @@ async fn a_register_can_fall_back_in_a_failover() {
 async fn a_primary_that_is_cut_off_from_its_replicas_and_refuses_writes_is_left() {
     let sentinels = RedisSentinels::start(ServerOptions::default()).await;
     let session = open_over(config(&sentinels), OUTLIVES_FAILOVERS).await;
-    let (queue, ids) = (session.queue(&lock("a")), AttemptIds::new().unwrap());
+    let queue = session.queue(&lock("a"));
+    let ids = AttemptIds::new().unwrap();
     let primary = sentinels.primary().await;
     primary.command(&["CONFIG", "SET", "min-replicas-to-write", "3"]).await;
     let connections = primary.command_calls("info").await;

@@ -49,8 +49,10 @@ async fn a_server_with_the_right_certificate_is_used_for_everything() {
     let session = open_over(config(&server, trusts(&authority)), TTL).await;
     let other = open_over(config(&server, trusts(&authority)), TTL).await;
     let ids = AttemptIds::new().unwrap();
-    let (queue, theirs) = (session.queue(&lock("a")), other.queue(&lock("a")));
-    let (first, second) = (enqueue(&*queue, &ids).await, enqueue(&*theirs, &ids).await);
+    let queue = session.queue(&lock("a"));
+    let theirs = other.queue(&lock("a"));
+    let first = enqueue(&*queue, &ids).await;
+    let second = enqueue(&*theirs, &ids).await;
     assert_eq!(contenders(&*theirs).await, [first, second], "subscriptions are secured too");
     withdraw(&*queue, first).await;
     soon(theirs.wait(QueueScope::Whole, entry_target(first))).await.unwrap();
@@ -68,7 +70,8 @@ async fn a_server_with_the_right_certificate_is_used_for_everything() {
 
 #[tokio::test]
 async fn untrusted_server_receives_no_data() {
-    let (authority, other) = (Authority::new("ours"), Authority::new("another"));
+    let authority = Authority::new("ours");
+    let other = Authority::new("another");
     for (identity, trusted, why) in [
         (authority.sign_for(&LOCAL_HOSTS), trusts(&other), "by an authority that is not trusted"),
         (authority.sign_for(&LOCAL_HOSTS), Tls::new(), "by an authority that is not trusted"),
@@ -83,7 +86,8 @@ async fn untrusted_server_receives_no_data() {
 
 #[tokio::test]
 async fn server_requires_a_client_certificate() {
-    let (authority, other) = (Authority::new("ours"), Authority::new("another"));
+    let authority = Authority::new("ours");
+    let other = Authority::new("another");
     let tls = presenting(authority.sign_for(&LOCAL_HOSTS), &authority);
     let server = tls_server(tls.require_client_certificate()).await;
     let refused = |tls, words| assert_refused(&server, tls, BackendErrorKind::Unauthenticated, words);
@@ -96,7 +100,9 @@ async fn server_requires_a_client_certificate() {
     let (certificate, key) = authority.sign_client("app").write(server.dir(), "ours");
     let tls = Tls::new().authorities_file(&ca).unwrap().identity_files(&certificate, &key).unwrap();
     try_open(config(&server, tls)).await.unwrap().close().await;
-    let (ca, certificate, key) = (ca.display(), certificate.display(), key.display());
+    let ca = ca.display();
+    let certificate = certificate.display();
+    let key = key.display();
     let url = format!("rediss://{}?tls_ca={ca}&tls_cert={certificate}&tls_key={key}", server.tls_endpoint());
     leasehold::connect(&url).await.unwrap().mutex("a").lock().await.unwrap().release().await.unwrap();
 }
@@ -116,10 +122,11 @@ async fn the_name_is_verified_and_not_the_address() {
 
 #[tokio::test]
 async fn renewed_certificates_need_no_restart() {
-    let (old, new) = (Authority::new("old"), Authority::new("new"));
+    let old = Authority::new("old");
+    let new = Authority::new("new");
     let server = tls_server(presenting(old.sign_for(&LOCAL_HOSTS), &old).require_client_certificate()).await;
-    let (ca, (certificate, key)) =
-        (authority_file(&server, &old), old.sign_client("app").write(server.dir(), "app"));
+    let ca = authority_file(&server, &old);
+    let (certificate, key) = old.sign_client("app").write(server.dir(), "app");
     let tls = Tls::new().authorities_file(&ca).unwrap().identity_files(&certificate, &key).unwrap();
     let node = coordinator_over(config(&server, tls), LONG_TTL).await;
     let guard = node.mutex("kept").lock().await.unwrap();

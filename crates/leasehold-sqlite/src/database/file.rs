@@ -200,7 +200,8 @@ impl Drop for DatabaseFile {
 
 /// Records that this process has the files open, until the result is dropped.
 pub(super) fn register_open(paths: &[PathBuf; 3]) -> Arc<Identity> {
-    let (identity, mut open) = (Arc::new(paths.each_ref().map(|path| FileId::at(path))), OPEN.lock());
+    let identity = Arc::new(paths.each_ref().map(|path| FileId::at(path)));
+    let mut open = OPEN.lock();
     open.retain(|identity| identity.strong_count() > 0);
     open.push(Arc::downgrade(&identity));
     identity

@@ -76,7 +76,8 @@ struct ThreadState {
 impl Database {
     /// Starts the thread. The first request opens the file.
     pub(crate) fn start(path: &Path, session: String, request_timeout: Duration) -> Result<Self> {
-        let (path, (jobs, received)) = (Arc::<Path>::from(path), mpsc::channel());
+        let path = Arc::<Path>::from(path);
+        let (jobs, received) = mpsc::channel();
         let database = Self { path: path.clone(), jobs, turn: Arc::default(), request_timeout };
         thread::Builder::new().name("leasehold-sqlite".into()).spawn(move || {
             let mut state = ThreadState { path, session, file: None, was_opened: false };
@@ -102,7 +103,8 @@ impl Database {
         access: Access,
         work: impl Work<T>,
     ) -> std::result::Result<T, BackendError> {
-        let (give_up_at, mut idempotency) = (Instant::now() + limit * 9 / 10, Idempotency::ReadOnly);
+        let give_up_at = Instant::now() + limit * 9 / 10;
+        let mut idempotency = Idempotency::ReadOnly;
         let request = async {
             let turn =
                 if access == Access::Renewal { None } else { Some(self.turn.clone().lock_owned().await) };
@@ -129,7 +131,8 @@ impl ThreadState {
         // A try to open costs much. Many such tries would starve the process that has the turn.
         let max_pause = Duration::from_millis(if self.was_opened { 2 } else { 200 });
         let mut backoff = Backoff::new(max_pause / 40, max_pause);
-        let (begun, mut may_reuse_log) = (Instant::now(), true);
+        let begun = Instant::now();
+        let mut may_reuse_log = true;
         loop {
             match self.transact(access, work) {
                 Err(Failure::Busy) if Instant::now() < give_up_at => {
@@ -150,7 +153,8 @@ impl ThreadState {
 
     fn transact<T>(&mut self, access: Access, work: &impl Work<T>) -> Result<T> {
         if !self.was_opened {
-            (self.file, self.was_opened) = (Some(DatabaseFile::open(&self.path)?), true);
+            self.file = Some(DatabaseFile::open(&self.path)?);
+            self.was_opened = true;
         }
         let file = self.file.as_mut().ok_or(Failure::SessionEnded)?;
         match file.check_in_place() {

@@ -42,7 +42,8 @@ impl SessionFiles {
             _ => {}
         }
         // The files can end sessions and condemn the log, so only users of the database own them.
-        let (found, files) = (directory.symlink_metadata()?, Self { directory, database });
+        let found = directory.symlink_metadata()?;
+        let files = Self { directory, database };
         if files.is_trusted(&found) && found.is_dir() {
             // The database may have got another owner or mode. Not every user can follow.
             let _ = open(&files.directory, OFlags::DIRECTORY).and_then(|directory| files.share(&directory));
@@ -61,7 +62,8 @@ impl SessionFiles {
 
     /// Returns `true` if the owner of a file may also write the database.
     pub(super) fn is_trusted(&self, file: &Metadata) -> bool {
-        let (database, mode) = (&self.database, self.database.mode());
+        let database = &self.database;
+        let mode = self.database.mode();
         [0, database.uid()].contains(&file.uid())
             || (mode & 0o020 != 0 && (file.gid() == database.gid() || file.uid() == geteuid().as_raw()))
             || mode & 0o002 != 0
@@ -75,7 +77,8 @@ impl SessionFiles {
     }
 
     pub(super) fn record_log(&self, log: FileId, database: FileId) -> Result<()> {
-        let (path, record) = (self.directory.join(LOG_RECORD), format!("{log} {database}"));
+        let path = self.directory.join(LOG_RECORD);
+        let record = format!("{log} {database}");
         if self.recorded_log() != record {
             let _ = fs::remove_file(&path);
             self.create(&path)?.write_all(record.as_bytes())?;
@@ -149,7 +152,8 @@ impl SessionFiles {
 
     /// Gives a file to the users of the database. Only root can change the owner.
     fn share(&self, file: &File) -> io::Result<()> {
-        let (owner, group) = (Some(self.database.uid()), Some(self.database.gid()));
+        let owner = Some(self.database.uid());
+        let group = Some(self.database.gid());
         let _ = fchown(file, owner, group).or_else(|_| fchown(file, None, group));
         let mode = self.database.mode() & 0o666;
         let search = if file.metadata()?.is_dir() { (mode & 0o444) >> 2 } else { 0 };

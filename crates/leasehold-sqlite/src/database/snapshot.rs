@@ -56,7 +56,8 @@ pub(crate) fn read<T: Default>(path: &Path, work: impl Fn(&Transaction<'_>) -> R
         (true, true) => "mode=ro",
     };
     let result = check_ours(&real).and_then(|()| {
-        let (connection, clock_shift) = (&connect_read_only(&real, option)?, location::clock_shift()?);
+        let connection = &connect_read_only(&real, option)?;
+        let clock_shift = location::clock_shift()?;
         connection.busy_timeout(Duration::ZERO)?;
         let tx = Transaction { connection, sessions, clock_shift, session: "", removed: Default::default() };
         tx.execute("BEGIN", [])?;

@@ -69,7 +69,8 @@ impl Transaction<'_> {
     pub(crate) fn open_session(&self, ttl: Duration) -> Result<OwnFiles> {
         self.clean_up()?;
         let files = self.sessions.create_for(self.session)?;
-        let (ttl, lock_file) = (ttl.as_millis() as i64, FileId::of(&files.lock.metadata()?).to_string());
+        let ttl = ttl.as_millis() as i64;
+        let lock_file = FileId::of(&files.lock.metadata()?).to_string();
         self.execute(
             "INSERT INTO sessions VALUES (?, ?, ?, ?)",
             (self.session, ttl, self.now() + ttl, lock_file),

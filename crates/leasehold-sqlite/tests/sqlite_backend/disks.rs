@@ -74,7 +74,8 @@ async fn a_holder_keeps_its_lock_on_a_full_disk() {
 #[tokio::test]
 #[ignore = "needs root"]
 async fn a_read_only_mount_is_refused() {
-    let (place, view) = (Place::new(), Place::new());
+    let place = Place::new();
+    let view = Place::new();
     place.create().await;
     let _mount =
         Mount::new("mount", &["--bind", "-o", "ro", place.0.path().to_str().unwrap()], view.0.path());
@@ -85,7 +86,8 @@ async fn a_read_only_mount_is_refused() {
 #[tokio::test]
 #[ignore = "needs root"]
 async fn a_file_that_is_mounted_without_its_directory_is_refused() {
-    let (place, view) = (Place::new(), Place::new());
+    let place = Place::new();
+    let view = Place::new();
     place.create().await;
     fs::write(view.file(), "").unwrap();
     let _mount = Mount::new("mount", &["--bind", place.file().to_str().unwrap()], &view.file());
@@ -96,7 +98,8 @@ async fn a_file_that_is_mounted_without_its_directory_is_refused() {
 #[tokio::test]
 #[ignore = "needs root"]
 async fn a_remote_file_system_is_refused() {
-    let (place, view) = (Place::new(), Place::new());
+    let place = Place::new();
+    let view = Place::new();
     let _mount = Mount::new("bindfs", &[place.0.path().to_str().unwrap()], view.0.path());
     assert_refused(&view.file(), InvalidConfig, "another machine").await;
     assert!(place.contents().is_empty());
@@ -110,7 +113,8 @@ async fn a_remote_file_system_is_refused() {
 #[tokio::test]
 #[ignore = "needs strace, and the right to trace"]
 async fn tokens_and_registers_are_flushed_before_the_caller_sees_them() {
-    let (place, log) = (Place::new(), Place::new());
+    let place = Place::new();
+    let log = Place::new();
     let trace = log.path("trace");
     let strace =
         ["strace", "-fy", "-e", "trace=pwrite64,fsync,fdatasync,write", "-o", trace.to_str().unwrap()];
@@ -150,7 +154,8 @@ async fn a_failed_removal_keeps_the_proof_of_death() {
 #[tokio::test]
 async fn the_log_shrinks_after_a_long_read() {
     let place = Place::new();
-    let (register, admin) = (place.connect().await.register("r"), place.admin());
+    let register = place.connect().await.register("r");
+    let admin = place.admin();
     admin.execute_batch("BEGIN").unwrap();
     admin.query_row("SELECT * FROM sequence", [], |_| Ok(())).unwrap();
     for round in 0..50 {
@@ -166,7 +171,8 @@ async fn the_log_shrinks_after_a_long_read() {
 #[tokio::test]
 #[ignore = "needs strace, and the right to trace"]
 async fn steady_writers_on_a_slow_disk_keep_the_log_small() {
-    let (place, inject) = (Place::new(), "--inject=fsync,fdatasync:delay_exit=5000");
+    let place = Place::new();
+    let inject = "--inject=fsync,fdatasync:delay_exit=5000";
     let slow = ["strace", "-f", "--seccomp-bpf", "--output=/dev/null", "--trace=fsync,fdatasync", inject];
     let url = place.url("1h&connect_timeout=60s&request_timeout=60s");
     let mut workers = [(); 8].map(|()| start_worker(&url, &slow));

@@ -91,7 +91,8 @@ async fn a_reboot_ends_all_sessions_and_keeps_tokens_and_registers() {
 #[tokio::test]
 #[ignore = "needs root"]
 async fn clocks_of_other_processes_have_no_effect() {
-    let (place, clock) = (Place::new(), WallClock::start());
+    let place = Place::new();
+    let clock = WallClock::start();
     let variables = clock.env().map(|(name, value)| format!("{}={}", name.display(), value.display()));
     let with_wall_clock = ["env", &variables[0], &variables[1]];
     let in_time_namespace = ["unshare", "--time", "--boottime=86400", "--fork", "--kill-child"];

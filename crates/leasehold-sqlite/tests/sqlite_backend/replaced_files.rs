@@ -35,7 +35,8 @@ async fn place_with_backup() -> Place {
 async fn a_replacement_ends_the_hold_and_the_next_session_works() {
     for script in REPLACEMENTS {
         let place = place_with_backup().await;
-        let (mutex, bystander) = (place.connect().await.mutex("a"), place.connect().await);
+        let mutex = place.connect().await.mutex("a");
+        let bystander = place.connect().await;
         let guard = mutex.lock().await.unwrap();
         // An idle session would notice the change only at its next renewal.
         let watched = bystander.mutex("b").lock().await.unwrap();
@@ -92,7 +93,8 @@ async fn foreign_data_over_the_file_ends_the_hold_and_stays() {
 
 #[tokio::test]
 async fn a_copied_directory_keeps_the_commits_in_its_log() {
-    let (place, copy) = (Place::new(), Place::new());
+    let place = Place::new();
+    let copy = Place::new();
     let (mut holder, _) = place.holder("2s").await;
     holder.request("write", "written").await;
     holder.kill().await;
@@ -119,7 +121,8 @@ async fn tokens_rise_after_a_restore_that_the_session_survives() {
 async fn a_deleted_index_does_not_give_the_log_two_writers() {
     let place = Place::new();
     place.create().await;
-    let (mut old, trace) = (start_worker(&place.url(LONG_TTL), &[]), place.path("trace"));
+    let mut old = start_worker(&place.url(LONG_TTL), &[]);
+    let trace = place.path("trace");
     old.expect("connected").await;
     // Delays the worker's next write to the log.
     let mut strace = std::process::Command::new("strace")

@@ -104,7 +104,8 @@ async fn worker() {
 }
 
 async fn obey(url: &str) -> Result<(), Error> {
-    let (coordinator, mut commands) = (leasehold::connect(url).await?, commands());
+    let coordinator = leasehold::connect(url).await?;
+    let mut commands = commands();
     println!("connected");
     let mut guard = None;
     while let Some(command) = commands.recv().await {

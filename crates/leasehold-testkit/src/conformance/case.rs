@@ -94,9 +94,10 @@ mod tests {
         let full = Capabilities::full(Duration::ZERO, 1);
         let mut less = full;
         less.conditional_writes = false;
-        let (needs, lacks): (Option<Requirement>, Option<Requirement>) =
-            (requirement!(if conditional_writes), requirement!(unless conditional_writes));
-        let (needs, lacks) = (needs.unwrap(), lacks.unwrap());
+        let needs: Option<Requirement> = requirement!(if conditional_writes);
+        let lacks: Option<Requirement> = requirement!(unless conditional_writes);
+        let needs = needs.unwrap();
+        let lacks = lacks.unwrap();
         assert_eq!(needs.skip_reason(&full), None);
         assert_eq!(lacks.skip_reason(&less), None);
         assert_eq!(needs.skip_reason(&less).unwrap(), "the backend does not declare conditional_writes");

@@ -166,7 +166,8 @@ fn run_selected<F>(
 where
     F: Future<Output = Arc<dyn TestService>> + 'static,
 {
-    let (service, (filters, mut arguments)) = (backend.name(), command_line());
+    let service = backend.name();
+    let (filters, mut arguments) = command_line();
     let everything = is_nightly() || arguments.ignored || arguments.include_ignored;
     let mut planned = plan(service, backend.capabilities(), everything);
     for (name, reason) in skipped {

@@ -270,7 +270,8 @@ mod tests {
             // Exactly one mutex case needs a fast server.
             assert_eq!(of(&selected, "mutex"), mutex::CASES.len() - 1);
             for exclusive in &ADAPTERS[1..] {
-                let (some, full) = (of(&selected, exclusive.name()), of(&all, exclusive.name()));
+                let some = of(&selected, exclusive.name());
+                let full = of(&all, exclusive.name());
                 assert!(
                     some * 3 >= full - 3 && some < full,
                     "{service} as {}: {some} of {full}",

@@ -106,8 +106,10 @@ pub fn read(dir: &Path) -> io::Result<Vec<CaseRun>> {
 #[must_use = "the test is recorded when this is dropped"]
 pub fn record_behaviours(backend: &str, behaviours: &[u32]) -> BehaviourRecorder {
     let case = std::thread::current().name().unwrap_or("a test").to_owned();
-    let (backend, behaviours) = (backend.to_owned(), behaviours.to_vec());
-    let (clauses, adapter) = (String::new(), String::new());
+    let backend = backend.to_owned();
+    let behaviours = behaviours.to_vec();
+    let clauses = String::new();
+    let adapter = String::new();
     BehaviourRecorder(CaseRun { case, clauses, behaviours, backend, adapter, outcome: CaseOutcome::Passed })
 }
 

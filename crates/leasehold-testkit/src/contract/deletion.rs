@@ -34,7 +34,8 @@ async fn write_twice(session: &Arc<dyn Session>, register: &KeyPath) -> [u64; 2]
 }
 
 pub(super) async fn a_deletion_needs_the_current_version(fixture: Fixture) {
-    let (session, other) = (fixture.session().await, fixture.session().await);
+    let session = fixture.session().await;
+    let other = fixture.session().await;
     let absurd = [0, u64::from(u32::MAX), 1 << 32, 1 << 53, (1 << 63) - 1, 1 << 63, u64::MAX];
     for kind in KeyKind::REGISTERS {
         let register = fixture.path_of(kind, "r");
@@ -86,7 +87,8 @@ pub(super) async fn versions_rise_across_deletions(fixture: Fixture) {
 /// Tries the versions of a deleted incarnation on a new incarnation with equally many writes. The
 /// writes are based on `template`.
 async fn assert_earlier_versions_fail(fixture: &Fixture, template: RegisterWrite) {
-    let (stale, other) = (fixture.session().await, fixture.session().await);
+    let stale = fixture.session().await;
+    let other = fixture.session().await;
     let stale_write = |version| RegisterWrite { if_version: Some(version), ..template.clone() };
     // A refused request may refresh a session's cache. So each first request has its own register.
     for knowledge in ["written", "read", "watched", "deleted", "none"] {
@@ -138,7 +140,8 @@ pub(super) async fn guarded_writes_to_an_earlier_incarnation_are_refused(fixture
 }
 
 pub(super) async fn a_session_can_change_an_incarnation_that_it_never_read(fixture: Fixture) {
-    let (session, other) = (fixture.session().await, fixture.session().await);
+    let session = fixture.session().await;
+    let other = fixture.session().await;
     let register = fixture.register("r");
     let recreate = async |version| {
         delete(&other, &register, version).await;
@@ -153,7 +156,8 @@ pub(super) async fn a_session_can_change_an_incarnation_that_it_never_read(fixtu
 }
 
 pub(super) async fn waiters_learn_of_a_deletion(fixture: Fixture) {
-    let (session, other) = (fixture.session().await, fixture.session().await);
+    let session = fixture.session().await;
+    let other = fixture.session().await;
     let register = fixture.register("r");
     for (deleter, recreates) in [(&other, false), (&other, true), (&session, false), (&session, true)] {
         let seen = apply(&other, &register, write("value", Some(0))).await;
@@ -175,8 +179,10 @@ pub(super) async fn waiters_learn_of_a_deletion(fixture: Fixture) {
 
 pub(super) async fn a_deletion_during_a_cut_is_not_missed(fixture: Fixture) {
     let fixture = fixture.with_cuts();
-    let (session, other) = (fixture.session().await, fixture.direct_session().await);
-    let (deleted, recreated) = (fixture.register("deleted"), fixture.register("recreated"));
+    let session = fixture.session().await;
+    let other = fixture.direct_session().await;
+    let deleted = fixture.register("deleted");
+    let recreated = fixture.register("recreated");
     let first = apply(&other, &deleted, write("value", Some(0))).await;
     let second = apply(&other, &recreated, write("value", Some(0))).await;
     let wait = async |register, seen| {
@@ -197,7 +203,8 @@ pub(super) async fn concurrent_writers_and_deleters_lose_no_update(fixture: Fixt
     const EACH: usize = 9;
     let sessions = join_all((0..4).map(|_| fixture.session())).await;
     let register = fixture.register("r");
-    let (deleted_bytes, versions) = (Cell::new(0), RefCell::new(HashSet::new()));
+    let deleted_bytes = Cell::new(0);
+    let versions = RefCell::new(HashSet::new());
     join_all(sessions.iter().map(async |session| {
         let mut written = 0;
         while written < EACH {
@@ -262,7 +269,8 @@ pub(super) async fn a_deletion_leaves_no_data(fixture: Fixture) {
 }
 
 pub(super) async fn the_format_version_is_never_deleted(fixture: Fixture) {
-    let (session, format) = (fixture.session().await, KeyPath::format_version(&fixture.namespace));
+    let session = fixture.session().await;
+    let format = KeyPath::format_version(&fixture.namespace);
     let version = apply(&session, &format, write("value", None)).await;
     assert_fails(session.delete(&format, version).await, BackendErrorKind::Unsupported);
     assert_eq!(read(&session, &format).await.map(|stored| stored.version), Some(version));

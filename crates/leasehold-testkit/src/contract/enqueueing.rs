@@ -35,7 +35,8 @@ pub(super) async fn an_entry_goes_to_the_end(fixture: Fixture) {
 
 pub(super) async fn a_repeated_enqueue_returns_the_same_order(fixture: Fixture) {
     let client = fixture.client().await;
-    let [first, second] = [new_attempt(), new_attempt()];
+    let first = new_attempt();
+    let second = new_attempt();
     let order = client.enqueue_exclusive(first).await;
     client.enqueue_exclusive(second).await;
     for only_if_free in [false, true] {
@@ -73,8 +74,10 @@ pub(super) async fn orders_grow_across_removals_and_session_ends(fixture: Fixtur
 }
 
 pub(super) async fn enqueue_if_free_leaves_a_busy_queue_unchanged(fixture: Fixture) {
-    let (holder, other) = (fixture.client().await, fixture.client().await);
-    let [held, tried] = [new_attempt(), new_attempt()];
+    let holder = fixture.client().await;
+    let other = fixture.client().await;
+    let held = new_attempt();
+    let tried = new_attempt();
     assert!(holder.enqueue_if_free(held, Mode::Exclusive).await.is_some(), "an empty queue is free");
     for mode in [Mode::Exclusive, Mode::Shared, Mode::Permits { count: 1, limit: 3, granted: false }] {
         for client in [&holder, &other] {
@@ -146,7 +149,8 @@ pub(super) async fn concurrent_enqueues_if_free_place_at_most_one_entry(fixture:
 }
 
 pub(super) async fn a_session_reads_its_own_writes(fixture: Fixture) {
-    let (client, other) = (fixture.client().await, fixture.client().await);
+    let client = fixture.client().await;
+    let other = fixture.client().await;
     let mut revision = client.contenders().await.revision();
     let mut grew = |contenders: &leasehold_core::backend::Contenders, what: &str| {
         assert!(contenders.revision() > revision, "the revision grows with: {what}");
@@ -181,7 +185,8 @@ pub(super) async fn a_session_reads_its_own_writes(fixture: Fixture) {
 }
 
 pub(super) async fn entries_carry_modes_and_values(fixture: Fixture) {
-    let (client, other) = (fixture.client().await, fixture.client().await);
+    let client = fixture.client().await;
+    let other = fixture.client().await;
     let every_byte: Vec<u8> = (0..=255).collect();
     let rows: [(Mode, Bytes); 6] = [
         (Mode::Exclusive, Bytes::new()),
@@ -210,7 +215,8 @@ pub(super) async fn entries_carry_modes_and_values(fixture: Fixture) {
 
 pub(super) async fn a_value_that_is_too_large_is_refused(fixture: Fixture) {
     let client = fixture.client().await;
-    let [refused, there] = [new_attempt(), new_attempt()];
+    let refused = new_attempt();
+    let there = new_attempt();
     let too_large = Bytes::from(vec![b'x'; fixture.service.backend().capabilities().max_value_bytes + 1]);
     let new = NewEntry { value: too_large.clone(), ..entry(refused, Mode::Exclusive) };
     assert_fails(client.try_enqueue(new).await, BackendErrorKind::TooLarge);

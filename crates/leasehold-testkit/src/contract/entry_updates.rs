@@ -6,10 +6,13 @@ use leasehold_core::backend::{BackendErrorKind, Mode, UpdateEntry, UpdateEntryOu
 use super::queue_client::*;
 
 pub(super) async fn update_entry_keeps_position_and_order(fixture: Fixture) {
-    let (client, other) = (fixture.client().await, fixture.client().await);
-    let [a, b, c] = [client.enqueue_new().await, client.enqueue_new().await, client.enqueue_new().await];
-    let (before, position) =
-        (client.entry(b).await, client.contenders().await.get(b).expect("the entry exists").position);
+    let client = fixture.client().await;
+    let other = fixture.client().await;
+    let a = client.enqueue_new().await;
+    let b = client.enqueue_new().await;
+    let c = client.enqueue_new().await;
+    let before = client.entry(b).await;
+    let position = client.contenders().await.get(b).expect("the entry exists").position;
     let mut version = before.version;
     let changes = [
         (Mode::Shared, "shared"),
@@ -60,7 +63,8 @@ pub(super) async fn update_entry_compares_versions(fixture: Fixture) {
 }
 
 pub(super) async fn update_entry_by_another_session_keeps_the_owner(fixture: Fixture) {
-    let (owner, revoker) = (fixture.client().await, fixture.client().await);
+    let owner = fixture.client().await;
+    let revoker = fixture.client().await;
     let attempt = new_attempt();
     let order = owner.enqueue_exclusive(attempt).await;
     let version = revoker.update_entry(attempt, Mode::Exclusive, "please leave").await;
@@ -74,7 +78,8 @@ pub(super) async fn update_entry_by_another_session_keeps_the_owner(fixture: Fix
 
 pub(super) async fn update_entry_fails_for_a_missing_entry(fixture: Fixture) {
     let client = fixture.client().await;
-    let (never, left) = (new_attempt(), new_attempt());
+    let never = new_attempt();
+    let left = new_attempt();
     client.enqueue_exclusive(left).await;
     client.withdraw(left).await;
     for attempt in [never, left] {

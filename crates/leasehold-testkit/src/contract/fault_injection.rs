@@ -9,7 +9,8 @@ use super::queue_client::*;
 
 pub(super) async fn a_change_during_a_cut_is_not_missed(fixture: Fixture) {
     let fixture = fixture.with_cuts();
-    let (client, other) = (fixture.client().await, fixture.direct_client().await);
+    let client = fixture.client().await;
+    let other = fixture.direct_client().await;
     let first = other.enqueue_new().await;
     let second = other.enqueue_new().await;
     client.wait_for_attempts("both entries are visible", &[first, second]).await;
@@ -40,7 +41,8 @@ pub(super) async fn a_change_during_a_cut_is_not_missed(fixture: Fixture) {
 
 pub(super) async fn a_change_after_a_cut_is_not_missed(fixture: Fixture) {
     let fixture = fixture.with_cuts();
-    let (client, other) = (fixture.client().await, fixture.direct_client().await);
+    let client = fixture.client().await;
+    let other = fixture.direct_client().await;
     let theirs = other.enqueue_new().await;
     client.wait_for_attempts("the entry exists", &[theirs]).await;
     let waits = async {
@@ -64,7 +66,8 @@ pub(super) async fn a_change_after_a_cut_is_not_missed(fixture: Fixture) {
 
 pub(super) async fn an_entry_deleted_by_hand_is_noticed(fixture: Fixture) {
     let client = fixture.client().await;
-    let [first, second] = [new_attempt(), new_attempt()];
+    let first = new_attempt();
+    let second = new_attempt();
     let order = client.enqueue_exclusive(first).await;
     client.enqueue_exclusive(second).await;
     let path = fixture.path("q");
@@ -83,8 +86,10 @@ pub(super) async fn an_entry_deleted_by_hand_is_noticed(fixture: Fixture) {
 
 pub(super) async fn a_restart_loses_nothing(fixture: Fixture) {
     let fixture = fixture.with_cuts();
-    let (client, other) = (fixture.client().await, fixture.client().await);
-    let [first, second] = [new_attempt(), new_attempt()];
+    let client = fixture.client().await;
+    let other = fixture.client().await;
+    let first = new_attempt();
+    let second = new_attempt();
     let register = fixture.register("r");
     let order = client.enqueue_exclusive(first).await;
     other.enqueue_exclusive(second).await;
@@ -110,8 +115,11 @@ pub(super) async fn a_restart_loses_nothing(fixture: Fixture) {
 
 pub(super) async fn a_lost_reply_leaves_one_entry(fixture: Fixture) {
     let fixture = fixture.with_cuts();
-    let (client, observer) = (fixture.client().await, fixture.direct_client().await);
-    let [mine, theirs, earlier] = [new_attempt(), new_attempt(), new_attempt()];
+    let client = fixture.client().await;
+    let observer = fixture.direct_client().await;
+    let mine = new_attempt();
+    let theirs = new_attempt();
+    let earlier = new_attempt();
     // A backend may have to create the queue first. The lost reply must be the reply for the entry.
     observer.enqueue_exclusive(earlier).await;
     observer.withdraw(earlier).await;
@@ -130,7 +138,8 @@ pub(super) async fn a_lost_reply_leaves_one_entry(fixture: Fixture) {
 
 pub(super) async fn a_lost_reply_of_a_withdrawal_can_be_repeated(fixture: Fixture) {
     let fixture = fixture.with_cuts();
-    let (client, observer) = (fixture.client().await, fixture.direct_client().await);
+    let client = fixture.client().await;
+    let observer = fixture.direct_client().await;
     let mine = client.enqueue_new().await;
     let theirs = observer.enqueue_new().await;
     fixture.service.cut_replies().await;
@@ -144,7 +153,8 @@ pub(super) async fn a_lost_reply_of_a_withdrawal_can_be_repeated(fixture: Fixtur
 
 pub(super) async fn a_write_is_never_repeated(fixture: Fixture) {
     let fixture = fixture.with_cuts();
-    let (client, observer) = (fixture.client().await, fixture.direct_session().await);
+    let client = fixture.client().await;
+    let observer = fixture.direct_session().await;
     let register = fixture.register("r");
     // A backend may have to create the register first. The lost reply must be the reply to the
     // write.

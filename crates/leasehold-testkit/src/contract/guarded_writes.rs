@@ -48,7 +48,8 @@ async fn assert_not_held(fixture: &Fixture, clients: &[&QueueClient], held: &Hel
 }
 
 pub(super) async fn conditional_write_succeeds_only_if_the_entry_exists(fixture: Fixture) {
-    let (client, other) = (fixture.client().await, fixture.client().await);
+    let client = fixture.client().await;
+    let other = fixture.client().await;
     let held = place(&fixture, &client, new_attempt(), Mode::Exclusive).await;
     let withdrawn = place(&fixture, &client, new_attempt(), Mode::Exclusive).await;
     assert_eq!(client.withdraw(withdrawn.attempt).await, WithdrawOutcome::Removed);
@@ -62,7 +63,8 @@ pub(super) async fn conditional_write_succeeds_only_if_the_entry_exists(fixture:
 }
 
 pub(super) async fn conditional_write_requires_the_same_access(fixture: Fixture) {
-    let (client, other) = (fixture.client().await, fixture.client().await);
+    let client = fixture.client().await;
+    let other = fixture.client().await;
     let permits = |count, limit, granted| Mode::Permits { count, limit, granted };
     // The text of one limit is a prefix of the text of another limit.
     let modes = [
@@ -88,7 +90,9 @@ pub(super) async fn conditional_write_requires_the_same_access(fixture: Fixture)
 
 /// The second enqueue stands for a request that arrives after its retry.
 pub(super) async fn a_recreated_entry_meets_no_condition_on_the_removed_entry(fixture: Fixture) {
-    let (client, other, attempt) = (fixture.client().await, fixture.client().await, new_attempt());
+    let client = fixture.client().await;
+    let other = fixture.client().await;
+    let attempt = new_attempt();
     let removed = place(&fixture, &client, attempt, Mode::Exclusive).await;
     let updated = client.update_entry(attempt, Mode::Exclusive, "updated").await;
     fixture.service.remove_queue(&removed.queue).await;
@@ -109,7 +113,8 @@ pub(super) async fn a_recreated_entry_meets_no_condition_on_the_removed_entry(fi
 }
 
 pub(super) async fn conditional_write_is_refused_if_unsupported(fixture: Fixture) {
-    let (client, register) = (fixture.client().await, fixture.register("r"));
+    let client = fixture.client().await;
+    let register = fixture.register("r");
     let held = place(&fixture, &client, new_attempt(), Mode::Exclusive).await;
     assert_fails(client.session.write(&register, guarded(&held, None)).await, BackendErrorKind::Unsupported);
     assert_eq!(read(&client.session, &register).await, None, "nothing was written");

@@ -73,7 +73,9 @@ pub(super) async fn random_operations_match_the_queue_model(fixture: Fixture) {
         let at = (!model.entries.is_empty()).then(|| rng.index(model.entries.len()));
         match (what, at) {
             (0..=3, _) => {
-                let (attempt, mode, only_if_free) = (new_attempt(), random_mode(&rng), rng.below(3) == 0);
+                let attempt = new_attempt();
+                let mode = random_mode(&rng);
+                let only_if_free = rng.below(3) == 0;
                 let value = Bytes::from(format!("step {step}"));
                 let new = NewEntry { attempt, mode, value: value.clone(), only_if_free };
                 match client.try_enqueue(new).await.expect("an enqueue succeeds") {
@@ -128,7 +130,9 @@ pub(super) async fn random_operations_match_the_queue_model(fixture: Fixture) {
                         assert_ne!(if_version, Some(entry.version + 1), "{history:?}");
                         assert!(version > entry.version, "versions grow: {history:?}");
                         model.highest_order = model.highest_order.max(entry.order);
-                        (entry.mode, entry.value, entry.version) = (mode, value, version);
+                        entry.mode = mode;
+                        entry.value = value;
+                        entry.version = version;
                     }
                     UpdateEntryOutcome::VersionDiffers => {
                         assert_eq!(if_version, Some(entry.version + 1), "{history:?}");

@@ -42,7 +42,8 @@ pub(super) fn hostile_names() -> impl Iterator<Item = String> {
 }
 
 pub(super) async fn hostile_names_are_kept_apart(fixture: Fixture) {
-    let (session, other) = (fixture.session().await, fixture.session().await);
+    let session = fixture.session().await;
+    let other = fixture.session().await;
     let mut paths: Vec<_> = hostile_names().map(|name| fixture.path(&name)).collect();
     for path in &paths {
         let client = QueueClient::new(Arc::clone(&session), path);
@@ -100,13 +101,15 @@ pub(super) async fn a_listing_of_several_pages_is_whole(fixture: Fixture) {
 }
 
 pub(super) async fn foreign_data_is_ignored(fixture: Fixture) {
-    let (client, other) = (fixture.client().await, fixture.client().await);
+    let client = fixture.client().await;
+    let other = fixture.client().await;
     let path = fixture.path("q");
     fixture.service.insert_foreign_data(&path).await;
     assert_eq!(client.attempts().await, []);
     assert_eq!(client.entries().await, []);
     assert_eq!(client.session.queues(KeyKind::Mutex, "").await.expect("listed"), []);
-    let [first, second] = [new_attempt(), new_attempt()];
+    let first = new_attempt();
+    let second = new_attempt();
     assert!(client.enqueue_if_free(first, Mode::Exclusive).await.is_some(), "the queue is free");
     other.enqueue_exclusive(second).await;
     client.wait_for_attempts("both entries are visible", &[first, second]).await;

@@ -49,7 +49,8 @@ async fn read_and_delete(session: &Arc<dyn Session>, path: &KeyPath) {
 }
 
 pub(super) async fn each_kind_is_listed_alone(fixture: Fixture) {
-    let (session, other) = (fixture.session().await, fixture.session().await);
+    let session = fixture.session().await;
+    let other = fixture.session().await;
     let mut created = Vec::new();
     for kind in KeyKind::REGISTERS {
         assert_eq!(list(&other, kind, 10).await, []);
@@ -91,7 +92,8 @@ pub(super) async fn a_page_starts_after_any_text(fixture: Fixture) {
 }
 
 pub(super) async fn hostile_names_are_listed_and_deleted_apart(fixture: Fixture) {
-    let (session, other) = (fixture.session().await, fixture.session().await);
+    let session = fixture.session().await;
+    let other = fixture.session().await;
     for kind in [KeyKind::Register, KeyKind::Once] {
         // A collation for people sorts the further names differently.
         let further = ["a-b", "a.b", "a_b", "a~", "ab", "B", "0", "-", "_", "!format", "{a}", "a:b"];
@@ -137,7 +139,8 @@ pub(super) async fn foreign_keys_and_nested_namespaces_are_skipped(fixture: Fixt
 }
 
 pub(super) async fn a_listing_has_every_lasting_register_during_changes(fixture: Fixture) {
-    let (session, other) = (fixture.session().await, fixture.session().await);
+    let session = fixture.session().await;
+    let other = fixture.session().await;
     for kind in [KeyKind::Register, KeyKind::Once] {
         let names = |suffix| (0..8).map(move |number| format!("{number} {suffix}"));
         let lasting = create(&fixture, &session, kind, names("lasting")).await;

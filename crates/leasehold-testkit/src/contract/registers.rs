@@ -31,7 +31,8 @@ pub(super) async fn apply(session: &Arc<dyn Session>, register: &KeyPath, new: R
 }
 
 pub(super) async fn versions_begin_absent_and_grow(fixture: Fixture) {
-    let (session, other) = (fixture.session().await, fixture.session().await);
+    let session = fixture.session().await;
+    let other = fixture.session().await;
     let register = fixture.register("r");
     assert_eq!(read(&session, &register).await, None);
     assert_eq!(put(&session, &register, write("early", Some(7))).await, RegisterWriteOutcome::VersionDiffers);
@@ -93,8 +94,10 @@ pub(super) async fn wait_for_new_version(session: &Arc<dyn Session>, register: &
 }
 
 pub(super) async fn register_changed_reports_each_version(fixture: Fixture) {
-    let (session, other) = (fixture.session().await, fixture.session().await);
-    let (register, neighbour) = (fixture.register("r"), fixture.register("r2"));
+    let session = fixture.session().await;
+    let other = fixture.session().await;
+    let register = fixture.register("r");
+    let neighbour = fixture.register("r2");
     let mut seen = 0;
     for round in 0..40_u32 {
         let pause = std::time::Duration::from_micros(u64::from(round % 10) * 200);
@@ -117,7 +120,8 @@ pub(super) async fn register_changed_reports_each_version(fixture: Fixture) {
 
 pub(super) async fn register_changed_survives_a_cut(fixture: Fixture) {
     let fixture = fixture.with_cuts();
-    let (session, other) = (fixture.session().await, fixture.direct_session().await);
+    let session = fixture.session().await;
+    let other = fixture.direct_session().await;
     for seen_before in [false, true] {
         let register = fixture.register(&format!("r {seen_before}"));
         let seen = if seen_before { apply(&other, &register, write("before", None)).await } else { 0 };
@@ -136,7 +140,8 @@ pub(super) async fn register_changed_survives_a_cut(fixture: Fixture) {
 }
 
 pub(super) async fn a_register_outlives_its_session(fixture: Fixture) {
-    let (session, other) = (fixture.session().await, fixture.session().await);
+    let session = fixture.session().await;
+    let other = fixture.session().await;
     let register = fixture.register("a/b 锁");
     let version = apply(&session, &register, write("kept", None)).await;
     session.close().await;

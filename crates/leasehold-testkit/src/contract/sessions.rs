@@ -14,7 +14,8 @@ use tokio::time::{Instant, sleep};
 use super::queue_client::*;
 
 pub(super) async fn session_expiry_deletes_its_entries(fixture: Fixture) {
-    let (client, other) = (fixture.client().await, fixture.client().await);
+    let client = fixture.client().await;
+    let other = fixture.client().await;
     let elsewhere = QueueClient::new(Arc::clone(&client.session), &fixture.path("elsewhere"));
     let mine = client.enqueue_new().await;
     let also_mine = elsewhere.enqueue_new().await;
@@ -37,7 +38,8 @@ pub(super) async fn session_expiry_deletes_its_entries(fixture: Fixture) {
 }
 
 pub(super) async fn waits_fail_when_the_session_ends(fixture: Fixture) {
-    let (client, other) = (fixture.client().await, fixture.client().await);
+    let client = fixture.client().await;
+    let other = fixture.client().await;
     let theirs = other.enqueue_new().await;
     client.enqueue_new().await;
     let revision = client.contenders().await.revision();
@@ -66,7 +68,8 @@ pub(super) async fn waits_fail_when_the_session_ends(fixture: Fixture) {
 }
 
 pub(super) async fn a_session_outlives_its_ttl(fixture: Fixture) {
-    let (client, other) = (fixture.client().await, fixture.client().await);
+    let client = fixture.client().await;
+    let other = fixture.client().await;
     let attempt = new_attempt();
     let order = client.enqueue_exclusive(attempt).await;
     assert!(client.session.ttl() >= fixture.service.ttl());
@@ -81,12 +84,13 @@ pub(super) async fn a_session_outlives_its_ttl(fixture: Fixture) {
 }
 
 pub(super) async fn one_session_serves_many_queues(fixture: Fixture) {
-    let (session, other) = (fixture.session().await, fixture.session().await);
+    let session = fixture.session().await;
+    let other = fixture.session().await;
     let rows: Vec<_> = (0..100)
         .map(|row| {
             let path = fixture.path(&format!("row {row}"));
-            let (client, peer) =
-                (QueueClient::new(Arc::clone(&session), &path), QueueClient::new(Arc::clone(&other), &path));
+            let client = QueueClient::new(Arc::clone(&session), &path);
+            let peer = QueueClient::new(Arc::clone(&other), &path);
             (client, peer, new_attempt(), new_attempt())
         })
         .collect();
@@ -100,7 +104,8 @@ pub(super) async fn one_session_serves_many_queues(fixture: Fixture) {
 }
 
 pub(super) async fn close_removes_everything(fixture: Fixture) {
-    let (client, other) = (fixture.client().await, fixture.client().await);
+    let client = fixture.client().await;
+    let other = fixture.client().await;
     let [mine, withdrawn, elsewhere, theirs] = [(); 4].map(|()| new_attempt());
     client.enqueue_exclusive(mine).await;
     QueueClient::new(Arc::clone(&client.session), &fixture.path("elsewhere"))
@@ -122,7 +127,8 @@ pub(super) async fn close_removes_everything(fixture: Fixture) {
 }
 
 pub(super) async fn a_dropped_session_ends_within_its_ttl(fixture: Fixture) {
-    let (client, other) = (fixture.expiring_client().await, fixture.direct_client().await);
+    let client = fixture.expiring_client().await;
+    let other = fixture.direct_client().await;
     let attempt = client.enqueue_new().await;
     other.wait_for_attempts("the entry exists", &[attempt]).await;
     let ttl = client.session.ttl();
@@ -138,7 +144,8 @@ pub(super) async fn a_dropped_session_ends_within_its_ttl(fixture: Fixture) {
 }
 
 pub(super) async fn a_cut_session_is_lost_locally_before_it_expires(fixture: Fixture) {
-    let (observer, client) = (fixture.direct_client().await, fixture.expiring_client().await);
+    let observer = fixture.direct_client().await;
+    let client = fixture.expiring_client().await;
     let attempt = client.enqueue_new().await;
     observer.wait_for_attempts("the entry exists", &[attempt]).await;
     // Cut out of step with the renewals.
@@ -161,8 +168,10 @@ pub(super) async fn a_cut_session_is_lost_locally_before_it_expires(fixture: Fix
 }
 
 pub(super) async fn a_short_cut_is_survived(fixture: Fixture) {
-    let (client, observer) = (fixture.client().await, fixture.direct_client().await);
-    let [attempt, next] = [new_attempt(), new_attempt()];
+    let client = fixture.client().await;
+    let observer = fixture.direct_client().await;
+    let attempt = new_attempt();
+    let next = new_attempt();
     let order = client.enqueue_exclusive(attempt).await;
     let mut states = client.session.liveness().subscribe();
     fixture.service.cut().await;
@@ -245,12 +254,14 @@ pub(super) async fn every_operation_ends_in_time(fixture: Fixture) {
 }
 
 pub(super) async fn own_entries_lists_the_entries_of_the_session(fixture: Fixture) {
-    let (client, other) = (fixture.client().await, fixture.client().await);
+    let client = fixture.client().await;
+    let other = fixture.client().await;
     let mut expected = Vec::new();
     for (kind, name) in KeyKind::QUEUES.into_iter().zip(["a/b", "é !", "..", "%2F"].into_iter().cycle()) {
         let queue = fixture.path_of(kind, name);
         let own = QueueClient::new(client.session.clone(), &queue);
-        let (kept, withdrawn) = (own.enqueue_new().await, own.enqueue_new().await);
+        let kept = own.enqueue_new().await;
+        let withdrawn = own.enqueue_new().await;
         QueueClient::new(other.session.clone(), &queue).enqueue_new().await;
         own.queue.withdraw(withdrawn, EnqueueStatus::Unknown).await.expect("withdrawn");
         expected.push(OwnEntry { queue, attempt: kept });

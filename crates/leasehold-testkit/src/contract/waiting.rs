@@ -13,7 +13,8 @@ use tokio::time::{sleep, timeout};
 use super::queue_client::*;
 
 pub(super) async fn changed_reports_deleted_entries(fixture: Fixture) {
-    let (client, other) = (fixture.client().await, fixture.client().await);
+    let client = fixture.client().await;
+    let other = fixture.client().await;
     let mine = client.enqueue_new().await;
     let theirs = other.enqueue_new().await;
     for (attempt, leaver) in [(theirs, &other), (mine, &client)] {
@@ -28,7 +29,8 @@ pub(super) async fn changed_reports_deleted_entries(fixture: Fixture) {
 }
 
 pub(super) async fn changed_reports_modes_and_versions(fixture: Fixture) {
-    let (client, other) = (fixture.client().await, fixture.client().await);
+    let client = fixture.client().await;
+    let other = fixture.client().await;
     let theirs = other.enqueue_new().await;
     client.wait_for_entry(theirs, "the entry exists", |mode| mode.is_some()).await;
 
@@ -53,8 +55,10 @@ pub(super) async fn changed_reports_modes_and_versions(fixture: Fixture) {
 }
 
 pub(super) async fn changed_reports_earlier_changes_at_once(fixture: Fixture) {
-    let (client, other) = (fixture.client().await, fixture.client().await);
-    let [gone, there] = [new_attempt(), new_attempt()];
+    let client = fixture.client().await;
+    let other = fixture.client().await;
+    let gone = new_attempt();
+    let there = new_attempt();
     let revision = client.contenders().await.revision();
     other.enqueue_exclusive(gone).await;
     let order = other.enqueue_exclusive(there).await;
@@ -62,7 +66,8 @@ pub(super) async fn changed_reports_earlier_changes_at_once(fixture: Fixture) {
     other.withdraw(gone).await;
     other.update_entry(there, Mode::Exclusive, "new").await;
     assert!(order > 0);
-    let (attempt, mode) = (there, Mode::Exclusive);
+    let attempt = there;
+    let mode = Mode::Exclusive;
     client.changed(deletion_of(gone)).await;
     client.changed(deletion_of(new_attempt())).await;
     client.changed(WatchTarget::Entry { attempt, mode: Mode::Shared, version: None }).await;
@@ -71,7 +76,8 @@ pub(super) async fn changed_reports_earlier_changes_at_once(fixture: Fixture) {
 }
 
 pub(super) async fn changed_misses_nothing(fixture: Fixture) {
-    let (client, other) = (fixture.client().await, fixture.client().await);
+    let client = fixture.client().await;
+    let other = fixture.client().await;
     for round in 0..100_u32 {
         let theirs = other.enqueue_new().await;
         client.wait_for_entry(theirs, "the entry exists", |mode| mode.is_some()).await;
@@ -102,7 +108,8 @@ pub(super) async fn a_change_wakes_only_interested_waiters(fixture: Fixture) {
     let woken = Arc::new(AtomicUsize::new(0));
     let mut waiters = JoinSet::new();
     for predecessor in attempts[..WAITERS].iter().copied() {
-        let (client, woken) = (client.clone(), Arc::clone(&woken));
+        let client = client.clone();
+        let woken = Arc::clone(&woken);
         waiters.spawn(async move {
             while client.contenders().await.get(predecessor).is_some() {
                 client
@@ -128,11 +135,14 @@ pub(super) async fn a_change_wakes_only_interested_waiters(fixture: Fixture) {
 }
 
 pub(super) async fn queue_waiter_is_woken_by_member_and_mode_changes(fixture: Fixture) {
-    let (client, other) = (fixture.client().await, fixture.client().await);
-    let [mine, theirs] = [new_attempt(), new_attempt()];
+    let client = fixture.client().await;
+    let other = fixture.client().await;
+    let mine = new_attempt();
+    let theirs = new_attempt();
     client.enqueue_exclusive(mine).await;
     client.wait_for_attempts("the own entry is visible", &[mine]).await;
-    let (alone, both) = ([mine], [mine, theirs]);
+    let alone = [mine];
+    let both = [mine, theirs];
     futures::join!(client.wait_for_attempts("the new entry appears", &both), other.enqueue_exclusive(theirs));
     let is_shared = |seen: &Contenders| seen.get(theirs).is_some_and(|entry| entry.mode == Mode::Shared);
     let mode_changed = client.wait_for_queue("the mode changes", is_shared);
@@ -147,7 +157,9 @@ pub(super) async fn queue_waiter_is_woken_by_member_and_mode_changes(fixture: Fi
 }
 
 pub(super) async fn deleting_an_entry_wakes_all_its_waiters(fixture: Fixture) {
-    let (a, b, other) = (fixture.client().await, fixture.client().await, fixture.client().await);
+    let a = fixture.client().await;
+    let b = fixture.client().await;
+    let other = fixture.client().await;
     let theirs = other.enqueue_new().await;
     for client in [&a, &b] {
         client.wait_for_entry(theirs, "the entry exists", |mode| mode.is_some()).await;
@@ -160,7 +172,8 @@ pub(super) async fn deleting_an_entry_wakes_all_its_waiters(fixture: Fixture) {
 }
 
 pub(super) async fn a_dropped_wait_does_not_affect_other_waits(fixture: Fixture) {
-    let (client, other) = (fixture.client().await, fixture.client().await);
+    let client = fixture.client().await;
+    let other = fixture.client().await;
     for _ in 0..10 {
         let theirs = other.enqueue_new().await;
         client.wait_for_entry(theirs, "the entry exists", |mode| mode.is_some()).await;
@@ -183,7 +196,8 @@ pub(super) async fn predecessor_lets_waiters_reach_the_head_in_order(fixture: Fi
     const CLIENTS: usize = 14;
     let mut waiters = Vec::new();
     for _ in 0..CLIENTS {
-        let (client, attempt) = (fixture.client().await, new_attempt());
+        let client = fixture.client().await;
+        let attempt = new_attempt();
         client.enqueue_exclusive(attempt).await;
         waiters.push((client, attempt));
     }

@@ -9,8 +9,11 @@ use super::queue_client::*;
 use crate::polls::poll_times;
 
 pub(super) async fn a_withdrawal_removes_exactly_one_entry(fixture: Fixture) {
-    let (client, other) = (fixture.client().await, fixture.client().await);
-    let [a, b, c] = [client.enqueue_new().await, client.enqueue_new().await, client.enqueue_new().await];
+    let client = fixture.client().await;
+    let other = fixture.client().await;
+    let a = client.enqueue_new().await;
+    let b = client.enqueue_new().await;
+    let c = client.enqueue_new().await;
     assert_eq!(client.withdraw(b).await, WithdrawOutcome::Removed);
     assert_eq!(client.attempts().await, [a, c]);
     assert_eq!(client.withdraw(b).await, WithdrawOutcome::NotFound);
@@ -21,7 +24,8 @@ pub(super) async fn a_withdrawal_removes_exactly_one_entry(fixture: Fixture) {
 }
 
 pub(super) async fn entry_of_another_session_can_be_withdrawn(fixture: Fixture) {
-    let (owner, breaker) = (fixture.client().await, fixture.client().await);
+    let owner = fixture.client().await;
+    let breaker = fixture.client().await;
     let broken = owner.enqueue_new().await;
     let behind = owner.enqueue_new().await;
     owner.wait_for_attempts("both entries are visible", &[broken, behind]).await;
@@ -33,8 +37,11 @@ pub(super) async fn entry_of_another_session_can_be_withdrawn(fixture: Fixture) 
 }
 
 pub(super) async fn withdrawn_is_final(fixture: Fixture) {
-    let (client, other) = (fixture.client().await, fixture.client().await);
-    let [never_there, was_there, bystander] = [new_attempt(), new_attempt(), new_attempt()];
+    let client = fixture.client().await;
+    let other = fixture.client().await;
+    let never_there = new_attempt();
+    let was_there = new_attempt();
+    let bystander = new_attempt();
     client.enqueue_exclusive(was_there).await;
     client.enqueue_exclusive(bystander).await;
     assert_eq!(client.withdraw_as(never_there, EnqueueStatus::Unknown).await, WithdrawOutcome::NotFound);
@@ -58,7 +65,8 @@ pub(super) async fn withdrawn_is_final(fixture: Fixture) {
 }
 
 pub(super) async fn a_tombstone_does_not_block_other_attempts(fixture: Fixture) {
-    let (client, other) = (fixture.client().await, fixture.client().await);
+    let client = fixture.client().await;
+    let other = fixture.client().await;
     client.withdraw_as(new_attempt(), EnqueueStatus::Unknown).await;
     assert_eq!(client.session.queues(leasehold_core::backend::KeyKind::Mutex, "").await.expect("listed"), []);
     assert!(client.enqueue_if_free(new_attempt(), Mode::Exclusive).await.is_some(), "the queue is free");
@@ -66,7 +74,8 @@ pub(super) async fn a_tombstone_does_not_block_other_attempts(fixture: Fixture) 
 }
 
 pub(super) async fn a_dropped_enqueue_can_be_withdrawn(fixture: Fixture) {
-    let (client, other) = (fixture.client().await, fixture.client().await);
+    let client = fixture.client().await;
+    let other = fixture.client().await;
     let mut dropped = Vec::new();
     for polls in 0..64 {
         let attempt = new_attempt();

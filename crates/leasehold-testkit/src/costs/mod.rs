@@ -138,7 +138,8 @@ async fn assert_growth<S>(
         soon("the participants are ready", join(prepare(&small), prepare(&large))).await;
     sleep(SETTLE_TIME).await;
     let deadline = Instant::now() + TEST_TIMEOUT;
-    let (mut small_runs, mut cheapest) = (Vec::new(), usize::MAX);
+    let mut small_runs = Vec::new();
+    let mut cheapest = usize::MAX;
     for round in 0.. {
         let (small_bytes, large_bytes) =
             join(small.measure(operate(&mut few, round)), large.measure(operate(&mut many, round))).await;

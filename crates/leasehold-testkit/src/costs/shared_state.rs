@@ -27,7 +27,8 @@ fn follow(stream: impl Stream<Item: Send> + Send + 'static) -> Task {
 
 /// Watches a register, and waits at a latch and at a barrier.
 fn follow_registers(node: &Coordinator) -> [Task; 3] {
-    let (latch, barrier) = (node.latch("a", u32::MAX), node.barrier("a"));
+    let latch = node.latch("a", u32::MAX);
+    let barrier = node.barrier("a");
     [
         follow(node.register("a").watch()),
         in_background(async move { latch.wait().await }),
@@ -111,7 +112,8 @@ pub(super) async fn a_newcomer_costs_each_member_of_a_partition_the_same(fixture
 
 pub(super) async fn tasks_share_the_views_of_their_coordinator(fixture: Fixture) {
     let prepare = async |crowd: &Crowd| {
-        let (writer, node) = (crowd.outsider().await, crowd.node().await);
+        let writer = crowd.outsider().await;
+        let node = crowd.node().await;
         change_registers(&writer, 0).await;
         let leader = writer.election("a").campaign("").await.expect("elected");
         let follow_all = |_| {

@@ -9,7 +9,8 @@ use crate::fixture::{
 use crate::polls::poll_times;
 
 pub(super) async fn cancelled_while_waiting(fixture: MutexFixture) {
-    let (node, observer) = (fixture.node().await, fixture.observer().await);
+    let node = fixture.node().await;
+    let observer = fixture.observer().await;
     let mutex = node.mutex("one");
     let held = mutex.lock().await.expect("locked");
     for _ in 0..5 {
@@ -24,7 +25,9 @@ pub(super) async fn cancelled_while_waiting(fixture: MutexFixture) {
 }
 
 pub(super) async fn timeout_while_waiting(fixture: MutexFixture) {
-    let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
+    let observer = fixture.observer().await;
     let held = node.mutex("one").lock().await.expect("locked");
     let ahead = spawn(node.mutex("one").lock());
     observer.wait_for_len("one", 2).await;
@@ -43,7 +46,8 @@ pub(super) async fn timeout_while_waiting(fixture: MutexFixture) {
 }
 
 pub(super) async fn timeout_racing_the_grant(fixture: MutexFixture) {
-    let (node, other) = (fixture.node().await, fixture.node().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
     for round in 0..40_u64 {
         let held = node.mutex("one").lock().await.expect("locked");
         let acquire_timeout = Duration::from_millis(8) + Duration::from_micros(137 * round);
@@ -80,7 +84,8 @@ pub(super) async fn cancelled_before_it_began(fixture: MutexFixture) {
 
 /// Drops the future after a growing number of polls. The short poll interval reaches every stage.
 pub(super) async fn dropped_at_every_poll(fixture: MutexFixture) {
-    let (node, other) = (fixture.node().await, fixture.node().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
     let mutex = node.mutex("one");
     let pace = Duration::from_micros(150);
     let probe = async || acquire_and_release("the next waiter is granted", other.mutex("one").lock()).await;

@@ -15,7 +15,8 @@ pub(super) async fn many_contenders_one_holder(fixture: MutexFixture) {
     for _ in 0..4 {
         let node = fixture.node().await;
         for _ in 0..4 {
-            let (mutex, checker) = (node.mutex("one"), checker.clone());
+            let mutex = node.mutex("one");
+            let checker = checker.clone();
             workers.spawn(async move {
                 for _ in 0..5 {
                     let guard = mutex.lock().await.expect("locked");
@@ -31,7 +32,8 @@ pub(super) async fn many_contenders_one_holder(fixture: MutexFixture) {
 }
 
 pub(super) async fn a_waiter_waits_for_all_ahead(fixture: MutexFixture) {
-    let (node, observer) = (fixture.node().await, fixture.observer().await);
+    let node = fixture.node().await;
+    let observer = fixture.observer().await;
     let (other, counts) = fixture.counting_node().await;
     let mutex = node.mutex("one");
     let first = mutex.lock().await.expect("locked");
@@ -58,7 +60,8 @@ pub(super) async fn first_come_first_served(fixture: MutexFixture) {
     let held = nodes[0].mutex("one").lock().await.expect("locked");
     let (granted, mut order) = tokio::sync::mpsc::unbounded_channel();
     for waiter in 0..9 {
-        let (mutex, granted) = (nodes[waiter % 3].mutex("one"), granted.clone());
+        let mutex = nodes[waiter % 3].mutex("one");
+        let granted = granted.clone();
         spawn(async move {
             let guard = mutex.lock().await.expect("locked");
             granted.send(waiter).expect("the case listens");
@@ -86,10 +89,12 @@ pub(super) async fn tasks_of_one_session_exclude_each_other(fixture: MutexFixtur
 }
 
 pub(super) async fn a_hundred_tasks(fixture: MutexFixture) {
-    let ((node, _), checker) = (fixture.counting_node().await, ExclusionChecker::default());
+    let (node, _) = fixture.counting_node().await;
+    let checker = ExclusionChecker::default();
     let mut workers = JoinSet::new();
     for _ in 0..100 {
-        let (mutex, checker) = (node.mutex("one"), checker.clone());
+        let mutex = node.mutex("one");
+        let checker = checker.clone();
         workers.spawn(async move {
             let guard = mutex.lock().await.expect("locked");
             checker.hold_briefly(&guard).await;
@@ -125,7 +130,8 @@ pub(super) async fn try_lock_from_several_nodes(fixture: MutexFixture) {
 }
 
 pub(super) async fn try_lock_does_not_overtake(fixture: MutexFixture) {
-    let (node, observer) = (fixture.node().await, fixture.observer().await);
+    let node = fixture.node().await;
+    let observer = fixture.observer().await;
     for round in 0..20 {
         // Use a new name, so that a stale view of the observer cannot show the previous round.
         let name = format!("round {round}");
@@ -159,7 +165,8 @@ pub(super) async fn a_release_is_reported_and_final(fixture: MutexFixture) {
 
 pub(super) async fn tokens_rise_over_every_handover(fixture: MutexFixture) {
     let fixture = fixture.with_cuts();
-    let (node, other) = (fixture.node().await, fixture.node().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
     let mut last: Option<FencingToken> = None;
     let mut rises = |token: FencingToken, over: &str| {
         assert!(last.is_none_or(|last| token > last), "over {over}: {last:?} then {token:?}");
@@ -207,7 +214,8 @@ pub(super) async fn a_release_wakes_one_waiter(fixture: MutexFixture) {
     let held = node.mutex("one").lock().await.expect("locked");
     let (granted, mut grants) = tokio::sync::mpsc::unbounded_channel();
     for _ in 0..WAITERS {
-        let (mutex, granted) = (node.mutex("one"), granted.clone());
+        let mutex = node.mutex("one");
+        let granted = granted.clone();
         spawn(async move {
             granted.send(mutex.lock().await.expect("locked")).expect("every grant is waited for");
         });

@@ -13,7 +13,8 @@ use crate::fixture::{
 
 pub(super) async fn a_short_cut_while_waiting(fixture: MutexFixture) {
     let fixture = fixture.with_cuts();
-    let (node, other) = (fixture.node().await, fixture.node().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
     let held = node.mutex("one").lock().await.expect("locked");
     let waiting = spawn(other.mutex("one").lock());
     fixture.observer().await.wait_for_len("one", 2).await;
@@ -45,7 +46,8 @@ pub(super) async fn lock_requested_during_a_cut_is_granted_afterwards(fixture: M
 
 pub(super) async fn a_long_cut_loses_and_recovers(fixture: MutexFixture) {
     let fixture = fixture.with_expiry();
-    let (node, other) = (fixture.node().await, fixture.node().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
     let held = node.mutex("one").lock().await.expect("locked");
     let waiting = spawn(other.mutex("one").lock());
     fixture.observer().await.wait_for_len("one", 2).await;
@@ -68,7 +70,8 @@ pub(super) async fn a_restart_while_waiting(fixture: MutexFixture) {
     let waiting: Vec<_> = nodes[1..]
         .iter()
         .map(|node| {
-            let (mutex, checker) = (node.mutex("one"), checker.clone());
+            let mutex = node.mutex("one");
+            let checker = checker.clone();
             spawn(async move {
                 let guard = mutex.lock().await.expect("locked");
                 checker.hold_briefly(&guard).await;
@@ -108,7 +111,8 @@ pub(super) async fn release_during_a_cut_fails_and_frees_the_lock_later(fixture:
 
 pub(super) async fn an_enqueue_with_a_lost_reply(fixture: MutexFixture) {
     let fixture = fixture.with_cuts();
-    let (node, observer) = (fixture.node().await, fixture.observer().await);
+    let node = fixture.node().await;
+    let observer = fixture.observer().await;
     let locking = lock_with_lost_reply(&fixture, &node).await;
     fixture.service.heal().await;
     let guard = granted("granted", locking).await;
@@ -151,7 +155,8 @@ pub(super) async fn orphaned_entry_of_a_lost_session_is_not_adopted(fixture: Mut
 }
 
 pub(super) async fn foreign_data_is_ignored(fixture: MutexFixture) {
-    let (node, other) = (fixture.node().await, fixture.node().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
     fixture.service.insert_foreign_data(&fixture.path("one")).await;
     let planted = fixture.list_keys().await;
     let tried = node.mutex("one").try_lock().await.expect("answered").expect("foreign data holds no lock");
@@ -172,7 +177,9 @@ pub(super) async fn foreign_data_is_ignored(fixture: MutexFixture) {
 
 pub(super) async fn a_queue_removed_while_waiting(fixture: MutexFixture) {
     let fixture = fixture.with_session_kills();
-    let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
+    let observer = fixture.observer().await;
     let held = node.mutex("one").lock().await.expect("locked");
     let waiting = spawn(other.mutex("one").lock());
     observer.wait_for_len("one", 2).await;

@@ -9,7 +9,9 @@ use super::adapters::MutexFixture;
 use crate::fixture::{assert_fails, granted, join_thread, release_when_granted, soon, spawn};
 
 pub(super) async fn a_shutdown_waits_for_the_work_and_hands_over(fixture: MutexFixture) {
-    let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
+    let observer = fixture.observer().await;
     let (begun, beginning) = tokio::sync::oneshot::channel();
     let working = spawn(node.mutex("one").with(|held| async move {
         begun.send(()).expect("the case listens");
@@ -40,7 +42,8 @@ pub(super) async fn a_shutdown_waits_for_the_work_and_hands_over(fixture: MutexF
 
 pub(super) async fn timed_out_shutdown_frees_locks_only_after_the_ttl(fixture: MutexFixture) {
     let fixture = fixture.with_session_kills();
-    let (node, other) = (fixture.node().await, fixture.node().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
     let stubborn = node.mutex("one").lock().await.expect("locked");
     let error = node.shutdown(Duration::from_millis(50)).await.expect_err("the guard is not given up");
     assert!(error.detail().starts_with("1 acquisition(s)"));
@@ -141,7 +144,8 @@ pub(super) async fn another_ttl_is_another_session(fixture: MutexFixture) {
     let fixture = fixture.with_session_kills();
     let node = fixture.node().await;
     let longer = fixture.connect(node.to_builder().ttl(fixture.service.ttl() * 4)).await;
-    let (first, second) = (node.status().borrow().clone(), longer.status().borrow().clone());
+    let first = node.status().borrow().clone();
+    let second = longer.status().borrow().clone();
     assert_ne!(first.session, second.session);
     assert!(second.ttl > first.ttl, "{:?} > {:?}", second.ttl, first.ttl);
     let guard = longer.mutex("one").lock().await.expect("locked");

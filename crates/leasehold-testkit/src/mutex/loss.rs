@@ -14,7 +14,8 @@ use crate::fixture::{
 
 pub(super) async fn a_lost_session_is_reported_and_hands_over(fixture: MutexFixture) {
     let fixture = fixture.with_session_kills();
-    let (node, other) = (fixture.node().await, fixture.node().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
     let guard = node.mutex("one").lock().await.expect("locked");
     let stop = guard.cancellation_token();
     let waiting = spawn(other.mutex("one").lock());
@@ -47,7 +48,8 @@ pub(super) async fn a_lost_guard_stays_lost(fixture: MutexFixture) {
 
 pub(super) async fn a_stale_release_does_not_affect_the_next_holder(fixture: MutexFixture) {
     let fixture = fixture.with_session_kills();
-    let (node, other) = (fixture.node().await, fixture.node().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
     let stale = node.mutex("one").lock().await.expect("locked");
     fixture.expire(&node).await;
     let fresh = soon("the next is granted", other.mutex("one").lock()).await.expect("locked");
@@ -86,7 +88,9 @@ pub(super) async fn an_entry_removed_by_hand_is_reported_as_lost(fixture: MutexF
 pub(super) async fn a_waiters_lost_session_is_no_grant(fixture: MutexFixture) {
     let fixture = fixture.with_session_kills();
     let observer = fixture.observer().await;
-    let (holder, loser, later) = (fixture.node().await, fixture.node().await, fixture.node().await);
+    let holder = fixture.node().await;
+    let loser = fixture.node().await;
+    let later = fixture.node().await;
     let held = holder.mutex("one").lock().await.expect("locked");
     let losing = spawn(loser.mutex("one").lock());
     observer.wait_for_len("one", 2).await;
@@ -109,7 +113,8 @@ pub(super) async fn a_waiters_lost_session_is_no_grant(fixture: MutexFixture) {
 /// Another client removes a new waiter's entry, and the holder releases directly afterwards.
 pub(super) async fn a_removed_waiter_is_not_granted(fixture: MutexFixture) {
     let observer = fixture.observer().await;
-    let (holder, waiter) = (fixture.node().await, fixture.node().await);
+    let holder = fixture.node().await;
+    let waiter = fixture.node().await;
     for round in 0..10 {
         let name = format!("round-{round}");
         let queue = observer.queue(&name);
@@ -185,7 +190,8 @@ pub(super) async fn a_dead_holder_frees_its_lock(fixture: MutexFixture) {
 
 pub(super) async fn a_dead_waiter_does_not_stall_the_queue(fixture: MutexFixture) {
     let fixture = fixture.with_session_kills();
-    let (node, observer) = (fixture.node().await, fixture.observer().await);
+    let node = fixture.node().await;
+    let observer = fixture.observer().await;
     let mut killable = fixture.killable_node().await;
     let held = node.mutex("one").lock().await.expect("locked");
     let dead = spawn(killable.coordinator.mutex("one").lock());
@@ -211,7 +217,8 @@ pub(super) async fn a_holder_outlives_its_ttl(fixture: MutexFixture) {
 
 pub(super) async fn a_blocked_application_keeps_its_locks(fixture: MutexFixture) {
     let fixture = fixture.with_session_kills();
-    let (builder, blocked) = (fixture.builder(), fixture.longer_than_the_ttl());
+    let builder = fixture.builder();
+    let blocked = fixture.longer_than_the_ttl();
     let make_node = fixture.make_node.clone();
     let other = fixture.node().await;
     // An application that blocks the only thread of its runtime.

@@ -90,13 +90,15 @@ async fn frozen_from_the_start(fixture: Fixture, naming: Naming) {
 async fn frozen_during_a_hold(fixture: Fixture, naming: Naming) {
     let fixture = fixture.with_session_kills();
     let server = fixture.service.address();
-    let (first, second) = (Proxy::start(&server).await, Proxy::start(&server).await);
+    let first = Proxy::start(&server).await;
+    let second = Proxy::start(&server).await;
     let access = naming([first.endpoint(), second.endpoint()]);
     // Both sessions must start on the first address.
     second.cut();
     // A backend may use a frozen connection until a request times out.
     let builder = || builder(&fixture, access.clone()).request_timeout(fixture.service.ttl() * 2);
-    let (holder, waiter) = (fixture.connect(builder()).await, fixture.connect(builder()).await);
+    let holder = fixture.connect(builder()).await;
+    let waiter = fixture.connect(builder()).await;
     let busy = BusyLock::new("busy", &holder, &waiter).await;
     second.heal();
     first.black_hole();

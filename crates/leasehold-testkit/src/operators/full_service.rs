@@ -11,7 +11,9 @@ use crate::fixture::{
 
 pub(super) async fn full_storage_is_waited_out(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let (holder, waiter, expired) = (fixture.node().await, fixture.node().await, fixture.node().await);
+    let holder = fixture.node().await;
+    let waiter = fixture.node().await;
+    let expired = fixture.node().await;
     let busy = BusyLock::new("busy", &holder, &waiter).await;
     let cleaner = fixture.direct_session().await;
     for kind in KeyKind::REGISTERS {
@@ -55,7 +57,8 @@ pub(super) async fn a_connection_limit_is_waited_out(fixture: Fixture) {
     // A limit may not apply to administrators.
     fixture.service.require_password(&fixture.namespace, PASSWORD).await;
     let builder = || builder(&fixture, access(&fixture).with_login(Access::USER, PASSWORD));
-    let (holder, waiter) = (fixture.connect(builder()).await, fixture.connect(builder()).await);
+    let holder = fixture.connect(builder()).await;
+    let waiter = fixture.connect(builder()).await;
     let guard = soon("the holder locks", holder.mutex("busy").lock()).await.expect("the holder locks");
     fixture.service.set_connections_full(true).await;
     // The waiter may need a further connection for notifications.

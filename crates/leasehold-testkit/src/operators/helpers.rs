@@ -41,7 +41,8 @@ pub(super) struct BusyLock {
 
 impl BusyLock {
     pub(super) async fn new(name: &str, holder: &Coordinator, waiter: &Coordinator) -> Self {
-        let (held, awaited) = (holder.mutex(name), waiter.mutex(name));
+        let held = holder.mutex(name);
+        let awaited = waiter.mutex(name);
         let guard = soon("the holder locks", held.lock()).await.expect("the holder locks");
         let mut waiting = spawn(async move { awaited.lock().await });
         let queued = async {

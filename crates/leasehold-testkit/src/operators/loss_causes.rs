@@ -82,8 +82,10 @@ pub(super) async fn a_loss_names_a_refused_connection(fixture: Fixture) {
 }
 
 pub(super) async fn a_loss_names_a_refused_login(fixture: Fixture) {
-    let (fixture, directory) = (fixture.with_session_kills(), tempfile::tempdir().expect("a directory"));
-    let (service, file) = (&fixture.service, directory.path().join("password"));
+    let fixture = fixture.with_session_kills();
+    let directory = tempfile::tempdir().expect("a directory");
+    let service = &fixture.service;
+    let file = directory.path().join("password");
     service.require_password(&fixture.namespace, PASSWORD).await;
     fs::write(&file, PASSWORD).expect("the file is written");
     let lose = async || {

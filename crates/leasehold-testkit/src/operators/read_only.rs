@@ -57,7 +57,9 @@ pub(super) async fn looking_changes_nothing(fixture: Fixture) {
     let with_state = fixture.service.dump().await;
     assert!(with_state.iter().any(|line| !before.contains(line)), "the dump shows a writer");
     let second = reader(&fixture).await;
-    let (mutex, register, kinds) = (second.mutex(NAME), second.register(NAME), &[ErrorKind::ReadOnly]);
+    let mutex = second.mutex(NAME);
+    let register = second.register(NAME);
+    let kinds = &[ErrorKind::ReadOnly];
     assert_short_error(soon("refused", mutex.lock()).await, kinds);
     assert_short_error(mutex.ask_to_release("test").await, kinds);
     assert_short_error(mutex.force_release("test").await, kinds);
@@ -73,7 +75,8 @@ pub(super) async fn looking_changes_nothing(fixture: Fixture) {
 }
 
 pub(super) async fn a_reader_sees_no_entry_of_an_ended_session(fixture: Fixture) {
-    let (mut holder, reader) = (fixture.killable_node().await, reader(&fixture).await);
+    let mut holder = fixture.killable_node().await;
+    let reader = reader(&fixture).await;
     let _guard = holder.coordinator.mutex(NAME).lock().await.expect("locked");
     assert_eq!(reader.mutex(NAME).contenders().await.expect("read").len(), 1);
     let session = holder.coordinator.status().borrow().session.clone().expect("a session");
@@ -88,9 +91,10 @@ pub(super) async fn a_reader_sees_no_entry_of_an_ended_session(fixture: Fixture)
 
 pub(super) async fn a_reader_follows_changes_across_an_outage(fixture: Fixture) {
     let fixture = fixture.with_cuts();
-    let (node, reader) = (fixture.direct_node().await, reader(&fixture).await);
-    let (mut members, mut values) =
-        (reader.group(NAME).watch().expect("a valid name"), Box::pin(reader.register(NAME).watch()));
+    let node = fixture.direct_node().await;
+    let reader = reader(&fixture).await;
+    let mut members = reader.group(NAME).watch().expect("a valid name");
+    let mut values = Box::pin(reader.register(NAME).watch());
     next_matching(&mut members, "the group is empty", |members| members.is_empty()).await;
     let member = node.group(NAME).join("").await.expect("joined");
     for value in ["first", "second", "after a cut"] {

@@ -52,7 +52,8 @@ impl NotificationFilter {
     /// Takes the next bytes from the server, and returns the complete frames for the client.
     pub(super) fn forward(&mut self, bytes: &[u8]) -> Vec<u8> {
         self.incomplete.extend_from_slice(bytes);
-        let (mut forwarded, mut start) = (Vec::new(), 0);
+        let mut forwarded = Vec::new();
+        let mut start = 0;
         while let Some(Frame { length, is_notification }) = self.framing.next_frame(&self.incomplete[start..])
         {
             if !(is_notification && self.drops_notifications.get()) {

@@ -63,7 +63,8 @@ impl Application {
     /// never returns.
     pub fn begin_period(&self, is_slow: bool) {
         let mut state = self.state.lock();
-        (state.period, state.is_next_load_slow) = (state.period + 1, is_slow);
+        state.period += 1;
+        state.is_next_load_slow = is_slow;
     }
 
     /// Returns the number of times that work has stopped after an early warning.
@@ -88,7 +89,8 @@ impl Application {
     /// Runs the replica number `replica`. Returns a description if one of its loops ends.
     pub async fn run(self, replica: usize, node: Coordinator) -> String {
         self.update(replica, |progress| *progress = Progress::default());
-        let (election, settings) = (node.election("scheduler"), node.register("settings").watch());
+        let election = node.election("scheduler");
+        let settings = node.register("settings").watch();
         let partition = node.group("indexers").partition(ITEMS).expect("valid names");
         let led = election.lead(pending::<()>(), async |held| self.work(LEADER, &held).await);
         let indexed = partition.run(pending(), async |item| self.work(item.item(), &item).await);
@@ -149,7 +151,8 @@ impl Application {
     }
 
     async fn request(self, replica: usize, node: Coordinator) {
-        let (cache, Self { request_timeout, state }) = (self.state.clone(), self.clone());
+        let cache = self.state.clone();
+        let Self { request_timeout, state } = self.clone();
         let lookup = async move || {
             let state = cache.lock();
             Ok::<_, ()>(state.cached.filter(|cached| *cached == state.period))

@@ -111,7 +111,9 @@ async fn the_shortest_session_options_work_or_are_refused(fixture: Fixture) {
 }
 
 async fn recipes_accept_the_longest_durations(fixture: Fixture) {
-    let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
+    let observer = fixture.observer().await;
     for (round, time) in LONGEST.into_iter().enumerate() {
         let name = format!("round{round}");
         let guard = soon("free", node.mutex(&name).max_hold(time).lock()).await.expect("locked");
@@ -151,7 +153,8 @@ async fn recipes_accept_the_longest_durations(fixture: Fixture) {
 }
 
 async fn recipes_accept_the_shortest_durations(fixture: Fixture) {
-    let (node, other) = (fixture.node().await, fixture.node().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
     for time in [Duration::ZERO, NANOSECOND] {
         let cohort = node.mutex("one").cohort(CohortConfig::new().max_time(time).linger(time));
         assert_no_task_failed(&soon("an answer", cohort.try_lock_for(time)).await);
@@ -169,7 +172,8 @@ async fn recipes_accept_the_shortest_durations(fixture: Fixture) {
 }
 
 async fn edited_registers_do_not_end_the_session(fixture: Fixture) {
-    let (node, editor) = (fixture.node().await, fixture.direct_session().await);
+    let node = fixture.node().await;
+    let editor = fixture.direct_session().await;
     let witness = node.mutex("witness").lock().await.expect("locked");
     let edit = async |kind, value: String| {
         let write = RegisterWrite { value: value.into(), if_version: None, if_held: None };
@@ -216,11 +220,14 @@ async fn edited_registers_do_not_end_the_session(fixture: Fixture) {
 }
 
 async fn edited_entries_do_not_end_the_session(fixture: Fixture) {
-    let (node, editor) = (fixture.node().await, fixture.direct_session().await);
+    let node = fixture.node().await;
+    let editor = fixture.direct_session().await;
     let witness = node.mutex("witness").lock().await.expect("locked");
-    let (mutex, queue) = (node.mutex("one"), editor.queue(&fixture.path("one")));
+    let mutex = node.mutex("one");
+    let queue = editor.queue(&fixture.path("one"));
     for number in NUMBERS {
-        let (attempt, value) = (new_attempt(), format!("host=h&pid=1&since={number}&purpose=").into());
+        let attempt = new_attempt();
+        let value = format!("host=h&pid=1&since={number}&purpose=").into();
         let entry = NewEntry { attempt, mode: Mode::Exclusive, value, only_if_free: false };
         queue.enqueue(entry).await.expect("enqueued");
         let contenders = mutex.contenders().await.expect("listed");

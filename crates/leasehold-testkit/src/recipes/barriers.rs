@@ -89,8 +89,10 @@ async fn a_barrier_that_was_never_set(fixture: Fixture) {
 }
 
 async fn a_barrier_is_set_and_lifted(fixture: Fixture) {
-    let (node, other) = (fixture.node().await, fixture.direct_node().await);
-    let (barrier, theirs) = (node.barrier("one"), other.barrier("one"));
+    let node = fixture.node().await;
+    let other = fixture.direct_node().await;
+    let barrier = node.barrier("one");
+    let theirs = other.barrier("one");
     for _ in 0..3 {
         theirs.set().await.expect("set");
         theirs.set().await.expect("setting twice succeeds");
@@ -150,7 +152,8 @@ async fn touch_repeatedly(session: &Arc<dyn Session>, path: &KeyPath) {
 }
 
 async fn spurious_wake_ups_at_a_barrier(fixture: Fixture) {
-    let (node, foreign_client) = (fixture.node().await, fixture.direct_session().await);
+    let node = fixture.node().await;
+    let foreign_client = fixture.direct_session().await;
     let barrier = node.barrier("one");
     barrier.set().await.expect("set");
     let mut waiting = spawn_barrier_wait(&node);
@@ -162,7 +165,8 @@ async fn spurious_wake_ups_at_a_barrier(fixture: Fixture) {
 }
 
 async fn an_unused_latch_starts_at_its_full_count(fixture: Fixture) {
-    let (node, other) = (fixture.node().await, fixture.direct_node().await);
+    let node = fixture.node().await;
+    let other = fixture.direct_node().await;
     let latch = node.latch("one", 2);
     assert_eq!(latch.count().await.expect("read"), 2);
     assert!(!is_written(&fixture, KeyKind::Latch).await, "nothing is written");
@@ -214,7 +218,8 @@ async fn many_count_a_latch_down(fixture: Fixture) {
 }
 
 async fn spurious_wake_ups_at_a_latch(fixture: Fixture) {
-    let (node, foreign_client) = (fixture.node().await, fixture.direct_session().await);
+    let node = fixture.node().await;
+    let foreign_client = fixture.direct_session().await;
     let latch = node.latch("one", 1);
     assert!(!latch.wait_for(Duration::ZERO).await.expect("the latch is created"));
     let mut waiting = spawn_latch_wait(&node, 1);
@@ -228,9 +233,11 @@ async fn spurious_wake_ups_at_a_latch(fixture: Fixture) {
 
 async fn waits_outlast_cuts_and_lost_sessions(fixture: Fixture) {
     let fixture = fixture.with_expiry();
-    let (node, other) = (fixture.node().await, fixture.direct_node().await);
+    let node = fixture.node().await;
+    let other = fixture.direct_node().await;
     other.barrier("one").set().await.expect("set");
-    let (mut barrier, mut latch) = (spawn_barrier_wait(&node), spawn_latch_wait(&node, 1));
+    let mut barrier = spawn_barrier_wait(&node);
+    let mut latch = spawn_latch_wait(&node, 1);
     assert_pending("the barrier is set", node.barrier("one").wait()).await;
     fixture.expire(&node).await;
     sleep(Duration::from_millis(50)).await;
@@ -248,7 +255,8 @@ async fn waits_outlast_cuts_and_lost_sessions(fixture: Fixture) {
 }
 
 async fn disagreeing_counts_are_refused(fixture: Fixture) {
-    let (node, other) = (fixture.node().await, fixture.node().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
     let refused = async |latch: CountDownLatch, kind: ErrorKind| {
         assert_fails_for(latch.count().await, kind, "one");
         assert_fails_for(latch.count_down().await, kind, "one");
@@ -270,7 +278,8 @@ async fn disagreeing_counts_are_refused(fixture: Fixture) {
 
 async fn a_latch_is_used_again(fixture: Fixture) {
     let fixture = fixture.with_cuts();
-    let (node, other) = (fixture.node().await, fixture.direct_node().await);
+    let node = fixture.node().await;
+    let other = fixture.direct_node().await;
     let latch = other.latch("one", 1);
     assert!(!latch.reset().await.expect("answered"), "the latch is unused");
     for _ in 0..20 {
@@ -327,7 +336,8 @@ async fn a_dropped_count_is_counted_at_most_once(fixture: Fixture) {
 async fn a_latch_is_exact_over_lost_replies(fixture: Fixture) {
     const COUNT: u32 = 10_000;
     let fixture = fixture.with_cuts();
-    let (nodes, sound) = ([fixture.node().await, fixture.node().await], fixture.direct_node().await);
+    let nodes = [fixture.node().await, fixture.node().await];
+    let sound = fixture.direct_node().await;
     let latches = nodes.each_ref().map(|node| node.latch("one", COUNT));
     let mut updates = UpdateTally::default();
     for _ in 0..3 {
@@ -353,7 +363,8 @@ async fn a_shutdown_ends_the_waits(fixture: Fixture) {
 }
 
 async fn foreign_data_and_bad_names_are_errors(fixture: Fixture) {
-    let (node, foreign_client) = (fixture.node().await, fixture.direct_session().await);
+    let node = fixture.node().await;
+    let foreign_client = fixture.direct_session().await;
     let refused = async |barrier: Barrier, latch: CountDownLatch, kind: ErrorKind| {
         assert_fails_for(barrier.set().await, kind, barrier.name());
         assert_fails_for(barrier.lift().await, kind, barrier.name());

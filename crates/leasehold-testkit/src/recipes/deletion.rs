@@ -65,7 +65,8 @@ async fn assert_nothing_stored(fixture: &Fixture, node: &Coordinator) {
 }
 
 async fn users_are_listed_and_leave_no_key(fixture: Fixture) {
-    let (node, other) = (fixture.node().await, fixture.direct_node().await);
+    let node = fixture.node().await;
+    let other = fixture.direct_node().await;
     let users: Vec<_> = (0..100).map(|user| format!("user/{user:02} ü%")).collect();
     let visits = stream::iter(&users).for_each_concurrent(10, async |user| {
         node.counter(user).add(1).await.expect("added");
@@ -91,8 +92,10 @@ async fn users_are_listed_and_leave_no_key(fixture: Fixture) {
 }
 
 async fn a_deletion_ends_waits_and_outdates_versions(fixture: Fixture) {
-    let ((node, calls), other) = (fixture.counting_node().await, fixture.direct_node().await);
-    let (mine, theirs) = (node.register("one"), other.register("one"));
+    let (node, calls) = fixture.counting_node().await;
+    let other = fixture.direct_node().await;
+    let mine = node.register("one");
+    let theirs = other.register("one");
     let mut watch = pin!(mine.watch());
     let mut versions = Vec::new();
     for is_conditional in [false, true, false] {
@@ -104,7 +107,8 @@ async fn a_deletion_ends_waits_and_outdates_versions(fixture: Fixture) {
         }
         versions.push(version);
         let _ = next_matching(&mut watch, "the value", |seen| matches!(seen, Ok(Some(_)))).await;
-        let (waits, register) = (calls.register_waits(), mine.clone());
+        let waits = calls.register_waits();
+        let register = mine.clone();
         let changed = spawn(async move { register.changed(version).await });
         wait_until("the wait has begun", async || calls.register_waits() > waits).await;
         let deleted =
@@ -122,7 +126,8 @@ async fn deletions_under_contention_lose_no_increment(fixture: Fixture) {
     const INCREMENTS: i64 = 15;
     let nodes = [fixture.node().await, fixture.node().await, fixture.direct_node().await];
     let tasks = nodes.iter().map(async |node| {
-        let (register, mut taken) = (node.register("one"), 0);
+        let register = node.register("one");
+        let mut taken = 0;
         for _ in 0..INCREMENTS {
             node.counter("one").add(1).await.expect("added");
             let Some(seen) = register.read().await.expect("read") else { continue };
@@ -142,8 +147,10 @@ async fn deletions_under_contention_lose_no_increment(fixture: Fixture) {
 }
 
 async fn a_deletion_is_not_fenced(fixture: Fixture) {
-    let (node, other) = (fixture.node().await, fixture.direct_node().await);
-    let (register, guard) = (node.register("one"), node.mutex("one").lock().await.expect("locked"));
+    let node = fixture.node().await;
+    let other = fixture.direct_node().await;
+    let register = node.register("one");
+    let guard = node.mutex("one").lock().await.expect("locked");
     let stale = guard.held();
     let version = register.write_held(&stale, "first").await.expect("written");
     guard.release().await.expect("released");
@@ -158,7 +165,8 @@ async fn a_deletion_is_not_fenced(fixture: Fixture) {
 
 async fn refused_first_writes_leave_no_key(fixture: Fixture) {
     let node = fixture.node().await;
-    let (register, guard) = (node.register("one"), node.mutex("one").lock().await.expect("locked"));
+    let register = node.register("one");
+    let guard = node.mutex("one").lock().await.expect("locked");
     let large = || vec![b'x'; node.capabilities().max_value_bytes];
     assert_fails(register.compare_and_set_held(&guard, 0, large()).await, ErrorKind::TooLarge);
     assert_nothing_stored(&fixture, &node).await;
@@ -171,8 +179,10 @@ async fn refused_first_writes_leave_no_key(fixture: Fixture) {
 }
 
 async fn barriers_and_latches_in_use_are_not_deleted(fixture: Fixture) {
-    let ((node, calls), other) = (fixture.counting_node().await, fixture.direct_node().await);
-    let (barrier, latch) = (other.barrier("one"), other.latch("one", 2));
+    let (node, calls) = fixture.counting_node().await;
+    let other = fixture.direct_node().await;
+    let barrier = other.barrier("one");
+    let latch = other.latch("one", 2);
     barrier.set().await.expect("set");
     assert_fails_for(barrier.delete().await, ErrorKind::InUse, "one");
     assert!(barrier.is_set().await.expect("read"));
@@ -191,7 +201,8 @@ async fn barriers_and_latches_in_use_are_not_deleted(fixture: Fixture) {
 }
 
 async fn a_double_barrier_is_deleted_only_without_parties(fixture: Fixture) {
-    let (node, observer) = (fixture.node().await, fixture.observer().await);
+    let node = fixture.node().await;
+    let observer = fixture.observer().await;
     let barrier = node.double_barrier("one", 2);
     let in_use = async || assert_fails_for(barrier.delete().await, ErrorKind::InUse, "one");
     for leaves in [true, false, true] {
@@ -219,11 +230,14 @@ async fn a_double_barrier_is_deleted_only_without_parties(fixture: Fixture) {
 
 async fn slow_waiters_fail_after_a_deletion(fixture: Fixture) {
     let fixture = fixture.with_cuts();
-    let ((node, calls), other) = (fixture.counting_node().await, fixture.direct_node().await);
-    let (editor, mut waiting) = (fixture.direct_session().await, Vec::new());
+    let (node, calls) = fixture.counting_node().await;
+    let other = fixture.direct_node().await;
+    let editor = fixture.direct_session().await;
+    let mut waiting = Vec::new();
     for name in ["deleted", "recreated"] {
         other.barrier(name).set().await.expect("set");
-        let (barrier, latch) = (node.barrier(name), node.latch(name, 1));
+        let barrier = node.barrier(name);
+        let latch = node.latch(name, 1);
         waiting
             .extend([spawn(async move { barrier.wait().await }), spawn(async move { latch.wait().await })]);
     }
@@ -248,7 +262,8 @@ async fn slow_waiters_fail_after_a_deletion(fixture: Fixture) {
 }
 
 async fn damaged_values_and_placeholders_are_deleted(fixture: Fixture) {
-    let (node, editor) = (fixture.node().await, fixture.direct_session().await);
+    let node = fixture.node().await;
+    let editor = fixture.direct_session().await;
     let placeholder = &b"leasehold/1 reserved\n"[..];
     for (stored, kind) in KINDS {
         for content in [&b""[..], b"\xff\n", b"leasehold/1\nround=x", placeholder] {

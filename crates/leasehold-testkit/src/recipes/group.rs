@@ -50,7 +50,9 @@ async fn wait_for_members(stream: &mut MemberStream, expected: &[&str]) -> Vec<M
 }
 
 async fn all_watchers_see_joins_changes_and_leaves(fixture: Fixture) {
-    let (node, other, outsider) = (fixture.node().await, fixture.node().await, fixture.node().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
+    let outsider = fixture.node().await;
     let mut streams = [&node, &other, &outsider].map(|node| node.group("one").watch().expect("a valid name"));
     for stream in &mut streams {
         assert_eq!(soon("the first state", stream.next()).await, Some(Vec::new()));
@@ -219,7 +221,8 @@ async fn replaying_the_events_gives_the_member_list(fixture: Fixture) {
 
 async fn foreign_entries_are_not_members(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let (node, path) = (fixture.node().await, fixture.path_of(KeyKind::Group, "one"));
+    let node = fixture.node().await;
+    let path = fixture.path_of(KeyKind::Group, "one");
     fixture.service.insert_foreign_data(&path).await;
     let foreign = fixture.list_keys().await;
     let mut events = node.group("one").events().expect("a valid name");
@@ -251,7 +254,8 @@ async fn foreign_entries_are_not_members(fixture: Fixture) {
 
 async fn a_lost_membership_is_reported_and_stays_lost(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let (node, other) = (fixture.node().await, fixture.node().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
     let member = node.group("one").join("a").await.expect("joined");
     let mut watch = other.group("one").watch().expect("a valid name");
     wait_for_members(&mut watch, &["a"]).await;
@@ -270,13 +274,15 @@ async fn a_lost_membership_is_reported_and_stays_lost(fixture: Fixture) {
 
 async fn a_persistent_member_rejoins_after_session_loss(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let (node, other) = (fixture.node().await, fixture.node().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
     let mut watch = other.group("one").watch().expect("a valid name");
     let persistent = node.group("one").join_persistent("a").await.expect("joined");
     let dropped = node.group("one").join_persistent("dropped").await.expect("joined");
     let first = wait_for_members(&mut watch, &["a", "dropped"]).await[0].id();
     assert_eq!(persistent.id(), Some(first));
-    let (left, given_up) = (persistent.ended(), dropped.ended());
+    let left = persistent.ended();
+    let given_up = dropped.ended();
     drop(dropped);
     let reported = soon("the end is reported", given_up).await;
     assert_eq!(
@@ -315,7 +321,8 @@ async fn a_persistent_member_rejoins_after_session_loss(fixture: Fixture) {
 
 async fn work_of_a_persistent_member_ends_only_with_the_membership(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let (node, observer) = (fixture.node().await, fixture.node().await);
+    let node = fixture.node().await;
+    let observer = fixture.node().await;
     let mut watch = observer.group("one").watch().expect("a valid name");
     let join = async || node.group("one").join_persistent("a").await.expect("joined");
     let work = join().await.with(async |membership| {
@@ -328,7 +335,8 @@ async fn work_of_a_persistent_member_ends_only_with_the_membership(fixture: Fixt
     });
     assert_eq!(work.await.expect("a loss is no error"), "done");
     wait_for_members(&mut watch, &[]).await;
-    let (working, late) = (join().await, join().await);
+    let working = join().await;
+    let late = join().await;
     wait_for_members(&mut watch, &["a", "a"]).await;
     let work = soon("the work stops", working.with(async |_| std::future::pending::<()>().await));
     let (worked, shutdown) = tokio::join!(work, node.shutdown(TEST_TIMEOUT));
@@ -341,7 +349,8 @@ async fn work_of_a_persistent_member_ends_only_with_the_membership(fixture: Fixt
 
 async fn streams_continue_across_cuts_and_restarts(fixture: Fixture) {
     let fixture = fixture.with_expiry();
-    let (node, other) = (fixture.node().await, fixture.node().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
     let mut events = other.group("one").events().expect("a valid name");
     let mut watch = other.group("one").watch().expect("a valid name");
     let mut replayed = ReplayedMembers::default();

@@ -112,7 +112,9 @@ async fn use_guard<G: Guard>(
     begun: oneshot::Sender<()>,
     disturbed: CancellationToken,
 ) -> Result<(), Error> {
-    let (held, stop, mut steps) = (guard.held(), guard.cancellation_token(), 0);
+    let held = guard.held();
+    let stop = guard.cancellation_token();
+    let mut steps = 0;
     let work = async {
         assert!(held.is_held() && held.check().is_ok() && !stop.is_cancelled());
         begun.send(()).expect("the trial listens");
@@ -164,7 +166,8 @@ async fn every_guard_runs_work_and_releases(fixture: Fixture) {
 
 async fn every_guard_reports_a_loss(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let (node, other) = (fixture.node().await, fixture.node().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
     let trial = trial_of_every_guard(&node, Disturbance::Loss).await;
     let _witness = node.mutex("witness").lock().await.expect("locked");
     fixture.expire(&node).await;
@@ -194,7 +197,8 @@ pub async fn assert_free_after_each_drop<G>(try_acquire: impl AsyncFn() -> Resul
 
 async fn a_try_succeeds_after_a_drop(fixture: Fixture) {
     let node = fixture.node().await;
-    let (mutex, multi) = (node.mutex("one"), MultiLock::new().member("a", node.mutex("one")));
+    let mutex = node.mutex("one");
+    let multi = MultiLock::new().member("a", node.mutex("one"));
     assert_free_after_each_drop(async || mutex.try_lock().await).await;
     assert_free_after_each_drop(async || mutex.cohort(CohortConfig::default()).try_lock().await).await;
     assert_free_after_each_drop(async || multi.try_lock().await).await;

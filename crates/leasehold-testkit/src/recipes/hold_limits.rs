@@ -28,7 +28,8 @@ table! {
 const LONG: Duration = Duration::from_secs(3600);
 
 async fn a_maximum_hold_is_lost_and_handed_over(fixture: Fixture) {
-    let (node, other) = (fixture.node().await, fixture.node().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
     let mutex = node.mutex("one").max_hold(Duration::from_millis(300));
     let guard = mutex.lock().await.expect("locked");
     let next = spawn_lock(other.mutex("one"));
@@ -47,8 +48,10 @@ async fn a_maximum_hold_is_lost_and_handed_over(fixture: Fixture) {
 
 async fn a_minimum_hold_outlives_its_guard(fixture: Fixture) {
     const MIN: Duration = Duration::from_millis(700);
-    let (node, other) = (fixture.node().await, fixture.node().await);
-    let (mutex, others) = (node.mutex("one").min_hold(MIN), other.mutex("one"));
+    let node = fixture.node().await;
+    let other = fixture.node().await;
+    let mutex = node.mutex("one").min_hold(MIN);
+    let others = other.mutex("one");
     for dropped in [true, false] {
         let before = Instant::now();
         let guard = mutex.lock().await.expect("locked");
@@ -71,7 +74,8 @@ async fn a_minimum_hold_outlives_its_guard(fixture: Fixture) {
 
 async fn a_minimum_hold_dies_with_its_session(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let (node, other) = (fixture.node().await, fixture.node().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
     let releasing = spawn(node.mutex("one").min_hold(LONG).lock().await.expect("locked").release());
     assert!(other.mutex("one").try_lock().await.expect("answered").is_none(), "the minimum hold lasts");
     fixture.expire(&node).await;
@@ -84,7 +88,8 @@ async fn a_minimum_hold_dies_with_its_session(fixture: Fixture) {
 
 async fn a_shutdown_cuts_a_minimum_hold(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let (node, other) = (fixture.node().await, fixture.node().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
     drop(node.mutex("one").min_hold(LONG).lock().await.expect("locked"));
     let error =
         soon("the shutdown ends after its grace period", node.shutdown(Duration::from_millis(100))).await;

@@ -50,7 +50,8 @@ fn multi_lock_of(node: &Coordinator, names: &[&str]) -> MultiLock {
 
 async fn opposite_orders_do_not_deadlock(fixture: Fixture) {
     const ROUNDS: usize = 20;
-    let (one, two) = (fixture.node().await, fixture.node().await);
+    let one = fixture.node().await;
+    let two = fixture.node().await;
     let checkers = [ExclusionChecker::default(), ExclusionChecker::default()];
     let rounds = |multi: MultiLock| {
         let checkers = checkers.clone();
@@ -121,7 +122,8 @@ async fn members_are_identified_by_label_namespace_and_name(fixture: Fixture) {
     let guard = multi.lock().await.expect("locked");
     let members = guard.members();
     let order: Vec<_> = members.iter().map(|m| (m.label(), m.namespace(), m.name())).collect();
-    let (here, there) = (node.namespace(), beside.namespace());
+    let here = node.namespace();
+    let there = beside.namespace();
     assert_eq!(
         order,
         [("a", here, "y"), ("a", here, "z"), ("a", there, "y"), ("b", here, "w"), ("b", here, "x")]
@@ -140,7 +142,8 @@ async fn members_are_identified_by_label_namespace_and_name(fixture: Fixture) {
 }
 
 async fn all_or_nothing(fixture: Fixture) {
-    let (node, other) = (fixture.node().await, fixture.node().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
     let multi = multi_lock_of(&node, &["a", "b", "c"]);
     for busy in ["a", "b", "c"] {
         let held = other.mutex(busy).lock().await.expect("locked");
@@ -163,7 +166,8 @@ async fn all_or_nothing(fixture: Fixture) {
 }
 
 async fn a_failed_member_gives_back_the_others(fixture: Fixture) {
-    let (node, closed) = (fixture.node().await, fixture.node().await);
+    let node = fixture.node().await;
+    let closed = fixture.node().await;
     closed.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
     let multi = MultiLock::new()
         .member("1", node.mutex("one"))
@@ -180,7 +184,9 @@ async fn a_failed_member_gives_back_the_others(fixture: Fixture) {
 }
 
 async fn one_timeout_covers_all_members(fixture: Fixture) {
-    let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
+    let observer = fixture.observer().await;
     let first = other.mutex("a").lock().await.expect("locked");
     let second = other.mutex("b").lock().await.expect("locked");
     let start = Instant::now();
@@ -216,8 +222,10 @@ async fn one_timeout_covers_all_members(fixture: Fixture) {
 }
 
 async fn dropped_at_every_poll(fixture: Fixture) {
-    let (node, other) = (fixture.node().await, fixture.node().await);
-    let (multi, same) = (multi_lock_of(&node, &["a", "b", "c"]), multi_lock_of(&other, &["c", "b", "a"]));
+    let node = fixture.node().await;
+    let other = fixture.node().await;
+    let multi = multi_lock_of(&node, &["a", "b", "c"]);
+    let same = multi_lock_of(&other, &["c", "b", "a"]);
     let pace = Duration::from_micros(200);
     let probe = || acquire_and_release("the next is granted", same.lock());
     fixture.drop_acquisition_at_every_poll(pace, async || multi.lock().await.expect("locked"), probe).await;
@@ -262,9 +270,13 @@ fn two_node_lock(one: &Coordinator, two: &Coordinator) -> MultiLock {
 
 async fn losing_one_member_loses_the_multi_lock(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let (one, two, other) = (fixture.node().await, fixture.node().await, fixture.node().await);
+    let one = fixture.node().await;
+    let two = fixture.node().await;
+    let other = fixture.node().await;
     let guard = two_node_lock(&one, &two).lock().await.expect("locked");
-    let (held, lost, stop) = (guard.held(), guard.lost(), guard.cancellation_token());
+    let held = guard.held();
+    let lost = guard.lost();
+    let stop = guard.cancellation_token();
     assert!(guard.is_held() && !stop.is_cancelled());
     fixture.expire(&two).await;
     let loss = soon("the loss is reported", lost).await.reason();
@@ -298,7 +310,8 @@ async fn losing_one_member_loses_the_multi_lock(fixture: Fixture) {
 
 async fn work_is_dropped_with_the_first_loss(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let (one, two) = (fixture.node().await, fixture.node().await);
+    let one = fixture.node().await;
+    let two = fixture.node().await;
     let multi = two_node_lock(&one, &two);
     let (begun, beginning) = tokio::sync::oneshot::channel();
     let working = spawn(async move {
@@ -323,7 +336,9 @@ async fn work_is_dropped_with_the_first_loss(fixture: Fixture) {
 
 async fn a_member_lost_while_waiting_is_locked_anew(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let (loser, node, other) = (fixture.node().await, fixture.node().await, fixture.node().await);
+    let loser = fixture.node().await;
+    let node = fixture.node().await;
+    let other = fixture.node().await;
     let observer = fixture.observer().await;
     let last = other.mutex("c").lock().await.expect("locked");
     let multi = MultiLock::new()
@@ -357,7 +372,8 @@ async fn a_member_lost_while_waiting_is_locked_anew(fixture: Fixture) {
 }
 
 async fn shutdown_of_one_member_cancels_the_token(fixture: Fixture) {
-    let (one, two) = (fixture.node().await, fixture.node().await);
+    let one = fixture.node().await;
+    let two = fixture.node().await;
     let guard = two_node_lock(&one, &two).lock().await.expect("locked");
     let stop = guard.cancellation_token();
     let shutdown = spawn(async move { two.shutdown(TEST_TIMEOUT).await });
@@ -370,7 +386,8 @@ async fn shutdown_of_one_member_cancels_the_token(fixture: Fixture) {
 
 async fn bad_sets_are_refused(fixture: Fixture) {
     let node = fixture.node().await;
-    let (again, sibling) = (fixture.node().await, fixture.connect(node.to_builder()).await);
+    let again = fixture.node().await;
+    let sibling = fixture.connect(node.to_builder()).await;
     let twice = |label, mutex| multi_lock_of(&node, &["a", "one"]).member(label, mutex);
     let bad = [
         (MultiLock::new(), ErrorKind::InvalidArgument, "no members"),

@@ -56,7 +56,8 @@ struct OwnershipGuard(OwnershipTracker, String);
 
 impl OwnershipTracker {
     fn record_owner(&self, owner: &'static str, item: &OwnedItem) -> OwnershipGuard {
-        let (name, token) = (item.item().to_owned(), item.held().fencing_token());
+        let name = item.item().to_owned();
+        let token = item.held().fencing_token();
         self.0.send_modify(|owners| {
             if let Some(other) = owners.current.insert(name.clone(), owner) {
                 owners.violations.push(format!("{name} belongs to {other} and to {owner}"));
@@ -171,10 +172,12 @@ fn run_until(
     allowed: watch::Receiver<bool>,
 ) -> PartitionTask {
     let stop = CancellationToken::new();
-    let (shutdown, tracker) = (stop.clone().cancelled_owned(), tracker.clone());
+    let shutdown = stop.clone().cancelled_owned();
+    let tracker = tracker.clone();
     let task = spawn(async move {
         let work = |item: OwnedItem| {
-            let (tracker, mut allowed) = (tracker.clone(), allowed.clone());
+            let tracker = tracker.clone();
+            let mut allowed = allowed.clone();
             async move {
                 let _tenure = tracker.record_owner(name, &item);
                 item.cancellation_token().cancelled().await;
@@ -190,7 +193,9 @@ fn run_until(
 async fn every_item_has_one_owner(fixture: Fixture) {
     const ITEMS: usize = 40;
     let fixture = fixture.with_session_kills();
-    let (first, second, third) = (fixture.node().await, fixture.node().await, fixture.node().await);
+    let first = fixture.node().await;
+    let second = fixture.node().await;
+    let third = fixture.node().await;
     let tracker = OwnershipTracker::default();
     let a = run(&first, "a", ITEMS, &tracker);
     tracker.wait_until_divided(ITEMS, &["a"]).await;
@@ -223,7 +228,8 @@ async fn only_the_share_of_the_newcomer_moves(fixture: Fixture) {
     tracker.wait_until_divided(ITEMS, &["a"]).await;
     let _b = run(&nodes[1], "b", ITEMS, &tracker);
     tracker.wait_until_divided(ITEMS, &["a", "b"]).await;
-    let (before, taken) = (tracker.current_owners(), tracker.acquisitions());
+    let before = tracker.current_owners();
+    let taken = tracker.acquisitions();
     let c = run(&nodes[2], "c", ITEMS, &tracker);
     // Once c has an item from both a and b, both know about c. The probability that a member has
     // no item for c is (5/6)^90.
@@ -246,8 +252,10 @@ async fn only_the_share_of_the_newcomer_moves(fixture: Fixture) {
 async fn a_handover_waits_for_the_work(fixture: Fixture) {
     const ITEMS: usize = 24;
     let fixture = fixture.with_session_kills();
-    let (node, other) = (fixture.node().await, fixture.node().await);
-    let (tracker, (allow, allowed)) = (OwnershipTracker::default(), watch::channel(false));
+    let node = fixture.node().await;
+    let other = fixture.node().await;
+    let tracker = OwnershipTracker::default();
+    let (allow, allowed) = watch::channel(false);
     let partition = node.group("one").partition(items(ITEMS)).expect("valid names").value("slow");
     let slow = run_until(partition, "slow", &tracker, allowed);
     tracker.wait_until_divided(ITEMS, &["slow"]).await;
@@ -327,7 +335,9 @@ async fn lost_items_are_acquired_again(fixture: Fixture) {
 }
 
 async fn work_that_ends_is_not_begun_again(fixture: Fixture) {
-    let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
+    let observer = fixture.observer().await;
     let (begun, mut times) = watch::channel(0);
     let (stop, stopped) = oneshot::channel::<()>();
     let partition = node.group("one").partition(["a"]).expect("valid names");
@@ -372,7 +382,8 @@ async fn plain_members_get_nothing(fixture: Fixture) {
 
 async fn a_shutdown_ends_the_run(fixture: Fixture) {
     const ITEMS: usize = 4;
-    let (node, other) = (fixture.node().await, fixture.node().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
     let tracker = OwnershipTracker::default();
     let a = run(&node, "a", ITEMS, &tracker);
     let b = run(&other, "b", ITEMS, &tracker);

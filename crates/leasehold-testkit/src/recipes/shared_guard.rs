@@ -28,9 +28,11 @@ table! {
 }
 
 async fn the_last_share_releases(fixture: Fixture) {
-    let (node, other) = (fixture.node().await, fixture.node().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
     let first = node.mutex("one").lock().await.expect("locked").share();
-    let (second, third) = (first.clone(), first.clone());
+    let second = first.clone();
+    let third = first.clone();
     let held = third.held();
     assert!(first.fencing_token() == second.fencing_token() && third.name() == "one");
     first.release().await.expect("two shares remain");
@@ -69,7 +71,8 @@ async fn the_last_concurrent_share_release_frees_the_lock(fixture: Fixture) {
         let start = Arc::new(tokio::sync::Barrier::new(SHARES + 1));
         let tasks: Vec<_> = (0..SHARES)
             .map(|_| {
-                let (shared, start) = (shared.clone(), start.clone());
+                let shared = shared.clone();
+                let start = start.clone();
                 spawn(async move {
                     start.wait().await;
                     shared.release().await.expect("nothing was lost")

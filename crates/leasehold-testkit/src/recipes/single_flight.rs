@@ -89,9 +89,11 @@ struct Crowd {
 impl Crowd {
     /// Starts a load on `first`, and `callers` waiters on each of `nodes` further coordinators.
     async fn gather(fixture: &Fixture, first: &Coordinator, nodes: usize, callers: usize) -> Self {
-        let (cache, (finish, finished)) = (Arc::<Cache>::default(), oneshot::channel());
+        let cache = Arc::<Cache>::default();
+        let (finish, finished) = oneshot::channel();
         let loader = spawn({
-            let (cache, node) = (cache.clone(), first.clone());
+            let cache = cache.clone();
+            let node = first.clone();
             async move {
                 cache
                     .get(&node, async {
@@ -124,8 +126,8 @@ async fn assert_all_get(value: u32, waiters: JoinHandle<Vec<Outcome>>) {
 }
 
 async fn a_hit_needs_no_service(fixture: Fixture) {
-    let ((node, calls), cache) =
-        (fixture.counting_node().await, Arc::new(Cache { value: 1.into(), ..Cache::default() }));
+    let (node, calls) = fixture.counting_node().await;
+    let cache = Arc::new(Cache { value: 1.into(), ..Cache::default() });
     assert_eq!(cache.get(&node, async { Ok(2) }).await.expect("a hit"), Ok(1));
     assert_eq!((calls.enqueues(), calls.reads()), (0, 0));
     node.shutdown(QUIET_PERIOD).await.expect("nothing is held");
@@ -136,7 +138,8 @@ async fn a_hit_needs_no_service(fixture: Fixture) {
 }
 
 async fn concurrent_misses_cause_a_single_load(fixture: Fixture) {
-    let (nodes, cache) = (join_all((0..3).map(|_| fixture.counting_node())).await, Arc::<Cache>::default());
+    let nodes = join_all((0..3).map(|_| fixture.counting_node())).await;
+    let cache = Arc::<Cache>::default();
     let calls = (0..300).map(|at| cache.get(&nodes[at % 3].0, async { Ok(1) }));
     for outcome in soon("all are served", join_all(calls)).await {
         assert_eq!(outcome.expect("answered"), Ok(1));
@@ -164,7 +167,8 @@ async fn processes_do_not_take_the_lock_in_turn(fixture: Fixture) {
 }
 
 async fn a_wait_outlasts_its_first_caller(fixture: Fixture) {
-    let ((node, calls), cache) = (fixture.counting_node().await, Arc::<Cache>::default());
+    let (node, calls) = fixture.counting_node().await;
+    let cache = Arc::<Cache>::default();
     let guard = soon("granted", fixture.node().await.mutex("page").lock()).await.expect("granted");
     let mut caller = Box::pin(cache.get(&node, ready(Ok(1))));
     tokio::select! {
@@ -230,7 +234,8 @@ async fn a_waiter_takes_over_after_a_crash(fixture: Fixture) {
 }
 
 async fn a_failed_lookup_ends_only_its_own_call(fixture: Fixture) {
-    let (node, cache) = (fixture.node().await, Arc::<Cache>::default());
+    let node = fixture.node().await;
+    let cache = Arc::<Cache>::default();
     let flight = node.single_flight("page");
     // The oldest caller gets the lock, and its second lookup fails.
     let broken = (0..3).map(|_| {
@@ -256,7 +261,8 @@ async fn each_process_loads_into_its_own_cache(fixture: Fixture) {
 }
 
 async fn failing_loads_end_the_waits(fixture: Fixture) {
-    let (nodes, cache) = (join_all((0..3).map(|_| fixture.node())).await, Arc::<Cache>::default());
+    let nodes = join_all((0..3).map(|_| fixture.node())).await;
+    let cache = Arc::<Cache>::default();
     // Hold the lock until all callers have missed.
     let guard = soon("granted", nodes[0].mutex("page").lock()).await.expect("granted");
     let mut calls = join_all((0..300).map(|at| cache.get(&nodes[at % 3], async { Err("no luck") })));
@@ -270,7 +276,8 @@ async fn failing_loads_end_the_waits(fixture: Fixture) {
 }
 
 async fn every_call_ends_without_a_stored_value(fixture: Fixture) {
-    let (nodes, checker) = (&join_all((0..3).map(|_| fixture.node())).await, &ExclusionChecker::default());
+    let nodes = &join_all((0..3).map(|_| fixture.node())).await;
+    let checker = &ExclusionChecker::default();
     let calls = (0..15).map(|at| async move {
         let checker = checker.clone();
         let load = move |held| async move {
@@ -285,7 +292,8 @@ async fn every_call_ends_without_a_stored_value(fixture: Fixture) {
 }
 
 async fn a_holder_of_the_mutex_delays_the_load(fixture: Fixture) {
-    let (node, cache) = (fixture.node().await, Arc::<Cache>::default());
+    let node = fixture.node().await;
+    let cache = Arc::<Cache>::default();
     let guard = soon("granted", node.mutex("page").lock()).await.expect("granted");
     let flight = node.single_flight("page");
     let get = |timeout| flight.try_get_or_load_for(timeout, cache.lookup(), async |_| Ok(1));

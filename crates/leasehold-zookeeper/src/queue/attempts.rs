@@ -300,7 +300,8 @@ mod tests {
 
     #[test]
     fn the_memory_of_withdrawals_is_bounded() {
-        let (attempts, ids) = (AttemptTable::default(), AttemptIds::new().unwrap());
+        let attempts = AttemptTable::default();
+        let ids = AttemptIds::new().unwrap();
         for _ in 0..MAX_WITHDRAWALS + 10 {
             attempts.mark_withdrawn(ids.next());
         }
@@ -319,7 +320,8 @@ mod tests {
 
     #[test]
     fn path_bytes_are_limited_and_freed_with_their_entries() {
-        let (attempts, ids) = (AttemptTable::default(), AttemptIds::new().unwrap());
+        let attempts = AttemptTable::default();
+        let ids = AttemptIds::new().unwrap();
         let opened: Vec<_> = (0..MAX_PATH_BYTES)
             .map(|_| ids.next())
             .take_while(|id| attempts.register(*id, &directory(), 0).is_ok())

@@ -92,7 +92,8 @@ impl<'a> Handoff<'a> {
     }
 
     pub(super) async fn wait(mut self) -> Result<WaitOutcome, BackendError> {
-        let (connection, path) = (&self.queue.connection, self.queue.path_of(&self.own));
+        let connection = &self.queue.connection;
+        let path = self.queue.path_of(&self.own);
         let (own_watch, is_none_ahead) = try_join!(
             watch_retry::register_watch(connection, WatchKind::Data, &path),
             self.wait_for_entries_ahead()

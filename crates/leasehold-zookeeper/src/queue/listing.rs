@@ -185,7 +185,9 @@ mod tests {
     #[test]
     fn ordered_by_sequence_whatever_the_names_sort_like() {
         let ids = AttemptIds::new().unwrap();
-        let [a, b, c] = [ids.next(), ids.next(), ids.next()];
+        let a = ids.next();
+        let b = ids.next();
+        let c = ids.next();
         let names = [name(a, 10), name(b, 9), name(c, i32::MAX - 1)];
         let children = children(&names, 77);
         assert!(!children.is_saturated());
@@ -214,7 +216,8 @@ mod tests {
         // Try every split of 16 creations into pipelined runs, so all run lengths cross the end.
         for runs in 0..(1_u32 << 15) {
             let mut in_pipeline = 0;
-            let (mut names, mut created) = (Vec::new(), HashMap::new());
+            let mut names = Vec::new();
+            let mut created = HashMap::new();
             for i in 0..16_u64 {
                 let name = name(ids.next(), stuck_sequence(i, in_pipeline));
                 created.insert(name, 1_000 + i as i64);
@@ -237,7 +240,8 @@ mod tests {
     #[test]
     fn a_replaced_node_keeps_its_place_and_its_order() {
         let ids = AttemptIds::new().unwrap();
-        let [a, b] = [ids.next(), ids.next()];
+        let a = ids.next();
+        let b = ids.next();
         let replaced = NodeName { mode: Mode::Shared, original_zxid: Some(10), ..name(a, i32::MAX) };
         let listed = children(&[replaced, name(b, i32::MAX)], 30);
         assert!(listed.is_saturated());

@@ -250,7 +250,8 @@ impl ZooKeeperQueue {
         request: &Request<'_>,
         entry: &NewEntry,
     ) -> Result<PlacedEntry, BackendError> {
-        let (client, attempts) = (request.client(), &self.connection.attempts);
+        let client = request.client();
+        let attempts = &self.connection.attempts;
         let layout = self.directory.layout;
         let prefix = format!("{}/{}", self.directory.path, layout.name_prefix(entry.attempt, entry.mode)?);
         let acl = self.foreign_acl.get().unwrap_or(&self.connection.acl);
@@ -260,7 +261,8 @@ impl ZooKeeperQueue {
             // The client gets all requests here, before they are polled.
             let (created, listed) = attempts.send_create(entry.attempt, || {
                 request.set_indeterminate(true);
-                let (path, value) = (&self.directory.path, &entry.value);
+                let path = &self.directory.path;
+                let value = &entry.value;
                 let created = if counts {
                     CreatedEntry::create_and_count(client, path, layout, &prefix, value, &options)
                         .left_future()
@@ -313,7 +315,8 @@ impl ZooKeeperQueue {
         attempt: AttemptId,
         enqueue_status: EnqueueStatus,
     ) -> Result<bool, BackendError> {
-        let (client, status) = (request.client(), self.connection.attempts.status(attempt));
+        let client = request.client();
+        let status = self.connection.attempts.status(attempt);
         let removal = async {
             match (enqueue_status, status) {
                 // If a mode change has replaced the node, the next arm finds the replacement.
@@ -396,7 +399,8 @@ impl ZooKeeperQueue {
 }
 
 fn as_entry(name: &NodeName, value: Vec<u8>, stat: &Stat) -> Entry {
-    let (order, version) = (order(name, stat.czxid), as_unsigned(stat.mzxid));
+    let order = order(name, stat.czxid);
+    let version = as_unsigned(stat.mzxid);
     Entry { attempt: name.attempt, order, mode: name.mode, value: Bytes::from(value), version }
 }
 

@@ -156,7 +156,8 @@ impl Observer {
     }
 
     async fn open(&self) -> Result<WatchState, BackendError> {
-        let (path, mut backoff) = (&self.reader.directory().path, watch_retry::new_backoff());
+        let path = &self.reader.directory().path;
+        let mut backoff = watch_retry::new_backoff();
         let last_stamp = self.last_stamp();
         *self.nodes.lock() = Nodes { last_stamp, ..Nodes::default() };
         loop {
@@ -176,7 +177,8 @@ impl Observer {
 
     /// Waits for events, and converts all that have arrived. Returns `None` after the session.
     async fn next_events(&self, watcher: &mut PersistentWatcher) -> Option<WatchEvent<Vec<EntryChange>>> {
-        let (mut changes, mut needs_listing) = (Vec::new(), false);
+        let mut changes = Vec::new();
+        let mut needs_listing = false;
         let mut arrived = Some(next_event(watcher).await);
         while let Some(event) = arrived {
             match self.convert(&event?) {
@@ -237,7 +239,8 @@ impl ReplicaSource for Observer {
     }
 
     async fn load(&self) -> Result<QueueSnapshot, BackendError> {
-        let (client, directory) = (self.connection.client()?, self.reader.directory());
+        let client = self.connection.client()?;
+        let directory = self.reader.directory();
         // The first watcher gets the events, so the second is dropped.
         let added = self
             .nodes

@@ -98,7 +98,8 @@ async fn replace_node(
 ) -> Result<Stat, Error> {
     let origin = name.original_zxid.unwrap_or(stat.czxid);
     let new = NodeName { mode: change.mode, original_zxid: Some(origin), ..*name };
-    let (old_path, new_path) = (queue.path_of(name), queue.path_of(&new));
+    let old_path = queue.path_of(name);
+    let new_path = queue.path_of(&new);
     let committed = commit(request.client(), |writer| {
         // Makes watchers see a change instead of a deletion.
         writer.add_set_data(&old_path, &[], data_version)?;

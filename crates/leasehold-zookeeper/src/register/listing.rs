@@ -54,7 +54,8 @@ impl Listing<'_> {
         existing.sort_unstable();
         let mut unread = candidates.filter(|shard| existing.binary_search(shard).is_ok());
         let mut found: Vec<_> = self.registers(&names).collect();
-        let (mut listed_shards, mut listed_names) = (1_usize, names.len());
+        let mut listed_shards = 1_usize;
+        let mut listed_names = names.len();
         while found.len() < count {
             let needed = (count - found.len()).saturating_mul(listed_shards).div_ceil(listed_names.max(1));
             let batch: Vec<_> = unread.by_ref().take(needed).collect();

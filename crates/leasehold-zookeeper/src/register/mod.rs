@@ -52,10 +52,12 @@ impl Registers {
 
     pub(crate) async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
         let request = self.connection.request("reading a register")?;
-        let (client, path) = (request.client(), RegisterNode::of(register).path);
+        let client = request.client();
+        let path = RegisterNode::of(register).path;
         request
             .run(async {
-                let (stamp, data) = (self.load_stamp(&request, &path), client.get_data(&path));
+                let stamp = self.load_stamp(&request, &path);
+                let data = client.get_data(&path);
                 stamp.await?;
                 match data.await {
                     Ok((value, stat)) => {
@@ -114,7 +116,8 @@ impl Registers {
     }
 
     pub(crate) async fn changed(&self, register: &KeyPath, seen: u64) -> Result<(), BackendError> {
-        let (connection, path) = (&self.connection, RegisterNode::of(register).path);
+        let connection = &self.connection;
+        let path = RegisterNode::of(register).path;
         loop {
             let mut watch = watch_retry::register_watch(connection, WatchKind::Data, &path).await?;
             if matches!(watch.initial, InitialState::Absent) && seen == 0 {
@@ -164,7 +167,8 @@ impl Registers {
         request: &'a Request<'_>,
         path: &'a str,
     ) -> impl Future<Output = Result<Option<Stamp>, BackendError>> + Send + 'a {
-        let (synced, listed) = (request.client().sync(path), request.client().get_children(path));
+        let synced = request.client().sync(path);
+        let listed = request.client().get_children(path);
         async move {
             request.read(synced).await?;
             let (children, stat) = match listed.await {

@@ -129,7 +129,8 @@ impl RegisterWriter<'_> {
         held: &HeldEntry,
         mut stale_path: Option<String>,
     ) -> Result<Option<String>, BackendError> {
-        let (client, directory) = (self.request.client(), Directory::of(&held.queue));
+        let client = self.request.client();
+        let directory = Directory::of(&held.queue);
         loop {
             let children = match client.list_children(&directory.path).await {
                 Err(Error::NoNode) => return Ok(None),
@@ -187,10 +188,13 @@ impl RegisterWriter<'_> {
 
     /// Adds the write to a transaction. The last operation returns the transaction's zxid.
     fn add_operations(&self, writer: &mut MultiWriter<'_>, mode: WriteMode) -> Result<(), Error> {
-        let (connection, path, value) = (&self.registers.connection, &self.node.path, &self.write.value);
+        let connection = &self.registers.connection;
+        let path = &self.node.path;
+        let value = &self.write.value;
         match mode {
             WriteMode::Create { marker } => {
-                let (acl, marker) = (connection.acl.for_register(path), self.node.marker_path(marker));
+                let acl = connection.acl.for_register(path);
+                let marker = self.node.marker_path(marker);
                 writer.add_create(path, value, &CreateMode::Persistent.with_acls(Acls::new(&acl)))?;
                 writer.add_create(&marker, &[], &connection.create_options(CreateMode::Persistent))?;
                 // Many servers return no zxid for a creation in a transaction (ZOOKEEPER-4026).

@@ -74,9 +74,11 @@ impl Session for ZooKeeperSession {
         // The table misses a downgrade if the reply was lost. If the table is ahead instead, no
         // node ever has the new name.
         if name.mode != held.mode {
-            (name.mode, name.original_zxid) = (held.mode, Some(order.try_into().ok()?));
+            name.mode = held.mode;
+            name.original_zxid = Some(order.try_into().ok()?);
         }
-        let (root, path) = (self.connection.root.clone(), Directory::of(&held.queue).path_of(&name));
+        let root = self.connection.root.clone();
+        let path = Directory::of(&held.queue).path_of(&name);
         Some(HoldCondition::ZooKeeper(ZooKeeperCondition { root, path }))
     }
 
@@ -154,7 +156,8 @@ impl Session for ZooKeeperSession {
 
 /// Returns the paths of the queues with contenders. Normally needs a single request.
 async fn occupied(request: &Request<'_>, paths: &[KeyPath]) -> Result<Vec<KeyPath>, BackendError> {
-    let (mut reader, mut found) = (request.client().new_multi_reader(), Vec::new());
+    let mut reader = request.client().new_multi_reader();
+    let mut found = Vec::new();
     let added = paths.iter().try_for_each(|path| reader.add_get_children(&Directory::of(path).path));
     added.map_err(|error| request.read_error(error))?;
     for (path, result) in paths.iter().zip(request.read(reader.commit()).await?) {

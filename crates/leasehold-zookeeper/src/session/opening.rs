@@ -59,8 +59,11 @@ impl Setup {
         settings: &ClientSettings,
         options: &SessionOptions,
     ) -> Result<Self, BackendError> {
-        let (config, namespace, granted) = (&ensemble.config, &options.namespace, client.session_timeout());
-        let (begun, survey) = (Instant::now(), PendingSurvey::start(settings, options.ttl));
+        let config = &ensemble.config;
+        let namespace = &options.namespace;
+        let granted = client.session_timeout();
+        let begun = Instant::now();
+        let survey = PendingSurvey::start(settings, options.ttl);
         // A certificate can be a login too.
         let has_login =
             config.login.is_some() || (ensemble.has_tls() && has_login(client).await.map_err(open_error)?);
@@ -107,7 +110,8 @@ async fn create_namespace(
     namespace: &Namespace,
     acl: &AclPolicy,
 ) -> Result<(AclPolicy, Option<Finding>), BackendError> {
-    let (path, nearest) = (format!("/{}", namespace.as_str()), find_namespace(client, namespace).await?);
+    let path = format!("/{}", namespace.as_str());
+    let nearest = find_namespace(client, namespace).await?;
     let acl = acl.in_namespace(&nearest);
     let ends = path.match_indices('/').map(|(end, _)| end).chain([path.len()]);
     // Create only missing nodes: the user may lack permission higher up.
@@ -117,7 +121,8 @@ async fn create_namespace(
         match client.create(&path[..end], data, &CreateMode::Persistent.with_acls(node_acl)).await {
             Ok(_) | Err(Error::NodeExists) => {}
             Err(error) => {
-                let (above, path) = (full_path(client, &nearest.path), full_path(client, &path));
+                let above = full_path(client, &nearest.path);
+                let path = full_path(client, &path);
                 let remedy = format!(
                     "the user needs all rights at {path}, or the right to create nodes below {above}"
                 );

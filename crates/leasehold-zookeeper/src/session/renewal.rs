@@ -84,8 +84,10 @@ pub(crate) async fn keep_renewed(
     let mut probe = FuturesUnordered::new();
     let mut states = connection.states();
     let mut state = states.state();
-    let (mut sync, mut sync_at): (Renewal<()>, _) = (None, Instant::now());
-    let (mut touch, mut touch_at): (Renewal<Duration>, _) = (None, Instant::now() + longest_quiet(state));
+    let mut sync: Renewal<()> = None;
+    let mut sync_at = Instant::now();
+    let mut touch: Renewal<Duration> = None;
+    let mut touch_at = Instant::now() + longest_quiet(state);
     loop {
         match state {
             SessionState::SyncConnected | SessionState::Disconnected | SessionState::ConnectedReadOnly => {}
@@ -109,7 +111,9 @@ pub(crate) async fn keep_renewed(
                 state = changed;
                 touch_at = Instant::now() + longest_quiet(state);
                 if state == SessionState::SyncConnected {
-                    (sync, sync_at, touch) = (None, Instant::now(), None);
+                    sync = None;
+                    sync_at = Instant::now();
+                    touch = None;
                     survey.clear();
                     probe.clear();
                     if let Some(Dialer { settings, .. }) = connection.dialer() {
@@ -126,15 +130,18 @@ pub(crate) async fn keep_renewed(
                 }
             }
             (sent_at, outcome) = wait_response(&mut sync) => {
-                (sync, sync_at) = (None, Instant::now() + interval);
+                sync = None;
+                sync_at = Instant::now() + interval;
                 if outcome.is_ok() {
                     sync_at -= connection.liveness.clock().now().saturating_since(sent_at).min(interval);
-                    (touch, touch_at) = (None, Instant::now() + longest_quiet(state));
+                    touch = None;
+                    touch_at = Instant::now() + longest_quiet(state);
                 }
                 renewals.handle_response(&connection, outcome, |window, now| window.on_synced(sent_at, now));
             }
             (sent_at, outcome) = wait_response(&mut touch) => {
-                (touch, touch_at) = (None, Instant::now() + interval);
+                touch = None;
+                touch_at = Instant::now() + interval;
                 if outcome == Err(Error::SessionExpired) {
                     connection.shut_down(LossReason::SessionEnded);
                     return;
@@ -157,7 +164,8 @@ pub(crate) async fn keep_renewed(
             }
             () = tokio::time::sleep_until(touch_at), if touch.is_none() && connection.dialer().is_some() => {
                 let (Ok(client), Some(dialer)) = (connection.client(), connection.dialer().cloned()) else { continue };
-                let (sent_at, session) = (connection.liveness.clock().now(), client.session().clone());
+                let sent_at = connection.liveness.clock().now();
+                let session = client.session().clone();
                 touch = Some(async move { (sent_at, dialer.touch(session).await) }.boxed());
             }
         }
@@ -200,8 +208,8 @@ impl RenewalTracker {
         note: impl FnOnce(&mut RenewalWindow, Timestamp) -> Option<Timestamp>,
     ) {
         if self.is_shortened {
-            let (kind, remedy) =
-                (BackendErrorKind::InvalidConfig, "give all servers the same maxSessionTimeout");
+            let kind = BackendErrorKind::InvalidConfig;
+            let remedy = "give all servers the same maxSessionTimeout";
             let error =
                 BackendError::new(kind, "a server now grants a shorter TTL").with_remedy(kind, remedy);
             return connection.liveness.mark_suspect(Some(&error));
@@ -247,9 +255,11 @@ mod tests {
     fn a_healthy_session_keeps_its_minimum_remaining_time() {
         let tick = Duration::from_secs(2);
         for ttl in [3100, 4000, 5000, 6000, 15_000, 40_000].map(Duration::from_millis) {
-            let (mut window, opened_at) = (RenewalWindow::new(tick), Clock::manual().0.now());
+            let mut window = RenewalWindow::new(tick);
+            let opened_at = Clock::manual().0.now();
             // A timer is always a little late.
-            let (pace, mut proven) = (interval(ttl, tick) + Duration::from_micros(1), opened_at);
+            let pace = interval(ttl, tick) + Duration::from_micros(1);
+            let mut proven = opened_at;
             for now in (0..100).map(|renewal| opened_at + pace * renewal) {
                 let remaining = (proven + ttl).saturating_since(now) + Duration::from_millis(1);
                 assert!(remaining >= min_remaining(ttl, tick), "{remaining:?} of {ttl:?}");

@@ -16,7 +16,8 @@ use leasehold_testkit::conformance::record_behaviours;
 #[tokio::test]
 async fn refused_connection_is_reported() {
     let backend = ZooKeeperBackend::new(ZooKeeperConfig::new(["127.0.0.1:1", "127.0.0.1:2"])).unwrap();
-    let (began, options) = (Instant::now(), options(&namespace()));
+    let began = Instant::now();
+    let options = options(&namespace());
     let error = backend.open_session(options.clone()).await.map(|_| ()).unwrap_err();
     assert_eq!(error.kind(), BackendErrorKind::Unavailable);
     assert!(error.to_string().contains("127.0.0.1:1,127.0.0.1:2: the server does not answer"), "{error}");
@@ -25,7 +26,8 @@ async fn refused_connection_is_reported() {
 
 #[tokio::test]
 async fn missing_root_and_unusable_ttl_are_invalid_config() {
-    let (endpoint, ns) = (server().await.endpoint(), namespace());
+    let endpoint = server().await.endpoint();
+    let ns = namespace();
     let open =
         async |config, options| kind(ZooKeeperBackend::new(config).unwrap().open_session(options).await);
     let missing = ZooKeeperConfig::new([&endpoint]).root("/no/such/node");
@@ -50,18 +52,22 @@ async fn servers_that_give_local_sessions_are_refused_with_the_remedy() {
 
 #[tokio::test]
 async fn other_users_can_read_but_not_change_the_format_version() {
-    let (endpoint, ns) = (server().await.endpoint(), namespace());
+    let endpoint = server().await.endpoint();
+    let ns = namespace();
     let alice = ZooKeeperBackend::new(ZooKeeperConfig::new([&endpoint]).digest("alice", "a")).unwrap();
     alice.open_session(options(&ns)).await.unwrap();
-    let (other, path) = (observer(&endpoint).await, format!("/{}/!format", ns.as_str()));
+    let other = observer(&endpoint).await;
+    let path = format!("/{}/!format", ns.as_str());
     assert!(other.get_data(&path).await.unwrap().0.starts_with(b"2 "));
     assert_eq!(other.set_data(&path, b"2", None).await, Err(zookeeper_client::Error::NoAuth));
 }
 
 #[tokio::test]
 async fn a_namespace_of_format_1_is_refused() {
-    let (endpoint, ns) = (server().await.endpoint(), namespace());
-    let (client, path) = (observer(&endpoint).await, format!("/{}/!format", ns.as_str()));
+    let endpoint = server().await.endpoint();
+    let ns = namespace();
+    let client = observer(&endpoint).await;
+    let path = format!("/{}/!format", ns.as_str());
     client.mkdir(&path, &CreateMode::Persistent.with_acls(Acls::anyone_all())).await.unwrap();
     client.set_data(&path, b"1 leasehold 0.0.1", None).await.unwrap();
     let opened = backend(&endpoint).open_session(options(&ns)).await;
@@ -70,12 +76,14 @@ async fn a_namespace_of_format_1_is_refused() {
 
 #[tokio::test]
 async fn a_shared_user_can_delete_registers() {
-    let (endpoint, ns) = (server().await.endpoint(), namespace());
+    let endpoint = server().await.endpoint();
+    let ns = namespace();
     let user = async |name: &str| {
         let config = ZooKeeperConfig::new([&endpoint]).digest(name, "secret").share_with("ip", "127.0.0.0/8");
         ZooKeeperBackend::new(config.tick(TICK)).unwrap().open_session(options(&ns)).await.unwrap()
     };
-    let (alice, bob) = (user("alice").await, user("bob").await);
+    let alice = user("alice").await;
+    let bob = user("bob").await;
     let record = KeyPath::new(&ns, KeyKind::Once, "r").unwrap();
     let version = written(alice.write(&record, write("v")).await);
     let version = written(bob.write(&record, crate::registers::write("w", Some(version))).await);
@@ -84,14 +92,17 @@ async fn a_shared_user_can_delete_registers() {
 
 #[tokio::test]
 async fn below_a_root() {
-    let (endpoint, ns, ids) = (server().await.endpoint(), namespace(), AttemptIds::new().unwrap());
+    let endpoint = server().await.endpoint();
+    let ns = namespace();
+    let ids = AttemptIds::new().unwrap();
     let outside = observer(&endpoint).await;
     let open_to_all = CreateMode::Persistent.with_acls(Acls::anyone_all());
     outside.mkdir("/apps/ours", &open_to_all).await.unwrap();
     let config = ZooKeeperConfig::new([&endpoint]).root("/apps/ours").tick(TICK);
     let session = ZooKeeperBackend::new(config).unwrap().open_session(options(&ns)).await.unwrap();
     let path = lock(&ns, "a");
-    let (queue, x) = (session.queue(&path), ids.next());
+    let queue = session.queue(&path);
+    let x = ids.next();
     enqueue_exclusive(&*queue, x).await;
     assert_eq!(outside.list_children(&format!("/apps/ours/{path}")).await.unwrap().len(), 1);
     withdraw(&*queue, x).await;
@@ -106,11 +117,14 @@ async fn below_a_root() {
 #[tokio::test]
 async fn nodes_of_a_digest_user_are_closed_to_others() {
     let _cited = record_behaviours("zookeeper", &[29]);
-    let (endpoint, ns, ids) = (server().await.endpoint(), namespace(), AttemptIds::new().unwrap());
+    let endpoint = server().await.endpoint();
+    let ns = namespace();
+    let ids = AttemptIds::new().unwrap();
     let config = ZooKeeperConfig::new([&endpoint]).digest("locks", "secret").tick(TICK);
     let owner = ZooKeeperBackend::new(config).unwrap().open_session(options(&ns)).await.unwrap();
     let path = lock(&ns, "a");
-    let (queue, x) = (owner.queue(&path), ids.next());
+    let queue = owner.queue(&path);
+    let x = ids.next();
     enqueue_exclusive(&*queue, x).await;
     // Opening a session already creates nodes in the namespace.
     assert_eq!(kind(backend(&endpoint).open_session(options(&ns)).await), BackendErrorKind::PermissionDenied);
@@ -123,12 +137,14 @@ async fn nodes_of_a_digest_user_are_closed_to_others() {
 
 #[tokio::test]
 async fn a_new_digest_password_is_used_only_where_its_user_has_access() {
-    let (server, file) = (server().await, tempfile::NamedTempFile::new().unwrap());
+    let server = server().await;
+    let file = tempfile::NamedTempFile::new().unwrap();
     let with = |password: Secret| {
         let config = ZooKeeperConfig::new([server.endpoint()]).digest("app", password).tick(TICK);
         ZooKeeperBackend::new(config).unwrap()
     };
-    let (of_old, of_new) = (options(&namespace()), options(&namespace()));
+    let of_old = options(&namespace());
+    let of_new = options(&namespace());
     with("new".into()).open_session(of_new.clone()).await.unwrap();
     std::fs::write(&file, "old").unwrap();
     let backend = with(Secret::from_file(&file).unwrap());

@@ -33,8 +33,8 @@ async fn clock_jumps_do_not_affect_expiry() {
     for (name, set, by) in [("a", ClockOffset::Forward(JUMP), jump), ("b", ClockOffset::Back(JUMP), -jump)] {
         clock.set(ClockOffset::Zero);
         let proxy = Proxy::start(&server.endpoint()).await;
-        let (holding, waiting) =
-            (coordinator(&proxy.endpoint()).await, coordinator(&server.endpoint()).await);
+        let holding = coordinator(&proxy.endpoint()).await;
+        let waiting = coordinator(&server.endpoint()).await;
         let first = holding.mutex(name).lock().await.unwrap();
         let lock = waiting.mutex(name);
         let mut next = Box::pin(lock.lock());

@@ -22,7 +22,8 @@ pub(crate) async fn received(server: &ZooKeeperServer) -> u64 {
 #[tokio::test]
 async fn an_entry_that_is_alone_takes_two_requests() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
-    let (ns, ids) = (namespace(), AttemptIds::new().unwrap());
+    let ns = namespace();
+    let ids = AttemptIds::new().unwrap();
     let session = open(&server.endpoint(), &ns).await;
     let queue = session.queue(&lock(&ns, "a"));
     create_directory(&*queue, &ids).await;
@@ -40,7 +41,8 @@ async fn an_entry_that_is_alone_takes_two_requests() {
 #[tokio::test]
 async fn a_foreign_entry_that_is_alone_takes_at_most_four_requests() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
-    let (ns, ids) = (namespace(), AttemptIds::new().unwrap());
+    let ns = namespace();
+    let ids = AttemptIds::new().unwrap();
     let session = open(&server.endpoint(), &ns).await;
     for path in &lock_in_each_layout(&ns, "a")[1..] {
         create_directory(&*session.queue(path), &ids).await;
@@ -59,7 +61,8 @@ async fn a_foreign_entry_that_is_alone_takes_at_most_four_requests() {
 #[tokio::test]
 async fn directory_without_write_permission_is_listed() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
-    let (ns, ids) = (namespace(), AttemptIds::new().unwrap());
+    let ns = namespace();
+    let ids = AttemptIds::new().unwrap();
     let session = open(&server.endpoint(), &ns).await;
     let path = lock(&ns, "a");
     let acl = [Acl::new(Permission::READ | Permission::CREATE | Permission::DELETE, AuthId::anyone())];
@@ -69,8 +72,10 @@ async fn directory_without_write_permission_is_listed() {
     observer.mkdir(&parent, &CreateMode::Persistent.with_acls(Acls::anyone_all())).await.unwrap();
     observer.create(&format!("/{path}"), b"theirs", &kept).await.unwrap();
     let queue = session.queue(&path);
-    let [x, y] = [ids.next(), ids.next()];
-    let (first, second) = (enqueue_exclusive(&*queue, x).await, enqueue_exclusive(&*queue, y).await);
+    let x = ids.next();
+    let y = ids.next();
+    let first = enqueue_exclusive(&*queue, x).await;
+    let second = enqueue_exclusive(&*queue, y).await;
     assert!(first < second);
     assert_eq!(attempts(&*queue).await, [x, y]);
     withdraw(&*queue, x).await;

@@ -23,7 +23,9 @@ fn updated(outcome: UpdateEntryOutcome) -> u64 {
 
 #[tokio::test]
 async fn enqueues_of_one_attempt_at_once_make_one_entry() {
-    let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
+    let server = server().await;
+    let ns = namespace();
+    let ids = AttemptIds::new().unwrap();
     let session = open(&server.endpoint(), &ns).await;
     let queue = session.queue(&lock(&ns, "a"));
     for _ in 0..20 {
@@ -37,7 +39,9 @@ async fn enqueues_of_one_attempt_at_once_make_one_entry() {
 
 #[tokio::test]
 async fn only_if_free() {
-    let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
+    let server = server().await;
+    let ns = namespace();
+    let ids = AttemptIds::new().unwrap();
     let session = open(&server.endpoint(), &ns).await;
     let queue = session.queue(&lock(&ns, "a"));
     let busy = async |mode| match queue.enqueue(try_entry(ids.next(), mode)).await.unwrap() {
@@ -57,9 +61,12 @@ async fn only_if_free() {
 #[tokio::test]
 async fn entry_changes_are_reported_and_leave_no_watch() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
-    let (ns, ids) = (namespace(), AttemptIds::new().unwrap());
-    let (a, b) = (open(&server.endpoint(), &ns).await, open(&server.endpoint(), &ns).await);
-    let (qa, qb) = (a.queue(&lock(&ns, "a")), b.queue(&lock(&ns, "a")));
+    let ns = namespace();
+    let ids = AttemptIds::new().unwrap();
+    let a = open(&server.endpoint(), &ns).await;
+    let b = open(&server.endpoint(), &ns).await;
+    let qa = a.queue(&lock(&ns, "a"));
+    let qb = b.queue(&lock(&ns, "a"));
     let x = ids.next();
     let version = enqueue_exclusive(&*qa, x).await;
     attempts(&*qb).await;
@@ -97,9 +104,13 @@ async fn entry_changes_are_reported_and_leave_no_watch() {
 
 #[tokio::test]
 async fn queue_changes_are_reported() {
-    let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
-    let (a, b) = (open(&server.endpoint(), &ns).await, open(&server.endpoint(), &ns).await);
-    let (qa, qb) = (a.queue(&lock(&ns, "a")), b.queue(&lock(&ns, "a")));
+    let server = server().await;
+    let ns = namespace();
+    let ids = AttemptIds::new().unwrap();
+    let a = open(&server.endpoint(), &ns).await;
+    let b = open(&server.endpoint(), &ns).await;
+    let qa = a.queue(&lock(&ns, "a"));
+    let qb = b.queue(&lock(&ns, "a"));
     let (none, absent) = read_queue(&*qb).await;
     assert!(none.is_empty());
     let mut changed = Box::pin(qb.wait(QueueScope::Whole, WatchTarget::Queue { revision: absent }));
@@ -124,11 +135,17 @@ async fn queue_changes_are_reported() {
 
 #[tokio::test]
 async fn a_change_of_mode_keeps_place_and_order() {
-    let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
-    let (a, b) = (open(&server.endpoint(), &ns).await, open(&server.endpoint(), &ns).await);
-    let (qa, qb) = (a.queue(&lock(&ns, "a")), b.queue(&lock(&ns, "a")));
-    let [x, y] = [ids.next(), ids.next()];
-    let (first, second) = (enqueue_exclusive(&*qa, x).await, enqueue_exclusive(&*qa, y).await);
+    let server = server().await;
+    let ns = namespace();
+    let ids = AttemptIds::new().unwrap();
+    let a = open(&server.endpoint(), &ns).await;
+    let b = open(&server.endpoint(), &ns).await;
+    let qa = a.queue(&lock(&ns, "a"));
+    let qb = b.queue(&lock(&ns, "a"));
+    let x = ids.next();
+    let y = ids.next();
+    let first = enqueue_exclusive(&*qa, x).await;
+    let second = enqueue_exclusive(&*qa, y).await;
     attempts(&*qb).await;
     let change =
         |mode, value, if_version| UpdateEntry { attempt: x, mode, value: Bytes::from(value), if_version };
@@ -163,7 +180,9 @@ async fn a_change_of_mode_keeps_place_and_order() {
 
 #[tokio::test]
 async fn foreign_nodes_are_left_alone() {
-    let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
+    let server = server().await;
+    let ns = namespace();
+    let ids = AttemptIds::new().unwrap();
     let session = open(&server.endpoint(), &ns).await;
     let path = lock(&ns, "a");
     let queue = session.queue(&path);
@@ -186,7 +205,8 @@ async fn foreign_nodes_are_left_alone() {
 async fn a_reaped_directory_is_made_again_and_orders_rise() {
     let reaping = ServerOptions::default().container_check_interval(Duration::from_millis(100));
     let server = ZooKeeperServer::start(reaping).await;
-    let (ns, ids) = (namespace(), AttemptIds::new().unwrap());
+    let ns = namespace();
+    let ids = AttemptIds::new().unwrap();
     let session = open(&server.endpoint(), &ns).await;
     let path = lock(&ns, "a");
     let queue = session.queue(&path);
@@ -210,7 +230,9 @@ async fn a_reaped_directory_is_made_again_and_orders_rise() {
 
 #[tokio::test]
 async fn a_value_that_is_too_large_is_refused_and_the_largest_is_not() {
-    let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
+    let server = server().await;
+    let ns = namespace();
+    let ids = AttemptIds::new().unwrap();
     let backend = backend(&server.endpoint());
     let session = leasehold_core::backend::LockBackend::open_session(&backend, options(&ns)).await.unwrap();
     let most = leasehold_core::backend::LockBackend::capabilities(&backend).max_value_bytes;

@@ -24,12 +24,15 @@ async fn wait_for_lost_reply(proxy: &Proxy) {
 /// The retry finds the existing node and creates no duplicate.
 #[tokio::test]
 async fn node_is_adopted_after_a_lost_creation_reply() {
-    let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
+    let server = server().await;
+    let ns = namespace();
+    let ids = AttemptIds::new().unwrap();
     let b = open(&server.endpoint(), &ns).await;
     for path in lock_in_each_layout(&ns, "a") {
         let proxy = Proxy::start(&server.endpoint()).await;
         let a = open(&proxy.endpoint(), &ns).await;
-        let (qa, qb) = (a.queue(&path), b.queue(&path));
+        let qa = a.queue(&path);
+        let qb = b.queue(&path);
         create_directory(&*qa, &ids).await;
         let x = ids.next();
         // After a listing, the enqueue is a single request in every layout.
@@ -54,11 +57,14 @@ async fn node_is_adopted_after_a_lost_creation_reply() {
 /// A creation still in flight when its attempt is withdrawn must not leave a node.
 #[tokio::test]
 async fn a_withdrawn_creation_cannot_land_late() {
-    let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
+    let server = server().await;
+    let ns = namespace();
+    let ids = AttemptIds::new().unwrap();
     let proxy = Proxy::start(&server.endpoint()).await;
     let a = open(&proxy.endpoint(), &ns).await;
     let b = open(&server.endpoint(), &ns).await;
-    let (qa, qb) = (a.queue(&lock(&ns, "a")), b.queue(&lock(&ns, "a")));
+    let qa = a.queue(&lock(&ns, "a"));
+    let qb = b.queue(&lock(&ns, "a"));
     create_directory(&*qa, &ids).await;
     for give_up in [false, true] {
         let x = ids.next();
@@ -94,7 +100,9 @@ async fn a_withdrawn_creation_cannot_land_late() {
 /// While disconnected, no request reaches the client library, so a failed request was not applied.
 #[tokio::test]
 async fn without_a_connection_nothing_is_in_doubt() {
-    let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
+    let server = server().await;
+    let ns = namespace();
+    let ids = AttemptIds::new().unwrap();
     let proxy = Proxy::start(&server.endpoint()).await;
     let options = SessionOptions { request_timeout: Duration::from_secs(2), ..options(&ns) };
     let a = backend(&proxy.endpoint()).open_session(options).await.unwrap();
@@ -114,13 +122,16 @@ async fn without_a_connection_nothing_is_in_doubt() {
 /// A withdrawal cleans up after an enqueue that was dropped at any point.
 #[tokio::test]
 async fn dropped_at_every_poll() {
-    let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
+    let server = server().await;
+    let ns = namespace();
+    let ids = AttemptIds::new().unwrap();
     let session = open(&server.endpoint(), &ns).await;
     for (only_if_free, layout) in [false, true].into_iter().flat_map(|free| [(free, 0), (free, 1), (free, 2)])
     {
         for polls in poll_counts() {
             let path = &lock_in_each_layout(&ns, &format!("{only_if_free} {polls}"))[layout];
-            let (queue, x) = (session.queue(path), ids.next());
+            let queue = session.queue(path);
+            let x = ids.next();
             let new = leasehold_core::backend::NewEntry { only_if_free, ..entry(x) };
             let outcome = poll_times(queue.enqueue(new), polls, Duration::from_millis(20)).await;
             queue.withdraw(x, EnqueueStatus::Unknown).await.unwrap();
@@ -139,7 +150,8 @@ async fn a_thousand_waiters() {
     let _cited = record_behaviours("zookeeper", &[71]);
     const WAITERS: usize = 1_000;
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
-    let (ns, ids) = (namespace(), AttemptIds::new().unwrap());
+    let ns = namespace();
+    let ids = AttemptIds::new().unwrap();
     // All waiters enqueue at once, so each request's timeout includes the backlog.
     let max_wait = Duration::from_secs(300);
     let options = SessionOptions { request_timeout: max_wait, ..options(&ns) };
@@ -147,7 +159,9 @@ async fn a_thousand_waiters() {
     let path = lock(&ns, "a");
     let (granted, mut grants) = tokio::sync::mpsc::unbounded_channel();
     let contenders = (0..WAITERS).map(|_| {
-        let (queue, x, granted) = (session.queue(&path), ids.next(), granted.clone());
+        let queue = session.queue(&path);
+        let x = ids.next();
+        let granted = granted.clone();
         tokio::spawn(async move {
             let order = enqueue_exclusive(&*queue, x).await;
             loop {
@@ -180,11 +194,14 @@ async fn a_thousand_waiters() {
 /// A try behind a holder returns `Busy` and leaves no entry, even after a lost reply.
 #[tokio::test]
 async fn try_with_lost_reply_is_decided_by_the_retry() {
-    let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
+    let server = server().await;
+    let ns = namespace();
+    let ids = AttemptIds::new().unwrap();
     let proxy = Proxy::start(&server.endpoint()).await;
     let a = open(&proxy.endpoint(), &ns).await;
     let b = open(&server.endpoint(), &ns).await;
-    let (qa, qb) = (a.queue(&lock(&ns, "a")), b.queue(&lock(&ns, "a")));
+    let qa = a.queue(&lock(&ns, "a"));
+    let qb = b.queue(&lock(&ns, "a"));
     create_directory(&*qa, &ids).await;
     let x = ids.next();
     // Lose the reply to an ordinary enqueue, so that the try finds its node behind a holder.

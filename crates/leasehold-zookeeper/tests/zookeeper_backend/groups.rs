@@ -22,7 +22,8 @@ async fn a_watcher_of_many_members_needs_few_requests() {
     let proxy = Proxy::start(&server.endpoint()).await;
     let connect =
         async |endpoint: String| patient_builder(backend(&endpoint)).ttl(TTL).connect().await.unwrap();
-    let (group, watcher) = (connect(server.endpoint()).await.group("a"), connect(proxy.endpoint()).await);
+    let group = connect(server.endpoint()).await.group("a");
+    let watcher = connect(proxy.endpoint()).await;
     let _members = join_all((0..MEMBERS).map(async |_| group.join("value").await.unwrap())).await;
     let mut stream = watcher.group("a").watch().unwrap();
     let mut wait_for =
@@ -41,7 +42,8 @@ async fn a_watcher_of_many_members_needs_few_requests() {
     .await;
     // The members' own session watches its entries meanwhile.
     until(async || {
-        let (before, start) = (received(&server).await, Instant::now());
+        let before = received(&server).await;
+        let start = Instant::now();
         let joiner = group.join("value").await.unwrap();
         wait_for(MEMBERS + 1).await;
         joiner.release().await.unwrap();
@@ -70,7 +72,8 @@ async fn a_partition_keeps_the_items_that_fit_until_another_member_joins() {
     const ITEMS: usize = 450;
     let builder = patient_builder(backend(&server().await.endpoint())).namespace(namespace()).ttl(TTL);
     let builder = builder.request_timeout(Duration::from_secs(30));
-    let (alerts, owned) = (watch::Sender::new(0), watch::Sender::new(0));
+    let alerts = watch::Sender::new(0);
+    let owned = watch::Sender::new(0);
     let raised = alerts.clone();
     let hook = move |alert| {
         raised.send_modify(|count| *count += u32::from(matches!(alert, Alert::PartitionFull { .. })))

@@ -19,7 +19,8 @@ use crate::fixture::*;
 /// Connects to the shared server. `rest` is the URL's path and query. An empty user has no login.
 async fn connect(user: &str, rest: &str) -> Result<Coordinator, Error> {
     let login = if user.is_empty() { String::new() } else { format!("{user}:pw@") };
-    let (host, separator) = (server().await.endpoint(), if rest.contains('?') { '&' } else { '?' });
+    let host = server().await.endpoint();
+    let separator = if rest.contains('?') { '&' } else { '?' };
     leasehold::connect(&format!("zookeeper://{login}{host}{rest}{separator}ttl=30s&connect_timeout=30s"))
         .await
 }
@@ -40,8 +41,8 @@ fn world(rights: Permission) -> Acl {
 
 /// Creates a top-level node as the administrator would, and returns its path.
 async fn node_with(acl: &[Acl]) -> String {
-    let (path, options) =
-        (format!("/{}", namespace().as_str()), CreateMode::Persistent.with_acls(Acls::new(acl)));
+    let path = format!("/{}", namespace().as_str());
+    let options = CreateMode::Persistent.with_acls(Acls::new(acl));
     client_of("ops").await.create(&path, &[], &options).await.unwrap();
     path
 }
@@ -68,7 +69,8 @@ fn warnings(coordinator: &Coordinator) -> Vec<Finding> {
 
 #[tokio::test]
 async fn a_root_precedes_the_namespace_and_foreign_paths() {
-    let (root, ops) = (node_with(&[world(Permission::ALL)]).await, client_of("ops").await);
+    let root = node_with(&[world(Permission::ALL)]).await;
+    let ops = client_of("ops").await;
     let app = connect("", &format!("/prod?root={root}")).await.unwrap();
     let _own = app.mutex("a").lock().await.unwrap();
     let _foreign = app.at(ClientLayout::Kazoo, "/locks/x").mutex().unwrap().lock().await.unwrap();
@@ -96,7 +98,8 @@ async fn a_foreign_path_is_refused_if_the_namespace_may_mean_a_chroot() {
 
 #[tokio::test]
 async fn a_missing_or_forbidden_root_is_named_and_nothing_is_created() {
-    let (closed, ops) = (node_with(&[user("ops", Permission::ALL)]).await, client_of("ops").await);
+    let closed = node_with(&[user("ops", Permission::ALL)]).await;
+    let ops = client_of("ops").await;
     let missing = format!("{closed}/missing");
     for (root, kind) in [(&closed, ErrorKind::PermissionDenied), (&missing, ErrorKind::InvalidConfig)] {
         for is_read_only in [false, true] {
@@ -175,7 +178,8 @@ async fn a_masked_acl_is_not_copied_and_causes_a_warning() {
 #[tokio::test]
 async fn new_directories_of_another_client_are_as_open_as_their_tree() {
     let no_admin = Permission::CREATE | Permission::DELETE | Permission::READ | Permission::WRITE;
-    let (ops, stranger) = (user("ops", Permission::ALL), observer(&server().await.endpoint()).await);
+    let ops = user("ops", Permission::ALL);
+    let stranger = observer(&server().await.endpoint()).await;
     let lock_at = async |user, options: &str, path: &str| {
         let node = connect(user, &format!("/{}?root=/{options}", namespace().as_str())).await.unwrap();
         node.at(ClientLayout::Kazoo, path).mutex().unwrap().lock().await.unwrap().release().await.unwrap();
@@ -211,7 +215,8 @@ async fn a_session_without_a_login_can_share_by_address() {
 /// A server before 3.7 closes the connection after a request for the client's identity.
 #[tokio::test]
 async fn every_session_opens_at_the_first_try() {
-    let (endpoint, ns) = (server().await.endpoint(), namespace());
+    let endpoint = server().await.endpoint();
+    let ns = namespace();
     for _ in 0..20 {
         backend(&endpoint).open_session(options(&ns)).await.unwrap().close().await;
     }
@@ -269,7 +274,8 @@ async fn servers_that_differ_are_found_by_every_session() {
 #[tokio::test]
 #[ignore = "needs an idle machine"]
 async fn a_server_that_returns_with_a_shorter_ttl_ends_the_deadline_first() {
-    let (server, ns) = (ZooKeeperServer::start(ServerOptions::default()).await, namespace());
+    let server = ZooKeeperServer::start(ServerOptions::default()).await;
+    let ns = namespace();
     let session = open_with(&server.endpoint(), SessionOptions { ttl: TTL * 2, ..options(&ns) }).await;
     server.restart_with("maxSessionTimeout=6000").await;
     let lost = tokio::time::timeout(TTL, session.liveness().lost()).await;
@@ -280,7 +286,8 @@ async fn a_server_that_returns_with_a_shorter_ttl_ends_the_deadline_first() {
 #[tokio::test]
 #[ignore = "needs an idle machine"]
 async fn a_server_that_is_full_after_a_reconnection_is_asked_again() {
-    let (server, ns) = (ZooKeeperServer::start(ServerOptions::default()).await, namespace());
+    let server = ZooKeeperServer::start(ServerOptions::default()).await;
+    let ns = namespace();
     let link = Proxy::start(&server.endpoint()).await;
     let session = open_with(&link.endpoint(), SessionOptions { ttl: TTL * 2, ..options(&ns) }).await;
     link.cut();

@@ -54,10 +54,12 @@ impl<const AHEAD: usize> Scenario<AHEAD> {
     }
 
     async fn start_at(ns: &Namespace, path: &KeyPath, watches: usize) -> Self {
-        let (endpoint, ids) = (server().await.endpoint(), AttemptIds::new().unwrap());
+        let endpoint = server().await.endpoint();
+        let ids = AttemptIds::new().unwrap();
         let proxy = Proxy::start(&endpoint).await;
         let sessions = [open(&proxy.endpoint(), ns).await, open(&endpoint, ns).await];
-        let (own, other) = (sessions[0].queue(path), sessions[1].queue(path));
+        let own = sessions[0].queue(path);
+        let other = sessions[1].queue(path);
         let ahead = [(); AHEAD].map(|()| ids.next());
         for attempt in ahead {
             enqueue_exclusive(&*other, attempt).await;
@@ -81,11 +83,13 @@ impl<const AHEAD: usize> Scenario<AHEAD> {
 
 #[tokio::test]
 async fn a_mutex_and_an_election_are_granted_without_a_request() {
-    let (endpoint, ns) = (server().await.endpoint(), namespace());
+    let endpoint = server().await.endpoint();
+    let ns = namespace();
     let proxy = Proxy::start(&endpoint).await;
     let (holder, waiter) = join!(coordinator([endpoint], &ns), coordinator([proxy.endpoint()], &ns));
     let held = (holder.mutex("a").lock().await.unwrap(), holder.election("a").campaign("old").await.unwrap());
-    let (mutex, election) = (waiter.mutex("a"), waiter.election("a"));
+    let mutex = waiter.mutex("a");
+    let election = waiter.election("a");
     let (guard, leadership, ()) = join!(soon(mutex.lock()), soon(election.campaign("new")), async {
         let session = waiter.status().borrow().session.clone().unwrap();
         wait_for_watches(&session, 4).await;
@@ -111,15 +115,19 @@ async fn the_second_waiter_lists_early() {
 
 #[tokio::test]
 async fn an_unreadable_entry_two_ahead_is_no_error() {
-    let (endpoint, ns, ids) = (server().await.endpoint(), namespace(), AttemptIds::new().unwrap());
-    let (session, path) = (open(&endpoint, &ns).await, lock(&ns, "a"));
+    let endpoint = server().await.endpoint();
+    let ns = namespace();
+    let ids = AttemptIds::new().unwrap();
+    let session = open(&endpoint, &ns).await;
+    let path = lock(&ns, "a");
     let queue = session.queue(&path);
     enqueue(&*queue, &ids).await;
     let operator =
         Client::connector().with_auth("digest", b"operator:secret").connect(&endpoint).await.unwrap();
     let nodes = operator.list_children(&format!("/{path}")).await.unwrap();
     operator.set_acl(&format!("/{path}/{}", nodes[0]), &Acls::creator_all(), None).await.unwrap();
-    let (predecessor, waiter) = (enqueue(&*queue, &ids).await, enqueue(&*queue, &ids).await);
+    let predecessor = enqueue(&*queue, &ids).await;
+    let waiter = enqueue(&*queue, &ids).await;
     let mut wait = queue.wait(QueueScope::Own(waiter), entry_target(predecessor));
     assert!(stays_pending(&mut wait).await);
     withdraw(&*queue, predecessor).await;
@@ -156,9 +164,13 @@ async fn a_changed_and_then_removed_waiter_is_not_first() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes too long for the gate"]
 async fn a_removed_waiter_gets_no_guard_in_a_thousand_tries() {
-    let (endpoint, ns, ids) = (server().await.endpoint(), namespace(), AttemptIds::new().unwrap());
-    let (session, waiter) = (open(&endpoint, &ns).await, coordinator([endpoint], &ns).await);
-    let (queue, mutex) = (session.queue(&lock(&ns, "a")), waiter.mutex("a"));
+    let endpoint = server().await.endpoint();
+    let ns = namespace();
+    let ids = AttemptIds::new().unwrap();
+    let session = open(&endpoint, &ns).await;
+    let waiter = coordinator([endpoint], &ns).await;
+    let queue = session.queue(&lock(&ns, "a"));
+    let mutex = waiter.mutex("a");
     for round in 0..1_000 {
         let holder = enqueue(&*queue, &ids).await;
         let (guard, removed) = join!(soon(mutex.lock()), async {
@@ -193,11 +205,16 @@ async fn a_deletion_during_a_disconnection_needs_a_read() {
 /// Step 5.
 #[tokio::test]
 async fn a_predecessor_of_the_same_session_must_be_withdrawn_by_it() {
-    let (endpoint, ns, ids) = (server().await.endpoint(), namespace(), AttemptIds::new().unwrap());
-    let (own, other, path) = (open(&endpoint, &ns).await, open(&endpoint, &ns).await, lock(&ns, "a"));
+    let endpoint = server().await.endpoint();
+    let ns = namespace();
+    let ids = AttemptIds::new().unwrap();
+    let own = open(&endpoint, &ns).await;
+    let other = open(&endpoint, &ns).await;
+    let path = lock(&ns, "a");
     let queue = own.queue(&path);
     for (remover, expected) in [(&own, WaitOutcome::First), (&other, WaitOutcome::ReadAgain)] {
-        let (holder, waiter) = (enqueue(&*queue, &ids).await, enqueue(&*queue, &ids).await);
+        let holder = enqueue(&*queue, &ids).await;
+        let waiter = enqueue(&*queue, &ids).await;
         let (outcome, _) = join!(soon(queue.wait(QueueScope::Own(waiter), entry_target(holder))), async {
             wait_for_watches(&own.id(), 2).await;
             withdraw(&*remover.queue(&path), holder).await
@@ -252,12 +269,14 @@ async fn remove_successor(queue: &dyn Queue, held: &Held) -> Option<u64> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes too long for the gate"]
 async fn an_ensemble_under_attack_has_one_holder() {
-    let (cluster, ns) = (ZooKeeperCluster::start(ServerOptions::default()).await, namespace());
+    let cluster = ZooKeeperCluster::start(ServerOptions::default()).await;
+    let ns = namespace();
     let proxies = join_all(cluster.endpoints().iter().map(|endpoint| Proxy::start(endpoint))).await;
     let nodes = join_all((0..5).map(|_| coordinator(proxies.iter().map(Proxy::endpoint), &ns))).await;
     let operator = open(&cluster.endpoints()[0], &ns).await;
     let queue = operator.queue(&lock(&ns, "a"));
-    let (grants, is_over) = (Mutex::new(Grants::default()), AtomicBool::new(false));
+    let grants = Mutex::new(Grants::default());
+    let is_over = AtomicBool::new(false);
     let contend = async |node: &Coordinator| {
         for timeout in [TTL, TTL, Duration::from_millis(10)].into_iter().cycle() {
             if is_over.load(Ordering::Relaxed) {

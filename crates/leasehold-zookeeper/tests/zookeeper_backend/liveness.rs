@@ -20,15 +20,19 @@ use crate::fixture::*;
 
 #[tokio::test]
 async fn a_session_outlives_its_ttl_many_times() {
-    let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
+    let server = server().await;
+    let ns = namespace();
+    let ids = AttemptIds::new().unwrap();
     let ttl = SHORT_TTL;
     let session = open_with(&server.endpoint(), SessionOptions { ttl, ..options(&ns) }).await;
     assert_eq!(session.ttl(), ttl);
-    let (queue, x) = (session.queue(&lock(&ns, "a")), ids.next());
+    let queue = session.queue(&lock(&ns, "a"));
+    let x = ids.next();
     enqueue_exclusive(&*queue, x).await;
     // Skip the initial deadline, which counts from the leader's commit of the session.
     tokio::time::sleep(TICK * 2).await;
-    let (began, mut most) = (Instant::now(), Duration::ZERO);
+    let began = Instant::now();
+    let mut most = Duration::ZERO;
     while began.elapsed() < 3 * ttl {
         tokio::time::sleep(Duration::from_millis(50)).await;
         let (Liveness::Live { until } | Liveness::Suspect { until }) = session.liveness().current() else {
@@ -46,9 +50,13 @@ async fn a_session_outlives_its_ttl_many_times() {
 
 #[tokio::test]
 async fn closing_a_session_deletes_its_entries() {
-    let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
-    let (a, b) = (open(&server.endpoint(), &ns).await, open(&server.endpoint(), &ns).await);
-    let (qa, qb) = (a.queue(&lock(&ns, "a")), b.queue(&lock(&ns, "a")));
+    let server = server().await;
+    let ns = namespace();
+    let ids = AttemptIds::new().unwrap();
+    let a = open(&server.endpoint(), &ns).await;
+    let b = open(&server.endpoint(), &ns).await;
+    let qa = a.queue(&lock(&ns, "a"));
+    let qb = b.queue(&lock(&ns, "a"));
     let x = enqueue(&*qa, &ids).await;
     let mut waiting = Box::pin(qa.wait(QueueScope::Whole, entry_target(x)));
     assert!(stays_pending(&mut waiting).await);
@@ -70,11 +78,14 @@ async fn closing_a_session_deletes_its_entries() {
 
 #[tokio::test]
 async fn session_ended_by_the_service_is_lost() {
-    let (endpoint, ns, ids) = (server().await.endpoint(), namespace(), AttemptIds::new().unwrap());
+    let endpoint = server().await.endpoint();
+    let ns = namespace();
+    let ids = AttemptIds::new().unwrap();
     let client = Client::connector().with_session_timeout(TTL).connect(&endpoint).await.unwrap();
     let backend = ZooKeeperBackend::from_client(client.clone()).tick(TICK);
     let session = backend.open_session(options(&ns)).await.unwrap();
-    let (queue, x) = (session.queue(&lock(&ns, "a")), ids.next());
+    let queue = session.queue(&lock(&ns, "a"));
+    let x = ids.next();
     enqueue_exclusive(&*queue, x).await;
     let waiting = queue.wait(QueueScope::Whole, entry_target(x));
     end_zookeeper_session(&endpoint, &session.id()).await.unwrap();
@@ -87,15 +98,19 @@ async fn session_ended_by_the_service_is_lost() {
 async fn cut_off_session_is_lost_before_the_service_expires_it() {
     let _cited = record_behaviours("zookeeper", &[67]);
     for silently in [false, true] {
-        let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
+        let server = server().await;
+        let ns = namespace();
+        let ids = AttemptIds::new().unwrap();
         let proxy = Proxy::start(&server.endpoint()).await;
         let a = open_with(&proxy.endpoint(), SessionOptions { ttl: SHORT_TTL, ..options(&ns) }).await;
         let b = open(&server.endpoint(), &ns).await;
-        let (qa, qb) = (a.queue(&lock(&ns, "a")), b.queue(&lock(&ns, "a")));
+        let qa = a.queue(&lock(&ns, "a"));
+        let qb = b.queue(&lock(&ns, "a"));
         let x = enqueue(&*qa, &ids).await;
         attempts(&*qb).await;
         let given_away = tokio::spawn({
-            let (qb, clock) = (qb.clone(), b.liveness().clock().clone());
+            let qb = qb.clone();
+            let clock = b.liveness().clock().clone();
             async move {
                 qb.wait(QueueScope::Whole, entry_target(x)).await.unwrap();
                 clock.now()
@@ -141,7 +156,9 @@ async fn cut_off_for_long(endpoint: &str, ns: &Namespace, meanwhile: impl AsyncF
 
 #[tokio::test]
 async fn a_session_is_renewed_while_its_client_pauses() {
-    let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
+    let server = server().await;
+    let ns = namespace();
+    let ids = AttemptIds::new().unwrap();
     let session = cut_off_for_long(&server.endpoint(), &ns, async |_| {}).await;
     assert!(matches!(session.liveness().current(), Liveness::Live { .. }), "{:?}", session.liveness());
     // The client reconnects, and the session works.
@@ -161,10 +178,14 @@ async fn a_session_that_ended_while_its_client_pauses_is_lost_at_once() {
 async fn a_restart_while_waiting() {
     let _cited = record_behaviours("zookeeper", &[68]);
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
-    let (ns, ids) = (namespace(), AttemptIds::new().unwrap());
-    let (a, b) = (open(&server.endpoint(), &ns).await, open(&server.endpoint(), &ns).await);
-    let (qa, qb) = (a.queue(&lock(&ns, "a")), b.queue(&lock(&ns, "a")));
-    let [x, y] = [ids.next(), ids.next()];
+    let ns = namespace();
+    let ids = AttemptIds::new().unwrap();
+    let a = open(&server.endpoint(), &ns).await;
+    let b = open(&server.endpoint(), &ns).await;
+    let qa = a.queue(&lock(&ns, "a"));
+    let qb = b.queue(&lock(&ns, "a"));
+    let x = ids.next();
+    let y = ids.next();
     enqueue_exclusive(&*qa, x).await;
     enqueue_exclusive(&*qb, y).await;
     let revision = read_queue(&*qb).await.1;
@@ -199,11 +220,14 @@ async fn open_at(endpoints: Vec<String>, ns: &Namespace, ttl: Duration) -> Arc<d
 async fn a_leader_is_killed() {
     let _cited = record_behaviours("zookeeper", &[69]);
     let cluster = ZooKeeperCluster::start(ServerOptions::default()).await;
-    let (ns, ids) = (namespace(), AttemptIds::new().unwrap());
+    let ns = namespace();
+    let ids = AttemptIds::new().unwrap();
     let a = open_at(cluster.endpoints(), &ns, TTL).await;
     let b = open_at(cluster.endpoints(), &ns, TTL).await;
-    let (qa, qb) = (a.queue(&lock(&ns, "a")), b.queue(&lock(&ns, "a")));
-    let [x, y] = [ids.next(), ids.next()];
+    let qa = a.queue(&lock(&ns, "a"));
+    let qb = b.queue(&lock(&ns, "a"));
+    let x = ids.next();
+    let y = ids.next();
     let first = enqueue_exclusive(&*qa, x).await;
     let second = enqueue_exclusive(&*qb, y).await;
     let mut gone = Box::pin(qb.wait(QueueScope::Whole, entry_target(x)));
@@ -225,10 +249,13 @@ async fn after_a_change_of_leader_the_loss_is_still_signalled_first() {
     let cluster = ZooKeeperCluster::start(ServerOptions::default()).await;
     let leader = cluster.leader().await;
     let [near, far] = [1, 2].map(|step| cluster.node((leader + step) % 3).endpoint());
-    let (proxy, ns, ids) = (Proxy::start(&near).await, namespace(), AttemptIds::new().unwrap());
+    let proxy = Proxy::start(&near).await;
+    let ns = namespace();
+    let ids = AttemptIds::new().unwrap();
     let a = open_at(vec![proxy.endpoint()], &ns, SHORT_TTL).await;
     let b = open_at(vec![far], &ns, TTL).await;
-    let (qa, qb) = (a.queue(&lock(&ns, "a")), b.queue(&lock(&ns, "a")));
+    let qa = a.queue(&lock(&ns, "a"));
+    let qb = b.queue(&lock(&ns, "a"));
     let x = enqueue(&*qa, &ids).await;
     // The far follower may lag.
     soon(async {
@@ -259,7 +286,8 @@ async fn follower_without_leader_cannot_renew_a_session() {
     // Otherwise the two followers could elect a new leader just before the deadline.
     cluster.node((leader + 2) % 3).pause();
     cluster.node(leader).pause();
-    let (liveness, mut states) = (session.liveness(), session.liveness().subscribe());
+    let liveness = session.liveness();
+    let mut states = session.liveness().subscribe();
     let provable = liveness.clock().now() + SHORT_TTL;
     let lost = soon(states.wait_for(|state| match state {
         Liveness::Live { until } | Liveness::Suspect { until } => {

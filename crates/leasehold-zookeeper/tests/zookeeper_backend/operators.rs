@@ -29,7 +29,8 @@ async fn take(coordinator: &Coordinator, count: usize) -> Vec<Result<MutexGuard,
 #[ignore = "takes too long for the gate"]
 async fn a_session_with_many_locks_outlives_a_restart_of_the_server() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
-    let (coordinator, other) = (connect(&server).await, connect(&server).await);
+    let coordinator = connect(&server).await;
+    let other = connect(&server).await;
     let mut guards: Vec<_> = take(&coordinator, 600).await.into_iter().map(Result::unwrap).collect();
     // Let the holders start watching their entries, as far as the limit allows.
     sleep(Duration::from_secs(2)).await;

@@ -43,8 +43,10 @@ async fn fill(server: &ZooKeeperServer, registers: &[KeyPath]) {
 
 #[tokio::test]
 async fn a_known_version_needs_a_single_transaction() {
-    let (server, ns) = (ZooKeeperServer::start(ServerOptions::default()).await, namespace());
-    let (session, other) = (open(&server.endpoint(), &ns).await, open(&server.endpoint(), &ns).await);
+    let server = ZooKeeperServer::start(ServerOptions::default()).await;
+    let ns = namespace();
+    let session = open(&server.endpoint(), &ns).await;
+    let other = open(&server.endpoint(), &ns).await;
     let register = KeyPath::new(&ns, KeyKind::Register, "r").unwrap();
     let mut version = written(session.write(&register, write("v", Some(0))).await);
     let chained = async || version = written(session.write(&register, write("v", Some(version))).await);
@@ -74,7 +76,8 @@ async fn a_page_of_records_reads_few_shards() {
         let records: Vec<_> = (0..count).map(record).collect();
         fill(&server, &records).await;
         let session = open(&proxy.endpoint(), &ns).await;
-        let (mut starts, before) = (records.iter().cycle(), proxy.counts().reply_bytes);
+        let mut starts = records.iter().cycle();
+        let before = proxy.counts().reply_bytes;
         let requests = requests_per_call(&server, async || {
             session.registers(KeyKind::Once, starts.next().unwrap().last_segment(), 8).await.unwrap();
         });
@@ -91,7 +94,8 @@ async fn a_page_of_records_reads_few_shards() {
 
 #[tokio::test]
 async fn a_listing_above_a_megabyte_keeps_the_connection() {
-    let (server, ns) = (server().await, namespace());
+    let server = server().await;
+    let ns = namespace();
     let register = |number| KeyPath::new(&ns, KeyKind::Register, &format!("{number:04}{}", " ".repeat(250)));
     let registers: Vec<_> = (0..3000).map(|number| register(number).unwrap()).collect();
     fill(server, &registers).await;
@@ -108,8 +112,10 @@ async fn a_listing_above_a_megabyte_keeps_the_connection() {
 #[tokio::test]
 async fn empty_shards_vanish() {
     let options = ServerOptions::default().container_check_interval(Duration::from_millis(10));
-    let (server, ns) = (ZooKeeperServer::start(options).await, namespace());
-    let (session, client) = (open(&server.endpoint(), &ns).await, observer(&server.endpoint()).await);
+    let server = ZooKeeperServer::start(options).await;
+    let ns = namespace();
+    let session = open(&server.endpoint(), &ns).await;
+    let client = observer(&server.endpoint()).await;
     for round in 0..ROUNDS {
         let record = KeyPath::new(&ns, KeyKind::Once, &(round % 3).to_string()).unwrap();
         let version = written(session.write(&record, write("v", Some(0))).await);

@@ -18,11 +18,15 @@ pub(crate) fn write(value: &'static str, if_version: Option<u64>) -> RegisterWri
 
 #[tokio::test]
 async fn only_while_held() {
-    let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
-    let (a, b) = (open(&server.endpoint(), &ns).await, open(&server.endpoint(), &ns).await);
+    let server = server().await;
+    let ns = namespace();
+    let ids = AttemptIds::new().unwrap();
+    let a = open(&server.endpoint(), &ns).await;
+    let b = open(&server.endpoint(), &ns).await;
     let register = KeyPath::new(&ns, KeyKind::Register, "r").unwrap();
     let path = lock(&ns, "l");
-    let (qa, qb) = (a.queue(&path), b.queue(&path));
+    let qa = a.queue(&path);
+    let qb = b.queue(&path);
     let x = ids.next();
     let under = |entry: &HeldEntry, value, if_version| RegisterWrite {
         if_held: Some(entry.clone()),
@@ -53,8 +57,10 @@ async fn only_while_held() {
 
 #[tokio::test]
 async fn register_changes_are_reported() {
-    let (server, ns) = (server().await, namespace());
-    let (a, b) = (open(&server.endpoint(), &ns).await, open(&server.endpoint(), &ns).await);
+    let server = server().await;
+    let ns = namespace();
+    let a = open(&server.endpoint(), &ns).await;
+    let b = open(&server.endpoint(), &ns).await;
     let register = KeyPath::new(&ns, KeyKind::Barrier, "r").unwrap();
     let mut created = Box::pin(b.register_changed(&register, 0));
     assert!(stays_pending(&mut created).await);
@@ -68,7 +74,8 @@ async fn register_changes_are_reported() {
     let mut deleted = Box::pin(b.register_changed(&register, second));
     assert!(stays_pending(&mut deleted).await);
     // Delete the register like `deleteall`.
-    let (client, node) = (observer(&server.endpoint()).await, node_of(&register));
+    let client = observer(&server.endpoint()).await;
+    let node = node_of(&register);
     let [marker] = &client.list_children(&node).await.unwrap()[..] else { panic!("a single marker") };
     client.delete(&format!("{node}/{marker}"), None).await.unwrap();
     client.delete(&node, None).await.unwrap();
@@ -80,7 +87,8 @@ async fn register_changes_are_reported() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn read_from_a_lagging_server_sees_confirmed_writes() {
     let cluster = ZooKeeperCluster::start(ServerOptions::default()).await;
-    let (leader, ns) = (cluster.leader().await, namespace());
+    let leader = cluster.leader().await;
+    let ns = namespace();
     let lagging = cluster.node((leader + 1) % 3);
     let writer = open(&cluster.node(leader).endpoint(), &ns).await;
     let reader = open(&lagging.endpoint(), &ns).await;
@@ -91,7 +99,8 @@ async fn read_from_a_lagging_server_sees_confirmed_writes() {
             RegisterWrite { value: Bytes::copy_from_slice(&[round]), if_version: None, if_held: None };
         let written = writer.write(&register, write).await.unwrap();
         let reading = tokio::spawn({
-            let (reader, register) = (reader.clone(), register.clone());
+            let reader = reader.clone();
+            let register = register.clone();
             async move { reader.read(&register).await }
         });
         // Let the read reach the paused server.
@@ -117,8 +126,10 @@ async fn read_from_a_lagging_server_sees_confirmed_writes() {
 
 #[tokio::test]
 async fn nodes_made_by_hand_can_be_written_and_deleted() {
-    let (server, ns) = (server().await, namespace());
-    let (session, client) = (open(&server.endpoint(), &ns).await, observer(&server.endpoint()).await);
+    let server = server().await;
+    let ns = namespace();
+    let session = open(&server.endpoint(), &ns).await;
+    let client = observer(&server.endpoint()).await;
     let options = CreateMode::Persistent.with_acls(Acls::anyone_all());
     let register = KeyPath::new(&ns, KeyKind::Once, "r").unwrap();
     let node = node_of(&register);
@@ -144,8 +155,10 @@ async fn nodes_made_by_hand_can_be_written_and_deleted() {
 
 #[tokio::test]
 async fn foreign_nodes_are_not_listed() {
-    let (server, ns) = (server().await, namespace());
-    let (session, client) = (open(&server.endpoint(), &ns).await, observer(&server.endpoint()).await);
+    let server = server().await;
+    let ns = namespace();
+    let session = open(&server.endpoint(), &ns).await;
+    let client = observer(&server.endpoint()).await;
     let options = CreateMode::Persistent.with_acls(Acls::anyone_all());
     for kind in [KeyKind::Register, KeyKind::Once] {
         let register = KeyPath::new(&ns, kind, "r").unwrap();
@@ -153,7 +166,8 @@ async fn foreign_nodes_are_not_listed() {
         let misplaced = KeyPath::new(&ns, KeyKind::Once, "misplaced").unwrap();
         let misplaced = misplaced.last_segment();
         let shard = if misplaced.starts_with("00") { "01" } else { "00" };
-        let (in_shard, outside) = (format!("{shard}/{misplaced}"), format!("x y/{misplaced}"));
+        let in_shard = format!("{shard}/{misplaced}");
+        let outside = format!("x y/{misplaced}");
         let in_shard = (kind == KeyKind::Once).then_some(in_shard.as_str());
         for node in ["a b", "%zz", "锁", misplaced, &outside].into_iter().chain(in_shard) {
             client.mkdir(&format!("/{}/!{}/{node}", ns.as_str(), kind.segment()), &options).await.unwrap();
@@ -165,7 +179,8 @@ async fn foreign_nodes_are_not_listed() {
 /// After a restore, another write gets the marker and the data version of a forgotten write.
 #[tokio::test]
 async fn a_version_from_before_a_restore_is_refused() {
-    let (server, ns) = (ZooKeeperServer::start(ServerOptions::default()).await, namespace());
+    let server = ZooKeeperServer::start(ServerOptions::default()).await;
+    let ns = namespace();
     let session = open(&server.endpoint(), &ns).await;
     let register = KeyPath::new(&ns, KeyKind::Register, "r").unwrap();
     let saved = written(session.write(&register, write("saved", Some(0))).await);

@@ -28,13 +28,17 @@ async fn nearly_saturated(path: &KeyPath) -> ZooKeeperServer {
 /// Each listed node is deleted before the distant reader can read its zxid.
 #[tokio::test]
 async fn a_distant_reader_can_list_a_busy_queue() {
-    let (ns, ids) = (namespace(), AttemptIds::new().unwrap());
+    let ns = namespace();
+    let ids = AttemptIds::new().unwrap();
     let path = lock(&ns, "a");
     let server = nearly_saturated(&path).await;
     let proxy = Proxy::start(&server.endpoint()).await;
-    let (near, far) = (open(&server.endpoint(), &ns).await, open(&proxy.endpoint(), &ns).await);
-    let (busy, distant) = (near.queue(&path), far.queue(&path));
-    let (holder, mut last) = (enqueue(&*busy, &ids).await, enqueue(&*busy, &ids).await);
+    let near = open(&server.endpoint(), &ns).await;
+    let far = open(&proxy.endpoint(), &ns).await;
+    let busy = near.queue(&path);
+    let distant = far.queue(&path);
+    let holder = enqueue(&*busy, &ids).await;
+    let mut last = enqueue(&*busy, &ids).await;
     proxy.delay(Duration::from_millis(200));
     let churn = async {
         loop {
@@ -50,11 +54,14 @@ async fn a_distant_reader_can_list_a_busy_queue() {
 
 #[tokio::test]
 async fn the_queue_goes_on_in_order_when_the_counter_is_stuck() {
-    let (ns, ids) = (namespace(), AttemptIds::new().unwrap());
+    let ns = namespace();
+    let ids = AttemptIds::new().unwrap();
     let path = lock(&ns, "a");
     let server = nearly_saturated(&path).await;
-    let (a, b) = (open(&server.endpoint(), &ns).await, open(&server.endpoint(), &ns).await);
-    let (qa, qb) = (a.queue(&path), b.queue(&path));
+    let a = open(&server.endpoint(), &ns).await;
+    let b = open(&server.endpoint(), &ns).await;
+    let qa = a.queue(&path);
+    let qb = b.queue(&path);
     let mut expected = Vec::new();
     let mut orders = Vec::new();
     for _ in 0..6 {

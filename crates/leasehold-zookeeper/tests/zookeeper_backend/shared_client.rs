@@ -16,7 +16,9 @@ use leasehold_testkit::conformance::record_behaviours;
 #[tokio::test]
 async fn closing_removes_only_nodes_created_by_leasehold() {
     let _cited = record_behaviours("zookeeper", &[71]);
-    let (endpoint, ns, ids) = (server().await.endpoint(), namespace(), AttemptIds::new().unwrap());
+    let endpoint = server().await.endpoint();
+    let ns = namespace();
+    let ids = AttemptIds::new().unwrap();
     let client = Client::connector().with_session_timeout(TTL).connect(&endpoint).await.unwrap();
     let ephemeral = CreateMode::Ephemeral.with_acls(Acls::anyone_all());
     let own_node = format!("/own-{}", ids.next());
@@ -26,7 +28,9 @@ async fn closing_removes_only_nodes_created_by_leasehold() {
     assert_eq!(session.ttl(), TTL);
     assert_eq!(session.id(), client.session_id().to_string());
     let path = lock(&ns, "a");
-    let (queue, [x, y]) = (session.queue(&path), [ids.next(), ids.next()]);
+    let queue = session.queue(&path);
+    let x = ids.next();
+    let y = ids.next();
     enqueue_exclusive(&*queue, x).await;
     enqueue_exclusive(&*queue, y).await;
     withdraw(&*queue, y).await;
@@ -48,7 +52,8 @@ async fn closing_removes_only_nodes_created_by_leasehold() {
 #[tokio::test]
 async fn coordinators_over_one_client_do_not_remove_each_others_entries() {
     const TTL: Duration = Duration::from_secs(15);
-    let (endpoint, ns) = (server().await.endpoint(), namespace());
+    let endpoint = server().await.endpoint();
+    let ns = namespace();
     let client = Client::connector().with_session_timeout(TTL).connect(&endpoint).await.unwrap();
     let directory = |layout| format!("/app-{}/{layout}", ns.as_str());
     let mutexes_of_a_new_coordinator = async || {
@@ -57,10 +62,12 @@ async fn coordinators_over_one_client_do_not_remove_each_others_entries() {
         let foreign = |layout| node.at(layout, directory(layout)).mutex().unwrap();
         [node.mutex("a"), foreign(ClientLayout::Curator), foreign(ClientLayout::Kazoo)]
     };
-    let (first, second) = (mutexes_of_a_new_coordinator().await, mutexes_of_a_new_coordinator().await);
+    let first = mutexes_of_a_new_coordinator().await;
+    let second = mutexes_of_a_new_coordinator().await;
     let mut queues = Vec::new();
     for (first, second) in first.iter().zip(second) {
-        let (guard, waiting) = (first.lock().await.unwrap(), spawn_lock(second));
+        let guard = first.lock().await.unwrap();
+        let waiting = spawn_lock(second);
         until_queued(first, 2).await;
         queues.push((guard, waiting));
     }
@@ -98,7 +105,9 @@ async fn a_tick_of_zero_is_refused() {
 
 #[tokio::test]
 async fn access_is_that_of_the_clients_user() {
-    let (endpoint, ns, ids) = (server().await.endpoint(), namespace(), AttemptIds::new().unwrap());
+    let endpoint = server().await.endpoint();
+    let ns = namespace();
+    let ids = AttemptIds::new().unwrap();
     let client = Client::connector().with_auth("digest", b"app:secret").connect(&endpoint).await.unwrap();
     let backend = ZooKeeperBackend::from_client(client.clone()).tick(TICK);
     let session = backend.open_session(options(&ns)).await.unwrap();
@@ -112,7 +121,8 @@ async fn access_is_that_of_the_clients_user() {
         // Since 3.8.4, `exists` requires read permission on the node.
         Err(error) => return assert_eq!(error.kind(), BackendErrorKind::PermissionDenied, "{error}"),
     };
-    let (elsewhere, theirs) = (stranger.queue(&lock(&ns, "b")), stranger.queue(&path));
+    let elsewhere = stranger.queue(&lock(&ns, "b"));
+    let theirs = stranger.queue(&path);
     assert_eq!(kind(theirs.view(QueueScope::Whole, &mut |_| {}).await), BackendErrorKind::PermissionDenied);
     for queue in [theirs, elsewhere] {
         let entered = queue.enqueue(entry(ids.next())).await;
@@ -157,10 +167,13 @@ async fn a_client_without_its_runtime_does_not_block_the_driver() {
 /// Each session alone is within the budget. Together they would keep the client from reconnecting.
 #[tokio::test]
 async fn sessions_share_the_watch_budget_of_the_client() {
-    let (endpoint, ns, ids) = (server().await.endpoint(), namespace(), AttemptIds::new().unwrap());
+    let endpoint = server().await.endpoint();
+    let ns = namespace();
+    let ids = AttemptIds::new().unwrap();
     let proxy = Proxy::start(&endpoint).await;
     let client = Client::connector().with_session_timeout(TTL).connect(&proxy.endpoint()).await.unwrap();
-    let (mut sessions, mut waits) = (Vec::new(), tokio::task::JoinSet::new());
+    let mut sessions = Vec::new();
+    let mut waits = tokio::task::JoinSet::new();
     for _ in 0..2 {
         let backend = ZooKeeperBackend::from_client(client.clone()).tick(TICK);
         let session = backend.open_session(options(&ns)).await.unwrap();

@@ -39,7 +39,8 @@ async fn main() -> Result<(), AnyError> {
 
 /// Runs the schedule during a leadership.
 async fn lead(held: Held) -> Result<(), AnyError> {
-    let (token, stop) = (held.fencing_token(), held.cancellation_token());
+    let token = held.fencing_token();
+    let stop = held.cancellation_token();
     println!("{}: leads, with token {token}", process::id());
     // Raise the fence first, so that the database rejects all earlier leaders.
     let mut last_due = touch(token)?;

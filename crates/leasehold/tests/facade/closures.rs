@@ -22,7 +22,8 @@ async fn append(log: &mut String, text: &str) {
 async fn closures_that_run_once_borrow_mutably() -> Result<(), Error> {
     let node = leasehold::connect("memory://closures").await?;
     let task = tokio::spawn(async move {
-        let (mut log, text) = (String::new(), String::from("x"));
+        let mut log = String::new();
+        let text = String::from("x");
         node.mutex("a").with(async |held| append(&mut log, held.name()).await).await?;
         node.mutex("a").cohort(CohortConfig::default()).with(async |_| append(&mut log, &text).await).await?;
         node.rw_lock("a").with_read(async |_| append(&mut log, &text).await).await?;
@@ -44,7 +45,8 @@ async fn closures_that_run_once_borrow_mutably() -> Result<(), Error> {
 async fn closures_of_once_and_update_move_or_change_their_state() -> Result<(), Error> {
     let node = leasehold::connect("memory://closures").await?;
     let task = tokio::spawn(async move {
-        let (mut log, mut calls) = (String::new(), 0);
+        let mut log = String::new();
+        let mut calls = 0;
         let moved = async move |_| {
             append(&mut log, "moved").await;
             Ok::<_, Error>(log)
@@ -65,7 +67,8 @@ async fn closures_of_once_and_update_move_or_change_their_state() -> Result<(), 
 async fn the_work_of_a_partition_borrows_or_moves() -> Result<(), Error> {
     let node = leasehold::connect("memory://closures").await?;
     let task = tokio::spawn(async move {
-        let (partition, done) = (node.group("b").partition(["item"])?, Arc::new(Notify::new()));
+        let partition = node.group("b").partition(["item"])?;
+        let done = Arc::new(Notify::new());
         partition.run(done.notified(), async |_| done.notify_one()).await?;
         let moved = done.clone();
         partition.run(done.notified(), async move |_| moved.notify_one()).await?;
@@ -117,7 +120,8 @@ async fn borrowed_state_of_lead_survives_a_loss() -> Result<(), Error> {
 #[tokio::test(start_paused = true)]
 async fn moved_state_of_lead_survives_a_loss_in_a_task() -> Result<(), Error> {
     let (service, election) = election().await?;
-    let (service, terms) = (Arc::new(service), Arc::new(Mutex::new(0)));
+    let service = Arc::new(service);
+    let terms = Arc::new(Mutex::new(0));
     let task = tokio::spawn(async move {
         let leading = election.lead(pending::<()>(), async move |_| {
             let mut terms = terms.lock().await;
@@ -169,8 +173,10 @@ async fn the_closures_of_a_single_flight_move_and_use_the_question_mark() -> Res
         cache: Arc<Mutex<String>>,
         key: &str,
     ) -> Result<u32, Error> {
-        let (flight, mut log) = (node.single_flight(key), String::new());
-        let (same_cache, counter) = (cache.clone(), node.counter(key));
+        let flight = node.single_flight(key);
+        let mut log = String::new();
+        let same_cache = cache.clone();
+        let counter = node.counter(key);
         let lookup = async move || Ok::<_, Error>(same_cache.lock().await.parse().ok());
         let load = async move |held: leasehold::Held| {
             append(&mut log, held.name()).await;
@@ -191,7 +197,9 @@ async fn the_closures_of_a_single_flight_move_and_use_the_question_mark() -> Res
 async fn closures_of_guards_borrow_and_move() -> Result<(), Error> {
     let node = leasehold::connect("memory://closures").await?;
     let task = tokio::spawn(async move {
-        let (mut log, text, mutex) = (String::new(), String::from("x"), node.mutex("c"));
+        let mut log = String::new();
+        let text = String::from("x");
+        let mutex = node.mutex("c");
         let multi = MultiLock::new().member("a", mutex.clone());
         mutex.lock().await?.with(async |held| append(&mut log, held.name()).await).await?;
         mutex.lock().await?.share().with(async |_| append(&mut log, &text).await).await?;
@@ -205,7 +213,8 @@ async fn closures_of_guards_borrow_and_move() -> Result<(), Error> {
 
 #[tokio::test]
 async fn work_need_not_be_send_without_the_traits() -> Result<(), Error> {
-    let (node, local) = (leasehold::connect("memory://closures").await?, Rc::new(7));
+    let node = leasehold::connect("memory://closures").await?;
+    let local = Rc::new(7);
     assert_eq!(node.mutex("d").lock().await?.with(async |_| local.clone()).await?, local);
     Ok(())
 }
@@ -215,7 +224,8 @@ async fn generic_code_needs_no_further_bounds() -> Result<(), Error> {
     async fn through_lock<L: Lock>(lock: &L) -> Result<String, Error> {
         let lock = lock.clone();
         let task = tokio::spawn(async move {
-            let (mut log, text) = (String::new(), String::from("x"));
+            let mut log = String::new();
+            let text = String::from("x");
             lock.with(async |held| held.while_held(append(&mut log, &text)).await).await??;
             lock.try_lock().await?.unwrap().with(async move |_| log + &text).await
         });
@@ -247,7 +257,8 @@ async fn a_generic_function_with_borrowing_work_can_be_spawned() -> Result<(), E
     }
     let mutex = leasehold::connect("memory://closures").await?.mutex("f");
     let task = tokio::spawn(async move {
-        let (mut log, text) = (String::new(), String::from("x"));
+        let mut log = String::new();
+        let text = String::from("x");
         through_lock(&mutex, &mut log, &text).await?;
         through_guard(mutex.lock().await?, &mut log, &text).await?;
         forward(&mutex, async |_| append(&mut log, &text).await).await?;

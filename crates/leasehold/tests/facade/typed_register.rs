@@ -64,7 +64,8 @@ fn a_float_keeps_all_digits() {
 
 #[test]
 fn a_literal_gets_the_type_of_the_register() {
-    let (number, text) = (register("number").json::<u64>(), register("text").json::<String>());
+    let number = register("number").json::<u64>();
+    let text = register("text").json::<String>();
     number.write(5).unwrap();
     text.write("five").unwrap();
     assert_eq!((number.read().unwrap().unwrap().value, &*text.read().unwrap().unwrap().value), (5, "five"));

@@ -75,10 +75,8 @@ fn redis_refuses_invalid_urls_and_hides_passwords() {
 #[cfg(feature = "memory")]
 #[tokio::test]
 async fn equal_memory_urls_share_locks() {
-    let (a, b) = (
-        leasehold::connect("memory://meet").await.unwrap(),
-        leasehold::connect("memory://meet").await.unwrap(),
-    );
+    let a = leasehold::connect("memory://meet").await.unwrap();
+    let b = leasehold::connect("memory://meet").await.unwrap();
     let stranger = leasehold::connect("memory://elsewhere").await.unwrap();
     let apart = leasehold::connect("memory://meet/another/namespace").await.unwrap();
     let held = a.mutex("one").lock().await.unwrap();

@@ -154,7 +154,8 @@ async fn losses_are_traced_and_counted_by_reason() {
 async fn the_metrics_count_all_handles() {
     let test_service = TestService::new();
     let node = test_service.node().await;
-    let (one, other) = (node.mutex("a"), node.mutex("a"));
+    let one = node.mutex("a");
+    let other = node.mutex("a");
     for _ in 0..3 {
         let guard = one.lock().await.unwrap();
         assert!(other.try_lock().await.unwrap().is_none());

@@ -67,8 +67,10 @@ async fn waiters_that_time_out_in_turn_share_the_schedule() {
 #[tokio::test(start_paused = true)]
 async fn a_short_wait_costs_no_further_read_and_a_candidate_no_warning() {
     let test_service = TestService::new();
-    let (node, remote) = (test_service.node().await, test_service.node().await);
-    let (session, reads) = (node.status().borrow().session.clone(), Arc::new(AtomicU64::new(0)));
+    let node = test_service.node().await;
+    let remote = test_service.node().await;
+    let session = node.status().borrow().session.clone();
+    let reads = Arc::new(AtomicU64::new(0));
     let counted = reads.clone();
     test_service.service.on_call(move |call| {
         counted.fetch_add(

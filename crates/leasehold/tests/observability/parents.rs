@@ -40,7 +40,8 @@ async fn a_single_flight_acquires_in_the_span_of_its_caller() {
 async fn the_wait_of_a_flight_does_not_keep_the_span_of_a_finished_call_open() {
     let test_service = TestService::new();
     let node = test_service.node().await;
-    let (flight, _guard) = (node.single_flight("a"), node.mutex("a").lock().await.unwrap());
+    let flight = node.single_flight("a");
+    let _guard = node.mutex("a").lock().await.unwrap();
     let first = async {
         let call = flight.try_get_or_load_for(Duration::from_secs(1), lookup, load);
         assert_eq!(call.instrument(caller()).await.unwrap(), None);
@@ -57,7 +58,8 @@ async fn the_wait_of_a_flight_does_not_keep_the_span_of_a_finished_call_open() {
 
 #[tokio::test(start_paused = true)]
 async fn a_quorum_lock_acquires_in_the_span_of_its_caller() {
-    let (test_service, mut members) = (TestService::new(), Vec::new());
+    let test_service = TestService::new();
+    let mut members = Vec::new();
     for label in ["a", "b", "c"] {
         let builder = Coordinator::builder(MemoryService::with_tokio_time().backend());
         members.push((label, builder.runtime(Handle::current()).connect().await.unwrap()));

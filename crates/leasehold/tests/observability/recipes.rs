@@ -94,7 +94,8 @@ async fn a_cohort_counts_entries_not_turns() {
 async fn a_semaphore_counts_acquisitions_not_permits() {
     let (counts, node) = Counts::start("semaphores").await;
     let semaphore = node.semaphore("one", 3);
-    let (two, one) = (semaphore.acquire_many(2).await.unwrap(), semaphore.acquire().await.unwrap());
+    let two = semaphore.acquire_many(2).await.unwrap();
+    let one = semaphore.acquire().await.unwrap();
     assert_eq!(counts.holds(), [2, 0, 0]);
     assert!(semaphore.try_acquire().await.unwrap().is_none());
     assert!(semaphore.try_acquire_many_for(2, secs(3)).await.unwrap().is_none());
@@ -127,7 +128,8 @@ async fn curators_semaphore_counts_acquisitions_not_steps() {
 #[tokio::test(start_paused = true)]
 async fn an_election_counts_candidacies() {
     let (counts, node) = Counts::start("elections").await;
-    let (election, rival) = (counts.test_service.node().await.election("one"), node.election("one"));
+    let election = counts.test_service.node().await.election("one");
+    let rival = node.election("one");
     let leadership = election.campaign("a").await.unwrap();
     assert!(rival.try_campaign("b").await.unwrap().is_none());
     assert!(rival.try_campaign_for("b", secs(3)).await.unwrap().is_none());
@@ -145,7 +147,8 @@ async fn an_election_counts_candidacies() {
 async fn a_group_counts_memberships() {
     let (counts, node) = Counts::start("groups").await;
     let group = node.group("one");
-    let (membership, staying) = (group.join("a").await.unwrap(), group.join_persistent("b").await.unwrap());
+    let membership = group.join("a").await.unwrap();
+    let staying = group.join_persistent("b").await.unwrap();
     membership.release().await.unwrap();
     assert_eq!(counts.holds(), [2, 1, 0]);
     let first = staying.id();
@@ -161,7 +164,8 @@ async fn a_group_counts_memberships() {
 #[tokio::test(start_paused = true)]
 async fn once_counts_queue_entries() {
     let (counts, node) = Counts::start("once-runs").await;
-    let (one, other) = (node.once("one"), counts.test_service.node().await.once("one"));
+    let one = node.once("one");
+    let other = counts.test_service.node().await.once("one");
     let work = |_held| async {
         sleep(secs(5)).await;
         Ok::<_, ()>("done")

@@ -107,7 +107,8 @@ impl Subscriber for Trace {
             None => None,
         };
         let parent = parent.and_then(|parent| self.spans.lock().get(&parent).map(|span| span.name));
-        let (name, metadata) = (attributes.metadata().name(), attributes.metadata());
+        let name = attributes.metadata().name();
+        let metadata = attributes.metadata();
         let id = self.last.fetch_add(1, Ordering::Relaxed) + 1;
         let span = RecordedSpan { name, fields, parent, closed: false, references: 1, metadata };
         self.spans.lock().insert(id, span);
@@ -194,7 +195,8 @@ impl MetricHandle {
     fn add(&self, value: f64) {
         let mut values = self.values.lock();
         let (sum, count) = values.entry(self.series.clone()).or_default();
-        (*sum, *count) = (*sum + value, *count + 1);
+        *sum += value;
+        *count += 1;
     }
 }
 

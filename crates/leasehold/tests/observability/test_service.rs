@@ -31,7 +31,8 @@ pub(crate) struct TestService {
 
 impl TestService {
     pub(crate) fn new() -> Self {
-        let (trace, metrics) = (Arc::new(Trace::default()), &*Box::leak(Box::<RecordedMetrics>::default()));
+        let trace = Arc::new(Trace::default());
+        let metrics = &*Box::leak(Box::<RecordedMetrics>::default());
         Self {
             service: MemoryService::with_tokio_time(),
             _subscriber: tracing::subscriber::set_default(trace.clone()),

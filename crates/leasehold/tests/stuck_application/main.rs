@@ -87,7 +87,8 @@ async fn locks_stay_safe(behaviour: Behaviour) {
     set_all(behaviour);
 
     let rival = node.to_builder().connect().await.unwrap();
-    let (broken, kept) = (node.mutex("a").lock().await.unwrap(), node.mutex("b").lock().await.unwrap());
+    let broken = node.mutex("a").lock().await.unwrap();
+    let kept = node.mutex("b").lock().await.unwrap();
     let token = broken.cancellation_token();
     rival.admin().grace(Duration::ZERO).force_release(Recipe::Mutex, "a", "an administrator").await.unwrap();
     token.cancelled().await;

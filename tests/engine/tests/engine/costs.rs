@@ -52,7 +52,8 @@ async fn idle_waiters_and_holders_are_not_polled() {
 #[tokio::test(start_paused = true)]
 async fn free_lock_waits_for_no_timer_at_any_budget() {
     let (_service, [node]) = service_with_nodes().await;
-    let (mutex, start) = (node.mutex("one"), Instant::now());
+    let mutex = node.mutex("one");
+    let start = Instant::now();
     for spent in 0..256 {
         yield_now().await;
         for _ in 0..spent {
@@ -90,7 +91,8 @@ async fn calls_of_watchers(tasks: usize) -> [u64; 2] {
 
 #[tokio::test(start_paused = true)]
 async fn a_hundred_watchers_make_the_calls_of_one() {
-    let (one, hundred) = (calls_of_watchers(1).await, calls_of_watchers(100).await);
+    let one = calls_of_watchers(1).await;
+    let hundred = calls_of_watchers(100).await;
     // The order of simultaneous wake-ups can add a call.
     assert!(one[1] >= 3 && hundred[0] < 2 * one[0] && hundred[1] < 2 * one[1], "{hundred:?} for {one:?}");
 }
@@ -99,7 +101,8 @@ async fn a_hundred_watchers_make_the_calls_of_one() {
 async fn a_missed_value_of_a_member_heals_within_a_period_per_member() {
     const MEMBERS: u32 = 9;
     let service = MemoryService::with_tokio_time();
-    let (backend, other) = (service.backend(), node(&service).await);
+    let backend = service.backend();
+    let other = node(&service).await;
     let members = join_all((0..MEMBERS).map(async |_| other.group("a").join("old").await.unwrap())).await;
     let mut stream = builder_for(backend.clone()).connect().await.unwrap().group("a").watch().unwrap();
     stream.next().await.unwrap();
@@ -123,7 +126,8 @@ async fn concurrent_additions_of_a_coordinator_do_not_conflict() {
 #[tokio::test(start_paused = true)]
 async fn updaters_that_hang_or_are_dropped_delay_the_others_once() {
     let (_service, [node]) = service_with_nodes().await;
-    let (counter, start) = (node.counter("a"), Instant::now());
+    let counter = node.counter("a");
+    let start = Instant::now();
     let mut hanging: Vec<_> = (0..20).map(|_| Box::pin(counter.add(1))).collect();
     assert!(hanging.iter_mut().all(|addition| addition.now_or_never().is_none()));
     hanging.drain(5..10);
@@ -138,7 +142,8 @@ async fn updaters_that_hang_or_are_dropped_delay_the_others_once() {
 async fn a_burst_on_a_slow_service_repeats_no_request_and_loses_no_lock() {
     let (service, [node]) = service_with_nodes().await;
     let unrelated = node.mutex("unrelated").lock().await.unwrap();
-    let (free_at, enqueues) = (std::sync::Mutex::new(Instant::now()), Arc::new(AtomicU64::new(0)));
+    let free_at = std::sync::Mutex::new(Instant::now());
+    let enqueues = Arc::new(AtomicU64::new(0));
     let counted = enqueues.clone();
     service.on_call(move |call| {
         if !matches!(call.operation, Operation::Enqueue | Operation::Withdraw | Operation::Renew) {

@@ -109,7 +109,8 @@ async fn pass(barrier: DoubleBarrier, random: SeededRng, history: History, round
 async fn faults_alone_break_no_round() {
     for seed in 0..150 {
         println!("seed {seed}");
-        let (random, history) = (SeededRng::new(seed), History::default());
+        let random = SeededRng::new(seed);
+        let history = History::default();
         let service = MemoryService::with_tokio_time();
         let parties = 2 + random.below(3) as u32;
         let mut passing = Vec::new();
@@ -128,9 +129,11 @@ async fn faults_alone_break_no_round() {
 async fn a_crowd_passes_in_rounds_of_n() {
     for seed in 1_000..1_080 {
         println!("seed {seed}");
-        let (random, history) = (SeededRng::new(seed), History::default());
+        let random = SeededRng::new(seed);
+        let history = History::default();
         let (service, nodes) = service_with_nodes::<2>().await;
-        let (parties, rounds) = (2 + random.below(2) as u32, 4);
+        let parties = 2 + random.below(2) as u32;
+        let rounds = 4;
         inject_randomly(&service, random.clone(), 80);
         let crowd = (0..parties * rounds).map(|party| {
             let barrier = nodes[party as usize % 2].double_barrier("one", parties);
@@ -216,7 +219,8 @@ fn expire(service: &MemoryService, node: &Coordinator) {
 async fn crash_at_any_step_breaks_only_its_own_round() {
     for seed in 2_000..2_300 {
         println!("seed {seed}");
-        let (random, history) = (SeededRng::new(seed), History::default());
+        let random = SeededRng::new(seed);
+        let history = History::default();
         let service = MemoryService::with_tokio_time();
         let parties = 2 + random.below(2) as u32;
         let mut muddling = Vec::new();

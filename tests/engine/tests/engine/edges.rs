@@ -22,7 +22,8 @@ use crate::fixture::*;
 /// Delivers the coordinator's first enqueue after 4 s, when a retry has already succeeded. Delays
 /// its watch notifications by 1 s.
 fn send_the_first_enqueue_late(service: &MemoryService, node: &Coordinator) {
-    let (session, enqueues) = (session_of(node), AtomicU64::new(0));
+    let session = session_of(node);
+    let enqueues = AtomicU64::new(0);
     service.on_call(move |call| match call.operation {
         _ if call.session != session => Fault::None,
         Operation::Enqueue if enqueues.fetch_add(1, Ordering::SeqCst) == 0 => Fault::DeliverLate(secs(4)),
@@ -158,8 +159,11 @@ async fn work_is_not_begun_under_a_lock_that_is_lost() {
             begun.fetch_add(1, Ordering::SeqCst);
             std::future::ready(())
         };
-        let (mutex, rw, semaphore) = (node.mutex("a"), node.rw_lock("b"), node.semaphore("c", 1));
-        let (election, multi) = (node.election("d"), MultiLock::new().member("e", node.mutex("e")));
+        let mutex = node.mutex("a");
+        let rw = node.rw_lock("b");
+        let semaphore = node.semaphore("c", 1);
+        let election = node.election("d");
+        let multi = MultiLock::new().member("e", node.mutex("e"));
         let stop = std::future::pending::<()>;
         let mut working: Pin<Box<dyn Future<Output = Option<ErrorKind>>>> = match recipe {
             0 => Box::pin(async { mutex.with(|_| count()).await.err().map(|error| error.kind()) }),
@@ -188,7 +192,8 @@ async fn work_is_not_begun_under_a_lock_that_is_lost() {
 async fn a_release_by_force_ends_with_its_coordinator() {
     let service = MemoryService::with_tokio_time();
     let backend = service.backend();
-    let (holder, admin) = (builder_for(backend.clone()).connect().await.unwrap(), node(&service).await);
+    let holder = builder_for(backend.clone()).connect().await.unwrap();
+    let admin = node(&service).await;
     let guard = holder.mutex("one").lock().await.unwrap();
     backend.cut();
     let breaking = tokio::spawn({
@@ -209,7 +214,9 @@ async fn a_release_by_force_ends_with_its_coordinator() {
 async fn a_duration_to_the_end_of_the_clock_means_no_limit() {
     let service = MemoryService::with_tokio_time();
     let node = builder_for(service.backend()).connect().await.unwrap();
-    let (now, mut time, mut step) = (tokio::time::Instant::now(), Duration::ZERO, Duration::MAX);
+    let now = tokio::time::Instant::now();
+    let mut time = Duration::ZERO;
+    let mut step = Duration::MAX;
     while !step.is_zero() {
         match time.checked_add(step).filter(|longer| now.checked_add(*longer).is_some()) {
             Some(longer) => time = longer,

@@ -20,7 +20,8 @@ async fn leader_leaving_between_two_reads_is_no_error() {
         let standing = followed
             .then(|| tokio::spawn(async move { next.election("one").campaign("second").await.unwrap() }));
         sleep(secs(1)).await;
-        let (session, reads) = (session_of(&reader), AtomicU64::new(0));
+        let session = session_of(&reader);
+        let reads = AtomicU64::new(0);
         service.on_call(move |call| match call.operation {
             Operation::Entries if call.session == session && reads.fetch_add(1, Ordering::SeqCst) == 0 => {
                 Fault::Delay(secs(1))
@@ -60,7 +61,9 @@ async fn a_release_does_not_wait_for_set_value() {
 #[test]
 fn a_paused_leader_and_its_successor_never_both_lead() {
     let runtime = || Builder::new_current_thread().enable_time().build().unwrap();
-    let (paused, running, service) = (runtime(), runtime(), MemoryService::new());
+    let paused = runtime();
+    let running = runtime();
+    let service = MemoryService::new();
     let connect = async |ttl| builder_for(service.backend()).ttl(ttl).connect().await.unwrap();
     let first = paused.block_on(connect(secs(1))).election("one");
     let leader = first.clone();

@@ -32,7 +32,8 @@ pub(crate) async fn service_with_nodes<const N: usize>() -> (MemoryService, [Coo
 }
 
 pub(crate) async fn service_with_ttl<const N: usize>(ttl: Duration) -> (MemoryService, [Coordinator; N]) {
-    let (service, mut nodes) = (MemoryService::with_tokio_time(), Vec::new());
+    let service = MemoryService::with_tokio_time();
+    let mut nodes = Vec::new();
     for _ in 0..N {
         nodes.push(builder_for(service.backend()).ttl(ttl).connect().await.unwrap());
     }

@@ -46,14 +46,17 @@ fn entries(service: &MemoryService, limit: u32) -> (usize, usize) {
 async fn limit_is_kept_and_reached_despite_cancellations() {
     const LIMIT: u32 = 2;
     let service = MemoryService::with_tokio_time();
-    let (held, most, granted) =
-        (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
+    let held = Arc::new(AtomicUsize::new(0));
+    let most = Arc::new(AtomicUsize::new(0));
+    let granted = Arc::new(AtomicUsize::new(0));
     let mut tasks = JoinSet::new();
     for session in 0..3 {
         let node = node(&service).await;
         for task in 0..5_u64 {
-            let (semaphore, held, most, granted) =
-                (semaphore(&node, LIMIT), held.clone(), most.clone(), granted.clone());
+            let semaphore = semaphore(&node, LIMIT);
+            let held = held.clone();
+            let most = most.clone();
+            let granted = granted.clone();
             tasks.spawn(async move {
                 for turn in 0..40 {
                     // Acquisitions wait without limit, time out or are dropped.
@@ -88,7 +91,8 @@ async fn limit_is_kept_and_reached_despite_cancellations() {
 #[tokio::test(start_paused = true)]
 async fn cancellation_at_any_poll_leaves_no_entry() {
     let service = MemoryService::with_tokio_time();
-    let (holder, node) = (node(&service).await, node(&service).await);
+    let holder = node(&service).await;
+    let node = node(&service).await;
     let semaphore = semaphore(&node, 1);
     // First with a free permit, then behind a temporary holder.
     let permit = drop_at_every_poll(
@@ -126,7 +130,9 @@ async fn cancellation_at_any_poll_leaves_no_entry() {
 #[tokio::test(start_paused = true)]
 async fn one_timeout_covers_both_steps() {
     let service = MemoryService::with_tokio_time();
-    let (holder, first, second) = (node(&service).await, node(&service).await, node(&service).await);
+    let holder = node(&service).await;
+    let first = node(&service).await;
+    let second = node(&service).await;
     let held = semaphore(&holder, 1).acquire().await.unwrap();
     let max_wait = millis(1234);
     // Time out first at the head of the queue, then behind another waiter.
@@ -155,10 +161,13 @@ async fn one_timeout_covers_both_steps() {
 #[tokio::test(start_paused = true)]
 async fn session_loss_in_either_step_requeues_at_the_end() {
     let service = MemoryService::with_tokio_time();
-    let (holder, first, second) = (node(&service).await, node(&service).await, node(&service).await);
+    let holder = node(&service).await;
+    let first = node(&service).await;
+    let second = node(&service).await;
     let held = semaphore(&holder, 1).acquire().await.unwrap();
     let expire = |node: &Coordinator| assert!(service.expire_session(session_of(node).unwrap()));
-    let (mut one, mut two) = (waiting(&first), waiting(&second));
+    let mut one = waiting(&first);
+    let mut two = waiting(&second);
     sleep(millis(100)).await;
     // `first` loses its session while waiting for a permit, then while waiting for the gate lock.
     expire(&first);
@@ -185,7 +194,8 @@ async fn every_request_may_go_wrong_once() {
     for kind in 0..faults().len() {
         for at in 0..12 {
             let service = MemoryService::with_tokio_time();
-            let (holder, node) = (node(&service).await, node(&service).await);
+            let holder = node(&service).await;
+            let node = node(&service).await;
             let held = semaphore(&holder, 1).acquire().await.unwrap();
             let calls = Arc::new(AtomicUsize::new(0));
             let session = session_of(&node).unwrap();
@@ -216,13 +226,16 @@ async fn every_request_may_go_wrong_once() {
 #[tokio::test(start_paused = true)]
 async fn refusal_and_shutdown_are_reported_in_either_step() {
     let service = MemoryService::with_tokio_time();
-    let (holder, first, second) = (node(&service).await, node(&service).await, node(&service).await);
+    let holder = node(&service).await;
+    let first = node(&service).await;
+    let second = node(&service).await;
     let held = semaphore(&holder, 1).acquire().await.unwrap();
     let waiting = |node: &Coordinator| {
         let semaphore = semaphore(node, 1);
         tokio::spawn(async move { semaphore.acquire().await.map(drop).unwrap_err() })
     };
-    let (one, two) = (waiting(&first), waiting(&second));
+    let one = waiting(&first);
+    let two = waiting(&second);
     wait_until_idle().await;
     assert_eq!(entries(&service, 1), (2, 1));
     let start = Instant::now();

@@ -53,7 +53,8 @@ impl Fixture {
     async fn client(&self, name: &str) -> RawClient {
         let backend = self.service.backend();
         let session = raw_session(&backend, TTL).await;
-        let (recorder, path) = (self.recorder.process(name), self.path.clone());
+        let recorder = self.recorder.process(name);
+        let path = self.path.clone();
         RawClient { backend, session, recorder, path, ids: AttemptIds::new().unwrap() }
     }
 
@@ -108,14 +109,16 @@ impl Resource {
     }
 
     fn write(&self, client: &RawClient, hold: &Hold, based_on: u64) {
-        let (token, value) = (hold.token, based_on + 1);
+        let token = hold.token;
+        let value = based_on + 1;
         let op = client.recorder.invoke(Call::Write { resource: "R".into(), token, based_on, value });
         let mut inside = self.inside.lock().unwrap();
         if self.checks != FenceChecks::Nothing && inside.0.check_exclusive(token).is_err() {
             client.recorder.fail(op, STALE);
             return;
         }
-        (inside.1, inside.2) = (inside.1 + 1, value);
+        inside.1 += 1;
+        inside.2 = value;
         client.recorder.ok(op, Outcome::Written { version: inside.1 });
     }
 }
@@ -199,7 +202,8 @@ impl RawClient {
 /// A.
 async fn a_pause_between_read_and_write(seed: u64, checks: FenceChecks, b_writes_first: bool) -> Fixture {
     let fixture = Fixture::new(seed, checks);
-    let (a, b) = (fixture.client("a").await, fixture.client("b").await);
+    let a = fixture.client("a").await;
+    let b = fixture.client("b").await;
     for _ in 0..fixture.rng.below(4) {
         let hold = b.lock().await;
         let version = fixture.resource.read(&b, &hold).unwrap();
@@ -293,7 +297,9 @@ async fn with_sequence_numbers_as_tokens() {
 /// Queues A, B and C, then removes B's entry as an administrator would.
 async fn an_entry_removed_from_the_midst(seed: u64, rule: GrantCondition) -> Fixture {
     let fixture = Fixture::new(seed, FenceChecks::Everything);
-    let (a, b, c) = (fixture.client("a").await, fixture.client("b").await, fixture.client("c").await);
+    let a = fixture.client("a").await;
+    let b = fixture.client("b").await;
+    let c = fixture.client("c").await;
     let created = |lock, entry, order| EventKind::EntryCreated {
         lock,
         entry,
@@ -321,7 +327,8 @@ async fn an_entry_removed_from_the_midst(seed: u64, rule: GrantCondition) -> Fix
             b.wait(&tenures[1], rule).await;
         }
     };
-    let (first, second) = (1 + fixture.rng.below(100), 100 + fixture.rng.below(100));
+    let first = 1 + fixture.rng.below(100);
+    let second = 100 + fixture.rng.below(100);
     let administration = async {
         sleep(Duration::from_millis(first)).await;
         assert!(fixture.service.remove_entry(&fixture.path, tenures[1].attempt));
@@ -359,14 +366,16 @@ async fn with_a_grant_that_does_not_look_for_its_own_entry() {
 async fn with_two_enqueues_in_one_transaction() {
     for seed in 0..RUNS {
         let fixture = Fixture::new(seed, FenceChecks::Everything);
-        let (a, b) = (fixture.client("a").await, fixture.client("b").await);
-        let (asked_a, asked_b) = (a.invoke_acquire(), b.invoke_acquire());
+        let a = fixture.client("a").await;
+        let b = fixture.client("b").await;
+        let asked_a = a.invoke_acquire();
+        let asked_b = b.invoke_acquire();
         let first = a.enqueue(asked_a).await;
         let second = Hold { token: first.token, ..b.enqueue(asked_b).await };
         a.wait(&first, GrantCondition::First).await;
         b.granted(second.op, second.token);
-        let (seen_by_a, seen_by_b) =
-            (fixture.resource.read(&a, &first).unwrap(), fixture.resource.read(&b, &second).unwrap());
+        let seen_by_a = fixture.resource.read(&a, &first).unwrap();
+        let seen_by_b = fixture.resource.read(&b, &second).unwrap();
         fixture.sleep_randomly().await;
         fixture.resource.write(&a, &first, seen_by_a);
         fixture.sleep_randomly().await;
@@ -390,7 +399,8 @@ async fn with_renewal_by_pings_that_are_not_relayed() {
     for seed in 0..RUNS {
         for believes_pings in [true, false] {
             let fixture = Fixture::new(seed, FenceChecks::Everything);
-            let (a, b) = (fixture.client("a").await, fixture.client("b").await);
+            let a = fixture.client("a").await;
+            let b = fixture.client("b").await;
             let until = |time: Duration| fixture.recorder.nanos(a.backend.clock().now() + time);
             let live = |until| EventKind::SessionLive { session: "a".into(), until };
             // As in the library, the local deadline passes before the TTL ends.

@@ -144,7 +144,8 @@ async fn a_clock_far_ahead_removes_no_record_until_ten_completions_confirm_it() 
     let ahead = Clock::tokio();
     sleep(DAY * 365).await;
     let service = MemoryService::with_tokio_time();
-    let (sound, wrong) = (node(&service).await, HookedBackend::new(service.backend(), ahead));
+    let sound = node(&service).await;
+    let wrong = HookedBackend::new(service.backend(), ahead);
     let wrong = builder_for(wrong).connect().await.unwrap();
     let today = sound.once("billing").occurrence("today").retention(DAY * 7);
     complete(&today, "").await;
@@ -267,7 +268,8 @@ async fn late_requests_neither_delete_a_new_record_nor_restore_a_forgotten_recor
 async fn a_record_is_not_forgotten_before_its_runner_has_released() {
     let (service, [node, other]) = service_with_nodes().await;
     inject_once(&service, Operation::Write, Fault::DelayReply(secs(1)));
-    let (job, theirs) = (node.once("billing"), other.once("billing"));
+    let job = node.once("billing");
+    let theirs = other.once("billing");
     let forget = async {
         theirs.wait().await.unwrap();
         theirs.delete().await.unwrap_err().kind()
@@ -296,7 +298,8 @@ async fn a_long_history_is_complete_and_sorted_by_time() {
 async fn a_dropped_guard_does_not_make_a_deletion_fail() {
     let (service, [node]) = service_with_nodes().await;
     inject(&service, Operation::Withdraw, Fault::Delay(millis(50)));
-    let (job, barrier) = (node.once("job"), node.double_barrier("round", 1));
+    let job = node.once("job");
+    let barrier = node.double_barrier("round", 1);
     let run = job.run(|_| std::future::pending::<Result<(), ()>>());
     assert!(tokio::time::timeout(secs(1), run).await.is_err());
     assert!(!job.delete().await.unwrap());

@@ -36,7 +36,8 @@ async fn release_wakes_only_one_waiter() {
     let mut held = holder.mutex("one").lock().await.unwrap();
     let (granted, mut grants) = tokio::sync::mpsc::unbounded_channel();
     for _ in 0..WAITERS {
-        let (mutex, granted) = (node.mutex("one"), granted.clone());
+        let mutex = node.mutex("one");
+        let granted = granted.clone();
         tokio::spawn(async move { granted.send(mutex.lock().await.unwrap()).ok() });
     }
     sleep(millis(100)).await;
@@ -109,7 +110,8 @@ async fn caller_cancelled_at_the_grant_holds_nothing() {
             sleep(millis(100)).await;
         }
         let caller = Arc::new(Mutex::new(None));
-        let (leaving, session) = (caller.clone(), session_of(&node));
+        let leaving = caller.clone();
+        let session = session_of(&node);
         let refused = AtomicBool::new(false);
         service.on_call(move |call| {
             if call.session == session && call.operation == moment {
@@ -200,7 +202,8 @@ async fn a_wait_that_is_refused_leaves_nothing() {
 async fn a_renewal_counts_from_its_sending() {
     let (service, [node]) = service_with_nodes().await;
     let guard = node.mutex("one").lock().await.unwrap();
-    let (session, renewals) = (session_of(&node), AtomicU64::new(0));
+    let session = session_of(&node);
+    let renewals = AtomicU64::new(0);
     service.on_call(move |call| match call.operation {
         Operation::Renew if call.session == session && renewals.fetch_add(1, Ordering::SeqCst) == 0 => {
             Fault::DelayReply(millis(1900))
@@ -224,7 +227,8 @@ fn a_grant_after_a_blocked_driver_is_not_born_stale() {
     let builder = Coordinator::builder(service.backend()).ttl(millis(200)).runtime(driver.handle().clone());
     driver.block_on(async {
         let node = builder.connect().await.unwrap();
-        let (first, enqueues) = (session_of(&node), AtomicU64::new(0));
+        let first = session_of(&node);
+        let enqueues = AtomicU64::new(0);
         service.on_call(move |call| match call.operation {
             Operation::Enqueue if enqueues.fetch_add(1, Ordering::SeqCst) == 0 => {
                 tokio::spawn(async { std::thread::sleep(millis(300)) });

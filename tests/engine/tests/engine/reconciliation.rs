@@ -56,7 +56,8 @@ async fn each_of_many_holders_is_told_within_a_ttl() {
 #[tokio::test(start_paused = true)]
 async fn a_waiter_behind_a_restored_entry_is_granted_within_a_ttl() {
     let service = MemoryService::with_tokio_time();
-    let (former, waiter) = (deaf_node(&service).await, deaf_node(&service).await);
+    let former = deaf_node(&service).await;
+    let waiter = deaf_node(&service).await;
     let guard = former.mutex("one").lock().await.unwrap();
     let backup = service.backup();
     guard.release().await.unwrap();

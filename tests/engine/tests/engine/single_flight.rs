@@ -71,7 +71,8 @@ async fn a_miss_at_any_moment_of_a_load_gets_its_value() {
         for (delay, is_local) in (0..60).flat_map(|delay| [(delay, false), (delay, true)]) {
             let (service, [first, second]) = service_with_nodes().await;
             let calls = disturb(&service, &second, move |_| fault);
-            let (cache, start) = (Cache::new(millis(4), millis(30)), Instant::now());
+            let cache = Cache::new(millis(4), millis(30));
+            let start = Instant::now();
             let late = after(millis(delay), cache.get(if is_local { &first } else { &second }));
             assert_eq!(tokio::try_join!(cache.get(&first), late).unwrap(), (1, 1), "{fault:?} at {delay}");
             assert!(start.elapsed() < millis(200) && calls.load(SeqCst) <= 10, "{fault:?} at {delay}");
@@ -82,7 +83,8 @@ async fn a_miss_at_any_moment_of_a_load_gets_its_value() {
 #[tokio::test(start_paused = true)]
 async fn waiters_do_not_poll_and_look_up_concurrently() {
     let (service, nodes) = service_with_nodes::<3>().await;
-    let (cache, start) = (Cache::new(secs(1), secs(600)), Instant::now());
+    let cache = Cache::new(secs(1), secs(600));
+    let start = Instant::now();
     let reads = inject(&service, Operation::Contenders, Fault::None);
     let values = join_all((0..300).map(|at| cache.get(&nodes[at % 3]))).await;
     assert!(values.into_iter().all(|value| value.unwrap() == 1));
@@ -218,7 +220,8 @@ async fn a_waiter_with_a_timeout_takes_over_under_steady_traffic() {
     // The failed load is local or remote, and the callers wait or only try.
     for (at, limit) in [(0, 500), (1, 500), (0, 0), (1, 0)] {
         let (_service, nodes) = service_with_nodes::<2>().await;
-        let (cache, flight) = (Cache::new(millis(5), millis(20)), nodes[at].single_flight("one"));
+        let cache = Cache::new(millis(5), millis(20));
+        let flight = nodes[at].single_flight("one");
         let failing = flight.get_or_load(move || cache.lookup(), |_| after(secs(1), async { Err(()) }));
         let traffic = (50..600).map(|at| after(millis(2 * at), cache.get_within(&nodes[0], millis(limit))));
         let (failed, outcomes) = tokio::join!(failing, join_all(traffic));
@@ -254,8 +257,10 @@ async fn staggered_misses_share_a_try_and_few_reads() {
 async fn a_hanging_lookup_outside_the_lock_blocks_only_its_own_caller() {
     for (at, first_load) in [(0, Ok(())), (1, Ok(())), (0, Err(())), (1, Err(()))] {
         let (_service, nodes) = service_with_nodes::<2>().await;
-        let (cache, lookups) = (Cache::new(millis(1), millis(100)), Arc::new(AtomicU32::new(0)));
-        let (flight, loading) = (nodes[0].single_flight("one"), nodes[at].single_flight("one"));
+        let cache = Cache::new(millis(1), millis(100));
+        let lookups = Arc::new(AtomicU32::new(0));
+        let flight = nodes[0].single_flight("one");
+        let loading = nodes[at].single_flight("one");
         let load = async move |_| {
             after(millis(50), async { first_load }).await?;
             cache.load().await
@@ -274,7 +279,8 @@ async fn a_hanging_lookup_outside_the_lock_blocks_only_its_own_caller() {
 #[tokio::test(start_paused = true)]
 async fn a_slow_lookup_does_not_starve_without_a_stored_value() {
     let (_service, [node]) = service_with_nodes().await;
-    let (cache, flight) = (Cache::new(millis(0), millis(10)), node.single_flight("one"));
+    let cache = Cache::new(millis(0), millis(10));
+    let flight = node.single_flight("one");
     let get = async |lookup_time| {
         let lookup = move || after(lookup_time, async { Ok(None) });
         flight.get_or_load(lookup, move |_| cache.load()).await.unwrap().unwrap()
@@ -288,7 +294,8 @@ async fn a_slow_lookup_does_not_starve_without_a_stored_value() {
 async fn time_among_hits(lookup_time: Duration, request_delay: Option<Duration>) -> Duration {
     let (service, nodes) = service_with_nodes::<2>().await;
     disturb(&service, &nodes[1], move |_| request_delay.map_or(Fault::None, Fault::Delay));
-    let (cache, start) = (Cache::new(millis(0), millis(50)), Instant::now());
+    let cache = Cache::new(millis(0), millis(50));
+    let start = Instant::now();
     let get_next = async |node: &Coordinator| {
         let old = cache.value.load(SeqCst);
         let lookup = async move || Ok(Some(cache.value.load(SeqCst)).filter(|value| *value > old));
@@ -336,7 +343,8 @@ async fn a_new_miss_beside_an_earlier_waiter_notices_an_outage() {
 #[test]
 fn a_stopped_driver_ends_the_waits() {
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
-    let (driver, cache) = (runtime(), Cache::new(millis(0), millis(0)));
+    let driver = runtime();
+    let cache = Cache::new(millis(0), millis(0));
     let (_service, [node]) = driver.block_on(service_with_nodes());
     let _guard = driver.block_on(node.mutex("one").lock()).unwrap();
     let flight = node.single_flight("one");
@@ -374,8 +382,8 @@ async fn a_hot_key_is_served_after_a_slow_or_endless_first_load() {
     let mixed = |number| millis(1000 + u64::from(number).pow(2) * 7919 % 2003);
     for (replicas, first_load) in [(1, secs(3)), (3, secs(3)), (1, Duration::MAX), (3, Duration::MAX)] {
         for patience in [|_| secs(2), mixed] {
-            let ((service, nodes), cache) =
-                (service_with_nodes::<3>().await, Cache::new(millis(5), millis(300)));
+            let (service, nodes) = service_with_nodes::<3>().await;
+            let cache = Cache::new(millis(5), millis(300));
             let lost = unserved(&nodes[..replicas], cache, first_load, (600, millis(50)), patience).await;
             assert!(lost <= 20 && entries(&service) == 0, "{lost} of 600 on {replicas} replicas");
         }
@@ -387,8 +395,8 @@ async fn a_hot_key_is_served_after_a_slow_or_endless_first_load() {
 async fn the_cache_is_filled_at_any_rate_of_requests() {
     for interval in [2, 30, 100, 190, 210, 1000] {
         for link in [0, 20, 300] {
-            let ((service, nodes), cache) =
-                (service_with_nodes::<2>().await, Cache::new(millis(20), millis(170)));
+            let (service, nodes) = service_with_nodes::<2>().await;
+            let cache = Cache::new(millis(20), millis(170));
             service.on_call(move |_| Fault::Delay(millis(link)));
             let traffic = (4000 / interval, millis(interval.into()));
             let lost = unserved(&nodes, cache, Duration::MAX, traffic, |_| millis(200)).await;
@@ -401,7 +409,8 @@ async fn the_cache_is_filled_at_any_rate_of_requests() {
 async fn impatient_processes_do_not_keep_the_cache_empty_by_taking_turns() {
     let (service, nodes) = service_with_nodes::<12>().await;
     service.on_call(|call| Fault::Delay(millis(1 + call.nth % 4)));
-    let (cache, begun) = (Cache::new(Duration::ZERO, millis(1500)), Instant::now());
+    let cache = Cache::new(Duration::ZERO, millis(1500));
+    let begun = Instant::now();
     while cache.value.load(SeqCst) == 0 {
         assert!(begun.elapsed() < TTL, "{} loads have died", cache.loads.load(SeqCst));
         for node in nodes.clone() {
@@ -414,7 +423,8 @@ async fn impatient_processes_do_not_keep_the_cache_empty_by_taking_turns() {
 #[tokio::test(start_paused = true)]
 async fn a_load_that_hangs_after_a_long_wait_keeps_the_lock_for_a_ttl() {
     let (_service, [node, rival]) = service_with_nodes().await;
-    let (cache, guard) = (Cache::new(Duration::ZERO, TTL * 100), rival.mutex("one").lock().await.unwrap());
+    let cache = Cache::new(Duration::ZERO, TTL * 100);
+    let guard = rival.mutex("one").lock().await.unwrap();
     for _ in 0..300 {
         let node = node.clone();
         tokio::spawn(async move { timeout(secs(1), cache.get(&node)).await });

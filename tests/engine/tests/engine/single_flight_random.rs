@@ -63,15 +63,19 @@ struct Run {
 
 impl Run {
     async fn call(&self, node: &Coordinator, process: &Process, rng: SeededRng) {
-        let (seed, start, in_closures) = (self.seed, Instant::now(), Cell::new(Duration::ZERO));
-        let (_call, missed) = (Active::new(&self.calls), Cell::new(None));
+        let seed = self.seed;
+        let start = Instant::now();
+        let in_closures = Cell::new(Duration::ZERO);
+        let _call = Active::new(&self.calls);
+        let missed = Cell::new(None);
         let spend = async |time: Duration| {
             in_closures.set(in_closures.get() + time + millis(1));
             sleep(time).await;
         };
         let max_lookup = if rng.chance(50) { 700 } else { 6 };
         let lookup = async || {
-            let (_lookup, is_hit) = (Active::new(&self.lookups), process.has_value.get());
+            let _lookup = Active::new(&self.lookups);
+            let is_hit = process.has_value.get();
             spend(rng.millis(max_lookup)).await;
             if rng.chance(self.failure_permille / 50) {
                 count(&self.causes);
@@ -96,7 +100,8 @@ impl Run {
             Ok(())
         };
         let limit = rng.pick(&[None, Some(Duration::ZERO), Some(SLACK + rng.millis(300))]);
-        let (flight, failed_before) = (node.single_flight("one"), process.failed_loads.get());
+        let flight = node.single_flight("one");
+        let failed_before = process.failed_loads.get();
         let outcome = flight.get_or_load_in_place(limit, &lookup, load).await;
         if let Err(error) = outcome {
             assert_eq!(error.kind(), ErrorKind::LoadFailed, "seed {seed}");
@@ -133,8 +138,10 @@ impl Run {
 #[tokio::test(start_paused = true)]
 async fn random_traffic_makes_progress_with_a_single_load_and_few_enqueues() {
     for seed in 0..SEEDS {
-        let (rng, (service, nodes)) = (SeededRng::new(seed), service_with_nodes::<3>().await);
-        let (reach, failure_permille) = (rng.pick(&[0, 1, 3, 3]), rng.pick(&[0, 300, 800]));
+        let rng = SeededRng::new(seed);
+        let (service, nodes) = service_with_nodes::<3>().await;
+        let reach = rng.pick(&[0, 1, 3, 3]);
+        let failure_permille = rng.pick(&[0, 300, 800]);
         let run = Run { seed, reach, failure_permille, ..Run::default() };
         let (enqueued, enqueues) = std::sync::mpsc::channel();
         let delays = SeededRng::for_actor(seed, "service");
@@ -148,7 +155,8 @@ async fn random_traffic_makes_progress_with_a_single_load_and_few_enqueues() {
         let calls = (0..rng.between(2, 120)).map(async |number| {
             let rng = SeededRng::for_purpose(seed, number);
             sleep(rng.millis(period)).await;
-            let (at, lifetime) = (rng.index(3), if rng.chance(150) { rng.millis(300) } else { secs(3600) });
+            let at = rng.index(3);
+            let lifetime = if rng.chance(150) { rng.millis(300) } else { secs(3600) };
             if timeout(lifetime, run.call(&nodes[at], &run.processes[at], rng)).await.is_err() {
                 count(&run.causes);
             }
@@ -160,7 +168,8 @@ async fn random_traffic_makes_progress_with_a_single_load_and_few_enqueues() {
         sleep(SLACK).await;
         assert_eq!(entries(&service), 0, "seed {seed}");
         // A hold costs each process a try, and at worst an entry in the queue.
-        let (enqueues, limit) = (enqueues.try_iter().count(), run.flights.get() + 6 * run.causes.get() + 6);
+        let enqueues = enqueues.try_iter().count();
+        let limit = run.flights.get() + 6 * run.causes.get() + 6;
         assert!(enqueues <= limit as usize, "seed {seed}: {enqueues} enqueues, at most {limit}");
     }
 }

@@ -11,7 +11,8 @@ use tokio::time::{sleep, timeout};
 use crate::fixture::*;
 
 async fn run_loop(node: &Coordinator, kind: &str) {
-    let (election, group) = (node.election("one"), node.group("one"));
+    let election = node.election("one");
+    let group = node.group("one");
     match kind {
         "lead" => drop(election.lead(pending::<()>(), |_| pending::<()>()).await),
         "partition" => drop(group.partition(["a"]).unwrap().run(pending(), |_| pending()).await),
@@ -41,8 +42,8 @@ async fn each_loop_waits_out_a_refusal_and_shows_it_in_the_status() {
         let (service, [node, rival]) = service_with_nodes().await;
         let _leadership = rival.election("one").campaign("").await.unwrap();
         sleep(secs(1)).await;
-        let (context, calls) =
-            (format!("{kind}, {operation}, {fault:?}"), inject(&service, operation, fault));
+        let context = format!("{kind}, {operation}, {fault:?}");
+        let calls = inject(&service, operation, fault);
         let mut running = run_loop(&node, kind).boxed_local();
         assert!(timeout(secs(100), &mut running).await.is_err(), "{context}");
         let status = node.status().borrow();
@@ -76,7 +77,8 @@ async fn a_refusal_of_the_first_session_ends_a_loop() {
 #[tokio::test(start_paused = true)]
 async fn a_follower_without_rights_does_not_block_the_election() {
     let (service, [leader, denied, healthy]) = service_with_nodes().await;
-    let (leadership, session) = (leader.election("one").campaign("").await.unwrap(), session_of(&denied));
+    let leadership = leader.election("one").campaign("").await.unwrap();
+    let session = session_of(&denied);
     let mut following = run_loop(&denied, "lead").boxed_local();
     assert!(timeout(TTL, &mut following).await.is_err());
     service.on_call(move |call| {
@@ -90,7 +92,8 @@ async fn a_follower_without_rights_does_not_block_the_election() {
 async fn a_denied_release_ends_further_holds_only_at_their_deadline() {
     for is_allowed_in_time in [false, true] {
         let (service, [node, rival]) = service_with_nodes().await;
-        let (kept, released) = (node.mutex("kept").lock().await.unwrap(), node.mutex("one").lock().await);
+        let kept = node.mutex("kept").lock().await.unwrap();
+        let released = node.mutex("one").lock().await;
         inject(&service, Operation::Withdraw, Fault::Deny);
         drop(released);
         if is_allowed_in_time {

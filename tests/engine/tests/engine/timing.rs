@@ -45,7 +45,8 @@ async fn timeout_does_not_restart() {
         };
         let wait = async {
             let start = Instant::now();
-            let (one, two) = (waiter.mutex("one"), waiter.mutex("two"));
+            let one = waiter.mutex("one");
+            let two = waiter.mutex("two");
             if multi {
                 let both = MultiLock::new().member("service", one).member("service", two);
                 assert!(both.try_lock_for(max_wait).await.unwrap().is_none());
@@ -154,7 +155,8 @@ async fn a_grant_is_never_born_stale() {
     let service = MemoryService::with_tokio_time();
     let slow = builder_for(service.backend()).request_timeout(TTL * 3).connect().await.unwrap();
     let first = session_of(&slow);
-    let (session, count) = (first.clone(), AtomicU64::new(0));
+    let session = first.clone();
+    let count = AtomicU64::new(0);
     service.on_call(move |call| match call.operation {
         // The entry is created first in its queue, but the reply arrives after the session ends.
         Operation::Enqueue if count.fetch_add(1, Ordering::SeqCst) == 0 => Fault::DelayReply(TTL + TTL / 2),

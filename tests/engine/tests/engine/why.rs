@@ -12,7 +12,8 @@ use crate::fixture::{SeededRng, TICK, builder_for};
 
 /// Connects coordinators that count as separate processes.
 async fn processes<const N: usize>() -> [Coordinator; N] {
-    let (service, mut nodes) = (MemoryService::with_tokio_time(), Vec::new());
+    let service = MemoryService::with_tokio_time();
+    let mut nodes = Vec::new();
     for pid in 0..N as u32 {
         let holder = HolderInfo::new(HolderInfo::this_process().host, pid);
         nodes.push(builder_for(service.backend()).holder(holder).connect().await.unwrap());
@@ -37,7 +38,8 @@ async fn a_busy_system_has_cycles_but_no_deadlock() {
         tokio::spawn(async move {
             let random = SeededRng::new(seed as u64);
             loop {
-                let (name, millis) = (random.below(3).to_string(), random.below(1_900));
+                let name = random.below(3).to_string();
+                let millis = random.below(1_900);
                 node.mutex(name).with(async |_| sleep(Duration::from_millis(millis)).await).await.unwrap();
             }
         });
@@ -81,7 +83,9 @@ async fn a_cycle_through_a_semaphore_is_a_deadlock_only_if_no_permit_can_return(
 async fn a_reader_behind_a_waiting_writer_closes_a_cycle() {
     let [reader, writer, late] = processes().await;
     let _guards = (reader.rw_lock("rw").read().await.unwrap(), late.mutex("m").lock().await.unwrap());
-    let (writing, reading, locking) = (writer.rw_lock("rw"), late.rw_lock("rw"), reader.mutex("m"));
+    let writing = writer.rw_lock("rw");
+    let reading = late.rw_lock("rw");
+    let locking = reader.mutex("m");
     start(async move { writing.write().await }).await;
     start(async move { reading.read().await }).await;
     start(async move { locking.lock().await }).await;

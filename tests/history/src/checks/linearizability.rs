@@ -126,7 +126,8 @@ pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
                 Call::RegisterWrite { register, value, if_version },
                 Completion::Done(Outcome::Written { version }),
             ) => {
-                let (value, if_version) = (value.clone(), *if_version);
+                let value = value.clone();
+                let if_version = *if_version;
                 (register, Operation::Write { value: Some(value), if_version, version: Some(*version) })
             }
             (Call::RegisterWrite { register, value, if_version }, Completion::Unknown(_)) => {

@@ -79,7 +79,8 @@ fn signal_deadline(input: &CheckInput<'_>, hold: &Hold, since: u64) -> u64 {
 }
 
 fn born_stale(input: &CheckInput<'_>, hold: &Hold, observed: &SessionEvents) -> Option<Violation> {
-    let (history, grace) = (input.history, input.checker.grace);
+    let history = input.history;
+    let grace = input.checker.grace;
     let granted = history.moment(hold.granted);
     let known =
         observed.live.iter().take_while(|(index, _)| *index < hold.granted).map(|(_, until)| *until).max();
@@ -98,7 +99,8 @@ fn revived(
     session: &str,
     observed: &SessionEvents,
 ) -> Option<Violation> {
-    let (history, grace) = (input.history, input.checker.grace);
+    let history = input.history;
+    let grace = input.checker.grace;
     let mut until = observed.live.first()?.1;
     for (index, next) in &observed.live[1..] {
         let now = history.moment(*index);

@@ -59,7 +59,8 @@ pub(super) fn exclude_each_other(modes: &[Mode]) -> bool {
     if modes.iter().all(|mode| *mode == Mode::Shared) {
         return false;
     }
-    let (mut taken, mut permits) = (0, u64::MAX);
+    let mut taken = 0;
+    let mut permits = u64::MAX;
     for mode in modes {
         // Either an exclusive mode, or a mix of modes from different recipes.
         let Mode::Permits { count, limit, .. } = mode else { return true };

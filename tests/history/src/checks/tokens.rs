@@ -93,7 +93,8 @@ fn not_rising(input: &CheckInput<'_>, name: &str, holds: &[&Hold]) -> Vec<Violat
     let mut marks = HighestTokens::default();
     for hold in holds {
         let shared = hold.modes[0].1 != Mode::Exclusive;
-        let (asked, granted) = (input.history.moment(hold.requested), input.history.moment(hold.granted));
+        let asked = input.history.moment(hold.requested);
+        let granted = input.history.moment(hold.granted);
         if let Some(earlier) = marks.fenced_by(hold.token, shared)
             && !input.history.paused_between(&hold.process, asked, granted)
             && !removed_before_grant_returned(input, hold, granted)

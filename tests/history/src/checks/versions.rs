@@ -181,7 +181,8 @@ fn version_regressions(input: &CheckInput<'_>, name: &str, resource: &ResourceHi
     let mut highest: Option<(u64, usize)> = None;
     let mut violations = Vec::new();
     let accesses = resource.accesses.iter().filter_map(|access| {
-        let (version, accepted) = (access.version()?, access.accepted?);
+        let version = access.version()?;
+        let accepted = access.accepted?;
         Some((access.begin, accepted, version))
     });
     let verdicts = resource.verdicts.iter().map(|(index, version, _)| (*index, *index, *version));

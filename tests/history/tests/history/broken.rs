@@ -143,7 +143,8 @@ fn tokens() {
         }),
         ("two entries with one order", &[TokenReused], |s| {
             s.entry(1, X);
-            let (lock, entry) = ("L".into(), "another".into());
+            let lock = "L".into();
+            let entry = "another".into();
             s.record("tap", EventKind::EntryCreated { lock, entry, order: 1, position: 2, mode: X });
         }),
         ("an entry with a lower order", &[TokenNotRising], |s| {
@@ -207,7 +208,8 @@ fn losses() {
 fn queues() {
     assert_rejected(&[
         ("a waiter overtakes its predecessor", &[Overtaken, TokenNotRising], |s| {
-            let (a, b) = (s.invoke_acquire("a", X), s.invoke_acquire("b", X));
+            let a = s.invoke_acquire("a", X);
+            let b = s.invoke_acquire("b", X);
             s.entry(1, X).entry(2, X);
             let b = s.grant(b, 2);
             s.release(b).entry_removed(2, RemovalCause::Withdrawn);
@@ -303,8 +305,8 @@ fn registers() {
         }),
         ("both of two compare-and-sets win", &[NotLinearizable], |s| {
             s.register_write("a", "one", 1);
-            let (b, c) =
-                (s.invoke_register_write("b", "b", Some(1)), s.invoke_register_write("c", "c", Some(1)));
+            let b = s.invoke_register_write("b", "b", Some(1));
+            let c = s.invoke_register_write("c", "c", Some(1));
             s.ok(b, Outcome::Written { version: 2 }).ok(c, Outcome::Written { version: 3 });
         }),
         ("a compare-and-set fails without a conflict", &[NotLinearizable], |s| {
@@ -322,8 +324,8 @@ fn registers() {
             s.register_write("b", "two", 2).register_read("b", 3, "one");
         }),
         ("two readers disagree on the order", &[NotLinearizable], |s| {
-            let (one, two) =
-                (s.invoke_register_write("a", "one", None), s.invoke_register_write("b", "two", None));
+            let one = s.invoke_register_write("a", "one", None);
+            let two = s.invoke_register_write("b", "two", None);
             s.register_read("c", 1, "one").register_read("c", 2, "two").register_read("d", 1, "one");
             s.ok(one, Outcome::Written { version: 1 }).ok(two, Outcome::Written { version: 2 });
         }),
@@ -373,7 +375,8 @@ fn fence_run_without_stale_rejections_fails() {
     assert_eq!(kinds(&once, script.events.clone()), BTreeSet::from([NotSeen]));
 
     let mut script = Script::default();
-    let (a, b) = (script.lock("a", 1), hold_after_pause(&mut script, "a", "b", 2));
+    let a = script.lock("a", 1);
+    let b = hold_after_pause(&mut script, "a", "b", 2);
     script.read(b, 0, 0).stale_read(a);
     let report = once.check(&History::new(script.events));
     report.assert_sound();

@@ -13,20 +13,25 @@ use crate::script::{Hold, S, Script};
 fn fenced_resources() {
     assert_rejected(&[
         ("a stale write is accepted", &[TokenRegressed], |s| {
-            let (a, b) = (s.lock("a", 1), hold_after_pause(s, "a", "b", 2));
+            let a = s.lock("a", 1);
+            let b = hold_after_pause(s, "a", "b", 2);
             s.read(b, 0, 0).write(a, 0, 1);
         }),
         ("a stale read is accepted", &[TokenRegressed], |s| {
-            let (a, b) = (s.lock("a", 1), hold_after_pause(s, "a", "b", 2));
+            let a = s.lock("a", 1);
+            let b = hold_after_pause(s, "a", "b", 2);
             s.write(b, 0, 1).read(a, 1, 10);
         }),
         ("tokens are checked on writes only", &[TokenRegressed, LostUpdate], |s| {
-            let (a, b) = (s.lock("a", 1), hold_after_pause(s, "a", "b", 2));
+            let a = s.lock("a", 1);
+            let b = hold_after_pause(s, "a", "b", 2);
             s.read(b, 0, 0).write(a, 0, 1).write(b, 0, 2);
         }),
         ("a stale write is accepted while the new holder's is under way", &[TokenRegressed], |s| {
-            let (a, b) = (s.lock("a", 1), hold_after_pause(s, "a", "b", 2));
-            let (new, old) = (s.invoke_write(b, 0, 10), s.invoke_write(a, 1, 20));
+            let a = s.lock("a", 1);
+            let b = hold_after_pause(s, "a", "b", 2);
+            let new = s.invoke_write(b, 0, 10);
+            let old = s.invoke_write(a, 1, 20);
             s.ok(old, Outcome::Written { version: 2 }).ok(new, Outcome::Written { version: 1 });
         }),
         ("an unanswered stale write takes effect late", &[TokenRegressed], |s| {
@@ -36,7 +41,8 @@ fn fenced_resources() {
             s.write(b, 0, 1).read(b, 2, 20);
         }),
         ("a reader passes after a later writer", &[TokenRegressed], |s| {
-            let (a, b) = (s.lock_as("a", S, 1), hold_after_pause(s, "a", "b", 2));
+            let a = s.lock_as("a", S, 1);
+            let b = hold_after_pause(s, "a", "b", 2);
             s.read(b, 0, 0).read(a, 0, 0);
         }),
         ("a writer passes after a later reader", &[TokenRegressed], |s| {
@@ -65,7 +71,8 @@ fn fenced_resources() {
         }),
         ("two writes make one version", &[WentBack], |s| {
             let a = s.lock("a", 1);
-            let (one, other) = (s.invoke_write(a, 0, 10), s.invoke_write(a, 0, 10));
+            let one = s.invoke_write(a, 0, 10);
+            let other = s.invoke_write(a, 0, 10);
             s.ok(one, Outcome::Written { version: 1 }).ok(other, Outcome::Written { version: 1 });
         }),
         ("an answered write is applied twice", &[AppliedTwice], |s| {
@@ -110,7 +117,8 @@ fn fenced_resources() {
             s.stale_read(b);
         }),
         ("a reader is rejected because of a later reader", &[NeedlessRejection], |s| {
-            let (a, b) = (s.lock_as("a", S, 1), s.lock_as("b", S, 2));
+            let a = s.lock_as("a", S, 1);
+            let b = s.lock_as("b", S, 2);
             s.read(b, 0, 0).stale_read(a);
         }),
         ("two holders with the same token", &[SectionsOverlap, TokenReused], |s| {
@@ -119,7 +127,8 @@ fn fenced_resources() {
             s.read(a, 0, 0).read(b, 0, 0).write(a, 0, 1).write(b, 1, 2);
         }),
         ("a resource without a fence", &[TokenRegressed, LostUpdate, SectionsOverlap], |s| {
-            let (a, b) = (s.lock("a", 1), hold_after_pause(s, "a", "b", 2));
+            let a = s.lock("a", 1);
+            let b = hold_after_pause(s, "a", "b", 2);
             s.read(a, 0, 0).read(b, 0, 0).write(a, 0, 1).write(b, 0, 2);
         }),
     ]);

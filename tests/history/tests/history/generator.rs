@@ -75,7 +75,8 @@ pub(crate) fn generate(seed: u64, usage: Workload, events: usize) -> Vec<Event> 
 
 impl Generator {
     fn renew(&mut self) {
-        let (now, until) = (self.script.later(0), self.script.later(TTL_MS));
+        let now = self.script.later(0);
+        let until = self.script.later(TTL_MS);
         for worker in &mut self.workers {
             let renews = worker.session > 0 && !matches!(worker.stage, WorkerState::Paused { .. });
             if renews && worker.until < now + (TTL_MS / 2) * 1_000_000 {
@@ -115,9 +116,11 @@ impl Generator {
         };
         if self.workers[worker].session == 0 {
             self.last_session += 1;
-            let (session, until) = (self.last_session, self.script.later(TTL_MS));
+            let session = self.last_session;
+            let until = self.script.later(TTL_MS);
             self.script.record(name, EventKind::SessionLive { session: session.to_string(), until });
-            (self.workers[worker].session, self.workers[worker].until) = (session, until);
+            self.workers[worker].session = session;
+            self.workers[worker].until = until;
         }
         let only_if_free = self.rng.u8(0..4) == 0;
         let asked = self.script.invoke(name, Call::Acquire { lock: "L".into(), mode, only_if_free });

@@ -73,7 +73,8 @@ fn random(rng: &mut Rng) -> Vec<Pending<Operation>> {
         }
         *process = Some(operations.len());
         // Mostly use the current state: with random values, a valid order is rare.
-        let (old, new) = (if rng.u8(0..8) > 0 { state } else { rng.u8(0..3) }, rng.u8(0..3));
+        let old = if rng.u8(0..8) > 0 { state } else { rng.u8(0..3) };
+        let new = rng.u8(0..3);
         let operation = match rng.u8(0..3) {
             0 => Operation::Read(old),
             1 => Operation::Write(new),

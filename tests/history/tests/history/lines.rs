@@ -46,7 +46,8 @@ fn files_of_several_processes_are_one_history() {
     let paths = ["a", "b"].map(|name| dir.path().join(name));
     let [a, b] =
         ["a", "b"].map(|name| Recorder::to_file(name, Clock::system(), &dir.path().join(name)).unwrap());
-    let (mut holder, mut other) = (a, b);
+    let mut holder = a;
+    let mut other = b;
     for order in 1..=20 {
         let lock = "L".into();
         let hold = holder.invoke(Call::Acquire { lock, mode: X, only_if_free: false });
@@ -65,7 +66,8 @@ fn files_of_several_processes_are_one_history() {
 #[test]
 fn exit_status_reports_the_verdict() {
     let dir = tempfile::tempdir().unwrap();
-    let (sound, broken) = (dir.path().join("sound.jsonl"), dir.path().join("broken.jsonl"));
+    let sound = dir.path().join("sound.jsonl");
+    let broken = dir.path().join("broken.jsonl");
     let lines: String = generate(5, Workload::Mutex, 200).iter().map(|event| event.to_line()).collect();
     fs::write(&sound, lines).unwrap();
     fs::write(&broken, LOST_UPDATE).unwrap();

@@ -105,7 +105,8 @@ const MUTATIONS: &[(&str, ViolationKind, Mutation)] = &[
     }),
     ("tokens fall", ViolationKind::TokenNotRising, |events, rng| {
         let (one, other) = two_grants(events, rng)?;
-        let (first, second) = (granted(&events[one])?, granted(&events[other])?);
+        let first = granted(&events[one])?;
+        let second = granted(&events[other])?;
         *granted_mut(&mut events[one])? = second;
         *granted_mut(&mut events[other])? = first;
         Some(())
@@ -225,7 +226,8 @@ const MUTATIONS: &[(&str, ViolationKind, Mutation)] = &[
             return None;
         };
         let lost = EventKind::SessionLost { session: session.clone(), reason: "SessionEnded".into() };
-        let (at, process) = (events[begin].at, events[begin].process.clone());
+        let at = events[begin].at;
+        let process = events[begin].process.clone();
         events.insert(begin + 1, Event { at, process, kind: lost });
         Some(())
     }),

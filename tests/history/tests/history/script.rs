@@ -151,7 +151,8 @@ impl Script {
     // The resource.
 
     pub(crate) fn invoke_read(&mut self, hold: Hold) -> PendingOp {
-        let (token, shared) = (hold.token, hold.shared);
+        let token = hold.token;
+        let shared = hold.shared;
         self.invoke(hold.process, Call::Read { resource: "R".into(), token, shared })
     }
 
@@ -193,7 +194,8 @@ impl Script {
     }
 
     pub(crate) fn entry_at(&mut self, order: u64, position: u64, mode: Mode) -> &mut Self {
-        let (lock, entry) = ("L".into(), order.to_string());
+        let lock = "L".into();
+        let entry = order.to_string();
         self.record("tap", EventKind::EntryCreated { lock, entry, order, position, mode })
     }
 
@@ -216,7 +218,8 @@ impl Script {
     }
 
     pub(crate) fn fault(&mut self, id: u64) -> &mut Self {
-        let (kind, target) = ("partition".into(), "a".into());
+        let kind = "partition".into();
+        let target = "a".into();
         self.record("harness", EventKind::Fault { id, kind, target, lasting: true })
     }
 
@@ -237,7 +240,8 @@ impl Script {
         value: &str,
         if_version: Option<u64>,
     ) -> PendingOp {
-        let (register, value) = ("V".into(), value.into());
+        let register = "V".into();
+        let value = value.into();
         self.invoke(process, Call::RegisterWrite { register, value, if_version })
     }
 

@@ -68,9 +68,10 @@ fn lost_replies() {
             s.ok(three, Outcome::VersionDiffers).register_read("b", 2, "two");
         }),
         ("register operations that overlap", |s| {
-            let (one, two) =
-                (s.invoke_register_write("a", "one", None), s.invoke_register_write("b", "two", None));
-            let (early, late) = (s.invoke_register_read("c"), s.invoke_register_read("d"));
+            let one = s.invoke_register_write("a", "one", None);
+            let two = s.invoke_register_write("b", "two", None);
+            let early = s.invoke_register_read("c");
+            let late = s.invoke_register_read("d");
             s.complete_register_read(early, 4, "two").complete_register_read(late, 0, "");
             s.ok(one, Outcome::Written { version: 5 }).ok(two, Outcome::Written { version: 4 });
             s.register_read("c", 5, "one");
@@ -138,7 +139,8 @@ fn overlaps_that_are_explained() {
             s.lock("b", 2);
         }),
         ("readers, and a writer that downgrades", |s| {
-            let (a, b) = (s.lock_as("a", S, 1), s.lock_as("b", S, 2));
+            let a = s.lock_as("a", S, 1);
+            let b = s.lock_as("b", S, 2);
             s.release(a).release(b);
             let w = s.lock("w", 3);
             s.write(w, 0, 1);
@@ -152,9 +154,11 @@ fn overlaps_that_are_explained() {
             s.lock_as("d", P, 4);
         }),
         ("readers in any order", |s| {
-            let (one, two) = (s.lock_as("a", S, 1), s.lock_as("b", S, 2));
+            let one = s.lock_as("a", S, 1);
+            let two = s.lock_as("b", S, 2);
             s.read(two, 0, 0).read(one, 0, 0);
-            let (three, four) = (s.invoke_acquire("c", S), s.invoke_acquire("d", S));
+            let three = s.invoke_acquire("c", S);
+            let four = s.invoke_acquire("d", S);
             s.grant(four, 4);
             s.grant(three, 3);
         }),
@@ -177,7 +181,9 @@ fn overlaps_that_are_explained() {
 fn queues() {
     assert_accepted(&[
         ("FIFO order with a cancelled waiter", |s| {
-            let (a, b, c) = (s.invoke_acquire("a", X), s.invoke_acquire("b", X), s.invoke_acquire("c", X));
+            let a = s.invoke_acquire("a", X);
+            let b = s.invoke_acquire("b", X);
+            let c = s.invoke_acquire("c", X);
             s.entry(1, X).entry(2, X).entry(3, X);
             let a = s.grant(a, 1);
             s.info(b, "Cancelled").entry_removed(2, RemovalCause::Withdrawn);
@@ -215,7 +221,8 @@ fn queues() {
             s.read(r, 0, 0).info(downgrade, "Lost").lost(w);
         }),
         ("local turns share an entry", |s| {
-            let (a, b) = (s.invoke_acquire("a", X), s.invoke_try("a"));
+            let a = s.invoke_acquire("a", X);
+            let b = s.invoke_try("a");
             s.entry(1, X);
             let a = s.grant(a, 1);
             s.release(a);
@@ -259,7 +266,8 @@ fn waiting_that_is_explained() {
 #[test]
 fn disabled_checks_report_no_violations() {
     let mut script = Script::default();
-    let (a, b) = (script.invoke_acquire("a", X), script.invoke_acquire("b", X));
+    let a = script.invoke_acquire("a", X);
+    let b = script.invoke_acquire("b", X);
     script.entry(1, X).entry(2, X);
     script.grant(b, 2);
     script.grant(a, 1);

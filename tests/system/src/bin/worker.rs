@@ -21,7 +21,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let [url, lock, file, worker, times, stall @ ..] = arguments.as_slice() else {
         return Err("usage: leasehold-test-worker URL LOCK FILE WORKER TIMES [STALL-AT]".into());
     };
-    let (worker, times): (usize, u64) = (worker.parse()?, times.parse()?);
+    let worker: usize = worker.parse()?;
+    let times: u64 = times.parse()?;
     let stall_at: Option<u64> = stall.first().map(|at| at.parse()).transpose()?;
     let register = FencedFile::open(Path::new(file));
     let coordinator = leasehold::connect(url).await?;

@@ -12,7 +12,8 @@ use crate::fixture::*;
 
 async fn postgres_with_tls(files: &CertificateFiles) -> PostgresServer {
     let server = PostgresServer::start(ServerOptions::default()).await;
-    let (data, identity) = (server.dir().join("data"), files.authority.sign_for(&LOCAL_HOSTS));
+    let data = server.dir().join("data");
+    let identity = files.authority.sign_for(&LOCAL_HOSTS);
     for (name, text) in [
         ("server.crt", &*identity.certificate),
         ("server.key", &identity.key),

@@ -170,7 +170,8 @@ async fn tokens_that_expire_all_the_time_are_replaced() {
     let url = format!("etcd://app:app-hunter2@{}/prod", server.endpoint());
     run_lock_lifecycle(&url, async |session| end_session(root.clone(), session).await).await;
 
-    let (ours, theirs) = (connect(&url).await, connect(&url).await);
+    let ours = connect(&url).await;
+    let theirs = connect(&url).await;
     let mutexes = ["b", "c"].map(|name| ours.mutex(name));
     let held = futures::future::try_join_all(mutexes.iter().map(leasehold::Mutex::lock)).await.unwrap();
     // A wait starts on a watch stream that was opened with a now expired token.

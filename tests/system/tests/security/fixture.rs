@@ -71,9 +71,11 @@ pub(crate) fn assert_no_secret_in(text: &str) {
 /// Runs two coordinators through acquisition, renewal beyond the TTL, handoff, a register watch,
 /// loss and re-acquisition. `end` must end the given session at the service.
 pub(crate) async fn run_lock_lifecycle(url: &str, end: impl AsyncFnOnce(&str)) {
-    let (ours, theirs) = (connect(url).await, connect(url).await);
+    let ours = connect(url).await;
+    let theirs = connect(url).await;
     assert_no_secret_in(&format!("{ours:?} {:?}", ours.status().borrow()));
-    let (mutex, their_mutex) = (ours.mutex("a"), theirs.mutex("a"));
+    let mutex = ours.mutex("a");
+    let their_mutex = theirs.mutex("a");
     let guard = soon(mutex.lock()).await.unwrap();
     let first = guard.fencing_token();
     assert!(soon(their_mutex.try_lock()).await.unwrap().is_none(), "the lock is exclusive");
@@ -86,7 +88,8 @@ pub(crate) async fn run_lock_lifecycle(url: &str, end: impl AsyncFnOnce(&str)) {
     let guard = soon(waiting).await.unwrap().unwrap();
     assert!(guard.fencing_token() > first);
     // Write and watch a register.
-    let (register, seen) = (ours.register("r"), theirs.register("r"));
+    let register = ours.register("r");
+    let seen = theirs.register("r");
     let version = soon(write_until_confirmed(&register, "v")).await;
     let (changed, _) =
         soon(async { tokio::join!(seen.changed(version), write_until_confirmed(&register, "w")) }).await;
@@ -124,8 +127,9 @@ pub(crate) struct CertificateFiles {
 
 impl CertificateFiles {
     pub(crate) fn new() -> Self {
-        let (dir, authority, stranger) =
-            (tempfile::tempdir().unwrap(), Authority::new("ours"), Authority::new("another"));
+        let dir = tempfile::tempdir().unwrap();
+        let authority = Authority::new("ours");
+        let stranger = Authority::new("another");
         std::fs::write(dir.path().join("ca.pem"), &authority.pem).unwrap();
         std::fs::write(dir.path().join("stranger.pem"), &stranger.pem).unwrap();
         Self { dir, authority, other_authority: stranger }

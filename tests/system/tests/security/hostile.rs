@@ -32,8 +32,10 @@ fn names(part: usize) -> impl Iterator<Item = String> {
 /// cost quadratic in the number of names would take hours, and [`soon`] would fail.
 async fn assert_lock_works(service: &str, url: &str, plant: impl AsyncFn(usize)) {
     plant(0).await;
-    let (ours, theirs) = (connect(url).await, connect(url).await);
-    let (mutex, their_mutex) = (ours.mutex("a"), theirs.mutex("a"));
+    let ours = connect(url).await;
+    let theirs = connect(url).await;
+    let mutex = ours.mutex("a");
+    let their_mutex = theirs.mutex("a");
     let guard = soon(mutex.lock()).await.unwrap();
     let waiting = spawn_lock(their_mutex.clone());
     until_queued(&mutex, 2).await;

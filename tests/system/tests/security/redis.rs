@@ -11,8 +11,9 @@ async fn with_users(files: &CertificateFiles) -> RedisServer {
     let server =
         RedisServer::start(ServerOptions::default().tls(files.server().require_client_certificate())).await;
     for user in ["app", "eve"] {
-        let (password, keys, channels) =
-            (format!(">{user}-hunter2"), format!("~{{{user}}}:*"), format!("&{{{user}}}:*"));
+        let password = format!(">{user}-hunter2");
+        let keys = format!("~{{{user}}}:*");
+        let channels = format!("&{{{user}}}:*");
         let rights =
             ["+@read", "+@write", "+@scripting", "+@pubsub", "+@connection", "-@dangerous", "+time", "+info"];
         let words =
@@ -92,7 +93,8 @@ fn denied(words: &[&str], answer: RedisReply) {
 
 #[tokio::test]
 async fn only_the_pinned_certificate_is_trusted() {
-    let (files, directory) = (CertificateFiles::new(), tempfile::tempdir().unwrap());
+    let files = CertificateFiles::new();
+    let directory = tempfile::tempdir().unwrap();
     let [own, sibling] = [(); 2].map(|()| files.authority.sign_for(&["another.host"]));
     let server = RedisServer::start(ServerOptions::default().tls(files.of(&own))).await;
     let url = |options: &str| format!("valkeys://{}/0?{options}", server.tls_endpoint());

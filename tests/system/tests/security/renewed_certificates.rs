@@ -24,7 +24,8 @@ async fn assert_lock_survives(
     let coordinator = connect(&url).await;
     let guard = coordinator.mutex("held").lock().await.unwrap();
     let path_of = |option: &str| options.split('&').find_map(|pair| pair.strip_prefix(option)).unwrap();
-    let (certificate, key) = (path_of("tls_cert="), path_of("tls_key="));
+    let certificate = path_of("tls_cert=");
+    let key = path_of("tls_key=");
     let renewed = files.other_authority.sign_client("app");
     let new_session_works = async || {
         let session = soon(coordinator.to_builder().connect()).await.unwrap();

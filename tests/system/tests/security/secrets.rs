@@ -24,7 +24,8 @@ const VARIABLE: &str = "PATH";
 
 #[tokio::test]
 async fn a_password_comes_from_a_file_or_the_environment() {
-    let (server, files) = (server().await, CertificateFiles::new());
+    let server = server().await;
+    let files = CertificateFiles::new();
     let file = files.password("hunter2 pass@word");
     for url in [
         format!("redis://app@{}?password_file={file}", server.endpoint()),

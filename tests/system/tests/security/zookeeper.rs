@@ -311,7 +311,8 @@ async fn each_client_certificate_is_a_separate_user() {
             files.client_cert_options(name, &files.authority.sign_client(name))
         )
     };
-    let (one, two) = (connect(&both("one", "two")).await, connect(&both("two", "one")).await);
+    let one = connect(&both("one", "two")).await;
+    let two = connect(&both("two", "one")).await;
     let first = one.mutex("a").lock().await.unwrap();
     let waiting = tokio::spawn(async move { two.mutex("a").lock().await.map(|guard| (guard, two)) });
     tokio::time::sleep(Duration::from_millis(300)).await;

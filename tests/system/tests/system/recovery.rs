@@ -60,7 +60,8 @@ impl Scenario {
             let backend = scheme.backend(&mut ServiceUrl::parse(url).unwrap()).unwrap();
             Coordinator::builder(backend).ttl(TTL).connect().await.unwrap()
         };
-        let (other, ours) = (connect(url).await, connect(&url.replace(endpoint, &proxy.endpoint())).await);
+        let other = connect(url).await;
+        let ours = connect(&url.replace(endpoint, &proxy.endpoint())).await;
         let acquisitions = stream::iter(0..locks).map(|lock| ours.mutex(lock.to_string()));
         let held = acquisitions.map(async |mutex| mutex.lock().await.unwrap()).buffered(100).collect().await;
         Self { proxy, ours, other, held, rounds: 0 }
@@ -89,7 +90,8 @@ impl Scenario {
     async fn check(&mut self, what: &str, event: impl AsyncFnOnce(&Proxy)) {
         self.proxy.delay(ROUND_TRIP / 2);
         self.wait_until_holders_watch().await;
-        let (first, second) = (self.contend("first").await, self.contend("second").await);
+        let first = self.contend("first").await;
+        let second = self.contend("second").await;
         // Long enough for each kind of waiter to open its watches.
         sleep(Duration::from_secs(2)).await;
         event(&self.proxy).await;
@@ -100,7 +102,8 @@ impl Scenario {
             (begun.elapsed(), second.hand_off().await)
         });
         self.wait_until_holders_watch().await;
-        let (before, all) = (before.max(last), begun.elapsed());
+        let before = before.max(last);
+        let all = begun.elapsed();
         println!("{what}: earlier waiter {before:.0?}, new waiter {after:.0?}, holders {all:.0?}");
         assert!(before.max(after) <= MAX_HANDOFF, "{what}: {before:?} and {after:?}");
         assert!(self.held.iter().all(|guard| guard.is_held()));
@@ -121,7 +124,8 @@ impl Scenario {
 async fn etcd_serves_waiters_first_after_a_reconnection() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let server = EtcdServer::start(ServerOptions::default()).await;
-    let (endpoint, scheme) = (server.endpoint(), leasehold_etcd::EtcdScheme);
+    let endpoint = server.endpoint();
+    let scheme = leasehold_etcd::EtcdScheme;
     Scenario::start(scheme, &format!("etcd://{endpoint}"), &endpoint, LOCKS).await.check_reconnection().await;
 }
 
@@ -131,12 +135,14 @@ async fn etcd_serves_waiters_first_after_a_reconnection() {
 async fn etcd_serves_waiters_first_if_the_locks_come_from_long_queues() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let server = EtcdServer::start(ServerOptions::default()).await;
-    let (endpoint, scheme) = (server.endpoint(), leasehold_etcd::EtcdScheme);
+    let endpoint = server.endpoint();
+    let scheme = leasehold_etcd::EtcdScheme;
     let mut scenario = Scenario::start(scheme, &format!("etcd://{endpoint}"), &endpoint, 0).await;
     let backend = EtcdBackend::new(EtcdConfig::new([scenario.proxy.endpoint()]).copies_up_to(0)).unwrap();
     scenario.ours = Coordinator::builder(backend).ttl(TTL).connect().await.unwrap();
     let acquisitions = stream::iter(0..LOCKS).map(async |lock| {
-        let (mutex, name) = (scenario.other.mutex(lock.to_string()), lock.to_string());
+        let mutex = scenario.other.mutex(lock.to_string());
+        let name = lock.to_string();
         let holder = mutex.lock().await.unwrap();
         let waiter = spawn_lock(scenario.ours.mutex(name));
         until_queued(&mutex, 2).await;
@@ -157,7 +163,8 @@ async fn etcd_serves_waiters_first_after_a_change_of_the_token() {
     let tokens = format!("jwt,sign-method=HS256,ttl={TOKEN_TTL:?},priv-key={}", key.path().display());
     let options = ServerOptions::default().arg("--bcrypt-cost=4").arg(format!("--auth-token={tokens}"));
     let server = EtcdServer::start(options).await;
-    let (endpoint, scheme) = (server.endpoint(), leasehold_etcd::EtcdScheme);
+    let endpoint = server.endpoint();
+    let scheme = leasehold_etcd::EtcdScheme;
     let mut admin = Client::connect([&endpoint], None).await.unwrap();
     admin.user_add("root", "secret", None).await.unwrap();
     admin.user_grant_role("root", "root").await.unwrap();
@@ -181,7 +188,8 @@ async fn zookeeper_serves_waiters_first_after_a_reconnection() {
     const LOCKS: usize = 2_000;
     let _alone = ONE_AT_A_TIME.lock().await;
     let server = ZooKeeperServer::start(ServerOptions::default().tick_time(Duration::from_secs(2))).await;
-    let (endpoint, scheme) = (server.endpoint(), leasehold_zookeeper::ZooKeeperScheme);
+    let endpoint = server.endpoint();
+    let scheme = leasehold_zookeeper::ZooKeeperScheme;
     let url = format!("zookeeper://{endpoint}");
     Scenario::start(scheme, &url, &endpoint, LOCKS).await.check_reconnection().await;
 }
@@ -191,7 +199,8 @@ async fn zookeeper_serves_waiters_first_after_a_reconnection() {
 async fn redis_serves_waiters_first_after_a_reconnection() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let server = RedisServer::start(ServerOptions::default()).await;
-    let (endpoint, scheme) = (server.endpoint(), leasehold_redis::RedisScheme);
+    let endpoint = server.endpoint();
+    let scheme = leasehold_redis::RedisScheme;
     Scenario::start(scheme, &format!("redis://{endpoint}"), &endpoint, LOCKS)
         .await
         .check_reconnection()
@@ -203,6 +212,7 @@ async fn redis_serves_waiters_first_after_a_reconnection() {
 async fn postgres_serves_waiters_first_after_a_reconnection() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let server = PostgresServer::start(ServerOptions::default()).await;
-    let (url, scheme) = (server.url("leasehold"), leasehold_postgres::PostgresScheme);
+    let url = server.url("leasehold");
+    let scheme = leasehold_postgres::PostgresScheme;
     Scenario::start(scheme, &url, &server.endpoint(), LOCKS).await.check_reconnection().await;
 }

@@ -59,13 +59,14 @@ pub(crate) fn svg(title: &str, ceiling: f64, panels: &[Panel]) -> Result<String,
         for (index, (line, colour)) in panel.lines.iter().zip(COLOURS.iter().cycle()).enumerate() {
             let mut corners = String::new();
             for &(size, Spread { median, min, max }) in &line.points {
-                let (at, up) = (x(size), y(median));
+                let at = x(size);
+                let up = y(median);
                 write!(corners, "{at:.1},{up:.1} ")?;
                 writeln!(svg, "<path d=\"M{at:.1} {:.1}V{:.1}\" stroke=\"{colour}\"/>", y(min), y(max))?;
                 writeln!(svg, "<circle cx=\"{at:.1}\" cy=\"{up:.1}\" r=\"3\" fill=\"{colour}\"/>")?;
             }
-            let (style, row) =
-                (format!("stroke=\"{colour}\" stroke-width=\"2\""), BASE + 58.0 + 18.0 * index as f64);
+            let style = format!("stroke=\"{colour}\" stroke-width=\"2\"");
+            let row = BASE + 58.0 + 18.0 * index as f64;
             writeln!(svg, "<polyline points=\"{corners}\" fill=\"none\" {style}/>")?;
             writeln!(svg, "<path d=\"M{left} {row}h18\" {style}/>")?;
             svg += &text(left + 24.0, row + 4.0, "start", &line.name);

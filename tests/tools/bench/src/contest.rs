@@ -137,7 +137,8 @@ mod tests {
 
     #[test]
     fn too_many_holders_fail_the_run() {
-        let (readers, with_writer) = ([(1, 400), (2, 401)], [(0, 400), (1, 401)]);
+        let readers = [(1, 400), (2, 401)];
+        let with_writer = [(0, 400), (1, 401)];
         assert!(evaluate(Recipe::Mutex, &readers).is_err());
         assert!(evaluate(Recipe::Semaphore, &with_writer).is_ok());
         assert!(evaluate(Recipe::RwLock, &readers).is_ok());

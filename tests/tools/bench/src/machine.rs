@@ -69,7 +69,8 @@ impl CpuTicks {
     }
 
     fn taken_until(self, end: Self) -> String {
-        let (used, stolen) = (end.used - self.used, end.stolen - self.stolen);
+        let used = end.used - self.used;
+        let stolen = end.stolen - self.stolen;
         let percent = (stolen * 100).checked_div(used + stolen);
         percent.map_or_else(|| "unknown".to_owned(), |percent| format!("{percent} % of the processors' time"))
     }

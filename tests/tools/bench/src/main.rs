@@ -54,7 +54,8 @@ async fn run(options: &Options) -> Result<(), Failure> {
     // The relay inherits the limit, and needs four descriptors per connection.
     let (_, max_files) = getrlimit(Resource::RLIMIT_NOFILE)?;
     setrlimit(Resource::RLIMIT_NOFILE, max_files, max_files)?;
-    let (directory, service) = (&options.results, options.service);
+    let directory = &options.results;
+    let service = options.service;
     fs::create_dir_all(directory)?;
     let mut results = Results::read(directory, service)?;
     results.merge(run::run(options).await?);

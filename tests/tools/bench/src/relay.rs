@@ -58,7 +58,8 @@ fn listen(server: SocketAddr) -> io::Result<SocketAddr> {
                 let mut server = TcpStream::connect(server).await?;
                 client.set_nodelay(true)?;
                 server.set_nodelay(true)?;
-                let (client, server) = (client.split(), server.split());
+                let client = client.split();
+                let server = server.split();
                 try_join!(forward(client.0, server.1), forward(server.0, client.1))
             });
         }

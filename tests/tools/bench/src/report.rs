@@ -77,7 +77,8 @@ fn measurements(works: &[(Work, &Run)]) -> String {
 
 /// Lists the facts that no two runs disagree on, then a row per run with its other facts.
 fn facts(runs: &[Run]) -> String {
-    let (mut text, mut seen) = (String::new(), BTreeSet::new());
+    let mut text = String::new();
+    let mut seen = BTreeSet::new();
     let mut rows = vec![vec!["setting".to_owned()]];
     rows.extend(runs.iter().map(|run| vec![format!("{:?}", run.setting)]));
     for (name, fact) in runs.iter().flat_map(|run| &run.facts).filter(|(name, _)| seen.insert(name)) {

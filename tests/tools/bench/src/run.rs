@@ -121,7 +121,8 @@ impl Runner<'_> {
         for turn in 0..=self.options.turns * SHORT_TURNS {
             fastrand::shuffle(peers);
             for peer in peers.iter_mut() {
-                let (peer, rounds) = (peer.as_mut(), self.options.rounds);
+                let peer = peer.as_mut();
+                let rounds = self.options.rounds;
                 let before = self.read(peer).await?;
                 let (figure, number) = match work {
                     Work::AtOnce(locks) => {
@@ -167,7 +168,8 @@ impl Runner<'_> {
     /// Returns the holders' ages at their kills. The time since the last renewal decides, so the
     /// kills are spread over a period of renewals.
     fn ages(&self) -> impl Iterator<Item = Duration> + use<> {
-        let (kills, period) = (self.options.turns, self.options.ttl() / 3);
+        let kills = self.options.turns;
+        let period = self.options.ttl() / 3;
         (0..kills).map(move |kill| period.mul_f64((kill as f64 + 0.5) / kills as f64))
     }
 
@@ -189,7 +191,8 @@ impl Runner<'_> {
 
     /// Restarts the holders of a single peer, because the start of a process needs the CPU.
     async fn restarts(&mut self, peer: &dyn Peer) -> Result<(), Failure> {
-        let (ttl, directory) = (self.options.ttl(), tempfile::tempdir()?);
+        let ttl = self.options.ttl();
+        let directory = tempfile::tempdir()?;
         let command = peer.holder_command(Some(&directory.path().join("recovery")));
         for time in join_all(self.ages().map(|age| restart(&command, ttl, age))).await {
             self.record(Work::Restart, peer, &[("seconds", time.as_secs_f64())], Vec::new());
@@ -206,7 +209,8 @@ impl Runner<'_> {
     ) -> Result<(), Failure> {
         /// The time for each idle lock to open its watch.
         const SETTLING: Duration = Duration::from_micros(600);
-        let (time, memory) = (self.options.ttl(), process::server_memory(&self.setup.pids)?);
+        let time = self.options.ttl();
+        let memory = process::server_memory(&self.setup.pids)?;
         peer.connect(sessions).await?;
         peer.hold(locks).await?;
         // A session watches a queue for some seconds after use.
@@ -244,7 +248,9 @@ impl Runner<'_> {
         for _ in 0..self.options.turns {
             // A session watches a queue for some seconds after use.
             sleep(time / 2).await;
-            let (before, sent, began) = (self.read(peer).await?, kilobytes()?, Instant::now());
+            let before = self.read(peer).await?;
+            let sent = kilobytes()?;
+            let began = Instant::now();
             peer.resize_group(members + 1).await?;
             let millis = began.elapsed().as_secs_f64() * 1e3;
             sleep(AFTERMATH).await;
@@ -253,8 +259,9 @@ impl Runner<'_> {
             peer.resize_group(members).await?;
         }
         sleep(time / 2).await;
-        let (before, sent, each) =
-            (self.read(peer).await?, kilobytes()?, time.as_secs_f64() * members as f64);
+        let before = self.read(peer).await?;
+        let sent = kilobytes()?;
+        let each = time.as_secs_f64() * members as f64;
         sleep(time).await;
         let figures = [("kB", (kilobytes()? - sent) / each)];
         self.record(Work::IdleGroup(members), peer, &figures, self.since(&before, peer, each).await?);

@@ -114,8 +114,9 @@ impl Summary {
         let rows = [("A handover, ms", handoff), ("A takeover, seconds", (Work::Takeover, "seconds"))];
         parts.push(("kubernetes", self.details(rows.map(|row| (Some(row.0.to_owned()), client_go, row.1)))?));
         let Comparison { names, ours, theirs, .. } = self.compare(client_go, handoff)?;
-        let ([ours, theirs], server, client) =
-            ([ours, theirs].map(|ms| number(ms.median, 3)), &names[0], &names[1]);
+        let [ours, theirs] = [ours, theirs].map(|ms| number(ms.median, 3));
+        let server = &names[0];
+        let client = &names[1];
         parts.push((
             "handover",
             format!("On {server}, a handover takes {ours} ms, and {theirs} ms with {client}"),
@@ -135,7 +136,8 @@ impl Summary {
         let run = self.run(service, setting, work)?;
         let spread =
             |peer| run.spread(work, peer, figure).ok_or(format!("no result of {peer}, {work:?}; run all.sh"));
-        let (ours, theirs) = (spread(lock.name())?, spread(other)?);
+        let ours = spread(lock.name())?;
+        let theirs = spread(other)?;
         let ratio =
             if figure.ends_with("/s") { ours.median / theirs.median } else { theirs.median / ours.median };
         let variant = match (setting, lock) {
@@ -236,7 +238,8 @@ fn replace(
     name: &str,
     new: impl FnOnce(&str) -> Result<String, Failure>,
 ) -> Result<(), Failure> {
-    let (text, marker) = (fs::read_to_string(path)?, format!("<!-- {name} -->\n"));
+    let text = fs::read_to_string(path)?;
+    let marker = format!("<!-- {name} -->\n");
     let [before, old, after] = text.split(&marker).collect::<Vec<_>>()[..] else {
         return Err(format!("{} lacks two lines {marker:?}", path.display()).into());
     };

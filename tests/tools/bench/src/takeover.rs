@@ -23,7 +23,8 @@ pub(crate) async fn serve(library: Library, address: &str) -> Result<(), Failure
         return Err(format!("unknown command: {line:?}").into());
     };
     let client = library.connect(address, Duration::from_secs(seconds.parse()?)).await?;
-    let (name, mut held) = (format!("killed-{lock}"), None);
+    let name = format!("killed-{lock}");
+    let mut held = None;
     loop {
         match held.take() {
             None => held = Some(client.lock(&name).await?),

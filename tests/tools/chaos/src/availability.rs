@@ -56,7 +56,8 @@ pub(crate) async fn watch_service(service: &dyn Service, recorder: &Recorder) {
             }
             away.get_or_insert_with(|| {
                 let id = recorder.next_id();
-                let (kind, target) = (OUTAGE.to_owned(), "all servers".to_owned());
+                let kind = OUTAGE.to_owned();
+                let target = "all servers".to_owned();
                 recorder.record(EventKind::Fault { id, kind, target, lasting: true });
                 id
             });

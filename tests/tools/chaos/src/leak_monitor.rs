@@ -52,7 +52,8 @@ impl LeakMonitor {
             if quarter == 0 {
                 return Some(format!("{what}: {} samples are too few to detect growth", samples.len()));
             }
-            let (before, after) = (median(&samples[quarter..2 * quarter]), median(&samples[3 * quarter..]));
+            let before = median(&samples[quarter..2 * quarter]);
+            let after = median(&samples[3 * quarter..]);
             let noise = if what.ends_with("KB") { MEMORY_TOLERANCE } else { COUNT_TOLERANCE };
             (after > before * noise.factor + noise.more)
                 .then(|| format!("{what} has grown from {before} to {after}"))
@@ -66,7 +67,8 @@ impl LeakMonitor {
     pub fn summary(&self) -> String {
         let line = |(what, samples): (&String, &Vec<f64>)| {
             let quarter = samples.len() / 4;
-            let (before, after) = (median(&samples[quarter..2 * quarter]), median(&samples[3 * quarter..]));
+            let before = median(&samples[quarter..2 * quarter]);
+            let after = median(&samples[3 * quarter..]);
             format!("{what}: {before} in the second quarter, {after} in the last")
         };
         self.0.iter().map(line).collect::<Vec<_>>().join("; ")

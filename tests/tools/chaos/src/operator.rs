@@ -32,7 +32,8 @@ pub(crate) async fn replace_diverged_servers(context: &FaultContext) {
 /// Restarts the server empty, so it copies all data from its peers.
 async fn replace(context: &FaultContext, server: usize) {
     let id = context.recorder.next_id();
-    let (kind, target) = (DIVERGED.to_owned(), format!("server {server}"));
+    let kind = DIVERGED.to_owned();
+    let target = format!("server {server}");
     context.recorder.record(EventKind::Fault { id, kind, target, lasting: true });
     let servers = context.service.servers();
     servers.kill(server).await;

@@ -209,7 +209,8 @@ async fn watch_machine(recorder: Recorder) {
         sleep(TICK).await;
         let late = before.elapsed().saturating_sub(TICK);
         if late > STALL {
-            let (kind, target) = (STALLED.to_owned(), format!("for {} ms", late.as_millis()));
+            let kind = STALLED.to_owned();
+            let target = format!("for {} ms", late.as_millis());
             recorder.record(EventKind::Fault { id: recorder.next_id(), kind, target, lasting: false });
         }
     }
@@ -279,7 +280,8 @@ async fn inject_faults(
     for (number, faults) in faults.into_iter().enumerate() {
         loops.push((faults, rng(&format!("strand {number}")), FaultInterval { min_ms: 500, max_ms: 3500 }));
     }
-    let (start, needs_expiry) = (Instant::now(), (options.min_expiries)(phase) > 0);
+    let start = Instant::now();
+    let needs_expiry = (options.min_expiries)(phase) > 0;
     loop {
         let until = Instant::now() + phase;
         let running =

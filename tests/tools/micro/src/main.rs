@@ -138,6 +138,7 @@ async fn run_two<F>(contender: impl FnOnce() -> F + Clone) -> Result<(), Failure
 where
     F: Future<Output = Result<(), Failure>> + Send + 'static,
 {
-    let (first, second) = (tokio::spawn(contender.clone()()), tokio::spawn(contender()));
+    let first = tokio::spawn(contender.clone()());
+    let second = tokio::spawn(contender());
     first.await?.and(second.await?)
 }

@@ -74,8 +74,10 @@ struct Deployment {
 pub fn run_application(seed: u64) -> Result<(), String> {
     use Trouble::*;
     runtime_of_any_build(seed).block_on(async {
-        let (rng, service) = (SeededRng::new(seed), MemoryService::with_tokio_time());
-        let (application, count) = (Application::new(rng.millis_in(1000..=3000)), 1 + rng.index(4));
+        let rng = SeededRng::new(seed);
+        let service = MemoryService::with_tokio_time();
+        let application = Application::new(rng.millis_in(1000..=3000));
+        let count = 1 + rng.index(4);
         let kinds = [
             Cut,
             LostReplies,
@@ -123,7 +125,8 @@ impl Deployment {
 
     /// Applies `trouble` for `time`, while a job is due and the cache is empty.
     async fn suffer(&mut self, trouble: Trouble, number: usize, time: Duration) {
-        let (service, replica) = (&self.service, &self.replicas[number]);
+        let service = &self.service;
+        let replica = &self.replicas[number];
         self.application.begin_period(matches!(trouble, Trouble::SlowLoad));
         sleep(self.rng.millis(2_000)).await;
         let rng = SeededRng::new(self.rng.below(u64::MAX));

@@ -99,7 +99,8 @@ impl ConvergenceChecker {
 
     /// Records a change of a queue.
     pub(crate) fn changed(&self, change: &EntryEvent) {
-        let (mut state, attempt) = (self.0.lock(), change.attempt);
+        let mut state = self.0.lock();
+        let attempt = change.attempt;
         let QueueState { contenders, changes } = state.queues.entry(change.path.clone()).or_default();
         *changes += 1;
         match (change.kind, contenders.get(attempt)) {
@@ -141,7 +142,8 @@ pub(crate) async fn check(simulation: Arc<Simulation>) {
     let mut starts: BTreeMap<(u64, Lag), Timestamp> = BTreeMap::new();
     loop {
         sleep(ttl / 10).await;
-        let (now, earlier) = (simulation.clock.now(), std::mem::take(&mut starts));
+        let now = simulation.clock.now();
+        let earlier = std::mem::take(&mut starts);
         // Read first, because a transaction of the service may report changes to the checker.
         let is_needed = simulation.convergence.0.lock().has_register_wait();
         let registers = if is_needed { simulation.service.registers() } else { Vec::new() };
@@ -177,7 +179,8 @@ impl CheckerState {
         for (path, queue) in &self.queues {
             let mut ahead = Contenders::default();
             for entry in queue.contenders.iter() {
-                let (attempt, session) = (entry.attempt, self.sessions[&entry.attempt]);
+                let attempt = entry.attempt;
+                let session = self.sessions[&entry.attempt];
                 if self.withdrawn.contains(&attempt) {
                     lags.push((Lag::Removal(attempt), session));
                 } else if !self.granted.contains(&attempt)

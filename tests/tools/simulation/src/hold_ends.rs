@@ -41,7 +41,8 @@ impl HoldEnds {
         let awaited = OpenHold { op, recorder: recorder.clone(), lost: Box::pin(held.lost()) };
         self.open_holds.lock().push(awaited);
         // Bypass the process's poll hook, which would delay this task.
-        let (hold_ends, lost) = (Arc::clone(self), held.lost());
+        let hold_ends = Arc::clone(self);
+        let lost = held.lost();
         tokio::spawn(async move {
             lost.await;
             hold_ends.record_ended();

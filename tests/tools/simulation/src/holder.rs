@@ -227,7 +227,8 @@ impl Actor {
     }
 
     async fn read(&self, held: &Held, target: &LockTarget, time: Millis) -> Option<Content> {
-        let (token, shared) = (self.simulation.ledger.token(held), target.mode == Mode::Shared);
+        let token = self.simulation.ledger.token(held);
+        let shared = target.mode == Mode::Shared;
         let op = self.recorder().invoke(Call::Read { resource: target.path.clone(), token, shared });
         let content = self.simulation.resource(&target.path).read(token, shared);
         sleep(Duration::from_millis(time)).await;
@@ -238,8 +239,9 @@ impl Actor {
     }
 
     async fn write(&self, held: &Held, target: &LockTarget, seen: Content, time: Millis) -> Option<Content> {
-        let (token, value, based_on) =
-            (self.simulation.ledger.token(held), self.simulation.value(), seen.version);
+        let token = self.simulation.ledger.token(held);
+        let value = self.simulation.value();
+        let based_on = seen.version;
         let resource = target.path.clone();
         let op = self.recorder().invoke(Call::Write { resource, token, based_on, value });
         let written =

@@ -45,8 +45,11 @@ impl CallFaultInjector {
         outages: &Arc<Outages>,
         restores: &Arc<Mutex<Restores>>,
     ) -> Self {
-        let (plan, log) = (Arc::clone(plan), Arc::clone(log));
-        let (clock, outages, restores) = (clock.clone(), Arc::clone(outages), Arc::clone(restores));
+        let plan = Arc::clone(plan);
+        let log = Arc::clone(log);
+        let clock = clock.clone();
+        let outages = Arc::clone(outages);
+        let restores = Arc::clone(restores);
         Self { plan, log, clock, outages, restores, healed: AtomicBool::new(false), state: Mutex::default() }
     }
 
@@ -92,8 +95,8 @@ impl CallFaultInjector {
     fn late_reply(&self, call: &Call) -> Option<(CallFault, Fault)> {
         let kind = CallFault::ReplyLate;
         let restore_in = self.restores.lock().late_replies_until?.saturating_since(self.clock.now());
-        let (rng, timeout) =
-            (SeededRng::for_purpose(self.plan.seed, call.nth << 8 | 9), self.plan.settings.request_timeout);
+        let rng = SeededRng::for_purpose(self.plan.seed, call.nth << 8 | 9);
+        let timeout = self.plan.settings.request_timeout;
         let delay = restore_in + Duration::from_millis(rng.between(1, timeout / 2));
         // The other requests go on, so there is something to forget.
         if !kind.concerns(call.operation) || delay >= Duration::from_millis(timeout) || rng.chance(500) {

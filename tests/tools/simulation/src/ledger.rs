@@ -46,7 +46,8 @@ impl Ledger {
         self.0.lock().is_restoring = true;
         restore();
         let mut state = self.0.lock();
-        (state.is_restoring, state.restores) = (false, state.restores + 1);
+        state.is_restoring = false;
+        state.restores += 1;
     }
 
     /// Replaces the order in a change by the serial. Returns `false` if the history must omit the
@@ -78,7 +79,8 @@ impl Ledger {
 
     /// Returns a hold's token, with the serial as its order.
     pub(crate) fn token(&self, held: &Held) -> FencingToken {
-        let (state, token) = (self.0.lock(), held.fencing_token());
+        let state = self.0.lock();
+        let token = held.fencing_token();
         let entry = state.serials.get(&(held.attempt(), token.order()));
         let serial = entry.map_or(token.order(), |(_, serial)| *serial);
         FencingToken::new(token.epoch(), serial, token.sub_order())

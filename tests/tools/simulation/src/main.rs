@@ -93,7 +93,10 @@ fn options() -> Result<Options, lexopt::Error> {
         match argument {
             Arg::Long("seeds") => options.seeds = arguments.value()?.parse()?,
             Arg::Long("from") => options.from = arguments.value()?.parse()?,
-            Arg::Long("seed") => (options.from, options.seeds) = (arguments.value()?.parse()?, 1),
+            Arg::Long("seed") => {
+                options.from = arguments.value()?.parse()?;
+                options.seeds = 1;
+            }
             Arg::Long("threads") => options.threads = arguments.value()?.parse()?,
             Arg::Long("verbose") => options.verbose = true,
             other => return Err(other.unexpected()),
@@ -109,7 +112,8 @@ const REPEATABLE: &str = "repeatable";
 const PROGRESS: &str = "progress";
 
 fn run_all(options: &Options) -> Total {
-    let (next, total) = (AtomicU64::new(options.from), Mutex::new(Total::default()));
+    let next = AtomicU64::new(options.from);
+    let total = Mutex::new(Total::default());
     std::thread::scope(|scope| {
         for _ in 0..options.threads.max(1) {
             scope.spawn(|| {

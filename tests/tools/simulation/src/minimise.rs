@@ -57,7 +57,8 @@ impl Search {
         let outcome = run(&plan, false);
         let breaks = outcome.violations.iter().any(|violation| violation.promise == self.promise);
         if breaks {
-            (self.plan, self.outcome) = (plan, outcome);
+            self.plan = plan;
+            self.outcome = outcome;
         }
         breaks
     }

@@ -156,7 +156,8 @@ impl ExclusionChecker {
         process: &Arc<str>,
         log: &Log,
     ) {
-        let (path, mode) = (target.path.as_str(), target.mode);
+        let path = target.path.as_str();
+        let mode = target.mode;
         let mut state = self.state.lock();
         let now = self.clock.now();
         let lies = state.early_expiry_allowed;

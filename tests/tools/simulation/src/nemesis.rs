@@ -121,7 +121,8 @@ fn pause(simulation: &Arc<Simulation>, incarnation: &Arc<Incarnation>, time: Mil
         simulation.recorder.record(EventKind::Paused { whom: incarnation.name.to_string() });
     }
     incarnation.pause_control.pause();
-    let (simulation, incarnation) = (Arc::clone(simulation), Arc::clone(incarnation));
+    let simulation = Arc::clone(simulation);
+    let incarnation = Arc::clone(incarnation);
     after(time, move || resume(&simulation, &incarnation));
 }
 
@@ -154,7 +155,8 @@ fn crash(
         Some(_) => {}
     }
     incarnation.die();
-    let (simulation, process) = (Arc::clone(simulation), Arc::clone(process));
+    let simulation = Arc::clone(simulation);
+    let process = Arc::clone(process);
     tokio::spawn(async move {
         sleep(Duration::from_millis(back_after)).await;
         process.restart(&simulation);
@@ -179,7 +181,8 @@ fn shut_down(
 ) {
     let Some(coordinator) = incarnation.disconnect() else { return };
     incarnation.shutdowns.fetch_add(1, Ordering::Relaxed);
-    let (simulation, incarnation) = (Arc::clone(simulation), Arc::clone(incarnation));
+    let simulation = Arc::clone(simulation);
+    let incarnation = Arc::clone(incarnation);
     let gate = incarnation.pause_control.poll_hook();
     tokio::spawn(gate.wrap(async move {
         let done = coordinator.shutdown(Duration::from_millis(grace)).await;

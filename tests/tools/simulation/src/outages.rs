@@ -72,7 +72,8 @@ impl Outages {
 
     /// Returns `true` if the owner considers the session alive, and has no outage now.
     pub(crate) fn is_served(&self, session: u64) -> bool {
-        let (state, now) = (self.state.lock(), self.clock.now());
+        let state = self.state.lock();
+        let now = self.clock.now();
         let Some((process, cell)) = state.sessions.get(&session) else { return false };
         let outage_end = state.service.max(state.processes.get(process).copied());
         outage_end.is_none_or(|end| end <= now) && deadline(cell).is_some_and(|until| now < until)

@@ -222,7 +222,8 @@ struct SessionRecorder {
 #[async_trait]
 impl BackendHooks for SessionRecorder {
     async fn on_session_opened(&self, session: &Arc<dyn Session>) -> Result<(), BackendError> {
-        let (id, cell) = (session.id(), Arc::clone(session.liveness()));
+        let id = session.id();
+        let cell = Arc::clone(session.liveness());
         self.log.record(format_args!("{} has session {id}", self.process));
         self.log.count("sessions");
         self.exclusion.session(&id, &cell);

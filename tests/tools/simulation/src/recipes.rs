@@ -47,7 +47,8 @@ impl Actor {
     }
 
     async fn write_register(&self, coordinator: &Coordinator, name: &str, if_version: Option<u64>) {
-        let (register, value) = (coordinator.register("r"), self.simulation.value().to_string());
+        let register = coordinator.register("r");
+        let value = self.simulation.value().to_string();
         let call = Call::RegisterWrite { register: name.to_owned(), value: value.clone(), if_version };
         let op = self.recorder().invoke(call);
         let written = match if_version {
@@ -273,7 +274,8 @@ impl Actor {
         };
         let tallies = simulation.tallies();
         let known = tallies.added - tallies.taken;
-        let (least, most) = (known - tallies.perhaps_taken, known + tallies.perhaps_added);
+        let least = known - tallies.perhaps_taken;
+        let most = known + tallies.perhaps_added;
         if !(least..=most).contains(&value) && !simulation.is_forgotten(KeyKind::Register, "c") {
             simulation.log.record_violation(
                 "Counter",

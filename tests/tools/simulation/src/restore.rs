@@ -38,7 +38,8 @@ pub(crate) fn forget(simulation: &Arc<Simulation>, time: Millis, late_replies: b
         }
         restores.late_replies_until = late_replies.then(|| simulation.clock.now() + time);
     }
-    let (simulation, backup) = (Arc::clone(simulation), simulation.service.backup());
+    let backup = simulation.service.backup();
+    let simulation = Arc::clone(simulation);
     let taken = taken_from_counter(&simulation);
     tokio::spawn(async move {
         sleep(time).await;
@@ -54,7 +55,8 @@ pub(crate) fn forget(simulation: &Arc<Simulation>, time: Millis, late_replies: b
         if has_deleted {
             restores.reverted.insert(path(KeyKind::Register, "c"));
         }
-        (restores.is_pending, restores.late_replies_until) = (false, None);
+        restores.is_pending = false;
+        restores.late_replies_until = None;
         for register in before.iter().chain(&after) {
             if !(before.contains(register) && after.contains(register)) {
                 simulation.log.count("register_reverted");

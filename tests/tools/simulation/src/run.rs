@@ -78,7 +78,8 @@ pub fn run(plan: &Plan, keep_lines: bool) -> Outcome {
     let logged = simulation.log.take();
     let history = simulation.recorder.events();
     let verdict = verdict::judge(&simulation, &history);
-    let (mut violations, mut counts) = (logged.violations, logged.counts);
+    let mut violations = logged.violations;
+    let mut counts = logged.counts;
     violations.extend(verdict.violations);
     counts.extend(verdict.counts);
     counts.extend(Some(("stale_look", simulation.service.stale_reads())).filter(|(_, looks)| *looks > 0));
@@ -147,7 +148,8 @@ fn start(simulation: &Arc<Simulation>) -> Vec<Arc<Process>> {
 }
 
 async fn play(simulation: &Arc<Simulation>, processes: &[Arc<Process>]) {
-    let (kind, target) = ("unruly".to_owned(), "all".to_owned());
+    let kind = "unruly".to_owned();
+    let target = "all".to_owned();
     simulation.recorder.record(EventKind::Fault { id: 0, kind, target, lasting: true });
     let mut now = 0;
     for scheduled in &simulation.plan.scheduled_faults {
@@ -236,7 +238,9 @@ fn check_quiescence(simulation: &Simulation) {
     simulation.recorder.record(EventKind::Quiescent { left });
     for (path, resource) in simulation.resources() {
         let content = resource.content();
-        let (resource, version, value) = (path.clone(), content.version, content.value);
+        let resource = path.clone();
+        let version = content.version;
+        let value = content.value;
         simulation.recorder.record(EventKind::Verdict { resource, version, value });
     }
 }

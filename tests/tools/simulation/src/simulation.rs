@@ -75,15 +75,19 @@ impl Simulation {
         let ttl = Duration::from_millis(plan.settings.ttl);
         let exclusion = Arc::new(ExclusionChecker::new(clock.clone(), plan.breaks_locks(), ttl));
         let hold_ends = HoldEnds::new(Arc::clone(&log));
-        let (convergence, ledger) = (Arc::<ConvergenceChecker>::default(), Arc::<Ledger>::default());
-        let (outages, restores) = (Arc::new(Outages::new(clock.clone())), Arc::default());
+        let convergence = Arc::<ConvergenceChecker>::default();
+        let ledger = Arc::<Ledger>::default();
+        let outages = Arc::new(Outages::new(clock.clone()));
+        let restores = Arc::default();
         let calls = Arc::new(CallFaultInjector::new(&plan, &log, &clock, &outages, &restores));
         let fenced = plan.settings.fenced;
         let resources =
             queues().into_iter().map(|path| (path.to_string(), Arc::new(Resource::new(fenced)))).collect();
         service.on_call({
-            let (calls, exclusion) = (Arc::clone(&calls), Arc::clone(&exclusion));
-            let (convergence, breaks) = (Arc::clone(&convergence), plan.breaks_locks());
+            let calls = Arc::clone(&calls);
+            let exclusion = Arc::clone(&exclusion);
+            let convergence = Arc::clone(&convergence);
+            let breaks = plan.breaks_locks();
             move |call| {
                 if let Some(session) = session_of(call) {
                     convergence.called(call, session, breaks);
@@ -95,10 +99,13 @@ impl Simulation {
             }
         });
         service.on_change({
-            let (log, exclusion, tap) =
-                (Arc::clone(&log), Arc::clone(&exclusion), recorder.process("service"));
-            let (calls, hold_ends) = (Arc::clone(&calls), Arc::clone(&hold_ends));
-            let (convergence, ledger) = (Arc::clone(&convergence), Arc::clone(&ledger));
+            let log = Arc::clone(&log);
+            let exclusion = Arc::clone(&exclusion);
+            let tap = recorder.process("service");
+            let calls = Arc::clone(&calls);
+            let hold_ends = Arc::clone(&hold_ends);
+            let convergence = Arc::clone(&convergence);
+            let ledger = Arc::clone(&ledger);
             move |change| {
                 hold_ends.record_ended();
                 calls.applied(change);
@@ -165,7 +172,8 @@ impl Simulation {
         (based_on, value): (u64, u64),
         takes: Duration,
     ) -> Result<u64, leasehold_core::fencing::StaleToken> {
-        let (simulation, path) = (Arc::clone(self), path.to_owned());
+        let simulation = Arc::clone(self);
+        let path = path.to_owned();
         let letter = tokio::spawn(async move {
             tokio::time::sleep(takes).await;
             let overwritten = simulation.resource(&path).write(token, value)?;
@@ -206,7 +214,8 @@ pub(crate) fn queues() -> [KeyPath; 8] {
 }
 
 fn as_event(change: &EntryEvent) -> EventKind {
-    let (lock, entry) = (change.path.to_string(), change.attempt.to_string());
+    let lock = change.path.to_string();
+    let entry = change.attempt.to_string();
     match change.kind {
         EntryEventKind::Created { order, mode, .. } => {
             EventKind::EntryCreated { lock, entry, order, position: order, mode }

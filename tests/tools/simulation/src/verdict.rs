@@ -25,7 +25,8 @@ pub(crate) struct Verdict {
 /// [`ExclusionChecker`](crate::mutual_exclusion::ExclusionChecker) also checks for overlapping
 /// holds during the run, using each holder's knowledge at the time.
 pub(crate) fn judge(simulation: &Simulation, events: &[Event]) -> Verdict {
-    let (plan, mut events) = (&simulation.plan, events.to_vec());
+    let plan = &simulation.plan;
+    let mut events = events.to_vec();
     if plan.breaks_locks() {
         for removal in Holds::of(&events).broken_by_own_process() {
             if let EventKind::EntryRemoved { why, .. } = &mut events[removal].kind {
@@ -119,7 +120,9 @@ struct Holds<'a> {
 
 impl<'a> Holds<'a> {
     fn of(events: &'a [Event]) -> Self {
-        let (mut holds, mut asked, mut orders) = (Self::default(), BTreeMap::new(), BTreeMap::new());
+        let mut holds = Self::default();
+        let mut asked = BTreeMap::new();
+        let mut orders = BTreeMap::new();
         for (index, event) in events.iter().enumerate() {
             let process = event.process.as_str();
             match &event.kind {

@@ -32,8 +32,9 @@ pub(crate) fn start_workers(simulation: &Arc<Simulation>, process: &Arc<Process>
     let incarnation = process.incarnation();
     let of_process = |(_, worker): &(usize, &crate::plan::WorkerPlan)| worker.process == process.number;
     for (index, (number, _)) in simulation.plan.workers.iter().enumerate().filter(of_process).enumerate() {
-        let (simulation, process, incarnation) =
-            (Arc::clone(simulation), Arc::clone(process), Arc::clone(&incarnation));
+        let simulation = Arc::clone(simulation);
+        let process = Arc::clone(process);
+        let incarnation = Arc::clone(&incarnation);
         let gate = incarnation.pause_control.poll_hook();
         tokio::spawn(gate.wrap(Actor { simulation, process, incarnation, number, index }.run()));
     }
@@ -90,15 +91,16 @@ impl Actor {
                 self.write_step(coordinator, *ask, hold, *downgrade).await
             }
             Step::Permits { count, ask, hold } => {
-                let (semaphore, count) = (coordinator.semaphore("s", LIMIT), *count);
+                let semaphore = coordinator.semaphore("s", LIMIT);
+                let count = *count;
                 let mode = Mode::Permits { count, limit: LIMIT, granted: false };
                 let acquire =
                     acquiring!(semaphore.acquire_many(count), try_acquire_many, try_acquire_many_for);
                 self.use_lock(lock_target(KeyKind::Semaphore, "s", mode), *ask, hold, acquire).await;
             }
             Step::Campaign { ask, hold, set_value } => {
-                let (election, target) =
-                    (coordinator.election("e"), lock_target(KeyKind::Election, "e", Mode::Exclusive));
+                let election = coordinator.election("e");
+                let target = lock_target(KeyKind::Election, "e", Mode::Exclusive);
                 let acquire = acquiring!(election.campaign("candidate"), try_campaign, try_campaign_for);
                 if let Some((op, leadership)) = self.acquire(&target, *ask, acquire).await {
                     if *set_value && let Err(error) = leadership.set_value("leader").await {
@@ -189,7 +191,8 @@ impl Actor {
     }
 
     async fn admin_step(&self, coordinator: &Coordinator, name: usize, force: bool) {
-        let (admin, name) = (coordinator.admin().grace(Duration::ZERO), MUTEXES[name]);
+        let admin = coordinator.admin().grace(Duration::ZERO);
+        let name = MUTEXES[name];
         let done = if force {
             let released = admin.force_release(Recipe::Mutex, name, "the simulation").await;
             released.map(|released| format!("{released:?}"))
@@ -209,7 +212,8 @@ impl Actor {
             Ok(states) => states,
             Err(error) => return self.check_error(&error, &[]),
         };
-        let (path, mut last) = (path(KeyKind::Election, "e"), None);
+        let path = path(KeyKind::Election, "e");
+        let mut last = None;
         let watched = async {
             let mut _wait = self.waits(Wait::Leader { path: path.clone(), shown: None });
             while let Some(leader) = states.next().await {

@@ -49,7 +49,8 @@ pub(crate) struct Arguments {
 
 pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> CliResult {
     let mut signals = Signals::listen()?;
-    let (mut findings, mut sessions) = (Findings::new(arguments.format), Sessions::default());
+    let mut findings = Findings::new(arguments.format);
+    let mut sessions = Sessions::default();
     let checked = tokio::select! {
         checked = run_checks(connection, arguments.ttl, &mut sessions, &mut findings) => checked,
         signal = signals.next_terminating(|| ()) => Ok(Exit::Signal(signal)),
@@ -89,7 +90,8 @@ async fn run_checks(
         Err(error) if error.kind() == ErrorKind::InvalidConfig => return Err(error.into()),
         Err(error) => return report_failure(Step::Reach.failed(error), findings),
     };
-    let (status, took) = (coordinator.status().borrow(), rounded(begun.elapsed()));
+    let status = coordinator.status().borrow();
+    let took = rounded(begun.elapsed());
     if let Err(error) = &servers {
         let (cause, remedy) = cause_and_remedy(error, Step::Open);
         let what = format!("cannot read the server reports: {cause}");
@@ -155,10 +157,9 @@ fn report_server(backend: &str, server: &ServerReport, findings: &mut Findings) 
 }
 
 fn report_capabilities(coordinator: &Coordinator, findings: &mut Findings) -> Result<(), CliError> {
-    let (promises, remedy) = (
-        coordinator.capabilities(),
-        "pass the fencing token to the protected resource; if that is not enough, use etcd or ZooKeeper",
-    );
+    let promises = coordinator.capabilities();
+    let remedy =
+        "pass the fencing token to the protected resource; if that is not enough, use etcd or ZooKeeper";
     if !promises.safe_deadline {
         let what =
             "a jump of the servers' clock or a loss of their data can give a lock away while it is held";
@@ -193,7 +194,8 @@ fn report_ttl(coordinator: &Coordinator, findings: &mut Findings) -> Result<(), 
 }
 
 fn report_latency(times: &[Duration], ttl: Duration, findings: &mut Findings) -> Result<(), CliError> {
-    let (median, worst) = (times[times.len() / 2], times[times.len() - 1]);
+    let median = times[times.len() / 2];
+    let worst = times[times.len() - 1];
     let what = format!(
         "a lock is acquired and released in {:?} (median), {:?} (slowest of {})",
         rounded(median),

@@ -62,13 +62,15 @@ impl Trial {
 
     /// Hands the lock to a second session, which then releases. Returns the time of the handoff.
     pub(super) async fn hand_over(&self, sessions: &mut Sessions) -> Result<Duration, Failure> {
-        let (ttl, begun) = (self.holder.status().borrow().requested_ttl.max(MIN_WAITER_TTL), Instant::now());
+        let ttl = self.holder.status().borrow().requested_ttl.max(MIN_WAITER_TTL);
+        let begun = Instant::now();
         let waiter = sessions.open(self.holder.to_builder().ttl(ttl)).await;
         let waiter = waiter.map_err(|error| Step::OpenSecond.failed(error))?;
         let settle_time = SETTLE_TIME + begun.elapsed();
         let limit = NOTIFICATION_TIMEOUT.min(waiter.status().borrow().ttl.unwrap_or(ttl) / 8);
 
-        let (guard, mutex) = (self.lock().await?, waiter.mutex(&self.name));
+        let guard = self.lock().await?;
+        let mutex = waiter.mutex(&self.name);
         let mut granted = pin!(async { mutex.lock().await.map_err(|error| Step::Wait.failed(error)) });
         let settled = async {
             self.wait_for_second_entry().await?;

@@ -111,7 +111,8 @@ impl Queue for PolledQueue {
     }
 
     async fn entries(&self) -> Result<Vec<Entry>, BackendError> {
-        let (poller, replica) = (self.0.source(), self.0.replica());
+        let poller = self.0.source();
+        let replica = self.0.replica();
         let entries = poller.reader.entries(&poller.path).await?;
         if entries
             .iter()

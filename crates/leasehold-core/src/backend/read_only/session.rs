@@ -50,7 +50,8 @@ pub async fn open<R: Reader>(
     format: u32,
     connect: impl Future<Output = Result<R, BackendError>>,
 ) -> Result<Arc<dyn Session>, BackendError> {
-    let (path, limit) = (KeyPath::format_version(&options.namespace), options.connect_timeout);
+    let path = KeyPath::format_version(&options.namespace);
+    let limit = options.connect_timeout;
     let opening = async {
         let reader = connect.await?;
         check(&reader, &path, format).await.map(|()| Arc::new(reader))
@@ -68,7 +69,8 @@ pub async fn open<R: Reader>(
     let liveness = Arc::new(LivenessCell::new(options.clock.clone(), options.clock.now(), ttl));
     let tasks = SessionTasks::new(&liveness);
     tasks.spawn(keep_checked(reader.clone(), path, format, liveness.clone(), ttl));
-    let (queues, pacer) = Default::default();
+    let queues = PathCache::default();
+    let pacer = WatchPacer::default();
     Ok(Arc::new(ReadOnlySession { reader, ttl, liveness, queues, pacer, tasks }))
 }
 

@@ -88,7 +88,8 @@
 //! });
 //!
 //! // In the backend's queue handle; `closing` and `pacer` belong to the session.
-//! let (closing, pacer) = (CancellationToken::new(), WatchPacer::default());
+//! let closing = CancellationToken::new();
+//! let pacer = WatchPacer::default();
 //! let task = Arc::new(ReplicaTask::new(Entries(service.clone()), closing.clone(), pacer));
 //! let copy = task.handle();
 //! let target = WatchTarget::Entry { attempt: first.attempt, mode: first.mode, version: None };
@@ -267,7 +268,8 @@ mod tests {
     #[test]
     fn unregistered_waiters_leave_no_topic_behind() {
         let mut waiters = Waiters::default();
-        let [(first, _), (second, _)] = [waiters.register('a'), waiters.register('a')];
+        let (first, _) = waiters.register('a');
+        let (second, _) = waiters.register('a');
         waiters.unregister(&first);
         assert!(!waiters.is_empty());
         waiters.unregister(&second);

@@ -46,7 +46,8 @@ mod tests {
 
     #[test]
     fn the_delay_is_a_quarter_of_the_expected_wait() {
-        let (mut schedule, since) = (PollSchedule::new(), Instant::now());
+        let mut schedule = PollSchedule::new();
+        let since = Instant::now();
         // Milliseconds waited, entries ahead, milliseconds until the next load.
         let rows = [(0, 20, 1), (4, 20, 20), (44, 10, 10), (80, 1, 1), (1_600, 1, 20), (60_000, 1, 100)];
         for (waited, ahead, expected) in rows {

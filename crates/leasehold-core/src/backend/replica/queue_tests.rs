@@ -55,7 +55,8 @@ fn attempts<const N: usize>() -> [AttemptId; N] {
 
 #[test]
 fn read_waits_for_the_required_revision() {
-    let ([a, b], replica) = (attempts(), QueueReplica::default());
+    let [a, b] = attempts();
+    let replica = QueueReplica::default();
     assert_eq!(visible_attempts(&replica), None, "the replica is not loaded");
     replica.load(0, snapshot(10, &[listed(a, 9, X)]));
     assert_eq!(visible_attempts(&replica), Some(vec![a]));
@@ -70,7 +71,8 @@ fn read_waits_for_the_required_revision() {
 
 #[test]
 fn accepts_restored_server_but_not_listing_older_than_own_write() {
-    let ([a, b], replica) = (attempts(), QueueReplica::default());
+    let [a, b] = attempts();
+    let replica = QueueReplica::default();
     replica.require_revision(20);
     replica.load(20, snapshot(10, &[listed(a, 9, X)]));
     assert_eq!(visible_attempts(&replica), Some(vec![a]), "the server lost data");
@@ -184,7 +186,8 @@ fn revision_is_not_reused_after_a_reset() {
 
 #[test]
 fn failure_is_returned_to_waiters_until_reset() {
-    let ([a], replica) = (attempts(), QueueReplica::default());
+    let [a] = attempts();
+    let replica = QueueReplica::default();
     let mut waiting = pin!(replica.changed(entry(a, None)));
     assert!(poll(waiting.as_mut()).is_pending());
     replica.fail(&BackendError::new(BackendErrorKind::PermissionDenied, "no"));
@@ -208,7 +211,8 @@ async fn no_wake_up_is_lost_between_threads() {
         let replica = Arc::new(loaded(1_000, &queue));
         let mut waiters = JoinSet::new();
         for ahead in &queue {
-            let (replica, attempt) = (replica.clone(), ahead.contender.attempt);
+            let replica = replica.clone();
+            let attempt = ahead.contender.attempt;
             waiters.spawn(async move {
                 replica.changed(entry(attempt, None)).await.unwrap();
                 assert!(replica.state.lock().contenders.get(attempt).is_none());
@@ -298,7 +302,8 @@ fn reads_wait_for_a_load_if_reply_and_event_disagree_on_the_length() {
 
 #[tokio::test(start_paused = true)]
 async fn only_a_snapshot_renews_an_old_replica() {
-    let ([a], max_age) = (attempts(), Duration::from_secs(5));
+    let [a] = attempts();
+    let max_age = Duration::from_secs(5);
     let replica = loaded(10, &[listed(a, 9, X)]);
     tokio::time::advance(max_age).await;
     replica.limit_age(max_age);

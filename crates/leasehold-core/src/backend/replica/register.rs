@@ -177,7 +177,8 @@ mod tests {
     #[test]
     fn failure_is_returned_to_waiters_until_reset() {
         let register = RegisterReplica::default();
-        let (mut one, mut other) = (pin!(register.changed(0)), pin!(register.changed(1)));
+        let mut one = pin!(register.changed(0));
+        let mut other = pin!(register.changed(1));
         assert!(poll(one.as_mut()).is_pending() && poll(other.as_mut()).is_pending());
         register.fail(&BackendError::new(BackendErrorKind::PermissionDenied, "no"));
         for waiting in [poll(one), poll(other)] {

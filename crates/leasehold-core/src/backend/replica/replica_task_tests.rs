@@ -138,7 +138,8 @@ async fn denied_watch_and_session_end_fail_the_waiters() {
 #[tokio::test(start_paused = true)]
 async fn task_lingers_after_its_last_user() {
     let task = scripted([Ok(1), Ok(2)]);
-    let (one, other) = (task.handle(), task.handle());
+    let one = task.handle();
+    let other = task.handle();
     run_until_idle().await;
     task.source().send_event(WatchEvent::Resync);
     assert_eq!(one.changed(0).await.unwrap(), 1);
@@ -230,7 +231,8 @@ async fn urgent_watches_open_before_the_watches_of_holders() {
         let source = ScriptedSource { loads: Mutex::new(loads), ..ScriptedSource::default() };
         Arc::new(ReplicaTask::new(source, CancellationToken::new(), pacer.clone()))
     };
-    let (holders, waiter): (Vec<_>, _) = ((0..HOLDERS).map(new_task).collect(), new_task(0));
+    let holders: Vec<_> = (0..HOLDERS).map(new_task).collect();
+    let waiter = new_task(0);
     let _held: Vec<_> = holders.iter().map(|task| task.handle_with_urgency(false)).collect();
     let _waiting = waiter.handle();
     for watch in 1..=2 {
@@ -243,7 +245,8 @@ async fn urgent_watches_open_before_the_watches_of_holders() {
 
         // A read and a reload each make a watch urgent.
         let mut delayed = holders.iter().filter(|task| !is_opening(task));
-        let (read, reloaded) = (delayed.next().unwrap(), delayed.next().unwrap());
+        let read = delayed.next().unwrap();
+        let reloaded = delayed.next().unwrap();
         drop(read.handle());
         reloaded.reload().await;
         run_until_idle().await;
@@ -368,7 +371,8 @@ async fn polling_replica_shows_an_own_change_within_milliseconds() {
     // Some of the changes come just after a periodic load.
     for waited in (2_000..2_600).step_by(30).map(Duration::from_millis) {
         let session = Arc::<PolledSession>::default();
-        let (held, awaited) = (session.queue(), session.queue());
+        let held = session.queue();
+        let awaited = session.queue();
         let _holder = held.handle_with_urgency(false);
         sleep(waited).await;
         held.replica().require_revision(held.source().remove_entry());
@@ -385,7 +389,8 @@ async fn polling_replica_shows_an_own_change_within_milliseconds() {
 
 #[tokio::test(start_paused = true)]
 async fn long_wait_polls_ten_times_a_second_and_a_holder_twice() {
-    let (session, minute) = (Arc::<PolledSession>::default(), Duration::from_secs(60));
+    let session = Arc::<PolledSession>::default();
+    let minute = Duration::from_secs(60);
     let task = session.queue();
     let waiter = task.handle();
     let loads = session.count_loads(minute).await;

@@ -370,12 +370,15 @@ mod tests {
         let subscribe = |channel: &str| subscriptions.subscribe(channel.to_owned());
         let until_idle = || sleep(Duration::from_secs(1));
 
-        let (mut kept, again, mut secret) = (subscribe("kept"), subscribe("again"), subscribe("secret"));
+        let mut kept = subscribe("kept");
+        let again = subscribe("again");
+        let mut secret = subscribe("secret");
         assert!(matches!(kept.next().await, Some(WatchEvent::Resync)));
         assert!(matches!(secret.next().await, Some(WatchEvent::Denied(_))));
 
         drop((again, subscribe("kept"), subscribe("brief")));
-        let (mut again, mut secret) = (subscribe("again"), subscribe("secret"));
+        let mut again = subscribe("again");
+        let mut secret = subscribe("secret");
         until_idle().await;
         assert!(matches!(again.next().now_or_never(), Some(Some(WatchEvent::Resync))));
         assert!(matches!(secret.next().now_or_never(), Some(Some(WatchEvent::Denied(_)))));

@@ -106,8 +106,10 @@ mod tests {
 
     /// Returns the times of the sweeps, in milliseconds from the start.
     async fn sweeps(next: impl Fn(u32) -> Result<Option<Duration>, BackendError>) -> Vec<u128> {
-        let (sweeper, start) = (ExpirySweeper::default(), Instant::now());
-        let (count, times) = (AtomicU32::new(0), Mutex::new(Vec::new()));
+        let sweeper = ExpirySweeper::default();
+        let start = Instant::now();
+        let count = AtomicU32::new(0);
+        let times = Mutex::new(Vec::new());
         let sweeping = sweeper.run(Duration::from_secs(3), || {
             times.lock().push(start.elapsed().as_millis());
             std::future::ready(next(count.fetch_add(1, Ordering::Relaxed)))

@@ -99,7 +99,8 @@ impl<S: Store> Queue for StoreQueue<S> {
     }
 
     async fn view(&self, scope: QueueScope, visit: VisitContenders<'_>) -> Result<(), BackendError> {
-        let (task, limit) = (self.replica(scope), self.session.request_timeout);
+        let task = self.replica(scope);
+        let limit = self.session.request_timeout;
         timeout(limit, task.handle().visit_contenders(visit)).await.unwrap_or_else(|_| {
             let server = &self.session.server;
             let message = format!("read of a queue: {server} did not return the queue within {limit:?}");

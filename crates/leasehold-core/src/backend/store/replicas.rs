@@ -33,8 +33,14 @@ pub(super) struct Replicas<S: Store> {
 
 impl<S: Store> Replicas<S> {
     pub(super) fn new(store: Arc<S>, closing: CancellationToken) -> Self {
-        let (sweeper, pacer, queues, registers) = Default::default();
-        Self { store, sweeper, closing, pacer, queues, registers }
+        Self {
+            store,
+            sweeper: Arc::default(),
+            closing,
+            pacer: WatchPacer::default(),
+            queues: Default::default(),
+            registers: PathCache::default(),
+        }
     }
 
     pub(super) fn sweeper(&self) -> &ExpirySweeper {
@@ -44,7 +50,8 @@ impl<S: Store> Replicas<S> {
     /// Returns the replica of a queue, and creates it if needed.
     pub(super) fn queue(&self, path: &KeyPath, scope: ReplicaScope) -> QueueTask<S> {
         self.queues[scope as usize].get_or_insert_with(path, || {
-            let (store, sweeper) = (self.store.clone(), self.sweeper.clone());
+            let store = self.store.clone();
+            let sweeper = self.sweeper.clone();
             let source =
                 QueueSource { store, sweeper, path: path.clone(), scope, entries_ahead: AtomicUsize::new(0) };
             ReplicaTask::new(source, self.closing.clone(), self.pacer.clone())

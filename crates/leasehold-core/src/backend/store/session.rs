@@ -81,7 +81,8 @@ where
     // Stores count whole milliseconds, so round down for the local deadline too.
     let ttl = Duration::new(options.ttl.as_secs(), options.ttl.subsec_millis() * 1_000_000);
     let new = NewSession { id: random_id()?, ttl, renew_now: Arc::default() };
-    let (begun, limit) = (Instant::now(), options.connect_timeout);
+    let begun = Instant::now();
+    let limit = options.connect_timeout;
     let server = format!("{} at {}", S::NAME, backend.endpoint());
     let connecting = connect(new.clone());
     let opening = async {

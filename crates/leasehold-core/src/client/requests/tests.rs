@@ -297,7 +297,8 @@ async fn the_first_try_of_a_read_may_outlast_the_request_timeout() {
         answer.notify_one();
     };
     assert_eq!(tokio::join!(fixture.read(), answer_late).0, Ok(1));
-    let (fixture, start) = (setup([Fails(Failure::Unavailable), Never]).await, Instant::now());
+    let fixture = setup([Fails(Failure::Unavailable), Never]).await;
+    let start = Instant::now();
     assert_eq!(fixture.read().await, Err(ErrorKind::Unavailable));
     assert_eq!(start.elapsed(), REQUEST_TIMEOUT, "a retry is given up");
 }

@@ -42,7 +42,8 @@ impl Held {
     }
 
     fn condition(&self) -> Result<Option<HoldCondition>, Error> {
-        let (state, entry) = (&self.state, self.state.held_entry());
+        let state = &self.state;
+        let entry = self.state.held_entry();
         if state.parent.is_some() {
             return Err(self.no_condition_error("the turns of a cohort share an entry; use a mutex"));
         }

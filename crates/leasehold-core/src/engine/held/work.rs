@@ -159,7 +159,10 @@ impl StopSignal {
     /// Records that the application has seen a request to stop.
     pub(super) fn record_request(&self) {
         self.0.flags.record_request();
-        self.observe(|used| (used.is_asked, used.is_marked) = (true, false));
+        self.observe(|used| {
+            used.is_asked = true;
+            used.is_marked = false;
+        });
     }
 
     /// Returns the token for the library's own use.
@@ -220,7 +223,8 @@ impl Held {
         F: FnOnce(Held) -> W,
         W: Future,
     {
-        let (own, outer) = (self.state.stop_signal(), OBSERVER.try_with(Arc::clone).ok());
+        let own = self.state.stop_signal();
+        let outer = OBSERVER.try_with(Arc::clone).ok();
         let enclosing = outer.iter().flat_map(|outer| outer.chain());
         let uses = Mutex::new(enclosing.map(|each| Use { has_token: true, ..Use::new(&each.own) }).collect());
         let observer =

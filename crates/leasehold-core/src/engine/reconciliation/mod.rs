@@ -103,10 +103,13 @@ impl Reconciler {
 
     /// Runs until the session is lost or a shutdown abandons it.
     pub(crate) async fn run(self) {
-        let (liveness, period) = (self.session.liveness(), period(self.session.ttl()));
+        let liveness = self.session.liveness();
+        let period = period(self.session.ttl());
         // The pause limits the rate of rounds while connections keep breaking.
         let min_pause = period / 16;
-        let (mut started, mut due, mut has_reconnected) = (None, Instant::now() + period, false);
+        let mut started = None;
+        let mut due = Instant::now() + period;
+        let mut has_reconnected = false;
         let mut rounds = FuturesUnordered::new();
         loop {
             tokio::select! {
@@ -126,7 +129,8 @@ impl Reconciler {
                     due = due.min(started.map_or_else(Instant::now, |started| started + min_pause));
                 }
                 () = sleep_until(due), if rounds.len() < MAX_CONCURRENT_ROUNDS => {
-                    (started, due) = (Some(Instant::now()), Instant::now() + period);
+                    started = Some(Instant::now());
+                    due = Instant::now() + period;
                     if std::mem::take(&mut has_reconnected) {
                         self.beliefs.reconnections.send_replace(());
                     }
@@ -244,7 +248,8 @@ impl Reconciler {
     }
 
     async fn compare_queue(&self, path: &KeyPath, plan: QueuePlan<'_>) -> Result<(), BackendError> {
-        let (queue, QueuePlan { mut outdated, to_compare }) = (self.session.queue(path), plan);
+        let queue = self.session.queue(path);
+        let QueuePlan { mut outdated, to_compare } = plan;
         let found = read_entries(&*queue, to_compare.iter().map(|(_, seen)| seen.attempt).collect()).await;
         if let Ok(found) = &found {
             let differs =
@@ -282,7 +287,8 @@ async fn read_entries(
 
 /// Runs all steps, even if some fail. Returns an error that needs a reaction, if there is any.
 async fn run_all(steps: Vec<impl Future<Output = Result<(), BackendError>>>) -> Result<(), BackendError> {
-    let (mut steps, mut outcome) = (stream::iter(steps).buffer_unordered(MAX_CONCURRENT_PATHS), Ok(()));
+    let mut steps = stream::iter(steps).buffer_unordered(MAX_CONCURRENT_PATHS);
+    let mut outcome = Ok(());
     while let Some(step) = steps.next().await {
         if step
             .as_ref()

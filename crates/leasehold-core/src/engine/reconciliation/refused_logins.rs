@@ -31,7 +31,8 @@ impl RefusedLogins {
             if !matches!(error.kind(), BackendErrorKind::Unauthenticated | BackendErrorKind::Untrusted) {
                 return error;
             }
-            let (now, mut series) = (Instant::now(), self.series.lock());
+            let now = Instant::now();
+            let mut series = self.series.lock();
             let ongoing = series.filter(|(_, last)| now - *last < self.ttl.max(MIN_GAP));
             let (first, _) = *series.insert((ongoing.map_or(now, |(first, _)| first), now));
             if now - first < self.ttl { error.into_unavailable() } else { error }

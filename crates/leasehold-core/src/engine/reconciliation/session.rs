@@ -172,7 +172,8 @@ impl Session for ReconciledSession {
     }
 
     async fn register_changed(&self, register: &KeyPath, seen: u64) -> Result<(), BackendError> {
-        let (notified, path) = (self.inner.register_changed(register, seen), Arc::new(register.clone()));
+        let notified = self.inner.register_changed(register, seen);
+        let path = Arc::new(register.clone());
         self.logins.tolerate(notified_or_outdated(notified, &self.beliefs, path, Awaited::Register).await)
     }
 

@@ -113,8 +113,8 @@ impl Directory {
         let id = random_id()?;
         match directory.create_file(&id, if needs_record { JOB } else { PROCESS }, options) {
             Ok(file) => {
-                (directory.own_id, directory.own_lock) =
-                    (Some(id.into()), Mutex::new(Some(ManuallyDrop::new(file))));
+                directory.own_id = Some(id.into());
+                directory.own_lock = Mutex::new(Some(ManuallyDrop::new(file)));
             }
             Err(error)
                 if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => {}

@@ -67,7 +67,8 @@ fn a_supervisor_needs_its_exit_and_the_record() {
 fn a_copied_renamed_or_damaged_file_proves_nothing() {
     let (folder, path, observer) = observer();
     let living = try_open(&path, false).unwrap();
-    let (id, file) = (living.own_id().unwrap(), living.own_file().unwrap());
+    let id = living.own_id().unwrap();
+    let file = living.own_file().unwrap();
     let copy = folder.path().join("copy");
     fs::copy(&file, &copy).unwrap();
     fs::rename(&copy, &file).unwrap();
@@ -99,7 +100,8 @@ fn a_copied_renamed_or_damaged_file_proves_nothing() {
 fn old_files_are_deleted_unless_they_are_locked_or_foreign() {
     let (_folder, path, observer) = observer();
     let (_, dead) = kill(try_open(&path, false).unwrap());
-    let (damaged, foreign) = (path.join("0".repeat(32) + ".lock"), path.join("notes.lock"));
+    let damaged = path.join("0".repeat(32) + ".lock");
+    let foreign = path.join("notes.lock");
     symlink(&foreign, path.join("1".repeat(32) + ".lock")).unwrap();
     [&damaged, &foreign].into_iter().for_each(|file| fs::write(file, [255; 600]).unwrap());
     let own = observer.own_file().unwrap();

@@ -148,16 +148,19 @@ impl Recovery {
         reporter: impl Fn() -> Reporter,
     ) -> Option<JoinHandle<bool>> {
         self.scan_wanted.notify_one();
-        let (deaths, path) = (self.deaths.borrow().clone(), own.path.clone());
+        let deaths = self.deaths.borrow().clone();
+        let path = own.path.clone();
         let is_due = !deaths.ids.is_empty()
             && ValueFormat::of(&path) == ValueFormat::Native
             && deaths.handled.lock().insert(path.clone());
         if !is_due {
             return None;
         }
-        let (queue, liveness, draining) =
-            (own.queue.clone(), own.live.liveness().clone(), engine.draining.clone());
-        let (mut backoff, reporter) = (transient_backoff(&engine.random_source), reporter());
+        let queue = own.queue.clone();
+        let liveness = own.live.liveness().clone();
+        let draining = engine.draining.clone();
+        let mut backoff = transient_backoff(&engine.random_source);
+        let reporter = reporter();
         Some(engine.driver.spawn(async move {
             let removal = async {
                 loop {

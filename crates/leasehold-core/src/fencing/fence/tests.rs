@@ -78,7 +78,8 @@ fn every_history_of_five_accesses_with_four_tokens_matches_the_model() {
     let accesses: Vec<_> = (1..=4).flat_map(|order| [(Exclusive, order), (Shared, order)]).collect();
     let mut rejected = 0;
     sequences(&accesses, 5, &mut Vec::new(), &mut |history| {
-        let (mut fence, mut model) = (Fence::new(), Accepted::default());
+        let mut fence = Fence::new();
+        let mut model = Accepted::default();
         for &(hold, order) in history {
             let before = fence;
             let is = check(&mut fence, hold, order);
@@ -114,7 +115,9 @@ fn four_holders(checks_reads: bool) -> Outcome {
     let mut outcome = Outcome::default();
     sequences(&[Exclusive, Shared], 4, &mut Vec::new(), &mut |holds| {
         interleavings(&mut [2; 4], &mut Vec::new(), &mut |steps| {
-            let (mut fence, mut number, mut written) = (Fence::new(), 0, 0);
+            let mut fence = Fence::new();
+            let mut number = 0;
+            let mut written = 0;
             let mut read: [Option<u64>; 4] = [None; 4];
             let mut stopped = [false; 4];
             for &holder in steps {

@@ -221,7 +221,8 @@ impl CohortState {
                 }
             };
         };
-        let (entry, now) = (tenure.entry.held().clone(), Instant::now());
+        let entry = tenure.entry.held().clone();
+        let now = Instant::now();
         let is_idle = tenure.turn.is_none();
         let (until, query_at) = tenure.linger_deadlines(&self.cohort);
         let is_over = tenure.contended

@@ -94,7 +94,8 @@ impl Tenure {
     }
 
     pub(super) fn mark_contended(&mut self) {
-        (self.contended, self.uncontended) = (true, false);
+        self.contended = true;
+        self.uncontended = false;
     }
 
     /// Records the absence of contenders, as confirmed by the service after `turns` turns.

@@ -50,7 +50,8 @@ async fn waiting_tasks_have_their_turns_in_order() {
     let first = mutex.lock().await.unwrap();
     let (sender, mut order) = tokio::sync::mpsc::unbounded_channel();
     for number in 0..10 {
-        let (mutex, sender) = (mutex.clone(), sender.clone());
+        let mutex = mutex.clone();
+        let sender = sender.clone();
         tokio::spawn(async move {
             let guard = mutex.lock().await.unwrap();
             sender.send((number, guard.fencing_token())).unwrap();
@@ -86,7 +87,8 @@ async fn invalid_cohort_config_or_name_is_refused() {
 async fn ended_turn_stays_ended_during_the_next_turn() {
     let (_fake, _, mutex) = setup(lingering()).await;
     let first = mutex.lock().await.unwrap();
-    let (held, lost) = (first.held(), first.lost());
+    let held = first.held();
+    let lost = first.lost();
     drop(first);
     let second = mutex.lock().await.unwrap();
     assert!(!held.is_held() && second.is_held());

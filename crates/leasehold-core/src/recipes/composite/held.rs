@@ -51,7 +51,8 @@ impl CompositeHeld {
     /// Returns the member with this label and name. Returns `None` if there is no match, or several
     /// in different namespaces.
     pub fn member(&self, label: impl AsRef<str>, name: impl AsRef<str>) -> Option<CompositeMember> {
-        let (label, name) = (label.as_ref(), name.as_ref());
+        let label = label.as_ref();
+        let name = name.as_ref();
         let mut found =
             self.members().into_iter().filter(|member| member.label() == label && member.name() == name);
         found.next().filter(|_| found.next().is_none())

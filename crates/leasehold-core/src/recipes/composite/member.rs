@@ -27,7 +27,8 @@ pub struct CompositeMember {
 impl CompositeMember {
     pub(crate) fn new(label: Arc<str>, mutex: &Mutex, hold: Option<Held>) -> Self {
         let resource = mutex.resource();
-        let (namespace, name) = (resource.coordinator().namespace().clone(), resource.name().clone());
+        let namespace = resource.coordinator().namespace().clone();
+        let name = resource.name().clone();
         Self { label, namespace, name, hold, is_required: false }
     }
 

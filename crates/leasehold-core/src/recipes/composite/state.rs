@@ -73,7 +73,8 @@ impl CompositeState {
         let needs_all = required == members.len();
         members.iter_mut().for_each(|member| member.is_required = needs_all);
         let members = Mutex::new(Members { members, end: None });
-        let (ended, stop) = (CancellationToken::new(), StopSignal::new(CancellationToken::new()));
+        let ended = CancellationToken::new();
+        let stop = StopSignal::new(CancellationToken::new());
         Arc::new(Self { name, required, members, ended, stop })
     }
 
@@ -187,7 +188,8 @@ impl CompositeState {
         }
         let missing: Vec<_> =
             members.iter().filter(|member| !member.is_held()).map(ToString::to_string).collect();
-        let (left, all) = (members.len() - missing.len(), members.len());
+        let left = members.len() - missing.len();
+        let all = members.len();
         let detail = format!("{left} of {all} members are left; {}", missing.join("; "));
         let error = Error::lost("hold", held.state().explain(reason)).with_detail(detail);
         End { reason, error: self.add_context(error) }

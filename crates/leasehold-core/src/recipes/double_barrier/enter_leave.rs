@@ -252,7 +252,8 @@ impl Leave {
 
     /// Publishes the leaving mode again. Returns `false` if the party's entry no longer exists.
     async fn publish_again(&self, queue: &dyn Queue) -> Result<bool, BackendError> {
-        let (attempt, mode) = (self.view.entry.attempt, leaving_mode(self.view.parties));
+        let attempt = self.view.entry.attempt;
+        let mode = leaving_mode(self.view.parties);
         let Some(entry) = queue.entry(attempt).await? else { return Ok(false) };
         let update = UpdateEntry { attempt, mode, value: entry.value, if_version: Some(entry.version) };
         match queue.update_entry(update).await {

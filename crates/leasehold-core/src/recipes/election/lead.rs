@@ -52,7 +52,8 @@ impl Election {
     /// let election = coordinator.election("scheduler").value("10.0.0.7:4000");
     /// let interval = tokio::sync::Mutex::new(tokio::time::interval(Duration::from_secs(1)));
     /// election.lead(shutdown.cancelled(), async |held| {
-    ///     let (stop, mut interval) = (held.cancellation_token(), interval.lock().await);
+    ///     let stop = held.cancellation_token();
+    ///     let mut interval = interval.lock().await;
     ///     while stop.run_until_cancelled(interval.tick()).await.is_some() {
     ///         // Schedule, under held.fencing_token().
     ///     }
@@ -76,7 +77,8 @@ impl Election {
         F: FnOnce(Held) -> W + Clone,
         W: Future,
     {
-        let (mut shutdown, work) = (pin!(shutdown.map(drop).fuse()), Box::new(work));
+        let mut shutdown = pin!(shutdown.map(drop).fuse());
+        let work = Box::new(work);
         let engine = self.resource.coordinator().engine();
         let mut backoff = transient_backoff(&engine.random_source);
         loop {

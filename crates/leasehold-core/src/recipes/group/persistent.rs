@@ -105,7 +105,8 @@ impl PersistentMembership {
     /// # Cancel safety
     /// Dropping the future has no effect.
     pub fn ended(&self) -> impl Future<Output = Error> + Send + 'static + use<> {
-        let (group, mut state) = (self.group.clone(), self.state.clone());
+        let group = self.group.clone();
+        let mut state = self.state.clone();
         async move {
             match state.wait_for(|state| matches!(state, MembershipState::Ended(_))).await.as_deref() {
                 Ok(MembershipState::Ended(error)) => error.clone(),

@@ -140,7 +140,8 @@ fn difference<'a>(before: &'a [Member], after: &'a [Member]) -> VecDeque<GroupEv
     let by_id = |members: &'a [Member]| {
         members.iter().map(|member| (member.id(), member)).collect::<BTreeMap<_, _>>()
     };
-    let (was, is) = (by_id(before), by_id(after));
+    let was = by_id(before);
+    let is = by_id(after);
     let left = before.iter().filter(|member| !is.contains_key(&member.id())).cloned().map(GroupEvent::Left);
     let changed = after
         .iter()
@@ -170,7 +171,8 @@ mod tests {
         let member = |index: usize, value: &'static str| {
             let value =
                 EntryValue::new(Arc::new(HolderInfo::this_process()), UNIX_EPOCH, value.into()).encode();
-            let (attempt, order) = (attempts[index], index as u64);
+            let attempt = attempts[index];
+            let order = index as u64;
             let entry = Entry { attempt, order, mode: Mode::Shared, value, version: order };
             super::super::member::members(&[entry], 0).remove(0)
         };

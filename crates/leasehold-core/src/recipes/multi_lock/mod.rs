@@ -291,7 +291,8 @@ impl fmt::Debug for MultiLock {
 
 /// Returns the guard of all members. `acquired` has a guard for each member of `order`.
 fn deliver(order: &[OrderedMember<'_>], acquired: Vec<AcquiredMember>) -> CompositeGuard {
-    let (mut members, mut stops) = (Vec::new(), Vec::new());
+    let mut members = Vec::new();
+    let mut stops = Vec::new();
     for (member, (label, guard)) in order.iter().zip(&acquired) {
         guard.mark_delivered();
         members.push(CompositeMember::new(label.clone(), member.mutex, Some(guard.held().clone())));

@@ -136,7 +136,8 @@ impl Once {
         }
         let engine = self.resource.coordinator().engine().clone();
         let attempt_of = |value: &_| Record::decode(value).map(|record| record.attempt);
-        let (version, attempt) = (stored.version, attempt_of(&stored.value));
+        let version = stored.version;
+        let attempt = attempt_of(&stored.value);
         let deletion = async move {
             let path = &path;
             request_idempotent(&engine, |live| async move {

@@ -56,7 +56,8 @@ impl Once {
     }
 
     async fn read_pointer(&self, operation: &'static str) -> Result<Pointer, Error> {
-        let (namespace, name) = (self.resource.coordinator().namespace(), join_names(self.name(), ""));
+        let namespace = self.resource.coordinator().namespace();
+        let name = join_names(self.name(), "");
         let path = KeyPath::new(namespace, KeyKind::Once, name.trim_end_matches('/'))
             .map_err(|error| self.resource.error(ErrorKind::InvalidName, operation, &error.to_string()))?;
         let stored = self.resource.read_register(operation, &path).await?;

@@ -188,7 +188,8 @@ impl Once {
     /// name counts as three bytes. The same limit applies to a job without occurrences.
     #[must_use]
     pub fn occurrence(&self, occurrence: impl AsRef<str>) -> Self {
-        let (coordinator, occurrence) = (self.resource.coordinator().clone(), occurrence.as_ref());
+        let coordinator = self.resource.coordinator().clone();
+        let occurrence = occurrence.as_ref();
         Self {
             runs: Resource::new(coordinator, KeyKind::OnceRun, &join_names(self.name(), occurrence)),
             occurrence: Some(occurrence.into()),
@@ -376,7 +377,8 @@ impl Once {
         timeout: AcquireTimeout,
     ) -> Result<Option<Completion>, Error> {
         let path = self.record_path(operation)?;
-        let (clock, mut first_read) = (self.resource.coordinator().engine().options.clock.clone(), None);
+        let clock = self.resource.coordinator().engine().options.clock.clone();
+        let mut first_read = None;
         let check = move |stored: Option<&VersionedValue>| {
             // A record written during the wait counts, however short its retention.
             let is_old = first_read.get_or_insert_with(|| stored.cloned()).as_ref() == stored;

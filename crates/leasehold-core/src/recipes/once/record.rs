@@ -80,7 +80,9 @@ impl Record {
     }
 
     pub(super) fn encode(&self) -> Bytes {
-        let (at, took, by) = (encode_time(self.completed_at), self.duration.as_millis(), self.attempt);
+        let at = encode_time(self.completed_at);
+        let took = self.duration.as_millis();
+        let by = self.attempt;
         let expires = self.expires_at.map_or(NEVER.to_owned(), encode_time);
         let host = encode_host(&self.host);
         let line = format!("at={at}&took={took}&expires={expires}&by={by}&host={host}\n");

@@ -84,7 +84,8 @@ impl Once {
             );
             return Err(self.resource.error(ErrorKind::TooLarge, operation, &detail));
         }
-        let (clock, now) = (&engine.options.clock, engine.options.clock.wall_time());
+        let clock = &engine.options.clock;
+        let now = engine.options.clock.wall_time();
         // A retention beyond the range of the clock never ends.
         let expires_at =
             self.occurrence.as_ref().and_then(|_| stored_time(now.checked_add(self.retention?)?));
@@ -114,7 +115,8 @@ impl Once {
         mut version: u64,
     ) -> Result<Record, Error> {
         let mut backoff = transient_backoff(&self.resource.coordinator().engine().random_source);
-        let (path, entry) = (self.record_path(operation)?, held.state().held_entry());
+        let path = self.record_path(operation)?;
+        let entry = held.state().held_entry();
         let write = |version| {
             let write = RegisterWrite {
                 value: record.encode(),

@@ -94,7 +94,8 @@ mod tests {
 
     #[test]
     fn new_member_takes_its_share_and_nothing_else_moves() {
-        let (items, members) = (items(10_000), (0..9).map(member).collect::<Vec<_>>());
+        let items = items(10_000);
+        let members = (0..9).map(member).collect::<Vec<_>>();
         let before = owners(&items, &members[..8]);
         let after = owners(&items, &members);
         let moved: Vec<_> = before.iter().zip(&after).filter(|(before, after)| before != after).collect();

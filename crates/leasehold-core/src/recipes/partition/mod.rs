@@ -220,7 +220,8 @@ impl Partition {
         F: FnOnce(OwnedItem) -> W + Clone,
         W: Future<Output = ()>,
     {
-        let (mut shutdown, work) = (pin!(shutdown), Box::new(work));
+        let mut shutdown = pin!(shutdown);
+        let work = Box::new(work);
         let resource = self.group.resource();
         let mut members = self.group.watch()?;
         let membership = tokio::select! {
@@ -228,10 +229,13 @@ impl Partition {
             () = &mut shutdown => return Ok(()),
             membership = self.group.join_for_partition("run", self.value.clone()) => membership?,
         };
-        let (mut items, mut membership_state) = (self.items.subscribe(), membership.state());
+        let mut items = self.items.subscribe();
+        let mut membership_state = membership.state();
         let draining = &resource.coordinator().engine().draining;
-        let (mut known, mut is_outdated) = (Vec::<MemberId>::new(), true);
-        let (mut active, overflow) = (ActiveItems::default(), Overflow::new(resource));
+        let mut known = Vec::<MemberId>::new();
+        let mut is_outdated = true;
+        let mut active = ActiveItems::default();
+        let overflow = Overflow::new(resource);
         let mut item_tasks = FuturesUnordered::new();
         let mut outcome = loop {
             if std::mem::take(&mut is_outdated) {
@@ -311,7 +315,9 @@ impl Partition {
                 Ok(guard) => guard,
                 Err(error) => return (item, Err(error)),
             };
-            let (held, name, work) = (guard.held(), item.clone(), work.clone());
+            let held = guard.held();
+            let name = item.clone();
+            let work = work.clone();
             let work = |held| work(OwnedItem { item: name, held });
             match held.run_work(Scope::OwnHold, revoked.cancelled(), work).await {
                 Ending::Lost(_) => continue,

@@ -72,7 +72,8 @@ impl<'a> Overflow<'a> {
         };
         loop {
             // The semaphore is never closed.
-            let (mut turn, mut acquiring) = (self.line.acquire().await.ok(), pin!(acquire()));
+            let mut turn = self.line.acquire().await.ok();
+            let mut acquiring = pin!(acquire());
             let acquired = tokio::select! {
                 biased;
                 acquired = &mut acquiring => acquired,
@@ -101,7 +102,8 @@ impl<'a> Overflow<'a> {
 
     /// Removes the turn from the line. Returns it instead if it is the last.
     fn narrow_line<'t>(&self, turn: Option<SemaphorePermit<'t>>) -> Option<SemaphorePermit<'t>> {
-        let (turn, mut turns) = (turn?, self.turns.lock());
+        let turn = turn?;
+        let mut turns = self.turns.lock();
         if *turns == 1 {
             return Some(turn);
         }
@@ -111,7 +113,8 @@ impl<'a> Overflow<'a> {
     }
 
     fn add(&self, error: &Error) -> Excess<'_> {
-        let (engine, (count, stall)) = (self.group.coordinator().engine(), &mut *self.excess.lock());
+        let engine = self.group.coordinator().engine();
+        let (count, stall) = &mut *self.excess.lock();
         *count += 1;
         if *count == 1 {
             stall.record(error);

@@ -259,7 +259,8 @@ impl<'a> QuorumAcquire<'a> {
     /// Fails if the attempt lacked a majority because of failed members, rather than busy members.
     fn check_availability(&self) -> Result<(), Error> {
         self.check_permanent_failures()?;
-        let (answered, busy) = (self.count(MemberResponse::is_reachable), self.busy_count());
+        let answered = self.count(MemberResponse::is_reachable);
+        let busy = self.busy_count();
         if busy > self.tolerated_failures() || (busy > 0 && answered >= self.lock.majority()) {
             return Ok(());
         }

@@ -200,7 +200,8 @@ async fn wait_for_response(request: MemberRequest) -> MemberEvent {
 
 /// Waits until the member's hold ends or its coordinator starts to shut down.
 fn wait_for_hold_end(index: usize, held: Held) -> BoxFuture<'static, MemberEvent> {
-    let (lost, stop) = (held.lost(), held.state().stop_token().clone());
+    let lost = held.lost();
+    let stop = held.state().stop_token().clone();
     async move {
         tokio::select! {
             biased;

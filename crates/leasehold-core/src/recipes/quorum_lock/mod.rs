@@ -328,7 +328,8 @@ impl QuorumLock {
     ) -> Result<Option<CompositeGuard>, Error> {
         for member in &*self.members {
             let (reply, answer) = oneshot::channel();
-            let (lock, engine) = (self.clone(), member.coordinator().engine());
+            let lock = self.clone();
+            let engine = member.coordinator().engine();
             let parent = CallerSpan::current(engine.origin());
             engine.driver.handle().spawn(async move {
                 parent.apply(acquire::acquire_and_reply(lock, operation, timeout, reply)).await;

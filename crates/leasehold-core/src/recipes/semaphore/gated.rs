@@ -64,7 +64,8 @@ pub(crate) async fn acquire(
     options: AcquireOptions,
 ) -> PermitResult {
     let AcquireOptions { operation, rule, mode, timeout, .. } = options;
-    let (gate_lock, deadline) = (gate_lock.clone(), Deadline::new(timeout));
+    let gate_lock = gate_lock.clone();
+    let deadline = Deadline::new(timeout);
     // Created here, so a cancellation before the task starts is also counted.
     let recorder = OutcomeRecorder::new(permits, &permits.path(operation)?);
     let gated = GatedAcquire {
@@ -172,7 +173,8 @@ impl Condition for WaitForPermit {
 
     async fn check_or_wait(&mut self, live: &LiveSession) -> Result<Option<()>, BackendError> {
         let queue = live.session.queue(&self.permits);
-        let (mut admitted, mut revision) = (false, 0);
+        let mut admitted = false;
+        let mut revision = 0;
         queue
             .view(QueueScope::Whole, &mut |contenders| {
                 admitted = contenders.admits(self.mode);

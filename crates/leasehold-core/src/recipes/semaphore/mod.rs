@@ -63,8 +63,10 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// ```
 /// # use leasehold_core::{Coordinator, Error};
 /// # async fn example(coordinator: Coordinator) -> Result<(), Error> {
-/// let (old, new) = (coordinator.semaphore("exports", 3), coordinator.semaphore("exports", 5));
-/// let (one, _two) = (old.acquire().await?, new.acquire_many(2).await?);
+/// let old = coordinator.semaphore("exports", 3);
+/// let new = coordinator.semaphore("exports", 5);
+/// let one = old.acquire().await?;
+/// let _two = new.acquire_many(2).await?;
 /// assert!(new.try_acquire().await?.is_none(), "the limit is still 3");
 /// one.release().await?;
 /// assert!(new.try_acquire_many(3).await?.is_some(), "the limit is now 5");

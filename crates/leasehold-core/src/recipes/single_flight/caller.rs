@@ -59,9 +59,13 @@ impl<'a> Caller<'a> {
         patience: &'a Patience,
     ) -> Self {
         let seat = resource.coordinator().flights().join(path);
-        let (mut ticket, mut at_start, mut last_reply) = Default::default();
+        let mut ticket = 0;
+        let mut at_start = Events::default();
+        let mut last_reply = None;
         seat.flight.send_if_modified(|flight| {
-            (ticket, at_start, last_reply) = (flight.next_ticket, flight.events, flight.last_reply);
+            ticket = flight.next_ticket;
+            at_start = flight.events;
+            last_reply = flight.last_reply;
             flight.next_ticket += 1;
             false
         });
@@ -97,11 +101,14 @@ impl<'a> Caller<'a> {
         let mut timer = pin!(expired(self.resource, self.deadline));
         let mut is_expired = self.deadline.remaining().is_none();
         while !engine.draining.is_cancelled() {
-            let (mut step, mut task, mut events) = (None, None, Events::default());
+            let mut step = None;
+            let mut task = None;
+            let mut events = Events::default();
             let is_dropped = self.patience.initialized();
             self.seat.changes.mark_unchanged();
             self.seat.flight.send_if_modified(|flight| {
-                (step, events) = (self.decide(flight, is_expired), flight.events);
+                step = self.decide(flight, is_expired);
+                events = flight.events;
                 if step.is_none() {
                     flight.waiters.insert(self.ticket);
                     if self.is_overdue() {
@@ -117,8 +124,10 @@ impl<'a> Caller<'a> {
                 return step;
             }
             if let Some(task) = task {
-                let (resource, operation) = (self.resource.clone(), self.operation);
-                let (path, flight) = (self.seat.path.clone(), self.seat.flight.clone());
+                let resource = self.resource.clone();
+                let operation = self.operation;
+                let path = self.seat.path.clone();
+                let flight = self.seat.flight.clone();
                 Requests { resource, operation, path, flight }.spawn(task);
             }
             tokio::select! {

@@ -37,8 +37,12 @@ impl Condition for HoldEnd {
 
     async fn check_or_wait(&mut self, live: &LiveSession) -> Result<Option<()>, BackendError> {
         let queue = live.session.queue(&self.path);
-        let (mut revision, mut first) = (0, None);
-        let mut visit = |view: &Contenders| (revision, first) = (view.revision(), view.first());
+        let mut revision = 0;
+        let mut first = None;
+        let mut visit = |view: &Contenders| {
+            revision = view.revision();
+            first = view.first();
+        };
         queue.view(QueueScope::Whole, &mut visit).await?;
         let holder = match self.holder {
             Some(attempt) => queue.entry(attempt).await?,

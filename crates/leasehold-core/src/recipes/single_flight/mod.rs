@@ -249,11 +249,13 @@ impl SingleFlight {
         F: FnOnce(Held) -> W + Send + 'static,
         W: Future<Output = Result<T, E>> + Send + 'static,
     {
-        let (path, begun) = (self.resource.path(operation)?, Instant::now());
+        let path = self.resource.path(operation)?;
+        let begun = Instant::now();
         if let Some(found) = lookup.clone()().await.transpose() {
             return Ok(Some(found));
         }
-        let (flight, patience) = (self.clone(), Arc::<Patience>::default());
+        let flight = self.clone();
+        let patience = Arc::<Patience>::default();
         let call =
             flight.after_miss(operation, path, timeout, patience.clone(), move || lookup.clone()(), load);
         detach_on_drop(self.resource.coordinator().engine(), Box::pin(call), patience, begun).await
@@ -275,8 +277,8 @@ impl SingleFlight {
         W: Future<Output = Result<T, E>>,
     {
         const OPERATION: &str = "get_or_load";
-        let (path, timeout) =
-            (self.resource.path(OPERATION)?, timeout.map_or(AcquireTimeout::Never, Into::into));
+        let path = self.resource.path(OPERATION)?;
+        let timeout = timeout.map_or(AcquireTimeout::Never, Into::into);
         if let Some(found) = lookup().await.transpose() {
             return Ok(Some(found));
         }

@@ -47,7 +47,8 @@ pub(super) async fn detach_on_drop<T: 'static>(
 impl<T> Drop for DetachOnDrop<'_, T> {
     fn drop(&mut self) {
         if let (Some(call), Some(runtime)) = (self.call.take(), &self.runtime) {
-            let (engine, patience) = (self.engine, self.begun.elapsed());
+            let engine = self.engine;
+            let patience = self.begun.elapsed();
             let _ = self.patience.set(patience);
             // The slot is empty during a poll, so the driver never waits for the application.
             let slot = Arc::new(Mutex::new(Some(call)));

@@ -92,7 +92,8 @@ impl WaiterTable {
         for (index, entry) in entries.iter().enumerate() {
             let Some(own) = self.entries.get_mut(&entry.attempt) else { continue };
             if own.version < entry.modified {
-                (own.version, own.mode) = (entry.modified, entry.mode);
+                own.version = entry.modified;
+                own.mode = entry.mode;
                 self.waiters.mark_changed(&entry.attempt, wake_list);
             }
             if !matches!(own.predecessor, Predecessor::Unknown) || own.order == 0 {

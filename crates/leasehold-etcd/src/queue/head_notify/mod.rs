@@ -170,7 +170,8 @@ impl HeadWaiters {
         });
         self.entry_added.notify_waiters();
         if !state.running {
-            (state.running, state.failure) = (true, None);
+            state.running = true;
+            state.failure = None;
             tokio::spawn(self.clone().run(self.layout.notification_key(attempt.session_nonce())));
         }
         PendingEnqueue { head_waiters: self, attempt, confirmed: false, needs_key: state.key_revision == 0 }
@@ -186,7 +187,8 @@ impl HeadWaiters {
     pub(crate) fn on_entry_updated(&self, attempt: AttemptId, version: u64, mode: Mode) {
         self.update_state(|state, wake_list| {
             if let Some(own) = state.entries.get_mut(&attempt) {
-                (own.version, own.mode) = (own.version.max(version), mode);
+                own.version = own.version.max(version);
+                own.mode = mode;
                 state.waiters.mark_changed(&attempt, wake_list);
             }
         });
@@ -392,7 +394,8 @@ impl PendingEnqueue<'_> {
         }
         let Some(own) = state.entries.get_mut(&self.attempt) else { return };
         let is_new = own.order == 0;
-        (own.order, own.version) = (order, own.version.max(order));
+        own.order = order;
+        own.version = own.version.max(order);
         own.predecessor = match (std::mem::replace(&mut own.predecessor, Predecessor::Unknown), other) {
             (known, _) if !is_new || matches!(known, Predecessor::AtHead(_)) => known,
             _ if is_alone => Predecessor::AtHead(Vec::new()),

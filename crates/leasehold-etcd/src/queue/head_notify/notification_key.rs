@@ -31,7 +31,8 @@ impl HeadWaiters {
             key_revision = self.wait_until_idle() => return self.delete_notification_key(&key, key_revision).await,
         };
         self.update_state(|state, wake_list| {
-            (state.running, state.failure) = (false, Some(failure));
+            state.running = false;
+            state.failure = Some(failure);
             state.waiters.mark_range_changed(.., wake_list);
         });
     }
@@ -91,7 +92,8 @@ impl HeadWaiters {
     }
 
     async fn handle_notification(&self, notification: HeadNotification) {
-        let (mut stray, of) = (false, notification.head.attempt);
+        let mut stray = false;
+        let of = notification.head.attempt;
         self.update_state(|state, wake_list| stray = !state.apply_notification(notification, wake_list));
         if stray {
             // The entry was withdrawn without notifying its successor. If forwarding fails, the
@@ -139,7 +141,8 @@ impl HeadWaiters {
 
     async fn request(&self, what: &str, txn: Txn) -> Result<(), BackendError> {
         let call = self.replica_context.connection.call(what, Idempotency::Idempotent, |server| {
-            let (mut kv, txn) = (server.kv.clone(), txn.clone());
+            let mut kv = server.kv.clone();
+            let txn = txn.clone();
             async move { kv.txn(txn).await }
         });
         call.await.map(drop)

@@ -133,10 +133,12 @@ async fn lock_passes_from_killed_etcdctl_to_leasehold() {
 #[ignore = "needs etcdctl"]
 async fn lock_passes_from_killed_leasehold_to_etcdctl() {
     let version = etcdctl_version().await;
-    let (mut met, mut met_leading) =
-        (record_interop("etcdctl", &version, "mutex"), record_interop("etcdctl", &version, "election"));
-    let (locked, led) = (server().await, server().await);
-    let (mut holds, mut leads) = (holder(&locked, "mutex").await, holder(&led, "election").await);
+    let mut met = record_interop("etcdctl", &version, "mutex");
+    let mut met_leading = record_interop("etcdctl", &version, "election");
+    let locked = server().await;
+    let led = server().await;
+    let mut holds = holder(&locked, "mutex").await;
+    let mut leads = holder(&led, "election").await;
     let mut locks = Worker::spawn(etcdctl(&locked, &["lock", PATH]));
     let mut stands = Worker::spawn(etcdctl(&led, &["elect", PATH, "theirs"]));
     assert!(timeout(Duration::from_millis(300), locks.line()).await.is_err(), "etcdctl must wait");

@@ -55,7 +55,8 @@ async fn no_increment_is_lost_between_both() {
     let mut tasks = JoinSet::new();
     // Two tasks of the same session must also exclude each other.
     for _ in 0..2 {
-        let (mutex, file) = (shared.mutex().unwrap(), file.clone());
+        let mutex = shared.mutex().unwrap();
+        let file = file.clone();
         tasks.spawn(async move {
             for _ in 0..times {
                 let guard = mutex.lock().await.unwrap();

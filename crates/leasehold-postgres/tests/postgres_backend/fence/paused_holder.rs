@@ -14,7 +14,8 @@ async fn check_paused_holders_are_ended(database: &Database, endpoint: &str) {
         let old = connect(endpoint, "app").await;
         run(&old, &claim(pause, token(1), false)).await;
         run(&old, &(begin(level, pause, token(1), false) + WRITE)).await;
-        let (mut copy, mut statement) = (None, None);
+        let mut copy = None;
+        let mut statement = None;
         match pause {
             "COPY" => copy = Some(old.copy_in::<_, Bytes>("COPY ledger FROM STDIN").await.unwrap()),
             "long statement" => {
@@ -50,7 +51,8 @@ async fn a_paused_holder_is_ended_behind_a_pooler() {
 async fn a_newer_token_ends_an_older_transaction_with_or_without_a_claim() {
     let database = Database::start().await;
     // The words of these tokens have different signs.
-    let (older, newer) = (FencingToken::new(0, (1 << 31) + 5, 0), token(1 << 32));
+    let older = FencingToken::new(0, (1 << 31) + 5, 0);
+    let newer = token(1 << 32);
     for (has_claimed, old_shared, new_shared) in [
         (true, true, false),
         (true, false, true),
@@ -59,7 +61,8 @@ async fn a_newer_token_ends_an_older_transaction_with_or_without_a_claim() {
         (false, false, true),
     ] {
         let name = &format!("{has_claimed} {old_shared} {new_shared}");
-        let (old, new) = (database.connect().await, database.connect().await);
+        let old = database.connect().await;
+        let new = database.connect().await;
         if has_claimed {
             run(&old, &claim(name, older, old_shared)).await;
         }
@@ -72,7 +75,8 @@ async fn a_newer_token_ends_an_older_transaction_with_or_without_a_claim() {
 #[tokio::test]
 async fn a_valid_holder_is_never_ended() {
     let database = Database::start().await;
-    let (first, second) = (database.connect().await, database.connect().await);
+    let first = database.connect().await;
+    let second = database.connect().await;
     for (name, inside, waiting, expected) in [
         ("an older token", (token(3), false), (token(2), false), Err("LH001")),
         ("an older epoch", (FencingToken::new(1, 1, 0), false), (token(1 << 40), false), Err("LH001")),
@@ -98,7 +102,8 @@ async fn a_valid_holder_is_never_ended() {
 #[tokio::test]
 async fn a_successor_without_the_right_gets_a_remedy_that_works() {
     let database = Database::start().await;
-    let (old, new) = (database.connect().await, connect(&database.server.endpoint(), "colleague").await);
+    let old = database.connect().await;
+    let new = connect(&database.server.endpoint(), "colleague").await;
     run(&old, &(begin(LEVELS[0], "a", token(1), false) + WRITE)).await;
     let error = soon(new.batch_execute(&claim("a", token(2), false))).await.unwrap_err();
     let reply = error.as_db_error().unwrap();

@@ -11,7 +11,9 @@ async fn check_rule(client: &Client) {
     let seed = fastrand::u64(..);
     let mut random = fastrand::Rng::with_seed(seed);
     for history in 0..30 {
-        let (name, level, mut model) = (format!("n{history}"), LEVELS[history % 3], Fence::new());
+        let name = format!("n{history}");
+        let level = LEVELS[history % 3];
+        let mut model = Fence::new();
         for _ in 0..12 {
             let epoch = random.choice([0, 0, 0, 1, 1 << 31]).unwrap();
             let token =
@@ -53,8 +55,8 @@ async fn the_fence_works_behind_a_pooler_and_leaves_nothing_on_the_connection() 
         ALTER ROLE app SET synchronous_commit = off";
     run(&database.admin, defaults).await;
     let pooler = PgBouncerServer::in_front_of(&database.server.endpoint(), PoolMode::Transaction, 1).await;
-    let (holder, stranger) =
-        (connect(&pooler.endpoint(), "app").await, connect(&pooler.endpoint(), "app").await);
+    let holder = connect(&pooler.endpoint(), "app").await;
+    let stranger = connect(&pooler.endpoint(), "app").await;
     let state =
         "SELECT concat(pg_backend_pid(), current_setting('leasehold.fenced', true), array_agg(setting))
         FROM pg_settings WHERE name NOT LIKE 'plpgsql.%'";
@@ -85,7 +87,8 @@ async fn a_hostile_search_path_changes_nothing() {
 #[tokio::test]
 async fn bad_arguments_and_misplaced_calls_fail() {
     let database = Database::start().await;
-    let (client, good) = (database.connect().await, token(0xab).to_string());
+    let client = database.connect().await;
+    let good = token(0xab).to_string();
     let hyphens = "00000000-0000-0000-0000-000100000000";
     let tokens = ["", "12", hyphens, &good.to_uppercase(), &format!("{good}0"), &format!("{} ", &good[1..])];
     let nulls = ["'a', NULL".to_owned(), format!("NULL, '{good}'"), format!("'a', '{good}', NULL")];
@@ -115,7 +118,8 @@ async fn bad_arguments_and_misplaced_calls_fail() {
 #[tokio::test]
 async fn an_old_snapshot_does_not_hide_a_claim() {
     let database = Database::start().await;
-    let (old, new) = (database.connect().await, database.connect().await);
+    let old = database.connect().await;
+    let new = database.connect().await;
     for (level, expected) in LEVELS.into_iter().zip(["LH001", "40001", "40001"]) {
         // The mode of the old holder, and the modes of the later claims.
         for (shared, later) in
@@ -135,7 +139,8 @@ async fn an_old_snapshot_does_not_hide_a_claim() {
 #[tokio::test]
 async fn transactions_of_a_holder_and_of_readers_overlap() {
     let database = Database::start().await;
-    let (first, second) = (database.connect().await, database.connect().await);
+    let first = database.connect().await;
+    let second = database.connect().await;
     for level in LEVELS {
         for (shared, order) in [(false, 1), (true, 2)] {
             let name = &format!("{level} {shared}");

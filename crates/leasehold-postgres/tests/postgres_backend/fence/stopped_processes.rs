@@ -38,7 +38,8 @@ impl Holder {
     }
 
     async fn update(&self, token: FencingToken) -> Result<(), Error> {
-        let (Self { client, table, .. }, pid) = (self, std::process::id());
+        let Self { client, table, .. } = self;
+        let pid = std::process::id();
         self.begin(token).await?;
         let read = format!("SELECT coalesce(max(number), 0) FROM {table}");
         let number: i32 = client.query_typed_one(&read, &[]).await?.get(0);
@@ -85,7 +86,8 @@ async fn holder() {
 
 /// Stops the current holder again and again. Returns the number of lost updates.
 async fn lost_updates(database: &Database, etcd: &EtcdServer, level: &str, is_fenced: bool) -> i64 {
-    let (admin, table) = (&database.admin, &level.to_lowercase().replace(' ', "_"));
+    let admin = &database.admin;
+    let table = &level.to_lowercase().replace(' ', "_");
     let columns = r#"number int, token text COLLATE "C", pid int, id int GENERATED ALWAYS AS IDENTITY"#;
     run(admin, &format!("CREATE TABLE {table} ({columns}); GRANT ALL ON {table} TO app")).await;
     run(admin, &format!("CREATE INDEX ON {table} (number); CREATE INDEX ON {table} (token)")).await;
@@ -110,7 +112,8 @@ async fn lost_updates(database: &Database, etcd: &EtcdServer, level: &str, is_fe
         }
         let newest = format!("SELECT token, pid FROM {table} ORDER BY token DESC LIMIT 1");
         let newest = admin.query_one(&newest, &[]).await.unwrap();
-        let (token, pid): (&str, i32) = (newest.get(0), newest.get(1));
+        let token: &str = newest.get(0);
+        let pid: i32 = newest.get(1);
         let holder = workers.iter().find(|worker| worker.pid() == pid.try_into().ok()).unwrap();
         sleep(Duration::from_micros(fastrand::u64(..50_000))).await;
         holder.pause();

@@ -16,7 +16,8 @@ async fn only_a_transaction_with_the_exclusive_token_can_write() {
         FOR EACH STATEMENT EXECUTE FUNCTION leasehold.require_fence('a')";
     run(&database.admin, trigger).await;
     let client = database.connect().await;
-    let (fenced, unrelated) = (fence("a", token(1), false), fence("b", token(1), false));
+    let fenced = fence("a", token(1), false);
+    let unrelated = fence("b", token(1), false);
     for write in WRITES {
         for before in [
             "BEGIN".to_owned(),

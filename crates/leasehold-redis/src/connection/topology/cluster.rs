@@ -139,7 +139,8 @@ fn parse_slots(asked: &str, answer: Value) -> Option<Vec<SlotRange>> {
         let host = host.filter(|host| !host.is_empty() && host != "?");
         let host = host.as_deref().unwrap_or(asked);
         let primary = Host::new(host, redis::from_redis_value_ref(port).ok()?);
-        let [from, to] = [redis::from_redis_value_ref(from).ok()?, redis::from_redis_value_ref(to).ok()?];
+        let from = redis::from_redis_value_ref(from).ok()?;
+        let to = redis::from_redis_value_ref(to).ok()?;
         Some(SlotRange { from, to, primary })
     };
     ranges.iter().map(range).collect()

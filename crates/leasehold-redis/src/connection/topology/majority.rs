@@ -21,7 +21,8 @@ pub(super) async fn majority_response<T: PartialEq>(
     limit: Duration,
 ) -> Result<T, BackendError> {
     let mut requests: FuturesUnordered<_> = requests.into_iter().collect();
-    let (all, deadline) = (requests.len(), Instant::now() + limit);
+    let all = requests.len();
+    let deadline = Instant::now() + limit;
     let mut answers: Vec<(T, usize)> = Vec::new();
     let mut failure = None;
     loop {

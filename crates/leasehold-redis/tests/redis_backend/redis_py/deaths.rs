@@ -9,7 +9,8 @@ use super::fixture::*;
 async fn lock_passes_from_killed_python_to_leasehold() {
     let mut met = record_interop();
     let server = server().await;
-    let (lock, mut python) = (lock(&server.endpoint()).await, python(&server, 0).await);
+    let lock = lock(&server.endpoint()).await;
+    let mut python = python(&server, 0).await;
     assert_eq!(request(&mut python, &format!("acquire {KEY} {} 0", TTL.as_secs())).await, "got");
     let waiting = tokio::spawn(async move { lock.lock().await.unwrap() });
     python.kill().await;

@@ -50,7 +50,8 @@ async fn acquire_with_lost_reply_succeeds_on_retry() {
 async fn timeout_after_a_busy_reply_reports_busy() {
     let server = server().await;
     let proxy = Proxy::start(&server.endpoint()).await;
-    let (holder, waiter) = (lock(&server.endpoint()).await, lock(&proxy.endpoint()).await);
+    let holder = lock(&server.endpoint()).await;
+    let waiter = lock(&proxy.endpoint()).await;
     let held = holder.lock().await.unwrap();
     let asked = server.command_calls("evalsha").await;
     let waiting = tokio::spawn(async move { waiter.try_lock_for(Duration::from_secs(1)).await });
@@ -204,7 +205,8 @@ async fn a_mutex_does_not_exclude_a_key_of_the_same_name() {
 #[tokio::test]
 async fn a_loss_interrupts_a_job_but_a_release_does_not() {
     let server = server().await;
-    let (lock, jobs) = (lock(&server.endpoint()).await, leasehold::connect("memory://").await.unwrap());
+    let lock = lock(&server.endpoint()).await;
+    let jobs = leasehold::connect("memory://").await.unwrap();
     for (is_lost, by_token) in [(true, true), (true, false), (false, true), (false, false)] {
         let job = jobs.once(format!("{is_lost}-{by_token}"));
         let run = job.run(async |_| {

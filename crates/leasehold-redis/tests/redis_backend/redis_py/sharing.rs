@@ -14,7 +14,8 @@ use super::fixture::*;
 #[ignore = "needs redis-py"]
 async fn clients_exclude_each_other() {
     let server = server().await;
-    let (lock, mut python) = (lock(&server.endpoint()).await, python(&server, 0).await);
+    let lock = lock(&server.endpoint()).await;
+    let mut python = python(&server, 0).await;
     let guard = lock.lock().await.unwrap();
     assert!(guard.is_held());
     // The token has redis-py's format.
@@ -45,7 +46,8 @@ async fn clients_exclude_each_other() {
 async fn lock_alternates_between_clients() {
     let mut met = record_interop();
     let server = server().await;
-    let (lock, mut python) = (lock(&server.endpoint()).await, python(&server, 0).await);
+    let lock = lock(&server.endpoint()).await;
+    let mut python = python(&server, 0).await;
     for _ in 0..handover_rounds() {
         let guard = lock.try_lock().await.unwrap().expect("Python has released the lock");
         assert_eq!(request(&mut python, &format!("acquire {KEY} 10 0")).await, "busy");
@@ -77,7 +79,8 @@ async fn no_increment_is_lost_across_many_clients() {
         // The two tasks of a client queue locally. The clients poll.
         let lock = lock(&server.endpoint()).await.poll_interval(Duration::from_millis(5));
         for _ in 0..2 {
-            let (lock, path) = (lock.clone(), path.clone());
+            let lock = lock.clone();
+            let path = path.clone();
             tasks.spawn(async move {
                 for _ in 0..TIMES {
                     let guard = lock.lock().await.unwrap();
@@ -101,7 +104,8 @@ async fn no_increment_is_lost_across_many_clients() {
 #[ignore = "needs redis-py"]
 async fn waiter_respects_python_extend_and_reacquire() {
     let server = server().await;
-    let (lock, mut python) = (lock(&server.endpoint()).await, python(&server, 0).await);
+    let lock = lock(&server.endpoint()).await;
+    let mut python = python(&server, 0).await;
     assert_eq!(request(&mut python, &format!("acquire {KEY} 0.4 0")).await, "got");
     assert_eq!(request(&mut python, "extend 0.6").await, "True");
     let extended = remaining_ms(&server).await;
@@ -131,7 +135,8 @@ async fn waiter_respects_python_extend_and_reacquire() {
 async fn a_hold_outlasts_its_ttl_and_python_waits() {
     let ttl = Duration::from_millis(600);
     let server = server().await;
-    let (lock, mut python) = (lock(&server.endpoint()).await.ttl(ttl), python(&server, 0).await);
+    let lock = lock(&server.endpoint()).await.ttl(ttl);
+    let mut python = python(&server, 0).await;
     let guard = lock.lock().await.unwrap();
     assert_eq!(request(&mut python, &format!("acquire {KEY} 10 1.8")).await, "busy");
     assert!(guard.is_held());
@@ -144,7 +149,8 @@ async fn a_hold_outlasts_its_ttl_and_python_waits() {
 #[ignore = "needs redis-py"]
 async fn a_key_that_python_took_by_force_is_lost_and_stays_pythons() {
     let server = server().await;
-    let (lock, mut python) = (lock(&server.endpoint()).await, python(&server, 0).await);
+    let lock = lock(&server.endpoint()).await;
+    let mut python = python(&server, 0).await;
     for noticed in [true, false] {
         let guard = lock.lock().await.unwrap();
         server.command(&["DEL", KEY]).await;
@@ -174,7 +180,8 @@ async fn databases_are_separate_and_unknown_database_is_refused() {
     let in_database = async |number| {
         SingleKeyClient::builder(RedisConfig::new(server.endpoint()).database(number)).connect().await
     };
-    let (first, third) = (in_database(0).await.unwrap(), in_database(3).await.unwrap());
+    let first = in_database(0).await.unwrap();
+    let third = in_database(3).await.unwrap();
     assert_eq!(request(&mut python, &format!("acquire {KEY} 10 0")).await, "got");
     assert!(third.lock(KEY).try_lock().await.unwrap().is_none());
     assert!(first.lock(KEY).try_lock().await.unwrap().is_some());
@@ -186,7 +193,8 @@ async fn databases_are_separate_and_unknown_database_is_refused() {
 #[ignore = "needs redis-py"]
 async fn a_key_of_another_type_is_named() {
     let server = server().await;
-    let (lock, mut python) = (lock(&server.endpoint()).await, python(&server, 0).await);
+    let lock = lock(&server.endpoint()).await;
+    let mut python = python(&server, 0).await;
     server.command(&["LPUSH", KEY, "a stranger's"]).await;
     for error in [lock.lock().await.map(drop).unwrap_err(), lock.try_lock().await.map(drop).unwrap_err()] {
         assert_eq!((error.kind(), error.name()), (ErrorKind::Corrupt, Some(KEY)), "{error:?}");

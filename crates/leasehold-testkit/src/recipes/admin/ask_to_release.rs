@@ -12,7 +12,9 @@ use crate::fixture::{Fixture, TEST_TIMEOUT, acquire_and_release, granted, new_at
 use crate::recipes::common::spawn_lock;
 
 pub(super) async fn an_asked_holder_is_notified_once_and_keeps_the_lock(fixture: Fixture) {
-    let (node, other, admin) = (fixture.node().await, fixture.node().await, fixture.node().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
+    let admin = fixture.node().await;
     let guard = node.mutex("one").lock().await.expect("locked");
     let waiting = spawn_lock(other.mutex("one"));
     fixture.observer().await.wait_for_len("one", 2).await;
@@ -35,7 +37,8 @@ pub(super) async fn an_asked_holder_is_notified_once_and_keeps_the_lock(fixture:
 }
 
 pub(super) async fn release_request_right_after_the_grant_is_delivered(fixture: Fixture) {
-    let (node, admin) = (fixture.node().await, fixture.node().await);
+    let node = fixture.node().await;
+    let admin = fixture.node().await;
     for round in 0..5 {
         let guard = node.mutex("one").lock().await.expect("locked");
         assert!(admin.mutex("one").ask_to_release("a test").await.expect("asked"), "{round}");
@@ -56,7 +59,9 @@ pub(super) async fn release_request_right_after_the_grant_is_delivered(fixture: 
 }
 
 pub(super) async fn release_request_to_a_waiter_is_delivered_after_the_grant(fixture: Fixture) {
-    let (node, other, admin) = (fixture.node().await, fixture.node().await, fixture.node().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
+    let admin = fixture.node().await;
     let guard = node.mutex("one").lock().await.expect("locked");
     let waiting = spawn_lock(other.mutex("one"));
     fixture.observer().await.wait_for_len("one", 2).await;
@@ -76,7 +81,9 @@ pub(super) async fn release_request_to_a_waiter_is_delivered_after_the_grant(fix
 pub(super) async fn release_request_merges_with_concurrent_entry_updates(fixture: Fixture) {
     const ROUNDS: usize = 6;
     const WRITES: usize = 8;
-    let (node, admin, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
+    let node = fixture.node().await;
+    let admin = fixture.node().await;
+    let observer = fixture.observer().await;
     let queue = observer.queue("one");
     for round in 0..ROUNDS {
         let guard = node.mutex("one").lock().await.expect("locked");
@@ -118,7 +125,9 @@ pub(super) async fn release_request_merges_with_concurrent_entry_updates(fixture
 
 pub(super) async fn release_request_keeps_the_entry_in_its_owners_session(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let (node, other, admin) = (fixture.node().await, fixture.node().await, fixture.node().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
+    let admin = fixture.node().await;
     let guard = node.mutex("one").lock().await.expect("locked");
     assert!(admin.mutex("one").ask_to_release("a test").await.expect("asked"));
     soon("the request arrives", guard.asked_to_release()).await;

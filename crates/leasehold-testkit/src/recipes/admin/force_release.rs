@@ -13,7 +13,8 @@ use crate::fixture::{
 use crate::recipes::common::spawn_lock;
 
 pub(super) async fn an_asked_holder_ends_its_work(fixture: Fixture) {
-    let (node, other) = (fixture.node().await, fixture.node().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
     // Allow enough time for a busy machine.
     let admin = fixture.node().await.admin().grace(TEST_TIMEOUT);
     let guard = node.mutex("one").lock().await.expect("locked");
@@ -41,7 +42,9 @@ fn is_forced_loss(reason: LossReason) -> bool {
 }
 
 pub(super) async fn a_live_holder_is_released_by_force(fixture: Fixture) {
-    let (node, other, admin) = (fixture.node().await, fixture.node().await, fixture.node().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
+    let admin = fixture.node().await;
     let guard = node.mutex("one").lock().await.expect("locked");
     let held = guard.held();
     let waiting = spawn_lock(other.mutex("one"));
@@ -69,7 +72,8 @@ pub(super) async fn a_live_holder_is_released_by_force(fixture: Fixture) {
 
 pub(super) async fn a_dead_holder_is_released_by_force(fixture: Fixture) {
     let fixture = fixture.with_cuts();
-    let (node, admin) = (fixture.node().await, fixture.node().await);
+    let node = fixture.node().await;
+    let admin = fixture.node().await;
     let mut killable = fixture.killable_node().await;
     let guard = killable.coordinator.mutex("one").lock().await.expect("locked");
     let waiting = spawn_lock(node.mutex("one"));
@@ -92,7 +96,8 @@ pub(super) async fn a_dead_holder_is_released_by_force(fixture: Fixture) {
 pub(super) async fn a_cut_holder_is_released_by_force(fixture: Fixture) {
     let fixture = fixture.with_cuts();
     let cut = fixture.node().await;
-    let (node, admin) = (fixture.direct_node().await, fixture.direct_node().await);
+    let node = fixture.direct_node().await;
+    let admin = fixture.direct_node().await;
     let guard = cut.mutex("one").lock().await.expect("locked");
     fixture.service.cut().await;
     let admin = admin.admin().grace(Duration::from_millis(50));
@@ -112,7 +117,9 @@ pub(super) async fn a_cut_holder_is_released_by_force(fixture: Fixture) {
 
 pub(super) async fn force_races_the_release(fixture: Fixture) {
     const ROUNDS: usize = 20;
-    let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
+    let observer = fixture.observer().await;
     let admin = fixture.node().await.admin();
     for round in 0..ROUNDS {
         let guard = node.mutex("one").lock().await.expect("locked");
@@ -159,8 +166,10 @@ pub(super) async fn force_races_the_release(fixture: Fixture) {
 }
 
 pub(super) async fn a_waiter_is_removed_and_queues_again(fixture: Fixture) {
-    let (node, observer) = (fixture.node().await, fixture.observer().await);
-    let (one, other) = (fixture.node().await, fixture.node().await);
+    let node = fixture.node().await;
+    let observer = fixture.observer().await;
+    let one = fixture.node().await;
+    let other = fixture.node().await;
     let held = node.mutex("one").lock().await.expect("locked");
     let first = spawn_lock(one.mutex("one"));
     observer.wait_for_len("one", 2).await;

@@ -20,7 +20,9 @@ pub(super) async fn contenders_are_listed_with_their_details(fixture: Fixture) {
         let holder = HolderInfo::this_process().with_purpose(purpose);
         fixture.connect(fixture.builder().holder(holder)).await
     };
-    let (holder, waiter, admin) = (named("first & = %").await, named("").await, fixture.node().await);
+    let holder = named("first & = %").await;
+    let waiter = named("").await;
+    let admin = fixture.node().await;
     let begin = SystemTime::now() - Duration::from_secs(1);
     let guard = holder.mutex("one").lock().await.expect("locked");
     let waiting = spawn_lock(waiter.mutex("one"));
@@ -57,7 +59,8 @@ pub(super) async fn contenders_are_listed_with_their_details(fixture: Fixture) {
 }
 
 pub(super) async fn admin_treats_all_granted_readers_as_holders(fixture: Fixture) {
-    let (node, observer) = (fixture.node().await, fixture.observer().await);
+    let node = fixture.node().await;
+    let observer = fixture.observer().await;
     let lock = node.rw_lock("one");
     let readers = [lock.read().await.expect("locked"), lock.read().await.expect("locked")];
     let writing = spawn_write(lock.clone());
@@ -67,8 +70,10 @@ pub(super) async fn admin_treats_all_granted_readers_as_holders(fixture: Fixture
     let admin = node.admin();
     let listed = admin.contenders(Recipe::RwLock, "one").await.expect("listed");
     let standings: Vec<_> = listed.iter().map(|contender| (contender.mode, contender.state)).collect();
-    let (shared, exclusive) = (Mode::Shared, Mode::Exclusive);
-    let (holds, waits) = (ContenderState::Holding, ContenderState::Waiting);
+    let shared = Mode::Shared;
+    let exclusive = Mode::Exclusive;
+    let holds = ContenderState::Holding;
+    let waits = ContenderState::Waiting;
     assert_eq!(standings, [(shared, holds), (shared, holds), (exclusive, waits), (shared, waits)]);
     assert_eq!(
         admin.contenders(Recipe::Mutex, "one").await.expect("listed"),
@@ -93,7 +98,9 @@ pub(super) async fn admin_treats_all_granted_readers_as_holders(fixture: Fixture
 }
 
 pub(super) async fn watch_streams_queue_changes(fixture: Fixture) {
-    let (node, other, looking) = (fixture.node().await, fixture.node().await, fixture.node().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
+    let looking = fixture.node().await;
     let admin = looking.admin();
     assert_fails(admin.watch(Recipe::Mutex, ""), ErrorKind::InvalidName);
     let mut stream = admin.watch(Recipe::Mutex, "one").expect("a good name");
@@ -155,7 +162,8 @@ pub(super) async fn names_are_listed_by_recipe_and_prefix(fixture: Fixture) {
 }
 
 pub(super) async fn foreign_entries_are_listed_as_foreign(fixture: Fixture) {
-    let (node, observer) = (fixture.node().await, fixture.observer().await);
+    let node = fixture.node().await;
+    let observer = fixture.observer().await;
     // Insert foreign data next to the entries, and an entry with a foreign value.
     fixture.service.insert_foreign_data(&fixture.path("one")).await;
     let foreign = fixture.list_keys().await;

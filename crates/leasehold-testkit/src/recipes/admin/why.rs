@@ -23,8 +23,9 @@ pub(super) async fn why_follows_a_chain_and_finds_its_cycle(fixture: Fixture) {
     let admin = fixture.connect(fixture.builder().read_only(true)).await.admin();
     let why = async |name| soon("the wait is explained", admin.why(Recipe::Mutex, name)).await.expect("read");
     assert!(why("a").await.links.is_empty());
-    let (one, two, three) =
-        (process(&fixture, 1).await, process(&fixture, 2).await, process(&fixture, 3).await);
+    let one = process(&fixture, 1).await;
+    let two = process(&fixture, 2).await;
+    let three = process(&fixture, 3).await;
     let mut guards = Vec::new();
     for (node, name) in [(&one, "a"), (&two, "b"), (&three, "c")] {
         guards.push(node.mutex(name).lock().await.expect("locked"));

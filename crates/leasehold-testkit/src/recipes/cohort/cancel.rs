@@ -11,8 +11,10 @@ use crate::polls::poll_times;
 use crate::recipes::common;
 
 pub(super) async fn dropped_at_every_poll(fixture: Fixture) {
-    let (node, other) = (fixture.node().await, fixture.node().await);
-    let (mutex, plain) = (node.mutex("one").cohort(CohortConfig::new()), other.mutex("one"));
+    let node = fixture.node().await;
+    let other = fixture.node().await;
+    let mutex = node.mutex("one").cohort(CohortConfig::new());
+    let plain = other.mutex("one");
     let acquire = async || mutex.lock().await.expect("locked");
     let probe = || acquire_and_release("the lock is available", plain.lock());
     let block = async || plain.lock().await.expect("locked");

@@ -18,16 +18,20 @@ use crate::recipes::common::ForeignEntry;
 /// reaches the head.
 pub(super) async fn other_contenders_wait_at_most_max_turns(fixture: Fixture) {
     const MAX_TURNS: u32 = 5;
-    let (node, observer) = (fixture.node().await, fixture.observer().await);
+    let node = fixture.node().await;
+    let observer = fixture.observer().await;
     for linger in [Duration::ZERO, LONG] {
         let mutex =
             node.mutex("one").cohort(CohortConfig::new().max_turns(MAX_TURNS).max_time(LONG).linger(linger));
         // With a single task, the lock sometimes lingers. With four, a task is always waiting.
         for tasks in [1, 4] {
-            let ((turns, mut turn_count), enough) = (watch::channel(0_u32), Arc::new(AtomicBool::new(false)));
+            let (turns, mut turn_count) = watch::channel(0_u32);
+            let enough = Arc::new(AtomicBool::new(false));
             let mut workers = JoinSet::new();
             for _ in 0..tasks {
-                let (mutex, turns, enough) = (mutex.clone(), turns.clone(), enough.clone());
+                let mutex = mutex.clone();
+                let turns = turns.clone();
+                let enough = enough.clone();
                 workers.spawn(async move {
                     while !enough.load(Ordering::SeqCst) {
                         let guard = mutex.lock().await.expect("locked");
@@ -57,8 +61,10 @@ pub(super) async fn other_contenders_wait_at_most_max_turns(fixture: Fixture) {
 }
 
 pub(super) async fn lingering_ends_when_another_contender_enqueues(fixture: Fixture) {
-    let (node, other) = (fixture.node().await, fixture.node().await);
-    let (mutex, plain) = (node.mutex("one").cohort(unlimited_cohort()), other.mutex("one"));
+    let node = fixture.node().await;
+    let other = fixture.node().await;
+    let mutex = node.mutex("one").cohort(unlimited_cohort());
+    let plain = other.mutex("one");
     let mut last = None;
     for round in 0..10 {
         let guard = mutex.lock().await.expect("locked");
@@ -79,8 +85,10 @@ pub(super) async fn lingering_ends_when_another_contender_enqueues(fixture: Fixt
 }
 
 pub(super) async fn lingering_ends_on_a_release_request(fixture: Fixture) {
-    let (node, other) = (fixture.node().await, fixture.node().await);
-    let (mutex, plain) = (node.mutex("one").cohort(unlimited_cohort()), other.mutex("one"));
+    let node = fixture.node().await;
+    let other = fixture.node().await;
+    let mutex = node.mutex("one").cohort(unlimited_cohort());
+    let plain = other.mutex("one");
     drop(mutex.lock().await.expect("locked"));
     assert!(plain.ask_to_release("a test").await.expect("answered"));
     fixture.wait_until_empty().await;

@@ -43,7 +43,8 @@ pub(super) async fn a_loss_is_reported_to_the_task_that_has_the_turn(fixture: Fi
 
 pub(super) async fn waiting_tasks_outlive_a_lost_session(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let (node, checker) = (fixture.node().await, ExclusionChecker::default());
+    let node = fixture.node().await;
+    let checker = ExclusionChecker::default();
     let mutex = node.mutex("one").cohort(unlimited_cohort());
     for _ in 0..3 {
         let guard = soon("granted", mutex.lock()).await.expect("locked");
@@ -64,7 +65,8 @@ pub(super) async fn waiting_tasks_outlive_a_lost_session(fixture: Fixture) {
 
 pub(super) async fn a_pending_write_is_not_applied_in_the_next_turn(fixture: Fixture) {
     let node = fixture.node().await;
-    let (mutex, register) = (node.mutex("one").cohort(unlimited_cohort()), node.register("one"));
+    let mutex = node.mutex("one").cohort(unlimited_cohort());
+    let register = node.register("one");
     // A confirmed write does not prevent a handover within the cohort.
     let guard = mutex.lock().await.expect("locked");
     register.write_held(&guard, "done").await.expect("written");
@@ -102,9 +104,10 @@ pub(super) async fn a_pending_write_is_not_applied_in_the_next_turn(fixture: Fix
 }
 
 pub(super) async fn a_shutdown_ends_the_lingering(fixture: Fixture) {
-    let (node, other) = (fixture.node().await, fixture.node().await);
-    let (mutex, idle) =
-        (node.mutex("one").cohort(unlimited_cohort()), node.mutex("two").cohort(unlimited_cohort()));
+    let node = fixture.node().await;
+    let other = fixture.node().await;
+    let mutex = node.mutex("one").cohort(unlimited_cohort());
+    let idle = node.mutex("two").cohort(unlimited_cohort());
     drop(idle.lock().await.expect("locked"));
     let guard = mutex.lock().await.expect("locked");
     let waiting = spawn_turn(&mutex);

@@ -11,13 +11,15 @@ use crate::fixture::{ExclusionChecker, Fixture, soon};
 pub(super) async fn many_tasks_of_two_nodes_one_holder(fixture: Fixture) {
     const TASKS: usize = 6;
     const ROUNDS: usize = 8;
-    let (checker, mut workers) = (ExclusionChecker::default(), JoinSet::new());
+    let checker = ExclusionChecker::default();
+    let mut workers = JoinSet::new();
     let cohorts =
         [CohortConfig::new().max_turns(4), CohortConfig::new().max_turns(7).linger(Duration::from_millis(5))];
     for (node, cohort) in cohorts.into_iter().enumerate() {
         let mutex = fixture.node().await.mutex("one").cohort(cohort);
         for _ in 0..TASKS {
-            let (mutex, checker) = (mutex.clone(), checker.clone());
+            let mutex = mutex.clone();
+            let checker = checker.clone();
             workers.spawn(async move {
                 let mut shared_an_entry = false;
                 for round in 0..ROUNDS {
@@ -41,7 +43,8 @@ pub(super) async fn many_tasks_of_two_nodes_one_holder(fixture: Fixture) {
 
 pub(super) async fn a_lock_that_lingers_takes_no_request(fixture: Fixture) {
     let (node, counts) = fixture.counting_node().await;
-    let (mutex, checker) = (node.mutex("one").cohort(unlimited_cohort()), ExclusionChecker::default());
+    let mutex = node.mutex("one").cohort(unlimited_cohort());
+    let checker = ExclusionChecker::default();
     for _ in 0..500 {
         let guard = mutex.lock().await.expect("locked");
         checker.hold_briefly(&guard).await;
@@ -49,7 +52,8 @@ pub(super) async fn a_lock_that_lingers_takes_no_request(fixture: Fixture) {
     }
     let mut workers = JoinSet::new();
     for _ in 0..50 {
-        let (mutex, checker) = (mutex.clone(), checker.clone());
+        let mutex = mutex.clone();
+        let checker = checker.clone();
         workers.spawn(async move {
             for _ in 0..10 {
                 checker.hold_briefly(&mutex.lock().await.expect("locked")).await;

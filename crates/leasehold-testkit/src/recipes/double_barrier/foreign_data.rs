@@ -13,7 +13,9 @@ use crate::fixture::{Fixture, assert_fails, assert_fails_for, granted, joined, w
 use crate::polls::{poll_counts, poll_times};
 
 pub(super) async fn foreign_data_and_spurious_wake_ups_let_no_party_pass(fixture: Fixture) {
-    let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
+    let observer = fixture.observer().await;
     fixture.service.insert_foreign_data(&fixture.path_of(KIND, "one")).await;
     let foreign = fixture.list_keys().await;
     let first = spawn_enter(&node, 2);
@@ -35,7 +37,8 @@ pub(super) async fn foreign_data_and_spurious_wake_ups_let_no_party_pass(fixture
 }
 
 pub(super) async fn foreign_round_data_is_reported_as_corrupt(fixture: Fixture) {
-    let (node, foreign_client) = (fixture.node().await, fixture.direct_session().await);
+    let node = fixture.node().await;
+    let foreign_client = fixture.direct_session().await;
     let path = fixture.path_of(KeyKind::DoubleBarrierRound, "one");
     let write = |value: &'static str| write_raw(&foreign_client, &path, value.as_bytes());
     // The second value has a round number that cannot be incremented.
@@ -53,7 +56,9 @@ pub(super) async fn foreign_round_data_is_reported_as_corrupt(fixture: Fixture) 
 }
 
 pub(super) async fn invalid_or_differing_party_counts_are_refused(fixture: Fixture) {
-    let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
+    let observer = fixture.observer().await;
     assert_fails_for(node.double_barrier("one", 0).enter().await, ErrorKind::InvalidArgument, "one");
     assert_fails(node.double_barrier("", 1).enter().await, ErrorKind::InvalidName);
     fixture.wait_until_empty().await;
@@ -73,7 +78,8 @@ pub(super) async fn invalid_or_differing_party_counts_are_refused(fixture: Fixtu
 }
 
 pub(super) async fn dropped_at_every_poll(fixture: Fixture) {
-    let (node, other) = (fixture.node().await, fixture.node().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
     let pace = Duration::from_micros(150);
     // Enter as the only party: raise the count until the future completes.
     for polls in poll_counts() {

@@ -19,7 +19,8 @@ async fn wait_until_parties_seen<const N: usize>(waiting: [&Arc<CallCounter>; N]
 
 pub(super) async fn a_party_that_dies_inside(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let (node, other) = (fixture.node().await, fixture.node().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
     let mut killable = fixture.killable_node().await;
     let [a, b, dead] = enter_all([&node, &other, &killable.coordinator]).await;
     let early = spawn_leave(a);
@@ -35,7 +36,8 @@ pub(super) async fn a_party_that_dies_inside(fixture: Fixture) {
 
 pub(super) async fn a_party_that_dies_while_it_waits(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let ((node, here), (other, there)) = (fixture.counting_node().await, fixture.counting_node().await);
+    let (node, here) = fixture.counting_node().await;
+    let (other, there) = fixture.counting_node().await;
     let observer = fixture.observer().await;
     let mut killable = fixture.killable_node().await;
     let dead = spawn_enter(&killable.coordinator, 4);
@@ -58,7 +60,8 @@ pub(super) async fn a_party_that_dies_while_it_waits(fixture: Fixture) {
 /// Kills a party that waits for the next round. Its peer must not wait for the dead party when the
 /// current round ends.
 async fn a_party_dies_before_its_round(fixture: &Fixture) {
-    let ((node, here), other) = (fixture.counting_node().await, fixture.node().await);
+    let (node, here) = fixture.counting_node().await;
+    let other = fixture.node().await;
     let observer = fixture.observer().await;
     observer.wait_for_len_of(KIND, "one", 0).await;
     let mut killable = fixture.killable_node().await;
@@ -78,11 +81,13 @@ async fn a_party_dies_before_its_round(fixture: &Fixture) {
 }
 
 pub(super) async fn a_party_that_gives_up(fixture: Fixture) {
-    let (node, observer) = (fixture.node().await, fixture.observer().await);
+    let node = fixture.node().await;
+    let observer = fixture.observer().await;
     for _ in 0..3 {
         // Use a new counter, which has seen no parties yet.
         let (other, there) = fixture.counting_node().await;
-        let (impatient, waits) = (spawn_enter(&node, 3), spawn_enter(&other, 3));
+        let impatient = spawn_enter(&node, 3);
+        let waits = spawn_enter(&other, 3);
         observer.wait_for_len_of(KIND, "one", 2).await;
         wait_until_parties_seen([&there], 2).await;
         abort_party(impatient);
@@ -104,7 +109,8 @@ pub(super) async fn a_party_that_gives_up(fixture: Fixture) {
 pub(super) async fn the_barrier_is_usable_after_all_parties_die_inside(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
     let node = fixture.node().await;
-    let (mut first, mut second) = (fixture.killable_node().await, fixture.killable_node().await);
+    let mut first = fixture.killable_node().await;
+    let mut second = fixture.killable_node().await;
     let parties = enter_all([&first.coordinator, &second.coordinator]).await;
     first.kill();
     second.kill();
@@ -118,9 +124,11 @@ pub(super) async fn the_barrier_is_usable_after_all_parties_die_inside(fixture: 
 
 pub(super) async fn a_lost_session_is_reported_to_the_party_and_its_peers(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let ((node, here), (other, there)) = (fixture.counting_node().await, fixture.counting_node().await);
+    let (node, here) = fixture.counting_node().await;
+    let (other, there) = fixture.counting_node().await;
     let observer = fixture.observer().await;
-    let (lost, waits) = (spawn_enter(&node, 3), spawn_enter(&other, 3));
+    let lost = spawn_enter(&node, 3);
+    let waits = spawn_enter(&other, 3);
     observer.wait_for_len_of(KIND, "one", 2).await;
     // A party that loses its session before this point enqueues again, like any waiter.
     wait_until_parties_seen([&here, &there], 2).await;

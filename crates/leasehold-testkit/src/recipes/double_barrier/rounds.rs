@@ -14,12 +14,14 @@ pub(super) async fn parties_enter_and_leave_together_in_every_round(fixture: Fix
     const PARTIES: usize = 3;
     const ROUNDS: usize = 12;
     let nodes = [fixture.node().await, fixture.node().await];
-    let (come, out) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
+    let come = Arc::new(AtomicUsize::new(0));
+    let out = Arc::new(AtomicUsize::new(0));
     let parties: Vec<_> = (0..PARTIES)
         .map(|party| {
             // Two of the parties share a session.
             let barrier = nodes[party % 2].double_barrier("one", PARTIES as u32);
-            let (come, out) = (come.clone(), out.clone());
+            let come = come.clone();
+            let out = out.clone();
             spawn(async move {
                 let mut last = 0;
                 for round in 1..=ROUNDS {
@@ -47,7 +49,8 @@ pub(super) async fn parties_enter_and_leave_together_in_every_round(fixture: Fix
 
 pub(super) async fn a_restart_while_waiting(fixture: Fixture) {
     let fixture = fixture.with_cuts();
-    let (node, other) = (fixture.node().await, fixture.node().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
     let mut passed = 0;
     for round in 0..2 {
         // Use a new observer, because the restart may also end its session.
@@ -111,7 +114,9 @@ pub(super) async fn a_restart_while_waiting(fixture: Fixture) {
 }
 
 pub(super) async fn extra_parties_wait_for_the_next_round(fixture: Fixture) {
-    let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
+    let observer = fixture.observer().await;
     let first = spawn_enter(&node, 2);
     observer.wait_for_len_of(KIND, "one", 1).await;
     let [first, second] = expect_let_in([first, spawn_enter(&other, 2)]).await;

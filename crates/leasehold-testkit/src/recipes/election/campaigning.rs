@@ -18,7 +18,9 @@ pub(super) async fn next_candidate_leads_after_crash_expiry_or_release(fixture: 
     let fixture = fixture.with_session_kills();
     let observer = fixture.observer().await;
     let mut killable = fixture.killable_node().await;
-    let (second, third, fourth) = (fixture.node().await, fixture.node().await, fixture.node().await);
+    let second = fixture.node().await;
+    let third = fixture.node().await;
+    let fourth = fixture.node().await;
     let leaders = LeaderHistory::default();
     let dies = become_leader(&killable.coordinator, "first").await;
     leaders.record(&dies);
@@ -53,7 +55,8 @@ pub(super) async fn next_candidate_leads_after_crash_expiry_or_release(fixture: 
 
 pub(super) async fn a_candidates_lost_session_grants_no_leadership(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let (leader, loser) = (fixture.node().await, fixture.node().await);
+    let leader = fixture.node().await;
+    let loser = fixture.node().await;
     let observer = fixture.observer().await;
     let leads = become_leader(&leader, "leader").await;
     let losing = spawn_campaign(&loser, "loser");
@@ -69,7 +72,9 @@ pub(super) async fn a_candidates_lost_session_grants_no_leadership(fixture: Fixt
 }
 
 pub(super) async fn a_campaign_that_fails_leaves_nothing(fixture: Fixture) {
-    let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
+    let observer = fixture.observer().await;
     let too_large = vec![b'x'; node.capabilities().max_value_bytes + 1];
     assert_fails_for(election(&node).campaign(too_large.clone()).await, ErrorKind::TooLarge, NAME);
     assert_fails_for(election(&node).try_campaign(too_large).await, ErrorKind::TooLarge, NAME);
@@ -99,7 +104,8 @@ pub(super) async fn a_campaign_that_fails_leaves_nothing(fixture: Fixture) {
 
 /// Drops the future after a growing number of polls. The short poll interval reaches every stage.
 pub(super) async fn campaigns_dropped_at_every_poll(fixture: Fixture) {
-    let (node, other) = (fixture.node().await, fixture.node().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
     let pace = Duration::from_micros(150);
     let campaign = async || election(&node).campaign("dropped").await.expect("elected");
     let probe = async || become_leader(&other, "next").await.release().await.expect("released");
@@ -117,7 +123,8 @@ pub(super) async fn campaigns_dropped_at_every_poll(fixture: Fixture) {
 
 pub(super) async fn release_succeeds_after_a_failed_set_value(fixture: Fixture) {
     let fixture = fixture.with_cuts();
-    let (node, other) = (fixture.node().await, fixture.direct_node().await);
+    let node = fixture.node().await;
+    let other = fixture.direct_node().await;
     let leads = become_leader(&node, "leader").await;
     let next = spawn_campaign(&other, "next");
     wait_for_candidates(&fixture.observer().await, 2).await;
@@ -167,11 +174,13 @@ pub(super) async fn a_leader_removed_by_hand_can_campaign_again(fixture: Fixture
 /// No session is ended by an administrator, because such a leader learns of the loss only later.
 pub(super) async fn never_two_leaders_at_once_across_cuts(fixture: Fixture) {
     let fixture = fixture.with_expiry();
-    let (leaders, stop) = (LeaderHistory::default(), CancellationToken::new());
+    let leaders = LeaderHistory::default();
+    let stop = CancellationToken::new();
     let mut candidates = Vec::new();
     for nth in 0_u32..4 {
         let node = if nth < 3 { fixture.node().await } else { fixture.direct_node().await };
-        let (leaders, stop) = (leaders.clone(), stop.clone());
+        let leaders = leaders.clone();
+        let stop = stop.clone();
         candidates.push(spawn(async move {
             let election = election(&node);
             while !stop.is_cancelled() {

@@ -16,7 +16,8 @@ fn spawn_lead<W: Future<Output: Send + 'static> + Send + 'static>(
     stop: &CancellationToken,
     work: impl FnMut(Held) -> W + Send + 'static,
 ) -> JoinHandle<Result<Option<W::Output>, Error>> {
-    let (stop, work) = (stop.clone(), Mutex::new(work));
+    let stop = stop.clone();
+    let work = Mutex::new(work);
     spawn(async move { election.lead(stop.cancelled(), |held| work.lock()(held)).await })
 }
 
@@ -64,7 +65,8 @@ pub(super) async fn lead_campaigns_again_after_a_loss(fixture: Fixture) {
 
 pub(super) async fn lead_waits_for_the_work_at_its_shutdown(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let (node, other) = (fixture.node().await, fixture.node().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
     // Stop first through the shutdown future, then through the coordinator's shutdown.
     for by_coordinator in [false, true] {
         let stop = CancellationToken::new();
@@ -108,7 +110,9 @@ pub(super) async fn lead_waits_for_the_work_at_its_shutdown(fixture: Fixture) {
 }
 
 pub(super) async fn lead_ends_with_the_work_or_an_error(fixture: Fixture) {
-    let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
+    let observer = fixture.observer().await;
     let never = std::future::pending::<()>;
     // The work returns.
     let output = soon("done", election(&node).lead(never(), async |_held| 42)).await.expect("led");

@@ -16,8 +16,10 @@ fn own_token(node: &Coordinator) -> Option<FencingToken> {
 }
 
 pub(super) async fn every_handle_knows_the_leadership_of_its_coordinator(fixture: Fixture) {
-    let (node, other) = (fixture.node().await, fixture.node().await);
-    let (handle, unrelated) = (election(&node), node.election("unrelated"));
+    let node = fixture.node().await;
+    let other = fixture.node().await;
+    let handle = election(&node);
+    let unrelated = node.election("unrelated");
     for way in 0..3 {
         let mut waiting = pin!(handle.wait_until_leader());
         assert!(poll!(&mut waiting).is_pending() && !handle.is_leader());
@@ -48,7 +50,8 @@ pub(super) async fn every_handle_knows_the_leadership_of_its_coordinator(fixture
 }
 
 pub(super) async fn a_lost_guard_does_not_hide_the_next_leadership(fixture: Fixture) {
-    let (node, observer) = (fixture.node().await, fixture.observer().await);
+    let node = fixture.node().await;
+    let observer = fixture.observer().await;
     let handle = election(&node);
     let lost = become_leader(&node, "lost").await;
     wait_for_candidates(&observer, 1).await;
@@ -66,7 +69,9 @@ pub(super) async fn a_lost_guard_does_not_hide_the_next_leadership(fixture: Fixt
 }
 
 pub(super) async fn an_unfinished_campaign_does_not_lead(fixture: Fixture) {
-    let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
+    let observer = fixture.observer().await;
     let handle = election(&node);
     let first = become_leader(&other, "first").await;
     let mut waiting = pin!(handle.wait_until_leader());

@@ -19,7 +19,8 @@ async fn value(node: &Coordinator) -> Vec<u8> {
 
 pub(super) async fn set_value_keeps_leadership_and_token(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let (node, other) = (fixture.node().await, fixture.node().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
     let leads = become_leader(&node, "").await;
     let next = spawn_campaign(&other, "next");
     wait_for_candidates(&fixture.observer().await, 2).await;
@@ -51,7 +52,8 @@ async fn next_value(stream: &mut LeaderStream) -> Vec<u8> {
 
 pub(super) async fn values_are_published_in_order(fixture: Fixture) {
     const MANY: usize = 40;
-    let (node, other) = (fixture.node().await, fixture.node().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
     let leads = become_leader(&node, "0").await;
     let mut stream = election(&other).watch().expect("a valid name");
     let watching = spawn(async move {
@@ -76,7 +78,8 @@ pub(super) async fn values_are_published_in_order(fixture: Fixture) {
 
 pub(super) async fn set_value_tolerates_cuts_and_lost_replies(fixture: Fixture) {
     let fixture = fixture.with_cuts();
-    let (node, other) = (fixture.node().await, fixture.direct_node().await);
+    let node = fixture.node().await;
+    let other = fixture.direct_node().await;
     let leads = Arc::new(become_leader(&node, "first").await);
     let set_value = |value: &'static str| {
         let leads = leads.clone();
@@ -103,7 +106,8 @@ pub(super) async fn set_value_tolerates_cuts_and_lost_replies(fixture: Fixture) 
 
 pub(super) async fn set_value_does_not_keep_a_release_waiting(fixture: Fixture) {
     let fixture = fixture.with_cuts();
-    let (node, other) = (fixture.node().await, fixture.direct_node().await);
+    let node = fixture.node().await;
+    let other = fixture.direct_node().await;
     let leads = become_leader(&node, "first").await;
     fixture.service.cut().await;
     let pace = Duration::from_millis(20);
@@ -121,7 +125,8 @@ pub(super) async fn set_value_does_not_keep_a_release_waiting(fixture: Fixture) 
 }
 
 pub(super) async fn set_value_and_release_dropped_at_every_poll(fixture: Fixture) {
-    let (node, other) = (fixture.node().await, fixture.node().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
     let pace = Duration::from_micros(150);
     let leads = become_leader(&node, "start").await;
     for polls in poll_counts() {

@@ -12,7 +12,8 @@ use crate::fixture::{Fixture, TEST_TIMEOUT, assert_fails, joined, soon, spawn};
 use crate::polls::poll_times;
 
 pub(super) async fn an_election_without_candidates_has_no_leader(fixture: Fixture) {
-    let (node, other) = (fixture.node().await, fixture.node().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
     assert!(election(&node).leader().await.expect("answered").is_none());
     assert!(election(&node).candidates().await.expect("answered").is_empty());
     let mut stream = election(&node).watch().expect("a valid name");
@@ -33,7 +34,8 @@ pub(super) async fn an_election_without_candidates_has_no_leader(fixture: Fixtur
 
 pub(super) async fn the_newest_of_a_burst_is_delivered(fixture: Fixture) {
     const BURST: usize = 30;
-    let (node, watcher) = (fixture.node().await, fixture.node().await);
+    let node = fixture.node().await;
+    let watcher = fixture.node().await;
     let mut lazy = election(&watcher).watch().expect("a valid name");
     let mut eager = election(&watcher).watch().expect("a valid name");
     let following = spawn(async move {
@@ -78,7 +80,8 @@ pub(super) async fn the_newest_of_a_burst_is_delivered(fixture: Fixture) {
 
 pub(super) async fn watchers_tolerate_a_compaction(fixture: Fixture) {
     let fixture = fixture.with_cuts();
-    let (watcher, leader) = (fixture.node().await, fixture.direct_node().await);
+    let watcher = fixture.node().await;
+    let leader = fixture.direct_node().await;
     let session = watcher.status().borrow().session.clone();
     let mut stream = election(&watcher).watch().expect("a valid name");
     assert!(next(&mut stream).await.is_none());
@@ -116,7 +119,8 @@ pub(super) async fn watchers_tolerate_a_compaction(fixture: Fixture) {
 
 pub(super) async fn watchers_tolerate_the_loss_of_their_session(fixture: Fixture) {
     let fixture = fixture.with_expiry();
-    let (watcher, leader) = (fixture.node().await, fixture.direct_node().await);
+    let watcher = fixture.node().await;
+    let leader = fixture.direct_node().await;
     let mut stream = election(&watcher).watch().expect("a valid name");
     assert!(next(&mut stream).await.is_none());
     fixture.expire(&watcher).await;
@@ -142,7 +146,8 @@ pub(super) async fn watchers_tolerate_the_loss_of_their_session(fixture: Fixture
 
 pub(super) async fn watchers_tolerate_a_restart_of_the_service(fixture: Fixture) {
     let fixture = fixture.with_cuts();
-    let (watcher, leader) = (fixture.node().await, fixture.node().await);
+    let watcher = fixture.node().await;
+    let leader = fixture.node().await;
     let mut stream = election(&watcher).watch().expect("a valid name");
     let leads = become_leader(&leader, "before").await;
     wait_for_leader(&mut stream, Some("before")).await;
@@ -162,7 +167,8 @@ pub(super) async fn watchers_tolerate_a_restart_of_the_service(fixture: Fixture)
 
 pub(super) async fn a_release_during_a_cut_is_not_missed(fixture: Fixture) {
     let fixture = fixture.with_cuts();
-    let (cut_off, leader) = (fixture.node().await, fixture.direct_node().await);
+    let cut_off = fixture.node().await;
+    let leader = fixture.direct_node().await;
     let session = cut_off.status().borrow().session.clone();
     let mut stream = election(&cut_off).watch().expect("a valid name");
     let leaders = LeaderHistory::default();
@@ -188,10 +194,15 @@ pub(super) async fn a_release_during_a_cut_is_not_missed(fixture: Fixture) {
 
 pub(super) async fn candidates_that_vanish_while_they_are_read(fixture: Fixture) {
     const LEAST_ROUNDS: usize = 60;
-    let (node, other, reader) = (fixture.node().await, fixture.node().await, fixture.node().await);
-    let (seen, done) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(false)));
+    let node = fixture.node().await;
+    let other = fixture.node().await;
+    let reader = fixture.node().await;
+    let seen = Arc::new(AtomicBool::new(false));
+    let done = Arc::new(AtomicBool::new(false));
     let reading = spawn({
-        let (election, seen, done) = (election(&reader), seen.clone(), done.clone());
+        let election = election(&reader);
+        let seen = seen.clone();
+        let done = done.clone();
         async move {
             let mut tokens = Vec::new();
             while !done.load(Ordering::SeqCst) {

@@ -14,7 +14,8 @@ use crate::fixture::{Fixture, assert_fails_for, assert_pending, joined, soon, sp
 use crate::polls::{poll_counts, poll_times};
 
 pub(super) async fn the_next_waiter_runs_after_a_failure(fixture: Fixture) {
-    let (node, other) = (fixture.node().await, fixture.node().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
     let (begun, beginning) = oneshot::channel();
     let (fail, failing) = oneshot::channel::<()>();
     let once = node.once("billing");
@@ -44,7 +45,8 @@ pub(super) async fn the_next_waiter_runs_after_a_failure(fixture: Fixture) {
 
 pub(super) async fn the_next_waiter_runs_after_a_crash(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let (mut killable, other) = (fixture.killable_node().await, fixture.node().await);
+    let mut killable = fixture.killable_node().await;
+    let other = fixture.node().await;
     let mut runner = Runner::start(&killable.coordinator);
     let held = runner.wait_until_started().await;
     let second = spawn({
@@ -64,7 +66,8 @@ pub(super) async fn the_next_waiter_runs_after_a_crash(fixture: Fixture) {
 }
 
 pub(super) async fn the_next_waiter_runs_after_a_dropped_run(fixture: Fixture) {
-    let (node, other) = (fixture.node().await, fixture.node().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
     let mut runner = Runner::start(&node);
     let held = runner.wait_until_started().await;
     let mut second = Runner::start(&other);
@@ -78,7 +81,8 @@ pub(super) async fn the_next_waiter_runs_after_a_dropped_run(fixture: Fixture) {
 
 pub(super) async fn a_runner_that_lost_its_entry_cannot_complete(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let (node, other) = (fixture.node().await, fixture.direct_node().await);
+    let node = fixture.node().await;
+    let other = fixture.direct_node().await;
     for (round, by) in ["hand", "its session's end"].into_iter().enumerate() {
         let [first, second] = [&node, &other].map(|node| node.once("billing").occurrence(round.to_string()));
         let queue = fixture.path_of(KeyKind::OnceRun, &format!("billing/{round}"));
@@ -135,7 +139,8 @@ pub(super) async fn a_paused_runner_cannot_complete(fixture: Fixture) {
 }
 
 pub(super) async fn dropped_at_every_poll(fixture: Fixture) {
-    let (node, other) = (fixture.node().await, fixture.direct_node().await);
+    let node = fixture.node().await;
+    let other = fixture.direct_node().await;
     let pace = Duration::from_micros(300);
     for polls in poll_counts() {
         let [mine, theirs] = [&node, &other].map(|node| node.once("billing").occurrence(polls.to_string()));

@@ -61,7 +61,8 @@ pub(super) async fn waits_outlast_a_restart(fixture: Fixture) {
 pub(super) async fn a_shutdown_waits_for_the_run(fixture: Fixture) {
     let other = fixture.node().await;
     for (takes_token, marks_finished) in [(false, false), (true, false), (true, true)] {
-        let (node, name) = (fixture.node().await, format!("{takes_token} {marks_finished}"));
+        let node = fixture.node().await;
+        let name = format!("{takes_token} {marks_finished}");
         let witness = node.mutex("witness").lock().await.expect("locked");
         let (begun, beginning) = oneshot::channel();
         let (finish, finishing) = oneshot::channel();
@@ -101,7 +102,8 @@ pub(super) async fn a_shutdown_waits_for_the_run(fixture: Fixture) {
 
 pub(super) async fn a_completion_over_lost_replies(fixture: Fixture) {
     let fixture = fixture.with_cuts();
-    let (node, other) = (fixture.node().await, fixture.direct_node().await);
+    let node = fixture.node().await;
+    let other = fixture.direct_node().await;
     for round in 0..3 {
         let [mine, theirs] = [&node, &other].map(|node| node.once("billing").occurrence(round.to_string()));
         let cut = Notify::new();

@@ -6,9 +6,11 @@ use super::helpers::{expect_completed, run};
 use crate::fixture::{Fixture, soon};
 
 pub(super) async fn occurrences_do_not_block_each_other(fixture: Fixture) {
-    let (node, other) = (fixture.node().await, fixture.node().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
     let job = node.once("billing");
-    let (first, second) = (job.occurrence("1"), other.once("billing").occurrence("2"));
+    let first = job.occurrence("1");
+    let second = other.once("billing").occurrence("2");
     let outer = run(&first, async {
         let inner = run(&second, async { "inner" });
         soon("another occurrence runs", inner).await.expect("done").result().clone()

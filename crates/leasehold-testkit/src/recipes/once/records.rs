@@ -58,7 +58,8 @@ pub(super) async fn a_completion_removes_the_expired_records_of_any_job(fixture:
 
 pub(super) async fn the_history_shows_completed_and_running_occurrences(fixture: Fixture) {
     let holder = HolderInfo::new("hôte 7", 7);
-    let (node, other) = (fixture.connect(fixture.builder().holder(holder)).await, fixture.node().await);
+    let node = fixture.connect(fixture.builder().holder(holder)).await;
+    let other = fixture.node().await;
     let job = other.once("billing");
     assert_eq!(history_of(&job).await, [""; 0]);
     let done = run(&node.once("billing").occurrence("a/b"), async { "42" }).await.expect("done");
@@ -86,7 +87,8 @@ pub(super) async fn the_history_shows_completed_and_running_occurrences(fixture:
 
 pub(super) async fn a_deleted_occurrence_runs_again(fixture: Fixture) {
     let node = fixture.node().await;
-    let (job, today) = (node.once("billing"), node.once("billing").occurrence("today"));
+    let job = node.once("billing");
+    let today = node.once("billing").occurrence("today");
     assert!(!job.delete().await.expect("answered"));
     run(&today, async { "today" }).await.expect("done");
     let mut runner = Runner::start(&node);
@@ -103,9 +105,11 @@ pub(super) async fn a_deleted_occurrence_runs_again(fixture: Fixture) {
 }
 
 pub(super) async fn a_damaged_record_affects_only_its_occurrence(fixture: Fixture) {
-    let (node, editor) = (fixture.node().await, fixture.direct_session().await);
+    let node = fixture.node().await;
+    let editor = fixture.direct_session().await;
     let job = node.once("billing");
-    let (damaged, sound) = (job.occurrence("1"), job.occurrence("2"));
+    let damaged = job.occurrence("1");
+    let sound = job.occurrence("2");
     for value in [&b""[..], b"x", b"at=1&expires=1\nx"] {
         write_raw(&editor, &fixture.path_of(KeyKind::Once, "billing/1"), value).await;
         let refused = run::<Bytes>(&damaged, async { panic!("the work must not run") }).await;

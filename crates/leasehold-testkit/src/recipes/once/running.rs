@@ -35,7 +35,8 @@ pub(super) async fn one_of_many_callers_runs_the_work(fixture: Fixture) {
 }
 
 pub(super) async fn a_late_caller_gets_the_recorded_result(fixture: Fixture) {
-    let (node, other) = (fixture.node().await, fixture.direct_node().await);
+    let node = fixture.node().await;
+    let other = fixture.direct_node().await;
     let today = node.once("billing").occurrence("2026-11-23");
     assert_eq!(today.completion().await.expect("read"), None);
     assert!(today.wait_for(Duration::ZERO).await.expect("answered").is_none());
@@ -66,7 +67,8 @@ pub(super) async fn a_late_caller_gets_the_recorded_result(fixture: Fixture) {
 }
 
 pub(super) async fn a_try_does_not_wait(fixture: Fixture) {
-    let (node, other) = (fixture.node().await, fixture.node().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
     let mut runner = Runner::start(&node);
     runner.wait_until_started().await;
     for node in [&node, &other] {

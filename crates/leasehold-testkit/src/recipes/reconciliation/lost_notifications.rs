@@ -57,7 +57,8 @@ async fn a_holder_notices_the_removal_of_its_entry(scenario: &Scenario) {
 }
 
 async fn a_holder_notices_a_forced_release(scenario: &Scenario) {
-    let (node, operator) = (scenario.node().await, scenario.direct_node().await);
+    let node = scenario.node().await;
+    let operator = scenario.direct_node().await;
     let guard = node.mutex(NAME).lock().await.expect("locked");
     scenario.drop_notifications().await;
     let admin = operator.admin().grace(Duration::ZERO);
@@ -99,7 +100,8 @@ async fn waiters_for_a_mutex_are_granted_in_order(scenario: &Scenario) {
 }
 
 async fn waiters_in_each_layout_are_granted(scenario: &Scenario) {
-    let (node, rival) = (scenario.node().await, scenario.direct_node().await);
+    let node = scenario.node().await;
+    let rival = scenario.direct_node().await;
     let mut guards = Vec::new();
     for mutex in scenario.mutex_in_each_layout(&rival) {
         guards.push(mutex.lock().await.expect("locked"));
@@ -154,7 +156,8 @@ async fn the_next_candidate_leads(scenario: &Scenario) {
 
 /// The cohort must notice the waiter, because its idle entry would block the lock.
 async fn a_lingering_cohort_gives_way(scenario: &Scenario) {
-    let (node, rival) = (scenario.node().await, scenario.direct_node().await);
+    let node = scenario.node().await;
+    let rival = scenario.direct_node().await;
     let mutex = node.mutex(NAME).cohort(lingering_cohort());
     drop(mutex.lock().await.expect("locked"));
     scenario.drop_notifications().await;
@@ -162,8 +165,8 @@ async fn a_lingering_cohort_gives_way(scenario: &Scenario) {
 }
 
 async fn a_change_of_a_register_is_reported(scenario: &Scenario) {
-    let (register, theirs) =
-        (scenario.node().await.register(NAME), scenario.direct_node().await.register(NAME));
+    let register = scenario.node().await.register(NAME);
+    let theirs = scenario.direct_node().await.register(NAME);
     let version = register.write("old").await.expect("written");
     let waiting = spawn(async move { register.changed(version).await });
     scenario.drop_notifications().await;
@@ -172,7 +175,8 @@ async fn a_change_of_a_register_is_reported(scenario: &Scenario) {
 }
 
 async fn a_lifted_barrier_is_open(scenario: &Scenario) {
-    let (barrier, theirs) = (scenario.node().await.barrier(NAME), scenario.direct_node().await.barrier(NAME));
+    let barrier = scenario.node().await.barrier(NAME);
+    let theirs = scenario.direct_node().await.barrier(NAME);
     barrier.set().await.expect("set");
     let waiting = spawn(async move { barrier.wait().await });
     scenario.drop_notifications().await;
@@ -181,7 +185,8 @@ async fn a_lifted_barrier_is_open(scenario: &Scenario) {
 }
 
 async fn a_latch_at_zero_is_open(scenario: &Scenario) {
-    let (latch, theirs) = (scenario.node().await.latch(NAME, 1), scenario.direct_node().await.latch(NAME, 1));
+    let latch = scenario.node().await.latch(NAME, 1);
+    let theirs = scenario.direct_node().await.latch(NAME, 1);
     let waiting = spawn(async move { latch.wait().await });
     scenario.drop_notifications().await;
     theirs.count_down().await.expect("counted");

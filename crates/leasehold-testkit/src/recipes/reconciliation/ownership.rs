@@ -100,7 +100,8 @@ async fn an_enqueue_in_flight_keeps_its_entry(scenario: &Scenario) {
 
 /// The work may still be running, so the lock stays blocked until the session ends a TTL later.
 async fn a_hold_abandoned_by_a_shutdown_keeps_its_entry(scenario: &Scenario) {
-    let (node, rival) = (scenario.connect(scenario.builder()).await, scenario.direct_node().await);
+    let node = scenario.connect(scenario.builder()).await;
+    let rival = scenario.direct_node().await;
     let guard = node.mutex(NAME).lock().await.expect("locked");
     let start = Instant::now();
     node.shutdown(Duration::ZERO).await.expect_err("a guard remains");

@@ -66,7 +66,8 @@ async fn the_cohort_of_a_forgotten_entry_is_notified(scenario: &Scenario) {
 }
 
 async fn a_released_entry_does_not_block_another_session(scenario: &Scenario) {
-    let (node, rival) = (scenario.node().await, scenario.direct_node().await);
+    let node = scenario.node().await;
+    let rival = scenario.direct_node().await;
     let guards = lock_all("the lock is free", &scenario.mutex_in_each_layout(&node)).await;
     scenario.back_up().await;
     release_all(guards).await;
@@ -99,7 +100,8 @@ async fn a_released_entry_is_not_taken_for_the_next_hold(scenario: &Scenario) {
 }
 
 async fn the_entry_of_a_cancelled_waiter_is_removed(scenario: &Scenario) {
-    let (node, rival) = (scenario.node().await, scenario.direct_node().await);
+    let node = scenario.node().await;
+    let rival = scenario.direct_node().await;
     let guard = rival.mutex(NAME).lock().await.expect("locked");
     let waiting = spawn_lock(node.mutex(NAME));
     scenario.wait_for_entries(2).await;

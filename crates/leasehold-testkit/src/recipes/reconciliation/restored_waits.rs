@@ -31,7 +31,8 @@ pub(super) async fn waits_after_a_restore(service: Arc<dyn TestService>) {
 }
 
 async fn a_forgotten_waiter_enqueues_again(scenario: &Scenario) {
-    let (node, rival) = (scenario.node().await, scenario.direct_node().await);
+    let node = scenario.node().await;
+    let rival = scenario.direct_node().await;
     scenario.back_up().await;
     let guard = rival.mutex(NAME).lock().await.expect("locked");
     let waiting = spawn_lock(node.mutex(NAME));
@@ -44,7 +45,8 @@ async fn a_forgotten_waiter_enqueues_again(scenario: &Scenario) {
 
 /// The writer's entry is in the backup, so only the reader's own entry changes.
 async fn a_forgotten_reader_enqueues_again(scenario: &Scenario) {
-    let (node, rival) = (scenario.node().await, scenario.direct_node().await);
+    let node = scenario.node().await;
+    let rival = scenario.direct_node().await;
     let writer = rival.rw_lock(NAME).write().await.expect("locked");
     scenario.back_up().await;
     let waiting = spawn_read(node.rw_lock(NAME));
@@ -118,7 +120,8 @@ async fn a_forgotten_reset_fails_the_waiter_of_a_latch(scenario: &Scenario) {
 }
 
 async fn a_watcher_sees_the_older_value(scenario: &Scenario) {
-    let (node, leader) = (scenario.node().await, scenario.direct_node().await);
+    let node = scenario.node().await;
+    let leader = scenario.direct_node().await;
     let mut stream = node.election(NAME).watch().expect("a valid name");
     let leadership = leader.election(NAME).campaign("old").await.expect("elected");
     scenario.back_up().await;
@@ -129,7 +132,8 @@ async fn a_watcher_sees_the_older_value(scenario: &Scenario) {
 }
 
 async fn an_observer_sees_the_older_members(scenario: &Scenario) {
-    let (node, members) = (scenario.node().await, scenario.direct_node().await);
+    let node = scenario.node().await;
+    let members = scenario.direct_node().await;
     let mut stream = node.group(NAME).watch().expect("a valid name");
     let _stays = members.group(NAME).join("stays").await.expect("joined");
     scenario.back_up().await;

@@ -24,7 +24,8 @@ async fn heal_after_the_events(scenario: &Scenario) {
 
 /// The session's earlier hold leaves a replica of the queue, which misses the rival's entry.
 async fn a_mutex_has_one_holder(scenario: &Scenario) {
-    let (node, rival) = (scenario.node().await, scenario.direct_node().await);
+    let node = scenario.node().await;
+    let rival = scenario.direct_node().await;
     let earlier = node.mutex(NAME).lock().await.expect("locked");
     sleep(QUIET_PERIOD).await;
     earlier.release().await.expect("released");
@@ -36,7 +37,8 @@ async fn a_mutex_has_one_holder(scenario: &Scenario) {
 }
 
 async fn a_semaphore_keeps_its_limit(scenario: &Scenario) {
-    let (node, rival) = (scenario.node().await, scenario.direct_node().await);
+    let node = scenario.node().await;
+    let rival = scenario.direct_node().await;
     let first = node.semaphore(NAME, 2).acquire().await.expect("acquired");
     scenario.drop_notifications().await;
     let second = rival.semaphore(NAME, 2).acquire().await.expect("acquired");

@@ -34,7 +34,8 @@ pub(super) async fn a_counter_is_exact_under_contention(fixture: Fixture) {
 /// Two nodes add while their replies are sometimes lost. A third node has a reliable connection.
 pub(super) async fn a_counter_is_exact_over_lost_replies(fixture: Fixture) {
     let fixture = fixture.with_cuts();
-    let (nodes, sound) = ([fixture.node().await, fixture.node().await], fixture.direct_node().await);
+    let nodes = [fixture.node().await, fixture.node().await];
+    let sound = fixture.direct_node().await;
     let disturbed = nodes.each_ref().map(|node| node.counter("one"));
     let mut updates = UpdateTally::default();
     for _ in 0..4 {

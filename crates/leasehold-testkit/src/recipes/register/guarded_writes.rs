@@ -11,7 +11,8 @@ use crate::recipes::common::spawn_lock;
 
 pub(super) async fn a_write_depends_on_a_lock(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let (node, other) = (fixture.node().await, fixture.direct_node().await);
+    let node = fixture.node().await;
+    let other = fixture.direct_node().await;
     let register = node.register("one");
     let guard = node.mutex("one").lock().await.expect("locked");
     let version = register.write_held(&guard, "held").await.expect("written");
@@ -63,10 +64,12 @@ pub(super) async fn a_write_depends_on_a_lock(fixture: Fixture) {
 /// A holder writes in a loop and loses the lock. Then the next holder writes.
 pub(super) async fn a_late_holder_writes_nothing(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let (node, other) = (fixture.node().await, fixture.direct_node().await);
+    let node = fixture.node().await;
+    let other = fixture.direct_node().await;
     for round in 0..5_u32 {
         let guard = node.mutex("one").lock().await.expect("locked");
-        let (register, held) = (node.register("one"), guard.held());
+        let register = node.register("one");
+        let held = guard.held();
         let writing = spawn(async move {
             loop {
                 if let Err(error) = register.write_held(&held, "first").await {

@@ -44,9 +44,11 @@ async fn assert_refused(fixture: &Fixture, session: &Arc<dyn Session>, held: &He
 }
 
 pub(super) async fn a_writers_write_is_refused_after_a_downgrade(fixture: Fixture) {
-    let ((node, sent), session) = (recording_node(&fixture).await, fixture.session().await);
+    let (node, sent) = recording_node(&fixture).await;
+    let session = fixture.session().await;
     let writer = node.rw_lock("one").write().await.expect("locked");
-    let (register, held) = (node.register("one"), writer.held());
+    let register = node.register("one");
+    let held = writer.held();
     register.write_held(&held, "as a writer").await.expect("written");
     let reader = writer.downgrade().await.expect("downgraded");
     assert_refused(&fixture, &session, &sent.take_first()).await;
@@ -55,7 +57,8 @@ pub(super) async fn a_writers_write_is_refused_after_a_downgrade(fixture: Fixtur
 }
 
 pub(super) async fn no_recipe_writes_under_a_recreated_entry(fixture: Fixture) {
-    let ((node, sent), session) = (recording_node(&fixture).await, fixture.session().await);
+    let (node, sent) = recording_node(&fixture).await;
+    let session = fixture.session().await;
     let write = async |held: &Held| {
         node.register("one").write_held(held, "in time").await.expect("written");
         sent.take_first()

@@ -8,8 +8,10 @@ use crate::fixture::{Fixture, TEST_TIMEOUT, assert_pending, joined, soon, spawn,
 
 pub(super) async fn watch_continues_across_cuts_restarts_and_lost_sessions(fixture: Fixture) {
     let fixture = fixture.with_cuts();
-    let (node, other) = (fixture.node().await, fixture.direct_node().await);
-    let (register, theirs) = (node.register("one"), other.register("one"));
+    let node = fixture.node().await;
+    let other = fixture.direct_node().await;
+    let register = node.register("one");
+    let theirs = other.register("one");
     let mut watch = std::pin::pin!(register.watch());
     assert_eq!(soon("the current value", watch.next()).await.expect("goes on").expect("read"), None);
     assert_pending("nothing has changed", watch.next()).await;

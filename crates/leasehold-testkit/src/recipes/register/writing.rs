@@ -15,8 +15,10 @@ use crate::fixture::{Fixture, SHORT_TIMEOUT, assert_fails, assert_fails_for, soo
 use crate::polls::{poll_counts, poll_times};
 
 pub(super) async fn versions_and_conditions(fixture: Fixture) {
-    let (node, other) = (fixture.node().await, fixture.direct_node().await);
-    let (mine, theirs) = (node.register("one"), other.register("one"));
+    let node = fixture.node().await;
+    let other = fixture.direct_node().await;
+    let mine = node.register("one");
+    let theirs = other.register("one");
     assert_eq!(mine.read().await.expect("read"), None);
     assert_eq!(mine.compare_and_set(7, "early").await.expect("answered"), None);
     let mut last = 0;
@@ -98,8 +100,10 @@ pub(super) async fn updates_under_contention_are_exact(fixture: Fixture) {
 }
 
 pub(super) async fn an_update_retries_on_conflict_until_its_timeout(fixture: Fixture) {
-    let (node, other) = (fixture.node().await, fixture.direct_node().await);
-    let (register, rival) = (node.register("one"), other.register("one"));
+    let node = fixture.node().await;
+    let other = fixture.direct_node().await;
+    let register = node.register("one");
+    let rival = other.register("one");
     // A write from inside the closure always causes a conflict. The closure may block, because the
     // driver has its own thread.
     let interfere =
@@ -115,7 +119,8 @@ pub(super) async fn an_update_retries_on_conflict_until_its_timeout(fixture: Fix
     let written = soon("the update eventually succeeds", updated).await.expect("updated").written();
     assert_eq!((number(written.as_ref()), runs), (4, 4));
     for acquire_timeout in [Duration::ZERO, SHORT_TIMEOUT] {
-        let (mut runs, mut last) = (0, None);
+        let mut runs = 0;
+        let mut last = None;
         let outrun = register.update_for(acquire_timeout, |seen| {
             runs += 1;
             last = Some(interfere());
@@ -134,12 +139,14 @@ pub(super) async fn an_update_retries_on_conflict_until_its_timeout(fixture: Fix
 
 pub(super) async fn a_lost_reply_is_indeterminate(fixture: Fixture) {
     let fixture = fixture.with_cuts();
-    let (node, other) = (fixture.node().await, fixture.direct_node().await);
+    let node = fixture.node().await;
+    let other = fixture.direct_node().await;
     other.register("one").write("before").await.expect("written");
     other.register("two").write("before").await.expect("written");
     let version = node.register("two").read().await.expect("read").expect("written").version;
     fixture.service.cut_replies().await;
-    let (blind, conditional) = (node.register("one"), node.register("two"));
+    let blind = node.register("one");
+    let conditional = node.register("two");
     let (blind, conditional) = tokio::join!(
         soon("an answer", blind.write("after")),
         soon("an answer", conditional.compare_and_set(version, "after")),
@@ -189,7 +196,8 @@ pub(super) async fn bad_names_and_values_are_refused(fixture: Fixture) {
 }
 
 pub(super) async fn foreign_data_is_reported_as_corrupt(fixture: Fixture) {
-    let (node, foreign_client) = (fixture.node().await, fixture.direct_session().await);
+    let node = fixture.node().await;
+    let foreign_client = fixture.direct_session().await;
     let path = fixture.path_of(KeyKind::Register, "one");
     for foreign in [&b"7"[..], b"", b"\xff\n"] {
         write_raw(&foreign_client, &path, foreign).await;

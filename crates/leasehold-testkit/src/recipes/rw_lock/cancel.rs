@@ -11,7 +11,8 @@ use crate::polls::{poll_counts, poll_times};
 use crate::recipes::common::{dropped_at_every_poll, spawn_read, spawn_write};
 
 pub(super) async fn cancelled_while_waiting(fixture: Fixture) {
-    let (node, observer) = (fixture.node().await, fixture.observer().await);
+    let node = fixture.node().await;
+    let observer = fixture.observer().await;
     let lock = node.rw_lock("one");
     let held = lock.write().await.expect("locked");
     for _ in 0..5 {
@@ -30,9 +31,12 @@ pub(super) async fn cancelled_while_waiting(fixture: Fixture) {
 }
 
 pub(super) async fn timeout_while_waiting(fixture: Fixture) {
-    let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
+    let observer = fixture.observer().await;
     let held = node.rw_lock("one").write().await.expect("locked");
-    let (reader, writer) = (other.rw_lock("one"), other.rw_lock("one"));
+    let reader = other.rw_lock("one");
+    let writer = other.rw_lock("one");
     let reader = spawn(async move { reader.try_read_for(SHORT_TIMEOUT).await });
     observer.wait_for_len_of(KeyKind::RwLock, "one", 2).await;
     let writer = spawn(async move { writer.try_write_for(SHORT_TIMEOUT).await });
@@ -49,21 +53,24 @@ pub(super) async fn timeout_while_waiting(fixture: Fixture) {
 }
 
 pub(super) async fn reading_dropped_at_every_poll(fixture: Fixture) {
-    let (lock, other) = (fixture.node().await.rw_lock("one"), fixture.node().await.rw_lock("one"));
+    let lock = fixture.node().await.rw_lock("one");
+    let other = fixture.node().await.rw_lock("one");
     let read = async || lock.read().await.expect("locked");
     let probe = || acquire_and_release("the lock is available", other.write());
     dropped_at_every_poll(&fixture, read, probe, async || other.write().await.expect("locked")).await;
 }
 
 pub(super) async fn writing_dropped_at_every_poll(fixture: Fixture) {
-    let (lock, other) = (fixture.node().await.rw_lock("one"), fixture.node().await.rw_lock("one"));
+    let lock = fixture.node().await.rw_lock("one");
+    let other = fixture.node().await.rw_lock("one");
     let write = async || lock.write().await.expect("locked");
     let probe = || acquire_and_release("the lock is available", other.write());
     dropped_at_every_poll(&fixture, write, probe, async || other.read().await.expect("locked")).await;
 }
 
 pub(super) async fn downgrading_dropped_at_every_poll(fixture: Fixture) {
-    let (lock, other) = (fixture.node().await.rw_lock("one"), fixture.node().await.rw_lock("one"));
+    let lock = fixture.node().await.rw_lock("one");
+    let other = fixture.node().await.rw_lock("one");
     let pace = Duration::from_micros(150);
     for polls in poll_counts() {
         let writer = lock.write().await.expect("locked");

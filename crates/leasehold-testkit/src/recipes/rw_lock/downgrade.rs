@@ -10,7 +10,9 @@ use crate::fixture::{Fixture, acquire_and_release, granted, joined, release_when
 use crate::recipes::common::{assert_still_waiting, spawn_read, spawn_write};
 
 pub(super) async fn a_downgrade_keeps_the_hold(fixture: Fixture) {
-    let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
+    let observer = fixture.observer().await;
     let writer = node.rw_lock("one").write().await.expect("locked");
     let reader = spawn_read(other.rw_lock("one"));
     observer.wait_for_len_of(KeyKind::RwLock, "one", 2).await;
@@ -18,7 +20,8 @@ pub(super) async fn a_downgrade_keeps_the_hold(fixture: Fixture) {
     observer.wait_for_len_of(KeyKind::RwLock, "one", 3).await;
     let mut last_reader = spawn_read(other.rw_lock("one"));
     observer.wait_for_len_of(KeyKind::RwLock, "one", 4).await;
-    let (held, token) = (writer.held(), writer.fencing_token());
+    let held = writer.held();
+    let token = writer.fencing_token();
     let downgraded = soon("the service answers", writer.downgrade()).await.expect("still held");
     assert!(held.is_held() && downgraded.fencing_token() == token, "the downgrade keeps the hold");
     let reader = granted("the reader behind comes in", reader).await;
@@ -37,7 +40,9 @@ pub(super) async fn a_downgrade_keeps_the_hold(fixture: Fixture) {
 }
 
 pub(super) async fn a_downgrade_lets_no_writer_in_between(fixture: Fixture) {
-    let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
+    let observer = fixture.observer().await;
     for round in 0..10 {
         let name = format!("round {round}");
         let writer = node.rw_lock(&name).write().await.expect("locked");
@@ -77,7 +82,8 @@ pub(super) async fn a_downgrade_with_a_lost_reply(fixture: Fixture) {
 
 pub(super) async fn a_downgrade_of_a_lost_hold(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let (node, other) = (fixture.node().await, fixture.node().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
     let writer = node.rw_lock("one").write().await.expect("locked");
     fixture.expire(&node).await;
     soon("the loss is reported", writer.lost()).await;
@@ -98,7 +104,9 @@ pub(super) async fn a_downgrade_of_a_lost_hold(fixture: Fixture) {
 
 pub(super) async fn a_fence_rejects_only_stale_read_and_write_tokens(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
+    let observer = fixture.observer().await;
     let mut resource = Fence::new();
     let early = node.rw_lock("one").read().await.expect("locked");
     let late = other.rw_lock("one").read().await.expect("locked");

@@ -7,7 +7,8 @@ use crate::fixture::{Fixture, assert_fails_for, granted, release_when_granted};
 use crate::recipes::common::{ForeignEntry, assert_still_waiting, spawn_read, spawn_write};
 
 pub(super) async fn entries_of_another_mode_are_waited_for(fixture: Fixture) {
-    let (node, observer) = (fixture.node().await, fixture.observer().await);
+    let node = fixture.node().await;
+    let observer = fixture.observer().await;
     let lock = node.rw_lock("one");
     for announced in [false, true] {
         let mode = Mode::Permits { count: 1, limit: 9, granted: announced };

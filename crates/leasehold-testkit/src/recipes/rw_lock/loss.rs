@@ -8,7 +8,8 @@ use crate::recipes::common::{ConcurrencyCounter, spawn_read, spawn_write};
 
 pub(super) async fn a_dead_reader_is_cleaned_up(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let (node, observer) = (fixture.node().await, fixture.observer().await);
+    let node = fixture.node().await;
+    let observer = fixture.observer().await;
     let mut killable = fixture.killable_node().await;
     let dead = killable.coordinator.rw_lock("one").read().await.expect("locked");
     let alive = node.rw_lock("one").read().await.expect("locked");
@@ -26,7 +27,9 @@ pub(super) async fn a_dead_reader_is_cleaned_up(fixture: Fixture) {
 pub(super) async fn an_expired_session_is_granted_nothing(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
     let observer = fixture.observer().await;
-    let (holder, loser, later) = (fixture.node().await, fixture.node().await, fixture.node().await);
+    let holder = fixture.node().await;
+    let loser = fixture.node().await;
+    let later = fixture.node().await;
     let held = holder.rw_lock("one").write().await.expect("locked");
     let reader = spawn_read(loser.rw_lock("one"));
     observer.wait_for_len_of(KeyKind::RwLock, "one", 2).await;
@@ -49,7 +52,9 @@ pub(super) async fn an_expired_session_is_granted_nothing(fixture: Fixture) {
 
 pub(super) async fn a_lost_session_is_reported_and_hands_over(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
+    let observer = fixture.observer().await;
     let reader = node.rw_lock("one").read().await.expect("locked");
     let writer = spawn_write(other.rw_lock("one"));
     observer.wait_for_len_of(KeyKind::RwLock, "one", 2).await;
@@ -79,7 +84,8 @@ pub(super) async fn waiters_outlive_a_restart(fixture: Fixture) {
     let held = nodes[0].rw_lock("one").write().await.expect("locked");
     let waiting: Vec<_> = (0..6)
         .map(|waiter| {
-            let (lock, concurrency) = (nodes[waiter % 3].rw_lock("one"), concurrency.clone());
+            let lock = nodes[waiter % 3].rw_lock("one");
+            let concurrency = concurrency.clone();
             spawn(async move {
                 // The restart may end the session. Only progress matters here.
                 if waiter % 2 == 0 {

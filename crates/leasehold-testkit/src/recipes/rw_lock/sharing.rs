@@ -16,11 +16,13 @@ use crate::recipes::common::{ConcurrencyCounter, assert_still_waiting, spawn_rea
 pub(super) async fn many_nodes_read_and_write(fixture: Fixture) {
     const ALL: u32 = 1_000;
     const ROUNDS: usize = 6;
-    let (concurrency, checker) = (ConcurrencyCounter::new(ALL), ExclusionChecker::default());
+    let concurrency = ConcurrencyCounter::new(ALL);
+    let checker = ExclusionChecker::default();
     let mut workers = JoinSet::new();
     for worker in 0..12 {
-        let (lock, concurrency, checker) =
-            (fixture.node().await.rw_lock("one"), concurrency.clone(), checker.clone());
+        let lock = fixture.node().await.rw_lock("one");
+        let concurrency = concurrency.clone();
+        let checker = checker.clone();
         workers.spawn(async move {
             for round in 0..ROUNDS {
                 if (worker + round) % 3 == 0 {
@@ -45,7 +47,8 @@ pub(super) async fn many_nodes_read_and_write(fixture: Fixture) {
 }
 
 pub(super) async fn readers_share_and_writers_are_alone(fixture: Fixture) {
-    let (one, other) = (fixture.node().await.rw_lock("one"), fixture.node().await.rw_lock("one"));
+    let one = fixture.node().await.rw_lock("one");
+    let other = fixture.node().await.rw_lock("one");
     // Use readers from the same session and from different sessions.
     let readers =
         [one.read().await, one.read().await, other.read().await].map(|guard| guard.expect("locked"));
@@ -71,7 +74,8 @@ pub(super) async fn first_come_first_served(fixture: Fixture) {
     let (entered, mut order) = mpsc::unbounded_channel();
     let queue = ['r', 'r', 'w', 'r', 'w', 'w', 'r', 'r', 'r', 'w'];
     for (place, kind) in queue.into_iter().enumerate() {
-        let (lock, entered) = (nodes[place % 3].rw_lock("one"), entered.clone());
+        let lock = nodes[place % 3].rw_lock("one");
+        let entered = entered.clone();
         spawn(async move {
             let guard: Box<dyn Send> = match kind {
                 'r' => Box::new(lock.read().await.expect("locked")),
@@ -98,13 +102,15 @@ pub(super) async fn first_come_first_served(fixture: Fixture) {
 }
 
 pub(super) async fn a_stream_of_readers_does_not_starve_a_writer(fixture: Fixture) {
-    let (node, observer) = (fixture.node().await, fixture.observer().await);
+    let node = fixture.node().await;
+    let observer = fixture.observer().await;
     let written = Arc::new(AtomicBool::new(false));
     let mut readers = JoinSet::new();
     for _ in 0..2 {
         let node = fixture.node().await;
         for _ in 0..3 {
-            let (lock, written) = (node.rw_lock("one"), written.clone());
+            let lock = node.rw_lock("one");
+            let written = written.clone();
             readers.spawn(async move {
                 let mut tokens = Vec::new();
                 while !written.load(Ordering::SeqCst) {
@@ -141,7 +147,8 @@ pub(super) async fn a_stream_of_readers_does_not_starve_a_writer(fixture: Fixtur
 }
 
 pub(super) async fn tries_neither_overtake_nor_wait(fixture: Fixture) {
-    let (one, other) = (fixture.node().await.rw_lock("one"), fixture.node().await.rw_lock("one"));
+    let one = fixture.node().await.rw_lock("one");
+    let other = fixture.node().await.rw_lock("one");
     let observer = fixture.observer().await;
     let reader = one.try_read().await.expect("answered").expect("free");
     let beside = other.try_read().await.expect("answered").expect("free for readers");
@@ -175,7 +182,8 @@ pub(super) async fn a_release_wakes_only_the_granted_waiters(fixture: Fixture) {
     let (entered, mut guards) = mpsc::unbounded_channel();
     let read = |count: usize| {
         for _ in 0..count {
-            let (lock, entered) = (lock.clone(), entered.clone());
+            let lock = lock.clone();
+            let entered = entered.clone();
             spawn(async move {
                 entered.send(lock.read().await.expect("locked")).expect("the case listens");
             });
@@ -219,7 +227,9 @@ pub(super) async fn a_release_wakes_only_the_granted_waiters(fixture: Fixture) {
 }
 
 pub(super) async fn readers_do_not_wait_for_each_other(fixture: Fixture) {
-    let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
+    let observer = fixture.observer().await;
     let writer = node.rw_lock("one").write().await.expect("locked");
     let mut waiting = Vec::new();
     for place in 0..6 {
@@ -241,7 +251,9 @@ pub(super) async fn readers_do_not_wait_for_each_other(fixture: Fixture) {
 }
 
 pub(super) async fn a_cancelled_waiter_does_not_block_later_waiters(fixture: Fixture) {
-    let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
+    let observer = fixture.observer().await;
     let lock = node.rw_lock("one");
     // Cancel a writer between two readers. Both readers then share the lock.
     let reader = lock.read().await.expect("locked");

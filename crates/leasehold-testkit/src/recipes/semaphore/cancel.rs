@@ -14,7 +14,8 @@ use crate::recipes::common;
 
 pub(super) async fn cancelled_while_waiting(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);
-    let (node, observer) = (fixture.node().await, fixture.observer().await);
+    let node = fixture.node().await;
+    let observer = fixture.observer().await;
     let semaphore = node.semaphore("one", 3);
     let held = semaphore.acquire_many(2).await.expect("acquired");
     for _ in 0..5 {
@@ -36,7 +37,9 @@ pub(super) async fn cancelled_while_waiting(service: Arc<dyn TestService>) {
 
 pub(super) async fn timeout_while_waiting(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);
-    let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
+    let observer = fixture.observer().await;
     let held = node.semaphore("one", 3).acquire_many(2).await.expect("acquired");
     let semaphore = other.semaphore("one", 3);
     let waiting = spawn(async move { semaphore.try_acquire_many_for(3, SHORT_TIMEOUT).await });
@@ -84,7 +87,8 @@ pub(super) async fn nothing_is_left_behind(service: Arc<dyn TestService>) {
 
 pub(super) async fn dropped_at_every_poll(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);
-    let (near, far) = (fixture.node().await.semaphore("one", 4), fixture.node().await.semaphore("one", 4));
+    let near = fixture.node().await.semaphore("one", 4);
+    let far = fixture.node().await.semaphore("one", 4);
     let acquire = || {
         let near = near.clone();
         async move { near.acquire_many(3).await.expect("acquired") }.boxed()

@@ -13,7 +13,9 @@ use crate::recipes::common::{ForeignEntry, assert_still_waiting};
 
 pub(super) async fn a_larger_limit_applies_after_the_last_old_holder(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);
-    let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
+    let observer = fixture.observer().await;
     // Use the new limit in another session and in the old holder's session.
     for new in [other.semaphore("one", 5), node.semaphore("one", 5)] {
         let old = node.semaphore("one", 3).acquire().await.expect("acquired");
@@ -33,8 +35,11 @@ pub(super) async fn a_larger_limit_applies_after_the_last_old_holder(service: Ar
 
 pub(super) async fn a_smaller_limit_applies_from_its_first_request(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);
-    let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
-    let (old, new) = (node.semaphore("one", 5), other.semaphore("one", 3));
+    let node = fixture.node().await;
+    let other = fixture.node().await;
+    let observer = fixture.observer().await;
+    let old = node.semaphore("one", 5);
+    let new = other.semaphore("one", 3);
     let three = old.acquire_many(3).await.expect("acquired");
     let one = old.acquire().await.expect("acquired");
     assert!(new.try_acquire().await.expect("answered").is_none());
@@ -92,7 +97,8 @@ pub(super) async fn bad_arguments_are_refused(service: Arc<dyn TestService>) {
 
 pub(super) async fn entries_of_another_mode_are_waited_for(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);
-    let (node, observer) = (fixture.node().await, fixture.observer().await);
+    let node = fixture.node().await;
+    let observer = fixture.observer().await;
     let semaphore = node.semaphore("one", 3);
     for mode in [Mode::Exclusive, Mode::Shared] {
         // Put the foreign entry at the head of the queue.
@@ -103,10 +109,8 @@ pub(super) async fn entries_of_another_mode_are_waited_for(service: Arc<dyn Test
         assert_still_waiting("granted behind an entry of another mode", &mut first).await;
         assert_still_waiting("granted behind an entry of another mode", &mut second).await;
         foreign.remove().await;
-        let (first, second) = (
-            expect_granted("the entry is deleted", first).await,
-            expect_granted("the entry is deleted", second).await,
-        );
+        let first = expect_granted("the entry is deleted", first).await;
+        let second = expect_granted("the entry is deleted", second).await;
         // Put the foreign entry in the middle of the queue.
         let foreign = ForeignEntry::enqueue(observer.queue_of(KeyKind::Semaphore, "one"), mode).await;
         let mut third = spawn_waiter(&observer, &semaphore, 1, 4).await;

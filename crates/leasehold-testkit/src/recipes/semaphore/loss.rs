@@ -12,7 +12,9 @@ use crate::recipes::common::{ConcurrencyCounter, assert_still_waiting};
 
 pub(super) async fn a_lost_session_returns_its_permits(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service).with_session_kills();
-    let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
+    let observer = fixture.observer().await;
     let lost = [node.semaphore("one", 3).acquire().await, node.semaphore("one", 3).acquire().await];
     let lost = lost.map(|permit| permit.expect("acquired"));
     let kept = other.semaphore("one", 3).acquire().await.expect("acquired");
@@ -31,7 +33,8 @@ pub(super) async fn a_lost_session_returns_its_permits(service: Arc<dyn TestServ
 
 pub(super) async fn a_dead_holder_returns_its_permits(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service).with_session_kills();
-    let (node, observer) = (fixture.node().await, fixture.observer().await);
+    let node = fixture.node().await;
+    let observer = fixture.observer().await;
     let mut killable = fixture.killable_node().await;
     let dead = killable.coordinator.semaphore("one", 3).acquire_many(2).await.expect("acquired");
     let waiting = spawn_waiter(&observer, &node.semaphore("one", 3), 3, 2).await;
@@ -46,7 +49,9 @@ pub(super) async fn a_dead_holder_returns_its_permits(service: Arc<dyn TestServi
 pub(super) async fn a_waiters_lost_session_is_no_grant(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service).with_session_kills();
     let observer = fixture.observer().await;
-    let (holder, loser, later) = (fixture.node().await, fixture.node().await, fixture.node().await);
+    let holder = fixture.node().await;
+    let loser = fixture.node().await;
+    let later = fixture.node().await;
     let held = holder.semaphore("one", 2).acquire_many(2).await.expect("acquired");
     let losing = spawn_waiter(&observer, &loser.semaphore("one", 2), 1, 2).await;
     let behind = spawn_waiter(&observer, &later.semaphore("one", 2), 2, 3).await;
@@ -93,7 +98,8 @@ pub(super) async fn waiters_outlive_a_restart(service: Arc<dyn TestService>) {
     let held = nodes[0].semaphore("one", 3).acquire_many(3).await.expect("acquired");
     let waiting: Vec<_> = (0..6)
         .map(|waiter| {
-            let (semaphore, concurrency) = (nodes[waiter % 3].semaphore("one", 3), concurrency.clone());
+            let semaphore = nodes[waiter % 3].semaphore("one", 3);
+            let concurrency = concurrency.clone();
             let count = 1 + waiter as u32 % 3;
             spawn(async move {
                 let permit = semaphore.acquire_many(count).await.expect("acquired");
@@ -119,8 +125,10 @@ pub(super) async fn waiters_outlive_a_restart(service: Arc<dyn TestService>) {
 
 pub(super) async fn a_permit_is_never_returned_twice(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service).with_session_kills();
-    let (node, other) = (fixture.node().await, fixture.node().await);
-    let (near, far) = (node.semaphore("one", 3), other.semaphore("one", 3));
+    let node = fixture.node().await;
+    let other = fixture.node().await;
+    let near = node.semaphore("one", 3);
+    let far = other.semaphore("one", 3);
     // Release a permit after its loss.
     let lost = near.acquire().await.expect("acquired");
     let kept = far.acquire_many(2).await.expect("acquired");

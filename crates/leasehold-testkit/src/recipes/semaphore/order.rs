@@ -22,7 +22,8 @@ pub(super) async fn first_come_first_served(service: Arc<dyn TestService>) {
     // No two neighbours fit within the limit together, so the grants are sequential.
     let counts = [2, 2, 3, 1, 3, 2, 2, 3, 1];
     for (place, count) in counts.into_iter().enumerate() {
-        let (semaphore, entered) = (nodes[place % 3].semaphore("one", 3), entered.clone());
+        let semaphore = nodes[place % 3].semaphore("one", 3);
+        let entered = entered.clone();
         spawn(async move {
             let permit = semaphore.acquire_many(count).await.expect("acquired");
             entered.send(place).expect("the case listens");
@@ -39,8 +40,11 @@ pub(super) async fn first_come_first_served(service: Arc<dyn TestService>) {
 
 pub(super) async fn a_large_request_is_not_overtaken(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);
-    let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
-    let (near, far) = (node.semaphore("one", 3), other.semaphore("one", 3));
+    let node = fixture.node().await;
+    let other = fixture.node().await;
+    let observer = fixture.observer().await;
+    let near = node.semaphore("one", 3);
+    let far = other.semaphore("one", 3);
     let held = near.acquire().await.expect("acquired");
     let mut large = spawn_waiter(&observer, &far, 3, 2).await;
     let mut small = spawn_waiter(&observer, &near, 1, 3).await;
@@ -56,7 +60,8 @@ pub(super) async fn a_large_request_is_not_overtaken(service: Arc<dyn TestServic
     assert_still_waiting("granted without a free permit", &mut small).await;
     assert_still_waiting("granted without a free permit", &mut last).await;
     large_permit.release().await.expect("released");
-    let (small, last) = (expect_granted("both fit", small).await, expect_granted("both fit", last).await);
+    let small = expect_granted("both fit", small).await;
+    let last = expect_granted("both fit", last).await;
     assert!(small.is_held() && last.is_held() && small.fencing_token() < last.fencing_token());
     drop((small, last));
     fixture.wait_until_empty().await;
@@ -64,13 +69,15 @@ pub(super) async fn a_large_request_is_not_overtaken(service: Arc<dyn TestServic
 
 pub(super) async fn small_requests_do_not_starve_a_large_one(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);
-    let (node, observer) = (fixture.node().await, fixture.observer().await);
+    let node = fixture.node().await;
+    let observer = fixture.observer().await;
     let done = Arc::new(AtomicBool::new(false));
     let mut workers = JoinSet::new();
     for _ in 0..2 {
         let node = fixture.node().await;
         for _ in 0..3 {
-            let (semaphore, done) = (node.semaphore("one", 4), done.clone());
+            let semaphore = node.semaphore("one", 4);
+            let done = done.clone();
             workers.spawn(async move {
                 let mut tokens = Vec::new();
                 while !done.load(Ordering::SeqCst) {

@@ -42,7 +42,8 @@ pub(super) async fn the_limit_is_reached_and_never_exceeded(service: Arc<dyn Tes
     for _ in 0..3 {
         let node = fixture.node().await;
         for _ in 0..4 {
-            let (semaphore, concurrency) = (node.semaphore("one", LIMIT), concurrency.clone());
+            let semaphore = node.semaphore("one", LIMIT);
+            let concurrency = concurrency.clone();
             workers.spawn(async move {
                 for _ in 0..5 {
                     let permit = semaphore.acquire().await.expect("acquired");
@@ -83,7 +84,8 @@ async fn contend_with_limits(fixture: &Fixture, limits: [u32; 3]) {
     for (node, limit) in (0..).zip(limits) {
         let coordinator = fixture.node().await;
         for task in 0..4 {
-            let (semaphore, holders) = (coordinator.semaphore("one", limit), holders.clone());
+            let semaphore = coordinator.semaphore("one", limit);
+            let holders = holders.clone();
             workers.spawn(async move {
                 for round in 0..5 {
                     let count = 1 + (node * 2 + task * 3 + round) % limit;
@@ -116,8 +118,8 @@ pub(super) async fn weighted_permits_keep_the_limit(service: Arc<dyn TestService
     let fixture = Fixture::new(&service);
     contend_with_limits(&fixture, [LIMIT; 3]).await;
     // A request for exactly the remaining permits is granted.
-    let (one, other) =
-        (fixture.node().await.semaphore("one", LIMIT), fixture.node().await.semaphore("one", LIMIT));
+    let one = fixture.node().await.semaphore("one", LIMIT);
+    let other = fixture.node().await.semaphore("one", LIMIT);
     let two = soon("free", one.acquire_many(2)).await.expect("acquired");
     let three = soon("the remaining permits are granted", other.acquire_many(3)).await.expect("acquired");
     assert!(two.is_held() && three.is_held());

@@ -24,7 +24,8 @@ pub(super) async fn a_release_wakes_two_at_most(service: Arc<dyn TestService>) {
     }
     let (entered, mut permits) = mpsc::unbounded_channel();
     for _ in 0..WAITERS {
-        let (semaphore, entered) = (semaphore.clone(), entered.clone());
+        let semaphore = semaphore.clone();
+        let entered = entered.clone();
         spawn(async move {
             // After the last round, the receiver is closed and the permit is dropped.
             let _ = entered.send(semaphore.acquire().await.expect("acquired"));
@@ -53,7 +54,8 @@ pub(super) async fn a_release_wakes_two_at_most(service: Arc<dyn TestService>) {
 pub(super) async fn new_waiters_wake_only_the_first_waiter(service: Arc<dyn TestService>) {
     const NEWCOMERS: usize = 20;
     let fixture = Fixture::new(&service);
-    let ((node, counts), observer) = (fixture.counting_node().await, fixture.observer().await);
+    let (node, counts) = fixture.counting_node().await;
+    let observer = fixture.observer().await;
     let semaphore = node.semaphore("one", 2);
     let held = semaphore.acquire_many(2).await.expect("acquired");
     let mut waiting = Vec::new();
@@ -79,7 +81,9 @@ pub(super) async fn new_waiters_wake_only_the_first_waiter(service: Arc<dyn Test
 
 pub(super) async fn one_release_grants_several_waiters_in_order(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);
-    let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
+    let node = fixture.node().await;
+    let other = fixture.node().await;
+    let observer = fixture.observer().await;
     let held = node.semaphore("one", 6).acquire_many(6).await.expect("acquired");
     let mut waiting = Vec::new();
     for (place, count) in [1, 2, 1, 1, 3, 1].into_iter().enumerate() {
@@ -109,8 +113,11 @@ pub(super) async fn one_release_grants_several_waiters_in_order(service: Arc<dyn
 
 pub(super) async fn a_cancelled_waiter_does_not_block_later_waiters(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);
-    let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
-    let (near, far) = (node.semaphore("one", 3), other.semaphore("one", 3));
+    let node = fixture.node().await;
+    let other = fixture.node().await;
+    let observer = fixture.observer().await;
+    let near = node.semaphore("one", 3);
+    let far = other.semaphore("one", 3);
     let held = near.acquire().await.expect("acquired");
     // The first waiter requests too many permits, and blocks smaller requests behind it.
     let large = spawn_waiter(&observer, &far, 3, 2).await;
@@ -155,7 +162,8 @@ pub(super) async fn a_frozen_predecessor_only_delays_the_grant(service: Arc<dyn 
 
 pub(super) async fn a_dead_predecessor_only_delays_the_grant(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service).with_session_kills();
-    let (node, observer) = (fixture.node().await, fixture.observer().await);
+    let node = fixture.node().await;
+    let observer = fixture.observer().await;
     let mut killable = fixture.killable_node().await;
     let semaphore = node.semaphore("one", 2);
     let held = semaphore.acquire_many(2).await.expect("acquired");

@@ -125,7 +125,8 @@ mod tests {
         let semaphore = ForeignQueueLayout::new(ClientLayout::Curator, KeyKind::Semaphore).with_limit(5);
         let directory =
             |foreign| Directory::of(&KeyPath::verbatim(&Namespace::default(), foreign, "/a/b").unwrap());
-        let (permits, entrance) = (directory(semaphore), directory(semaphore.for_gate_lock()));
+        let permits = directory(semaphore);
+        let entrance = directory(semaphore.for_gate_lock());
         assert_eq!((&*permits.path, permits.layout), ("/a/b/leases", Layout::Curator(Recipe::Semaphore(5))));
         assert_eq!((&*entrance.path, entrance.layout), ("/a/b/locks", Layout::Curator(Recipe::Mutex)));
         let attempt = AttemptIds::new().unwrap().next();

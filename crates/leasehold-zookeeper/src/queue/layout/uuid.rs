@@ -51,7 +51,8 @@ mod tests {
         assert_eq!(from_attempt(ours, 7), ours.to_string());
         assert_eq!(to_attempt(&ours.to_string(), 7), Some(ours));
         let theirs = "0f8fad5bd9cb469fa16570867728950e";
-        let (first, second) = (to_attempt(theirs, 7).unwrap(), to_attempt(theirs, 8).unwrap());
+        let first = to_attempt(theirs, 7).unwrap();
+        let second = to_attempt(theirs, 8).unwrap();
         assert_ne!(first, second, "each acquisition has its own attempt ID");
         assert_eq!((from_attempt(first, 7), from_attempt(second, 8)), (theirs.to_owned(), theirs.to_owned()));
         assert_eq!(to_attempt(&theirs.to_uppercase(), 7), None);

@@ -124,7 +124,8 @@ mod semaphore {
     async fn permit_passes_from_killed_peers_to_leasehold() {
         let (endpoint, path, mut holds, mut interop) = start_sharing(CURATOR, "semaphore").await;
         let mut waits = Peer::start(CURATOR, &endpoint).await;
-        let (ours, outside) = (coordinator(&endpoint).await, raw_client(&endpoint).await);
+        let ours = coordinator(&endpoint).await;
+        let outside = raw_client(&endpoint).await;
         let semaphore = ours.at(CURATOR, &path).semaphore(1).unwrap();
         assert_eq!(holds.request(&format!("acquire semaphore-1 {path} 0")).await, "got");
         // The waiting peer is between the two steps: it holds the gate lock and has a permit node.

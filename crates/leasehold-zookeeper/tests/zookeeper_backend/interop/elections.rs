@@ -11,7 +11,8 @@ with_both!(both_clients_see_the_same_leader, leadership_alternates_between_clien
 
 async fn both_clients_see_the_same_leader(layout: ClientLayout) {
     let (endpoint, path, mut peer, mut interop) = start_sharing(layout, "election").await;
-    let (ours, outside) = (coordinator(&endpoint).await, raw_client(&endpoint).await);
+    let ours = coordinator(&endpoint).await;
+    let outside = raw_client(&endpoint).await;
     let election = ours.at(layout, &path).election().unwrap();
     let mut leaders = election.watch().unwrap();
     assert!(soon(leaders.next()).await.unwrap().is_none());

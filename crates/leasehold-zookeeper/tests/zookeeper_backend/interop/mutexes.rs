@@ -20,7 +20,8 @@ with_both!(
 
 async fn clients_exclude_each_other(layout: ClientLayout) {
     let (endpoint, path, mut peer, mut interop) = start_sharing(layout, "mutex").await;
-    let (ours, outside) = (coordinator(&endpoint).await, raw_client(&endpoint).await);
+    let ours = coordinator(&endpoint).await;
+    let outside = raw_client(&endpoint).await;
     let mutex = ours.at(layout, &path).mutex().unwrap();
 
     let guard = mutex.lock().await.unwrap();
@@ -58,7 +59,8 @@ async fn lock_alternates_between_clients(layout: ClientLayout) {
     let (endpoint, path, mut peer, mut interop) = start_sharing(layout, "mutex").await;
     let ours = coordinator(&endpoint).await;
     let mutex = ours.at(layout, &path).mutex().unwrap();
-    let (acquire, release) = (format!("acquire mutex {path} 0"), format!("release mutex {path}"));
+    let acquire = format!("acquire mutex {path} 0");
+    let release = format!("release mutex {path}");
     let mut last = None;
     for _ in 0..handover_rounds() {
         let guard = mutex.try_lock().await.unwrap().expect("the peer has released the lock");
@@ -91,7 +93,8 @@ async fn no_increment_is_lost_across_many_clients(layout: ClientLayout) {
         // Two tasks of the same session queue like separate clients.
         let mutex = coordinator(&endpoint).await.at(layout, &path).mutex().unwrap();
         for _ in 0..2 {
-            let (mutex, file) = (mutex.clone(), file.clone());
+            let mutex = mutex.clone();
+            let file = file.clone();
             tasks.spawn(async move {
                 for _ in 0..TIMES {
                     let guard = soon(mutex.lock()).await.unwrap();
@@ -116,7 +119,8 @@ async fn no_increment_is_lost_across_many_clients(layout: ClientLayout) {
 async fn a_root_is_the_chroot_and_namespace_of_a_peer_without_a_login(layout: ClientLayout) {
     // The login closes its namespace, so the server cannot be shared.
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
-    let (endpoint, outside) = (server.endpoint(), raw_client(&server.endpoint()).await);
+    let endpoint = server.endpoint();
+    let outside = raw_client(&server.endpoint()).await;
     directory(&outside, "/app").await;
     let rows = [("/app", None, "/app"), ("", Some("team"), "/team"), ("/app", Some("team"), "/app/team")];
     for (chroot, namespace, root) in

@@ -17,7 +17,8 @@ const NATIVE_NODE: &str = "00000000000000070000000000000001-x-0000000000";
 #[tokio::test]
 async fn foreign_node_is_named_in_the_error_and_no_entry_stays() {
     let endpoint = server().await.endpoint();
-    let (ours, outside) = (coordinator(&endpoint).await, raw_client(&endpoint).await);
+    let ours = coordinator(&endpoint).await;
+    let outside = raw_client(&endpoint).await;
     for (layout, stranger) in [
         (ClientLayout::Curator, KAZOO_NODE),
         (ClientLayout::Curator, NATIVE_NODE),
@@ -48,7 +49,9 @@ async fn foreign_node_is_named_in_the_error_and_no_entry_stays() {
 #[ignore = "needs Curator or kazoo"]
 async fn nodes_that_kazoo_ignores_are_ignored() {
     let endpoint = server().await.endpoint();
-    let (ours, outside, path) = (coordinator(&endpoint).await, raw_client(&endpoint).await, path());
+    let ours = coordinator(&endpoint).await;
+    let outside = raw_client(&endpoint).await;
+    let path = path();
     directory(&outside, &path).await;
     create_foreign_node(&outside, &path, "settings").await;
     let mutex = ours.at(ClientLayout::Kazoo, &path).mutex().unwrap();
@@ -89,7 +92,8 @@ async fn real_programs_of_both_libraries_are_not_mixed() {
 #[ignore = "needs Curator or kazoo"]
 async fn real_programs_of_another_library_that_come_later_end_the_wait() {
     let endpoint = server().await.endpoint();
-    let (ours, outside) = (coordinator(&endpoint).await, raw_client(&endpoint).await);
+    let ours = coordinator(&endpoint).await;
+    let outside = raw_client(&endpoint).await;
     for (layout, other) in
         [(ClientLayout::Curator, ClientLayout::Kazoo), (ClientLayout::Kazoo, ClientLayout::Curator)]
     {
@@ -118,7 +122,9 @@ async fn real_programs_of_another_library_that_come_later_end_the_wait() {
 #[ignore = "needs Curator or kazoo"]
 async fn foreign_node_created_during_a_wait_ends_the_wait() {
     let endpoint = server().await.endpoint();
-    let (ours, outside, path) = (coordinator(&endpoint).await, raw_client(&endpoint).await, path());
+    let ours = coordinator(&endpoint).await;
+    let outside = raw_client(&endpoint).await;
+    let path = path();
     let mut curator = Peer::start(ClientLayout::Curator, &endpoint).await;
     assert_eq!(curator.request(&format!("acquire mutex {path} 0")).await, "got");
     let mutex = ours.at(ClientLayout::Curator, &path).mutex().unwrap();
@@ -134,7 +140,8 @@ async fn foreign_node_created_during_a_wait_ends_the_wait() {
 #[tokio::test]
 async fn unsupported_layout_or_recipe_is_refused() {
     let endpoint = server().await.endpoint();
-    let (ours, path) = (coordinator(&endpoint).await, path());
+    let ours = coordinator(&endpoint).await;
+    let path = path();
     let mutex = ours.at(ClientLayout::EtcdV3, &path).mutex().map(drop);
     let semaphore = ours.at(ClientLayout::Kazoo, &path).semaphore(3).map(drop);
     for refused in [mutex, semaphore] {

@@ -21,7 +21,8 @@ with_both!(
 
 async fn readers_share_and_writers_do_not(layout: ClientLayout) {
     let (endpoint, path, mut peer, mut interop) = start_sharing(layout, "read/write lock").await;
-    let (ours, outside) = (coordinator(&endpoint).await, raw_client(&endpoint).await);
+    let ours = coordinator(&endpoint).await;
+    let outside = raw_client(&endpoint).await;
     let lock = ours.at(layout, &path).rw_lock().unwrap();
     let (read, write) = match layout {
         ClientLayout::Curator => ("-__READ__", "-__WRIT__"),
@@ -59,7 +60,8 @@ async fn readers_share_and_writers_do_not(layout: ClientLayout) {
 async fn readers_stand_behind_a_writer_that_waits(layout: ClientLayout) {
     let (endpoint, path, mut writes, mut interop) = start_sharing(layout, "read/write lock").await;
     let mut reads = Peer::start(layout, &endpoint).await;
-    let (ours, outside) = (coordinator(&endpoint).await, raw_client(&endpoint).await);
+    let ours = coordinator(&endpoint).await;
+    let outside = raw_client(&endpoint).await;
     let lock = ours.at(layout, &path).rw_lock().unwrap();
 
     // The peer's writer waits for a reader. A later leasehold reader does not overtake the writer.
@@ -131,7 +133,8 @@ async fn no_reader_sees_a_partial_write(layout: ClientLayout) {
     let lock = coordinator(&endpoint).await.at(layout, &path).rw_lock().unwrap();
     let mut tasks = JoinSet::new();
     for writes in [true, false, false] {
-        let (lock, file) = (lock.clone(), file.clone());
+        let lock = lock.clone();
+        let file = file.clone();
         tasks.spawn(async move {
             for _ in 0..TIMES {
                 let read = || std::fs::read_to_string(&file).unwrap();
@@ -161,7 +164,8 @@ async fn no_reader_sees_a_partial_write(layout: ClientLayout) {
 
 async fn downgrade_is_unsupported(layout: ClientLayout) {
     let endpoint = server().await.endpoint();
-    let (ours, path) = (coordinator(&endpoint).await, path());
+    let ours = coordinator(&endpoint).await;
+    let path = path();
     let writer = ours.at(layout, &path).rw_lock().unwrap().write().await.unwrap();
     let error = writer.downgrade().await.map(drop).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unsupported, "{error:?}");
@@ -175,7 +179,8 @@ async fn a_writer_that_becomes_a_reader_is_waited_for() {
     const WRITER: &str = "_c_0f8fad5b-d9cb-469f-a165-70867728950e-__WRIT__0000000000";
     const READER: &str = "_c_7c9e6679-7425-40de-944b-e07fc1f90ae7-__READ__0000000000";
     let endpoint = server().await.endpoint();
-    let (ours, outside) = (coordinator(&endpoint).await, raw_client(&endpoint).await);
+    let ours = coordinator(&endpoint).await;
+    let outside = raw_client(&endpoint).await;
     // A queue listing is cached briefly. Try pauses both shorter and longer than this time.
     for pause in [0, 5, 10, 20, 30, 40, 80] {
         let path = path();

@@ -37,7 +37,9 @@ async fn cancellation_between_the_steps_leaves_nothing() {
 #[tokio::test]
 async fn cancellation_at_any_moment_leaves_no_node() {
     let endpoint = server().await.endpoint();
-    let (ours, outside, path) = (coordinator(&endpoint).await, raw_client(&endpoint).await, path());
+    let ours = coordinator(&endpoint).await;
+    let outside = raw_client(&endpoint).await;
+    let path = path();
     let semaphore = ours.at(CURATOR, &path).semaphore(1).unwrap();
     semaphore.acquire().await.unwrap().release().await.unwrap();
     let mut cancelled = 0;
@@ -102,10 +104,13 @@ async fn removed_waiter_enqueues_again() {
 #[tokio::test]
 async fn a_session_that_ends_in_either_step_is_never_a_grant() {
     let endpoint = server().await.endpoint();
-    let (holder, path, outside) = (coordinator(&endpoint).await, path(), raw_client(&endpoint).await);
+    let holder = coordinator(&endpoint).await;
+    let path = path();
+    let outside = raw_client(&endpoint).await;
     let semaphore = |ours: &leasehold::Coordinator| ours.at(CURATOR, &path).semaphore(1).unwrap();
     let held = semaphore(&holder).acquire().await.unwrap();
-    let (first, second) = (coordinator(&endpoint).await, coordinator(&endpoint).await);
+    let first = coordinator(&endpoint).await;
+    let second = coordinator(&endpoint).await;
     let waits = waiting(&semaphore(&first));
     wait_for_semaphore_nodes(&outside, &path, 1, 1).await;
     let in_line = waiting(&semaphore(&second));
@@ -136,7 +141,8 @@ async fn a_session_that_ends_in_either_step_is_never_a_grant() {
 async fn foreign_node_in_either_directory_is_named_in_the_error() {
     const OF_CURATOR: &str = "_c_0f8fad5b-d9cb-469f-a165-70867728950e-lock-0000000000";
     let endpoint = server().await.endpoint();
-    let (ours, outside) = (coordinator(&endpoint).await, raw_client(&endpoint).await);
+    let ours = coordinator(&endpoint).await;
+    let outside = raw_client(&endpoint).await;
     for (directory, stranger) in [
         ("locks", "0f8fad5bd9cb469fa16570867728950e__lock__0000000000"),
         ("locks", "settings"),

@@ -80,7 +80,8 @@ async fn permit_holder_excludes_the_other_client() {
 #[ignore = "needs Curator"]
 async fn permit_alternates_between_clients() {
     let SharedSemaphore { semaphore, path, mut peer, mut interop, .. } = SharedSemaphore::new(1).await;
-    let (acquire, release) = (format!("acquire semaphore-1 {path} 0"), format!("release semaphore-1 {path}"));
+    let acquire = format!("acquire semaphore-1 {path} 0");
+    let release = format!("release semaphore-1 {path}");
     let mut last = None;
     for _ in 0..handover_rounds() {
         let permit = semaphore.try_acquire().await.unwrap().expect("the peer has released the permit");
@@ -100,7 +101,8 @@ async fn permit_alternates_between_clients() {
 async fn limit_of_three_is_reached_and_never_exceeded() {
     const TIMES: usize = 60;
     let endpoint = server().await.endpoint();
-    let (path, dir) = (path(), tempfile::tempdir().unwrap());
+    let path = path();
+    let dir = tempfile::tempdir().unwrap();
     let mut peers = Vec::new();
     for _ in 0..2 {
         let mut peer = Peer::start(CURATOR, &endpoint).await;
@@ -120,7 +122,8 @@ async fn limit_of_three_is_reached_and_never_exceeded() {
     })
     .await;
     let semaphore = coordinator(&endpoint).await.at(CURATOR, &path).semaphore(3).unwrap();
-    let (third, file) = (semaphore.acquire().await.unwrap(), dir.path().join("third"));
+    let third = semaphore.acquire().await.unwrap();
+    let file = dir.path().join("third");
     std::fs::write(&file, "").unwrap();
     until(async || !two.iter().any(|file| file.exists())).await;
     std::fs::remove_file(&file).unwrap();
@@ -167,7 +170,8 @@ async fn max_concurrent_holders(semaphore: Semaphore, dir: PathBuf, file: PathBu
 async fn first_come_first_served_across_clients() {
     let (endpoint, path, mut first, mut interop) = start_sharing(CURATOR, RECIPE).await;
     let mut last = Peer::start(CURATOR, &endpoint).await;
-    let (ours, outside) = (coordinator(&endpoint).await, raw_client(&endpoint).await);
+    let ours = coordinator(&endpoint).await;
+    let outside = raw_client(&endpoint).await;
     let semaphore = ours.at(CURATOR, &path).semaphore(1).unwrap();
     let held = semaphore.acquire().await.unwrap();
     first.send(&format!("acquire semaphore-1 {path} 30000")).await;

@@ -39,7 +39,9 @@ fn assert_refused(error: Error, path: &str) {
 
 async fn node_with_overflowed_sequence_blocks_the_lock(layout: ClientLayout) {
     let endpoint = server().await.endpoint();
-    let (ours, outside, path) = (coordinator(&endpoint).await, raw_client(&endpoint).await, path());
+    let ours = coordinator(&endpoint).await;
+    let outside = raw_client(&endpoint).await;
+    let path = path();
     directory(&outside, &path).await;
     let mutex = ours.at(layout, &path).mutex().unwrap();
     // Kazoo itself does not see the last two.
@@ -62,7 +64,8 @@ async fn own_entries_are_refused_near_sequence_overflow(layout: ClientLayout) {
     let path = path();
     let server = server_at(&path, LAST).await;
     let endpoint = server.endpoint();
-    let (ours, outside) = (coordinator(&endpoint).await, raw_client(&endpoint).await);
+    let ours = coordinator(&endpoint).await;
+    let outside = raw_client(&endpoint).await;
     let mut peer = Peer::start(layout, &endpoint).await;
     let mut interop = peer.record_interop("mutex");
     let at = ours.at(layout, &path);
@@ -97,12 +100,14 @@ async fn only_peers_acquire_at_sequence_overflow(layout: ClientLayout) {
     let path = path();
     let server = server_at(&path, i32::MAX - 1).await;
     let endpoint = server.endpoint();
-    let (ours, outside) = (coordinator(&endpoint).await, raw_client(&endpoint).await);
-    let (mut first, mut second) =
-        (Peer::start(layout, &endpoint).await, Peer::start(layout, &endpoint).await);
+    let ours = coordinator(&endpoint).await;
+    let outside = raw_client(&endpoint).await;
+    let mut first = Peer::start(layout, &endpoint).await;
+    let mut second = Peer::start(layout, &endpoint).await;
     let at = ours.at(layout, &path);
     let mutex = at.mutex().unwrap();
-    let (acquire, release) = (format!("acquire mutex {path} 0"), format!("release mutex {path}"));
+    let acquire = format!("acquire mutex {path} 0");
+    let release = format!("release mutex {path}");
     // These nodes get `i32::MAX - 1` and `i32::MAX`, where the counter stops.
     assert_eq!(first.request(&acquire).await, "got");
     assert_eq!(second.request(&acquire).await, "busy");

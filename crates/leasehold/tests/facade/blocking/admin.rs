@@ -12,7 +12,8 @@ use super::{SHORT_TIMEOUT, open, wait_until_empty};
 #[test]
 fn admin_lists_asks_and_force_releases_holders() {
     let service = MemoryService::new();
-    let (owner, admin) = (open(&service), open(&service).admin().grace(Duration::ZERO));
+    let owner = open(&service);
+    let admin = open(&service).admin().grace(Duration::ZERO);
     let guard = owner.mutex("cache/users").lock().unwrap();
     assert_eq!(admin.names(Recipe::Mutex, "cache/").unwrap(), ["cache/users"]);
     let contenders = admin.contenders(Recipe::Mutex, "cache/users").unwrap();
@@ -43,7 +44,8 @@ fn admin_lists_asks_and_force_releases_holders() {
 #[test]
 fn mutex_lists_contenders_and_asks_the_holder_to_release() {
     let service = MemoryService::new();
-    let (owner, other) = (open(&service).mutex("one"), open(&service).mutex("one"));
+    let owner = open(&service).mutex("one");
+    let other = open(&service).mutex("one");
     let guard = owner.lock().unwrap();
     assert!(other.try_lock_for(SHORT_TIMEOUT).unwrap().is_none());
     let states: Vec<_> = owner.contenders().unwrap().iter().map(|contender| contender.state).collect();

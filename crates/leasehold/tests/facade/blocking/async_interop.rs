@@ -76,9 +76,11 @@ fn guard_is_released_in_async_code_too() {
     let service = MemoryService::new();
     let mutex = open(&service).mutex("one");
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-    let (dropped, released) = (mutex.lock().unwrap(), open(&service).mutex("two").lock().unwrap());
+    let dropped = mutex.lock().unwrap();
+    let released = open(&service).mutex("two").lock().unwrap();
     let other = open(&service);
-    let (election, group) = (other.election("one"), other.group("one"));
+    let election = other.election("one");
+    let group = other.group("one");
     let dropped = (
         dropped,
         election.campaign("").unwrap(),
@@ -102,10 +104,8 @@ fn spawn_blocking_threads_may_wait() {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).build().unwrap();
     let sums = runtime.block_on(async {
         let work = || blocking::connect("memory://").unwrap().mutex("may wait").with(|_| 1).unwrap();
-        let (spawned, in_place) = (
-            tokio::task::spawn_blocking(work),
-            tokio::spawn(async move { tokio::task::block_in_place(work) }),
-        );
+        let spawned = tokio::task::spawn_blocking(work);
+        let in_place = tokio::spawn(async move { tokio::task::block_in_place(work) });
         spawned.await.unwrap() + in_place.await.unwrap()
     });
     assert_eq!(sums, 2);

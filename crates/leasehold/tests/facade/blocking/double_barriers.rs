@@ -17,7 +17,8 @@ const PARTIES: u32 = 3;
 fn threads_enter_and_leave_together() {
     const ROUNDS: u64 = 10;
     let service = MemoryService::new();
-    let (come, done) = (AtomicU64::new(0), AtomicU64::new(0));
+    let come = AtomicU64::new(0);
+    let done = AtomicU64::new(0);
     thread::scope(|scope| {
         for _ in 0..PARTIES {
             scope.spawn(|| {
@@ -59,7 +60,8 @@ fn dropped_guard_fails_other_parties_with_peer_lost() {
         ErrorKind::InvalidArgument
     );
     // A party that timed out does not block the next round.
-    let (admin, deadline) = (open(&service).admin(), Instant::now() + TIMEOUT);
+    let admin = open(&service).admin();
+    let deadline = Instant::now() + TIMEOUT;
     while !admin.contenders(Recipe::DoubleBarrier, "two").unwrap().is_empty() {
         assert!(Instant::now() < deadline);
         thread::yield_now();

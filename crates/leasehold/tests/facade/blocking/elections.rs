@@ -21,7 +21,8 @@ fn values(candidates: &[Candidate]) -> Vec<&[u8]> {
 #[test]
 fn next_candidate_leads_after_the_leader_releases() {
     let service = MemoryService::new();
-    let (one, two) = (open(&service).election("one"), open(&service).election("one"));
+    let one = open(&service).election("one");
+    let two = open(&service).election("one");
     assert_eq!(one.leader().unwrap(), None);
     let first = one.campaign("first").unwrap();
     assert!(two.try_campaign("second").unwrap().is_none());
@@ -57,7 +58,8 @@ fn next_candidate_leads_after_the_leader_releases() {
 #[test]
 fn leader_stream_reports_changes_until_shutdown() {
     let service = MemoryService::new();
-    let (watching, candidate) = (open(&service), open(&service).election("one"));
+    let watching = open(&service);
+    let candidate = open(&service).election("one");
     let mut leaders = watching.election("one").watch().unwrap();
     assert_eq!(leaders.name(), "one");
     assert_eq!(leaders.next(), Some(None), "no leader yet");
@@ -111,7 +113,8 @@ fn lead_campaigns_again_after_a_loss() {
 #[test]
 fn lead_ends_on_its_signal_or_on_coordinator_shutdown() {
     let service = MemoryService::new();
-    let (leader, standing) = (open(&service).election("one"), open(&service));
+    let leader = open(&service).election("one");
+    let standing = open(&service);
     let leadership = leader.campaign("leader").unwrap();
     let (stop, stopped) = oneshot::channel::<()>();
     let led = thread::spawn({

@@ -20,7 +20,8 @@ fn values(members: &[Member]) -> Vec<&[u8]> {
 #[test]
 fn members_come_change_and_go() {
     let service = MemoryService::new();
-    let (one, two) = (open(&service).group("one"), open(&service).group("one"));
+    let one = open(&service).group("one");
+    let two = open(&service).group("one");
     assert_eq!(two.members().unwrap(), []);
     let mut events = two.events().unwrap();
     let mut states = two.watch().unwrap();
@@ -57,7 +58,8 @@ fn watching_ends_with_the_coordinator() {
     let service = MemoryService::new();
     let coordinator = open(&service);
     let group = coordinator.group("one");
-    let (mut states, mut events) = (group.watch().unwrap(), group.events().unwrap());
+    let mut states = group.watch().unwrap();
+    let mut events = group.events().unwrap();
     let watching = thread::spawn(move || {
         let seen = (states.by_ref().collect::<Vec<_>>(), events.by_ref().collect::<Vec<_>>());
         assert_eq!((states.next(), events.next()), (None, None), "the iterators are fused");
@@ -73,7 +75,8 @@ fn watching_ends_with_the_coordinator() {
 #[test]
 fn persistent_membership_rejoins_after_a_loss() {
     let service = MemoryService::new();
-    let (coordinator, watching) = (open(&service), open(&service));
+    let coordinator = open(&service);
+    let watching = open(&service);
     let group = coordinator.group("one");
     let persistent = group.join_persistent("a").unwrap();
     let first = persistent.id().unwrap();

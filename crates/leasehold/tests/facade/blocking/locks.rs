@@ -68,11 +68,13 @@ fn a_waiting_thread_is_granted_when_another_releases() {
 #[test]
 fn tries_and_time_outs_end_without_a_guard() {
     let service = MemoryService::new();
-    let (one, two) = (open(&service), open(&service));
+    let one = open(&service);
+    let two = open(&service);
     let guard = one.mutex("one").lock().unwrap();
     assert!(two.mutex("one").try_lock().unwrap().is_none());
     assert!(two.mutex("one").try_lock_for(Duration::ZERO).unwrap().is_none());
-    let (timeout, start) = (Duration::from_millis(120), Instant::now());
+    let timeout = Duration::from_millis(120);
+    let start = Instant::now();
     assert!(two.mutex("one").try_lock_for(timeout).unwrap().is_none());
     assert!(start.elapsed() >= timeout);
     guard.release().unwrap();
@@ -162,7 +164,8 @@ fn a_shutdown_waits_for_the_threads_that_hold() {
 #[test]
 fn readers_share_and_writers_are_alone() {
     let service = MemoryService::new();
-    let (one, two) = (open(&service).rw_lock("one"), open(&service).rw_lock("one"));
+    let one = open(&service).rw_lock("one");
+    let two = open(&service).rw_lock("one");
     one.with_read(|_| {
         two.with_read(|held| assert!(held.is_held())).unwrap();
         assert!(two.try_write().unwrap().is_none());
@@ -179,7 +182,8 @@ fn readers_share_and_writers_are_alone() {
 #[test]
 fn a_writer_becomes_a_reader() {
     let service = MemoryService::new();
-    let (one, two) = (open(&service).rw_lock("one"), open(&service).rw_lock("one"));
+    let one = open(&service).rw_lock("one");
+    let two = open(&service).rw_lock("one");
     let reader = one.write().unwrap().downgrade().unwrap();
     two.try_read_for(TIMEOUT).unwrap().unwrap().release().unwrap();
     assert!(two.try_write().unwrap().is_none());
@@ -189,7 +193,8 @@ fn a_writer_becomes_a_reader() {
 #[test]
 fn a_semaphore_has_its_permits() {
     let service = MemoryService::new();
-    let (one, two) = (open(&service).semaphore("one", 3), open(&service).semaphore("one", 3));
+    let one = open(&service).semaphore("one", 3);
+    let two = open(&service).semaphore("one", 3);
     let permits = one.acquire_many(2).unwrap();
     assert_eq!((permits.count(), one.limit(), one.name()), (2, 3, "one"));
     let last = two.try_acquire().unwrap().unwrap();
@@ -205,7 +210,8 @@ fn a_semaphore_has_its_permits() {
 #[test]
 fn a_multi_lock_of_two_services() {
     let services = [MemoryService::new(), MemoryService::new()];
-    let [old, new] = [open(&services[0]), open(&services[1])];
+    let old = open(&services[0]);
+    let new = open(&services[1]);
     let both = MultiLock::new().member("old", old.mutex("x")).member("new", new.mutex("x"));
     let tokens = both
         .with(|held| (held.member_fencing_token("old", "x"), held.member_fencing_token("new", "x")))
@@ -225,7 +231,8 @@ fn a_multi_lock_of_two_services() {
 fn quorum_lock_holds_a_majority_of_three_services() {
     let services = [MemoryService::new(), MemoryService::new(), MemoryService::new()];
     let members = || services.iter().enumerate().map(|(at, service)| (at.to_string(), open(service)));
-    let [one, other] = [QuorumLock::new(members(), "x").unwrap(), QuorumLock::new(members(), "x").unwrap()];
+    let one = QuorumLock::new(members(), "x").unwrap();
+    let other = QuorumLock::new(members(), "x").unwrap();
     assert_eq!((one.name(), one.majority(), one.labels().collect::<Vec<_>>()), ("x", 2, vec!["0", "1", "2"]));
     assert!(one.with(|held| held.is_held()).unwrap());
     let guard = one.member_timeout(TIMEOUT).lock().unwrap();

@@ -12,7 +12,8 @@ use super::{SHORT_TIMEOUT, expire, open};
 #[test]
 fn registers_and_counters_of_several_threads() {
     let service = MemoryService::new();
-    let (register, counter) = (open(&service).register("one"), open(&service).counter("two"));
+    let register = open(&service).register("one");
+    let counter = open(&service).counter("two");
     assert_eq!(register.read().unwrap(), None);
     let version = register.write("a").unwrap();
     assert_eq!(register.compare_and_set(version + 1, "b").unwrap(), None);
@@ -42,7 +43,8 @@ fn registers_and_counters_of_several_threads() {
 fn threads_meet_at_barriers_and_latches() {
     let service = MemoryService::new();
     let coordinator = open(&service);
-    let (barrier, latch) = (coordinator.barrier("one"), coordinator.latch("two", 2));
+    let barrier = coordinator.barrier("one");
+    let latch = coordinator.latch("two", 2);
     barrier.set().unwrap();
     assert!(barrier.is_set().unwrap() && !barrier.wait_for(SHORT_TIMEOUT).unwrap());
     assert!(!latch.wait_for(SHORT_TIMEOUT).unwrap());
@@ -65,8 +67,10 @@ fn threads_meet_at_barriers_and_latches() {
 fn stored_names_are_listed_and_deleted() {
     let service = MemoryService::new();
     let coordinator = open(&service);
-    let (register, counter) = (coordinator.register("one"), coordinator.counter("two"));
-    let (barrier, latch) = (coordinator.barrier("one"), coordinator.latch("one", 1));
+    let register = coordinator.register("one");
+    let counter = coordinator.counter("two");
+    let barrier = coordinator.barrier("one");
+    let latch = coordinator.latch("one", 1);
     let double_barrier = coordinator.double_barrier("one", 1);
     let version = register.write("a").unwrap();
     counter.add(1).unwrap();

@@ -10,8 +10,10 @@ use super::{SHORT_TIMEOUT, expire, open};
 
 #[test]
 fn threads_share_a_load() {
-    let (service, cache) = (MemoryService::new(), OnceLock::new());
-    let (nodes, lookup) = ([open(&service), open(&service)], || Ok(cache.get().copied()));
+    let service = MemoryService::new();
+    let cache = OnceLock::new();
+    let nodes = [open(&service), open(&service)];
+    let lookup = || Ok(cache.get().copied());
     let load = |_held| cache.set(42).map(|()| 42);
     let guard = nodes[0].mutex("page").lock().unwrap();
     let flight = nodes[1].single_flight("page");

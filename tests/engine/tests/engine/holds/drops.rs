@@ -18,7 +18,8 @@ async fn slow_node(delay: Duration) -> Coordinator {
 #[tokio::test(start_paused = true)]
 async fn a_try_waits_for_the_withdrawal_of_a_dropped_guard_or_run() {
     let nodes = [slow_node(millis(20)).await, slow_node(millis(20)).await, slow_node(millis(20)).await];
-    let (mutex, job) = (nodes[0].mutex("one"), nodes[0].once("one"));
+    let mutex = nodes[0].mutex("one");
+    let job = nodes[0].once("one");
     assert_free_after_each_drop(async || mutex.try_lock().await).await;
     let quorum = QuorumLock::new(["a", "b", "c"].into_iter().zip(nodes), "one").unwrap();
     assert_free_after_each_drop(async || quorum.try_lock().await).await;

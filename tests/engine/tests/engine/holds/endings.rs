@@ -19,7 +19,8 @@ async fn calls(node: &Coordinator, work: impl AsyncFn(Held), events: impl Future
         counts[index].update(|count| count + 1);
         work(held)
     };
-    let (election, partition) = (node.election("one"), node.group("one").partition(["a"]).unwrap());
+    let election = node.election("one");
+    let partition = node.group("one").partition(["a"]).unwrap();
     let all = async {
         tokio::join!(
             election.lead(sleep(TTL * 6), |held| counted(0, held)),
@@ -55,7 +56,8 @@ async fn loops_resume_after_an_early_warning() {
         };
         assert_eq!(calls(&node, serve, outage()).await, [2, 2]);
         let in_a_job = async |outer: Held| {
-            let (job, stop) = (node.once(outer.name()), outer.cancellation_token());
+            let job = node.once(outer.name());
+            let stop = outer.cancellation_token();
             stop.run_until_cancelled(job.run(|inner| serve(inner).map(Ok::<_, ()>))).await;
         };
         assert_eq!(calls(&node, in_a_job, outage()).await, [2, 2]);
@@ -113,8 +115,11 @@ async fn a_panic_releases_reaches_the_caller_and_records_nothing() {
         resume_unwind(Box::new(7))
     }
     let (service, [node]) = service_with_nodes().await;
-    let (mutex, election, job) = (node.mutex("one"), node.election("one"), node.once("one"));
-    let (flight, partition) = (node.single_flight("one"), node.group("one").partition(["a", "b"]).unwrap());
+    let mutex = node.mutex("one");
+    let election = node.election("one");
+    let job = node.once("one");
+    let flight = node.single_flight("one");
+    let partition = node.group("one").partition(["a", "b"]).unwrap();
     for call in [
         mutex.with(panics::<_, ()>).map(drop).boxed_local(),
         election.lead(pending::<()>(), panics::<_, ()>).map(drop).boxed_local(),

@@ -22,7 +22,8 @@ async fn force_release_tolerates_every_lost_reply() {
                 let service = MemoryService::with_tokio_time();
                 let backend = service.backend();
                 let holder = if hanging { node_over(&backend).await } else { node(&service).await };
-                let (admin, next) = (node(&service).await, node(&service).await);
+                let admin = node(&service).await;
+                let next = node(&service).await;
                 let guard = holder.mutex("one").lock().await.unwrap();
                 let waiting = tokio::spawn(async move { next.mutex("one").lock().await.unwrap() });
                 sleep(millis(100)).await;
@@ -91,7 +92,8 @@ async fn holder_is_asked_then_notified_then_removed() {
 #[tokio::test(start_paused = true)]
 async fn a_holder_that_is_asked_ends_its_work() {
     let service = MemoryService::with_tokio_time();
-    let (holder, admin) = (node(&service).await, node(&service).await.admin().grace(secs(10)));
+    let holder = node(&service).await;
+    let admin = node(&service).await.admin().grace(secs(10));
     let guard = holder.mutex("one").lock().await.unwrap();
     let working = tokio::spawn(async move {
         let who = guard.asked_to_release().await;

@@ -105,7 +105,8 @@ async fn locks_without_a_token_and_tokens_without_a_shutdown_do_not_count() {
 #[tokio::test(start_paused = true)]
 async fn a_token_counts_whatever_has_cancelled_it() {
     let (_service, [node, second, reader]) = service_with_nodes().await;
-    let (node, reader) = (&node, &reader);
+    let node = &node;
+    let reader = &reader;
     let stops = async |held: Held| held.cancellation_token().cancelled().await;
     let of_a_leader = |leader| is_recorded(node, reader, async move |_| stops(leader).await);
     assert_eq!(node.election("boss").lead(sleep(secs(1)), of_a_leader).await.unwrap(), Some(false));
@@ -115,10 +116,11 @@ async fn a_token_counts_whatever_has_cancelled_it() {
     };
     assert!(!is_recorded(node, reader, of_a_lost_mutex).await);
     let of_a_second_coordinator = async |_| {
-        let (mutex, shutdown) = (second.mutex("a"), async {
+        let mutex = second.mutex("a");
+        let shutdown = async {
             sleep(secs(1)).await;
             second.shutdown(secs(20)).await.unwrap();
-        });
+        };
         tokio::join!(mutex.with(stops), shutdown).0.unwrap();
     };
     assert!(!is_recorded(node, reader, of_a_second_coordinator).await);
@@ -204,7 +206,8 @@ async fn work_that_was_warned_is_not_recorded_even_if_renewals_recover() {
 
 /// Returns three services, and a coordinator for each service.
 async fn separate_nodes() -> (Vec<MemoryService>, Vec<Coordinator>) {
-    let (mut services, mut nodes) = (Vec::new(), Vec::new());
+    let mut services = Vec::new();
+    let mut nodes = Vec::new();
     for _ in 0..3 {
         let (service, [node]) = service_with_nodes().await;
         services.push(service);
@@ -220,7 +223,8 @@ async fn only_requests_to_stop_count<L: Lock>(lock_over: impl Fn(&[Coordinator])
     let lock = lock_over(&nodes);
     let released = async |_| {
         let guard = lock.lock().await.unwrap();
-        let (stop, warning) = (guard.cancellation_token(), guard.expiring(secs(1)));
+        let stop = guard.cancellation_token();
+        let warning = guard.expiring(secs(1));
         drop(guard);
         tokio::join!(stop.cancelled(), warning);
     };
@@ -269,7 +273,9 @@ async fn a_shutdown_after_the_release_of_an_inner_lock_does_not_count() {
 #[tokio::test(start_paused = true)]
 async fn the_token_of_a_revoked_item_counts() {
     let (_service, [node, reader]) = service_with_nodes().await;
-    let (node, reader, runs) = (&node, &reader, &std::cell::Cell::new(0));
+    let node = &node;
+    let reader = &reader;
+    let runs = &std::cell::Cell::new(0);
     let partition = node.group("workers").partition(["a"]).unwrap();
     let run = partition.run(sleep(secs(5)), async move |item| {
         assert!(!is_recorded(node, reader, async |_| item.cancellation_token().cancelled().await).await);

@@ -52,7 +52,8 @@ async fn maximum_hold_is_signalled_during_an_outage() {
 #[tokio::test(start_paused = true)]
 async fn a_release_that_races_the_maximum() {
     let at = secs(5);
-    let (mut released, mut passed) = (0, 0);
+    let mut released = 0;
+    let mut passed = 0;
     for offset in 0..=40_u64 {
         let (service, [node]) = service_with_nodes().await;
         let mutex = node.mutex("one").max_hold(at);

@@ -18,7 +18,9 @@ async fn bad_sets_are_refused() {
     let set = |labels: [&'static str; 3], nodes: [&Coordinator; 3]| {
         QuorumLock::new(labels.into_iter().zip(nodes.map(Clone::clone)), "x")
     };
-    let [a, b, c] = [&nodes[0], &nodes[1], &nodes[2]];
+    let a = &nodes[0];
+    let b = &nodes[1];
+    let c = &nodes[2];
     let sibling = a.to_builder().connect().await.unwrap();
     let bad = [
         (QuorumLock::new([("a", a.clone()), ("b", b.clone())], "x"), "at least 3"),
@@ -49,7 +51,8 @@ async fn deadline_is_safe_if_majorities_share_a_safe_member() {
             let service = MemoryService::with_tokio_time();
             let mut promised = service.backend().capabilities();
             if at < unsafe_members {
-                (promised.safe_deadline, promised.min_ttl) = (false, secs(1));
+                promised.safe_deadline = false;
+                promised.min_ttl = secs(1);
             }
             nodes.push(builder_for(HookedBackend::new(service.backend(), promised)).connect().await.unwrap());
         }
@@ -64,12 +67,14 @@ async fn deadline_is_safe_if_majorities_share_a_safe_member() {
 async fn holder_acquires_and_releases_all_members() {
     for count in [3, 4, 5] {
         let members = Members::paused(count);
-        let [one, other] = [members.contender().await, members.contender().await];
+        let one = members.contender().await;
+        let other = members.contender().await;
         let guard = one.lock_all().await;
         assert_eq!(held(&guard), vec![true; count], "members beyond the majority are acquired too");
         assert!(guard.is_held());
         assert!(other.lock.try_lock().await.unwrap().is_none());
-        let (max_wait, start) = (millis(1234), Instant::now());
+        let max_wait = millis(1234);
+        let start = Instant::now();
         assert!(other.lock.try_lock_for(max_wait).await.unwrap().is_none());
         assert!(start.elapsed() >= max_wait && start.elapsed() <= max_wait + SLACK);
         guard.release().await.unwrap();
@@ -85,7 +90,8 @@ async fn holder_acquires_and_releases_all_members() {
 async fn a_hung_minority_is_given_up_on() {
     for (count, hung) in [(3, vec![0]), (3, vec![2]), (5, vec![0, 1]), (5, vec![1, 4])] {
         let members = Members::paused(count);
-        let [one, other] = [members.contender().await, members.contender().await];
+        let one = members.contender().await;
+        let other = members.contender().await;
         hung.iter().for_each(|at| members.0[*at].pause());
         let start = Instant::now();
         let guard = one.lock.lock().await.unwrap();
@@ -130,7 +136,8 @@ async fn a_hung_majority_is_no_contention() {
         assert!(start.elapsed() <= MEMBER_TIMEOUT * 2 + SLACK, "{:?}", start.elapsed());
         assert_eq!(members.entries(), vec![0; count], "released before the call returned");
 
-        let (max_wait, start) = (millis(3210), Instant::now());
+        let max_wait = millis(3210);
+        let start = Instant::now();
         let error = one.lock.try_lock_for(max_wait).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
         assert!(start.elapsed() <= max_wait + SLACK, "the timeout covers all members: {:?}", start.elapsed());

@@ -12,7 +12,8 @@ const POLL_INTERVAL: Duration = Duration::from_micros(200);
 #[tokio::test]
 async fn cancelled_while_the_lock_is_free() {
     let members = Members::real(3);
-    let [one, other] = [members.contender().await, members.contender().await];
+    let one = members.contender().await;
+    let other = members.contender().await;
     for patient in [false, true] {
         for polls in poll_counts() {
             let granted = if patient {
@@ -74,7 +75,8 @@ async fn cancelled_while_the_lock_is_busy() {
 #[tokio::test]
 async fn cancelled_during_rollback() {
     let members = Members::real(3);
-    let [one, other] = [members.contender().await, members.contender().await];
+    let one = members.contender().await;
+    let other = members.contender().await;
     let mut guards = Vec::new();
     for node in &other.nodes[1..] {
         guards.push(node.mutex("x").lock().await.unwrap());
@@ -93,7 +95,8 @@ async fn cancelled_during_rollback() {
 #[tokio::test]
 async fn cancelled_during_release() {
     let members = Members::real(3);
-    let [one, other] = [members.contender().await, members.contender().await];
+    let one = members.contender().await;
+    let other = members.contender().await;
     for polls in 0..20 {
         let guard = one.lock.lock().await.unwrap();
         if let Some(released) = poll_times(guard.release(), polls, POLL_INTERVAL).await {

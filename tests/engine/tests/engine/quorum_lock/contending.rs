@@ -27,7 +27,8 @@ async fn a_split_is_resolved_without_a_delay() {
                 _ => Fault::None,
             });
         }
-        let (checker, start) = (ExclusionChecker::default(), Instant::now());
+        let checker = ExclusionChecker::default();
+        let start = Instant::now();
         let tasks = contenders.iter().map(|contender| checker.spawn_rounds(contender.lock.clone(), 1));
         soon(try_join_all(tasks)).await.unwrap();
         assert_eq!(checker.hold_count(), count);
@@ -92,7 +93,8 @@ async fn waiter_is_overtaken_a_bounded_number_of_times() {
         let mut passed_most = 0;
         for slow in 0..count {
             let members = Members::paused(count);
-            let [greedy, patient] = [members.contender().await, members.contender().await];
+            let greedy = members.contender().await;
+            let patient = members.contender().await;
             // Delay the waiter on one member, so that `greedy` arrives there first.
             let session = patient.session(slow);
             members.0[slow].on_call(move |call| match call.operation {
@@ -150,7 +152,8 @@ async fn waiters_move_on_when_the_first_member_hangs() {
 #[tokio::test(start_paused = true)]
 async fn waiter_starts_again_when_too_few_members_remain() {
     let members = Members::paused(5);
-    let [one, other] = [members.contender().await, members.contender().await];
+    let one = members.contender().await;
+    let other = members.contender().await;
     // Make the waiter block on the last member it needs.
     let mut guards = Vec::new();
     for at in [2, 3, 4] {
@@ -193,7 +196,8 @@ async fn dead_holder_and_waiter_block_at_most_one_ttl() {
             _ => Fault::None,
         });
     }
-    let (lost, start) = (guard.lost(), Instant::now());
+    let lost = guard.lost();
+    let start = Instant::now();
     let next = soon(next).await.unwrap();
     assert!(start.elapsed() <= TTL + SLACK, "{:?}", start.elapsed());
     assert_eq!(soon(lost).await, LossReason::DeadlinePassed);
@@ -214,7 +218,9 @@ async fn exclusion_and_progress_under_random_member_faults() {
         let sessions: Vec<Vec<_>> =
             contenders.iter().map(|one| one.nodes.iter().map(|node| node.status()).collect()).collect();
         let trouble = tokio::spawn({
-            let (members, stop, checker) = (members.clone(), stop.clone(), checker.clone());
+            let members = members.clone();
+            let stop = stop.clone();
+            let checker = checker.clone();
             async move {
                 let rng = SeededRng::new(seed);
                 while !stop.load(Ordering::SeqCst) {
@@ -239,7 +245,8 @@ async fn exclusion_and_progress_under_random_member_faults() {
             }
         });
         let tasks = contenders.iter().map(|contender| {
-            let (checker, lock) = (checker.clone(), contender.lock.clone());
+            let checker = checker.clone();
+            let lock = contender.lock.clone();
             tokio::spawn(async move {
                 for _ in 0..ROUNDS {
                     // The faults may make a release fail.
@@ -258,7 +265,8 @@ async fn exclusion_and_progress_under_random_member_faults() {
 #[tokio::test(start_paused = true)]
 async fn holder_survives_data_loss_on_two_of_five_members() {
     let members = Members::paused(5);
-    let [one, other] = [members.contender().await, members.contender().await];
+    let one = members.contender().await;
+    let other = members.contender().await;
     let guard = one.lock_all().await;
     let waiting = other.spawn_lock();
     members.until_entries(&[2, 1, 1, 1, 1]).await;

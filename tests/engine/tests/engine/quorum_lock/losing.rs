@@ -16,7 +16,8 @@ use super::fixture::*;
 /// Creates three members, and a contender with a separate runtime for each member.
 fn on_separate_runtimes() -> (Vec<Runtime>, Members, Contender) {
     let runtime = |_| Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-    let (runtimes, members): (Vec<_>, _) = ((0..3).map(runtime).collect(), Members::real(3));
+    let runtimes: Vec<_> = (0..3).map(runtime).collect();
+    let members = Members::real(3);
     let nodes = members.0.iter().zip(&runtimes).map(|(service, runtime)| runtime.block_on(node(service)));
     let contender = Contender::over(nodes.collect());
     (runtimes, members, contender)
@@ -143,9 +144,11 @@ fn unobserved_loss_is_permanent() {
 #[tokio::test(start_paused = true)]
 async fn loss_is_signalled_and_remaining_entries_stay() {
     let members = Members::paused(3);
-    let [one, other] = [members.contender().await, members.contender().await];
+    let one = members.contender().await;
+    let other = members.contender().await;
     let guard = one.lock_all().await;
-    let (lost, stop) = (guard.lost(), guard.cancellation_token());
+    let lost = guard.lost();
+    let stop = guard.cancellation_token();
     members.0[0].expire_session(one.session(0));
     members.0[1].expire_session(one.session(1));
     let lost = soon(lost).await;

@@ -13,7 +13,8 @@ use super::fixture::{Members, SLACK, TTL, held, losses, soon, wait_until_idle};
 async fn a_holder_outlives_a_rolling_restart() {
     for count in [3, 5] {
         let members = Members::paused(count);
-        let [one, other] = [members.contender().await, members.contender().await];
+        let one = members.contender().await;
+        let other = members.contender().await;
         let guard = one.lock_all().await;
         for at in 0..count {
             members.0[at].expire_session(one.session(at));
@@ -52,7 +53,8 @@ async fn a_hung_minority_is_taken_again() {
 #[tokio::test(start_paused = true)]
 async fn member_is_reacquired_after_another_client_releases() {
     let members = Members::paused(3);
-    let [one, other] = [members.contender().await, members.contender().await];
+    let one = members.contender().await;
+    let other = members.contender().await;
     let guard = one.lock_all().await;
     let mutex = other.nodes[1].mutex("x");
     let waiting = tokio::spawn(async move { mutex.lock().await });
@@ -73,7 +75,8 @@ async fn member_is_reacquired_after_another_client_releases() {
 #[tokio::test(start_paused = true)]
 async fn force_released_member_is_not_reacquired() {
     let members = Members::paused(3);
-    let [one, admin] = [members.contender().await, members.contender().await];
+    let one = members.contender().await;
+    let admin = members.contender().await;
     let guard = one.lock.lock().await.unwrap();
     // Let the holder start watching its entries.
     tokio::time::sleep(Duration::from_millis(200)).await;
@@ -102,7 +105,8 @@ async fn coordinators_are_shut_down_under_a_holder() {
     let members = Members::paused(3);
     let one = members.contender().await;
     let guard = one.lock_all().await;
-    let (start, stop) = (tokio::time::Instant::now(), guard.cancellation_token());
+    let start = tokio::time::Instant::now();
+    let stop = guard.cancellation_token();
     one.nodes[1].shutdown(GRACE).await.unwrap();
     assert!(start.elapsed() <= SLACK, "the shutdown waited for the holder: {:?}", start.elapsed());
     assert!(guard.is_held() && !stop.is_cancelled());

@@ -31,7 +31,8 @@ async fn waits_read_again_after_any_wakeup() {
             Operation::Read if call.session == session && call.nth % 3 == 0 => Fault::LoseReply,
             _ => Fault::None,
         });
-        let (barrier, latch) = (mine.barrier("one"), mine.latch("one", 1));
+        let barrier = mine.barrier("one");
+        let latch = mine.latch("one", 1);
         let waits = [
             tokio::spawn(async move { barrier.wait().await }),
             tokio::spawn(async move { latch.wait().await }),

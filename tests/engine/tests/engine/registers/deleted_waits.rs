@@ -49,7 +49,8 @@ async fn a_wait_ends_with_its_deleted_latch_whatever_is_lost() {
 async fn deleting_an_unused_latch_lets_no_waiter_pass() {
     for race in Race::all(5).filter(|race| race.fault != Fault::Deny) {
         let (service, [mine, theirs]) = service_with_ttl(TTL).await;
-        let (waiter, latch) = (mine.latch("one", 1), theirs.latch("one", 1));
+        let waiter = mine.latch("one", 1);
+        let latch = theirs.latch("one", 1);
         let (passed, deleted) = race.run(&service, &mine, waiter.wait_for(secs(20)), latch.delete()).await;
         let context = format!("{race:?}: {passed:?}, {deleted:?}");
         assert!(
@@ -68,8 +69,9 @@ async fn deleting_an_unused_latch_lets_no_waiter_pass() {
 async fn a_restore_to_before_the_closing_lets_no_waiter_pass() {
     for (backup, deletes) in (0..3).flat_map(|backup| [(backup, false), (backup, true)]) {
         let (service, [mine, theirs]) = service_with_ttl(TTL).await;
-        let (barrier, latch, mut backups) =
-            (theirs.barrier("one"), theirs.latch("one", 2), vec![service.backup()]);
+        let barrier = theirs.barrier("one");
+        let latch = theirs.latch("one", 2);
+        let mut backups = vec![service.backup()];
         tokio::try_join!(barrier.set(), latch.count_down()).unwrap();
         backups.push(service.backup());
         tokio::try_join!(barrier.lift(), latch.count_down()).unwrap();
@@ -78,7 +80,8 @@ async fn a_restore_to_before_the_closing_lets_no_waiter_pass() {
             tokio::try_join!(barrier.delete(), latch.delete()).unwrap();
         }
         tokio::try_join!(barrier.set(), latch.reset()).unwrap();
-        let (barrier, latch) = (mine.barrier("one"), mine.latch("one", 2));
+        let barrier = mine.barrier("one");
+        let latch = mine.latch("one", 2);
         let restore = async {
             sleep(secs(1)).await;
             service.restore(&backups[backup]);
@@ -134,7 +137,8 @@ async fn a_waiter_without_a_session_passes_a_latch_that_was_reset() {
 #[tokio::test(start_paused = true)]
 async fn waits_do_not_report_a_placeholder() {
     let (service, [mine, theirs]) = service_with_ttl(TTL).await;
-    let (register, counter) = (mine.register("one"), theirs.counter("one"));
+    let register = mine.register("one");
+    let counter = theirs.counter("one");
     let mut watch = pin!(register.watch());
     assert_eq!(watch.next().await.unwrap().unwrap(), None);
     inject(&service, Operation::Write, Fault::Delay(secs(1)));
@@ -197,7 +201,8 @@ async fn a_waiter_that_has_begun_to_create_its_latch_does_not_create_the_latch_a
         let (service, [mine, theirs]) = service_with_ttl(TTL).await;
         // The third call writes the count.
         disturb(&service, &mine, |call| if call == 3 { Fault::Delay(millis(100)) } else { Fault::None });
-        let (waiter, latch) = (mine.latch("one", 1), theirs.latch("one", 1));
+        let waiter = mine.latch("one", 1);
+        let latch = theirs.latch("one", 1);
         let rival = async {
             sleep(millis(50)).await;
             latch.count_down().await.unwrap();

@@ -134,7 +134,8 @@ async fn a_deletion_is_applied_at_most_once() {
 async fn a_barrier_or_latch_that_comes_into_use_is_not_deleted() {
     for race in Race::all(3) {
         let (service, [mine, theirs]) = service_with_ttl(TTL).await;
-        let (barrier, latch) = (theirs.barrier("one"), theirs.latch("one", 1));
+        let barrier = theirs.barrier("one");
+        let latch = theirs.latch("one", 1);
         barrier.set().await.unwrap();
         barrier.lift().await.unwrap();
         let (deleted, set) = race.run(&service, &mine, mine.barrier("one").delete(), barrier.set()).await;
@@ -151,7 +152,8 @@ async fn a_barrier_or_latch_that_comes_into_use_is_not_deleted() {
 async fn an_applied_guarded_write_is_not_reported_as_lost_after_a_deletion() {
     let (service, [mine, theirs]) = service_with_ttl(TTL).await;
     let version = theirs.register("one").write("2").await.unwrap();
-    let (register, guard) = (mine.register("one"), mine.mutex("one").lock().await.unwrap());
+    let register = mine.register("one");
+    let guard = mine.mutex("one").lock().await.unwrap();
     let race = Race { fault: Fault::LoseReply, nth: 1, lag: 1 };
     let rival = async {
         service.remove_queue(&path("one"));

@@ -18,7 +18,9 @@ async fn a_write_reported_as_lost_is_not_applied_under_a_recreated_entry() {
     let (service, first) = MemoryService::for_test().await;
     let second = service.backend().connect().await.unwrap();
     let version = second.register("data").write("before").await.unwrap();
-    let (session, enqueued, written) = (session_of(&first), AtomicBool::new(false), AtomicBool::new(false));
+    let session = session_of(&first);
+    let enqueued = AtomicBool::new(false);
+    let written = AtomicBool::new(false);
     service.on_call(move |call| match call.operation {
         _ if call.session != session => Fault::None,
         Operation::Enqueue if !enqueued.swap(true, Ordering::SeqCst) => Fault::DeliverLate(SECOND),
@@ -30,7 +32,8 @@ async fn a_write_reported_as_lost_is_not_applied_under_a_recreated_entry() {
     });
     let path = KeyPath::new(first.namespace(), KeyKind::Mutex, "job").unwrap();
     let lost = first.mutex("job").lock().await.unwrap();
-    let (attempt, queue) = (service.entries(&path)[0].attempt, path.clone());
+    let attempt = service.entries(&path)[0].attempt;
+    let queue = path.clone();
     service.after(SECOND / 10, move |service| assert!(service.remove_entry(&queue, attempt)));
     let error = first.register("data").compare_and_set_held(&lost, version, "stale").await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Lost);
@@ -51,7 +54,8 @@ async fn a_pending_write_is_not_applied_after_a_downgrade() {
             _ => Fault::None,
         });
         let writer = node.rw_lock("job").write().await.unwrap();
-        let (register, held) = (node.register("data"), writer.held());
+        let register = node.register("data");
+        let held = writer.held();
         let (late, reader) = tokio::join!(register.write_held(&held, "late"), async {
             sleep(SECOND).await;
             writer.downgrade().await.unwrap()

@@ -187,7 +187,8 @@ async fn conditional_write_reports_true_outcome_after_lock_loss() {
             let (service, [mine, theirs]) = service_with_ttl(TTL).await;
             let version = mine.register("one").write("before").await.unwrap();
             let guard = mine.mutex("one").lock().await.unwrap();
-            let (admin, entry) = (service.clone(), service.entries(&path("one"))[0].attempt);
+            let admin = service.clone();
+            let entry = service.entries(&path("one"))[0].attempt;
             let remove = move || {
                 if removed {
                     // Spawned, so that an undelayed write is applied before the removal.
@@ -253,7 +254,8 @@ async fn a_write_that_was_lost_with_its_session_is_not_waited_for() {
     let guard = node.mutex("one").lock().await.unwrap();
     let session = session_of(&node).unwrap();
     disturb(&service, &node, |_| Fault::LoseRequest);
-    let (register, begun) = (node.register("one"), Instant::now());
+    let register = node.register("one");
+    let begun = Instant::now();
     let (written, ()) = tokio::join!(register.write_held(&guard, "v"), async {
         sleep(REQUEST_TIMEOUT / 2).await;
         service.clear_on_call();

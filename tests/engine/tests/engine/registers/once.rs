@@ -135,7 +135,8 @@ async fn run_does_not_start_on_a_stale_read() {
                 mine.once("billing").run(|_held| async { Err::<&str, _>("it is done already") }).await
             },
         );
-        let (first, second) = (first.unwrap().unwrap(), second.unwrap().unwrap());
+        let first = first.unwrap().unwrap();
+        let second = second.unwrap().unwrap();
         assert!(first.ran_here() && !second.ran_here(), "{late:?}");
         assert_eq!(second.result(), "first", "{late:?}");
     }
@@ -146,7 +147,8 @@ async fn a_write_without_a_reply_is_settled_after_the_loss_of_the_session() {
     for (fault, expected) in [(Fault::LoseRequest, Err(ErrorKind::Lost)), (Fault::LoseReply, Ok(true))] {
         let (service, [node]) = service_with_ttl(TTL).await;
         inject_once(&service, Operation::Write, fault);
-        let (once, session) = (node.once("billing"), session_of(&node).unwrap());
+        let once = node.once("billing");
+        let session = session_of(&node).unwrap();
         let expire = async {
             wait_until_idle().await;
             assert!(service.expire_session(&session));

@@ -11,7 +11,8 @@ use crate::exit_with_error;
 impl Actor {
     pub(crate) async fn admin(&mut self, words: &[&str]) -> Result<(), Error> {
         let [verb, recipe, name, rest @ ..] = words else { self.exit_on_bad_command() };
-        let (admin, recipe) = (self.coordinator.admin().grace(Duration::ZERO), recipe_of(recipe));
+        let admin = self.coordinator.admin().grace(Duration::ZERO);
+        let recipe = recipe_of(recipe);
         match (*verb, rest) {
             ("contenders", []) => {
                 let contenders = admin.contenders(recipe, name).await?;

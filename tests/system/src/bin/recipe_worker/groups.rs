@@ -43,7 +43,8 @@ impl Actor {
     pub(crate) async fn partition(&mut self, words: &[&str]) -> Result<(), Error> {
         let ["run", name, dir, items @ ..] = words else { self.exit_on_bad_command() };
         let partition = self.coordinator.group(name).partition(items)?;
-        let (reporter, dir) = (self.reporter.clone(), PathBuf::from(dir));
+        let reporter = self.reporter.clone();
+        let dir = PathBuf::from(dir);
         let stopped = async {
             match self.next().await.as_deref() {
                 Some("stop") | None => {}

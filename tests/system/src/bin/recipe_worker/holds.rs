@@ -57,8 +57,10 @@ impl Actor {
     pub(crate) async fn hold(&mut self, mut place: AnyGuard) -> Result<(), Error> {
         let held = place.held();
         self.report(format_args!("granted {}", held.fencing_token()));
-        let (mut lost, mut asked) = (pin!(held.lost()), pin!(held.asked_to_release()));
-        let (mut is_lost, mut is_asked) = (false, false);
+        let mut lost = pin!(held.lost());
+        let mut asked = pin!(held.asked_to_release());
+        let mut is_lost = false;
+        let mut is_asked = false;
         loop {
             let command = tokio::select! {
                 loss = &mut lost, if !is_lost => {

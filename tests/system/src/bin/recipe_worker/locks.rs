@@ -51,8 +51,8 @@ impl Actor {
                 self.hold_if(guard.map(AnyGuard::Writer)).await
             }
             ["stress", name, dir, times] => {
-                let (lock, checker) =
-                    (self.coordinator.rw_lock(name), FlockChecker::new(Path::new(dir), "rw_lock"));
+                let lock = self.coordinator.rw_lock(name);
+                let checker = FlockChecker::new(Path::new(dir), "rw_lock");
                 for round in 0..self.parse::<u32>(times) {
                     if round % 3 == 0 {
                         lock.with_write(|held| {
@@ -73,7 +73,8 @@ impl Actor {
 
     pub(crate) async fn semaphore(&mut self, words: &[&str]) -> Result<(), Error> {
         let [verb, name, limit, count, rest @ ..] = words else { self.exit_on_bad_command() };
-        let (limit, count) = (self.parse(limit), self.parse(count));
+        let limit = self.parse(limit);
+        let count = self.parse(count);
         let semaphore = self.coordinator.semaphore(name, limit);
         match (*verb, rest) {
             ("acquire", []) => {

@@ -54,7 +54,8 @@ impl Actor {
         match words {
             ["get", name] => answers.push(self.coordinator.counter(name).read().await?),
             ["add", name, amount, times] => {
-                let (counter, amount) = (self.coordinator.counter(name), self.parse(amount));
+                let counter = self.coordinator.counter(name);
+                let amount = self.parse(amount);
                 for _ in 0..self.parse::<u32>(times) {
                     answers.push(counter.add(amount).await?);
                 }

@@ -112,7 +112,8 @@ async fn converse(
     assert_eq!(entries.len(), 1, "{name}: {entries:?}");
     let tried = direct.mutex(name).try_lock().await.unwrap();
     assert!(tried.is_none(), "{name}: held twice");
-    let (token, held) = (guard.fencing_token(), guard.held());
+    let token = guard.fencing_token();
+    let held = guard.held();
     // A release request makes even a short conversation include the holder's watch.
     let asked = direct.admin().ask_to_release(Recipe::Mutex, name, "the next one").await;
     assert_eq!(asked.unwrap(), 1, "{name}: {:?}", held.lost().now_or_never());

@@ -30,7 +30,8 @@ impl Sweep {
     pub(crate) async fn run(self) {
         let direct = (self.builder)(&self.endpoint).ttl(TTL).connect().await.unwrap();
         let stride = stride(self.stride);
-        let (service, began) = (self.service, Instant::now());
+        let service = self.service;
+        let began = Instant::now();
         let this = Arc::new(self);
         for direction in [Direction::Requests, Direction::Replies] {
             // Warm-up: the first conversation may send data that the server caches, such as Redis
@@ -80,7 +81,8 @@ impl Sweep {
         loop {
             let done = outcomes.len();
             let conversations = stream::iter(done..done + BATCH_SIZE).map(|number| {
-                let (this, direct) = (Arc::clone(self), direct.clone());
+                let this = Arc::clone(self);
+                let direct = direct.clone();
                 tokio::spawn(async move { this.run_conversation(&direct, direction, number * stride).await })
             });
             let more: Vec<Outcome> =

@@ -36,10 +36,12 @@ async fn a_member_is_cut_off(role: MemberRole) {
         MemberRole::Leader => leader,
         MemberRole::Follower => (leader + 1) % 3,
     };
-    let (near, far) = (cluster.node(cut).endpoint(), cluster.node((leader + 2) % 3).endpoint());
+    let near = cluster.node(cut).endpoint();
+    let far = cluster.node((leader + 2) % 3).endpoint();
     let recorder = recorder();
-    let (holding, near_waiting, far_waiting) =
-        (coordinator(&near).await, coordinator(&near).await, coordinator(&far).await);
+    let holding = coordinator(&near).await;
+    let near_waiting = coordinator(&near).await;
+    let far_waiting = coordinator(&far).await;
     let held = lock(&recorder, "holder", holding.mutex("a")).await;
     // Wait past the sessions' initial deadlines.
     tokio::time::sleep(TTL).await;

@@ -36,7 +36,8 @@ async fn renewal_by_sync_holds_its_deadline_where_renewal_by_pings_does_not() {
     let leader = cluster.leader().await;
     let [cut, other] = [1, 2].map(|step| (leader + step) % 3);
     let near = cluster.node(cut).endpoint();
-    let (by_sync, by_pings) = (recorder(), recorder());
+    let by_sync = recorder();
+    let by_pings = recorder();
     let holding = coordinator(&near).await;
     let next = [
         coordinator(&cluster.node(other).endpoint()).await,

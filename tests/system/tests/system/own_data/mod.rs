@@ -123,10 +123,12 @@ async fn only_the_holder_writes<C: OwnClient>() {
     let server = Server::<C::Service>::start(ServerOptions::default()).await;
     let (mut client, node) = connect::<C>(&server.endpoint()).await;
     for mutex in [node.mutex("a"), node.at(C::FOREIGN, "/locks/a").mutex().unwrap()] {
-        let (mut guard, mut former) = (mutex.lock().await.unwrap(), Vec::new());
+        let mut guard = mutex.lock().await.unwrap();
+        let mut former = Vec::new();
         // On etcd, the third holder reuses the key of the first.
         for _ in 0..3 {
-            let (condition, waiting) = (C::condition(&guard).unwrap(), spawn_lock(mutex.clone()));
+            let condition = C::condition(&guard).unwrap();
+            let waiting = spawn_lock(mutex.clone());
             until_queued(&mutex, 2).await;
             assert!(client.passes(&condition).await);
             for stale in &former {
@@ -185,8 +187,8 @@ async fn etcd_refuses_a_former_holder_after_a_restore() {
     guard.release().await.unwrap();
     restore(&server).await;
     let guard = node.mutex("a").lock().await.unwrap();
-    let (mut client, fresh) =
-        (etcd_client::Client::open(&server.endpoint()).await, guard.etcd_condition().unwrap());
+    let mut client = etcd_client::Client::open(&server.endpoint()).await;
+    let fresh = guard.etcd_condition().unwrap();
     // A retry can shift the key or the revision.
     let repeated = EtcdCondition { value_bounds: stale.value_bounds.clone(), ..fresh.clone() };
     assert!(!client.passes(&stale).await && !client.passes(&repeated).await && client.passes(&fresh).await);

@@ -54,7 +54,8 @@ async fn lost_updates<C: OwnClient>(has_condition: bool) -> u64 {
     let mut client = C::open(&server.endpoint()).await;
     let arguments = [C::SCHEME, &server.endpoint(), &has_condition.to_string()];
     let mut workers = [(); 3].map(|()| Worker::start_test("own_data::stopped_holders::holder", &arguments));
-    let (mut holder, mut stops) = (next_holder(&mut workers).await, 0);
+    let mut holder = next_holder(&mut workers).await;
+    let mut stops = 0;
     loop {
         // The last holder has time for its late write.
         wait_for_writes(&mut client, fastrand::u64(50..100)).await;
@@ -68,7 +69,8 @@ async fn lost_updates<C: OwnClient>(has_condition: bool) -> u64 {
         let next = next_holder(&mut workers).await;
         wait_for_writes(&mut client, 1).await;
         workers[holder].resume();
-        (holder, stops) = (next, stops + 1);
+        holder = next;
+        stops += 1;
     }
 }
 

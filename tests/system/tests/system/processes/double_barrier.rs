@@ -55,7 +55,8 @@ async fn parties_enter_and_leave_together(service: Service) {
     b.expect_silence("d", QUIET).await;
     c.request_expecting("d leave", "left").await;
     assert_eq!([a.receive("d").await, b.receive("d").await], ["left", "left"]);
-    let (mut three, mut last) = ([a, b, c], round);
+    let mut three = [a, b, c];
+    let mut last = round;
     for _ in 0..3 {
         let next = enter(&mut three).await;
         assert!(next > last);

@@ -30,7 +30,8 @@ async fn only_a_killed_leader_delays_a_rolling_restart(service: Service) {
         let limit = Duration::from_secs(if releases { 1 } else { SHORT_TTL + 3 });
         assert!(start.elapsed() < limit, "{:?} without a leader", start.elapsed());
         assert!(next_token > token);
-        (leader, token) = (next, next_token);
+        leader = next;
+        token = next_token;
     }
 }
 

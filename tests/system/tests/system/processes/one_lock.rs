@@ -153,7 +153,8 @@ async fn redis_increments_end_exact_with_one_killed_in_mid_hold() {
 async fn redis_holder_keeps_its_lock_until_killed() {
     const TTL: Duration = Duration::from_secs(5);
     let server = RedisServer::start(ServerOptions::default()).await;
-    let (url, dir) = (format!("redis://{}", server.endpoint()), dir());
+    let url = format!("redis://{}", server.endpoint());
+    let dir = dir();
     let file = &dir.path().join("register");
     FencedFile::create(file, 1).unwrap();
     let mut holder = worker(&format!("{url}?ttl={}s", TTL.as_secs()), file, 0, 1, Some(0)).await;

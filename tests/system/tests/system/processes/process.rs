@@ -139,7 +139,8 @@ impl Process {
 
     /// Returns the loss event and the last command's outcome, which may arrive in either order.
     pub(crate) async fn expect_loss(&mut self, id: &str) -> (String, String) {
-        let (one, other) = (self.receive(id).await, self.receive(id).await);
+        let one = self.receive(id).await;
+        let other = self.receive(id).await;
         if one.starts_with("lost ") { (one, other) } else { (other, one) }
     }
 

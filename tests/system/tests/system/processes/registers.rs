@@ -54,7 +54,8 @@ async fn one_of_two_writes_on_a_version_wins(service: Service) {
         c.send(&format!("seen register changed owner {version}")).await;
         a.send(&format!("r register compare_and_set owner {version} alice")).await;
         b.send(&format!("r register compare_and_set owner {version} bob")).await;
-        let (alice, bob) = (a.receive("r").await, b.receive("r").await);
+        let alice = a.receive("r").await;
+        let bob = b.receive("r").await;
         let (winner, won) = match (alice.as_str(), bob.as_str()) {
             (won, "other version") => ("alice", won),
             ("other version", won) => ("bob", won),

@@ -85,7 +85,8 @@ async fn wait_for_len(node: &Coordinator, recipe: Recipe, name: &str, length: us
 
 async fn a_restart_removes_the_dead_entries_of_every_recipe(service: Service) {
     let (_parent, directory) = new_directory();
-    let (url, other) = (url(&service, &directory), leasehold::connect(&service.url(TTL)).await.unwrap());
+    let url = url(&service, &directory);
+    let other = leasehold::connect(&service.url(TTL)).await.unwrap();
     let blocking = other.mutex("waiter").lock().await.unwrap();
     let mut old = start(&url, "writer reader permit leader member waiter minimum next unused");
     let token: FencingToken = old.expect("holds ").await.parse().unwrap();
@@ -157,7 +158,8 @@ async fn a_living_process_loses_nothing(service: Service) {
 
 #[tokio::test]
 async fn included_children_keep_the_lock_and_a_foreign_value_is_no_proof() {
-    let (service, (_parent, directory)) = (Service::etcd().await, new_directory());
+    let service = Service::etcd().await;
+    let (_parent, directory) = new_directory();
     let url = url(&service, &directory);
     for include in [true, false] {
         let what = if include { "plain /foreign child" } else { "child" };
@@ -188,7 +190,8 @@ async fn after_a_death_free_locks_cost_nothing_and_a_busy_name_costs_a_read() {
     let mut old = start(&format!("memory://?ttl={TTL}s&recovery_dir={}", directory.display()), "plain");
     old.expect("holds ").await;
     old.kill().await;
-    let (service, reads) = (MemoryService::new(), Arc::new(AtomicU64::new(0)));
+    let service = MemoryService::new();
+    let reads = Arc::new(AtomicU64::new(0));
     let counted = reads.clone();
     service.on_call(move |call| {
         counted.fetch_add(u64::from(call.operation == Operation::Entries), Ordering::Relaxed);

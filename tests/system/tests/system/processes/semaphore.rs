@@ -113,7 +113,8 @@ impl Deployment {
     /// Expects as many grants as the smallest limit among the holders allows. The other instances
     /// must report neither a grant nor an error.
     async fn check_holders(&mut self) {
-        let (mut smallest_limit, mut labels) = (usize::MAX, Vec::new());
+        let mut smallest_limit = usize::MAX;
+        let mut labels = Vec::new();
         for (ahead, Instance { process, limit, holds }) in self.queue.iter_mut().enumerate() {
             smallest_limit = smallest_limit.min(*limit);
             if ahead < smallest_limit && !*holds {

@@ -108,7 +108,8 @@ async fn the_granted_ttl_is_reported() {
 async fn a_busy_try_writes_nothing_on_etcd() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let url = format!("etcd://{}", server.endpoint());
-    let (a, b) = (leasehold::connect(&url).await.unwrap(), leasehold::connect(&url).await.unwrap());
+    let a = leasehold::connect(&url).await.unwrap();
+    let b = leasehold::connect(&url).await.unwrap();
     let held = a.mutex("one").lock().await.unwrap();
     let mut admin = etcd_client::Client::connect([server.endpoint()], None).await.unwrap();
     let mut revision = async || admin.get("leasehold/", None).await.unwrap().header().unwrap().revision();

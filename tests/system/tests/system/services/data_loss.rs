@@ -56,7 +56,8 @@ impl Holder {
     }
 
     async fn assert_cannot_update(&self) {
-        let (attempt, mode) = (self.held.attempt, Mode::Exclusive);
+        let attempt = self.held.attempt;
+        let mode = Mode::Exclusive;
         let change = UpdateEntry { attempt, mode, value: "stale".into(), if_version: None };
         let updated = self.ask(async || self.queue.update_entry(change.clone()).await).await;
         assert!(updated.is_err(), "{updated:?}");

@@ -140,7 +140,8 @@ fn run(encoding: Encoding, shared: bool) {
     for (id, history) in histories(accesses, 4).into_iter().enumerate() {
         transcript.set("id", &format!("'{id}'"));
         writeln!(transcript.script, "INSERT INTO {table} (id, {value}) VALUES (:id, 0);").unwrap();
-        let (mut fence, mut stored) = (Fence::new(), 0);
+        let mut fence = Fence::new();
+        let mut stored = 0;
         for (number, (access, token)) in (1..).zip(history) {
             transcript.set("token", &encoding.literal(token));
             let passes = match access {

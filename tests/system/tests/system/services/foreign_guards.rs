@@ -16,7 +16,9 @@ const LONG: Duration = Duration::from_secs(60);
 async fn only_the_granted_entry_guards_a_write(scheme: impl Scheme, url: String) {
     let backend = scheme.backend(&mut ServiceUrl::parse(&url).unwrap()).unwrap();
     let open = async || backend.open_session(session_options(LONG, LONG)).await.unwrap();
-    let ([owner, next], ids) = ([open().await, open().await], AttemptIds::new().unwrap());
+    let owner = open().await;
+    let next = open().await;
+    let ids = AttemptIds::new().unwrap();
     let assert_held = async |held: &HeldEntry, expected: bool| {
         for session in [&owner, &next] {
             let outcome = session.write(&register("r"), guarded_write(held)).await.unwrap();

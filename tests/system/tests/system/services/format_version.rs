@@ -14,7 +14,8 @@ use leasehold_memory::{Fault, MemoryService, Operation};
 const LONG: Duration = Duration::from_secs(60);
 
 async fn open(backend: &dyn LockBackend) -> Arc<dyn Session> {
-    let (namespace, clock) = (Namespace::default(), Clock::system());
+    let namespace = Namespace::default();
+    let clock = Clock::system();
     let options = SessionOptions {
         namespace,
         clock,
@@ -62,7 +63,8 @@ async fn only_one_format_is_accepted(scheme: impl Scheme, url: String, format: u
 
 #[tokio::test(start_paused = true)]
 async fn a_lost_reply_to_the_first_write_is_resolved_by_a_read() {
-    let (service, new) = (MemoryService::new(), Namespace::parse("new").unwrap());
+    let service = MemoryService::new();
+    let new = Namespace::parse("new").unwrap();
     service.on_call(|call| if call.operation == Operation::Write { Fault::LoseReply } else { Fault::None });
     let session = check_format(open(&service.backend()).await, &new, 1, 3 * LONG).await.unwrap();
     assert!(session.read(&KeyPath::format_version(&new)).await.unwrap().unwrap().value.starts_with(b"1 "));

@@ -18,7 +18,9 @@ async fn a_fence_moves_from_zookeeper_to_etcd() {
     let etcd = EtcdServer::start(ServerOptions::default()).await;
     let old = leasehold::connect(&format!("zookeeper://{}", zookeeper.endpoint())).await.unwrap();
     let new = leasehold::connect(&format!("etcd://{}?epoch=1", etcd.endpoint())).await.unwrap();
-    let (old, new, store) = (old.mutex("x"), new.mutex("x"), FencedRegister::new(()));
+    let old = old.mutex("x");
+    let store = FencedRegister::new(());
+    let new = new.mutex("x");
     let both = MultiLock::new().member("1 old", old.clone()).member("2 new", new.clone());
 
     let tokens =

@@ -20,13 +20,15 @@ async fn exclude_each_other(urls: [String; 2]) {
     let stores = Arc::new([FencedRegister::new(0), FencedRegister::new(0)]);
     let mut tasks = Vec::new();
     for task in 0..4 {
-        let [first, second] = [leasehold::connect(&urls[0]).await, leasehold::connect(&urls[1]).await];
+        let first = leasehold::connect(&urls[0]).await;
+        let second = leasehold::connect(&urls[1]).await;
         let first = ("first", first.unwrap().mutex("x"));
         let second = ("second", second.unwrap().mutex("x"));
         let asked = if task % 2 == 0 { [first, second] } else { [second, first] };
         let multi =
             asked.into_iter().fold(MultiLock::new(), |multi, (label, mutex)| multi.member(label, mutex));
-        let (number, stores) = (number.clone(), stores.clone());
+        let number = number.clone();
+        let stores = stores.clone();
         tasks.push(tokio::spawn(async move {
             for _ in 0..ROUNDS {
                 let guard = multi.lock().await.unwrap();
@@ -77,7 +79,8 @@ async fn the_second_service_is_down() {
     let zookeeper_url = format!("zookeeper://{}?ttl=10s&request_timeout=5s", zookeeper.endpoint());
     let etcd_url = format!("etcd://{}?ttl=6s&request_timeout=3s", etcd.endpoint());
     let (old, new) = tokio::join!(leasehold::connect(&zookeeper_url), leasehold::connect(&etcd_url));
-    let (old, new) = (old.unwrap(), new.unwrap());
+    let old = old.unwrap();
+    let new = new.unwrap();
     let other = leasehold::connect(&zookeeper_url).await.unwrap();
     let both = MultiLock::new().member("1 old", old.mutex("x")).member("2 new", new.mutex("x"));
     let guard = both.lock().await.unwrap();
@@ -103,7 +106,8 @@ async fn the_second_service_is_down() {
     let free = other.mutex("x").try_lock().await.unwrap().expect("released before the call returned");
     free.release().await.unwrap();
 
-    let (max_wait, start) = (Duration::from_secs(3), Instant::now());
+    let max_wait = Duration::from_secs(3);
+    let start = Instant::now();
     let error = both.try_lock_for(max_wait).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
     assert!(start.elapsed() < max_wait * 2, "the timeout covers all members: {:?}", start.elapsed());
@@ -173,7 +177,8 @@ async fn a_migration_loses_no_update_and_accepts_nothing_stale() {
     const WORKERS: usize = 4;
     let services = [MemoryService::new(), MemoryService::new()];
     let store = Arc::new(FencedRegister::new(0));
-    let (accepted, rejected) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
+    let accepted = Arc::new(AtomicU64::new(0));
+    let rejected = Arc::new(AtomicU64::new(0));
     let open = |service: usize| {
         // A higher epoch makes all of the new service's tokens greater than the old service's.
         Coordinator::builder(services[service].backend()).epoch(service as u32).connect()
@@ -184,9 +189,15 @@ async fn a_migration_loses_no_update_and_accepts_nothing_stale() {
     let stop = Arc::new(AtomicBool::new(false));
     let mut workers = Vec::new();
     for worker in 0..WORKERS {
-        let (old, new) = (open(0).await.unwrap(), open(1).await.unwrap());
-        let (services, store, stop, at) = (services.clone(), store.clone(), stop.clone(), at.clone());
-        let (accepted, rejected, most) = (accepted.clone(), rejected.clone(), most.1.clone());
+        let old = open(0).await.unwrap();
+        let new = open(1).await.unwrap();
+        let services = services.clone();
+        let store = store.clone();
+        let stop = stop.clone();
+        let at = at.clone();
+        let accepted = accepted.clone();
+        let rejected = rejected.clone();
+        let most = most.1.clone();
         workers.push(tokio::spawn(async move {
             let mut late = tokio::task::JoinSet::new();
             for round in 0.. {
@@ -229,7 +240,9 @@ async fn a_migration_loses_no_update_and_accepts_nothing_stale() {
                     let session = node.status().borrow().session.clone();
                     session.map(|session| service.expire_session(&session));
                 }
-                let (store, accepted, rejected) = (store.clone(), accepted.clone(), rejected.clone());
+                let store = store.clone();
+                let accepted = accepted.clone();
+                let rejected = rejected.clone();
                 late.spawn(async move {
                     tokio::time::sleep(Duration::from_millis((round as u64 * 7) % 150)).await;
                     let written = tenure.accepted(&store, |token| store.write(token, read + 1));
@@ -240,7 +253,8 @@ async fn a_migration_loses_no_update_and_accepts_nothing_stale() {
             }
         }));
     }
-    let (old, new) = (open(0).await.unwrap(), open(1).await.unwrap());
+    let old = open(0).await.unwrap();
+    let new = open(1).await.unwrap();
     let progress = async |rounds: u64| {
         let goal = accepted.load(Ordering::SeqCst) + rounds;
         until(async || accepted.load(Ordering::SeqCst) >= goal).await;

@@ -50,8 +50,8 @@ async fn locks_are_kept(scheme: impl Scheme, url: String) {
     let test = async move {
         let holder = builder.clone().connect().await.unwrap();
         let rival = builder.connect().await.unwrap();
-        let (broken, kept) =
-            (holder.mutex("a").lock().await.unwrap(), holder.mutex("b").lock().await.unwrap());
+        let broken = holder.mutex("a").lock().await.unwrap();
+        let kept = holder.mutex("b").lock().await.unwrap();
         rival.admin().grace(Duration::ZERO).force_release(Recipe::Mutex, "a", "a test").await.unwrap();
         assert!(matches!(broken.lost().await.reason(), LossReason::ForceReleased | LossReason::EntryRemoved));
 
@@ -61,7 +61,8 @@ async fn locks_are_kept(scheme: impl Scheme, url: String) {
         rival.mutex("b").lock().await.unwrap().release().await.unwrap();
     };
     // A failure can block the test's thread.
-    let ((passed, outcome), runtime) = (mpsc::channel(), Handle::current());
+    let (passed, outcome) = mpsc::channel();
+    let runtime = Handle::current();
     thread::spawn(move || {
         runtime.block_on(test);
         passed.send(())

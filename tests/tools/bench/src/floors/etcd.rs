@@ -24,7 +24,8 @@ pub(crate) async fn connect(endpoint: &str) -> Result<EtcdFloor, Failure> {
 #[async_trait]
 impl Client for EtcdFloor {
     async fn lock(&self, name: &str) -> Result<Release, Failure> {
-        let (mut client, queue) = (self.client.clone(), format!("floor/{name}/"));
+        let mut client = self.client.clone();
+        let queue = format!("floor/{name}/");
         // Reuse the key, because new keys would gradually slow the server down.
         let key = format!("{queue}1f-0");
         let is_empty = Compare::create_revision(queue, CompareOp::Equal, 0).with_prefix();

@@ -42,8 +42,8 @@ pub(crate) async fn connect(url: &str) -> Result<RedisFloor, Failure> {
 #[async_trait]
 impl Client for RedisFloor {
     async fn lock(&self, name: &str) -> Result<Release, Failure> {
-        let (queue, attempt) =
-            (format!("locks/{name}"), format!("f10000000000000f{:016x}", fastrand::u64(..)));
+        let queue = format!("locks/{name}");
+        let attempt = format!("f10000000000000f{:016x}", fastrand::u64(..));
         let [mut enqueue, mut withdraw] = self.scripts.each_ref().map(|hash| {
             let mut command = redis::cmd("EVALSHA");
             command.arg(hash).arg(self.keys.len()).arg(&self.keys).arg(SESSION).arg(&queue).arg(&attempt);

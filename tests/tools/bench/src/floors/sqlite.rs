@@ -22,7 +22,8 @@ pub(crate) fn connect(directory: &str) -> Result<SqliteFloor, Failure> {
 #[async_trait]
 impl Client for SqliteFloor {
     async fn lock(&self, name: &str) -> Result<Release, Failure> {
-        let (connection, name) = (self.0.clone().lock_owned().await, name.to_owned());
+        let connection = self.0.clone().lock_owned().await;
+        let name = name.to_owned();
         connection.prepare_cached("INSERT INTO locks VALUES (?)")?.execute([&name])?;
         Ok(Box::pin(async move {
             connection.prepare_cached("DELETE FROM locks WHERE name = ?")?.execute([name])?;

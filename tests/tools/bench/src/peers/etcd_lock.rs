@@ -31,7 +31,8 @@ pub(super) async fn connect(endpoint: &str, ttl: Duration) -> Result<EtcdLock, F
 #[async_trait]
 impl Client for EtcdLock {
     async fn lock(&self, name: &str) -> Result<Release, Failure> {
-        let (mut client, options) = (self.client.lock_client(), LockOptions::new().with_lease(self.lease));
+        let mut client = self.client.lock_client();
+        let options = LockOptions::new().with_lease(self.lease);
         let held = client.lock(format!("lock call: {name}"), Some(options)).await?;
         Ok(Box::pin(async move { Ok(client.unlock(held.key()).await.map(drop)?) }))
     }

@@ -104,7 +104,9 @@ impl Peer for Native {
         };
         let began = Instant::now();
         let tasks = self.clients.iter().cloned().enumerate().map(|(client, own)| async move {
-            let (name, mut timer, mut grants) = (options::name(contest.recipe), Timer::new()?, Vec::new());
+            let name = options::name(contest.recipe);
+            let mut timer = Timer::new()?;
+            let mut grants = Vec::new();
             while began.elapsed() < time || grants.is_empty() {
                 let asked = began.elapsed();
                 let release = own.acquire(&name, contest.recipe, client).await?;

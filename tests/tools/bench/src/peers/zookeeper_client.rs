@@ -19,7 +19,8 @@ impl Client for zookeeper_client::Client {
         let parents = CreateMode::Container.with_acls(Acls::anyone_all());
         let options = LockOptions::new(Acls::anyone_all()).with_ancestor_options(parents)?;
         let held = Self::lock(self, LockPrefix::new_curator(&directory, "lock-")?, b"", options).await?;
-        let (client, path) = (self.clone(), held.lock_path().to_owned());
+        let client = self.clone();
+        let path = held.lock_path().to_owned();
         // The crate releases in a drop, which cannot wait for the reply. Only the path leaks.
         std::mem::forget(held);
         Ok(Box::pin(async move { Ok(client.delete(&path, None).await?) }))

@@ -13,7 +13,8 @@ pub(super) async fn start(options: &Options) -> Result<Started, Failure> {
     let facts = vec![(SERVER, version(members.entry()).await?)];
     let setup =
         Setup::new(options.setting, members.entry().endpoint(), members.pids(), facts, members).await?;
-    let (endpoint, ttl) = (&setup.endpoint, options.ttl());
+    let endpoint = &setup.endpoint;
+    let ttl = options.ttl();
     let peers = vec![
         Native::boxed(Library::Leasehold, &format!("etcd://{endpoint}"), ttl),
         Program::start(Foreign::Go, endpoint, ttl).await,

@@ -27,7 +27,8 @@ pub(super) async fn start(options: &Options) -> Result<Started, Failure> {
         vec![(SERVER, format!("Kubernetes {version}")), ("its store", super::etcd::version(&etcd).await?)];
     let [ours, theirs] =
         ["app", "guest"].map(|user| api.kubeconfig_with("https://RELAY", json!({"token": user})));
-    let (direct, pids) = (api.endpoint(), [api.pid(), etcd.pid()]);
+    let direct = api.endpoint();
+    let pids = [api.pid(), etcd.pid()];
     let setup = Setup::new(options.setting, direct, pids, facts, Servers { api, _etcd: etcd }).await?;
     for file in [&ours, &theirs] {
         std::fs::write(file, std::fs::read_to_string(file)?.replace("RELAY", &setup.endpoint))?;

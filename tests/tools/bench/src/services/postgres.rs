@@ -31,7 +31,9 @@ pub(super) async fn start(options: &Options) -> Result<Started, Failure> {
     let server = options.setting.server_options();
     let server = SETTINGS.iter().fold(server, |server, setting| server.arg(format!("--{setting}")));
     let server = PostgresServer::try_start(server).await?;
-    let (direct, url, pid) = (server.endpoint(), server.url("bench"), server.pid());
+    let direct = server.endpoint();
+    let url = server.url("bench");
+    let pid = server.pid();
     let client = connect(&direct).await?;
     client
         .batch_execute(&format!("CREATE EXTENSION pg_stat_statements; {}", floors::postgres::TABLE))
@@ -41,7 +43,8 @@ pub(super) async fn start(options: &Options) -> Result<Started, Failure> {
     let facts = vec![(SERVER, format!("PostgreSQL {version}")), ("settings", SETTINGS.join(", "))];
     let statistics = Statistics { client, _server: server };
     let setup = Setup::new(options.setting, direct.clone(), [pid], facts, statistics).await?;
-    let (endpoint, ttl) = (&setup.endpoint, options.ttl());
+    let endpoint = &setup.endpoint;
+    let ttl = options.ttl();
     let peers = vec![
         Native::boxed(Library::Leasehold, &url.replace(&direct, endpoint), ttl),
         Native::boxed(Library::AdvisoryLock, endpoint, ttl),
@@ -91,7 +94,8 @@ impl Client for Statements {
     async fn lock(&self, name: &str) -> Result<Release, Failure> {
         let key = BuildHasherDefault::<DefaultHasher>::new().hash_one(name).cast_signed();
         self.client.execute(&self.lock, &[&key]).await?;
-        let (client, release) = (self.client.clone(), self.release.clone());
+        let client = self.client.clone();
+        let release = self.release.clone();
         Ok(Box::pin(async move { Ok(client.execute(&release, &[&key]).await.map(drop)?) }))
     }
 }

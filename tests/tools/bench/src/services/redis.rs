@@ -17,7 +17,8 @@ pub(super) async fn start(options: &Options) -> Result<Started, Failure> {
         ("persistence", "appended and synced at every write".into()),
     ];
     let setup = Setup::new(options.setting, server.endpoint(), [server.pid()], facts, server).await?;
-    let (url, ttl) = (format!("redis://{}", setup.endpoint), options.ttl());
+    let url = format!("redis://{}", setup.endpoint);
+    let ttl = options.ttl();
     let peers = vec![
         Native::boxed(Library::Leasehold, &url, ttl),
         Native::boxed(Library::Rslock, &url, ttl),

@@ -12,7 +12,8 @@ pub(super) fn start(options: &Options) -> Result<Started, Failure> {
     // The usual temporary directory may be in memory.
     let directory =
         tempfile::tempdir_in(std::env::var_os("LEASEHOLD_DISK_DIR").unwrap_or("/var/tmp".into()))?;
-    let (path, ttl) = (directory.path().display().to_string(), options.ttl());
+    let path = directory.path().display().to_string();
+    let ttl = options.ttl();
     let peers = vec![
         Native::boxed(Library::Leasehold, &format!("sqlite://{path}/locks.db"), ttl),
         Native::boxed(Library::FileLock, &path, ttl),

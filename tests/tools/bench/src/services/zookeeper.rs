@@ -19,10 +19,12 @@ pub(super) async fn start(options: &Options) -> Result<Started, Failure> {
     let members = Members::<ZooKeeper>::start(options.setting, server).await?;
     let status = members.entry().four_letter("srvr").await;
     let version = field(&status, "Zookeeper version:")?.split(['-', ',']).next().unwrap_or_default();
-    let (direct, facts) = (members.entry().endpoint(), vec![(SERVER, format!("ZooKeeper {version}"))]);
+    let direct = members.entry().endpoint();
+    let facts = vec![(SERVER, format!("ZooKeeper {version}"))];
     let mut setup = Setup::new(options.setting, direct.clone(), members.pids(), facts, members).await?;
     setup.locks_per_session = 900;
-    let (endpoint, ttl) = (&setup.endpoint, options.ttl());
+    let endpoint = &setup.endpoint;
+    let ttl = options.ttl();
     // The two libraries send different requests, so both warm the server up.
     warm_up(&mut *Native::boxed(Library::Leasehold, &format!("zookeeper://{direct}"), ttl), options).await?;
     let mut curator = Program::start(Foreign::Curator, endpoint, ttl).await;
@@ -66,8 +68,8 @@ impl Counters for Members<ZooKeeper> {
     async fn read(&self, _peer: &str) -> Result<Counts, Failure> {
         let status = self.entry().four_letter("srvr").await;
         self.check_role(field(&status, "Mode:")? == "leader")?;
-        let (received, sent): (f64, f64) =
-            (field(&status, "Received:")?.parse()?, field(&status, "Sent:")?.parse()?);
+        let received: f64 = field(&status, "Received:")?.parse()?;
+        let sent: f64 = field(&status, "Sent:")?.parse()?;
         let commits = i64::from_str_radix(field(&status, "Zxid:")?.trim_start_matches("0x"), 16)?;
         // Every sent packet is a reply or a watch event.
         Ok(vec![("requests", received), ("commits", commits as f64), ("events", sent - received)])

@@ -67,7 +67,8 @@ async fn main() -> ExitCode {
 
 /// Executes the runs in sequence. Prints each verdict, then a summary.
 async fn run_all(runs: &[Options]) -> ExitCode {
-    let (mut lines, mut sound) = (Vec::new(), true);
+    let mut lines = Vec::new();
+    let mut sound = true;
     for options in runs {
         match run(options).await {
             Ok(verdict) => {
@@ -138,7 +139,8 @@ fn faults_and_pairs(service: ServiceKind, seed: u64) -> Vec<String> {
     let rng = SeededRng::for_actor(seed, service.name());
     let mut runs: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
     while runs.len() < names.len() + PAIRS {
-        let (one, other) = (rng.pick(&names), rng.pick(&names));
+        let one = rng.pick(&names);
+        let other = rng.pick(&names);
         if one != other {
             runs.push(format!("{one}+{other}"));
         }

@@ -54,12 +54,14 @@ impl Reader {
         };
         let text =
             |field| record["entry"][field].as_str().expect("only the backend writes records").to_owned();
-        let (lock, entry, mode) = (text("path"), text("attempt"), text("mode").parse().expect("a mode"));
+        let lock = text("path");
+        let entry = text("attempt");
+        let mode = text("mode").parse().expect("a mode");
         if self.entries.insert(name.into(), (lock.clone(), entry.clone())).is_some() {
             return self.log.changed(&lock, &entry, mode);
         }
-        let (session, order) =
-            (text("session").replace(SESSION_PREFIX, ""), change.create_revision().unsigned_abs());
+        let session = text("session").replace(SESSION_PREFIX, "");
+        let order = change.create_revision().unsigned_abs();
         // An ended session can still create a Lease. The checker reports its grant.
         if !self.log.has_session_ended(&session) {
             self.log.created(ObservedEntry {

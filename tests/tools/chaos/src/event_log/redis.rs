@@ -119,7 +119,8 @@ impl Reader {
         if order != version {
             return self.event_log.changed(&lock, attempt, mode);
         }
-        let (entry, session) = (attempt.to_owned(), session.to_owned());
+        let entry = attempt.to_owned();
+        let session = session.to_owned();
         self.queues.insert((key.to_owned(), entry.clone()), lock.clone());
         self.event_log.created(ObservedEntry {
             lock,

@@ -64,7 +64,8 @@ struct Reader {
 impl Reader {
     fn read_logs(&mut self) {
         for number in 0..self.logs.len() {
-            let (bit, look) = (1 << number, self.logs[number].read_new());
+            let bit = 1 << number;
+            let look = self.logs[number].read_new();
             for gone in look.cut_off {
                 if let Some((votes, _)) = self.pending.get_mut(&gone) {
                     *votes &= !bit;
@@ -114,7 +115,8 @@ impl Reader {
             return;
         };
         let Some(name) = NodeName::read(name).filter(|_| path.starts_with(&prefix)) else { return };
-        let (lock, attempt) = (lock.to_owned(), name.attempt.to_string());
+        let lock = lock.to_owned();
+        let attempt = name.attempt.to_string();
         if name.origin.is_some() {
             // A mode change. The same transaction deletes the entry's old node.
             self.nodes.retain(|_, known| known.0 != lock || known.1 != attempt);

@@ -91,7 +91,8 @@ impl Fault for ConnectionFault {
     }
 
     async fn inject(&mut self, context: &FaultContext, rng: &SeededRng) {
-        let (delay, bytes) = (rng.millis_in(20..=600), rng.index(400));
+        let delay = rng.millis_in(20..=600);
+        let bytes = rng.index(400);
         for proxy in self.proxies(context) {
             match self.kind {
                 ConnectionFaultKind::Cut => proxy.cut(),

@@ -59,7 +59,8 @@ async fn inject_once(context: &FaultContext, fault: &mut dyn Fault, rng: &Seeded
     let id = context.recorder.next_id();
     let lasting = injection.duration > Duration::ZERO;
     if !fault.records_own_events() {
-        let (kind, target) = (fault.name().to_owned(), injection.target);
+        let kind = fault.name().to_owned();
+        let target = injection.target;
         context.recorder.record(EventKind::Fault { id, kind, target, lasting });
     }
     fault.inject(context, rng).await;

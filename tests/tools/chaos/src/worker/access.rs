@@ -46,7 +46,8 @@ impl Actor {
     }
 
     async fn read(&mut self, held: &Held, target: &LockTarget) -> Io<Option<u64>> {
-        let (token, shared) = (held.fencing_token(), target.mode == Mode::Shared);
+        let token = held.fencing_token();
+        let shared = target.mode == Mode::Shared;
         let op = self.recorder.invoke(Call::Read { resource: target.path.clone(), token, shared });
         let register = target.path.clone();
         let answer =

@@ -99,7 +99,8 @@ impl Actor {
         let token = held.fencing_token();
         let session = self.sessions.session_of(&target.path, token.order());
         self.recorder.ok(op, Outcome::Granted { token, session });
-        let (recorder, lost) = (self.recorder.clone(), held.lost());
+        let recorder = self.recorder.clone();
+        let lost = held.lost();
         tokio::spawn(async move {
             let reason = lost.await.reason();
             if reason != LossReason::Released {

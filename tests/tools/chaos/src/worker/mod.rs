@@ -98,7 +98,8 @@ pub async fn run(plan: WorkerPlan) -> Result<(), Box<dyn Error>> {
     }
     let mut leaked = None;
     if plan.leaks {
-        let (recipe, limit) = (plan.recipes[0], Duration::from_millis(plan.request_timeout_ms));
+        let recipe = plan.recipes[0];
+        let limit = Duration::from_millis(plan.request_timeout_ms);
         leaked = probe::acquire_alone(&coordinators[0], recipe, &rounds::lock_name(recipe, 0), limit).await?;
     }
     println!("ready");

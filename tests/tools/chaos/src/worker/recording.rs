@@ -69,7 +69,9 @@ impl BackendHooks for SessionRecorder {
     }
 
     fn queue(&self, session: &Arc<dyn Session>, path: &KeyPath) -> Arc<dyn Queue> {
-        let (sessions, lock, id) = (Arc::clone(&self.sessions), path.to_string(), session.id());
+        let sessions = Arc::clone(&self.sessions);
+        let lock = path.to_string();
+        let id = session.id();
         after_enqueue(session.queue(path), move |reply| {
             if let Ok(EnqueueOutcome::Placed { order, .. }) = reply {
                 sessions.record(&lock, *order, &id);

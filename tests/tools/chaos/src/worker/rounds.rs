@@ -61,8 +61,8 @@ impl Actor {
             }
             Recipe::RwLock => self.write_round(&name, style).await,
             Recipe::Semaphore => {
-                let (lock, count) =
-                    (self.coordinator.semaphore(&name, LIMIT), 1 + u32::from(self.rng.chance(300)));
+                let lock = self.coordinator.semaphore(&name, LIMIT);
+                let count = 1 + u32::from(self.rng.chance(300));
                 let mode = Mode::Permits { count, limit: LIMIT, granted: false };
                 let acquire = acquiring!(lock.acquire_many(count), try_acquire_many, try_acquire_many_for);
                 self.use_lock(self.lock_target(KeyKind::Semaphore, &name, mode), style, acquire).await
@@ -78,8 +78,8 @@ impl Actor {
 
     /// Runs a writer's round, sometimes with a downgrade.
     async fn write_round(&mut self, name: &str, style: AcquireStyle) -> Io<()> {
-        let (lock, mut target) =
-            (self.coordinator.rw_lock(name), self.lock_target(KeyKind::RwLock, name, Mode::Exclusive));
+        let lock = self.coordinator.rw_lock(name);
+        let mut target = self.lock_target(KeyKind::RwLock, name, Mode::Exclusive);
         let acquire = acquiring!(lock.write(), try_write, try_write_for);
         let Some((op, guard)) = self.acquire::<RwLockWriteGuard>(&target, style, acquire).await else {
             return Ok(());

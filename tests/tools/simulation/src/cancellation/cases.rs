@@ -197,7 +197,8 @@ fn double_barriers() -> Vec<Case> {
         None,
         // Two new parties must meet each other, not an earlier party.
         action!(|other| {
-            let (one, two) = (other.double_barrier("d", 2), other.double_barrier("d", 2));
+            let one = other.double_barrier("d", 2);
+            let two = other.double_barrier("d", 2);
             let (one, two) = tokio::try_join!(one.enter(), two.enter())?;
             tokio::try_join!(one.leave(), two.leave()).is_ok()
         }),

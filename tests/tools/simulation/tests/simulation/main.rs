@@ -18,7 +18,8 @@ fn same_seed_repeats_and_other_seed_differs() {
     let mut hashes = Vec::new();
     for seed in 0..40 {
         let plan = Plan::from_seed(seed);
-        let (first, second) = (run(&plan, true), run(&plan, true));
+        let first = run(&plan, true);
+        let second = run(&plan, true);
         assert_eq!(first.lines, second.lines, "seed {seed}");
         assert_eq!((first.hash, &first.history), (second.hash, &second.history), "seed {seed}");
         assert!(first.lines.len() > 20 && !first.history.is_empty(), "seed {seed} does nothing");

@@ -83,7 +83,8 @@ impl LogReader {
                 let kept: HashSet<i64> = again.seen.into_iter().collect();
                 looked.cut_off.extend(self.seen.iter().filter(|zxid| !kept.contains(zxid)));
             }
-            (self.at, self.seen) = (Some((next, HEADER)), Vec::new());
+            self.at = Some((next, HEADER));
+            self.seen = Vec::new();
         }
     }
 
@@ -141,7 +142,8 @@ fn complete_record_at(file: &File, offset: u64) -> Option<(Vec<u8>, u64)> {
 }
 
 fn adler32(bytes: &[u8]) -> u64 {
-    let (mut low, mut high) = (1_u32, 0_u32);
+    let mut low = 1_u32;
+    let mut high = 0_u32;
     for byte in bytes {
         low = (low + u32::from(*byte)) % 65_521;
         high = (high + low) % 65_521;
@@ -151,8 +153,11 @@ fn adler32(bytes: &[u8]) -> u64 {
 
 fn transaction(bytes: &[u8]) -> Option<Transaction> {
     let mut rest = Fields(bytes);
-    let (session, cxid, zxid, _time, kind) =
-        (rest.long()?, rest.int()?, rest.long()?, rest.long()?, rest.int()?);
+    let session = rest.long()?;
+    let cxid = rest.int()?;
+    let zxid = rest.long()?;
+    let _time = rest.long()?;
+    let kind = rest.int()?;
     let mut changes = Vec::new();
     change(kind, &mut rest, &mut changes);
     Some(Transaction { zxid, session, by_client: cxid != 0, changes })
