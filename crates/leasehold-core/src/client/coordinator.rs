@@ -2,10 +2,8 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_channel::mpsc;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -15,17 +13,15 @@ use crate::client::local_leaders::LocalLeaders;
 use crate::client::queue_watcher::{QueueStates, QueueViews, WatchScope};
 use crate::client::update_turns::{Active, Activity, Turn, UpdateTurns};
 use crate::contract::backend::Capabilities;
-use crate::contract::contenders::Mode;
 use crate::contract::key_path::{KeyKind, KeyPath, NameError, Namespace};
 use crate::contract::loss::LossReason;
 use crate::engine::Engine;
-use crate::engine::acquisition::{self, AcquireRequest};
-use crate::engine::held::{Held, HoldLimits};
+use crate::engine::acquisition::{self, AcquireOptions, AcquireRequest};
+use crate::engine::held::Held;
 use crate::engine::hold_task::{EntryPatch, Grant};
 use crate::engine::session_manager::Shutdown;
 use crate::error::{Error, ErrorKind};
 use crate::observability::status::StatusReceiver;
-use crate::rules::GrantRule;
 use crate::util::acquire_timeout::AcquireTimeout;
 
 /// A client of a coordination service, which maintains a session and creates locks.
@@ -164,57 +160,6 @@ pub(crate) struct Resource {
     activity: Option<Activity>,
 }
 
-/// The options for acquiring a resource.
-pub(crate) struct AcquireOptions {
-    pub(crate) operation: &'static str,
-    pub(crate) rule: &'static dyn GrantRule,
-    pub(crate) mode: Mode,
-    pub(crate) payload: Bytes,
-    pub(crate) timeout: AcquireTimeout,
-    /// `true` to give up instead of waiting for contenders, as for [`AcquireTimeout::Immediate`].
-    pub(crate) only_if_free: bool,
-    pub(crate) limits: HoldLimits,
-    /// See [`AcquireRequest::waiting_flag`].
-    pub(crate) waiting_flag: Option<Arc<AtomicBool>>,
-    /// See [`AcquireRequest::is_step`].
-    pub(crate) is_step: bool,
-    /// See [`AcquireRequest::is_persistent`].
-    pub(crate) is_persistent: bool,
-}
-
-impl AcquireOptions {
-    /// Creates options without a payload or hold limits.
-    pub(crate) fn new(
-        operation: &'static str,
-        rule: &'static dyn GrantRule,
-        mode: Mode,
-        timeout: AcquireTimeout,
-    ) -> Self {
-        Self {
-            operation,
-            rule,
-            mode,
-            payload: Bytes::new(),
-            timeout,
-            only_if_free: timeout == AcquireTimeout::Immediate,
-            limits: HoldLimits::default(),
-            waiting_flag: None,
-            is_step: false,
-            is_persistent: false,
-        }
-    }
-
-    /// Creates the options of an endless loop, which has no timeout and waits out refusals.
-    pub(crate) fn persistent(
-        operation: &'static str,
-        rule: &'static dyn GrantRule,
-        mode: Mode,
-        payload: Bytes,
-    ) -> Self {
-        Self { payload, is_persistent: true, ..Self::new(operation, rule, mode, AcquireTimeout::Never) }
-    }
-}
-
 impl Resource {
     pub(crate) fn new(coordinator: Coordinator, kind: KeyKind, name: &str) -> Self {
         let path = KeyPath::new(coordinator.namespace(), kind, name);
@@ -265,38 +210,13 @@ impl Resource {
     /// [`ErrorKind::InvalidName`], or [`ErrorKind::InvalidArgument`] for invalid hold limits.
     pub(crate) fn request(&self, options: AcquireOptions) -> Result<AcquireRequest, Error> {
         let path = self.path(options.operation)?;
-        let AcquireOptions {
-            operation,
-            rule,
-            mode,
-            payload,
-            timeout,
-            only_if_free,
-            limits,
-            waiting_flag,
-            is_step,
-            is_persistent,
-        } = options;
-        if let Some(reason) = limits.invalid_reason() {
-            return Err(self.error(ErrorKind::InvalidArgument, operation, reason));
+        if let Some(reason) = options.limits.invalid_reason() {
+            return Err(self.error(ErrorKind::InvalidArgument, options.operation, reason));
         }
+
         // Only with a minimum hold can the entry outlive its guard.
-        let _keep_alive = (!limits.min.is_zero()).then(|| self.coordinator.shared.clone() as _);
-        Ok(AcquireRequest {
-            operation,
-            name: self.name.clone(),
-            path,
-            rule,
-            mode,
-            payload,
-            timeout,
-            only_if_free,
-            limits,
-            waiting_flag,
-            is_step,
-            is_persistent,
-            _keep_alive,
-        })
+        let _keep_alive = (!options.limits.min.is_zero()).then(|| self.coordinator.shared.clone() as _);
+        Ok(AcquireRequest { name: self.name.clone(), path, options, _keep_alive })
     }
 
     /// Acquires for the application. Returns `None` if the lock stayed busy until the timeout.

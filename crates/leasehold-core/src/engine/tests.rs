@@ -9,9 +9,10 @@ use futures_util::future::FutureExt;
 use tokio::runtime::Builder;
 use tokio::time::sleep;
 
-use crate::client::coordinator::{AcquireOptions, Coordinator, HeldGuard, Resource};
+use crate::client::coordinator::{Coordinator, HeldGuard, Resource};
 use crate::contract::contenders::Mode;
 use crate::contract::key_path::KeyKind;
+use crate::engine::acquisition::AcquireOptions;
 use crate::engine::fake_backend::FakeBackend;
 use crate::engine::hold_task::EntryPatch;
 use crate::rules::AlwaysGranted;

@@ -7,13 +7,14 @@ use std::future::Future;
 use std::time::Duration;
 
 use crate::admin::{self, ContenderInfo, Released};
-use crate::client::coordinator::{AcquireOptions, Coordinator, HeldGuard, Resource};
+use crate::client::coordinator::{Coordinator, HeldGuard, Resource};
 use crate::client::foreign_path::ForeignPath;
 use crate::client::guard::guard_methods;
 use crate::client::lock::impl_lock;
 use crate::contract::contenders::Mode;
 use crate::contract::key_path::KeyKind;
 use crate::contract::recipe::Recipe;
+use crate::engine::acquisition::AcquireOptions;
 use crate::engine::held::{Held, HoldLimits};
 use crate::error::Error;
 use crate::rules::FifoRule;

@@ -15,8 +15,9 @@ use std::sync::atomic::Ordering;
 use super::queue_watch;
 use super::shared::{CohortShared, WeakShared};
 use super::state::MaintenanceAction;
-use crate::client::coordinator::{AcquireOptions, HeldGuard};
+use crate::client::coordinator::HeldGuard;
 use crate::contract::loss::LossReason;
+use crate::engine::acquisition::AcquireOptions;
 use crate::error::{Error, ErrorKind};
 use crate::util::acquire_timeout::AcquireTimeout;
 

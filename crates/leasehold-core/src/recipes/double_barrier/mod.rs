@@ -121,9 +121,10 @@ use std::ops::Deref;
 
 use self::enter_leave::{BarrierFailure, Enter, Leave, PartyView, entering_mode, leaving_mode};
 use self::round::Round;
-use crate::client::coordinator::{AcquireOptions, Coordinator, HeldGuard, Resource};
+use crate::client::coordinator::{Coordinator, HeldGuard, Resource};
 use crate::contract::key_path::KeyKind;
 use crate::contract::loss::LossReason;
+use crate::engine::acquisition::AcquireOptions;
 use crate::engine::held::Held;
 use crate::engine::hold::work_while_held;
 use crate::engine::hold_task::EntryPatch;

@@ -6,8 +6,8 @@ use std::pin::pin;
 use futures_util::future::{FusedFuture, FutureExt};
 
 use super::{Election, Leadership};
-use crate::client::coordinator::AcquireOptions;
 use crate::contract::contenders::Mode;
+use crate::engine::acquisition::AcquireOptions;
 use crate::engine::held::Held;
 use crate::engine::held::work::{Ending, Scope};
 use crate::engine::queue_entry::transient_backoff;

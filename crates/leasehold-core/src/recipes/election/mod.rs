@@ -25,11 +25,12 @@ use bytes::Bytes;
 pub use leadership::Leadership;
 pub use watch::{Candidate, LeaderStream};
 
-use crate::client::coordinator::{AcquireOptions, Coordinator, Resource};
+use crate::client::coordinator::{Coordinator, Resource};
 use crate::client::foreign_path::ForeignPath;
 use crate::contract::contenders::Mode;
 use crate::contract::key_path::KeyKind;
 use crate::contract::recipe::Recipe;
+use crate::engine::acquisition::AcquireOptions;
 use crate::error::Error;
 use crate::recipes::into_value::IntoValue;
 use crate::rules::FifoRule;

@@ -17,10 +17,11 @@ use std::fmt;
 
 use bytes::Bytes;
 
-use crate::client::coordinator::{AcquireOptions, Coordinator, HeldGuard, Resource};
+use crate::client::coordinator::{Coordinator, HeldGuard, Resource};
 use crate::client::guard::guard_methods;
 use crate::contract::contenders::Mode;
 use crate::contract::key_path::KeyKind;
+use crate::engine::acquisition::AcquireOptions;
 use crate::engine::hold_task::EntryPatch;
 use crate::error::Error;
 use crate::recipes::into_value::IntoValue;

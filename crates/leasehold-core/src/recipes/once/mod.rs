@@ -44,10 +44,11 @@ pub use history::{Occurrence, OccurrenceState};
 pub use job_result::JobResult;
 pub use record::Completion;
 
-use crate::client::coordinator::{AcquireOptions, Coordinator, HeldGuard, Resource};
+use crate::client::coordinator::{Coordinator, HeldGuard, Resource};
 use crate::contract::contenders::Mode;
 use crate::contract::key_path::{KeyKind, KeyPath, join_names};
 use crate::contract::session::VersionedValue;
+use crate::engine::acquisition::AcquireOptions;
 use crate::engine::held::Held;
 use crate::error::{Error, ErrorKind};
 use crate::recipes::once::record::Record;

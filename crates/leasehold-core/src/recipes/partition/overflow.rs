@@ -16,8 +16,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use crate::client::coordinator::{AcquireOptions, HeldGuard, Resource};
+use crate::client::coordinator::{HeldGuard, Resource};
 use crate::contract::contenders::Mode;
+use crate::engine::acquisition::AcquireOptions;
 use crate::engine::stall::Stall;
 use crate::error::{Error, ErrorKind};
 use crate::observability::partition_full;

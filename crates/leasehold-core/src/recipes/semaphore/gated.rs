@@ -37,7 +37,7 @@ use async_trait::async_trait;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::client::coordinator::{AcquireOptions, HeldGuard, Resource};
+use crate::client::coordinator::{HeldGuard, Resource};
 use crate::client::requests::Condition;
 use crate::contract::backend_error::BackendError;
 use crate::contract::contenders::Mode;
@@ -45,6 +45,7 @@ use crate::contract::key_path::KeyPath;
 use crate::contract::loss::LossReason;
 use crate::contract::queue::{QueueScope, WatchTarget};
 use crate::engine::LiveSession;
+use crate::engine::acquisition::AcquireOptions;
 use crate::error::{Error, ErrorKind};
 use crate::observability::{AcquireOutcome, CallerSpan, Reporter};
 use crate::rules::{FifoRule, GrantRule};

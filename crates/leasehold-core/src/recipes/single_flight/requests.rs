@@ -4,10 +4,11 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::hold_end::HoldEnd;
-use crate::client::coordinator::{AcquireOptions, HeldGuard, Resource};
+use crate::client::coordinator::{HeldGuard, Resource};
 use crate::client::flights::{Flight, Phase};
 use crate::contract::contenders::Mode;
 use crate::contract::key_path::KeyPath;
+use crate::engine::acquisition::AcquireOptions;
 use crate::error::Error;
 use crate::observability::CallerSpan;
 use crate::rules::FifoRule;

@@ -6,12 +6,13 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::EntryPatch;
-use crate::client::coordinator::{AcquireOptions, HeldGuard, Resource};
+use crate::client::coordinator::{HeldGuard, Resource};
 use crate::contract::backend_error::BackendErrorKind;
 use crate::contract::contenders::Mode;
 use crate::contract::key_path::KeyKind;
 use crate::contract::loss::LossReason;
 use crate::contract::queue::Entry;
+use crate::engine::acquisition::AcquireOptions;
 use crate::engine::entry_value::EntryValue;
 use crate::engine::fake_backend::{FakeBackend, UpdateFault, set_raw_value};
 use crate::engine::held::HoldLimits;

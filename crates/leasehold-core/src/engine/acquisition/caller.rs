@@ -1,0 +1,298 @@
+//! The caller of an acquisition: its cancellation, its errors and its result.
+//!
+//! # Implementation
+//!
+//! 1. **The caller *stops*** when its future is dropped, its [deadline](super::deadline) passes, or
+//!    the coordinator drains (begins to shut down). Each await of the task also watches for a stop,
+//!    so the caller gets its result immediately.
+//! 2. **The caller gets one result**, which uses up the reply channel. No attempt follows a result.
+//!    A grant for a dropped future is dropped with the channel, which releases the lock.
+//! 3. **The result of a timeout depends on the [`Phase`].** It is `None` only if contenders were
+//!    ahead. It is never `Indeterminate`, because the caller certainly does not hold the lock.
+//! 4. **An error of the service has one of three effects.** After a transient error, the request is
+//!    repeated. After the loss of the session or the entry, a new attempt follows. Any other error
+//!    is a *refusal*, and becomes the result.
+//! 5. **A persistent acquisition [waits out refusals](crate::engine::stall).** It pauses before the
+//!    next attempt, and so after the withdrawal: a pausing task could not notice its grant.
+
+use std::future::{Future, pending};
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::context::Acquisition;
+use super::deadline::Deadline;
+use crate::contract::backend_error::{BackendError, BackendErrorKind};
+use crate::contract::contenders::AttemptId;
+use crate::contract::loss::LossReason;
+use crate::engine::hold_task::Grant;
+use crate::engine::queue_entry::QueueEntry;
+use crate::engine::stall::Stall;
+use crate::engine::{Engine, LiveSession, NoSession};
+use crate::error::{Error, ErrorKind};
+use crate::observability::{AcquireOutcome, Reporter, Tracked};
+use crate::util::environment::Backoff;
+
+/// A grant, or `None` if the lock stayed busy.
+pub(super) type AcquireResult = Result<Option<Grant>, Error>;
+
+/// The end of an attempt without a grant. A new attempt follows, unless the caller has its result.
+pub(super) struct AttemptEnded;
+
+/// The task's view of the caller.
+pub(super) struct Caller<'a> {
+    pub(super) acquisition: &'a Acquisition,
+    /// The time of the call.
+    pub(super) since: Instant,
+    pub(super) deadline: Deadline,
+    /// `None` once the caller has its result.
+    reply: Option<oneshot::Sender<AcquireResult>>,
+    phase: Phase,
+    /// The latest attempt.
+    attempt: Option<AttemptId>,
+    /// The latest transient error of this attempt.
+    last_error: Option<BackendError>,
+    /// Present in a persistent acquisition, until the result.
+    stall: Option<Box<Stall>>,
+    /// The pause before the next attempt, after a refusal.
+    pause: Option<Duration>,
+    reporter: Reporter,
+    /// Counts the caller in the gauge of waiters.
+    waiter: Option<Tracked>,
+}
+
+/// The progress of an attempt, which determines the result of a timeout.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    /// The service has not replied yet. A timeout is an error.
+    Enqueuing,
+    /// Contenders are ahead in the queue. A timeout returns `None`.
+    Waiting,
+    /// The rule has granted the entry, and the backend confirms the grant. A timeout is an error.
+    Confirming,
+}
+
+/// The reason why the caller stopped waiting.
+enum Stop {
+    Cancelled,
+    TimedOut,
+    Draining,
+}
+
+impl<'a> Caller<'a> {
+    pub(super) fn new(acquisition: &'a Acquisition, reply: oneshot::Sender<AcquireResult>) -> Self {
+        let options = acquisition.options();
+        let since = Instant::now();
+        Self {
+            acquisition,
+            since,
+            deadline: Deadline::new(since, options.timeout, acquisition.engine.request_timeout),
+            reply: Some(reply),
+            phase: Phase::Enqueuing,
+            attempt: None,
+            last_error: None,
+            stall: options.is_persistent.then(|| Box::new(Stall::new(&acquisition.engine))),
+            pause: None,
+            reporter: acquisition.reporter().for_step(options.is_step),
+            waiter: None,
+        }
+    }
+
+    /// Returns `true` if the caller gives up instead of waiting for contenders.
+    pub(super) fn is_try(&self) -> bool {
+        self.acquisition.options().only_if_free
+    }
+
+    pub(super) fn has_result(&self) -> bool {
+        self.reply.is_none()
+    }
+
+    pub(super) fn has_attempted(&self) -> bool {
+        self.attempt.is_some()
+    }
+
+    /// Waits for the session of the next attempt. Returns `None` if no attempt follows.
+    pub(super) async fn wait_for_session(&mut self) -> Option<Arc<LiveSession>> {
+        let acquisition = self.acquisition;
+        while !self.has_result() {
+            if let Some(pause) = self.pause.take() {
+                // A stop only shortens the pause. The next statement responds to the stop.
+                let _ = timeout(pause, self.wait_stopped()).await;
+            }
+
+            tokio::select! {
+                biased;
+                stop = self.wait_stopped() => self.respond_to_stop(stop),
+                session = acquisition.engine.live_session() => match session {
+                    Ok(session) => return Some(session),
+                    Err(NoSession::Refused(error)) => self.refuse(error),
+                    Err(NoSession::Closed) => self.respond(Err(acquisition.closed_error())),
+                    // The closed reply channel tells the caller.
+                    Err(NoSession::DriverGone) => return None,
+                },
+            }
+        }
+        None
+    }
+
+    pub(super) fn begin_attempt(&mut self, attempt: AttemptId) {
+        self.phase = Phase::Enqueuing;
+        self.attempt = Some(attempt);
+        self.last_error = None;
+        self.set_waiting_flag(false);
+    }
+
+    pub(super) fn begin_waiting(&mut self) {
+        self.phase = Phase::Waiting;
+        self.deadline.resume();
+        self.waiter.get_or_insert_with(|| self.reporter.track_waiter());
+        if let Some(stall) = &mut self.stall {
+            stall.end();
+        }
+        self.set_waiting_flag(true);
+    }
+
+    pub(super) fn begin_confirming(&mut self) {
+        self.phase = Phase::Confirming;
+    }
+
+    fn set_waiting_flag(&self, is_waiting: bool) {
+        if let Some(flag) = &self.acquisition.options().waiting_flag {
+            flag.store(is_waiting, Ordering::Relaxed);
+        }
+    }
+
+    /// Waits for `output`, unless the entry's session is lost or the caller stops.
+    ///
+    /// `output` is passed pinned, because a future passed by value would take twice its size in
+    /// every waiter.
+    pub(super) async fn unless_stopped<T>(
+        &mut self,
+        entry: &QueueEntry,
+        output: Pin<&mut impl Future<Output = T>>,
+    ) -> Result<T, AttemptEnded> {
+        tokio::select! {
+            output = output => Ok(output),
+            _ = entry.live.liveness().wait_loss_noticed() => Err(AttemptEnded),
+            () = self.respond_when_stopped() => Err(AttemptEnded),
+        }
+    }
+
+    /// Waits until the caller stops, and then gives the caller its result. Never completes if the
+    /// caller has a result already. Dropping the future has no effect.
+    pub(super) async fn respond_when_stopped(&mut self) {
+        let stop = self.wait_stopped().await;
+        self.respond_to_stop(stop);
+    }
+
+    async fn wait_stopped(&mut self) -> Stop {
+        let Some(reply) = &mut self.reply else { return pending().await };
+        tokio::select! {
+            () = reply.closed() => Stop::Cancelled,
+            () = self.acquisition.engine.draining.cancelled() => Stop::Draining,
+            () = self.deadline.wait_passed() => Stop::TimedOut,
+        }
+    }
+
+    /// Handles the error of a request. Returns `Ok` after a delay if the request is to be repeated.
+    pub(super) async fn handle_error(
+        &mut self,
+        entry: &QueueEntry,
+        error: BackendError,
+        backoff: &mut Backoff,
+    ) -> Result<(), AttemptEnded> {
+        self.deadline.resume();
+        match error.kind() {
+            BackendErrorKind::SessionLost => {
+                entry.live.liveness().end(LossReason::SessionEnded);
+                Err(AttemptEnded)
+            }
+            BackendErrorKind::Withdrawn | BackendErrorKind::NoEntry => Err(AttemptEnded),
+            _ if error.is_transient() => {
+                if let Some(stall) = &mut self.stall {
+                    stall.record(&self.acquisition.backend_error(Arc::new(error.duplicate())));
+                }
+                self.last_error = Some(error);
+                self.unless_stopped(entry, pin!(sleep(backoff.next_delay()))).await
+            }
+            _ => {
+                self.refuse(Arc::new(error));
+                Err(AttemptEnded)
+            }
+        }
+    }
+
+    /// Responds with a refusal, unless the acquisition waits it out.
+    fn refuse(&mut self, error: Arc<BackendError>) {
+        let error = self.acquisition.backend_error(error);
+        let pause = match &mut self.stall {
+            Some(stall) => stall.pause_after(error),
+            None => Err(error),
+        };
+        match pause {
+            Ok(pause) => self.pause = Some(pause),
+            Err(error) => self.respond(Err(error)),
+        }
+    }
+
+    fn respond_to_stop(&mut self, stop: Stop) {
+        let last_error = self.last_error.take();
+        match stop {
+            Stop::Cancelled => self.send(AcquireOutcome::Cancelled, Ok(None)),
+            Stop::Draining => self.respond(Err(self.acquisition.closed_error())),
+            Stop::TimedOut if self.phase == Phase::Waiting => self.respond(Ok(None)),
+            Stop::TimedOut => self.respond(Err(self.timeout_error(last_error))),
+        }
+    }
+
+    /// Returns the error for a timeout that no contender has caused.
+    fn timeout_error(&self, last_error: Option<BackendError>) -> Error {
+        let acquisition = self.acquisition;
+        let last_error = last_error.map(|error| Arc::new(error.into_unavailable()));
+        if let Some(cause) = last_error.or_else(|| acquisition.engine.connection_error()) {
+            return acquisition.backend_error(cause);
+        }
+
+        let detail = match self.phase {
+            Phase::Confirming => "the replicas did not confirm the grant in time",
+            Phase::Enqueuing | Phase::Waiting => "the service did not answer in time",
+        };
+        acquisition.error(ErrorKind::Unavailable, detail)
+    }
+
+    /// Gives the caller its result, unless the caller has one.
+    pub(super) fn respond(&mut self, result: AcquireResult) {
+        let outcome = match &result {
+            Ok(Some(_)) => AcquireOutcome::Acquired(self.since.elapsed()),
+            // A try on a busy lock never waited, so it does not count as a timeout.
+            Ok(None) if self.phase == Phase::Waiting => AcquireOutcome::TimedOut,
+            Ok(None) => AcquireOutcome::Contended,
+            Err(_) => AcquireOutcome::Failed,
+        };
+        self.send(outcome, result);
+    }
+
+    fn send(&mut self, outcome: AcquireOutcome, result: AcquireResult) {
+        self.stall = None;
+        self.waiter = None;
+        let Some(reply) = self.reply.take() else { return };
+
+        // Report first, so the acquisition precedes any report of its release.
+        let token = result.as_ref().map(|grant| grant.as_ref().map(|grant| grant.held().fencing_token()));
+        self.reporter.acquisition_ended(self.attempt, self.since.elapsed(), outcome, token);
+
+        // If the caller is gone, the grant is dropped here, which releases the lock.
+        let _ = reply.send(result);
+    }
+}
+
+/// Returns the result of a caller if the driver's runtime has dropped the task.
+pub(super) fn driver_gone(engine: &Engine, operation: &'static str, name: Arc<str>) -> Error {
+    Error::new(ErrorKind::DriverGone, operation, LossReason::DriverGone.to_string())
+        .with_name(name)
+        .with_backend(engine.backend_name)
+}

@@ -1,0 +1,77 @@
+//! The entries of dead processes, which an acquisition removes or waits out.
+//!
+//! # Implementation
+//!
+//! 1. **With a [recovery](crate::engine::recovery), an acquisition removes such entries**: during a
+//!    wait, before a try gives up, and at a grant that other entries may share. Each removal has a
+//!    task of its own, so it delays no grant and is never dropped in flight.
+//! 2. **The timeout pauses for a [pending expiry](crate::backend::Queue::pending_expiry)** that
+//!    the caller would miss. The pause precedes the enqueue, and lasts at most the reported time
+//!    and a request timeout.
+
+use std::convert::Infallible;
+use std::future::pending;
+use std::pin::pin;
+use std::time::Duration;
+
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep};
+
+use super::caller::{AttemptEnded, Caller};
+use super::context::Acquisition;
+use crate::engine::queue_entry::QueueEntry;
+
+/// The interval of the checks for a pending expiry, which send no request.
+const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Starts to remove the dead entries from the queue of `entry`, if there may be any. The task
+/// returns `true` if it has removed an entry.
+pub(super) fn start_removal(acquisition: &Acquisition, entry: &QueueEntry) -> Option<JoinHandle<bool>> {
+    let engine = &acquisition.engine;
+    engine.recovery.as_ref()?.remove_dead(engine, entry, || acquisition.reporter())
+}
+
+/// Removes the entries of processes that die during a wait.
+pub(super) async fn keep_removing(acquisition: &Acquisition, entry: &QueueEntry) -> Infallible {
+    let engine = &acquisition.engine;
+    let Some(recovery) = &engine.recovery else { return pending().await };
+    Box::pin(recovery.keep_removing(engine, entry, || acquisition.reporter())).await
+}
+
+/// Waits for the expiry of a session ahead, unless the caller will be in the queue then.
+pub(super) async fn wait_for_pending_expiry(
+    entry: &QueueEntry,
+    caller: &mut Caller<'_>,
+) -> Result<(), AttemptEnded> {
+    let Some(deadline) = caller.deadline.time() else { return Ok(()) };
+    let Some(due_in) = entry.queue.pending_expiry(entry.mode) else { return Ok(()) };
+
+    let limit = due_in.saturating_add(caller.acquisition.engine.request_timeout);
+    let would_miss = caller.is_try() || deadline - Instant::now() < limit;
+    if !would_miss {
+        return Ok(());
+    }
+
+    // Boxed, because this rarely used future would enlarge every acquisition task.
+    Box::pin(wait_with_paused_deadline(entry, limit, caller)).await
+}
+
+async fn wait_with_paused_deadline(
+    entry: &QueueEntry,
+    limit: Duration,
+    caller: &mut Caller<'_>,
+) -> Result<(), AttemptEnded> {
+    let acquisition = caller.acquisition;
+    let begun = Instant::now();
+    let decided = pin!(async {
+        while begun.elapsed() < limit && entry.queue.pending_expiry(entry.mode).is_some() {
+            start_removal(acquisition, entry);
+            sleep(EXPIRY_CHECK_INTERVAL).await;
+        }
+    });
+
+    caller.deadline.suspend();
+    let waited = caller.unless_stopped(entry, decided).await;
+    caller.deadline.resume_later_by(begun.elapsed());
+    waited
+}

@@ -1,0 +1,168 @@
+//! The two ends of an attempt: the enqueue of its entry, and the withdrawal without a grant.
+//!
+//! # Implementation
+//!
+//! 1. **A stopping caller never interrupts an enqueue or a withdrawal.** The caller gets its result
+//!    immediately. The task awaits the enqueue, which the request timeout bounds, and then
+//!    withdraws the entry. An enqueue is abandoned only if the session is lost before the caller
+//!    stops.
+//! 2. **An enqueue without a reply** may be applied later, even after the withdrawal. So the task
+//!    permanently marks the attempt as `EnqueueStatus::Unknown`. A withdrawal with this status
+//!    requires the backend to prevent the late request from creating an entry.
+//! 3. **A withdrawal is retried** with backoff until the service confirms it or the session is
+//!    lost. A shutdown waits for these tasks during its grace period.
+//! 4. **A caller with a deadline first waits for the coordinator's
+//!    [withdrawals](crate::util::withdrawals)** from the queue, and so does a try. So a dropped
+//!    guard never makes the lock look busy.
+//! 5. **An enqueue waits for the [window](crate::engine::window).** A caller that stops meanwhile
+//!    has sent nothing.
+
+use std::pin::pin;
+
+use super::caller::{AttemptEnded, Caller};
+use super::context::Acquisition;
+use super::dead_entries;
+use crate::contract::backend_error::{BackendError, BackendErrorKind};
+use crate::contract::contenders::Contenders;
+use crate::contract::queue::{EnqueueOutcome, NewEntry};
+use crate::engine::entry_value::{EntryValue, ValueFormat};
+use crate::engine::queue_entry::{QueueEntry, transient_backoff};
+use crate::engine::recovery::Recovery;
+use crate::engine::window::Lane;
+use crate::util::acquire_timeout::AcquireTimeout;
+
+/// The result of an enqueue.
+pub(super) struct Enqueued {
+    /// The value of the new entry.
+    pub(super) value: EntryValue,
+    /// The queue, if the reply included it.
+    pub(super) contenders: Option<Contenders>,
+}
+
+/// Begins an attempt, and creates its entry. Repeats the request after transient errors.
+pub(super) async fn enqueue(
+    entry: &mut QueueEntry,
+    caller: &mut Caller<'_>,
+) -> Result<Enqueued, AttemptEnded> {
+    prepare(entry, caller).await?;
+
+    let value = new_value(caller.acquisition);
+    let encoded = ValueFormat::of(&entry.path).encode(&value);
+    let mut backoff = transient_backoff(&entry.live.random_source);
+    loop {
+        let new_entry = NewEntry {
+            attempt: entry.attempt,
+            mode: entry.mode,
+            value: encoded.clone(),
+            only_if_free: caller.is_try(),
+        };
+        let error = match send(entry, new_entry, caller).await? {
+            Ok(EnqueueOutcome::Placed { order, contenders }) => {
+                entry.order = order;
+                if caller.has_result() {
+                    return Err(AttemptEnded);
+                }
+                return Ok(Enqueued { value, contenders });
+            }
+            Ok(EnqueueOutcome::Busy) => return Err(give_up(entry, caller).await),
+            Err(error) => error,
+        };
+
+        if error.kind() == BackendErrorKind::Indeterminate {
+            entry.mark_enqueue_unknown();
+        }
+        if caller.has_result() {
+            return Err(AttemptEnded);
+        }
+        caller.handle_error(entry, error, &mut backoff).await?;
+    }
+}
+
+/// Waits for entries that are about to leave, so that they do not use up the caller's time.
+async fn prepare(entry: &QueueEntry, caller: &mut Caller<'_>) -> Result<(), AttemptEnded> {
+    let acquisition = caller.acquisition;
+    let is_first_attempt = !caller.has_attempted();
+    caller.begin_attempt(entry.attempt);
+
+    if caller.is_try() || caller.deadline.time().is_some() {
+        let withdrawn = pin!(acquisition.engine.withdrawals.wait(entry.path.as_str()));
+        caller.unless_stopped(entry, withdrawn).await?;
+    }
+    dead_entries::wait_for_pending_expiry(entry, caller).await?;
+
+    if is_first_attempt && acquisition.options().timeout == AcquireTimeout::Immediate {
+        caller.deadline.suspend();
+    }
+    Ok(())
+}
+
+fn new_value(acquisition: &Acquisition) -> EntryValue {
+    let engine = &acquisition.engine;
+    let options = acquisition.options();
+    let now = engine.options.clock.wall_time();
+
+    let mut value = EntryValue::new(engine.holder.clone(), now, options.payload.clone());
+    // A recovery would cut a minimum hold short.
+    if options.limits.min.is_zero() {
+        value.recovery_id = engine.recovery.as_ref().and_then(Recovery::own_id);
+    }
+    value
+}
+
+/// Sends a single enqueue request, and waits for its reply even if the caller stops.
+async fn send(
+    entry: &QueueEntry,
+    new_entry: NewEntry,
+    caller: &mut Caller<'_>,
+) -> Result<Result<EnqueueOutcome, BackendError>, AttemptEnded> {
+    let window = &entry.live.window;
+    let slot = match window.try_admit(Lane::New) {
+        Some(slot) => Ok(slot),
+        None => caller.unless_stopped(entry, pin!(window.admit(Lane::New))).await?,
+    };
+
+    let mut request = pin!(async { slot?.run(entry.queue.enqueue(new_entry)).await });
+    tokio::select! {
+        biased;
+        reply = &mut request => Ok(reply),
+        // An entry created by the abandoned request ends with the lost session.
+        _ = entry.live.liveness().wait_loss_noticed() => Err(AttemptEnded),
+        () = caller.respond_when_stopped() => Ok(request.await),
+    }
+}
+
+/// Ends a try on a busy lock. Leaves the caller to a new attempt if entries of dead processes have
+/// just been removed.
+pub(super) async fn give_up(entry: &QueueEntry, caller: &mut Caller<'_>) -> AttemptEnded {
+    if let Some(removal) = dead_entries::start_removal(caller.acquisition, entry) {
+        caller.deadline.resume();
+        match caller.unless_stopped(entry, pin!(removal)).await {
+            Ok(Ok(has_removed)) if has_removed => return AttemptEnded,
+            Ok(_) => {}
+            Err(ended) => return ended,
+        }
+    }
+
+    caller.respond(Ok(None));
+    AttemptEnded
+}
+
+/// Ensures that the entry neither exists nor can appear later. A caller that stops meanwhile gets
+/// its result immediately.
+pub(super) async fn withdraw(entry: &QueueEntry, caller: &mut Caller<'_>) {
+    caller.deadline.resume();
+    if !entry.may_exist() {
+        return;
+    }
+
+    // The entry of a busy try must not make the next try busy.
+    let engine = &caller.acquisition.engine;
+    let _withdrawal = caller.is_try().then(|| engine.withdrawals.begin(entry.path.as_str()));
+
+    let mut withdrawn = pin!(entry.withdraw(engine, None));
+    tokio::select! {
+        biased;
+        () = &mut withdrawn => {}
+        () = caller.respond_when_stopped() => withdrawn.await,
+    }
+}

@@ -1,0 +1,121 @@
+//! The generic recipe, which acquires every lock on every service.
+//!
+//! A lock is a queue. An acquisition adds an entry to the queue, and waits until the lock's
+//! [`GrantRule`](crate::rules::GrantRule) grants the entry. For a mutex, the rule is "the first
+//! entry holds". If the session or the entry is lost before the grant, a new *attempt* starts, with
+//! a new entry at the end of the queue.
+//!
+//! ```text
+//! 1. get a session → 2. enqueue → 3. ask the rule ⇄ 4. wait
+//!          ↑                              ↓ granted       |
+//!          |                           5. hold            | session or entry lost,
+//!          |                              ↓               | or the caller stops
+//!          └──── new attempt ──────── 6. withdraw ←───────┘
+//! ```
+//!
+//! # Implementation
+//!
+//! 1. **A single task on the driver owns the entry**, and takes all six steps. The task is dropped
+//!    only with its runtime. Then the hold ends, and the entry expires with the session.
+//! 2. **Cancelling closes a channel.** The caller's future and the guard each own one end of a
+//!    channel to the task. When the application drops either, the task withdraws the entry. The
+//!    task starts before it creates the entry, so it can clean up after a cancellation at any time.
+//!    Dropping needs no runtime and never blocks.
+//! 3. **A wake-up proves nothing.** After each wait, the task asks the rule again.
+//! 4. **A grant has three conditions**, checked in this order:
+//!    - The rule grants the entry, in a state of the queue that contains the entry.
+//!    - The session is alive and its local deadline has not passed.
+//!    - The caller is still waiting. Otherwise the grant is dropped, which withdraws the entry.
+//!
+//! The details stand beside the recipe, each with its own argument:
+//!
+//! | Module | Subject |
+//! |---|---|
+//! | [`caller`] | cancellation, errors and the result |
+//! | [`deadline`] | the caller's timeout |
+//! | [`entry`] | the enqueue and the withdrawal, with lost replies |
+//! | [`waiter`] | reads of the queue, and wake-ups |
+//! | [`confirmation`] | grants that need a second look |
+//! | [`dead_entries`] | recovery from crashed contenders |
+//! | [`long_waits`](crate::engine::long_waits) | reports of long waits |
+//! | [`hold_task`](crate::engine::hold_task) | the hold, and the loss of a held lock |
+
+mod caller;
+mod confirmation;
+mod context;
+mod dead_entries;
+mod deadline;
+mod entry;
+mod request;
+mod waiter;
+
+use std::pin::pin;
+use std::sync::Arc;
+
+use tokio::sync::oneshot;
+
+use self::caller::{AcquireResult, AttemptEnded, Caller};
+use self::context::Acquisition;
+use self::entry::{enqueue, give_up, withdraw};
+pub(crate) use self::request::{AcquireOptions, AcquireRequest};
+use self::waiter::Waiter;
+use crate::engine::Engine;
+use crate::engine::hold_task::Granted;
+use crate::engine::queue_entry::QueueEntry;
+use crate::rules::Decision;
+
+/// Runs an acquisition, from the call to the withdrawal of its last entry.
+async fn run(acquisition: Acquisition, reply: oneshot::Sender<AcquireResult>) {
+    let mut caller = Caller::new(&acquisition, reply);
+
+    // 1. Get a session. There is none for a caller that has its result.
+    while let Some(session) = caller.wait_for_session().await {
+        let mut entry = acquisition.new_entry(session);
+
+        match wait_for_grant(&mut entry, &mut caller).await {
+            // 5. Hold the lock until it is released or lost, and then 6. withdraw the entry.
+            Ok(granted) => {
+                let (grant, mut hold) = acquisition.begin_hold(entry, granted);
+                caller.respond(Ok(Some(grant)));
+                return hold.run().await;
+            }
+            // 6. Withdraw the entry, so that it blocks no contender.
+            Err(AttemptEnded) => withdraw(&entry, &mut caller).await,
+        }
+    }
+}
+
+/// Creates the entry, and waits until the rule grants it.
+async fn wait_for_grant(entry: &mut QueueEntry, caller: &mut Caller<'_>) -> Result<Granted, AttemptEnded> {
+    // 2. Enqueue.
+    let enqueued = enqueue(entry, caller).await?;
+
+    let upkeep = pin!(waiter::upkeep(caller.acquisition, entry, caller.since));
+    let mut waiter = Waiter::new(caller.acquisition, entry, enqueued, upkeep);
+    loop {
+        // 3. Ask the rule.
+        match waiter.ask_rule(caller).await? {
+            // Check the session last, so that an expired session never gets a grant.
+            Decision::Granted { announce } if entry.live.liveness().is_alive() => {
+                return Ok(waiter.accept_grant(announce));
+            }
+            Decision::Granted { .. } | Decision::NotQueued => return Err(AttemptEnded),
+
+            // 4. Wait until the contender ahead changes. A `try_lock` gives up instead.
+            _ if caller.is_try() => return Err(give_up(entry, caller).await),
+            Decision::WaitFor(target) => waiter.wait_for(target, caller).await?,
+            Decision::WaitOrPoll(target) => waiter.wait_or_poll(target, caller).await?,
+        }
+    }
+}
+
+/// Starts the task of an acquisition, and waits for its result. Returns `None` if the lock stayed
+/// busy until the timeout.
+pub(crate) async fn acquire(engine: &Arc<Engine>, request: AcquireRequest) -> AcquireResult {
+    let operation = request.options.operation;
+    let name = request.name.clone();
+
+    let (reply, result) = oneshot::channel();
+    engine.spawn(run(Acquisition::new(engine, request), reply));
+    result.await.unwrap_or_else(|_| Err(caller::driver_gone(engine, operation, name)))
+}

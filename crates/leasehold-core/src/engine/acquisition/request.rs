@@ -1,0 +1,75 @@
+//! The parameters of an acquisition.
+
+use std::any::Any;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use bytes::Bytes;
+
+use crate::contract::contenders::Mode;
+use crate::contract::key_path::KeyPath;
+use crate::engine::held::HoldLimits;
+use crate::rules::GrantRule;
+use crate::util::acquire_timeout::AcquireTimeout;
+
+/// A recipe's options, together with the lock that they apply to.
+pub(crate) struct AcquireRequest {
+    pub(crate) name: Arc<str>,
+    pub(crate) path: KeyPath,
+    pub(crate) options: AcquireOptions,
+    /// A reference that keeps the session open while the entry outlives its guard.
+    pub(crate) _keep_alive: Option<Arc<dyn Any + Send + Sync>>,
+}
+
+/// The options with which a recipe acquires a lock.
+pub(crate) struct AcquireOptions {
+    pub(crate) operation: &'static str,
+    pub(crate) rule: &'static dyn GrantRule,
+    pub(crate) mode: Mode,
+    /// The application's value in the entry.
+    pub(crate) payload: Bytes,
+    pub(crate) timeout: AcquireTimeout,
+    /// `true` for a *try*, which gives up instead of waiting for contenders. `timeout` still limits
+    /// the wait for the service.
+    pub(crate) only_if_free: bool,
+    pub(crate) limits: HoldLimits,
+    /// An optional flag, set when the acquisition starts to wait behind contenders.
+    pub(crate) waiting_flag: Option<Arc<AtomicBool>>,
+    /// `true` for a step of a larger acquisition. Metrics count the hold, but not the outcome.
+    pub(crate) is_step: bool,
+    /// `true` to wait out refusals.
+    pub(crate) is_persistent: bool,
+}
+
+impl AcquireOptions {
+    /// Creates options without a payload or hold limits.
+    pub(crate) fn new(
+        operation: &'static str,
+        rule: &'static dyn GrantRule,
+        mode: Mode,
+        timeout: AcquireTimeout,
+    ) -> Self {
+        Self {
+            operation,
+            rule,
+            mode,
+            payload: Bytes::new(),
+            timeout,
+            only_if_free: timeout == AcquireTimeout::Immediate,
+            limits: HoldLimits::default(),
+            waiting_flag: None,
+            is_step: false,
+            is_persistent: false,
+        }
+    }
+
+    /// Creates the options of an endless loop, which has no timeout and waits out refusals.
+    pub(crate) fn persistent(
+        operation: &'static str,
+        rule: &'static dyn GrantRule,
+        mode: Mode,
+        payload: Bytes,
+    ) -> Self {
+        Self { payload, is_persistent: true, ..Self::new(operation, rule, mode, AcquireTimeout::Never) }
+    }
+}

@@ -1,0 +1,240 @@
+//! An entry between its enqueue and its grant: the reads of the queue, and the waits between them.
+//!
+//! # Implementation
+//!
+//! 1. **The task wakes** when:
+//!    - the target named by the rule changes (for a mutex, the predecessor);
+//!    - its own entry changes, for example because an administrator removed it;
+//!    - a recheck is due. For [`Decision::WaitOrPoll`], the expected change may never come, so the
+//!      task rechecks soon after the enqueue, and then after each round of the session's
+//!      [reconciliation](crate::engine::reconciliation).
+//! 2. **After a wake-up, the task reads the queue again**, unless the backend
+//!    [proves](WaitOutcome::First) that the entry is first.
+//! 3. **The task watches its own entry only after a second**, which saves a watch for short waits.
+//!    This relies on clause 3 of `Queue`: a state that shows a removal ahead also shows an earlier
+//!    removal of the task's own entry. A backend that gives proofs states their limits.
+//! 4. **A read or a wait is dropped** if the session is lost or the caller stops. Neither leaves
+//!    anything behind.
+//! 5. **[Reports](crate::engine::long_waits) and [recovery](super::dead_entries) run beside the
+//!    waits**, and are suspended during the reads. Their requests have tasks of their own, so they
+//!    delay no grant.
+
+use std::convert::Infallible;
+use std::future::Future;
+use std::mem;
+use std::pin::{Pin, pin};
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep_until};
+
+use super::caller::{AttemptEnded, Caller};
+use super::confirmation::{Evidence, confirm};
+use super::context::Acquisition;
+use super::dead_entries;
+use super::entry::Enqueued;
+use crate::contract::backend_error::BackendError;
+use crate::contract::contenders::{Contenders, Mode};
+use crate::contract::queue::{WaitOutcome, WatchTarget};
+use crate::engine::entry_value::EntryValue;
+use crate::engine::hold_task::Granted;
+use crate::engine::long_waits;
+use crate::engine::queue_entry::{QueueEntry, transient_backoff};
+use crate::rules::Decision;
+use crate::util::environment::Backoff;
+
+/// The delay before a polling waiter's first recheck. By then, the replicas of all contenders
+/// normally contain the waiter's entry.
+const FIRST_RECHECK_DELAY: Duration = Duration::from_millis(200);
+
+/// An entry that waits for its grant.
+pub(super) struct Waiter<'a> {
+    acquisition: &'a Acquisition,
+    entry: &'a QueueEntry,
+    value: EntryValue,
+    next_state: NextState,
+    /// The evidence for the latest decision.
+    evidence: Evidence,
+    /// `true` if other entries may be in the queue at the grant.
+    may_have_company: bool,
+    next_recheck: Recheck,
+    backoff: Backoff,
+    upkeep: Upkeep<'a>,
+}
+
+/// The future of [`upkeep`]. It is pinned in the task, which saves an allocation per wait.
+type Upkeep<'a> = Pin<&'a mut (dyn Future<Output = Infallible> + Send + 'a)>;
+
+/// The state of the queue for the next decision.
+enum NextState {
+    /// The reply to the enqueue included the queue.
+    FromReply(Contenders),
+    /// The backend has proved that the entry is first.
+    ProvenFirst,
+    Unread,
+}
+
+/// The time of the next recheck.
+enum Recheck {
+    At(Instant),
+    AfterReconciliation,
+}
+
+/// The events, besides a change, that end a wait.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Polling {
+    Never,
+    AtRechecks,
+}
+
+impl<'a> Waiter<'a> {
+    pub(super) fn new(
+        acquisition: &'a Acquisition,
+        entry: &'a QueueEntry,
+        enqueued: Enqueued,
+        upkeep: Upkeep<'a>,
+    ) -> Self {
+        let Enqueued { value, contenders } = enqueued;
+
+        let can_share = entry.mode != Mode::Exclusive || !acquisition.options().rule.excludes();
+        let is_alone = contenders.as_ref().is_some_and(|contenders| contenders.len() <= 1);
+        Self {
+            acquisition,
+            entry,
+            value,
+            next_state: contenders.map_or(NextState::Unread, NextState::FromReply),
+            evidence: Evidence::Notifications,
+            may_have_company: can_share && !is_alone,
+            next_recheck: Recheck::At(Instant::now() + FIRST_RECHECK_DELAY),
+            backoff: transient_backoff(&entry.live.random_source),
+            upkeep,
+        }
+    }
+
+    /// Returns the rule's decision on the current queue. Reads again after transient errors.
+    pub(super) async fn ask_rule(&mut self, caller: &mut Caller<'_>) -> Result<Decision, AttemptEnded> {
+        let entry = self.entry;
+        loop {
+            let mut decision = match self.decide_without_read() {
+                Some(decision) => Ok(decision),
+                None => {
+                    let read = pin!(entry.evaluate(self.acquisition.options().rule));
+                    caller.unless_stopped(entry, read).await?
+                }
+            };
+
+            if let Ok(granted @ Decision::Granted { .. }) = &decision
+                && let Some(confirmation) = entry.queue.confirm_grant(entry.attempt)
+            {
+                self.evidence = Evidence::Reply;
+                decision = confirm(entry, granted.clone(), confirmation, caller).await?;
+            }
+
+            match decision {
+                Ok(decision) => return Ok(decision),
+                Err(error) => caller.handle_error(entry, error, &mut self.backoff).await?,
+            }
+        }
+    }
+
+    /// Applies the rule if the state of the queue is known.
+    fn decide_without_read(&mut self) -> Option<Decision> {
+        let entry = self.entry;
+        let state = mem::replace(&mut self.next_state, NextState::Unread);
+        self.evidence = match state {
+            NextState::FromReply(_) => Evidence::Reply,
+            NextState::ProvenFirst | NextState::Unread => Evidence::Notifications,
+        };
+
+        let contenders = match state {
+            NextState::FromReply(contenders) => contenders,
+            NextState::ProvenFirst => Contenders::single(entry.attempt, entry.order, entry.mode),
+            NextState::Unread => return None,
+        };
+        Some(self.acquisition.options().rule.decide(&contenders, entry.attempt))
+    }
+
+    /// Waits until `target` or the entry itself may have changed.
+    pub(super) async fn wait_for(
+        &mut self,
+        target: WatchTarget,
+        caller: &mut Caller<'_>,
+    ) -> Result<(), AttemptEnded> {
+        self.wait(target, Polling::Never, caller).await
+    }
+
+    /// Waits like [`Self::wait_for`], but at most until the next recheck.
+    pub(super) async fn wait_or_poll(
+        &mut self,
+        target: WatchTarget,
+        caller: &mut Caller<'_>,
+    ) -> Result<(), AttemptEnded> {
+        self.wait(target, Polling::AtRechecks, caller).await
+    }
+
+    async fn wait(
+        &mut self,
+        target: WatchTarget,
+        polling: Polling,
+        caller: &mut Caller<'_>,
+    ) -> Result<(), AttemptEnded> {
+        let entry = self.entry;
+        caller.begin_waiting();
+
+        let woken = {
+            let woken = pin!(self.wait_for_wake_up(target, polling));
+            caller.unless_stopped(entry, woken).await?
+        };
+        match woken {
+            Ok(WaitOutcome::First) => self.next_state = NextState::ProvenFirst,
+            Ok(WaitOutcome::ReadAgain) => self.backoff = transient_backoff(&entry.live.random_source),
+            Err(error) => caller.handle_error(entry, error, &mut self.backoff).await?,
+        }
+        Ok(())
+    }
+
+    async fn wait_for_wake_up(
+        &mut self,
+        target: WatchTarget,
+        polling: Polling,
+    ) -> Result<WaitOutcome, BackendError> {
+        tokio::select! {
+            changed = self.entry.wait_target_or_own_changed(target) => changed,
+            never = &mut self.upkeep => match never {},
+            () = self.next_recheck.wait(self.entry), if polling == Polling::AtRechecks => {
+                Ok(WaitOutcome::ReadAgain)
+            }
+        }
+    }
+
+    /// Ends the wait after the rule has granted the entry.
+    pub(super) fn accept_grant(self, announce: Option<Mode>) -> Granted {
+        // A dead reader or member does not block this entry, but blocks or misleads other clients.
+        if self.may_have_company {
+            dead_entries::start_removal(self.acquisition, self.entry);
+        }
+
+        let needs_check = self.evidence.needs_check(self.acquisition, self.entry);
+        let check_with = needs_check.then_some(self.acquisition.options().rule);
+        Granted { value: self.value, announce, check_with }
+    }
+}
+
+impl Recheck {
+    /// Waits until a recheck is due. Rechecks cover contenders that fail to announce their grant.
+    async fn wait(&mut self, entry: &QueueEntry) {
+        match *self {
+            Self::At(time) => sleep_until(time).await,
+            Self::AfterReconciliation => entry.wait_reloaded().await,
+        }
+        *self = Self::AfterReconciliation;
+    }
+}
+
+/// Reports a long wait, and removes the entries of dead processes. `since` is the time of the call.
+pub(super) async fn upkeep(acquisition: &Acquisition, entry: &QueueEntry, since: Instant) -> Infallible {
+    let reporter = || acquisition.reporter();
+    tokio::select! {
+        never = long_waits::keep_reporting(&acquisition.engine, entry, since, reporter) => never,
+        never = dead_entries::keep_removing(acquisition, entry) => never,
+    }
+}

@@ -1,0 +1,359 @@
+//! A hold, from the grant to the confirmed withdrawal of the entry.
+//!
+//! After the grant, the acquisition task continues in [`HoldTask::run`]. It executes the guard's
+//! commands, detects a loss of the lock, and finally withdraws the entry.
+//!
+//! ```text
+//! hold ── release or drop ──→ wait for the minimum hold time ──→ withdraw
+//!   └──── loss ─────────────→ notify the holder ───────────────→ withdraw
+//! ```
+//!
+//! # Implementation
+//!
+//! 1. **The task still owns [the entry](granted_entry)** and sends all requests for it. The guard
+//!    only [sends commands](grant).
+//! 2. **The first of these events ends the hold.** In every case, [`HoldState::end`] notifies the
+//!    holder *before* any withdrawal of the entry.
+//!    - The guard is released or dropped.
+//!    - The session is lost.
+//!    - Another client removes the entry, changes the access it requests, or marks it for a forced
+//!      release.
+//!    - The maximum hold time passes.
+//!    - The service refutes a grant that rests on a notification. No command restarts this check.
+//!      The check runs beside the hold until the task ends. A request that is neither polled nor
+//!      dropped could keep a lock of the connection, which the withdrawal needs.
+//!    - The coordinator abandons the hold at the end of a shutdown's grace period.
+//! 3. **The end of the hold interrupts a running change**, so a stalled change cannot delay a
+//!    release. The abandoned request may still arrive. It then finds no entry, or an entry about to
+//!    be withdrawn. During a change, the entry is not watched: the change checks the entry itself.
+//! 4. **If a release races with another end**, [`HoldState::end`] picks the winner. If the release
+//!    was first, the guard sends its command or closes the channel directly after its call of
+//!    `end`, before any await. So the task can wait for the command and report the outcome of the
+//!    withdrawal.
+//! 5. **The minimum hold time** counts from the grant, and applies only if the application received
+//!    the guard. After an early release, the entry stays for the remaining time, and
+//!    [`_keep_alive`] keeps the coordinator open. A loss from clause 2 ends this wait. A shutdown
+//!    waits up to its grace period, and then leaves the entry to end with the session.
+//! 6. **The task is dropped only with its runtime.** Then [`EndOnDrop`] notifies the holder, and
+//!    the entry expires with the session.
+//!
+//! [`_keep_alive`]: crate::engine::acquisition::AcquireRequest::_keep_alive
+
+mod end_conditions;
+mod grant;
+mod granted_entry;
+
+use std::convert::Infallible;
+use std::future::{Future, pending};
+use std::sync::Arc;
+
+use futures_channel::mpsc;
+use futures_util::future::OptionFuture;
+use futures_util::stream::StreamExt;
+use tokio::task::yield_now;
+use tokio::time::Instant;
+
+use self::end_conditions::EndConditions;
+pub(crate) use self::grant::Grant;
+use self::grant::{ChangeReply, HoldCommand, ReleaseReply};
+pub(crate) use self::granted_entry::EntryPatch;
+use self::granted_entry::{ChangeError, GrantedEntry};
+use crate::contract::contenders::Mode;
+use crate::contract::loss::LossReason;
+use crate::contract::queue::Entry;
+use crate::engine::Engine;
+use crate::engine::entry_value::EntryValue;
+use crate::engine::held::HoldState;
+use crate::engine::queue_entry::{QueueEntry, ReleaseOutcome};
+use crate::rules::GrantRule;
+use crate::util::environment::{deadline_after, sleep_until_deadline};
+
+/// The facts about a grant that the hold takes over from the acquisition.
+pub(crate) struct Granted {
+    /// The value with which the entry was created.
+    pub(crate) value: EntryValue,
+    /// The mode to write to the entry, if later waiters need to see the grant.
+    pub(crate) announce: Option<Mode>,
+    /// The rule for a check of the grant, if the grant rests on notifications that may be forged.
+    pub(crate) check_with: Option<&'static dyn GrantRule>,
+}
+
+/// The task's side of a hold.
+pub(crate) struct HoldTask {
+    engine: Arc<Engine>,
+    entry: GrantedEntry,
+    state: Arc<HoldState>,
+    commands: mpsc::UnboundedReceiver<HoldCommand>,
+    announce: Option<Mode>,
+    check_with: Option<&'static dyn GrantRule>,
+    /// The time of the grant.
+    since: Instant,
+    /// The time of the `HeldLong` alert, if pending.
+    alert_at: Option<Instant>,
+    end_conditions: EndConditions,
+    _fail_closed: EndOnDrop,
+}
+
+/// An event during a hold.
+enum HoldEvent {
+    /// The guard requests a change of the entry.
+    Change(Box<EntryPatch>, ChangeReply),
+    /// Another client has changed or removed the entry.
+    EntryChanged(Option<Entry>),
+    HeldLong,
+    End(HoldEnd),
+}
+
+/// The event that ends a hold.
+enum HoldEnd {
+    /// The guard was released, or dropped if there is no reply.
+    Released(Option<ReleaseReply>),
+    Lost(LossReason),
+}
+
+impl HoldTask {
+    /// Begins the hold of a granted entry. Returns the guard's side and the task's side.
+    pub(crate) fn begin(
+        engine: Arc<Engine>,
+        entry: QueueEntry,
+        state: HoldState,
+        granted: Granted,
+    ) -> (Grant, Self) {
+        let state = Arc::new(state);
+        let (grant, commands) = Grant::new(state.clone());
+
+        let since = Instant::now();
+        let max_hold_deadline = state.limits().max.and_then(|max| deadline_after(since, max));
+        let alert_after = engine.alerts.alerts.as_ref().and_then(|alerts| alerts.threshold());
+
+        let hold_task = Self {
+            end_conditions: EndConditions::new(
+                engine.clone(),
+                entry.live.liveness().clone(),
+                max_hold_deadline,
+            ),
+            entry: GrantedEntry::new(entry, granted.value, state.clone()),
+            commands,
+            announce: granted.announce,
+            check_with: granted.check_with,
+            since,
+            alert_at: alert_after.and_then(|threshold| deadline_after(since, threshold)),
+            _fail_closed: EndOnDrop(state.clone()),
+            state,
+            engine,
+        };
+        (grant, hold_task)
+    }
+
+    /// Runs the hold until it ends, and then withdraws the entry.
+    pub(crate) async fn run(&mut self) {
+        // Let the caller run first. If it releases immediately, the hold needs no watches.
+        yield_now().await;
+
+        let check = self.check_with.map(|rule| Box::pin(self.check_grant(rule)));
+        tokio::select! {
+            biased;
+            () = self.hold_and_withdraw() => {}
+            Some(never) = OptionFuture::from(check) => match never {},
+        }
+    }
+
+    /// Returns a check that ends the hold if `rule` does not grant the entry in the service's own
+    /// state.
+    fn check_grant(&mut self, rule: &'static dyn GrantRule) -> impl Future<Output = Infallible> + use<> {
+        let refuted = self.end_conditions.add_refutation();
+        let check = self.entry.own.wait_grant_refuted(rule);
+        async move {
+            check.await;
+            refuted.cancel();
+            pending().await
+        }
+    }
+
+    async fn hold_and_withdraw(&mut self) {
+        match self.hold().await {
+            HoldEnd::Released(reply) => self.release(reply).await,
+            HoldEnd::Lost(reason) => self.lose(reason).await,
+        }
+    }
+
+    /// Serves the guard and watches the entry, until the hold ends.
+    async fn hold(&mut self) -> HoldEnd {
+        if let Some(mode) = self.announce {
+            // Ignore a refusal: the announcement is only a hint for the waiters.
+            let announced = self.change(EntryPatch { mode: Some(mode), ..EntryPatch::default() }).await;
+            if let Some(reason) = loss_reason(&announced) {
+                return HoldEnd::Lost(reason);
+            }
+        }
+
+        loop {
+            match self.next_event().await {
+                HoldEvent::Change(patch, reply) => {
+                    if let Err(reason) = self.serve_change(*patch, reply).await {
+                        return HoldEnd::Lost(reason);
+                    }
+                }
+                HoldEvent::EntryChanged(stored) => {
+                    if let Err(reason) = self.entry.adopt(stored) {
+                        return HoldEnd::Lost(reason);
+                    }
+                }
+                HoldEvent::HeldLong => self.report_long_hold(),
+                HoldEvent::End(end) => return end,
+            }
+        }
+    }
+
+    async fn next_event(&mut self) -> HoldEvent {
+        tokio::select! {
+            biased;
+            command = self.commands.next() => match command {
+                Some(HoldCommand::Change(patch, reply)) => HoldEvent::Change(patch, reply),
+                Some(HoldCommand::Release(reply)) => HoldEvent::End(HoldEnd::Released(Some(reply))),
+                None => HoldEvent::End(HoldEnd::Released(None)),
+            },
+            reason = self.end_conditions.reached() => HoldEvent::End(HoldEnd::Lost(reason)),
+            stored = self.entry.wait_modified() => HoldEvent::EntryChanged(stored),
+            () = sleep_until_deadline(self.alert_at) => HoldEvent::HeldLong,
+        }
+    }
+
+    /// Changes the entry for the guard, and replies. Returns `Err` if the lock is lost meanwhile.
+    async fn serve_change(&mut self, patch: EntryPatch, reply: ChangeReply) -> Result<(), LossReason> {
+        let outcome = self.change(patch).await;
+
+        // End the hold first, so a caller that sees the error also sees the loss.
+        let loss = loss_reason(&outcome);
+        if let Some(reason) = loss {
+            self.state.end(reason);
+        }
+
+        // The caller may be gone.
+        let _ = reply.send(outcome);
+        loss.map_or(Ok(()), Err)
+    }
+
+    fn report_long_hold(&mut self) {
+        self.alert_at = None;
+
+        let attempt = self.entry.own.attempt;
+        let held_for = self.since.elapsed();
+        self.state.reporter().held_long(&self.engine.alerts, attempt, self.state.token(), held_for);
+    }
+
+    /// Changes the entry, retrying while the hold lasts.
+    async fn change(&mut self, patch: EntryPatch) -> Result<(), ChangeError> {
+        self.state.request_mode(patch.mode.unwrap_or(self.entry.own.mode));
+        let outcome = tokio::select! {
+            biased;
+            reason = self.state.wait_ended() => Err(ChangeError::HoldEnded(reason)),
+            // Boxed, because this rarely used future would enlarge every acquisition task.
+            outcome = Box::pin(self.entry.update(patch)) => outcome,
+            reason = self.end_conditions.reached() => Err(ChangeError::HoldEnded(reason)),
+        };
+        self.state.confirm_mode(self.entry.own.mode);
+        outcome
+    }
+
+    /// Withdraws the entry after a release or drop, once the minimum hold time has passed.
+    async fn release(&mut self, reply: Option<ReleaseReply>) {
+        match self.wait_min_hold().await {
+            Ok(()) => self.entry.own.withdraw(&self.engine, reply).await,
+            Err(LossReason::ForceReleased) => {
+                // Report to the caller that the minimum hold was cut short.
+                send_reply(reply, ReleaseOutcome::Lost(LossReason::ForceReleased));
+                self.withdraw_after(LossReason::ForceReleased, None).await;
+            }
+            Err(reason) => self.withdraw_after(reason, reply).await,
+        }
+    }
+
+    /// Waits until the minimum hold time has passed, unless the lock is lost first.
+    async fn wait_min_hold(&mut self) -> Result<(), LossReason> {
+        if !self.state.is_delivered() {
+            return Ok(());
+        }
+
+        // `None` means waiting forever.
+        let until = deadline_after(self.since, self.state.limits().min);
+        while until.is_none_or(|until| until > Instant::now()) {
+            tokio::select! {
+                biased;
+                () = sleep_until_deadline(until) => {}
+                reason = self.end_conditions.reached() => return Err(reason),
+                stored = self.entry.wait_modified() => self.entry.adopt(stored)?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends the hold, which notifies the holder, and then withdraws the entry.
+    async fn lose(&mut self, reason: LossReason) {
+        if self.state.end(reason) == LossReason::Released {
+            // The release won the race.
+            let reply = self.wait_for_release().await;
+            return self.withdraw_after(reason, reply).await;
+        }
+
+        // Drop queued changes, so their callers fail immediately.
+        self.commands.close();
+        while self.commands.next().await.is_some() {}
+        self.withdraw_after(reason, None).await;
+
+        if reason == LossReason::FalseGrant {
+            // The cache would mislead the next attempt too.
+            let session_ended = self.entry.own.live.liveness().cancellation_token();
+            Box::pin(session_ended.run_until_cancelled(self.entry.own.queue.reload())).await;
+        }
+    }
+
+    /// Waits for a guard that is about to send its release or close the channel.
+    async fn wait_for_release(&mut self) -> Option<ReleaseReply> {
+        loop {
+            match self.commands.next().await? {
+                HoldCommand::Release(reply) => return Some(reply),
+                HoldCommand::Change(..) => {}
+            }
+        }
+    }
+
+    /// Withdraws the entry after a loss, unless a shutdown abandoned the hold.
+    async fn withdraw_after(&self, reason: LossReason, reply: Option<ReleaseReply>) {
+        match reason {
+            // The entry ends with the session.
+            LossReason::ShutDown => send_reply(reply, ReleaseOutcome::Unknown(None)),
+            // Withdraw even a removed entry, because a delayed enqueue could recreate it.
+            // `withdraw` sends nothing on a lost session.
+            _ => self.entry.own.withdraw(&self.engine, reply).await,
+        }
+    }
+}
+
+/// Returns the loss that interrupted a change. A release is not a loss: its command follows.
+fn loss_reason(outcome: &Result<(), ChangeError>) -> Option<LossReason> {
+    match outcome {
+        Err(ChangeError::HoldEnded(reason)) if *reason != LossReason::Released => Some(*reason),
+        _ => None,
+    }
+}
+
+fn send_reply(reply: Option<ReleaseReply>, outcome: ReleaseOutcome) {
+    if let Some(reply) = reply {
+        // The caller may be gone.
+        let _ = reply.send(outcome);
+    }
+}
+
+/// A drop guard that ends the hold when the hold task is dropped.
+struct EndOnDrop(Arc<HoldState>);
+
+impl Drop for EndOnDrop {
+    fn drop(&mut self) {
+        self.0.end(LossReason::DriverGone);
+        self.0.mark_gone();
+    }
+}
+
+#[cfg(test)]
+mod tests;
