@@ -20,7 +20,7 @@ use crate::client::requests::{Condition, RequestError, poll_condition, request};
 use crate::contract::backend_error::{BackendError, Idempotency};
 use crate::contract::key_path::KeyPath;
 use crate::contract::session::{Session, VersionedValue};
-use crate::engine::register_view::RegisterReader;
+use crate::engine::register_view::{Freshness, RegisterReader};
 use crate::engine::{Engine, LiveSession};
 use crate::error::{Error, ErrorKind};
 use crate::util::acquire_timeout::AcquireTimeout;
@@ -60,8 +60,7 @@ where
 }
 
 impl Resource {
-    /// Waits until `check` returns `Some` for the register's value. Unless `is_fresh`, the first
-    /// value may be the latest that any wait of this session has read.
+    /// Waits until `check` returns `Some` for the register's value.
     ///
     /// # Errors
     /// As [`Resource::wait_for`].
@@ -69,14 +68,13 @@ impl Resource {
         &self,
         operation: &'static str,
         register: &KeyPath,
-        is_fresh: bool,
+        freshness: Freshness,
         check: impl FnMut(Option<&VersionedValue>) -> Option<T> + Send + 'static,
     ) -> Result<T, Error>
     where
         T: Send + 'static,
     {
-        let condition =
-            RegisterCondition { register: register.clone(), check, is_fresh, once: false, was_read: false };
+        let condition = RegisterCondition::new(register.clone(), check, freshness, Checks::UntilAccepted);
         match self.wait_for(operation, condition).await? {
             Some(check) => Ok(check),
             // Only a single check gives `None`.
@@ -102,15 +100,18 @@ impl Resource {
         let engine = self.coordinator().engine().clone();
         let register = register.clone();
         let task = async move {
-            let once = timeout == AcquireTimeout::Immediate;
-            let mut condition = RegisterCondition { register, check, is_fresh: true, once, was_read: false };
-            let deadline = match timeout {
-                AcquireTimeout::After(timeout) => deadline_after(Instant::now(), timeout),
-                AcquireTimeout::Immediate | AcquireTimeout::Never => None,
+            let (checks, deadline) = match timeout {
+                AcquireTimeout::Immediate => (Checks::Single, None),
+                AcquireTimeout::After(timeout) => {
+                    (Checks::UntilAccepted, deadline_after(Instant::now(), timeout))
+                }
+                AcquireTimeout::Never => (Checks::UntilAccepted, None),
             };
-            let outcome = match once {
-                true => check_once(&engine, &mut condition).await,
-                false => tokio::select! {
+            let mut condition = RegisterCondition::new(register, check, Freshness::NewRead, checks);
+
+            let outcome = match checks {
+                Checks::Single => check_once(&engine, &mut condition).await,
+                Checks::UntilAccepted => tokio::select! {
                     outcome = poll_condition(&engine, &mut condition) => outcome,
                     () = sleep_until_deadline(deadline) => Err(RequestError::TimedOut),
                 },
@@ -140,11 +141,24 @@ async fn check_once<S: Condition>(engine: &Engine, condition: &mut S) -> Result<
 struct RegisterCondition<C> {
     register: KeyPath,
     check: C,
-    is_fresh: bool,
-    /// `true` to check once, without waiting.
-    once: bool,
+    freshness: Freshness,
+    checks: Checks,
     /// `true` once a read has succeeded.
     was_read: bool,
+}
+
+/// The number of values that a condition checks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Checks {
+    /// Only the current value, without waiting.
+    Single,
+    UntilAccepted,
+}
+
+impl<C> RegisterCondition<C> {
+    fn new(register: KeyPath, check: C, freshness: Freshness, checks: Checks) -> Self {
+        Self { register, check, freshness, checks, was_read: false }
+    }
 }
 
 #[async_trait]
@@ -153,7 +167,7 @@ impl<C: RegisterCheck> Condition for RegisterCondition<C> {
 
     async fn check_or_wait(&mut self, live: &LiveSession) -> Result<Option<Self::Output>, BackendError> {
         let mut reader = RegisterReader::new(live, &self.register);
-        let mut stored = reader.read(self.is_fresh).await?;
+        let mut stored = reader.read(self.freshness).await?;
         self.was_read = true;
         loop {
             if let Some(output) = self.check.check(stored.as_ref()) {
@@ -162,7 +176,7 @@ impl<C: RegisterCheck> Condition for RegisterCondition<C> {
             if self.check.create(&*live.session, &self.register, stored.as_ref()).await? {
                 return Ok(None);
             }
-            if self.once {
+            if self.checks == Checks::Single {
                 return Ok(Some(None));
             }
             stored = reader.changed().await?;

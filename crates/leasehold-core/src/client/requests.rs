@@ -327,8 +327,9 @@ where
             live = session(engine) => live?,
             () = sleep_until_deadline(deadline) => return Err(last),
         };
+
         let response = send(live.clone());
-        let may_drop = std::mem::replace(&mut is_retry, true) && idempotency == Idempotency::ReadOnly;
+        let may_drop = is_retry && idempotency == Idempotency::ReadOnly;
         let answer = tokio::select! {
             biased;
             answer = response => answer,
@@ -344,11 +345,13 @@ where
                 }
             }
         }
+
         let delay = backoff.next_delay();
         if deadline.is_some_and(|deadline| Instant::now() + delay >= deadline) {
             return Err(last);
         }
         sleep(delay).await;
+        is_retry = true;
     }
 }
 

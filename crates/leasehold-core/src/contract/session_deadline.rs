@@ -70,6 +70,11 @@ pub struct LivenessCell {
     explained: OnceLock<Loss>,
 }
 
+/// A guard that keeps renewals from extending a session's deadline, until dropped.
+pub(crate) struct IgnoredRenewals {
+    _count: Arc<()>,
+}
+
 impl LivenessCell {
     /// Creates a live cell. The request that opened or last renewed the session was sent at
     /// `sent_at` and acknowledged with `ttl`.
@@ -137,8 +142,8 @@ impl LivenessCell {
     }
 
     /// Lets the deadline pass, unless the result is dropped in time for a further renewal.
-    pub(crate) fn ignore_renewals(&self) -> impl Sized + use<> {
-        self.ignoring.clone()
+    pub(crate) fn ignore_renewals(&self) -> IgnoredRenewals {
+        IgnoredRenewals { _count: self.ignoring.clone() }
     }
 
     /// Records that the service stopped replying, or that a renewal failed with `error`. The error

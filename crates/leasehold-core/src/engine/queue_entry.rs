@@ -8,7 +8,7 @@
 //!    client removes the entry. Then the first request arrives and creates a new entry for the same
 //!    attempt, at the end of the queue.
 //! 3. The new entry has a different order. So it is never granted ([`QueueEntry::evaluate`]) and
-//!    never counts as held (`HoldTask::apply_remote_entry`). The owner must withdraw it.
+//!    never counts as held (`GrantedEntry::adopt`). The owner must withdraw it.
 //! 4. [`QueueEntry::withdraw`] continues without its caller. Its request is dropped in flight only
 //!    when the outcome no longer matters.
 //! 5. After the [`QueueEntry`] is dropped, any entry of its attempt is an orphan, which the
@@ -17,9 +17,11 @@
 //!    TTL of denied withdrawals, the owner lets the session's deadline pass. Closing the session at
 //!    once would give its remaining locks away under running work.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -30,7 +32,7 @@ use crate::contract::loss::LossReason;
 use crate::contract::queue::{
     EnqueueStatus, Entry, GrantConfirmation, Queue, QueueScope, WaitOutcome, WatchTarget, WithdrawOutcome,
 };
-use crate::contract::session_deadline::Liveness;
+use crate::contract::session_deadline::{IgnoredRenewals, Liveness};
 use crate::engine::reconciliation::{Awaited, Ownership};
 use crate::engine::{Engine, LiveSession};
 use crate::observability;
@@ -291,26 +293,25 @@ impl QueueEntry {
         if let Liveness::Lost(reason) = self.live.liveness().current() {
             return answer(after_loss(reason));
         }
+
         let _pending = observability::track_withdrawal(engine.origin());
-        tokio::pin! {
-            let confirmed = self.confirm_removal(&last_error, &failed);
-            let lost = self.live.liveness().wait_loss_noticed();
-            let timeout = async {
+        let mut confirmed = pin!(self.confirm_removal(&last_error, &failed));
+        let mut lost = pin!(self.live.liveness().wait_loss_noticed());
+        let mut overdue = pin!(
+            async {
                 sleep(engine.request_timeout).await;
                 failed.notified().await;
-            };
-        }
-        let mut in_time = true;
+            }
+            .fuse()
+        );
         loop {
             tokio::select! {
                 biased;
                 outcome = &mut confirmed => return answer(outcome),
                 reason = &mut lost => return answer(after_loss(reason)),
                 () = engine.abandon.cancelled() => return answer(unknown()),
-                () = &mut timeout, if in_time => {
-                    in_time = false;
-                    answer(unknown());
-                }
+                // The caller stops waiting, but the withdrawal continues.
+                () = &mut overdue => answer(unknown()),
             }
         }
     }
@@ -321,31 +322,52 @@ impl QueueEntry {
         failed: &Notify,
     ) -> ReleaseOutcome {
         let mut backoff = transient_backoff(&self.live.random_source);
-        let mut unanswered = false;
-        let mut denied_since = None;
-        let mut ignoring = None;
+        let mut may_be_applied = false;
+        let mut denials = Denials::None;
         loop {
-            match self.queue.withdraw(self.attempt, self.enqueue_status).await {
+            let error = match self.queue.withdraw(self.attempt, self.enqueue_status).await {
                 Ok(WithdrawOutcome::Removed) => return ReleaseOutcome::Done,
                 // The earlier request without a reply was applied.
-                Ok(WithdrawOutcome::NotFound) if unanswered => return ReleaseOutcome::Done,
+                Ok(WithdrawOutcome::NotFound) if may_be_applied => return ReleaseOutcome::Done,
                 Ok(WithdrawOutcome::NotFound) => return ReleaseOutcome::Lost(LossReason::EntryRemoved),
-                Err(error) if error.kind() == BackendErrorKind::SessionLost => {
-                    return ReleaseOutcome::Lost(self.live.mark_ended());
-                }
-                Err(error) => {
-                    if error.kind() == BackendErrorKind::PermissionDenied
-                        && denied_since.get_or_insert_with(Instant::now).elapsed() >= self.live.session.ttl()
-                    {
-                        ignoring.get_or_insert_with(|| self.live.liveness().ignore_renewals());
-                        self.live.liveness().mark_suspect(Some(&error));
-                    }
-                    unanswered |= error.kind() == BackendErrorKind::Indeterminate;
-                    *last_error.lock() = Some(Box::new(error));
-                    failed.notify_one();
-                }
+                Err(error) => error,
+            };
+            match error.kind() {
+                BackendErrorKind::SessionLost => return ReleaseOutcome::Lost(self.live.mark_ended()),
+                BackendErrorKind::PermissionDenied => denials.record(&self.live, &error),
+                BackendErrorKind::Indeterminate => may_be_applied = true,
+                _ => {}
             }
+
+            *last_error.lock() = Some(Box::new(error));
+            failed.notify_one();
             sleep(backoff.next_delay()).await;
+        }
+    }
+}
+
+/// The denied requests of a withdrawal; see clause 6.
+enum Denials {
+    None,
+    Since(Instant),
+    /// The denials have lasted for a TTL, so the session's deadline is left to pass.
+    Lasting {
+        _ignoring: IgnoredRenewals,
+    },
+}
+
+impl Denials {
+    fn record(&mut self, live: &LiveSession, error: &BackendError) {
+        if let Self::None = self {
+            *self = Self::Since(Instant::now());
+        }
+        if let Self::Since(since) = self
+            && since.elapsed() >= live.session.ttl()
+        {
+            *self = Self::Lasting { _ignoring: live.liveness().ignore_renewals() };
+        }
+        if let Self::Lasting { .. } = self {
+            live.liveness().mark_suspect(Some(error));
         }
     }
 }

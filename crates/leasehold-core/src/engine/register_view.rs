@@ -85,6 +85,15 @@ impl RegisterView {
     }
 }
 
+/// The oldest content that a wait accepts as its first.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Freshness {
+    /// The content from a read that starts after the call.
+    NewRead,
+    /// The latest content that any wait of this session has read.
+    LatestRead,
+}
+
 /// A single wait's use of a [`RegisterView`].
 pub(crate) struct RegisterReader<'a> {
     live: &'a LiveSession,
@@ -99,10 +108,13 @@ impl<'a> RegisterReader<'a> {
         Self { live, path, content: view.content.subscribe(), view }
     }
 
-    /// Returns the content. If `is_fresh`, the content is from a read that starts after the call.
-    pub(crate) async fn read(&mut self, is_fresh: bool) -> Result<Option<VersionedValue>, BackendError> {
+    /// Returns the content.
+    pub(crate) async fn read(
+        &mut self,
+        freshness: Freshness,
+    ) -> Result<Option<VersionedValue>, BackendError> {
         let mut served = self.view.last_served.subscribe();
-        if is_fresh || *served.borrow() == 0 {
+        if freshness == Freshness::NewRead || *served.borrow() == 0 {
             let ticket = self.view.take_ticket();
             tokio::select! {
                 biased;

@@ -83,60 +83,76 @@ impl SessionManager {
     /// Runs until the coordinator is closed. If `first` is given, it receives the result of opening
     /// the first session, and a failure ends the task.
     pub(crate) async fn run(mut self, mut first: Option<FirstSession>) {
+        let _scanner = self.start_recovery_scanner();
         let mut backoff = self.backoff();
+        // A session that has passed its local deadline, and may still exist at the service.
         let mut expired: Option<Arc<LiveSession>> = None;
-        let _scanner = self.engine.recovery.is_some().then(|| {
-            let engine = self.engine.clone();
-            let scanning = async move {
-                OptionFuture::from(engine.recovery.as_ref().map(Recovery::keep_scanning)).await
-            };
-            AbortOnDropHandle::new(self.engine.driver.spawn(scanning))
-        });
         loop {
             let opened = tokio::select! {
                 opened = open(&self.engine, first.as_ref().map(|first| first.limit)) => opened,
                 command = self.commands.next() => return self.shut_down(command, None).await,
             };
-            match opened {
-                Ok(live) => {
-                    backoff = self.backoff();
-                    if let Some(expired) = expired.take() {
-                        tokio::select! {
-                            _ = timeout(self.engine.request_timeout, expired.session.close()) => {}
-                            command = self.commands.next() => return self.shut_down(command, Some(live)).await,
-                        }
-                    }
-                    self.publish_session(&live);
-                    if let Some(first) = first.take() {
-                        let _ = first.opened.send(Ok(()));
-                    }
-                    match self.monitor_session(&live).await {
-                        StopReason::SessionLost(reason) => {
-                            expired = (reason == LossReason::DeadlinePassed).then(|| live.clone());
-                            self.discard(live);
-                        }
-                        StopReason::Command(command) => return self.shut_down(command, Some(live)).await,
-                    }
-                }
+            let live = match opened {
+                Ok(live) => live,
                 Err(error) => {
                     let error = Arc::new(error.with_connect_remedy());
                     observability::session_refused(self.engine.origin(), &error);
-                    if let Some(first) = first.take() {
-                        self.close_recovery().await;
-                        self.engine.set_state(SessionState::Closed);
-                        self.engine.origin().delivery.flush().await;
-                        let _ = first.opened.send(Err(error));
-                        return;
+                    if let Some(first) = first {
+                        return self.fail_connect(first, error).await;
                     }
-                    self.engine.update_status(|s| s.last_error = Some(error.to_string()));
-                    self.current_session.send_replace(CurrentSession { live: None, error: Some(error) });
+
+                    self.publish_error(error);
                     tokio::select! {
-                        () = sleep(backoff.next_delay()) => {}
+                        () = sleep(backoff.next_delay()) => continue,
                         command = self.commands.next() => return self.shut_down(command, None).await,
                     }
                 }
+            };
+            backoff = self.backoff();
+
+            if let Some(expired) = expired.take() {
+                tokio::select! {
+                    _ = timeout(self.engine.request_timeout, expired.session.close()) => {}
+                    command = self.commands.next() => return self.shut_down(command, Some(live)).await,
+                }
+            }
+
+            self.publish_session(&live);
+            if let Some(first) = first.take() {
+                let _ = first.opened.send(Ok(()));
+            }
+
+            match self.monitor_session(&live).await {
+                StopReason::SessionLost(reason) => {
+                    expired = (reason == LossReason::DeadlinePassed).then(|| live.clone());
+                    self.discard(live);
+                }
+                StopReason::Command(command) => return self.shut_down(command, Some(live)).await,
             }
         }
+    }
+
+    fn start_recovery_scanner(&self) -> Option<AbortOnDropHandle<()>> {
+        self.engine.recovery.as_ref()?;
+
+        let engine = self.engine.clone();
+        let scanning = async move {
+            OptionFuture::from(engine.recovery.as_ref().map(Recovery::keep_scanning)).await;
+        };
+        Some(AbortOnDropHandle::new(self.engine.driver.spawn(scanning)))
+    }
+
+    /// Closes a coordinator that got no first session.
+    async fn fail_connect(&self, first: FirstSession, error: Arc<BackendError>) {
+        self.close_recovery().await;
+        self.engine.set_state(SessionState::Closed);
+        self.engine.origin().delivery.flush().await;
+        let _ = first.opened.send(Err(error));
+    }
+
+    fn publish_error(&self, error: Arc<BackendError>) {
+        self.engine.update_status(|status| status.last_error = Some(error.to_string()));
+        self.current_session.send_replace(CurrentSession { live: None, error: Some(error) });
     }
 
     fn backoff(&self) -> Backoff {

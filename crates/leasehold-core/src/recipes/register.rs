@@ -20,6 +20,7 @@ use crate::client::register_write::{Precondition, Update, UpdateOutcome, WriteOu
 use crate::contract::key_path::KeyKind;
 use crate::contract::session::VersionedValue;
 use crate::engine::held::Held;
+use crate::engine::register_view::Freshness;
 use crate::engine::stall::Stall;
 use crate::error::{Error, ErrorKind};
 use crate::recipes::into_value::IntoValue;
@@ -346,7 +347,7 @@ impl<T> Register<T> {
     /// Dropping the future has no effect.
     pub async fn changed(&self, version: u64) -> Result<Option<VersionedValue<T>>, Error> {
         let differs = move |now: Option<&VersionedValue>| now.map_or(0, |now| now.version) != version;
-        Ok(self.wait_until("changed", true, differs).await?.1)
+        Ok(self.wait_until("changed", Freshness::NewRead, differs).await?.1)
     }
 
     /// Returns a stream of the current value, then the value after each change. A deletion yields
@@ -371,12 +372,12 @@ impl<T> Register<T> {
         let register = self.clone();
         futures_util::stream::unfold(Some((register, None::<Option<VersionedValue>>)), |state| async {
             let (register, seen) = state?;
-            let is_first = seen.is_none();
+            let freshness = if seen.is_none() { Freshness::NewRead } else { Freshness::LatestRead };
             // After a restore, a version can name another value. So compare the whole content.
             let differs = move |now: Option<&VersionedValue>| seen.as_ref().map(Option::as_ref) != Some(now);
             let mut stall = Stall::new(register.resource.coordinator().engine());
             loop {
-                let error = match register.wait_until("watch", is_first, differs.clone()).await {
+                let error = match register.wait_until("watch", freshness, differs.clone()).await {
                     Ok((stored, value)) => return Some((Ok(value), Some((register, Some(stored))))),
                     Err(error) => error,
                 };
@@ -402,7 +403,7 @@ impl<T> Register<T> {
     async fn wait_until(
         &self,
         operation: &'static str,
-        is_fresh: bool,
+        freshness: Freshness,
         accepts: impl Fn(Option<&VersionedValue>) -> bool + Send + 'static,
     ) -> Result<(Option<VersionedValue>, Option<VersionedValue<T>>), Error> {
         let path = self.resource.path(operation)?;
@@ -410,7 +411,7 @@ impl<T> Register<T> {
             let now = without_placeholder(now);
             accepts(now).then(|| now.cloned())
         };
-        let stored = self.resource.wait_for_register(operation, &path, is_fresh, check).await?;
+        let stored = self.resource.wait_for_register(operation, &path, freshness, check).await?;
         let record = RegisterRecord::decode(stored.as_ref());
         let record = record.ok_or_else(|| self.resource.corrupt_register(operation))?;
         Ok((stored, self.decoded(operation, &record)?))

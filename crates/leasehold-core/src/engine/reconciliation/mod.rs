@@ -36,6 +36,7 @@
 
 mod beliefs;
 mod refused_logins;
+mod round_schedule;
 mod session;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -43,11 +44,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{self, FuturesUnordered, StreamExt};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::beliefs::{Awaited, Beliefs, Ownership};
 use self::beliefs::{BeliefSnapshot, SeenEntry, Wait};
+use self::round_schedule::{RoundKind, RoundSchedule};
 pub(crate) use self::session::ReconciledSession;
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::contenders::AttemptId;
@@ -104,12 +106,7 @@ impl Reconciler {
     /// Runs until the session is lost or a shutdown abandons it.
     pub(crate) async fn run(self) {
         let liveness = self.session.liveness();
-        let period = period(self.session.ttl());
-        // The pause limits the rate of rounds while connections keep breaking.
-        let min_pause = period / 16;
-        let mut started = None;
-        let mut due = Instant::now() + period;
-        let mut has_reconnected = false;
+        let mut schedule = RoundSchedule::new(period(self.session.ttl()));
         let mut rounds = FuturesUnordered::new();
         loop {
             tokio::select! {
@@ -120,18 +117,13 @@ impl Reconciler {
                     Err::<(), BackendError>(error) if error.kind() == BackendErrorKind::SessionLost => {
                         liveness.end(LossReason::SessionEnded);
                     }
-                    Err(error) if error.is_transient() => due = due.min(Instant::now() + period / 4),
+                    Err(error) if error.is_transient() => schedule.record_failure(),
                     // A wait gets a permanent error from its own requests.
                     Ok(()) | Err(_) => {}
                 },
-                () = liveness.wait_reconnected() => {
-                    has_reconnected = true;
-                    due = due.min(started.map_or_else(Instant::now, |started| started + min_pause));
-                }
-                () = sleep_until(due), if rounds.len() < MAX_CONCURRENT_ROUNDS => {
-                    started = Some(Instant::now());
-                    due = Instant::now() + period;
-                    if std::mem::take(&mut has_reconnected) {
+                () = liveness.wait_reconnected() => schedule.record_reconnection(),
+                () = sleep_until(schedule.due()), if rounds.len() < MAX_CONCURRENT_ROUNDS => {
+                    if schedule.start_round() == RoundKind::AfterReconnection {
                         self.beliefs.reconnections.send_replace(());
                     }
                     rounds.push(self.run_round());

@@ -53,9 +53,11 @@ pub(super) async fn watch_contention(
 async fn wait_for_contender(engine: &Engine, queue: &dyn Queue, own: AttemptId) {
     let mut backoff = transient_backoff(&engine.random_source);
     loop {
-        let changed = match read_contention(queue, own).await {
-            Ok((true, _)) => return,
-            Ok((false, revision)) => queue.wait(QueueScope::Whole, WatchTarget::Queue { revision }).await,
+        let changed = match read_company(queue, own).await {
+            Ok(Company::Contenders) => return,
+            Ok(Company::Alone { revision }) => {
+                queue.wait(QueueScope::Whole, WatchTarget::Queue { revision }).await
+            }
             Err(error) => Err(error),
         };
         match changed {
@@ -71,18 +73,26 @@ async fn confirm_uncontended(queue: &dyn Queue, own: AttemptId) -> Result<bool, 
     let same =
         UpdateEntry { attempt: own, mode: entry.mode, value: entry.value, if_version: Some(entry.version) };
     match queue.update_entry(same).await? {
-        UpdateEntryOutcome::Done { .. } => read_contention(queue, own).await.map(|(others, _)| !others),
+        UpdateEntryOutcome::Done { .. } => {
+            Ok(matches!(read_company(queue, own).await?, Company::Alone { .. }))
+        }
         // Another client has changed the entry, for example to request a release.
         UpdateEntryOutcome::VersionDiffers => Ok(false),
     }
 }
 
-/// Returns `true` if another contender exists, together with the queue's revision.
-async fn read_contention(queue: &dyn Queue, own: AttemptId) -> Result<(bool, u64), BackendError> {
-    let mut seen = (true, 0);
+/// The entries of a queue besides the cohort's.
+enum Company {
+    Alone { revision: u64 },
+    Contenders,
+}
+
+async fn read_company(queue: &dyn Queue, own: AttemptId) -> Result<Company, BackendError> {
+    let mut seen = Company::Contenders;
     let visit = &mut |contenders: &Contenders| {
-        let others = contenders.iter().any(|contender| contender.attempt != own);
-        seen = (others, contenders.revision());
+        let is_alone = contenders.iter().all(|contender| contender.attempt == own);
+        seen =
+            if is_alone { Company::Alone { revision: contenders.revision() } } else { Company::Contenders };
     };
     queue.view(QueueScope::Whole, visit).await?;
     Ok(seen)

@@ -14,7 +14,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::config::CohortConfig;
 use super::guard::Turn;
 use super::maintenance;
-use super::state::{Arrival, CohortState, HandoffAction, TurnResult, Waiter};
+use super::state::{Arrival, CohortState, Departure, HandoffAction, TurnResult, Waiter};
 use crate::client::coordinator::HeldGuard;
 use crate::contract::loss::LossReason;
 use crate::engine::held::Held;
@@ -188,7 +188,7 @@ struct WaiterGuard<'a> {
 impl Drop for WaiterGuard<'_> {
     fn drop(&mut self) {
         let Some(ticket) = self.ticket else { return };
-        let (waiter, wake) = self.shared.state.lock().remove_waiter(ticket);
+        let Departure { waiter, wake } = self.shared.state.lock().remove_waiter(ticket);
         drop(waiter);
         if wake {
             self.shared.wake_maintenance.notify_one();

@@ -61,6 +61,14 @@ pub(super) enum Arrival {
     Closed,
 }
 
+/// The result of removing a waiter.
+pub(super) struct Departure {
+    /// The waiter, to be dropped after unlocking.
+    pub(super) waiter: Option<Waiter>,
+    /// `true` if the maintenance task must be woken.
+    pub(super) wake: bool,
+}
+
 /// The action to take after a turn ends or the service grants an entry.
 pub(super) enum HandoffAction {
     Nothing,
@@ -143,11 +151,9 @@ impl CohortState {
         Arrival::Queued { place, start: !std::mem::replace(&mut self.maintenance_running, true), wake }
     }
 
-    /// Removes a waiter and returns it, to be dropped after unlocking. The flag is `true` if the
-    /// maintenance task must be woken.
-    pub(super) fn remove_waiter(&mut self, place: u64) -> (Option<Waiter>, bool) {
+    pub(super) fn remove_waiter(&mut self, place: u64) -> Departure {
         let waiter = self.waiting.remove(&place);
-        (waiter, self.waiting.is_empty() && self.tenure.is_none())
+        Departure { waiter, wake: self.waiting.is_empty() && self.tenure.is_none() }
     }
 
     /// Returns `true` if the first waiter can use an acquisition with this `only_if_free`. A

@@ -1,0 +1,244 @@
+//! The entries that a watcher has read, each with a wait for its next change.
+//!
+//! # Implementation
+//!
+//! 1. An entry is *known* from its read until its wait ends. Forgetting an entry aborts its wait.
+//! 2. No change is missed. Each wait names the version that was read. An update lists before it
+//!    reads, so a change in between ends the wait for the listing's revision immediately.
+//! 3. A dropped [`KnownEntries::wait_changed`] loses no change, because the waits are stored here.
+//!    The remaining methods are dropped only together with this state.
+
+use std::collections::BTreeMap;
+use std::future::pending;
+use std::mem;
+use std::time::Duration;
+
+use futures_util::future::{AbortHandle, Abortable, BoxFuture, FutureExt, abortable, try_join_all};
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use tokio::time::timeout;
+
+use crate::contract::backend_error::BackendError;
+use crate::contract::contenders::{AttemptId, Contender, Contenders};
+use crate::contract::queue::{Entry, Queue, QueueScope, WatchTarget};
+
+/// A single listing replaces the reads of more entries than this, unless they are a small share.
+const MAX_SINGLE_READS: usize = 4;
+
+/// The time to wait for the notification of a known removal, before the queue is listed again.
+const NOTIFICATION_TIME: Duration = Duration::from_millis(250);
+
+/// The part of a queue to watch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WatchScope {
+    /// Only the first entry. Later entries are not read.
+    First,
+    /// All entries.
+    All,
+}
+
+/// The reason for an update.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Trigger {
+    /// All entries must be read again.
+    Refresh,
+    /// The rotation has reached an entry.
+    Rotation,
+    /// The backend has reported a change. Only then, values that came with notifications replace
+    /// reads.
+    Notification,
+}
+
+/// The entries that need no further read, each with its wait.
+pub(super) struct KnownEntries<'a> {
+    queue: &'a dyn Queue,
+    scope: WatchScope,
+    reload_timeout: Duration,
+    entries: BTreeMap<AttemptId, KnownEntry>,
+    waits: FuturesUnordered<Abortable<BoxFuture<'a, Result<AttemptId, BackendError>>>>,
+    last_in_rotation: Option<AttemptId>,
+}
+
+struct KnownEntry {
+    entry: Entry,
+    wait: AbortHandle,
+}
+
+impl Drop for KnownEntry {
+    fn drop(&mut self) {
+        self.wait.abort();
+    }
+}
+
+/// The watched part of the queue at a revision.
+pub(super) struct Listing<T> {
+    pub(super) revision: u64,
+    pub(super) entries: Vec<T>,
+}
+
+impl<'a> KnownEntries<'a> {
+    pub(super) fn new(queue: &'a dyn Queue, scope: WatchScope, reload_timeout: Duration) -> Self {
+        Self {
+            queue,
+            scope,
+            reload_timeout,
+            entries: BTreeMap::new(),
+            waits: FuturesUnordered::new(),
+            last_in_rotation: None,
+        }
+    }
+
+    pub(super) async fn forget_all(&mut self) {
+        self.entries.clear();
+        self.waits.clear();
+        self.reload().await;
+    }
+
+    /// After a timeout, the reload continues, and ends the waits that it affects.
+    async fn reload(&mut self) {
+        let _ = timeout(self.reload_timeout, self.queue.reload()).await;
+    }
+
+    /// Returns `false` if there is no entry. Goes backwards, like the rotation over held entries.
+    pub(super) fn forget_next_in_rotation(&mut self) -> bool {
+        let earlier = self.last_in_rotation.and_then(|last| self.entries.range(..last).next_back());
+        self.last_in_rotation = earlier.or(self.entries.last_key_value()).map(|(attempt, _)| *attempt);
+        self.last_in_rotation.is_some_and(|attempt| self.entries.remove(&attempt).is_some())
+    }
+
+    /// Waits until an entry changes, and forgets all entries that have changed.
+    pub(super) async fn wait_changed(&mut self) -> Result<(), BackendError> {
+        let first = loop {
+            match self.waits.next().await {
+                Some(Ok(changed)) => break changed?,
+                Some(Err(_aborted)) => {}
+                None => pending().await,
+            }
+        };
+        self.entries.remove(&first);
+
+        while let Some(Some(ended)) = self.waits.next().now_or_never() {
+            if let Ok(changed) = ended {
+                self.entries.remove(&changed?);
+            }
+        }
+        Ok(())
+    }
+
+    /// Lists the queue and reads the unknown entries. Returns all entries.
+    pub(super) async fn update(&mut self, trigger: Trigger) -> Result<Listing<Entry>, BackendError> {
+        let mut listing = self.list_and_read(trigger).await?;
+        while let Some(removed) = self.first_unknown(&listing) {
+            self.wait_for_removal(removed).await?;
+            listing = self.list_and_read(trigger).await?;
+
+            // A busy queue must not delay a list for ever, but an election without its first entry
+            // would seem to have no leader.
+            if self.scope == WatchScope::All {
+                break;
+            }
+        }
+
+        let known = listing.entries.iter().filter_map(|listed| self.entries.get(&listed.attempt));
+        Ok(Listing { revision: listing.revision, entries: known.map(|known| known.entry.clone()).collect() })
+    }
+
+    /// Returns the first listed entry that its read has not found.
+    fn first_unknown(&self, listing: &Listing<Contender>) -> Option<Contender> {
+        listing.entries.iter().copied().find(|listed| !self.entries.contains_key(&listed.attempt))
+    }
+
+    /// Waits until the listing shows a removal. Usually, the notification is under way.
+    async fn wait_for_removal(&mut self, removed: Contender) -> Result<(), BackendError> {
+        let queue = self.queue;
+        let target = WatchTarget::Entry { attempt: removed.attempt, mode: removed.mode, version: None };
+        if let Ok(notified) = timeout(NOTIFICATION_TIME, queue.wait(QueueScope::Observed, target)).await {
+            return notified.map(drop);
+        }
+
+        self.reload().await;
+        if self.scope == WatchScope::First
+            && let Ok(notified) = timeout(self.reload_timeout, queue.wait(QueueScope::Observed, target)).await
+        {
+            notified?;
+        }
+        Ok(())
+    }
+
+    /// Makes the known entries equal to a new listing, except for entries removed since.
+    async fn list_and_read(&mut self, trigger: Trigger) -> Result<Listing<Contender>, BackendError> {
+        let listing = list(self.queue, self.scope).await?;
+        let mut unknown = self.retain_listed(&listing.entries);
+
+        let mut notified = Vec::new();
+        if trigger == Trigger::Notification {
+            unknown.retain(|attempt| match self.queue.notified_entry(*attempt) {
+                Some(entry) => {
+                    notified.push(entry);
+                    false
+                }
+                None => true,
+            });
+        }
+        let read = read_entries(self.queue, unknown, listing.entries.len()).await?;
+
+        for entry in notified.into_iter().chain(read) {
+            self.insert(entry);
+        }
+        Ok(listing)
+    }
+
+    /// Forgets the entries that differ from `listed`. Returns the listed entries that are unknown.
+    fn retain_listed(&mut self, listed: &[Contender]) -> Vec<AttemptId> {
+        let mut before = mem::take(&mut self.entries);
+        let mut unknown = Vec::new();
+        for &Contender { attempt, mode, .. } in listed {
+            match before.remove(&attempt).filter(|known| known.entry.mode == mode) {
+                Some(known) => drop(self.entries.insert(attempt, known)),
+                None => unknown.push(attempt),
+            }
+        }
+        unknown
+    }
+
+    fn insert(&mut self, entry: Entry) {
+        let queue = self.queue;
+        let Entry { attempt, mode, version, .. } = entry;
+        let target = WatchTarget::Entry { attempt, mode, version: Some(version) };
+
+        let changed = async move { queue.wait(QueueScope::Observed, target).await.map(|_| attempt) };
+        let (changed, wait) = abortable(changed.boxed());
+        self.waits.push(changed);
+        self.entries.insert(attempt, KnownEntry { entry, wait });
+    }
+}
+
+async fn list(queue: &dyn Queue, scope: WatchScope) -> Result<Listing<Contender>, BackendError> {
+    let count = match scope {
+        WatchScope::First => 1,
+        WatchScope::All => usize::MAX,
+    };
+
+    let mut listing = Listing { revision: 0, entries: Vec::new() };
+    let visit = &mut |all: &Contenders| {
+        listing = Listing { revision: all.revision(), entries: all.iter().take(count).collect() };
+    };
+    queue.view(QueueScope::Observed, visit).await?;
+    Ok(listing)
+}
+
+/// Reads those of `attempts` that still exist, in a queue of `queue_len` entries.
+async fn read_entries(
+    queue: &dyn Queue,
+    mut attempts: Vec<AttemptId>,
+    queue_len: usize,
+) -> Result<Vec<Entry>, BackendError> {
+    if attempts.len() <= MAX_SINGLE_READS.max(queue_len / 4) {
+        let read = try_join_all(attempts.into_iter().map(|attempt| queue.entry(attempt))).await?;
+        return Ok(read.into_iter().flatten().collect());
+    }
+
+    attempts.sort_unstable();
+    let mut all = queue.entries().await?;
+    all.retain(|entry| attempts.binary_search(&entry.attempt).is_ok());
+    Ok(all)
+}

@@ -1,0 +1,210 @@
+//! The task that follows a queue, and publishes its states.
+//!
+//! # Implementation
+//!
+//! 1. The task alternates between an update of the [known entries](super::known_entries) and a wait
+//!    for the next [`Trigger`].
+//! 2. The task reads everything again in a new session, after an error or a reconnection, and for a
+//!    new ticket. It takes the ticket before it reads.
+//! 3. Notifications can be lost without a reconnection. The session's
+//!    [reconciliation](crate::engine::reconciliation) then repairs the listing. The task also reads
+//!    one entry in rotation, three times per TTL, which finds a new value or a removed leader.
+//! 4. The task only reads, so it can be dropped at any await.
+
+use std::convert::Infallible;
+use std::future::pending;
+use std::mem;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::known_entries::{KnownEntries, Listing, Trigger, WatchScope};
+use crate::contract::backend_error::{BackendError, BackendErrorKind};
+use crate::contract::key_path::KeyPath;
+use crate::contract::loss::LossReason;
+use crate::contract::queue::{Entry, Queue, QueueScope, WatchTarget};
+use crate::engine::queue_entry::transient_backoff;
+use crate::engine::reconciliation::period;
+use crate::engine::stall::Stall;
+use crate::engine::{Engine, LiveSession, NoSession};
+use crate::error::Error;
+use crate::util::environment::Backoff;
+
+/// The time without an error after which the waits count as working again.
+const PROBATION_TIME: Duration = Duration::from_millis(500);
+
+/// A published state of the queue.
+#[derive(Clone, Default)]
+pub(super) struct State {
+    /// The last ticket from before the latest complete read.
+    pub(super) ticket: u64,
+    pub(super) entries: Arc<[Entry]>,
+}
+
+pub(super) struct QueueWatcher {
+    engine: Arc<Engine>,
+    path: KeyPath,
+    scope: WatchScope,
+    tickets: watch::Receiver<u64>,
+    sender: watch::Sender<State>,
+    stall: Stall,
+    backoff: Backoff,
+}
+
+/// The task's state in one session, until a request fails.
+struct Following<'a> {
+    queue: &'a dyn Queue,
+    known: KnownEntries<'a>,
+    reconnections: watch::Receiver<()>,
+    rotation_period: Duration,
+    rotate_at: Instant,
+    probation: Probation,
+}
+
+/// The evidence that a series of failures has ended. A read can succeed while every wait fails.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Probation {
+    /// No read has succeeded yet.
+    NotBegun,
+    /// The waits must work until this time.
+    Until(Instant),
+    Passed,
+}
+
+impl Probation {
+    fn begin(&mut self) {
+        if *self == Self::NotBegun {
+            *self = Self::Until(Instant::now() + PROBATION_TIME);
+        }
+    }
+
+    /// Waits until a running probation has passed. Never completes in the remaining states.
+    async fn wait_passed(&mut self) {
+        let Self::Until(end) = *self else { return pending().await };
+        sleep_until(end).await;
+        *self = Self::Passed;
+    }
+}
+
+impl QueueWatcher {
+    pub(super) fn new(
+        engine: &Arc<Engine>,
+        path: KeyPath,
+        scope: WatchScope,
+        tickets: watch::Receiver<u64>,
+        sender: watch::Sender<State>,
+    ) -> Self {
+        let stall = Stall::new(engine);
+        let backoff = transient_backoff(&engine.random_source);
+        Self { engine: engine.clone(), path, scope, tickets, sender, stall, backoff }
+    }
+
+    /// Runs until the coordinator shuts down.
+    pub(super) async fn run(mut self) {
+        let engine = self.engine.clone();
+        engine.draining.run_until_cancelled(self.follow_all_sessions()).await;
+    }
+
+    async fn follow_all_sessions(&mut self) {
+        loop {
+            let error = match self.engine.live_session().await {
+                Ok(live) => tokio::select! {
+                    biased;
+                    _ = live.liveness().wait_loss_noticed() => continue,
+                    Err(error) = self.follow(&live) => {
+                        if error.kind() == BackendErrorKind::SessionLost {
+                            live.liveness().end(LossReason::SessionEnded);
+                        }
+                        Arc::new(error)
+                    }
+                },
+                // The stream cannot report errors. Retry, since access may be granted later.
+                Err(NoSession::Refused(error)) => error,
+                Err(NoSession::Closed | NoSession::DriverGone) => return,
+            };
+
+            let error = Error::from_backend("watch", error).with_name(self.path.name());
+            self.stall.record(&error.with_backend(self.engine.backend_name));
+            sleep(self.backoff.next_delay()).await;
+        }
+    }
+
+    /// Publishes the states of the queue, until a request fails.
+    async fn follow(&mut self, live: &LiveSession) -> Result<Infallible, BackendError> {
+        let queue = live.session.queue(&self.path);
+        let period = period(live.session.ttl());
+        let mut following = Following {
+            queue: &*queue,
+            known: KnownEntries::new(&*queue, self.scope, self.engine.request_timeout.min(period)),
+            reconnections: live.beliefs.reconnections(),
+            rotation_period: period,
+            rotate_at: Instant::now() + period,
+            probation: Probation::NotBegun,
+        };
+
+        let mut ticket = 0;
+        let mut trigger = Trigger::Refresh;
+        loop {
+            if trigger == Trigger::Refresh {
+                following.reconnections.mark_unchanged();
+                ticket = *self.tickets.borrow_and_update();
+                following.known.forget_all().await;
+            }
+            let Listing { revision, entries } = following.known.update(trigger).await?;
+
+            // Behind a first entry, a change of the listing is irrelevant for `First`.
+            let needs_listing = self.scope == WatchScope::All || entries.is_empty();
+            self.publish(ticket, entries);
+
+            following.probation.begin();
+            trigger = self.wait_for_trigger(&mut following, needs_listing.then_some(revision)).await?;
+        }
+    }
+
+    /// Waits until an update is due. With a `revision`, also watches the listing.
+    async fn wait_for_trigger(
+        &mut self,
+        following: &mut Following<'_>,
+        revision: Option<u64>,
+    ) -> Result<Trigger, BackendError> {
+        let queue = following.queue;
+        let mut listing_changed = pin!(async {
+            let Some(revision) = revision else { return pending().await };
+            queue.wait(QueueScope::Observed, WatchTarget::Queue { revision }).await
+        });
+
+        loop {
+            tokio::select! {
+                biased;
+                Ok(()) = self.tickets.changed() => return Ok(Trigger::Refresh),
+                Ok(()) = following.reconnections.changed() => return Ok(Trigger::Refresh),
+                () = following.probation.wait_passed() => {
+                    self.backoff = transient_backoff(&self.engine.random_source);
+                    self.stall.end();
+                }
+                () = sleep_until(following.rotate_at) => {
+                    following.rotate_at = Instant::now() + following.rotation_period;
+                    if following.known.forget_next_in_rotation() {
+                        return Ok(Trigger::Rotation);
+                    }
+                }
+                changed = following.known.wait_changed() => return changed.map(|()| Trigger::Notification),
+                changed = &mut listing_changed => return changed.map(|_| Trigger::Notification),
+            }
+        }
+    }
+
+    fn publish(&self, ticket: u64, entries: Vec<Entry>) {
+        self.sender.send_if_modified(|state| {
+            let has_new_ticket = mem::replace(&mut state.ticket, ticket) != ticket;
+            let has_new_entries = *state.entries != *entries;
+            if has_new_entries {
+                state.entries = entries.into();
+            }
+            has_new_ticket || has_new_entries
+        });
+    }
+}
