@@ -5,7 +5,8 @@ The table in the core's lib.rs defines the layers and their order. A path counts
 the file that defines the item, also behind a re-export. Comments and tests do not count.
 The check does not see method calls: `coordinator.mutex(..)` needs no import of `recipes`.
 
-Also checks that the command's folder `supervise` imports no subcommand.
+Also checks that the command's folder `supervise` imports no subcommand, and that a backend names
+a recipe's kind only for the layout of another client.
 """
 
 import re
@@ -15,6 +16,7 @@ from pathlib import Path
 SOURCES = Path(__file__).resolve().parents[2] / "crates/leasehold-core/src"
 SUPERVISE = SOURCES.parents[2] / "leasehold-cli/src/supervise"
 BELOW_SUPERVISE = {"exit", "output"}
+NOT_BACKENDS = {"leasehold", "leasehold-cli", "leasehold-core", "leasehold-testkit"}
 MAX_CYCLE = 5
 USE = re.compile(r"^ *(?:pub(?:\(.*?\))? )?use ([^;]+);", re.M)
 TEST_MODULE = re.compile(r"^#\[cfg\((?:(?:any|all)\()?test\b.*\n(?:#.*\n)*(?:pub\S* )?mod \w+(?:;| \{(?s:.*?)^\})", re.M)
@@ -82,6 +84,13 @@ def cycles_in(imports):
     return {frozenset(other for other in reach[module] if module in reach[other]) for module in imports}
 
 
+def named_kinds(crate):
+    """Yields each variant of `KeyKind` that a backend names outside the layouts of other clients."""
+    for module, code in read_modules(crate / "src"):
+        if not re.search(r"ClientLayout|ForeignQueueLayout|Curator", code):
+            yield from ((module, kind) for kind in set(re.findall(r"KeyKind::[A-Z][a-z]\w*", code)))
+
+
 def main():
     layers = re.findall(r"(?m)^//! \| `(\w+)` \|", (SOURCES / "lib.rs").read_text())
     imports = read_imports(SOURCES)
@@ -106,6 +115,12 @@ def main():
         f"supervise/{file.name} imports {target}, but may import only {' and '.join(sorted(BELOW_SUPERVISE))}"
         for file in SUPERVISE.glob("*.rs")
         for target in set(re.findall(r"\b(?:crate|super::super)::(\w+|\{)", file.read_text())) - BELOW_SUPERVISE
+    ]
+    problems += [
+        f"{crate.name}: {name(module)} names {kind}; ask the kind for a property instead"
+        for crate in crates
+        if crate.name not in NOT_BACKENDS
+        for module, kind in named_kinds(crate)
     ]
     if problems:
         sys.exit("\n".join(sorted(problems)))

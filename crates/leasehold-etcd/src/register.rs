@@ -177,7 +177,7 @@ pub(crate) async fn read_keys(
 ) -> Result<Vec<Vec<u8>>, BackendError> {
     const WHAT: &str = "listing of registers";
     let prefix = keyspace.prefix(kind);
-    let hash = leading_hash(&after).filter(|_| kind == KeyKind::Once);
+    let hash = leading_hash(&after).filter(|_| kind.is_hashed());
     let ends = HASH_RANGE_WIDTHS.into_iter().filter_map(|width| hash?.checked_add(width));
     let mut ends: Vec<_> = ends.map(|end| format!("{prefix}{end:08x}")).collect();
     ends.push(keys::prefix_end(&prefix));

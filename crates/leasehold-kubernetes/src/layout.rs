@@ -28,7 +28,7 @@ const KIND: &str = "leasehold/kind";
 const SESSION: &str = "leasehold/session";
 /// The hash of an entry's queue, or of a register's directory.
 const PARENT: &str = "leasehold/parent";
-/// The hash at the start of a `Once` record's last segment, as a decimal number.
+/// The hash at the start of the last segment of a hashed kind, as a decimal number.
 const RANK: &str = "leasehold/rank";
 /// `true` if a register has no staged write, and its version is its revision.
 const PLAIN: &str = "leasehold/plain";
@@ -59,7 +59,7 @@ pub(crate) fn entry_name(queue: &KeyPath, attempt: AttemptId) -> String {
     format!("{NAME_PREFIX}{}-{}", readable(queue.as_str()), hash(&[queue.as_str(), &attempt.to_string()]))
 }
 
-/// Returns the name of a register. The names of `Once` records are sorted by their [`rank`].
+/// Returns the name of a register. The names of a hashed kind are sorted by their [`rank`].
 pub(crate) fn register_name(register: &KeyPath) -> String {
     format!("{NAME_PREFIX}{}-{}", readable(register.as_str()), hash(&[register.as_str()]))
 }

@@ -80,6 +80,9 @@ impl Default for Namespace {
 }
 
 /// The kind of object stored at a key. Kinds separate equal names of different recipes.
+///
+/// A backend asks a kind for its properties, such as [`KeyKind::is_hashed`]. It names a variant
+/// only to implement the layout of another client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum KeyKind {
@@ -104,9 +107,6 @@ pub enum KeyKind {
     /// The registers of count-down latches.
     Latch,
     /// The records of `Once`: a register for each completed occurrence, and a pointer per job.
-    ///
-    /// The last segment starts with eight hexadecimal digits of the name's hash, and `!`. So the
-    /// records after any path are a random sample, and a backend can split by the first digits.
     Once,
     /// The queues of contenders to run the work of a `Once`.
     OnceRun,
@@ -149,6 +149,36 @@ impl KeyKind {
             KeyKind::Register => "registers",
         }
     }
+
+    /// Returns `true` if the last segment of a path starts with eight hexadecimal digits of the
+    /// name's hash, and `!`.
+    ///
+    /// Such a kind has many registers. The registers after any path are a random sample, and a
+    /// backend can split them by the first digits.
+    pub fn is_hashed(self) -> bool {
+        matches!(self, KeyKind::Once)
+    }
+
+    /// Returns `true` if the queues of this kind are only observed: no entry waits, and no grant
+    /// depends on a read.
+    ///
+    /// A backend may then keep the values that come with notifications, and trust its cache after a
+    /// restore.
+    pub fn is_only_observed(self) -> bool {
+        matches!(self, KeyKind::Group)
+    }
+
+    /// Returns `true` if the kind promises its observers that an entry never changes its mode.
+    pub fn has_fixed_modes(self) -> bool {
+        matches!(self, KeyKind::Group | KeyKind::Election)
+    }
+
+    /// Returns `true` if a session enters as many queues of this kind as the backend accepts.
+    ///
+    /// A backend that limits the entries of a session must keep some room for the remaining kinds.
+    pub fn fills_session(self) -> bool {
+        matches!(self, KeyKind::Partition)
+    }
 }
 
 /// Joins two parts into a name, such as a job and its occurrence into the name of their lock and
@@ -188,7 +218,7 @@ impl KeyPath {
     pub fn new(namespace: &Namespace, kind: KeyKind, name: &str) -> Result<Self, NameError> {
         check_name(name)?;
         let mut text = Self::prefix(namespace, kind);
-        if kind == KeyKind::Once {
+        if kind.is_hashed() {
             // The hash is part of the stored format, so `std`'s unspecified hasher does not serve.
             let mut hasher = SipHasher24::new();
             hasher.write(name.as_bytes());
@@ -240,29 +270,32 @@ impl KeyPath {
     /// Returns the path segment of the queue's kind.
     #[cfg(any(feature = "tracing", feature = "metrics"))]
     pub(crate) fn kind_segment(&self) -> &'static str {
-        if let Some(layout) = self.foreign_layout {
-            return layout.kind.segment();
-        }
-        // Every acquisition calls this. Splitting bytes is much cheaper than splitting a `str`.
-        let segment = self.text.as_bytes().rsplit(|byte| *byte == b'/').nth(1).unwrap_or_default();
-        let mut known = KeyKind::QUEUES.into_iter().map(KeyKind::segment);
-        known.find(|known| known.as_bytes() == segment).unwrap_or("others")
+        let kind = self.foreign_layout.map(|layout| layout.kind).or_else(|| self.native_kind());
+        kind.filter(|kind| KeyKind::QUEUES.contains(kind)).map_or("others", KeyKind::segment)
     }
 
     /// Returns the text with which the last segment of a path starts, if its name starts with
     /// `name_prefix`. Further names may match too.
     pub(crate) fn segment_prefix(kind: KeyKind, name_prefix: &str) -> String {
-        // A record starts with a hash, and a name of only dots has another escape.
-        if kind == KeyKind::Once || name_prefix.bytes().all(|byte| byte == b'.') {
+        // A name of only dots has another escape.
+        if kind.is_hashed() || name_prefix.bytes().all(|byte| byte == b'.') {
             String::new()
         } else {
             escape(name_prefix)
         }
     }
 
-    /// Returns `true` if this is a path of `kind` in leasehold's own layout.
-    pub fn is_native(&self, kind: KeyKind) -> bool {
-        self.foreign_layout.is_none() && self.text.rsplit('/').nth(1) == Some(kind.segment())
+    /// Returns the kind of a path in leasehold's own layout. Returns `None` for the path of another
+    /// client.
+    pub fn native_kind(&self) -> Option<KeyKind> {
+        if self.foreign_layout.is_some() {
+            return None;
+        }
+
+        // Every acquisition calls this. Splitting bytes is much cheaper than splitting a `str`.
+        let segment = self.text.as_bytes().rsplit(|byte| *byte == b'/').nth(1)?;
+        let mut kinds = KeyKind::QUEUES.into_iter().chain(KeyKind::REGISTERS);
+        kinds.find(|kind| kind.segment().as_bytes() == segment)
     }
 
     /// Returns the common prefix of all paths of a kind, including the trailing slash.

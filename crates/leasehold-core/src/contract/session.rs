@@ -51,8 +51,8 @@ use crate::contract::session_deadline::LivenessCell;
 ///    applied any more. The format version is never deleted.
 /// 10. `registers` lists every register that exists during the whole call, and no register that
 ///     any session saw deleted before the call. Keys that leasehold cannot have written are
-///     skipped. For [`KeyKind::Once`], a call reads at most a small share of the registers beyond
-///     `count`, because every completion makes such a call.
+///     skipped. For a [hashed kind](KeyKind::is_hashed), a call reads at most a small share of the
+///     registers beyond `count`, because every completion makes such a call.
 ///
 /// # Errors
 /// Unless stated otherwise, operations fail with the *general* kinds: `Unavailable`,

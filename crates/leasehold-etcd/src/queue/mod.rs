@@ -314,8 +314,9 @@ impl Queue for EtcdQueue {
         let is_certain = key.is_some() && !layout.is_foreign();
         let source = self.replica_task.source();
         let key = if is_certain { key } else { source.key_of(attempt).or(key) };
-        // After a restore, an entry can have another key. In a group, no grant depends on that.
-        let is_certain = is_certain || key.is_some() && source.is_group;
+        // After a restore, an entry can have another key. In a queue that is only observed, no
+        // grant depends on that.
+        let is_certain = is_certain || key.is_some() && source.is_only_observed;
         let mut found = match key {
             Some(key) => context
                 .connection

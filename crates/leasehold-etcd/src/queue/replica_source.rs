@@ -35,9 +35,9 @@ pub(crate) struct ReplicaContext {
 }
 
 impl ReplicaContext {
-    pub(crate) fn queue(&self, layout: Layout, is_group: bool) -> QueueReplicaTask {
+    pub(crate) fn queue(&self, layout: Layout, is_only_observed: bool) -> QueueReplicaTask {
         let entries =
-            QueueSource { replica_context: self.clone(), layout, is_group, known: Mutex::default() };
+            QueueSource { replica_context: self.clone(), layout, is_only_observed, known: Mutex::default() };
         ReplicaTask::new(entries, self.closing.clone(), self.pacer.clone())
     }
 
@@ -52,7 +52,7 @@ impl ReplicaContext {
 pub(crate) struct QueueSource {
     replica_context: ReplicaContext,
     layout: Layout,
-    pub(crate) is_group: bool,
+    pub(crate) is_only_observed: bool,
     /// The entries from the listings and events since the watch opened, with their keys.
     known: Mutex<HashMap<AttemptId, KnownEntry>>,
 }
@@ -60,7 +60,7 @@ pub(crate) struct QueueSource {
 struct KnownEntry {
     key: Vec<u8>,
     listed: ListedEntry,
-    /// The entry with its value, only in a group.
+    /// The entry with its value, if the queue is only observed.
     member: Option<Box<Entry>>,
 }
 
@@ -78,7 +78,7 @@ impl QueueSource {
         self.known.lock().get(&attempt).map(|known| known.key.clone())
     }
 
-    /// Returns the last known state of a group's member.
+    /// Returns the last known state of an entry, if the queue is only observed.
     pub(crate) fn member(&self, attempt: AttemptId) -> Option<Entry> {
         self.known.lock().get(&attempt)?.member.as_deref().cloned()
     }
@@ -86,7 +86,7 @@ impl QueueSource {
     fn record(&self, kv: &KeyValue) -> Option<ListedEntry> {
         let stored = self.layout.read(kv)?;
         let listed = ListedEntry::from(stored);
-        let member = self.is_group.then(|| Box::new(stored.into()));
+        let member = self.is_only_observed.then(|| Box::new(stored.into()));
         self.known.lock().insert(stored.attempt, KnownEntry { key: kv.key().to_vec(), listed, member });
         Some(listed)
     }
@@ -94,9 +94,9 @@ impl QueueSource {
     /// Lists only the keys. Returns the known entries if the keys and their revisions are the same.
     ///
     /// After a restore, the same revisions can belong to other entries. So this is only for a
-    /// group, where no grant depends on the replica.
+    /// queue that is only observed, where no grant depends on the replica.
     async fn load_if_unchanged(&self) -> Result<Option<QueueSnapshot>, BackendError> {
-        if !self.is_group || self.known.lock().is_empty() {
+        if !self.is_only_observed || self.known.lock().is_empty() {
             return Ok(None);
         }
         let listing =

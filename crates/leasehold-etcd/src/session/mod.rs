@@ -109,7 +109,8 @@ impl Session for EtcdSession {
     fn queue(&self, path: &KeyPath) -> Arc<dyn Queue> {
         let layout = || Layout::of(&self.context.keyspace, path);
         let replica_task = self.queues.get_or_insert_with(path, || {
-            self.replica_context.queue(layout(), path.is_native(KeyKind::Group))
+            let is_only_observed = path.native_kind().is_some_and(KeyKind::is_only_observed);
+            self.replica_context.queue(layout(), is_only_observed)
         });
         let head_waiters = self
             .head_waiters

@@ -65,7 +65,9 @@ impl Reader for KubernetesReader {
         let paths = leases
             .iter()
             .filter_map(|lease| KeyPath::parse_queue(&self.layout.namespace, &lease.entry_record()?.path));
-        Ok(paths.filter(|path| path.is_native(kind) && path.last_segment().starts_with(prefix)).collect())
+        Ok(paths
+            .filter(|path| path.native_kind() == Some(kind) && path.last_segment().starts_with(prefix))
+            .collect())
     }
 
     async fn entries(&self, queue: &KeyPath) -> Result<Vec<Entry>, BackendError> {

@@ -175,7 +175,7 @@ impl LeaseSession {
     }
 }
 
-/// Lists the first keys above `after`. Only the records of `Once` arrive nearly sorted, so the
+/// Lists the first keys above `after`. Only a hashed kind arrives nearly sorted, so the
 /// remaining kinds are read in full. `session` finishes staged creations.
 pub(super) async fn list_keys(
     call: &Call<'_>,
@@ -185,7 +185,7 @@ pub(super) async fn list_keys(
     after: &[u8],
     limit: usize,
 ) -> Result<Vec<Vec<u8>>> {
-    let is_ranked = kind == KeyKind::Once;
+    let is_ranked = kind.is_hashed();
     // A page also has `after` itself, and the key that shows the end of the last rank.
     let (min_rank, page_size) = if is_ranked { (rank(after), limit + 2) } else { (0, PAGE_SIZE) };
     let selector = layout.select_registers(kind, min_rank);

@@ -41,8 +41,8 @@ const MAX_WITHDRAWALS: usize = 1 << 16;
 /// The maximum total length of a session's entry paths, without the chroot.
 const MAX_PATH_BYTES: usize = 256 * 1024;
 
-/// The part of [`MAX_PATH_BYTES`] that the items of partitions leave free. They take all room that
-/// they get, and the session still needs memberships and other locks.
+/// The part of [`MAX_PATH_BYTES`] that stays free of the kinds that fill a session. The session
+/// still needs room for the remaining kinds.
 pub(crate) const RESERVED_PATH_BYTES: usize = 16 * 1024;
 
 /// The maximum length of an entry's name, plus a slash and the 4-byte length prefix of the path.

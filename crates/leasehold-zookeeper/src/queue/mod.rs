@@ -62,12 +62,17 @@ pub(crate) struct ZooKeeperQueue {
 impl ZooKeeperQueue {
     pub(crate) fn new(connection: Arc<Connection>, path: &KeyPath) -> Self {
         let directory = Directory::of(path);
+        let kind = path.native_kind();
         Self {
             reader: Arc::new(QueueReader::new(connection.clone(), directory.clone())),
             connection,
             directory,
-            reserved_path_bytes: if path.is_native(KeyKind::Partition) { RESERVED_PATH_BYTES } else { 0 },
-            modes_change: !path.is_native(KeyKind::Group) && !path.is_native(KeyKind::Election),
+            reserved_path_bytes: if kind.is_some_and(KeyKind::fills_session) {
+                RESERVED_PATH_BYTES
+            } else {
+                0
+            },
+            modes_change: !kind.is_some_and(KeyKind::has_fixed_modes),
             foreign_acl: OnceLock::new(),
             observer: OnceLock::new(),
         }

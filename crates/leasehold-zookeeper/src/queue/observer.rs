@@ -41,7 +41,7 @@ use crate::queue::reader::QueueReader;
 pub(crate) struct Observer {
     connection: Arc<Connection>,
     reader: Arc<QueueReader>,
-    /// `false` for a group or an election.
+    /// `false` for a kind with fixed modes.
     modes_change: bool,
     nodes: Mutex<Nodes>,
 }

@@ -3,17 +3,14 @@
 //! The directory of a kind starts with `!`, which no namespace contains. Otherwise the node of a
 //! nested namespace could not be told from a register.
 //!
-//! ZooKeeper lists only whole directories. So the records of [`KeyKind::Once`] are split into 256
-//! *shards* by the first digits of their hash.
+//! ZooKeeper lists only whole directories. So the registers of a [hashed kind](KeyKind::is_hashed)
+//! are split into 256 *shards* by the first digits of their hash.
 
 use leasehold_core::backend::{AttemptId, KeyKind, KeyPath};
 use zookeeper_client::CreateMode;
 
 /// The length of a shard's name, in hexadecimal digits.
 pub(super) const SHARD_DIGITS: usize = 2;
-
-/// The kind with shards.
-pub(super) const SHARDED: KeyKind = KeyKind::Once;
 
 /// Returns the directory for the registers of a kind.
 pub(super) fn kind_directory(namespace: &str, kind_segment: &str) -> String {
@@ -39,7 +36,8 @@ impl RegisterNode {
         match (parts.next(), parts.next(), parts.next()) {
             (Some(name), Some(kind), Some(namespace)) if !name.starts_with('!') => {
                 let directory = kind_directory(namespace, kind);
-                match name.get(..SHARD_DIGITS).filter(|_| kind == SHARDED.segment()) {
+                let has_shards = register.native_kind().is_some_and(KeyKind::is_hashed);
+                match name.get(..SHARD_DIGITS).filter(|_| has_shards) {
                     Some(shard) => Self {
                         path: format!("{directory}/{shard}/{name}"),
                         parent_mode: CreateMode::Container,

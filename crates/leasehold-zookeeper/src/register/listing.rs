@@ -12,7 +12,7 @@ use futures::future::try_join_all;
 use leasehold_core::backend::{BackendError, KeyKind, KeyPath, Namespace};
 use zookeeper_client::Error;
 
-use super::layout::{SHARD_DIGITS, SHARDED, kind_directory, shards};
+use super::layout::{SHARD_DIGITS, kind_directory, shards};
 use crate::connection::{Connection, Request};
 
 /// Returns the next registers after the segment `after`: at least `count`, if there are so many.
@@ -43,7 +43,7 @@ impl Listing<'_> {
     async fn run(&self, count: usize) -> Result<Vec<KeyPath>, BackendError> {
         let synced = self.request.read(self.request.client().sync(&self.directory));
         let top = self.children(self.directory.clone());
-        if self.kind != SHARDED {
+        if !self.kind.is_hashed() {
             let (_, names) = futures::try_join!(synced, top)?;
             return Ok(self.registers(&names).collect());
         }
