@@ -125,12 +125,7 @@ impl Resource {
     pub(crate) async fn contenders(&self, recipe: Recipe) -> Result<Vec<ContenderInfo>, Error> {
         let path = self.path("contenders")?;
         let value_format = ValueFormat::of(&path);
-        let entries = self
-            .read_with_retry("contenders", move |live| {
-                let queue = live.session.queue(&path);
-                async move { queue.entries().await }
-            })
-            .await?;
+        let entries = self.entries("contenders", path).await?;
         let engine = self.coordinator().engine();
         let epoch = engine.epoch;
         let now = engine.options.clock.wall_time();

@@ -34,6 +34,7 @@ use crate::client::coordinator::Resource;
 use crate::contract::backend_error::{BackendError, BackendErrorKind, Idempotency};
 use crate::contract::key_path::KeyPath;
 use crate::contract::loss::LossReason;
+use crate::contract::queue::Entry;
 use crate::contract::session::Session;
 use crate::engine::queue_entry::transient_backoff;
 use crate::engine::window::Lane;
@@ -89,6 +90,18 @@ impl Resource {
         let task = async move { request(&engine, Idempotency::ReadOnly, timeout, send).await };
         let answer = AbortOnDropHandle::new(self.spawn(task)).await.ok();
         self.map_request_error(operation, answer)
+    }
+
+    /// Reads all entries of a queue from the service, in queue order.
+    ///
+    /// # Errors
+    /// As [`Resource::read_with_retry`].
+    pub(crate) async fn entries(&self, operation: &'static str, queue: KeyPath) -> Result<Vec<Entry>, Error> {
+        let read = move |live: Arc<LiveSession>| {
+            let queue = live.session.queue(&queue);
+            async move { queue.entries().await }
+        };
+        self.read_with_retry(operation, read).await
     }
 
     /// Sends a request that may change data. The request continues if the caller is dropped.

@@ -262,11 +262,7 @@ impl DoubleBarrier {
     async fn check_unused(&self, operation: &'static str) -> Result<(), Error> {
         let path = self.resource.path(operation)?;
         self.resource.wait_for_withdrawals(&path).await;
-        let entries = self.resource.read_with_retry(operation, move |live| {
-            let queue = live.session.queue(&path);
-            async move { queue.entries().await }
-        });
-        if entries.await?.is_empty() {
+        if self.resource.entries(operation, path).await?.is_empty() {
             return Ok(());
         }
         let detail = "the double barrier has parties; delete it after all have left";

@@ -118,12 +118,9 @@ impl Election {
         const OPERATION: &str = "candidates";
         let path = self.resource.path(OPERATION)?;
         let value_format = ValueFormat::of(&path);
-        let entries = self.resource.read_with_retry(OPERATION, move |live| {
-            let queue = live.session.queue(&path);
-            async move { queue.entries().await }
-        });
+        let entries = self.resource.entries(OPERATION, path).await?;
         let epoch = self.resource.coordinator().engine().epoch;
-        Ok(entries.await?.iter().map(|entry| Candidate::new(value_format, epoch, entry)).collect())
+        Ok(entries.iter().map(|entry| Candidate::new(value_format, epoch, entry)).collect())
     }
 
     /// Returns a stream of the leader and its value: the current state, then each change. An item,

@@ -135,11 +135,8 @@ impl Group {
     /// Dropping the future has no effect.
     pub async fn members(&self) -> Result<Vec<Member>, Error> {
         let path = self.resource.path("members")?;
-        let entries = self.resource.read_with_retry("members", move |live| {
-            let queue = live.session.queue(&path);
-            async move { queue.entries().await }
-        });
-        Ok(member::members(&entries.await?, self.resource.coordinator().engine().epoch))
+        let entries = self.resource.entries("members", path).await?;
+        Ok(member::members(&entries, self.resource.coordinator().engine().epoch))
     }
 
     /// Returns a stream of member lists: the current list, then the list after each change.

@@ -108,12 +108,9 @@ impl Requests {
     }
 
     async fn probe(&self) -> Result<(), Error> {
-        let path = self.path.clone();
-        let read = self.resource.read_with_retry(self.operation, move |live| {
-            let queue = live.session.queue(&path);
-            async move { queue.entries().await }
-        });
-        read.await.map(|_| self.flight.send_modify(record_reply))
+        self.resource.entries(self.operation, self.path.clone()).await?;
+        self.flight.send_modify(record_reply);
+        Ok(())
     }
 
     async fn acquire(&self, timeout: AcquireTimeout) -> Result<Option<HeldGuard>, Error> {
