@@ -2,8 +2,8 @@
 //!
 //! # Implementation
 //!
-//! 1. An election has a slot while a [`Registration`] or a waiter owns the slot. The map has only
-//!    weak references, and a dropped slot removes its key unless a new slot has replaced it.
+//! 1. An election has a slot while a [`Registration`] or a waiter owns the slot. The
+//!    [`PathCache`] has only weak references.
 //! 2. A campaign registers in the poll that returns its guard, and the guard owns the registration.
 //!    So a campaign that is dropped after its grant never registers.
 //! 3. A slot stores holds, and no flag. Each query asks the holds, which check the local deadline.
@@ -13,22 +13,20 @@
 //!    before its first check, and each registration wakes the waiters of its slot.
 //! 6. Checking a hold can report its loss to the application, so no lock is held meanwhile.
 
-use std::collections::HashMap;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use tokio::sync::watch;
 
 use crate::contract::key_path::KeyPath;
+use crate::contract::path_cache::PathCache;
 use crate::engine::held::Held;
-use crate::util::sync::Mutex;
 
 /// The slots of the elections in use.
-#[derive(Clone, Default)]
-pub(crate) struct LocalLeaders(Arc<Mutex<HashMap<KeyPath, Weak<Slot>>>>);
+#[derive(Default)]
+pub(crate) struct LocalLeaders(PathCache<Slot>);
 
+#[derive(Default)]
 struct Slot {
-    leaders: LocalLeaders,
-    path: KeyPath,
     holds: watch::Sender<Vec<Held>>,
 }
 
@@ -48,8 +46,7 @@ impl LocalLeaders {
 
     /// Returns the newest leadership at `path`, if still held.
     pub(crate) fn held(&self, path: &KeyPath) -> Option<Held> {
-        let slot = self.0.lock().get(path)?.upgrade()?;
-        slot.held()
+        self.0.find(path)?.held()
     }
 
     /// Waits until a leadership at `path` is held.
@@ -66,13 +63,7 @@ impl LocalLeaders {
     }
 
     fn slot(&self, path: &KeyPath) -> Arc<Slot> {
-        let mut slots = self.0.lock();
-        slots.get(path).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let holds = watch::Sender::default();
-            let slot = Arc::new(Slot { leaders: self.clone(), path: path.clone(), holds });
-            slots.insert(path.clone(), Arc::downgrade(&slot));
-            slot
-        })
+        self.0.get_or_insert_with(path, Slot::default)
     }
 }
 
@@ -80,15 +71,6 @@ impl Slot {
     fn held(&self) -> Option<Held> {
         let holds = self.holds.borrow().clone();
         holds.into_iter().filter(Held::is_held).max_by_key(Held::fencing_token)
-    }
-}
-
-impl Drop for Slot {
-    fn drop(&mut self) {
-        let mut slots = self.leaders.0.lock();
-        if slots.get(&self.path).is_some_and(|slot| slot.strong_count() == 0) {
-            slots.remove(&self.path);
-        }
     }
 }
 
@@ -110,7 +92,7 @@ mod tests {
     #[tokio::test]
     async fn a_slot_ends_with_its_last_guard_or_waiter() {
         let coordinator = FakeBackend::new().coordinator().await;
-        let slots = || coordinator.local_leaders().0.lock().len();
+        let slots = || coordinator.local_leaders().0.all().len();
         let election = coordinator.election("one");
         assert!(!election.is_leader());
         assert_eq!(slots(), 0);
