@@ -12,6 +12,7 @@ pub(crate) mod latch;
 pub(crate) mod multi_lock;
 pub(crate) mod mutex;
 pub(crate) mod once;
+mod participant;
 pub(crate) mod partition;
 pub(crate) mod quorum_lock;
 pub(crate) mod register;

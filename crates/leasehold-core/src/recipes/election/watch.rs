@@ -14,27 +14,26 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
-use bytes::Bytes;
 use futures_util::Stream;
 
 use super::Election;
 use crate::client::coordinator::Coordinator;
 use crate::client::queue_watcher::{QueueStates, WatchScope};
-use crate::contract::fencing_token::FencingToken;
 use crate::contract::holder_info::HolderInfo;
 use crate::contract::queue::{Entry, QueueScope};
 use crate::engine::entry_value::{EntryValue, ValueFormat};
 use crate::error::Error;
+use crate::recipes::participant::{Participant, participant_methods};
 
-/// A candidate in an election.
+/// A candidate in an election. Its fencing token is the token that it has, or will have, as leader.
+///
+/// If the entry has another program's format, then the holder has no host and no process id, and
+/// [`since`](Self::since) returns the Unix epoch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Candidate {
-    value: Bytes,
-    token: FencingToken,
-    holder: Arc<HolderInfo>,
-    since: SystemTime,
+    participant: Participant,
 }
 
 impl Candidate {
@@ -44,31 +43,10 @@ impl Candidate {
             let unknown = HolderInfo::new("", 0);
             EntryValue::new(Arc::new(unknown), UNIX_EPOCH, entry.value.clone())
         });
-        let token = FencingToken::new(epoch, entry.order, 0);
-        Self { value: value.payload, token, holder: value.holder, since: value.since }
+        Self { participant: Participant::new(entry, value, epoch) }
     }
 
-    /// Returns the published value.
-    pub fn value(&self) -> &Bytes {
-        &self.value
-    }
-
-    /// Returns the candidate's fencing token as leader, with the reading coordinator's epoch.
-    pub fn fencing_token(&self) -> FencingToken {
-        self.token
-    }
-
-    /// Returns the candidate's process. Host and process id are missing if the entry has another
-    /// program's format.
-    pub fn holder(&self) -> &HolderInfo {
-        &self.holder
-    }
-
-    /// Returns the start of the candidacy by the candidate's wall clock, for display and not for
-    /// deadlines. Returns the Unix epoch if the entry has another program's format.
-    pub fn since(&self) -> SystemTime {
-        self.since
-    }
+    participant_methods!();
 }
 
 impl Election {

@@ -1,16 +1,11 @@
 //! The public description of a group member.
 
 use std::fmt;
-use std::sync::Arc;
-use std::time::SystemTime;
-
-use bytes::Bytes;
 
 use crate::contract::contenders::{AttemptId, Mode};
-use crate::contract::fencing_token::FencingToken;
-use crate::contract::holder_info::HolderInfo;
 use crate::contract::queue::Entry;
 use crate::engine::entry_value::EntryValue;
+use crate::recipes::participant::{Participant, participant_methods};
 
 /// The id of a membership, equal in all processes. Every join creates a new id.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -38,10 +33,7 @@ impl fmt::Debug for MemberId {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
     id: MemberId,
-    value: Bytes,
-    token: FencingToken,
-    holder: Arc<HolderInfo>,
-    since: SystemTime,
+    participant: Participant,
     /// `true` if the member takes a share of the partition's items.
     pub(crate) takes_items: bool,
 }
@@ -52,26 +44,7 @@ impl Member {
         self.id
     }
 
-    /// Returns the published value.
-    pub fn value(&self) -> &Bytes {
-        &self.value
-    }
-
-    /// Returns the fencing token of the membership, with the reading coordinator's epoch. Tokens
-    /// rise in join order.
-    pub fn fencing_token(&self) -> FencingToken {
-        self.token
-    }
-
-    /// Returns the member's process.
-    pub fn holder(&self) -> &HolderInfo {
-        &self.holder
-    }
-
-    /// Returns the time of the join by the member's wall clock, for display and not for deadlines.
-    pub fn since(&self) -> SystemTime {
-        self.since
-    }
+    participant_methods!();
 }
 
 /// The entry mode of a member that takes items.
@@ -85,11 +58,8 @@ pub(crate) fn members(entries: &[Entry], epoch: u32) -> Vec<Member> {
         let value = EntryValue::decode(&entry.value)?;
         Some(Member {
             id: MemberId::from_attempt(entry.attempt),
-            token: FencingToken::new(epoch, entry.order, 0),
+            participant: Participant::new(entry, value, epoch),
             takes_items: entry.mode == PARTITION_MEMBER_MODE,
-            value: value.payload,
-            holder: value.holder,
-            since: value.since,
         })
     };
     entries.iter().filter_map(member).collect()

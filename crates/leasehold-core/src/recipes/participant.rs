@@ -1,0 +1,57 @@
+//! The facts that observers learn about a candidate of an election or a member of a group.
+
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use bytes::Bytes;
+
+use crate::contract::fencing_token::FencingToken;
+use crate::contract::holder_info::HolderInfo;
+use crate::contract::queue::Entry;
+use crate::engine::entry_value::EntryValue;
+
+/// The public part of an observed entry.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Participant {
+    pub(super) value: Bytes,
+    pub(super) token: FencingToken,
+    pub(super) holder: Arc<HolderInfo>,
+    pub(super) since: SystemTime,
+}
+
+impl Participant {
+    /// Describes `entry`, which has the decoded `value`.
+    pub(super) fn new(entry: &Entry, value: EntryValue, epoch: u32) -> Self {
+        let token = FencingToken::new(epoch, entry.order, 0);
+        Self { value: value.payload, token, holder: value.holder, since: value.since }
+    }
+}
+
+/// Defines the getters of a public type with the field `participant`.
+macro_rules! participant_methods {
+    () => {
+        /// Returns the published value.
+        pub fn value(&self) -> &bytes::Bytes {
+            &self.participant.value
+        }
+
+        /// Returns the fencing token of the entry, with the reading coordinator's epoch. Tokens
+        /// rise in the order of joining.
+        pub fn fencing_token(&self) -> $crate::contract::fencing_token::FencingToken {
+            self.participant.token
+        }
+
+        /// Returns the process that has joined.
+        pub fn holder(&self) -> &$crate::contract::holder_info::HolderInfo {
+            &self.participant.holder
+        }
+
+        /// Returns the time of joining by the [holder](Self::holder)'s wall clock, for display
+        /// and not for deadlines.
+        pub fn since(&self) -> std::time::SystemTime {
+            self.participant.since
+        }
+    };
+}
+
+pub(super) use participant_methods;
