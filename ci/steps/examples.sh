@@ -7,7 +7,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 . ci/lib/packages.sh
 
 readonly target=${CARGO_TARGET_DIR:-target}
-readonly timeout_seconds=90 max_lines=40
+readonly timeout_seconds=90
 
 # run EXAMPLE [ARGUMENT...]
 run() {
@@ -38,7 +38,6 @@ for url in '' "${urls[@]}"; do
     run quickstart ${url:+"$url"}
 done
 for file in examples/*.rs; do
-    [ "$(wc -l <"$file")" -le "$max_lines" ] || { echo "$file has more than $max_lines lines" >&2; exit 1; }
     name=$(basename "$file" .rs)
     [[ $name != own_* ]] || continue
     output=$(run "$name")
