@@ -32,7 +32,8 @@ case ${1:-} in
     *) choose "$@" ;;
 esac
 
-# nightly STEP 'CRATE...' COMMAND...: defines a step and the crates that it tests.
+# nightly STEP 'CRATE...' COMMAND...: defines a step and the crates that it tests. Nearly every step
+# tests the core, so only the three most relevant steps name it.
 nightly() {
     local crate
     if [ -n "$list" ]; then
@@ -172,50 +173,50 @@ if [ -z "$list" ]; then
 fi
 
 nightly memory 'core memory testkit' tests_in crates/leasehold-memory
-nightly etcd 'core etcd tls testkit fixtures' tests_in crates/leasehold-etcd --skip interop:: --skip a_leader_with_a_slow_disk
-nightly zookeeper 'core zookeeper tls testkit fixtures' tests_in crates/leasehold-zookeeper --skip interop::
-nightly redis 'core redis tls testkit fixtures' tests_in crates/leasehold-redis --skip redis_py::
-nightly postgres 'core postgres testkit fixtures' tests_in crates/leasehold-postgres
-nightly postgres-session 'core postgres testkit fixtures' behind_a_session_pool
-nightly sqlite 'core sqlite testkit fixtures' tests_in crates/leasehold-sqlite
-nightly kubernetes 'core kubernetes testkit fixtures' kubernetes 1.34.3
-nightly kubernetes-oldest 'core kubernetes testkit fixtures' kubernetes 1.29.4
-nightly clients 'core etcd zookeeper redis' all_tests --test={etcd,zookeeper,redis}_backend -- interop:: redis_py::
-nightly processes 'leasehold core memory etcd zookeeper redis postgres' processes
+nightly etcd 'etcd tls testkit fixtures' tests_in crates/leasehold-etcd --skip interop:: --skip a_leader_with_a_slow_disk
+nightly zookeeper 'zookeeper tls testkit fixtures' tests_in crates/leasehold-zookeeper --skip interop::
+nightly redis 'redis tls testkit fixtures' tests_in crates/leasehold-redis --skip redis_py::
+nightly postgres 'postgres testkit fixtures' tests_in crates/leasehold-postgres
+nightly postgres-session 'postgres testkit fixtures' behind_a_session_pool
+nightly sqlite 'sqlite testkit fixtures' tests_in crates/leasehold-sqlite
+nightly kubernetes 'kubernetes testkit fixtures' kubernetes 1.34.3
+nightly kubernetes-oldest 'kubernetes testkit fixtures' kubernetes 1.29.4
+nightly clients 'etcd zookeeper redis' all_tests --test={etcd,zookeeper,redis}_backend -- interop:: redis_py::
+nightly processes 'leasehold memory etcd zookeeper redis postgres' processes
 nightly tables '' tables
-nightly cli 'leasehold core postgres sqlite kubernetes cli' tests_in crates/leasehold-cli
+nightly cli 'leasehold postgres sqlite kubernetes cli' tests_in crates/leasehold-cli
 nightly tools 'testkit fixtures history bench chaos' test_tools
-nightly examples 'leasehold core memory postgres sqlite examples' ci/steps/examples.sh
-nightly application 'leasehold core tls etcd zookeeper redis postgres kubernetes examples' application
-nightly monitoring 'core examples' ci/steps/monitoring.sh
-nightly byte-sweep 'core etcd zookeeper redis' byte_sweep
+nightly examples 'leasehold memory postgres sqlite examples' ci/steps/examples.sh
+nightly application 'leasehold tls etcd zookeeper redis postgres kubernetes examples' application
+nightly monitoring 'examples' ci/steps/monitoring.sh
+nightly byte-sweep 'etcd zookeeper redis' byte_sweep
 nightly simulation 'core memory history testkit simulation' ci/simulation.sh 200000
-nightly fuzzing 'core etcd zookeeper redis fuzz' fuzzing
+nightly fuzzing 'etcd zookeeper redis fuzz' fuzzing
 nightly mutants 'core memory etcd zookeeper testkit' ci/steps/mutants.sh
-nightly costs 'core memory micro' ci/steps/engine-cost.sh
+nightly costs 'memory micro' ci/steps/engine-cost.sh
 for service in etcd zookeeper redis; do
-    nightly "chaos-$service" "core $service testkit fixtures history chaos" ci/chaos.sh --service "$service" --each --minutes 0.6
-    nightly "endurance-$service" "core $service chaos" endurance "$service"
+    nightly "chaos-$service" "$service testkit fixtures history chaos" ci/chaos.sh --service "$service" --each --minutes 0.6
+    nightly "endurance-$service" "$service chaos" endurance "$service"
 done
-nightly chaos-postgres 'core postgres testkit fixtures history chaos' ci/chaos.sh --service postgres --each --minutes 0.6
-nightly chaos-sqlite 'core sqlite testkit fixtures history chaos' chaos_sqlite
-nightly chaos-kubernetes 'core kubernetes testkit fixtures history chaos' ci/chaos.sh --service kubernetes --minutes 11
+nightly chaos-postgres 'postgres testkit fixtures history chaos' ci/chaos.sh --service postgres --each --minutes 0.6
+nightly chaos-sqlite 'sqlite testkit fixtures history chaos' chaos_sqlite
+nightly chaos-kubernetes 'kubernetes testkit fixtures history chaos' ci/chaos.sh --service kubernetes --minutes 11
 for service in etcd zookeeper redis postgres; do
-    nightly "upgrade-$service" "core $service" ci/steps/upgrade.sh --service "$service" --minutes 10
+    nightly "upgrade-$service" "$service" ci/steps/upgrade.sh --service "$service" --minutes 10
 done
 # These steps need newer servers. Debian's etcd 3.4 revokes renewed leases after a leader change.
 # With Debian's ZooKeeper 3.8.0, two servers logged transactions of a partitioned leader but never
 # served them (compare ZOOKEEPER-4712). The checker then sees entries that never existed.
-nightly member-etcd 'core etcd chaos' member_etcd 3.6.17
-nightly member-zookeeper 'core zookeeper chaos' member zookeeper 3.9.6
+nightly member-etcd 'etcd chaos' member_etcd 3.6.17
+nightly member-zookeeper 'zookeeper chaos' member zookeeper 3.9.6
 nightly versions 'etcd zookeeper redis postgres' ci/steps/versions.sh
-nightly features 'leasehold core etcd zookeeper redis sqlite kubernetes' \
+nightly features 'leasehold etcd zookeeper redis sqlite kubernetes' \
     ci/steps/features.sh '' memory blocking tracing metrics serde etcd etcd-tls zookeeper zookeeper-sasl zookeeper-tls redis redis-tls \
     postgres postgres-tls sqlite sqlite-bundled kubernetes redis-tls,ring redis-tls,aws-lc-rs
-nightly packages 'leasehold core memory tls etcd zookeeper redis testkit postgres sqlite kubernetes cli' ci/steps/release.sh --build
-nightly platforms 'leasehold core memory tls etcd zookeeper redis testkit postgres sqlite' ci/steps/platforms.sh
-nightly lower-bounds 'leasehold core memory tls etcd zookeeper redis testkit postgres sqlite kubernetes cli' ci/steps/lower-bounds.sh
-nightly public-api 'leasehold core memory tls etcd zookeeper redis testkit postgres sqlite kubernetes' ci/steps/public-api.sh
+nightly packages 'leasehold memory tls etcd zookeeper redis testkit postgres sqlite kubernetes cli' ci/steps/release.sh --build
+nightly platforms 'leasehold memory tls etcd zookeeper redis testkit postgres sqlite' ci/steps/platforms.sh
+nightly lower-bounds 'leasehold memory tls etcd zookeeper redis testkit postgres sqlite kubernetes cli' ci/steps/lower-bounds.sh
+nightly public-api 'leasehold memory tls etcd zookeeper redis testkit postgres sqlite kubernetes' ci/steps/public-api.sh
 nightly dependencies 'dependencies' ci/lib/tool.sh cargo-deny --locked check licenses bans sources
 # Fails if the advisory database cannot be fetched.
 nightly advisories 'dependencies' ci/lib/tool.sh cargo-deny --locked check advisories
