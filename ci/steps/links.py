@@ -5,6 +5,9 @@
     ci/steps/links.py DIRECTORY    in the pages that rustdoc has written to this directory
 
 A page that rustdoc includes may link to a source file only for an API item of this file.
+
+The first form also checks the source files and folders that Markdown and comments name in
+backticks. Such a name is relative to its page, or is the end of a path in the repository.
 """
 import html
 import os
@@ -23,11 +26,31 @@ CODE_SPAN = re.compile(r"(`+)(?:(?!\n\n).)+?\1", re.S)
 DEFINITION = re.compile(r"^\[([^]]+)\]: +(\S+).*$", re.M)
 # `[text](target)`, `[text][label]` or `[label]`, but no escaped bracket, checkbox or footnote.
 LINK = re.compile(r"(?<!\\)\[(?![ x]\]|\^)([^][]+)\](?:\(([^)\s]*)[^)]*\)|\[([^]]*)\])?")
+# A source file, or a folder with its parent. A single folder may as well be a prefix of keys.
+SOURCE_NAME = re.compile(r"(?:[\w.-]+/)*[\w-]+\.(?:rs|sh|py|lua|sql|go|java)|(?:[\w.-]+/){2,}")
+COMMENT = {".rs": re.compile(r"^ *//.*", re.M), ".sh": re.compile(r"^ *#.*", re.M)}
+# The files of other projects.
+FOREIGN_SOURCES = {"zkServer.sh", "session/connection.rs"}
 
 
 def blank(match):
     """Returns a filler with the length and the lines of the match."""
     return re.sub(r".", "_", match[0])
+
+
+@cache
+def repository_files():
+    command = ["git", "ls-files", "--cached", "--others", "--exclude-standard"]
+    names = subprocess.check_output(command, cwd=ROOT, text=True).splitlines()
+    return [ROOT / name for name in names if (ROOT / name).exists()]
+
+
+@cache
+def path_endings():
+    """Returns each ending of the path of a file or a folder in the repository."""
+    files = [file.relative_to(ROOT) for file in repository_files()]
+    paths = {path.parts for file in files for path in (file, *file.parents)}
+    return {parts[start:] for parts in paths for start in range(len(parts))}
 
 
 @cache
@@ -89,6 +112,17 @@ def markdown_problems(page):
     yield from (f"the definition of [{label}] is unused" for label in sorted(unused))
 
 
+def source_name_problems(file):
+    text = file.read_text("utf-8")
+    prose = CODE_BLOCK.sub("", text) if file.suffix == ".md" else "\n".join(COMMENT[file.suffix].findall(text))
+    for span in CODE_SPAN.finditer(prose):
+        name = span[0].strip("`")
+        if not SOURCE_NAME.fullmatch(name) or name in FOREIGN_SOURCES:
+            continue
+        if Path(name).parts not in path_endings() and not (file.parent / name).exists():
+            yield f"`{name}` does not exist"
+
+
 def rustdoc_problems(page, items):
     """rustdoc checks no anchor, no link to a file, and no link in text from a second crate."""
     # The rest of a page is generated, or comes from the traits of dependencies.
@@ -117,10 +151,10 @@ def main():
             expected = items if page.is_relative_to(doc / "leasehold") else set()
             problems |= {(page, problem) for problem in rustdoc_problems(page, expected)}
     else:
-        command = ["git", "ls-files", "--cached", "--others", "--exclude-standard", "*.md"]
-        names = subprocess.check_output(command, cwd=ROOT, text=True).splitlines()
-        pages = [ROOT / name for name in names if (ROOT / name).exists()]
+        pages = [file for file in repository_files() if file.suffix == ".md"]
         problems = {(page, problem) for page in pages for problem in markdown_problems(page)}
+        with_prose = [file for file in repository_files() if file.suffix in (".md", *COMMENT)]
+        problems |= {(file, problem) for file in with_prose for problem in source_name_problems(file)}
     for page, problem in sorted(problems):
         print(f"{os.path.relpath(page)}: {problem}")
     print(f"{len(pages)} pages, {len(problems)} problems")
