@@ -1,5 +1,6 @@
 //! The facts that observers learn about a candidate of an election or a member of a group.
 
+use std::fmt;
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -11,7 +12,7 @@ use crate::contract::queue::Entry;
 use crate::engine::entry_value::EntryValue;
 
 /// The public part of an observed entry.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub(super) struct Participant {
     pub(super) value: Bytes,
     pub(super) token: FencingToken,
@@ -24,6 +25,15 @@ impl Participant {
     pub(super) fn new(entry: &Entry, value: EntryValue, epoch: u32) -> Self {
         let token = FencingToken::new(epoch, entry.order, 0);
         Self { value: value.payload, token, holder: value.holder, since: value.since }
+    }
+
+    /// Adds the fields to the debug output of the public type.
+    pub(super) fn debug_fields(&self, output: &mut fmt::DebugStruct<'_, '_>) {
+        output
+            .field("value", &self.value)
+            .field("token", &self.token)
+            .field("holder", &self.holder)
+            .field("since", &self.since);
     }
 }
 

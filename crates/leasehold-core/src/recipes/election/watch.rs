@@ -31,7 +31,7 @@ use crate::recipes::participant::{Participant, participant_methods};
 ///
 /// If the entry has another program's format, then the holder has no host and no process id, and
 /// [`since`](Self::since) returns the Unix epoch.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Candidate {
     participant: Participant,
 }
@@ -47,6 +47,14 @@ impl Candidate {
     }
 
     participant_methods!();
+}
+
+impl fmt::Debug for Candidate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut output = f.debug_struct("Candidate");
+        self.participant.debug_fields(&mut output);
+        output.finish()
+    }
 }
 
 impl Election {

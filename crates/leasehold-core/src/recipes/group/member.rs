@@ -30,7 +30,7 @@ impl fmt::Debug for MemberId {
 }
 
 /// A member of a group.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Member {
     id: MemberId,
     participant: Participant,
@@ -45,6 +45,15 @@ impl Member {
     }
 
     participant_methods!();
+}
+
+impl fmt::Debug for Member {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut output = f.debug_struct("Member");
+        output.field("id", &self.id);
+        self.participant.debug_fields(&mut output);
+        output.field("takes_items", &self.takes_items).finish()
+    }
 }
 
 /// The entry mode of a member that takes items.
