@@ -242,8 +242,8 @@ impl KeyPath {
         if let Some(why) = layout.client.invalid_path_reason(path) {
             return Err(NameError::InvalidForLayout { layout: layout.client, why });
         }
-        // Services with absolute paths do not distinguish `/a` from `a`.
         let own = format!("{}/", namespace.as_str());
+        // Services with absolute paths do not distinguish `/a` from `a`.
         let other = format!("{}/", path.trim_matches('/'));
         if own.starts_with(&other) || other.starts_with(&own) || other == "/" {
             return Err(NameError::OwnNamespace(namespace.as_str().to_owned()));

@@ -117,8 +117,8 @@ impl ServiceState {
         if ignores_renewals {
             return Ok(());
         }
-        // Keep any extra time from a leader change.
         let before = record.deadline;
+        // Keep any extra time from a leader change.
         let after = record.deadline.max(now + record.ttl);
         record.deadline = after;
         self.expiries.remove(&(before, session));

@@ -8,7 +8,7 @@
 //! 2. **The caller gets one result**, which uses up the reply channel. No attempt follows a result.
 //!    A grant for a dropped future is dropped with the channel, which releases the lock.
 //! 3. **The result of a timeout depends on the [`Phase`].** It is `None` only if contenders were
-//!    ahead. It is never `Indeterminate`, because the caller certainly does not hold the lock.
+//!    ahead. A lost reply becomes `Unavailable`: the caller certainly does not hold the lock.
 //! 4. **An error of the service has one of three effects.** After a transient error, the request is
 //!    repeated. After the loss of the session or the entry, a new attempt follows. Any other error
 //!    is a *refusal*, and becomes the result.

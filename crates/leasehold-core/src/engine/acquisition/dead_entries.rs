@@ -4,7 +4,7 @@
 //!
 //! 1. **With a [recovery](crate::engine::recovery), an acquisition removes such entries**: during a
 //!    wait, before a try gives up, and at a grant that other entries may share. Each removal has a
-//!    task of its own, so it delays no grant and is never dropped in flight.
+//!    task of its own, so it delays no grant and outlives a caller that stops.
 //! 2. **The timeout pauses for a [pending expiry](crate::backend::Queue::pending_expiry)** that
 //!    the caller would miss. The pause precedes the enqueue, and lasts at most the reported time
 //!    and a request timeout.

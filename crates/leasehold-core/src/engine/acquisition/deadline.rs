@@ -3,10 +3,10 @@
 //! # Implementation
 //!
 //! 1. The deadline counts from the call, and covers all attempts.
-//! 2. **A try has no timeout of its own**, and gets the request timeout. This deadline is
-//!    *suspended* during the try's first requests, which the [window](crate::engine::window) and
-//!    the backend bound. The deadline runs again after an error, before any wait, and when the
-//!    attempt ends.
+//! 2. **[`AcquireTimeout::Immediate`] has no time of its own**, and gets the request timeout. This
+//!    deadline is *suspended* during the first requests, which the [window](crate::engine::window)
+//!    and the backend bound. The deadline runs again after an error, before a wait for contenders
+//!    or for their removal, and when the attempt ends.
 //! 3. **A [pending expiry](super::dead_entries)** suspends the deadline too, and then postpones it
 //!    by the time of the wait.
 

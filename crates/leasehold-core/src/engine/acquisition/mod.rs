@@ -2,21 +2,23 @@
 //!
 //! A lock is a queue. An acquisition adds an entry to the queue, and waits until the lock's
 //! [`GrantRule`](crate::rules::GrantRule) grants the entry. For a mutex, the rule is "the first
-//! entry holds". If the session or the entry is lost before the grant, a new *attempt* starts, with
-//! a new entry at the end of the queue.
+//! entry holds". An entry belongs to a *session*, a lease at the service, and ends with it.
 //!
 //! ```text
-//! 1. get a session → 2. enqueue → 3. ask the rule ⇄ 4. wait
-//!          ↑                              ↓ granted       |
-//!          |                           5. hold            | session or entry lost,
-//!          |                              ↓               | or the caller stops
-//!          └──── new attempt ──────── 6. withdraw ←───────┘
+//! 1. get a session → 2. enqueue → 3. ask the rule ─ granted → 5. hold → 6. withdraw
+//!                                      ↓      ↑
+//!                                      4. wait
 //! ```
+//!
+//! If the session or the entry is lost before the grant, the task withdraws the entry. Then a new
+//! *attempt* starts at step 1, with a new entry at the end of the queue. If the caller stops
+//! waiting, the task withdraws the entry and ends.
 //!
 //! # Implementation
 //!
-//! 1. **A single task on the driver owns the entry**, and takes all six steps. The task is dropped
-//!    only with its runtime. Then the hold ends, and the entry expires with the session.
+//! 1. **A single task owns the entry**, and takes all six steps. The task runs on the library's own
+//!    runtime, the *driver*, and is dropped only with this runtime. Then the hold ends, and the
+//!    entry expires with the session.
 //! 2. **Cancelling closes a channel.** The caller's future and the guard each own one end of a
 //!    channel to the task. When the application drops either, the task withdraws the entry. The
 //!    task starts before it creates the entry, so it can clean up after a cancellation at any time.
@@ -24,7 +26,7 @@
 //! 3. **A wake-up proves nothing.** After each wait, the task asks the rule again.
 //! 4. **A grant has three conditions**, checked in this order:
 //!    - The rule grants the entry, in a state of the queue that contains the entry.
-//!    - The session is alive and its local deadline has not passed.
+//!    - The session is alive: by the local clock, the service cannot have expired it yet.
 //!    - The caller is still waiting. Otherwise the grant is dropped, which withdraws the entry.
 //!
 //! The details stand beside the recipe, each with its own argument:
@@ -35,7 +37,7 @@
 //! | [`deadline`] | the caller's timeout |
 //! | [`entry`] | the enqueue and the withdrawal, with lost replies |
 //! | [`waiter`] | reads of the queue, and wake-ups |
-//! | [`confirmation`] | grants that need a second look |
+//! | [`confirmation`] | grants that a failover or a forged notification could make false |
 //! | [`dead_entries`] | recovery from crashed contenders |
 //! | [`long_waits`](crate::engine::long_waits) | reports of long waits |
 //! | [`hold_task`](crate::engine::hold_task) | the hold, and the loss of a held lock |
@@ -68,12 +70,13 @@ use crate::rules::Decision;
 async fn run(acquisition: Acquisition, reply: oneshot::Sender<AcquireResult>) {
     let mut caller = Caller::new(&acquisition, reply);
 
-    // 1. Get a session. There is none for a caller that has its result.
+    // 1. Get a session. The loop ends when the caller has its result, such as a timeout.
     while let Some(session) = caller.wait_for_session().await {
         let mut entry = acquisition.new_entry(session);
 
+        // 2. to 4. Enqueue, and wait for the grant.
         match wait_for_grant(&mut entry, &mut caller).await {
-            // 5. Hold the lock until it is released or lost, and then 6. withdraw the entry.
+            // 5. Hold the lock until it is released or lost. `hold.run` ends with step 6.
             Ok(granted) => {
                 let (grant, mut hold) = acquisition.begin_hold(entry, granted);
                 caller.respond(Ok(Some(grant)));
@@ -90,15 +93,17 @@ async fn wait_for_grant(entry: &mut QueueEntry, caller: &mut Caller<'_>) -> Resu
     // 2. Enqueue.
     let enqueued = enqueue(entry, caller).await?;
 
+    // The upkeep runs beside the waits: it reports a long wait, and removes dead contenders.
     let upkeep = pin!(waiter::upkeep(caller.acquisition, entry, caller.since));
     let mut waiter = Waiter::new(caller.acquisition, entry, enqueued, upkeep);
     loop {
         // 3. Ask the rule.
         match waiter.ask_rule(caller).await? {
-            // Check the session last, so that an expired session never gets a grant.
+            // Check the session after the rule, so that an expired session never gets a grant.
             Decision::Granted { announce } if entry.live.liveness().is_alive() => {
                 return Ok(waiter.accept_grant(announce));
             }
+            // The session or the entry is lost.
             Decision::Granted { .. } | Decision::NotQueued => return Err(AttemptEnded),
 
             // 4. Wait until the contender ahead changes. A `try_lock` gives up instead.

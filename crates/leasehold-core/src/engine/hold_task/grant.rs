@@ -5,7 +5,8 @@
 //! 1. **The guard sends commands** through the channel in its [`Grant`]. Commands run in order, so
 //!    a change never starts after a later release. A closed channel means that the guard was
 //!    dropped.
-//! 2. **A sent command runs** even if the future that waits for its reply is dropped.
+//! 2. **A sent command runs** even if the future that waits for its reply is dropped. Only the end
+//!    of the hold discards a change.
 //! 3. **The channel is not tokio's.** Each command contains the sender for its reply. When the task
 //!    is dropped, the queued commands must be dropped too, because the closed reply channel tells
 //!    the guard to stop waiting. If a send races with the drop of the receiver, tokio's channel
