@@ -65,6 +65,7 @@ use crate::engine::Engine;
 use crate::engine::entry_value::EntryValue;
 use crate::engine::held::HoldState;
 use crate::engine::queue_entry::{QueueEntry, ReleaseOutcome};
+use crate::observability::Span;
 use crate::rules::GrantRule;
 use crate::util::environment::{deadline_after, sleep_until_deadline};
 
@@ -92,6 +93,8 @@ pub(crate) struct HoldTask {
     alert_at: Option<Instant>,
     end_conditions: EndConditions,
     _fail_closed: EndOnDrop,
+    /// Stays open until the entry is withdrawn.
+    _span: Span,
 }
 
 /// An event during a hold.
@@ -117,6 +120,7 @@ impl HoldTask {
         engine: Arc<Engine>,
         entry: QueueEntry,
         state: HoldState,
+        span: Span,
         granted: Granted,
     ) -> (Grant, Self) {
         let state = Arc::new(state);
@@ -139,6 +143,7 @@ impl HoldTask {
             since,
             alert_at: alert_after.and_then(|threshold| deadline_after(since, threshold)),
             _fail_closed: EndOnDrop(state.clone()),
+            _span: span,
             state,
             engine,
         };
