@@ -14,11 +14,11 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 
     // A server would wait for SIGTERM.
     let shutdown = sleep(Duration::from_secs(1));
-    // After a loss, `lead` drops the work and campaigns again.
+    // After an error, a panic or a loss, `lead` campaigns again.
     let leading = election.lead(shutdown, async |held| {
-        let stop = held.cancellation_token();
         let mut steps = interval(Duration::from_millis(300));
-        while stop.run_until_cancelled(steps.tick()).await.is_some() {
+        loop {
+            held.unless_stopped(steps.tick()).await?;
             println!("leading with token {}", held.fencing_token());
         }
     });

@@ -1,5 +1,6 @@
 //! Workers divide shards. When a worker leaves, its shards move.
 
+use std::future::pending;
 use std::time::Duration;
 
 #[tokio::main]
@@ -7,14 +8,15 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let url = std::env::args().nth(1).unwrap_or("memory://".into());
     let coordinator = leasehold::connect(&url).await?;
 
-    let worker = async |name: &str, seconds| {
+    let worker = async |name: &'static str, seconds| {
         let shards = coordinator.group("indexers").partition(["a-f", "g-m", "n-s", "t-z"])?;
         let shutdown = tokio::time::sleep(Duration::from_secs(seconds));
-        let work = shards.run(shutdown, async |shard| {
+        let work = shards.run(shutdown, async move |shard| {
             println!("{name} takes {}", shard.item());
             // The shard moves only after this work has returned.
-            shard.cancellation_token().cancelled().await;
+            let stopped = shard.unless_stopped(pending()).await;
             println!("{name} gives up {}", shard.item());
+            stopped?
         });
         work.await
     };

@@ -67,7 +67,7 @@ async fn status(State(coordinator): State<Coordinator>) -> &'static str {
     if coordinator.election("web").is_leader() { "leader\n" } else { "follower\n" }
 }
 
-/// Does periodic work while this replica leads, and campaigns again after a loss.
+/// Does periodic work while this replica leads, and campaigns again after an error or a loss.
 async fn lead(
     coordinator: &Coordinator,
     address: String,
@@ -76,13 +76,13 @@ async fn lead(
     let election = coordinator.election("web").value(address.clone());
     let leading = election.lead(shutdown.cancelled(), async move |held| {
         println!("{address} leads with token {}", held.fencing_token());
-        let stop = held.cancellation_token();
         let mut ticks = interval(Duration::from_secs(10));
-        while stop.run_until_cancelled(ticks.tick()).await.is_some() {
+        loop {
+            held.unless_stopped(ticks.tick()).await?;
             println!("{address} removes old exports");
         }
     });
-    leading.await.map(drop)
+    leading.await
 }
 
 /// Completes a job once per day (UTC), on any replica. Retries a failed job each minute.
@@ -97,9 +97,9 @@ async fn run_nightly_job(coordinator: &Coordinator, address: &str, shutdown: &Ca
             io::Result::Ok(())
         });
         match outcome.await {
-            Ok(Some(Err(error))) => eprintln!("the report failed: {error}"),
+            Ok(Err(error)) => eprintln!("the report failed: {error}"),
             Err(error) => eprintln!("leasehold failed: {error}"),
-            Ok(_) => {}
+            Ok(Ok(_)) => {}
         }
     }
 }

@@ -125,7 +125,7 @@ impl From<Error> for CliError {
             ErrorKind::Unavailable | ErrorKind::Indeterminate => UNAVAILABLE,
             ErrorKind::Untrusted => UNTRUSTED,
             ErrorKind::Unauthenticated | ErrorKind::PermissionDenied => NO_PERMISSION,
-            ErrorKind::Lost | ErrorKind::Interrupted => LOST,
+            ErrorKind::Lost | ErrorKind::Stopped => LOST,
             ErrorKind::InUse => NOT_OBTAINED,
             _ => SOFTWARE,
         };
@@ -160,7 +160,7 @@ mod tests {
         assert_eq!(status(ErrorKind::Untrusted), UNTRUSTED);
         assert_eq!(status(ErrorKind::PermissionDenied), NO_PERMISSION);
         assert_eq!(status(ErrorKind::Lost), LOST);
-        assert_eq!(status(ErrorKind::Interrupted), LOST);
+        assert_eq!(status(ErrorKind::Stopped), LOST);
         assert_eq!(status(ErrorKind::InUse), NOT_OBTAINED);
         assert_eq!(status(ErrorKind::Corrupt), SOFTWARE);
     }

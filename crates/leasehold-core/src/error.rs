@@ -1,11 +1,17 @@
 //! The errors that applications see.
 
 use std::error::Error as StdError;
-use std::fmt;
 use std::sync::Arc;
+use std::{fmt, io};
 
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::loss::{Loss, LossReason};
+
+/// The error of the work of a [leader](crate::Election::lead) or of a
+/// [partition](crate::group::Partition::run).
+///
+/// `?` converts any error of the standard library, of `anyhow` and of leasehold, and any text.
+pub type BoxError = Box<dyn StdError + Send + Sync>;
 
 /// The category of an [`Error`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -25,9 +31,9 @@ pub enum ErrorKind {
     /// The object cannot be deleted now: a barrier is set, a latch is above zero, a double barrier
     /// has parties, or an occurrence is running. Nothing was deleted.
     InUse,
-    /// The work of a [`Once`](crate::Once) returned after it was asked to stop, so its completion
-    /// was not recorded. See [`Held::mark_finished`](crate::Held::mark_finished).
-    Interrupted,
+    /// The work was asked to stop, or its hold has ended. See
+    /// [`Hold::check_stop`](crate::Hold::check_stop).
+    Stopped,
     /// Two loads of a [`SingleFlight`](crate::SingleFlight#failed-loads) failed while the call was
     /// waiting. The call's own load did not run.
     LoadFailed,
@@ -108,7 +114,7 @@ impl Error {
             BackendErrorKind::Unauthenticated => ErrorKind::Unauthenticated,
             BackendErrorKind::PermissionDenied => ErrorKind::PermissionDenied,
             BackendErrorKind::ReadOnly => ErrorKind::ReadOnly,
-            BackendErrorKind::TooLarge => ErrorKind::TooLarge,
+            BackendErrorKind::TooLarge | BackendErrorKind::SessionFull => ErrorKind::TooLarge,
             BackendErrorKind::InvalidConfig => ErrorKind::InvalidConfig,
             BackendErrorKind::Corrupt => ErrorKind::Corrupt,
             BackendErrorKind::Unsupported => ErrorKind::Unsupported,
@@ -122,6 +128,17 @@ impl Error {
         let loss = loss.into();
         let error = Self::new(ErrorKind::Lost, operation, loss.to_string());
         Self { loss: Some(loss), ..error }
+    }
+
+    /// Creates the error for work that was asked to stop.
+    pub(crate) fn stop_requested() -> Self {
+        Self::new(ErrorKind::Stopped, "work", "asked to stop")
+    }
+
+    /// Turns the error of an ended hold into the error for its work.
+    pub(crate) fn into_stopped(self) -> Self {
+        let detail = format!("the lock is no longer held: {}", self.detail);
+        Self { kind: ErrorKind::Stopped, operation: "work", detail, ..self }
     }
 
     /// Sets the lock name.
@@ -178,6 +195,11 @@ impl Error {
         self.loss.as_ref().map_or_else(of_backend, Loss::remedy)
     }
 
+    /// Returns the kind of the backend's error, or `None` if a recipe has caused the error.
+    pub(crate) fn backend_kind(&self) -> Option<BackendErrorKind> {
+        self.source.as_deref()?.downcast_ref().map(BackendError::kind)
+    }
+
     pub(crate) fn with_detail(mut self, detail: impl Into<String>) -> Self {
         self.detail = detail.into();
         self
@@ -193,7 +215,8 @@ impl Error {
         self.backend
     }
 
-    /// Returns the loss with its cause, if the kind is [`ErrorKind::Lost`].
+    /// Returns the loss with its cause, if the kind is [`ErrorKind::Lost`], or if a loss has
+    /// [stopped](ErrorKind::Stopped) the work.
     pub fn loss(&self) -> Option<&Loss> {
         self.loss.as_ref()
     }
@@ -237,6 +260,14 @@ impl StdError for Error {
             Some(error) => error.source(),
             None => Some(source),
         }
+    }
+}
+
+/// Lets work with an I/O error use `?` on the errors of leasehold. The kind is always
+/// [`Other`](io::ErrorKind::Other), because many loops retry after `Interrupted` or `TimedOut`.
+impl From<Error> for io::Error {
+    fn from(error: Error) -> Self {
+        Self::other(error)
     }
 }
 

@@ -54,7 +54,7 @@ pub use contract::fencing_token::FencingToken;
 pub use contract::loss::{Loss, LossCause, LossReason};
 pub use engine::held::Held;
 pub use engine::hold::Hold;
-pub use error::{Error, ErrorKind};
+pub use error::{BoxError, Error, ErrorKind};
 pub use recipes::election::{Election, Leadership};
 pub use recipes::into_value::IntoValue;
 pub use recipes::mutex::{Mutex, MutexGuard};
@@ -86,6 +86,7 @@ pub mod composite {
 /// Values for configuring a [`CoordinatorBuilder`] or a backend in code.
 pub mod config {
     pub use crate::client::builder::{DEFAULT_TIMEOUT, DEFAULT_TTL};
+    pub use crate::client::work_loop::DEFAULT_GRACE;
     pub use crate::contract::holder_info::HolderInfo;
     pub use crate::contract::key_path::{MAX_NAME_BYTES, NameError, Namespace};
     pub use crate::endpoints::{Host, Resolver};

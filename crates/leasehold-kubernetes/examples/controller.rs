@@ -29,9 +29,10 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let leading = election.lead(terminate.recv(), async |held| {
         Controller::new(objects.clone(), Default::default())
             .graceful_shutdown_on(held.cancellation_token().cancelled_owned())
-            .run(reconcile, |_, _, _| Action::requeue(Duration::from_secs(5)), Arc::new(held))
+            .run(reconcile, |_, _, _| Action::requeue(Duration::from_secs(5)), Arc::new(held.clone()))
             .for_each(async |result| drop(result.inspect_err(|error| eprintln!("{error}"))))
             .await;
+        Ok(held.check_stop()?)
     });
     leading.await?;
     Ok(coordinator.shutdown(Duration::from_secs(5)).await?)

@@ -22,8 +22,8 @@
 //! locks.
 //!
 //! Unlike a future, a closure cannot be cancelled. [`Mutex::with`] reports a lost lock only after
-//! the work has returned. Long work should regularly check [`Held::is_held`](crate::Held::is_held)
-//! or its cancellation token.
+//! the work has returned. Long work should regularly call
+//! [`Held::check_stop`](crate::Held::check_stop).
 //!
 //! # Panics
 //!
@@ -48,26 +48,30 @@
 //! [`wait`] blocks on a future of this crate: `wait(handle.as_async().method())`. [`wait_for`] adds
 //! a timeout. These items have no blocking version:
 //!
-//! * [`Partition`](crate::group::Partition) processes many items concurrently, so its `work` must
-//!   not block. Pass each item to a thread and await the thread's signal:
+//! * [`Partition`](crate::group::Partition) gives each item a task, and so needs a Tokio runtime.
+//!   Build a small runtime, and pass each item to a thread:
 //!
 //!   ```
-//!   use leasehold::blocking::{self, wait};
-//!   use tokio::sync::oneshot; // needs no runtime
+//!   use leasehold::group::OwnedItem;
+//!   use leasehold::{BoxError, blocking, tokio};
 //!
-//!   # fn main() -> Result<(), leasehold::Error> {
+//!   fn index(shard: OwnedItem) -> Result<(), BoxError> {
+//!       loop {
+//!           shard.check_stop()?;
+//!           // One step of the work, under shard.fencing_token().
+//!   #       std::thread::yield_now();
+//!       }
+//!   }
+//!
+//!   # fn main() -> Result<(), BoxError> {
 //!   let coordinator = blocking::connect("memory://")?;
 //!   let partition = coordinator.group("indexers").as_async().partition(["shard-0", "shard-1"])?;
-//!   let shutdown = async { /* for example, await a channel */ };
-//!   wait(partition.run(shutdown, async |item| {
-//!       let (done, ended) = oneshot::channel::<()>();
-//!       std::thread::spawn(move || {
-//!           while !item.cancellation_token().is_cancelled() {
-//!               // One step of the work, under item.held().fencing_token().
-//!           }
-//!           drop(done);
-//!       });
-//!       let _ = ended.await; // keeps the item until the thread is done
+//!   let shutdown = async { tokio::time::sleep(std::time::Duration::from_millis(100)).await };
+//!
+//!   let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+//!   runtime.block_on(partition.run(shutdown, async |shard| {
+//!       // Keeps the item until the thread is done.
+//!       tokio::task::spawn_blocking(move || index(shard)).await?
 //!   }))?;
 //!   # Ok(()) }
 //!   ```

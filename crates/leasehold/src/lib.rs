@@ -27,7 +27,8 @@
 //!
 //! - [Getting started](guide::starting) shows a failover on etcd in ten minutes.
 //! - The everyday jobs are [locking](guide::locking), [leading](guide::leading),
-//!   [scheduling](guide::scheduling), [caching](guide::caching) and [partitions](guide::groups).
+//!   [scheduling](guide::scheduling), [caching](guide::caching), [partitions](guide::groups) and
+//!   [data synchronisation](guide::syncing).
 //! - The [`guide`] also has a page per service, such as [etcd](guide::etcd) and
 //!   [ZooKeeper](guide::zookeeper), and the [known limits](guide::limits).
 //! - [`blocking`] is the API for programs without async.
@@ -75,13 +76,13 @@ pub mod guide;
 
 pub use connect::{builder, connect, connect_lazy};
 pub use connector::Connector;
-#[doc(no_inline)]
-pub use leasehold_core::{Bytes, CancellationToken, Stream, tokio};
 pub use leasehold_core::{
-    Coordinator, CoordinatorBuilder, Election, Error, ErrorKind, FencingToken, Guard, Held, Hold, IntoValue,
-    Leadership, Lock, Loss, LossCause, LossReason, Mutex, MutexGuard, Once, Register, RwLock,
+    BoxError, Coordinator, CoordinatorBuilder, Election, Error, ErrorKind, FencingToken, Guard, Held, Hold,
+    IntoValue, Leadership, Lock, Loss, LossCause, LossReason, Mutex, MutexGuard, Once, Register, RwLock,
     RwLockReadGuard, RwLockWriteGuard, Semaphore, SemaphorePermit, SharedGuard, SingleFlight,
 };
+#[doc(no_inline)]
+pub use leasehold_core::{Bytes, CancellationToken, Stream, tokio};
 #[doc(inline)]
 pub use leasehold_core::{
     admin, backend, barrier, cohort, composite, config, election, fencing, group, interop, observability,

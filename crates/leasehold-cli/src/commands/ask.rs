@@ -14,9 +14,10 @@ use crate::output::{self, Format};
 ///
 /// Asks once and does not wait. A command under leasehold run is sent SIGTERM,
 /// unless it was started with --on-asked ignore. leasehold elect without a
-/// command releases the leadership. An application decides by itself. leasehold
-/// force-release takes the lock from a holder that does not release it. The
-/// exit status is 1 if the lock has no holder.
+/// command releases the leadership. In an application, a leader loop and an item
+/// of a partition stop their work and start it again; any other holder decides
+/// by itself. leasehold force-release takes the lock from a holder that does not
+/// release it. The exit status is 1 if the lock has no holder.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]

@@ -180,13 +180,13 @@ async fn attempt(
         succeeded.await.map(|()| "")
     };
     let mut completion =
-        pin!(async { if waits { job.run(work).await.map(Some) } else { job.try_run(work).await } });
+        pin!(async { if waits { Ok(job.run(work).await?.map(Some)) } else { job.try_run(work).await } });
     let held: Held = tokio::select! {
         biased;
         signal = signals.next_terminating(|| ()) => return Ok(Attempt::Ended(Exit::Signal(signal))),
         completion = &mut completion => {
             let done = match completion {
-                Ok(Some(Ok(done))) => done,
+                Ok(Ok(Some(done))) => done,
                 Ok(_) => return Ok(Attempt::Busy),
                 Err(error) if error.is_retryable() => return Ok(Attempt::Unavailable(error.into())),
                 Err(error) => return Err(error.into()),
@@ -210,7 +210,6 @@ async fn attempt(
                 "the command was interrupted, so the job is not recorded as complete",
             ));
         }
-        held.mark_finished();
         let _ = succeed.send(());
         let given_up = async {
             signals.next_terminating(|| ()).await;

@@ -16,7 +16,8 @@
 //! | Renewals | [`keep_renewed`], [`LivenessCell`], [`SessionTasks`] |
 //! | Local copies of queues | [`replica`] |
 //! | Servers and URLs | [`Endpoints`], [`Scheme`], [`ServiceUrl`], [`CredentialFile`] |
-//! | Further locks | [`work_while_held`], [`work_and_release`], [`StopSignal`], [`Withdrawals`] |
+//! | Further locks | [`work_while_held`], [`work_unless_stopped`], [`work_and_release`] |
+//! | Tries after a dropped guard | [`Withdrawals`] |
 //! | Proofs of death on Unix | `file_lock` |
 //! | Reports for `leasehold doctor` | [`ServerReport`] |
 //! | Tests | [`ManualClock`] |
@@ -103,8 +104,7 @@ pub use crate::contract::session::{
 pub use crate::contract::session_deadline::{Liveness, LivenessCell, SessionTasks};
 pub use crate::endpoints::{ATTEMPT_DELAY, Endpoint, Endpoints};
 pub use crate::engine::driver_runtime;
-pub use crate::engine::held::work::StopSignal;
-pub use crate::engine::hold::work_while_held;
+pub use crate::engine::hold::{work_unless_stopped, work_while_held};
 pub use crate::url::credential_file::CredentialFile;
 pub use crate::url::scheme::Scheme;
 pub use crate::url::service_url::ServiceUrl;

@@ -408,6 +408,7 @@ impl CoordinatorBuilder {
             stalled_loops: 0,
             last_error: None,
             last_loss: None,
+            last_failure: None,
             warnings: Vec::new(),
         };
         let options = SessionOptions {

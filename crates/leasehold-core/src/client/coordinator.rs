@@ -1,6 +1,7 @@
 //! The coordinator, and the two handles that keep it alive: a named resource and a held entry.
 
 use std::fmt;
+use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::client::flights::Flights;
+use crate::client::guard::Guard;
 use crate::client::local_leaders::LocalLeaders;
 use crate::client::queue_watcher::{QueueStates, QueueViews, WatchScope};
 use crate::client::update_turns::{Active, Activity, Turn, UpdateTurns};
@@ -214,8 +216,8 @@ impl Resource {
             return Err(self.error(ErrorKind::InvalidArgument, options.operation, reason));
         }
 
-        // Only with a minimum hold can the entry outlive its guard.
-        let _keep_alive = (!options.limits.min.is_zero()).then(|| self.coordinator.shared.clone() as _);
+        let may_outlive_guard = !options.limits.min.is_zero() || options.stop_policy.is_some();
+        let _keep_alive = may_outlive_guard.then(|| self.coordinator.shared.clone() as _);
         Ok(AcquireRequest { name: self.name.clone(), path, options, _keep_alive })
     }
 
@@ -298,6 +300,20 @@ impl HeldGuard {
     /// Changes the entry, keeping the hold and its token.
     pub(crate) async fn change(&self, operation: &'static str, change: EntryPatch) -> Result<(), Error> {
         self.grant.change(operation, change).await
+    }
+}
+
+impl Deref for HeldGuard {
+    type Target = Held;
+
+    fn deref(&self) -> &Held {
+        self.grant.held()
+    }
+}
+
+impl Guard for HeldGuard {
+    fn release(self) -> impl Future<Output = Result<(), Error>> + Send {
+        self.release()
     }
 }
 

@@ -17,3 +17,5 @@ pub(crate) mod register_wait;
 pub(crate) mod register_write;
 pub(crate) mod requests;
 mod update_turns;
+pub(crate) mod work;
+pub(crate) mod work_loop;

@@ -26,9 +26,10 @@ pub enum BackendErrorKind {
     PermissionDenied,
     /// The connection is [read-only](crate::backend::read_only). The request was not sent.
     ReadOnly,
-    /// A value exceeds the service's size limit, or the session has reached its maximum number of
-    /// entries.
+    /// A value exceeds the service's size limit.
     TooLarge,
+    /// The session has reached its maximum number of entries. A withdrawal makes room.
+    SessionFull,
     /// The configuration is invalid, such as a malformed host name or a TTL the service rejects.
     InvalidConfig,
     /// The service violated its protocol, or stores data that leasehold did not write.

@@ -24,6 +24,9 @@ pub enum LossReason {
     FalseGrant,
     /// The maximum hold time has passed.
     MaxHoldPassed,
+    /// The work of a leader or of an item did not return within its [grace
+    /// period](crate::Election::grace) after a stop request. The lock becomes free a TTL later.
+    GracePassed,
     /// The coordinator was shut down, or its last handle was dropped, during the hold.
     ShutDown,
     /// The guard was released or dropped.
@@ -40,7 +43,9 @@ impl LossReason {
             LossReason::ForceReleased => "to keep the work whole, let the holder answer release requests",
             LossReason::FalseGrant => "find the client that sends NOTIFY or PUBLISH",
             LossReason::MaxHoldPassed => "check whether the work hangs, or raise the maximum",
-            LossReason::ShutDown => "stop the work at its cancellation token, or extend the grace period",
+            LossReason::GracePassed | LossReason::ShutDown => {
+                "stop the work at its cancellation token, or extend the grace period"
+            }
             LossReason::DriverGone => "let a custom runtime outlive the coordinator",
             LossReason::DeadlinePassed | LossReason::Released => return None,
         })
@@ -56,6 +61,7 @@ impl fmt::Display for LossReason {
             LossReason::ForceReleased => "it was released by force",
             LossReason::FalseGrant => "the service does not confirm the grant: a notification was false",
             LossReason::MaxHoldPassed => "the maximum hold time has passed",
+            LossReason::GracePassed => "the work did not stop within its grace period",
             LossReason::ShutDown => "the coordinator was shut down",
             LossReason::Released => "it was released",
             LossReason::DriverGone => "the session's driver is gone",

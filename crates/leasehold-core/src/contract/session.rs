@@ -57,8 +57,8 @@ use crate::contract::session_deadline::LivenessCell;
 /// # Errors
 /// Unless stated otherwise, operations fail with the *general* kinds: `Unavailable`,
 /// `Indeterminate`, `SessionLost`, `Untrusted`, `Unauthenticated`, `PermissionDenied`,
-/// `InvalidConfig`, `Corrupt`, `Unsupported` and, for writes, `TooLarge`. For a read-only
-/// operation, `Indeterminate` only means that no reply arrived.
+/// `InvalidConfig`, `Corrupt`, `Unsupported` and, for writes, `TooLarge`. An enqueue may also fail
+/// with `SessionFull`. For a read-only operation, `Indeterminate` only means that no reply arrived.
 ///
 /// # Cancel safety
 /// Dropping a read or a wait has no effect. A dropped `write` or `delete` may still be applied.

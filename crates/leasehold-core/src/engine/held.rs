@@ -7,7 +7,7 @@
 //! 3. [`Held::is_held`] checks the session's local deadline itself. So it returns `false` in time
 //!    even if the driver is starved.
 //! 4. The cancellation token is created on demand, because few holders use it. `end` stores the
-//!    reason and then checks for a token. `stop_signal` stores the token and then checks for a
+//!    reason and then checks for a token. `stop_token` stores the token and then checks for a
 //!    reason. Both have a fence between their steps, so at least one cancels the token.
 //! 5. Several holds can take turns on the same entry ([`local_turn`]). A turn ends at the latest
 //!    with the entry's hold.
@@ -16,7 +16,6 @@
 
 mod condition;
 mod local_turn;
-pub(crate) mod work;
 
 use std::fmt;
 use std::future::Future;
@@ -37,7 +36,7 @@ use crate::contract::key_path::KeyPath;
 use crate::contract::loss::{Loss, LossReason};
 use crate::contract::session::HeldEntry;
 use crate::contract::session_deadline::{Liveness, LivenessCell};
-use crate::engine::hold::{Hold, work_while_held};
+use crate::engine::hold::{Hold, work_unless_stopped, work_while_held};
 use crate::engine::queue_entry::QueueEntry;
 use crate::engine::{Engine, LiveSession};
 use crate::error::{Error, ErrorKind};
@@ -46,7 +45,6 @@ use crate::util::environment::{deadline_after, sleep_until_deadline};
 use crate::util::sync::Mutex;
 use crate::util::withdrawals::Withdrawal;
 use local_turn::ParentHold;
-use work::StopSignal;
 
 pub(crate) struct HoldState {
     reporter: Reporter,
@@ -62,8 +60,10 @@ pub(crate) struct HoldState {
     reason: OnceLock<LossReason>,
     /// A copy of `reason` that tasks can wait for.
     ended: SetOnce<LossReason>,
-    /// Cancelled before `ended` is set, or when the coordinator drains.
-    stop: OnceLock<StopSignal>,
+    /// Cancelled before `ended` is set, or at a request to stop.
+    stop: OnceLock<CancellationToken>,
+    /// `true` for the hold of a loop, where a release request is a request to stop.
+    stops_when_asked: bool,
     /// The requester of the first release request.
     release_requested_by: SetOnce<Arc<str>>,
     /// The loss, once a forced release has been seen.
@@ -130,6 +130,7 @@ impl HoldState {
             reason: OnceLock::new(),
             ended: SetOnce::new(),
             stop: OnceLock::new(),
+            stops_when_asked: false,
             release_requested_by: SetOnce::new(),
             forced: OnceLock::new(),
             delivered: AtomicBool::new(false),
@@ -138,6 +139,12 @@ impl HoldState {
             limits,
             parent: None,
         }
+    }
+
+    /// Lets `request` and a release request cancel the hold's token, instead of only the
+    /// coordinator's shutdown.
+    pub(crate) fn stopped_by(self, request: &CancellationToken) -> Self {
+        Self { stop: request.child_token().into(), stops_when_asked: true, ..self }
     }
 
     pub(crate) fn mark_delivered(&self) {
@@ -150,12 +157,16 @@ impl HoldState {
         self.delivered.load(Ordering::Relaxed)
     }
 
-    /// Makes the coordinator's tries wait for the withdrawal, unless a minimum hold keeps the
-    /// entry.
+    /// Makes the coordinator's tries wait for the withdrawal, unless the entry stays: for a
+    /// minimum hold, or after a grace period.
     pub(crate) fn mark_leaving(&self) {
+        let is_in_min_hold = self.is_delivered() && self.since.elapsed() < self.limits.min;
+        if is_in_min_hold || self.reason.get() == Some(&LossReason::GracePassed) {
+            return;
+        }
+
         let mut presence = self.presence.lock();
         if matches!(*presence, Presence::Queued)
-            && !(self.is_delivered() && self.since.elapsed() < self.limits.min)
             && let Some(engine) = self.engine.upgrade()
         {
             *presence = Presence::Leaving { _withdrawal: engine.withdrawals.begin(self.path.as_str()) };
@@ -169,6 +180,10 @@ impl HoldState {
 
     /// Records a release request. The first requester is kept.
     pub(crate) fn request_release(&self, requester: &str) {
+        // The token comes first, so work that returns for the request counts as stopped.
+        if self.stops_when_asked {
+            self.stop_token().cancel();
+        }
         let _ = self.release_requested_by.set(requester.into());
     }
 
@@ -185,6 +200,11 @@ impl HoldState {
 
     pub(crate) fn is_release_requested(&self) -> bool {
         self.entry_hold().release_requested_by.initialized()
+    }
+
+    /// Waits for a release request, and returns the requester.
+    pub(crate) async fn wait_release_requested(&self) -> &str {
+        self.entry_hold().release_requested_by.wait().await
     }
 
     pub(crate) fn reporter(&self) -> &Reporter {
@@ -244,7 +264,7 @@ impl HoldState {
         // Cancel the token first, so tasks woken by `ended` see it cancelled.
         fence(Ordering::SeqCst);
         if let Some(stop) = self.stop.get() {
-            stop.end(reason);
+            stop.cancel();
         }
         let _ = self.ended.set(reason);
         reason
@@ -252,21 +272,16 @@ impl HoldState {
 
     /// See [`Held::cancellation_token`].
     pub(crate) fn stop_token(&self) -> &CancellationToken {
-        self.stop_signal().token()
-    }
-
-    fn stop_signal(&self) -> &StopSignal {
-        let stop = self.stop.get_or_init(|| {
-            StopSignal::new(match (self.reason.get(), &self.parent, self.engine.upgrade()) {
-                (None, Some(parent), _) => parent.entry().stop_token().child_token(),
-                (None, None, Some(engine)) => engine.draining.child_token(),
-                // The hold has ended, at the latest with the engine.
-                _ => CancellationToken::new(),
-            })
+        let stop = self.stop.get_or_init(|| match (self.reason.get(), &self.parent, self.engine.upgrade()) {
+            (None, Some(parent), _) => parent.entry().stop_token().child_token(),
+            (None, None, Some(engine)) => engine.draining.child_token(),
+            // The hold has ended, at the latest with the engine.
+            _ => CancellationToken::new(),
         });
+
         fence(Ordering::SeqCst);
-        if let Some(reason) = self.reason.get() {
-            stop.end(*reason);
+        if self.reason.get().is_some() {
+            stop.cancel();
         }
         stop
     }
@@ -492,24 +507,12 @@ impl Held {
     /// Dropping the future has no effect.
     pub fn expiring(&self, margin: Duration) -> impl Future<Output = ()> + Send + 'static + use<> {
         let state = self.state.clone();
-        async move {
-            state.wait_expiring(margin).await;
-            // A maximum hold endangers no outer hold.
-            if state.is_near_max_hold(margin) && state.end_reason() != Some(LossReason::Released) {
-                state.stop_signal().record_request();
-            } else {
-                state.stop_signal().record_warning();
-            }
-        }
+        async move { state.wait_expiring(margin).await }
     }
 
     /// Returns `true` if a release request has arrived. See [`Held::asked_to_release`].
     pub fn is_asked_to_release(&self) -> bool {
-        let is_asked = self.state.is_release_requested();
-        if is_asked {
-            self.state.stop_signal().record_request();
-        }
-        is_asked
+        self.state.is_release_requested()
     }
 
     /// Waits for a release request, and returns the name that the requester gave.
@@ -517,27 +520,85 @@ impl Held {
     /// The request does not end the hold. It arrives within about a round trip, but no earlier than
     /// about 50 ms after the grant. Without a request, the future never completes.
     ///
+    /// Under [`lead`](crate::Election::lead) and in a [partition](crate::group::Partition::run),
+    /// the request also cancels the [token](Held::cancellation_token). Any other holder may ignore
+    /// the request.
+    ///
     /// # Cancel safety
     /// Dropping the future has no effect.
     pub fn asked_to_release(&self) -> impl Future<Output = String> + Send + 'static + use<> {
         let state = self.state.clone();
-        async move {
-            let requester = state.entry_hold().release_requested_by.wait().await.to_string();
-            state.stop_signal().record_request();
-            requester
-        }
+        async move { state.wait_release_requested().await.to_owned() }
     }
 
     /// Returns a token that is cancelled when the work should stop.
     ///
-    /// This happens when the hold ends. It also happens when the coordinator or
-    /// [`Election::lead`](crate::Election::lead) shuts down, and when a
-    /// [partition](crate::group::Partition::run) gives up the item. Then [`Held::is_held`] stays
-    /// `true`, so the work can finish cleanly.
+    /// This happens when the hold ends, and at a *stop request*. After a stop request,
+    /// [`Held::is_held`] stays `true` for a grace period, so the work can finish cleanly.
+    ///
+    /// | Hold | Stop requests |
+    /// |---|---|
+    /// | any | the coordinator's [shutdown](crate::Coordinator::shutdown) |
+    /// | of [`lead`](crate::Election::lead) | also its shutdown future, and a release request |
+    /// | of an [item](crate::group::Partition::run) | the same, and a move or removal of the item |
     ///
     /// Each call returns a new token. Cancelling this token affects only its clones and children.
     pub fn cancellation_token(&self) -> CancellationToken {
-        self.state.stop_signal().cancellation_token()
+        self.state.stop_token().child_token()
+    }
+
+    /// Checks that the work should go on: the lock is held, and the
+    /// [token](Held::cancellation_token) is not cancelled. Sends no request.
+    ///
+    /// Call this method between the steps of the work, with `?`. Work that is cut short then
+    /// returns an error, and never counts as done. The error also converts into
+    /// [`std::io::Error`].
+    ///
+    /// ```
+    /// # async fn import(_batch: u32) -> std::io::Result<()> { Ok(()) }
+    /// async fn import_all(held: &leasehold_core::Held) -> std::io::Result<()> {
+    ///     for batch in 0..10 {
+    ///         held.check_stop()?;
+    ///         import(batch).await?;
+    ///     }
+    ///     Ok(())
+    /// }
+    /// ```
+    ///
+    /// A hold knows no other hold. So work under nested locks checks each of them.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Stopped`] otherwise. The error has the [loss](Error::loss) if the hold has
+    /// ended.
+    pub fn check_stop(&self) -> Result<(), Error> {
+        // Read the token first, because the end of the hold cancels it too.
+        let is_cancelled = self.state.stop_token().is_cancelled();
+        self.check().map_err(Error::into_stopped)?;
+        if is_cancelled {
+            return Err(self.state.add_context(Error::stop_requested()));
+        }
+        Ok(())
+    }
+
+    /// Waits for `future`, unless the work should stop first.
+    ///
+    /// Calls [`Held::check_stop`] before each poll, so a future that is always ready hides no stop.
+    /// Use this method for a wait that may be given up, such as a timer or the next message.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # async fn example(held: leasehold_core::Held) -> Result<(), leasehold_core::Error> {
+    /// held.unless_stopped(tokio::time::sleep(Duration::from_secs(60))).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// Same as [`Held::check_stop`]. `future` is then dropped at its current await point.
+    ///
+    /// # Cancel safety
+    /// Dropping the returned future drops `future`.
+    pub fn unless_stopped<F: Future>(&self, future: F) -> impl Future<Output = Result<F::Output, Error>> {
+        work_unless_stopped(self, future)
     }
 
     /// Runs `work` while the hold lasts.
@@ -575,6 +636,10 @@ impl Hold for Held {
 
     fn cancellation_token(&self) -> CancellationToken {
         self.cancellation_token()
+    }
+
+    fn check_stop(&self) -> Result<(), Error> {
+        self.check_stop()
     }
 }
 

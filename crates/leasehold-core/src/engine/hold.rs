@@ -6,6 +6,8 @@ use std::pin::{Pin, pin};
 use std::task::Poll;
 use std::time::Duration;
 
+use futures_util::FutureExt;
+use tokio::task::coop::consume_budget;
 use tokio_util::sync::CancellationToken;
 
 use crate::contract::loss::Loss;
@@ -61,6 +63,36 @@ pub trait Hold: Clone + fmt::Debug + Send + Sync + 'static {
     /// [`Held::cancellation_token`](crate::Held::cancellation_token).
     fn cancellation_token(&self) -> CancellationToken;
 
+    /// Checks that the work should go on: the lock is held, and the
+    /// [token](Hold::cancellation_token) is not cancelled. See
+    /// [`Held::check_stop`](crate::Held::check_stop).
+    ///
+    /// # Errors
+    /// [`Stopped`](crate::ErrorKind::Stopped) otherwise.
+    fn check_stop(&self) -> Result<(), Error> {
+        self.check().map_err(Error::into_stopped)?;
+        if self.cancellation_token().is_cancelled() {
+            return Err(Error::stop_requested());
+        }
+        Ok(())
+    }
+
+    /// Waits for `future`, unless the work should stop first. See
+    /// [`Held::unless_stopped`](crate::Held::unless_stopped).
+    ///
+    /// # Errors
+    /// Same as [`Hold::check_stop`].
+    ///
+    /// # Cancel safety
+    /// Dropping the returned future drops `future`.
+    fn unless_stopped<'a, F, T>(&'a self, future: F) -> WorkFuture<'a, T>
+    where
+        F: Future<Output = T> + Send + 'a,
+        T: 'a,
+    {
+        Box::pin(work_unless_stopped(self, future))
+    }
+
     /// Runs `work` while the hold lasts. See [`Held::while_held`](crate::Held::while_held).
     ///
     /// # Errors
@@ -75,6 +107,30 @@ pub trait Hold: Clone + fmt::Debug + Send + Sync + 'static {
     {
         Box::pin(work_while_held(self, |_| work))
     }
+}
+
+/// Polls `future` until the work under `held` should stop. For authors of a [`Hold`]: implements
+/// [`Hold::unless_stopped`], also for a future that is not `Send`.
+///
+/// # Errors
+/// Same as [`Hold::check_stop`].
+///
+/// # Cancel safety
+/// Dropping the returned future drops `future`.
+pub async fn work_unless_stopped<F: Future>(held: &impl Hold, future: F) -> Result<F::Output, Error> {
+    // A future from outside Tokio can be always ready. The task must still yield now and then, or a
+    // shutdown future in the same task would never be polled.
+    consume_budget().await;
+
+    let mut cancelled = pin!(held.cancellation_token().cancelled_owned().fuse());
+    let mut future = pin!(future);
+    poll_fn(|cx| {
+        // The token only wakes the task. The check also sees a deadline that has just passed.
+        let _ = cancelled.as_mut().poll(cx);
+        held.check_stop()?;
+        future.as_mut().poll(cx).map(Ok)
+    })
+    .await
 }
 
 /// Calls `work` and polls its future while the hold lasts. Skips the call if the hold has ended.

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::contract::backend_error::BackendErrorKind;
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind};
 use crate::observability;
@@ -42,15 +43,21 @@ impl Stall {
     /// # Errors
     /// `error`, if it ends the loop.
     pub(crate) fn pause_after(&mut self, error: Error) -> Result<Duration, Error> {
-        use ErrorKind::{InvalidConfig, PermissionDenied, Unauthenticated, Unavailable, Untrusted};
+        use ErrorKind::{Corrupt, InvalidConfig, PermissionDenied, Unauthenticated, Unavailable, Untrusted};
+        let can_be_undone = match error.kind() {
+            Unauthenticated | PermissionDenied | Untrusted | InvalidConfig | Unavailable => true,
+            // Such as etcd's alarm `CORRUPT`, but not a value that the application cannot decode.
+            Corrupt => error.backend_kind().is_some(),
+            ErrorKind::TooLarge => error.backend_kind() == Some(BackendErrorKind::SessionFull),
+            _ => false,
+        };
+
         let had_session = self.engine.status.borrow().ttl.is_some();
-        match error.kind() {
-            Unauthenticated | PermissionDenied | Untrusted | InvalidConfig | Unavailable if had_session => {
-                self.record(&error);
-                Ok(self.backoff.next_delay())
-            }
-            _ => Err(error),
+        if !(can_be_undone && had_session) {
+            return Err(error);
         }
+        self.record(&error);
+        Ok(self.backoff.next_delay())
     }
 
     /// Records a failure that the caller retries in any case.

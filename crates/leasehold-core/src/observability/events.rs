@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tracing::field::display;
-use tracing::{debug, debug_span, info, warn};
+use tracing::{Instrument, debug, debug_span, info, warn};
 
 use super::report_queue::EVENTS;
 use super::span::is_debug_enabled;
 pub(crate) use super::span::{CallerSpan, Scope, Span};
-use super::{AcquireOutcome, LongWait, Origin, Reporter, error_name, reason_name};
+use super::{AcquireOutcome, LongWait, Origin, Reporter, WorkFailure, error_name, reason_name};
 use crate::contract::backend_error::BackendError;
 use crate::contract::contenders::AttemptId;
 use crate::contract::fencing_token::FencingToken;
@@ -173,6 +173,37 @@ pub(super) fn cleanup_failed(reporter: &Reporter, error: &Error) {
     lock_event(reporter, move |lock, kind, backend| {
         warn!(target: TARGET, lock, kind, backend, %error, error_kind, "cleanup failed");
     });
+}
+
+pub(super) fn work_failed(reporter: &Reporter, token: FencingToken, failure: &WorkFailure) {
+    let cause = failure.cause();
+    let error = failure.error.clone();
+    lock_event(reporter, move |lock, kind, backend| {
+        warn!(target: TARGET, lock, kind, backend, %token, cause, error, "work failed");
+    });
+}
+
+pub(super) fn work_returned_early(reporter: &Reporter, token: FencingToken) {
+    lock_event(reporter, move |lock, kind, backend| {
+        warn!(target: TARGET, lock, kind, backend, %token, "work returned without a stop");
+    });
+}
+
+pub(super) fn work_stopped(reporter: &Reporter, token: FencingToken, error: String) {
+    lock_event(reporter, move |lock, kind, backend| {
+        debug!(target: TARGET, lock, kind, backend, %token, error, "work stopped");
+    });
+}
+
+pub(super) fn done_after_stop(reporter: &Reporter, token: FencingToken) {
+    lock_event(reporter, move |lock, kind, backend| {
+        warn!(target: TARGET, lock, kind, backend, %token, "job done after a stop");
+    });
+}
+
+/// Runs the application's work, in a new task, inside the span of the calling task.
+pub(crate) fn in_current_span<F: Future>(work: F) -> impl Future<Output = F::Output> {
+    work.in_current_span()
 }
 
 pub(crate) fn loop_stalled(origin: Origin, error: &Error) {

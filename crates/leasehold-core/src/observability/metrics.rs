@@ -6,7 +6,7 @@ use metrics::{Unit, describe_counter, describe_gauge, describe_histogram, histog
 
 use super::report_queue::METRICS;
 use super::series::{DROPPED_REPORTS, Series};
-use super::{AcquireOutcome, Origin, Reporter, reason_name};
+use super::{AcquireOutcome, Origin, Reporter, WorkFailure, reason_name};
 use crate::contract::loss::LossReason;
 
 const ACQUISITIONS: &str = "leasehold_acquisitions_total";
@@ -16,6 +16,7 @@ const HOLDS: &str = "leasehold_holds";
 const WAITERS: &str = "leasehold_waiters";
 const LONG_WAITERS: &str = "leasehold_long_waiters";
 const LOSSES: &str = "leasehold_losses_total";
+const WORK_FAILURES: &str = "leasehold_work_failures_total";
 const LATE_RENEWALS: &str = "leasehold_late_renewals_total";
 const WITHDRAWALS: &str = "leasehold_withdrawals_pending";
 const SESSION_CHANGES: &str = "leasehold_session_changes_total";
@@ -31,6 +32,7 @@ pub fn describe_metrics() {
     describe_gauge!(WAITERS, Unit::Count, "Acquisitions that wait for other contenders.");
     describe_gauge!(LONG_WAITERS, Unit::Count, "Acquisitions that have waited for more than 10 s.");
     describe_counter!(LOSSES, Unit::Count, "Holds that ended without a release, by reason.");
+    describe_counter!(WORK_FAILURES, Unit::Count, "Runs of the application's work that failed, by cause.");
     describe_counter!(
         LATE_RENEWALS,
         Unit::Count,
@@ -80,6 +82,11 @@ pub(super) fn hold_ended(reporter: &Reporter, held: Duration, reason: LossReason
         Series::counter(LOSSES, &[backend, kind, ("reason", reason_name(reason))])
             .add(reporter.origin.delivery, 1);
     }
+}
+
+pub(super) fn work_failed(reporter: &Reporter, failure: &WorkFailure) {
+    let labels = [("backend", reporter.backend()), ("kind", reporter.kind), ("cause", failure.cause())];
+    Series::counter(WORK_FAILURES, &labels).add(reporter.origin.delivery, 1);
 }
 
 /// A count in a gauge, until dropped.

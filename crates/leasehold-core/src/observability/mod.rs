@@ -8,7 +8,8 @@
 //! small. The events have the name.
 //!
 //! Fields and labels never contain entry values or credentials. Error fields contain the errors
-//! that the application gets, which may name hosts but never passwords.
+//! that the application gets, which may name hosts but never passwords. The event `work failed` has
+//! the application's own error.
 //!
 #![doc = include_str!("links.txt")]
 #![doc = include_str!("names.md")]
@@ -68,10 +69,10 @@ pub(crate) use alerts::AlertSink;
 pub use alerts::{Alert, Alerts};
 pub(crate) use delivery::{Delivery, Origin, mark_driver_thread};
 use events::Scope;
-pub(crate) use events::{CallerSpan, Span, loop_stalled};
+pub(crate) use events::{CallerSpan, Span, in_current_span, loop_stalled};
 pub use report_queue::dropped_reports;
 pub(crate) use session::{SessionObserver, risky_setup, session_closed, session_refused, ttl_shortened};
-pub use status::{SessionState, Status, StatusReceiver};
+pub use status::{SessionState, Status, StatusReceiver, WorkFailure};
 
 /// Counts a pending withdrawal until the returned value is dropped.
 pub(crate) fn track_withdrawal(origin: Origin) -> Tracked {
@@ -106,6 +107,7 @@ fn reason_name(reason: LossReason) -> &'static str {
         LossReason::ForceReleased => "force_released",
         LossReason::FalseGrant => "false_grant",
         LossReason::MaxHoldPassed => "max_hold_passed",
+        LossReason::GracePassed => "grace_passed",
         LossReason::ShutDown => "shut_down",
         LossReason::Released => "released",
         LossReason::DriverGone => "driver_gone",
@@ -122,7 +124,7 @@ fn error_name(kind: ErrorKind) -> &'static str {
         ErrorKind::Mismatch => "mismatch",
         ErrorKind::PeerLost => "peer_lost",
         ErrorKind::InUse => "in_use",
-        ErrorKind::Interrupted => "interrupted",
+        ErrorKind::Stopped => "stopped",
         ErrorKind::LoadFailed => "load_failed",
         ErrorKind::Indeterminate => "indeterminate",
         ErrorKind::UnknownScheme => "unknown_scheme",
@@ -261,6 +263,26 @@ impl Reporter {
     /// Reports that expired records or dead entries could not be removed.
     pub(crate) fn cleanup_failed(&self, error: &Error) {
         events::cleanup_failed(self, error);
+    }
+
+    pub(crate) fn work_failed(&self, token: FencingToken, failure: &WorkFailure) {
+        metrics::work_failed(self, failure);
+        events::work_failed(self, token, failure);
+    }
+
+    /// Reports that the work of a loop has returned `Ok` without a stop request.
+    pub(crate) fn work_returned_early(&self, token: FencingToken) {
+        events::work_returned_early(self, token);
+    }
+
+    /// Reports that the work of a loop has returned `error` after a stop request.
+    pub(crate) fn work_stopped(&self, token: FencingToken, error: String) {
+        events::work_stopped(self, token, error);
+    }
+
+    /// Reports that a job has returned `Ok` after a stop request.
+    pub(crate) fn done_after_stop(&self, token: FencingToken) {
+        events::done_after_stop(self, token);
     }
 
     /// Reports a hold that has passed the threshold of [`Alerts::held_longer_than`].

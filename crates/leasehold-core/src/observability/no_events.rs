@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{AcquireOutcome, LongWait, Origin, Reporter};
+use super::{AcquireOutcome, LongWait, Origin, Reporter, WorkFailure};
 use crate::contract::backend_error::BackendError;
 use crate::contract::contenders::AttemptId;
 use crate::contract::fencing_token::FencingToken;
@@ -67,6 +67,18 @@ pub(super) fn dead_entry_removed(_: &Reporter, _: AttemptId, _: Arc<HolderInfo>)
 pub(super) fn held_long(_: &Reporter, _: AttemptId, _: FencingToken, _: Duration) {}
 
 pub(super) fn cleanup_failed(_: &Reporter, _: &Error) {}
+
+pub(super) fn work_failed(_: &Reporter, _: FencingToken, _: &WorkFailure) {}
+
+pub(super) fn work_returned_early(_: &Reporter, _: FencingToken) {}
+
+pub(super) fn work_stopped(_: &Reporter, _: FencingToken, _: String) {}
+
+pub(super) fn done_after_stop(_: &Reporter, _: FencingToken) {}
+
+pub(crate) fn in_current_span<F: Future>(work: F) -> impl Future<Output = F::Output> {
+    work
+}
 
 pub(crate) fn loop_stalled(_: Origin, _: &Error) {}
 

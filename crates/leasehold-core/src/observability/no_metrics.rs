@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{AcquireOutcome, Origin, Reporter};
+use super::{AcquireOutcome, Origin, Reporter, WorkFailure};
 use crate::contract::loss::LossReason;
 
 pub(super) fn acquisition_ended(_: &Reporter, _: AcquireOutcome) {}
@@ -10,6 +10,8 @@ pub(super) fn acquisition_ended(_: &Reporter, _: AcquireOutcome) {}
 pub(super) fn hold_began(_: &Reporter) {}
 
 pub(super) fn hold_ended(_: &Reporter, _: Duration, _: LossReason) {}
+
+pub(super) fn work_failed(_: &Reporter, _: &WorkFailure) {}
 
 pub(crate) struct Tracked;
 

@@ -1,7 +1,8 @@
 //! The status of a coordinator, for health endpoints.
 
+use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use tokio::sync::watch;
 
@@ -48,12 +49,18 @@ pub struct Status {
     pub last_error: Option<String>,
     /// The latest loss of a session, with its cause.
     pub last_loss: Option<Loss>,
+    /// The latest failure of the application's work. It stays after the work has recovered, and
+    /// does not affect the health.
+    pub last_failure: Option<WorkFailure>,
     /// The risks that the latest session has found in the setup. They do not affect the health.
     pub warnings: Vec<Finding>,
 }
 
 impl Status {
     /// Returns `true` if the state is [`SessionState::Live`], and no loop is stalled.
+    ///
+    /// Failing work does not count. Its cause is often shared, such as a database, and a probe
+    /// would then restart every replica.
     pub fn is_healthy(&self) -> bool {
         self.state == SessionState::Live && self.stalled_loops == 0
     }
@@ -62,6 +69,43 @@ impl Status {
     /// above `maxSessionTimeout`. Rounding down to whole milliseconds does not count.
     pub fn shortened_ttl(&self) -> Option<Duration> {
         self.ttl.filter(|granted| granted.as_millis() < self.requested_ttl.as_millis())
+    }
+}
+
+/// A failed run of the work of a leader, of an item of a partition, or of a [`Once`](crate::Once).
+///
+/// A run fails if it panics, or returns an error without a stop request. `Display` writes the name
+/// and the error.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct WorkFailure {
+    /// The name of the lock: the election, `GROUP/ITEM` or `JOB/OCCURRENCE`.
+    pub name: String,
+    /// The error with its causes, or the message of the panic. The error of a `Once` can have any
+    /// type, so only the job's caller knows its text.
+    pub error: String,
+    /// `true` if the work has panicked.
+    pub is_panic: bool,
+    /// The time of the failure, by this host's wall clock.
+    pub time: SystemTime,
+}
+
+impl WorkFailure {
+    pub(crate) fn new(name: &str, error: String, time: SystemTime) -> Self {
+        Self { name: name.to_owned(), error, is_panic: false, time }
+    }
+
+    /// Returns the cause, for fields and labels.
+    #[cfg(any(feature = "tracing", feature = "metrics"))]
+    pub(super) fn cause(&self) -> &'static str {
+        if self.is_panic { "panic" } else { "error" }
+    }
+}
+
+impl fmt::Display for WorkFailure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let verb = if self.is_panic { "panicked" } else { "failed" };
+        write!(f, "the work of {:?} {verb}: {}", self.name, self.error)
     }
 }
 
@@ -145,6 +189,7 @@ mod tests {
                 stalled_loops: 0,
                 last_error: None,
                 last_loss: None,
+                last_failure: None,
                 warnings: Vec::new(),
             };
             status.shortened_ttl().map(|granted| granted.as_millis())

@@ -26,13 +26,14 @@ async fn cost_of_a_move(items: usize) -> f64 {
         let partition = node.group("a").partition((0..items).map(|item| format!("tenant-{item}"))).unwrap();
         let counts = counts.clone();
         members.spawn(async move {
-            let work = async |item: OwnedItem| {
+            let work = async move |item: OwnedItem| {
                 counts.send_modify(|(owned, starts)| {
                     *owned += 1;
                     *starts += 1;
                 });
                 item.cancellation_token().cancelled().await;
                 counts.send_modify(|(owned, _)| *owned -= 1);
+                Ok(())
             };
             partition.run(pending::<()>(), work).await
         });

@@ -97,9 +97,6 @@ impl SingleKeyGuard {
 
     /// Marks the hold as released. Returns the reason if it was already lost.
     fn end(&self) -> Option<LossReason> {
-        if self.is_held() {
-            self.stop.record_release();
-        }
         self.liveness.end(LossReason::Released);
         match self.liveness.current() {
             Liveness::Lost(LossReason::Released) | Liveness::Live { .. } | Liveness::Suspect { .. } => None,

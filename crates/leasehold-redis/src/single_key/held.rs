@@ -5,7 +5,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::backend::{Liveness, LivenessCell, StopSignal, work_while_held};
+use leasehold_core::backend::{Liveness, LivenessCell, work_unless_stopped, work_while_held};
 use leasehold_core::{Error, Hold, Loss};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
@@ -21,14 +21,12 @@ pub(super) const BACKEND: &str = "redis";
 pub struct SingleKeyHeld {
     key: Arc<str>,
     pub(super) liveness: Arc<LivenessCell>,
-    pub(super) stop: StopSignal,
     driver: Handle,
 }
 
 impl SingleKeyHeld {
     pub(super) fn new(key: Arc<str>, liveness: Arc<LivenessCell>, driver: Handle) -> Self {
-        let stop = StopSignal::new(liveness.cancellation_token());
-        Self { key, liveness, stop, driver }
+        Self { key, liveness, driver }
     }
 
     /// Returns the key.
@@ -74,18 +72,38 @@ impl SingleKeyHeld {
     /// # Cancel safety
     /// Dropping the future has no effect.
     pub fn expiring(&self, margin: Duration) -> impl Future<Output = ()> + Send + 'static + use<> {
-        let Self { liveness, stop, driver, .. } = self.clone();
+        let Self { liveness, driver, .. } = self.clone();
         async move {
             // A join error means that the driver is gone, which also ends the hold.
             let _ =
                 AbortOnDropHandle::new(driver.spawn(async move { liveness.expiring(margin).await })).await;
-            stop.record_warning();
         }
     }
 
     /// Returns a token that is cancelled when the hold ends.
     pub fn cancellation_token(&self) -> CancellationToken {
-        self.stop.cancellation_token()
+        self.liveness.cancellation_token()
+    }
+
+    /// Checks that the work should go on. See
+    /// [`Held::check_stop`](leasehold_core::Held::check_stop).
+    ///
+    /// # Errors
+    /// [`Stopped`](leasehold_core::ErrorKind::Stopped) if the hold has ended.
+    pub fn check_stop(&self) -> Result<(), Error> {
+        Hold::check_stop(self)
+    }
+
+    /// Waits for `future`, unless the work should stop first. See
+    /// [`Held::unless_stopped`](leasehold_core::Held::unless_stopped).
+    ///
+    /// # Errors
+    /// Same as [`Self::check_stop`].
+    ///
+    /// # Cancel safety
+    /// Dropping the returned future drops `future`.
+    pub fn unless_stopped<F: Future>(&self, future: F) -> impl Future<Output = Result<F::Output, Error>> {
+        work_unless_stopped(self, future)
     }
 
     /// Runs `work` for as long as the hold lasts.

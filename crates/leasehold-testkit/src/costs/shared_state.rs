@@ -99,7 +99,7 @@ pub(super) async fn a_newcomer_costs_each_member_of_a_partition_the_same(fixture
         let run = |node: Coordinator| {
             let items = (0..2 * crowd.size).map(|item| item.to_string());
             let partition = node.group("a").partition(items).expect("valid items");
-            let work = async |item: OwnedItem| item.cancellation_token().cancelled().await;
+            let work = async |item: OwnedItem| item.unless_stopped(pending()).await?;
             in_background(async move { partition.run(pending::<()>(), work).await })
         };
         let members: Vec<_> = crowd.nodes().await.into_iter().map(run).collect();

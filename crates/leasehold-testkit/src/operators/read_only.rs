@@ -66,7 +66,7 @@ pub(super) async fn looking_changes_nothing(fixture: Fixture) {
     assert_short_error(register.write("other").await, kinds);
     assert_short_error(second.once(NAME).occurrence("1").delete().await, kinds);
     assert_short_error(
-        soon("refused", second.election(NAME).lead(std::future::pending::<()>(), async |_| ())).await,
+        soon("refused", second.election(NAME).lead(std::future::pending::<()>(), async |_| Ok(()))).await,
         kinds,
     );
     assert_state(&first, true).await;

@@ -5,13 +5,17 @@
 
 use std::collections::BTreeMap;
 use std::future::pending;
+use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::select_all;
 use futures::{FutureExt, StreamExt};
+use leasehold_core::admin::Recipe;
 use leasehold_core::backend::sync::Mutex;
-use leasehold_core::{Coordinator, Error, Held};
+use leasehold_core::backend::{KeyKind, KeyPath};
+use leasehold_core::config::Namespace;
+use leasehold_core::{BoxError, Coordinator, Error, Held};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -22,7 +26,8 @@ table! {
     the_work_resumes_after_outages [90] {if conditional_writes}
 }
 
-const LEADER: &str = "leader";
+const LEADER: &str = "scheduler";
+const GROUP: &str = "indexers";
 const ITEMS: [&str; 3] = ["item a", "item b", "item c"];
 
 /// An application with several replicas, and a record of its progress. Clones share the record.
@@ -32,10 +37,35 @@ pub struct Application {
     state: Arc<Mutex<State>>,
 }
 
+/// A fault of the work of the leader and of the items.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Flaw {
+    /// The work returns an error.
+    Fails,
+    /// The work panics.
+    Panics,
+    /// The work returns `Ok`, although it was not asked to stop.
+    Returns,
+    /// The work stops making progress for good, and ignores its token.
+    Hangs,
+    /// The work goes on, but ignores its token.
+    IgnoresStop,
+}
+
+/// A run of the work of the leader or of an item.
+#[derive(Debug)]
+struct Worker {
+    role: String,
+    held: Held,
+    /// The period of the latest write.
+    wrote_in: Option<u64>,
+}
+
 #[derive(Debug, Default)]
 struct State {
-    /// The role and the hold of each work that has not returned.
-    workers: Vec<(String, Held)>,
+    /// All runs so far.
+    workers: Vec<Worker>,
+    flaw: Option<Flaw>,
     warnings: usize,
     /// The number of the due occurrence, and of the valid cached value.
     period: u64,
@@ -67,6 +97,30 @@ impl Application {
         state.is_next_load_slow = is_slow;
     }
 
+    /// Sets the flaw of the next steps of all work.
+    pub fn set_flaw(&self, flaw: Option<Flaw>) {
+        self.state.lock().flaw = flaw;
+    }
+
+    /// Returns the queues of the leader and of the items, in the default namespace.
+    pub fn lock_paths() -> Vec<KeyPath> {
+        let path = |kind, name: &str| KeyPath::new(&Namespace::default(), kind, name).expect("a valid name");
+        let items = ITEMS.iter().map(|item| path(KeyKind::Partition, &format!("{GROUP}/{item}")));
+        items.chain([path(KeyKind::Election, LEADER)]).collect()
+    }
+
+    /// Asks the leader and the owners of all items to release, as an operator would.
+    ///
+    /// # Errors
+    /// The error of a request.
+    pub async fn ask_to_release(node: &Coordinator) -> Result<(), Error> {
+        node.admin().ask_to_release(Recipe::Election, LEADER, "operator").await?;
+        for item in ITEMS {
+            node.admin().ask_to_release(Recipe::Partition, format!("{GROUP}/{item}"), "operator").await?;
+        }
+        Ok(())
+    }
+
     /// Returns the number of times that work has stopped after an early warning.
     pub fn warnings(&self) -> usize {
         self.state.lock().warnings
@@ -76,9 +130,10 @@ impl Application {
     pub fn problem(&self) -> Option<String> {
         let State { workers, period, replicas, .. } = &*self.state.lock();
         for role in ITEMS.into_iter().chain([LEADER]) {
-            let count = workers.iter().filter(|(name, held)| name == role && held.is_held()).count();
-            if count != 1 {
-                return Some(format!("{role} has {count} workers"));
+            let holders = workers.iter().filter(|worker| worker.role == role && worker.held.is_held());
+            let writes: Vec<_> = holders.map(|worker| worker.wrote_in).collect();
+            if writes != [Some(*period)] {
+                return Some(format!("the workers of {role} wrote in {writes:?}, in period {period}"));
             }
         }
         let expected = Progress { recorded: Some(*period), served: Some(*period), members: replicas.len() };
@@ -89,11 +144,18 @@ impl Application {
     /// Runs the replica number `replica`. Returns a description if one of its loops ends.
     pub async fn run(self, replica: usize, node: Coordinator) -> String {
         self.update(replica, |progress| *progress = Progress::default());
-        let election = node.election("scheduler");
+        let grace = self.request_timeout * 2;
         let settings = node.register("settings").watch();
-        let partition = node.group("indexers").partition(ITEMS).expect("valid names");
-        let led = election.lead(pending::<()>(), async |held| self.work(LEADER, &held).await);
-        let indexed = partition.run(pending(), async |item| self.work(item.item(), &item).await);
+
+        let election = node.election(LEADER).grace(grace);
+        let led = election.lead(pending::<()>(), async |held| self.work(&node, LEADER, &held).await);
+
+        let partition = node.group(GROUP).partition(ITEMS).expect("valid names").grace(grace);
+        let application = self.clone();
+        let of_items = node.clone();
+        let indexed = partition
+            .run(pending::<()>(), async move |item| application.work(&of_items, item.item(), &item).await);
+
         let loops = [
             led.map(|end| format!("the leader loop has ended: {end:?}")).boxed(),
             indexed.map(|end| format!("the partition has ended: {end:?}")).boxed(),
@@ -109,12 +171,43 @@ impl Application {
         change(self.state.lock().replicas.entry(replica).or_default());
     }
 
-    async fn work(&self, role: &str, held: &Held) {
-        self.state.lock().workers.push((role.to_owned(), held.clone()));
-        if held.cancellation_token().run_until_cancelled(held.expiring(Duration::MAX)).await.is_some() {
-            self.state.lock().warnings += 1;
+    async fn work(&self, node: &Coordinator, role: &str, held: &Held) -> Result<(), BoxError> {
+        let worker = Worker { role: role.to_owned(), held: held.clone(), wrote_in: None };
+        self.state.lock().workers.push(worker);
+
+        tokio::select! {
+            biased;
+            () = held.expiring(Duration::MAX) => {
+                self.state.lock().warnings += 1;
+                Err("the lock is about to expire".into())
+            }
+            ended = self.write_positions(node, role, held) => ended,
         }
-        self.state.lock().workers.retain(|(_, other)| other.attempt() != held.attempt());
+    }
+
+    /// Saves a position in each step. Any error ends the run.
+    async fn write_positions(&self, node: &Coordinator, role: &str, held: &Held) -> Result<(), BoxError> {
+        let position = node.register(role);
+        loop {
+            let flaw = self.state.lock().flaw;
+            match flaw {
+                Some(Flaw::Fails) => return Err("the database did not answer".into()),
+                Some(Flaw::Panics) => resume_unwind(Box::new("a bug")),
+                Some(Flaw::Returns) => return Ok(()),
+                Some(Flaw::Hangs) => pending().await,
+                Some(Flaw::IgnoresStop) => {}
+                None => held.check_stop()?,
+            }
+
+            let period = self.state.lock().period;
+            position.write_held(held, period.to_string()).await?;
+            for worker in &mut self.state.lock().workers {
+                if worker.held.attempt() == held.attempt() {
+                    worker.wrote_in = Some(period);
+                }
+            }
+            sleep(self.request_timeout / 2).await;
+        }
     }
 
     async fn be_member(&self, replica: usize, node: &Coordinator) -> Result<(), Error> {

@@ -20,6 +20,7 @@ mod group;
 #[doc(hidden)]
 pub mod guards;
 mod hold_limits;
+mod loops;
 mod multi_lock;
 mod once;
 mod partition;
@@ -35,7 +36,7 @@ use crate::conformance::Case;
 pub(crate) use table::table;
 
 /// The suites by name.
-pub(crate) static SUITES: [(&str, &[Case]); 20] = [
+pub(crate) static SUITES: [(&str, &[Case]); 21] = [
     ("admin", admin::CASES),
     ("application", application::CASES),
     ("bad_input", bad_input::CASES),
@@ -47,6 +48,7 @@ pub(crate) static SUITES: [(&str, &[Case]); 20] = [
     ("group", group::CASES),
     ("guards", guards::CASES),
     ("hold_limits", hold_limits::CASES),
+    ("loops", loops::CASES),
     ("multi_lock", multi_lock::CASES),
     ("once", once::CASES),
     ("partition", partition::CASES),

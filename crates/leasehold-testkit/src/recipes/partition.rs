@@ -7,11 +7,13 @@
 //! * An item moves only after its work has ended.
 //! * The set of items can change during a run. Invalid items are refused.
 //! * A lost session drops the work, which restarts with a higher fencing token.
-//! * Finished work is not restarted, and its item does not move.
+//! * A change of the group restarts no work of an item that stays.
 //! * Members that only joined the group get no items.
 //! * Shutting down the coordinator or dropping the run leaves no entries.
 
 use std::collections::BTreeMap;
+use std::future::{pending, ready};
+use std::time::Duration;
 
 use leasehold_core::backend::KeyKind;
 use leasehold_core::group::{OwnedItem, Partition};
@@ -30,7 +32,7 @@ table! {
     a_handover_waits_for_the_work
     items_can_be_added_and_removed_during_a_run
     lost_items_are_acquired_again
-    work_that_ends_is_not_begun_again
+    a_visitor_restarts_no_work
     plain_members_get_nothing
     a_shutdown_ends_the_run
 }
@@ -175,7 +177,7 @@ fn run_until(
     let shutdown = stop.clone().cancelled_owned();
     let tracker = tracker.clone();
     let task = spawn(async move {
-        let work = |item: OwnedItem| {
+        let work = move |item: OwnedItem| {
             let tracker = tracker.clone();
             let mut allowed = allowed.clone();
             async move {
@@ -183,9 +185,10 @@ fn run_until(
                 item.cancellation_token().cancelled().await;
                 // The channel keeps its last value after the sender is dropped.
                 let _ = allowed.wait_for(|allowed| *allowed).await;
+                Ok(())
             }
         };
-        partition.run(shutdown, work).await
+        partition.grace(Duration::MAX).run(shutdown, work).await
     });
     PartitionTask { stop, task }
 }
@@ -311,7 +314,7 @@ async fn items_can_be_added_and_removed_during_a_run(fixture: Fixture) {
     are(&[]).await;
     fixture.wait_until_empty().await;
     let bad = node.group("\n").partition(nothing).expect("no item is refused");
-    assert_fails(bad.run(std::future::pending(), |_| async {}).await, ErrorKind::InvalidName);
+    assert_fails(bad.run(pending::<()>(), |_| pending()).await, ErrorKind::InvalidName);
 }
 
 async fn lost_items_are_acquired_again(fixture: Fixture) {
@@ -334,7 +337,7 @@ async fn lost_items_are_acquired_again(fixture: Fixture) {
     fixture.wait_until_empty().await;
 }
 
-async fn work_that_ends_is_not_begun_again(fixture: Fixture) {
+async fn a_visitor_restarts_no_work(fixture: Fixture) {
     let node = fixture.node().await;
     let other = fixture.node().await;
     let observer = fixture.observer().await;
@@ -342,9 +345,9 @@ async fn work_that_ends_is_not_begun_again(fixture: Fixture) {
     let (stop, stopped) = oneshot::channel::<()>();
     let partition = node.group("one").partition(["a"]).expect("valid names");
     let running = spawn(async move {
-        let work = |_item: OwnedItem| {
+        let work = async move |item: OwnedItem| {
             begun.send_modify(|times| *times += 1);
-            async {}
+            item.unless_stopped(pending()).await?
         };
         partition.run(async { stopped.await.expect("the case stops it") }, work).await
     });
@@ -389,7 +392,7 @@ async fn a_shutdown_ends_the_run(fixture: Fixture) {
     let b = run(&other, "b", ITEMS, &tracker);
     tracker.wait_for_owners("all are owned", |now| now.len() == ITEMS).await;
     node.shutdown(TEST_TIMEOUT).await.expect("the work ends when asked to stop");
-    assert_fails(joined("the run ends", a.task).await, ErrorKind::Closed);
+    joined("the run ends", a.task).await.expect("a shutdown is no error");
     tracker.wait_until_divided(ITEMS, &["b"]).await;
     // Drop the run together with its work.
     b.task.abort();
@@ -397,6 +400,6 @@ async fn a_shutdown_ends_the_run(fixture: Fixture) {
     fixture.wait_until_empty().await;
     // A run that is stopped before its start does not join the group.
     let partition = other.group("one").partition(["a"]).expect("valid names");
-    partition.run(std::future::ready(()), |_| async {}).await.expect("stopped");
+    partition.run(ready(()), |_| pending()).await.expect("stopped");
     fixture.wait_until_empty().await;
 }

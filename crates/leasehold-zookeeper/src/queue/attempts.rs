@@ -148,7 +148,7 @@ impl AttemptTable {
                 state.records.len(),
                 MAX_PATH_BYTES / 1024
             );
-            return Err(BackendError::new(BackendErrorKind::TooLarge, message));
+            return Err(BackendError::new(BackendErrorKind::SessionFull, message));
         }
         let attempt_lock = record.attempt_lock.clone();
         state.insert(attempt, record);
@@ -328,7 +328,7 @@ mod tests {
             .collect();
         assert!((2_500..3_000).contains(&opened.len()), "{}", opened.len());
         let error = attempts.register(ids.next(), &directory(), 0).unwrap_err();
-        assert_eq!(error.kind(), BackendErrorKind::TooLarge);
+        assert_eq!(error.kind(), BackendErrorKind::SessionFull);
         assert!(attempts.register(opened[0], &directory(), 0).is_ok(), "already registered");
         attempts.remove(opened[0]);
         attempts.register(ids.next(), &directory(), 0).unwrap();

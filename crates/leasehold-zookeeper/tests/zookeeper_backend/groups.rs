@@ -1,11 +1,11 @@
-//! The requests of a group's watchers, and a partition that does not fit into a session.
+//! The requests of a group's watchers, and loops that do not fit into a session.
 
 use std::time::Duration;
 
 use futures::future::join_all;
-use leasehold_core::Coordinator;
 use leasehold_core::group::OwnedItem;
 use leasehold_core::observability::{Alert, Alerts};
+use leasehold_core::{Coordinator, ErrorKind, Held};
 use leasehold_fixtures::servers::{ServerOptions, ZooKeeperServer};
 use leasehold_fixtures::{patient_builder, until};
 use leasehold_testkit::proxy::Proxy;
@@ -59,10 +59,12 @@ async fn a_watcher_of_many_members_needs_few_requests() {
 async fn run_partition(node: &Coordinator, items: usize, owned: &watch::Sender<usize>) {
     // Long names fill a session with about 300 items.
     let partition = node.group("a").partition((0..items).map(|item| format!("{item:%>200}")));
-    let work = async |item: OwnedItem| {
+    let owned = owned.clone();
+    let work = async move |item: OwnedItem| {
         owned.send_modify(|owned| *owned += 1);
         item.cancellation_token().cancelled().await;
         owned.send_modify(|owned| *owned -= 1);
+        Ok(())
     };
     partition.unwrap().run(std::future::pending::<()>(), work).await.unwrap();
 }
@@ -93,4 +95,30 @@ async fn a_partition_keeps_the_items_that_fit_until_another_member_joins() {
         () = observe => {}
         () = run_partition(&first, ITEMS, &owned) => unreachable!("the first run has ended"),
     }
+}
+
+#[tokio::test]
+async fn a_leader_loop_waits_for_room_in_a_full_session() {
+    let builder = patient_builder(backend(&server().await.endpoint())).namespace(namespace()).ttl(TTL);
+    let node = builder.connect().await.unwrap();
+    let long_name = |number: usize| format!("{number:%>200}");
+
+    let mut guards = Vec::new();
+    let refusal = loop {
+        match node.mutex(long_name(guards.len())).lock().await {
+            Ok(guard) => guards.push(guard),
+            Err(error) => break error,
+        }
+    };
+    assert_eq!(refusal.kind(), ErrorKind::TooLarge);
+
+    let election = node.election(long_name(0));
+    let make_room = async {
+        until(async || node.status().borrow().stalled_loops == 1).await;
+        guards.clear();
+        until(async || election.is_leader()).await;
+    };
+    let work = async |held: Held| held.unless_stopped(std::future::pending()).await?;
+    election.lead(make_room, work).await.unwrap();
+    assert!(guards.is_empty());
 }

@@ -2,13 +2,15 @@
 
 use std::cell::RefCell;
 use std::future::{Future, ready};
+use std::pin::pin;
+use std::thread;
 use std::time::Duration;
 
 use leasehold_core::election::Candidate;
-use leasehold_core::{Error, Held, IntoValue};
+use leasehold_core::{BoxError, Error, Held, IntoValue};
 
 use super::twin;
-use super::wait::wait;
+use super::wait::{wait, wait_for};
 
 twin::handle! {
     /// The blocking version of [`Election`](crate::Election).
@@ -100,33 +102,27 @@ impl Election {
         self.inner.watch().map(From::from)
     }
 
-    /// Campaigns, runs `work` as the leader, and campaigns again after each loss.
+    /// Campaigns, and runs `work` while leading, until `shutdown` resolves or the coordinator shuts
+    /// down. See [`Election::lead`](crate::Election::lead).
     ///
-    /// Returns the output when `work` finishes while still leading. Returns `None` if `shutdown`
-    /// resolves during a campaign.
+    /// The work starts again whenever it returns or panics, as in the async method. But `work` is
+    /// never interrupted, and has no grace period of its own. After a stop request, the leadership
+    /// lasts until `work` returns. After a loss, the next campaign waits for `work` too. So call
+    /// [`Held::check_stop`] between the steps.
     ///
-    /// * `work` is never interrupted. It should return soon after [`Held::cancellation_token`]
-    ///   signals a loss or the coordinator's shutdown.
-    /// * After a loss or a [stop on request](crate::Election::lead), the output is dropped, and
-    ///   `work` runs again in the next leadership.
-    /// * `shutdown` is not polled while `work` runs, so `work` must check the stop condition
-    ///   itself.
-    /// * If `work` panics, the leadership is released.
+    /// A further thread polls `shutdown`, which must need no runtime.
     ///
     /// ```
-    /// use leasehold::blocking;
-    /// use std::sync::atomic::{AtomicBool, Ordering};
+    /// use leasehold::{CancellationToken, blocking};
     ///
     /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// # static STOP: AtomicBool = AtomicBool::new(true);
     /// let coordinator = blocking::connect("memory://")?;
+    /// let shutdown = CancellationToken::new(); // a signal handler's thread cancels a clone
     /// let election = coordinator.election("scheduler").value("10.0.0.7:4000");
-    /// // With `pending`, only the coordinator's shutdown cancels the campaign.
-    /// election.lead(std::future::pending::<()>(), |held| {
-    ///     let stop = held.cancellation_token();
-    ///     while !stop.is_cancelled() && !STOP.load(Ordering::Relaxed) {
-    ///         // Schedule, under held.fencing_token().
-    ///     }
+    /// election.lead(shutdown.cancelled(), |held| loop {
+    ///     held.check_stop()?;
+    ///     // Schedule, under held.fencing_token().
+    /// #   shutdown.cancel();
     /// })?;
     /// # Ok(()) }
     /// ```
@@ -135,11 +131,32 @@ impl Election {
     /// Same as the async method.
     ///
     /// # Panics
-    /// Panics in async code; see [the module](crate::blocking#panics).
+    /// Panics in async code; see [the module](crate::blocking#panics). Also panics if the thread
+    /// cannot be started, or if `shutdown` panics.
     #[track_caller]
-    pub fn lead<T>(&self, shutdown: impl Future, work: impl FnMut(Held) -> T) -> Result<Option<T>, Error> {
+    pub fn lead(
+        &self,
+        shutdown: impl Future + Send,
+        work: impl FnMut(Held) -> Result<(), BoxError>,
+    ) -> Result<(), Error> {
+        let mut shutdown = pin!(shutdown);
+        if wait_for(shutdown.as_mut(), Duration::ZERO).is_some() {
+            return Ok(());
+        }
+
+        let election = self.inner.clone().grace(Duration::MAX);
         let work = RefCell::new(work);
-        wait(self.inner.lead(shutdown, |held| ready(work.borrow_mut()(held))))
+        let (stop, leading) = election.lead_with_token(|held| ready(work.borrow_mut()(held)));
+
+        // Either thread ends the other through `stop`, also after a panic.
+        thread::scope(|scope| {
+            scope.spawn(|| {
+                let _stop_the_loop = stop.drop_guard_ref();
+                wait(stop.run_until_cancelled(shutdown));
+            });
+            let _stop_the_thread = stop.drop_guard_ref();
+            wait(leading)
+        })
     }
 }
 

@@ -50,7 +50,7 @@ impl Once {
         wait(self.inner.run(|held| ready(work(held))))
     }
 
-    /// Runs like [`Once::run`], but returns `Ok(None)` instead of waiting for another runner.
+    /// Runs like [`Once::run`], but returns `Ok(Ok(None))` instead of waiting for another runner.
     ///
     /// # Errors
     /// Same as the async method.
@@ -61,7 +61,7 @@ impl Once {
     pub fn try_run<R: JobResult, E>(
         &self,
         work: impl FnOnce(Held) -> Result<R, E>,
-    ) -> Result<Option<Result<Completion, E>>, Error> {
+    ) -> Result<Result<Option<Completion>, E>, Error> {
         wait(self.inner.try_run(|held| ready(work(held))))
     }
 

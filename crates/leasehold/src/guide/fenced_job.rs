@@ -8,18 +8,16 @@ use std::process::{self, Command};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use leasehold::observability::{self, Alerts};
-use leasehold::{FencingToken, Held};
+use leasehold::{BoxError, FencingToken, Held};
 use metrics_exporter_prometheus::PrometheusBuilder;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;
-
-type AnyError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Seconds between runs.
 const EVERY: u64 = 2;
 
 #[tokio::main]
-async fn main() -> Result<(), AnyError> {
+async fn main() -> Result<(), BoxError> {
     let port = env::var("METRICS_PORT")?.parse::<u16>()?;
     PrometheusBuilder::new().with_http_listener(([127, 0, 0, 1], port)).install()?;
     observability::describe_metrics();
@@ -30,17 +28,15 @@ async fn main() -> Result<(), AnyError> {
     let coordinator = builder.alerts(alerts).connect().await?;
     println!("{}: connected", process::id());
 
-    // Campaigns, and campaigns again after a loss. On SIGTERM, the current run finishes and the
-    // next process takes over immediately.
-    let led = coordinator.election("report").lead(sigterm.recv(), lead).await?;
-    coordinator.shutdown(Duration::from_secs(10)).await?;
-    led.unwrap_or(Ok(()))
+    // Campaigns again after an error or a loss. On SIGTERM, the current run finishes and the next
+    // process takes over immediately.
+    coordinator.election("report").lead(sigterm.recv(), lead).await?;
+    Ok(coordinator.shutdown(Duration::from_secs(10)).await?)
 }
 
 /// Runs the schedule during a leadership.
-async fn lead(held: Held) -> Result<(), AnyError> {
+async fn lead(held: Held) -> Result<(), BoxError> {
     let token = held.fencing_token();
-    let stop = held.cancellation_token();
     println!("{}: leads, with token {token}", process::id());
     // Raise the fence first, so that the database rejects all earlier leaders.
     let mut last_due = touch(token)?;
@@ -48,10 +44,7 @@ async fn lead(held: Held) -> Result<(), AnyError> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
         // The very first run and missed runs start immediately.
         let due = if last == 0 { now } else { last + EVERY };
-        tokio::select! {
-            () = sleep(Duration::from_secs(due.saturating_sub(now))) => {}
-            () = stop.cancelled() => return Ok(()),
-        }
+        held.unless_stopped(sleep(Duration::from_secs(due.saturating_sub(now)))).await?;
         // Do the work here. If this process is killed, the next leader repeats the run.
         last_due = record(token, due)?;
         if last_due.is_some() {
@@ -59,13 +52,11 @@ async fn lead(held: Held) -> Result<(), AnyError> {
         }
     }
     println!("{}: rejected by the fence: there is a newer leader", process::id());
-    // Wait until leasehold reports the loss too.
-    held.lost().await;
-    Ok(())
+    Err("the token is stale".into())
 }
 
 /// Raises the fence. Returns the last run's due time (0 if none), or `None` for a stale token.
-fn touch(token: FencingToken) -> Result<Option<u64>, AnyError> {
+fn touch(token: FencingToken) -> Result<Option<u64>, BoxError> {
     sql(&format!(
         "UPDATE fence SET token = '{token}' WHERE token <= '{token}'
             RETURNING (SELECT coalesce(max(due), 0) FROM runs);"
@@ -73,7 +64,7 @@ fn touch(token: FencingToken) -> Result<Option<u64>, AnyError> {
 }
 
 /// Checks the fence and records a run in the same transaction. Returns `None` for a stale token.
-fn record(token: FencingToken, due: u64) -> Result<Option<u64>, AnyError> {
+fn record(token: FencingToken, due: u64) -> Result<Option<u64>, BoxError> {
     sql(&format!(
         "BEGIN IMMEDIATE;
         UPDATE fence SET token = '{token}' WHERE token <= '{token}';
@@ -84,7 +75,7 @@ fn record(token: FencingToken, due: u64) -> Result<Option<u64>, AnyError> {
 }
 
 /// Runs the statements and returns their output. A real program would use a database client.
-fn sql(statements: &str) -> Result<Option<u64>, AnyError> {
+fn sql(statements: &str) -> Result<Option<u64>, BoxError> {
     let database = env::var("DATABASE")?;
     let mut sqlite = Command::new("sqlite3");
     sqlite.args(["-bail", "-cmd", ".timeout 5000", &database, statements]);

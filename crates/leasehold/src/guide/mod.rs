@@ -40,6 +40,10 @@ pub mod groups {
     #![doc = include_str!("links.txt")]
     #![doc = include_str!("groups.md")]
 }
+pub mod syncing {
+    #![doc = include_str!("links.txt")]
+    #![doc = include_str!("syncing.md")]
+}
 pub mod fencing {
     #![doc = include_str!("links.txt")]
     #![doc = include_str!("fencing.md")]

@@ -1,17 +1,19 @@
 //! The forms of closures, mostly inside `tokio::spawn`, where the future must be `Send`.
 
 use std::future::pending;
+use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold::cohort::CohortConfig;
 use leasehold::composite::MultiLock;
+use leasehold::group::Partition;
 use leasehold::memory::MemoryService;
-use leasehold::{Coordinator, Election, Error, Guard, Held, Hold, Lock};
+use leasehold::{BoxError, Coordinator, Election, Error, Guard, Held, Hold, Lock};
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, Notify};
-use tokio::time::interval;
+use tokio::time::{interval, sleep};
 
 async fn append(log: &mut String, text: &str) {
     tokio::task::yield_now().await;
@@ -64,27 +66,50 @@ async fn closures_of_once_and_update_move_or_change_their_state() -> Result<(), 
 }
 
 #[tokio::test]
-async fn the_work_of_a_partition_borrows_or_moves() -> Result<(), Error> {
+async fn the_work_of_a_partition_moves_an_arc() -> Result<(), Error> {
+    #[async_trait::async_trait]
+    trait Service {
+        async fn run(self: Arc<Self>, partition: &Partition) -> Result<(), Error>;
+    }
+    #[async_trait::async_trait]
+    impl Service for Done {
+        async fn run(self: Arc<Self>, partition: &Partition) -> Result<(), Error> {
+            let service = self.clone();
+            partition.run(self.0.notified(), async move |item| service.work(&item).await).await
+        }
+    }
+
     let node = leasehold::connect("memory://closures").await?;
     let task = tokio::spawn(async move {
         let partition = node.group("b").partition(["item"])?;
-        let done = Arc::new(Notify::new());
-        partition.run(done.notified(), async |_| done.notify_one()).await?;
+        let done = Arc::<Done>::default();
         let moved = done.clone();
-        partition.run(done.notified(), async move |_| moved.notify_one()).await?;
+        partition.run(done.0.notified(), async move |item| moved.work(&item).await).await?;
         let moved = done.clone();
-        partition.run(done.notified(), |_| async move { moved.notify_one() }).await
+        partition.run(done.0.notified(), |item| async move { moved.work(&item).await }).await?;
+        done.run(&partition).await
     });
     task.await.unwrap()
 }
 
-/// Loses the leadership in the first term, and returns in the second term.
-async fn term(service: &MemoryService, number: u32) -> u32 {
+/// A service that signals the shutdown from its work.
+#[derive(Default)]
+struct Done(Notify);
+
+impl Done {
+    async fn work(&self, held: &Held) -> Result<(), BoxError> {
+        self.0.notify_one();
+        held.unless_stopped(pending()).await?
+    }
+}
+
+/// Loses the leadership in the first term, and ends the loop in the second term.
+async fn term(service: &MemoryService, number: u32, done: &Done, held: &Held) -> Result<(), BoxError> {
     if number == 1 {
         service.expire_sessions();
         pending::<()>().await;
     }
-    number
+    done.work(held).await
 }
 
 async fn election() -> Result<(MemoryService, Election), Error> {
@@ -98,22 +123,24 @@ async fn borrowed_state_of_lead_survives_a_loss() -> Result<(), Error> {
     let (service, election) = election().await?;
     #[async_trait::async_trait]
     trait Service {
-        async fn run(&self, election: &Election) -> Result<Option<u32>, Error>;
+        async fn run(&self, election: &Election) -> Result<u32, Error>;
     }
     #[async_trait::async_trait]
     impl Service for MemoryService {
-        async fn run(&self, election: &Election) -> Result<Option<u32>, Error> {
+        async fn run(&self, election: &Election) -> Result<u32, Error> {
             let state = Mutex::new((interval(Duration::from_secs(1)), 0));
-            let leading = election.lead(pending::<()>(), async |_| {
+            let done = Done::default();
+            let leading = election.lead(done.0.notified(), async |held| {
                 let (ticks, terms) = &mut *state.lock().await;
                 ticks.tick().await;
                 *terms += 1;
-                term(self, *terms).await
+                term(self, *terms, &done, &held).await
             });
-            leading.await
+            leading.await?;
+            Ok(state.into_inner().1)
         }
     }
-    assert_eq!(service.run(&election).await?, Some(2));
+    assert_eq!(service.run(&election).await?, 2);
     Ok(())
 }
 
@@ -122,46 +149,66 @@ async fn moved_state_of_lead_survives_a_loss_in_a_task() -> Result<(), Error> {
     let (service, election) = election().await?;
     let service = Arc::new(service);
     let terms = Arc::new(Mutex::new(0));
+    let counted = terms.clone();
     let task = tokio::spawn(async move {
-        let leading = election.lead(pending::<()>(), async move |_| {
-            let mut terms = terms.lock().await;
+        let done = Arc::<Done>::default();
+        let moved = done.clone();
+        let leading = election.lead(done.0.notified(), async move |held| {
+            let mut terms = counted.lock().await;
             *terms += 1;
-            term(&service, *terms).await
+            term(&service, *terms, &moved, &held).await
         });
         leading.await
     });
-    assert_eq!(task.await.unwrap()?, Some(2));
+    task.await.unwrap()?;
+    assert_eq!(*terms.lock().await, 2);
     Ok(())
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_work_of_lead_in_a_task_has_several_forms() -> Result<(), Error> {
+    type Log = dyn Fn(&str) -> io::Result<()> + Send + Sync;
     struct State {
         name: &'static str,
-        log: Arc<dyn Fn(&str) + Send + Sync>,
+        log: Arc<Log>,
     }
     impl State {
-        async fn work(&self) {
-            (self.log)(self.name);
+        async fn work(&self) -> Result<(), BoxError> {
+            Ok((self.log)(self.name)?)
         }
     }
-    async fn work(_: Held) {}
+    async fn work(_: Held) -> Result<(), BoxError> {
+        Ok(())
+    }
 
     let (_service, election) = election().await?;
     let task = tokio::spawn(async move {
-        election.lead(pending::<()>(), work).await?;
-        election.lead(pending::<()>(), async |held| held.fencing_token()).await?;
-        election.lead(pending::<()>(), |held| async move { held.fencing_token() }).await?;
-        let state = State { name: "one", log: Arc::new(|_| {}) };
-        election.lead(pending::<()>(), async |_| state.work().await).await?;
+        let soon = || sleep(Duration::from_secs(1));
+        election.lead(soon(), work).await?;
+        election.lead(soon(), async |held| Ok(held.check_stop()?)).await?;
+        election.lead(soon(), |held| async move { Ok(held.check_stop()?) }).await?;
+
+        let state = State { name: "one", log: Arc::new(|_| Ok(())) };
+        election.lead(soon(), async |_| state.work().await).await?;
         let State { name, log } = state;
-        election.lead(pending::<()>(), async move |_| log(name)).await?;
-        let shared = Arc::new(String::new());
+        election.lead(soon(), async move |_| Ok(log(name)?)).await?;
+
+        let shared = Arc::new(String::from("seven"));
         let cloning = move |_| {
             let shared = shared.clone();
-            async move { shared.len() }
+            async move { Err(format!("{shared} is no number").into()) }
         };
-        election.lead(pending::<()>(), cloning).await.map(drop)
+        election.lead(soon(), cloning).await?;
+
+        // Errors of several types need no annotation, and neither does a loop without an end.
+        let leading = election.lead(soon(), async |held| {
+            loop {
+                held.unless_stopped(sleep(Duration::from_millis(100))).await?;
+                "7".parse::<u32>()?;
+                std::env::current_dir()?;
+            }
+        });
+        leading.await
     });
     task.await.unwrap()
 }

@@ -293,7 +293,7 @@ fn futures_of_elections_are_send(election: &Election, leadership: Leadership, mu
     send(&election.try_campaign_for("x", Duration::ZERO));
     send(&election.leader());
     send(&election.candidates());
-    send(&election.lead(async {}, async |held| held.fencing_token()));
+    send(&election.lead(async {}, async |held| Ok(held.check_stop()?)));
     send(&election.wait_until_leader());
     send(&leadership.set_value("x"));
     independent(leadership.release());
@@ -319,9 +319,7 @@ fn futures_of_groups_are_send(
     independent(membership.release());
     independent(persistent.ended());
     independent(persistent.release());
-    send(
-        &partition.run(async {}, |item| async move { item.held().while_held(async {}).await.unwrap_or(()) }),
-    );
+    send(&partition.run(async {}, |item| async move { Ok(item.held().while_held(async {}).await?) }));
     send(&states.next());
     send(&events.next());
 }

@@ -225,7 +225,7 @@ async fn a_stalled_loop_is_a_single_warning() {
     test_service
         .service
         .on_call(|call| if call.operation == Operation::Enqueue { Fault::Deny } else { Fault::None });
-    election.lead(tokio::time::sleep(Duration::from_secs(60)), async |_| ()).await.unwrap();
+    election.lead(tokio::time::sleep(Duration::from_secs(60)), async |_| Ok(())).await.unwrap();
     let stalled = test_service.trace.event("loop stalled");
     assert_eq!((stalled.level, &*stalled.fields["error_kind"]), (Level::WARN, "permission_denied"));
 }

@@ -12,3 +12,4 @@ mod recording;
 mod reentrancy;
 mod sessions;
 mod test_service;
+mod work;

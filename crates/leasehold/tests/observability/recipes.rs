@@ -139,7 +139,7 @@ async fn an_election_counts_candidacies() {
     let lost = rival.campaign("b").await.unwrap();
     counts.expire(&node);
     lost.lost().await;
-    assert_eq!(rival.lead(pending::<()>(), |_held| async { 7 }).await.unwrap(), Some(7));
+    rival.lead(sleep(secs(30)), async |held| held.unless_stopped(pending()).await?).await.unwrap();
     assert_eq!((counts.holds(), counts.refusals()), ([3, 3, 1], [1, 1, 0, 0]));
 }
 
@@ -172,7 +172,7 @@ async fn once_counts_queue_entries() {
     };
     let running = tokio::spawn(async move { one.run(work).await.unwrap().unwrap() });
     run_until_idle().await;
-    assert!(other.try_run(work).await.unwrap().is_none());
+    assert!(other.try_run(work).await.unwrap().unwrap().is_none());
     assert_eq!((counts.holds(), counts.refusals()), ([1, 0, 0], [1, 0, 0, 0]));
     assert!(!other.run(work).await.unwrap().unwrap().ran_here() && running.await.unwrap().ran_here());
     run_until_idle().await;

@@ -171,7 +171,16 @@ async fn work_is_not_begun_under_a_lock_that_is_lost() {
             2 => Box::pin(async { rw.with_write(|_| count()).await.err().map(|error| error.kind()) }),
             3 => Box::pin(async { semaphore.with(|_| count()).await.err().map(|error| error.kind()) }),
             4 => Box::pin(async { multi.with(|_| count()).await.err().map(|error| error.kind()) }),
-            _ => Box::pin(async { election.lead(stop(), |_| count()).await.err().map(|error| error.kind()) }),
+            _ => Box::pin(async {
+                election
+                    .lead(stop(), async |_| {
+                        count().await;
+                        Ok(())
+                    })
+                    .await
+                    .err()
+                    .map(|error| error.kind())
+            }),
         };
         assert!(poll!(working.as_mut()).is_pending());
         // The future is not polled, so the driver takes over and completes the acquisition.

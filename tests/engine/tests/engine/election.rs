@@ -67,7 +67,7 @@ fn a_paused_leader_and_its_successor_never_both_lead() {
     let connect = async |ttl| builder_for(service.backend()).ttl(ttl).connect().await.unwrap();
     let first = paused.block_on(connect(secs(1))).election("one");
     let leader = first.clone();
-    paused.spawn(async move { leader.lead(pending::<()>(), |_| pending::<()>()).await });
+    paused.spawn(async move { leader.lead(pending::<()>(), |_| pending()).await });
     paused.block_on(first.wait_until_leader()).unwrap();
     running.block_on(async {
         let second = connect(secs(60)).await.election("one");

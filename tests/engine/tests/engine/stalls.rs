@@ -1,11 +1,15 @@
 //! Endless loops on a service that refuses their requests for a while.
 
 use std::future::pending;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::{FutureExt, StreamExt};
 use leasehold::memory::{Fault, Operation};
 use leasehold::{Coordinator, ErrorKind};
+use leasehold_core::backend::{BackendError, BackendErrorKind, Session};
+use leasehold_testkit::hooks::{BackendHooks, HookedBackend};
 use tokio::time::{sleep, timeout};
 
 use crate::fixture::*;
@@ -14,8 +18,8 @@ async fn run_loop(node: &Coordinator, kind: &str) {
     let election = node.election("one");
     let group = node.group("one");
     match kind {
-        "lead" => drop(election.lead(pending::<()>(), |_| pending::<()>()).await),
-        "partition" => drop(group.partition(["a"]).unwrap().run(pending(), |_| pending()).await),
+        "lead" => drop(election.lead(pending::<()>(), |_| pending()).await),
+        "partition" => drop(group.partition(["a"]).unwrap().run(pending::<()>(), |_| pending()).await),
         "member" => {
             let member = group.join_persistent("old").await.unwrap();
             member.set_value("new");
@@ -55,11 +59,44 @@ async fn each_loop_waits_out_a_refusal_and_shows_it_in_the_status() {
     }
 }
 
+/// Refuses each new session while the flag is set, as etcd does under its alarm `CORRUPT`.
+#[derive(Clone, Default)]
+struct CorruptionAlarm(Arc<AtomicBool>);
+
+#[async_trait::async_trait]
+impl BackendHooks for CorruptionAlarm {
+    async fn on_session_opened(&self, _: &Arc<dyn Session>) -> Result<(), BackendError> {
+        match self.0.load(Ordering::SeqCst) {
+            true => Err(BackendError::new(BackendErrorKind::Corrupt, "corrupt cluster")),
+            false => Ok(()),
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_loop_waits_out_a_corrupt_service() {
+    for kind in ["lead", "partition", "member", "leaders", "register"] {
+        let (service, []) = service_with_nodes().await;
+        let alarm = CorruptionAlarm::default();
+        let node = builder_for(HookedBackend::new(service.backend(), alarm.clone())).connect().await.unwrap();
+        let mut running = run_loop(&node, kind).boxed_local();
+        assert!(timeout(TTL, &mut running).await.is_err(), "{kind}");
+
+        alarm.0.store(true, Ordering::SeqCst);
+        service.expire_sessions();
+        assert!(timeout(TTL * 3, &mut running).await.is_err(), "{kind}");
+
+        alarm.0.store(false, Ordering::SeqCst);
+        assert!(timeout(TTL * 2, &mut running).await.is_err(), "{kind}");
+        assert!(node.status().borrow().is_healthy(), "{kind}");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_stalled_loop_ends_with_its_shutdown() {
     let (service, [node]) = service_with_nodes().await;
     inject(&service, Operation::Enqueue, Fault::Deny);
-    assert_eq!(node.election("one").lead(sleep(TTL), async |_| ()).await.unwrap(), None);
+    node.election("one").lead(sleep(TTL), |_| pending()).await.unwrap();
     wait_until_idle().await;
     assert!(node.status().borrow().is_healthy());
     tokio::join!(run_loop(&node, "lead"), sleep(TTL).then(|()| node.shutdown(TICK))).1.unwrap();
@@ -70,7 +107,7 @@ async fn a_refusal_of_the_first_session_ends_a_loop() {
     let (service, []) = service_with_nodes().await;
     inject(&service, Operation::OpenSession, Fault::Deny);
     let node = builder_for(service.backend()).connect_lazy().unwrap();
-    let led = node.election("one").lead(sleep(TICK), async |_| ()).await;
+    let led = node.election("one").lead(sleep(TICK), |_| pending()).await;
     assert_eq!(led.unwrap_err().kind(), ErrorKind::PermissionDenied);
 }
 

@@ -1,7 +1,8 @@
 //! Simulation of whole applications, with a check of their progress.
 //!
-//! Replicas run the programs of [`Application`] under a series of faults. Three TTLs after the last
-//! fault, the application must have no problem, and each replica must be healthy.
+//! Replicas run the programs of [`Application`] under a series of faults. The faults also affect
+//! the application's own work. Three TTLs and a longest pause after the last fault, the application
+//! must have no problem, and each replica must be healthy.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
@@ -13,7 +14,7 @@ use leasehold_core::backend::{BackendError, BackendErrorKind, Session};
 use leasehold_memory::{Fault, MemoryBackend, MemoryService, Operation};
 use leasehold_testkit::SeededRng;
 use leasehold_testkit::hooks::{BackendHooks, HookedBackend};
-use leasehold_testkit::recipes::application::Application;
+use leasehold_testkit::recipes::application::{Application, Flaw};
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
@@ -21,6 +22,9 @@ use tokio::time::sleep;
 use crate::run::runtime_of_any_build;
 
 const TTL: Duration = Duration::from_secs(10);
+
+/// The longest pause before work starts again.
+const MAX_PAUSE: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Copy)]
 enum Trouble {
@@ -36,6 +40,8 @@ enum Trouble {
     DataLoss,
     ReplicaRestart,
     ReplicaCrash,
+    DeletedEntries,
+    Work(Flaw),
 }
 
 /// Refuses each new session while the flag is set.
@@ -91,6 +97,12 @@ pub fn run_application(seed: u64) -> Result<(), String> {
             DataLoss,
             ReplicaRestart,
             ReplicaCrash,
+            DeletedEntries,
+            Work(Flaw::Fails),
+            Work(Flaw::Panics),
+            Work(Flaw::Returns),
+            Work(Flaw::Hangs),
+            Work(Flaw::IgnoresStop),
         ];
         let troubles: Vec<_> = (0..rng.between(1, 5))
             .map(|_| (rng.pick(&kinds), rng.index(count), rng.millis(25_000)))
@@ -109,17 +121,21 @@ pub fn run_application(seed: u64) -> Result<(), String> {
             sleep(deployment.rng.millis(8_000)).await;
             deployment.suffer(*trouble, *replica, *time).await;
         }
-        sleep(TTL * 3).await;
+        sleep(TTL * 3 + MAX_PAUSE).await;
         deployment.check().await.map_err(|problem| format!("{problem}, after {troubles:?}"))
     })
 }
 
 impl Deployment {
+    async fn connect(&self, link: MemoryBackend) -> Coordinator {
+        let builder = Coordinator::builder(HookedBackend::new(link, self.password.clone()));
+        let builder = builder.ttl(TTL).runtime(Handle::current()).random_source(self.rng.random_source());
+        builder.connect().await.expect("no fault is active")
+    }
+
     async fn start(&self, number: usize) -> Replica {
         let link = self.service.backend();
-        let builder = Coordinator::builder(HookedBackend::new(link.clone(), self.password.clone()));
-        let builder = builder.ttl(TTL).runtime(Handle::current()).random_source(self.rng.random_source());
-        let node = builder.connect().await.expect("no fault is active");
+        let node = self.connect(link.clone()).await;
         Replica { link, task: tokio::spawn(self.application.clone().run(number, node.clone())), node }
     }
 
@@ -151,6 +167,12 @@ impl Deployment {
                 service.expire_sessions();
             }
             Trouble::SlowLoad => {}
+            Trouble::DeletedEntries => {
+                for path in Application::lock_paths() {
+                    service.remove_queue(&path);
+                }
+            }
+            Trouble::Work(flaw) => return self.suffer_flaw(flaw, time).await,
             Trouble::ServiceRestart => service.restart(),
             Trouble::DataLoss => service.restart_without_data(),
             Trouble::ReplicaRestart | Trouble::ReplicaCrash => {
@@ -167,6 +189,23 @@ impl Deployment {
         service.resume();
         service.clear_on_call();
         self.password.0.store(false, SeqCst);
+    }
+
+    async fn suffer_flaw(&self, flaw: Flaw, time: Duration) {
+        let operator = self.connect(self.service.backend()).await;
+        let ask = async || Application::ask_to_release(&operator).await.expect("no fault is active");
+
+        self.application.set_flaw(Some(flaw));
+        if flaw == Flaw::IgnoresStop {
+            ask().await;
+        }
+        sleep(time).await;
+        self.application.set_flaw(None);
+
+        // Only the application or an operator can tell hung work from slow work.
+        if flaw == Flaw::Hangs {
+            ask().await;
+        }
     }
 
     async fn check(self) -> Result<(), String> {

@@ -28,6 +28,7 @@ use super::context::Acquisition;
 use super::deadline::Deadline;
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::contenders::AttemptId;
+use crate::contract::key_path::KeyKind;
 use crate::contract::loss::LossReason;
 use crate::engine::hold_task::Grant;
 use crate::engine::queue_entry::QueueEntry;
@@ -46,7 +47,7 @@ pub(super) struct AttemptEnded;
 /// The task's view of the caller.
 pub(super) struct Caller<'a> {
     pub(super) acquisition: &'a Acquisition,
-    /// The time of the call.
+    /// The start of the wait.
     pub(super) since: Instant,
     pub(super) deadline: Deadline,
     /// `None` once the caller has its result.
@@ -86,11 +87,11 @@ enum Stop {
 impl<'a> Caller<'a> {
     pub(super) fn new(acquisition: &'a Acquisition, reply: oneshot::Sender<AcquireResult>) -> Self {
         let options = acquisition.options();
-        let since = Instant::now();
+        let now = Instant::now();
         Self {
             acquisition,
-            since,
-            deadline: Deadline::new(since, options.timeout, acquisition.engine.request_timeout),
+            since: options.waiting_since.unwrap_or(now),
+            deadline: Deadline::new(now, options.timeout, acquisition.engine.request_timeout),
             reply: Some(reply),
             phase: Phase::Enqueuing,
             attempt: None,
@@ -228,10 +229,14 @@ impl<'a> Caller<'a> {
 
     /// Responds with a refusal, unless the acquisition waits it out.
     fn refuse(&mut self, error: Arc<BackendError>) {
+        // The items of a partition wait for room together, in a line of their own.
+        let is_excess_item = error.kind() == BackendErrorKind::SessionFull
+            && self.acquisition.request.path.native_kind().is_some_and(KeyKind::fills_session);
+
         let error = self.acquisition.backend_error(error);
         let pause = match &mut self.stall {
-            Some(stall) => stall.pause_after(error),
-            None => Err(error),
+            Some(stall) if !is_excess_item => stall.pause_after(error),
+            _ => Err(error),
         };
         match pause {
             Ok(pause) => self.pause = Some(pause),

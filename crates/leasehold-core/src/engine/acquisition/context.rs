@@ -43,7 +43,7 @@ impl Acquisition {
         let reporter = self.reporter().in_span(&span);
 
         let state = HoldState::new(&self.engine, reporter, &entry, token, self.options().limits);
-        HoldTask::begin(self.engine.clone(), entry, state, span, granted)
+        HoldTask::begin(self.engine.clone(), entry, state, span, granted, self.options().stop_policy.as_ref())
     }
 
     pub(super) fn reporter(&self) -> Reporter {

@@ -5,10 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
+use tokio::time::Instant;
 
 use crate::contract::contenders::Mode;
 use crate::contract::key_path::KeyPath;
 use crate::engine::held::HoldLimits;
+use crate::engine::hold_task::StopPolicy;
 use crate::rules::GrantRule;
 use crate::util::acquire_timeout::AcquireTimeout;
 
@@ -39,6 +41,10 @@ pub(crate) struct AcquireOptions {
     pub(crate) is_step: bool,
     /// `true` to wait out refusals.
     pub(crate) is_persistent: bool,
+    /// Present for the hold of a loop.
+    pub(crate) stop_policy: Option<StopPolicy>,
+    /// The start of the wait, for reports, if the caller has waited without an entry before.
+    pub(crate) waiting_since: Option<Instant>,
 }
 
 impl AcquireOptions {
@@ -60,6 +66,8 @@ impl AcquireOptions {
             waiting_flag: None,
             is_step: false,
             is_persistent: false,
+            stop_policy: None,
+            waiting_since: None,
         }
     }
 

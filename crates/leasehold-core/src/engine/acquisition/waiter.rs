@@ -230,7 +230,7 @@ impl Recheck {
     }
 }
 
-/// Reports a long wait, and removes the entries of dead processes. `since` is the time of the call.
+/// Reports a long wait, and removes the entries of dead processes. The wait began at `since`.
 pub(super) async fn upkeep(acquisition: &Acquisition, entry: &QueueEntry, since: Instant) -> Infallible {
     let reporter = || acquisition.reporter();
     tokio::select! {

@@ -70,6 +70,7 @@ impl Held {
             reason: OnceLock::new(),
             ended: SetOnce::new(),
             stop: OnceLock::new(),
+            stops_when_asked: false,
             release_requested_by: SetOnce::new(),
             forced: OnceLock::new(),
             delivered: AtomicBool::new(true),

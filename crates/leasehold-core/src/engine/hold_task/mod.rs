@@ -18,7 +18,7 @@
 //!    - The session is lost.
 //!    - Another client removes the entry, changes the access it requests, or marks it for a forced
 //!      release.
-//!    - The maximum hold time passes.
+//!    - The maximum hold time passes, or the [grace period](grace) of a loop's work.
 //!    - The service refutes a grant that rests on a notification. No command restarts this check.
 //!      The check runs beside the hold until the task ends. A request that is neither polled nor
 //!      dropped could keep a lock of the connection, which the withdrawal needs.
@@ -34,18 +34,22 @@
 //!    the guard. After an early release, the entry stays for the remaining time, and
 //!    [`_keep_alive`] keeps the coordinator open. A loss from clause 2 ends this wait. A shutdown
 //!    waits up to its grace period, and then leaves the entry to end with the session.
-//! 6. **The task is dropped only with its runtime.** Then [`EndOnDrop`] notifies the holder, and
+//! 6. **After a grace period, the entry stays for a TTL** in the same way, because the work's
+//!    threads and spawned tasks may still run.
+//! 7. **The task is dropped only with its runtime.** Then [`EndOnDrop`] notifies the holder, and
 //!    the entry expires with the session.
 //!
 //! [`_keep_alive`]: crate::engine::acquisition::AcquireRequest::_keep_alive
 
 mod end_conditions;
+mod grace;
 mod grant;
 mod granted_entry;
 
 use std::convert::Infallible;
 use std::future::{Future, pending};
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_channel::mpsc;
 use futures_util::future::OptionFuture;
@@ -54,6 +58,8 @@ use tokio::task::yield_now;
 use tokio::time::Instant;
 
 use self::end_conditions::EndConditions;
+use self::grace::Grace;
+pub(crate) use self::grace::StopPolicy;
 pub(crate) use self::grant::Grant;
 use self::grant::{ChangeReply, HoldCommand, ReleaseReply};
 pub(crate) use self::granted_entry::EntryPatch;
@@ -92,6 +98,8 @@ pub(crate) struct HoldTask {
     /// The time of the `HeldLong` alert, if pending.
     alert_at: Option<Instant>,
     end_conditions: EndConditions,
+    /// Present for the hold of a loop.
+    grace: Option<Grace>,
     _fail_closed: EndOnDrop,
     /// Stays open until the entry is withdrawn.
     _span: Span,
@@ -122,8 +130,12 @@ impl HoldTask {
         state: HoldState,
         span: Span,
         granted: Granted,
+        stop_policy: Option<&StopPolicy>,
     ) -> (Grant, Self) {
-        let state = Arc::new(state);
+        let state = Arc::new(match stop_policy {
+            Some(policy) => state.stopped_by(&policy.request),
+            None => state,
+        });
         let (grant, commands) = Grant::new(state.clone());
 
         let since = Instant::now();
@@ -141,6 +153,7 @@ impl HoldTask {
             announce: granted.announce,
             check_with: granted.check_with,
             since,
+            grace: stop_policy.map(|policy| Grace::NotBegun(policy.grace)),
             alert_at: alert_after.and_then(|threshold| deadline_after(since, threshold)),
             _fail_closed: EndOnDrop(state.clone()),
             _span: span,
@@ -211,6 +224,8 @@ impl HoldTask {
     }
 
     async fn next_event(&mut self) -> HoldEvent {
+        // Boxed, because this future would enlarge the task of every plain lock.
+        let grace_passed = self.grace.as_mut().map(|grace| Box::pin(grace.wait_passed(&self.state)));
         tokio::select! {
             biased;
             command = self.commands.next() => match command {
@@ -220,6 +235,7 @@ impl HoldTask {
             },
             reason = self.end_conditions.reached() => HoldEvent::End(HoldEnd::Lost(reason)),
             stored = self.entry.wait_modified() => HoldEvent::EntryChanged(stored),
+            Some(()) = OptionFuture::from(grace_passed) => HoldEvent::End(HoldEnd::Lost(LossReason::GracePassed)),
             () = sleep_until_deadline(self.alert_at) => HoldEvent::HeldLong,
         }
     }
@@ -263,7 +279,8 @@ impl HoldTask {
 
     /// Withdraws the entry after a release or drop, once the minimum hold time has passed.
     async fn release(&mut self, reply: Option<ReleaseReply>) {
-        match self.wait_min_hold().await {
+        let min_hold = if self.state.is_delivered() { self.state.limits().min } else { Duration::ZERO };
+        match self.keep_entry_until(deadline_after(self.since, min_hold)).await {
             Ok(()) => self.entry.own.withdraw(&self.engine, reply).await,
             Err(LossReason::ForceReleased) => {
                 // Report to the caller that the minimum hold was cut short.
@@ -274,14 +291,9 @@ impl HoldTask {
         }
     }
 
-    /// Waits until the minimum hold time has passed, unless the lock is lost first.
-    async fn wait_min_hold(&mut self) -> Result<(), LossReason> {
-        if !self.state.is_delivered() {
-            return Ok(());
-        }
-
-        // `None` means waiting forever.
-        let until = deadline_after(self.since, self.state.limits().min);
+    /// Keeps the entry after the end of the hold, unless the entry is lost first. `None` means
+    /// forever.
+    async fn keep_entry_until(&mut self, until: Option<Instant>) -> Result<(), LossReason> {
         while until.is_none_or(|until| until > Instant::now()) {
             tokio::select! {
                 biased;
@@ -294,7 +306,7 @@ impl HoldTask {
     }
 
     /// Ends the hold, which notifies the holder, and then withdraws the entry.
-    async fn lose(&mut self, reason: LossReason) {
+    async fn lose(&mut self, mut reason: LossReason) {
         if self.state.end(reason) == LossReason::Released {
             // The release won the race.
             let reply = self.wait_for_release().await;
@@ -304,6 +316,13 @@ impl HoldTask {
         // Drop queued changes, so their callers fail immediately.
         self.commands.close();
         while self.commands.next().await.is_some() {}
+
+        if reason == LossReason::GracePassed {
+            let ttl_passed = deadline_after(Instant::now(), self.entry.own.live.session.ttl());
+            if let Err(further_loss) = self.keep_entry_until(ttl_passed).await {
+                reason = further_loss;
+            }
+        }
         self.withdraw_after(reason, None).await;
 
         if reason == LossReason::FalseGrant {

@@ -11,7 +11,7 @@ use super::member::CompositeMember;
 use super::state::CompositeState;
 use crate::contract::fencing_token::FencingToken;
 use crate::contract::loss::Loss;
-use crate::engine::hold::{Hold, work_while_held};
+use crate::engine::hold::{Hold, work_unless_stopped, work_while_held};
 use crate::error::Error;
 
 /// A handle to the hold of a [`MultiLock`](crate::composite::MultiLock) or a
@@ -105,16 +105,34 @@ impl CompositeHeld {
     /// Dropping the future has no effect.
     pub fn expiring(&self, margin: Duration) -> impl Future<Output = ()> + Send + 'static + use<> {
         let state = self.state.clone();
-        async move {
-            state.wait_expiring(margin).await;
-            state.stop.record_warning();
-        }
+        async move { state.wait_expiring(margin).await }
     }
 
     /// Returns a token that is cancelled when the hold ends, or when coordinator shutdowns would
     /// leave too few members. See [`Held::cancellation_token`](crate::Held::cancellation_token).
     pub fn cancellation_token(&self) -> CancellationToken {
-        self.state.stop.cancellation_token()
+        self.state.stop_token().child_token()
+    }
+
+    /// Checks that the work should go on. See [`Held::check_stop`](crate::Held::check_stop).
+    ///
+    /// # Errors
+    /// [`Stopped`](crate::ErrorKind::Stopped) if the hold has ended, or the token is
+    /// cancelled.
+    pub fn check_stop(&self) -> Result<(), Error> {
+        Hold::check_stop(self)
+    }
+
+    /// Waits for `future`, unless the work should stop first. See
+    /// [`Held::unless_stopped`](crate::Held::unless_stopped).
+    ///
+    /// # Errors
+    /// Same as [`Self::check_stop`].
+    ///
+    /// # Cancel safety
+    /// Dropping the returned future drops `future`.
+    pub fn unless_stopped<F: Future>(&self, future: F) -> impl Future<Output = Result<F::Output, Error>> {
+        work_unless_stopped(self, future)
     }
 
     /// Runs `work` while enough members are held. See

@@ -33,7 +33,6 @@ use tokio_util::sync::CancellationToken;
 
 use super::member::CompositeMember;
 use crate::contract::loss::{Loss, LossReason};
-use crate::engine::held::work::StopSignal;
 use crate::engine::held::{Held, any_lost};
 use crate::error::Error;
 use crate::util::sync::Mutex;
@@ -60,7 +59,7 @@ pub(crate) struct CompositeState {
     members: Mutex<Members>,
     ended: CancellationToken,
     /// Cancelled with `ended`, and when shutdowns would leave too few members.
-    pub(super) stop: StopSignal,
+    stop: CancellationToken,
 }
 
 impl CompositeState {
@@ -74,7 +73,7 @@ impl CompositeState {
         members.iter_mut().for_each(|member| member.is_required = needs_all);
         let members = Mutex::new(Members { members, end: None });
         let ended = CancellationToken::new();
-        let stop = StopSignal::new(CancellationToken::new());
+        let stop = CancellationToken::new();
         Arc::new(Self { name, required, members, ended, stop })
     }
 
@@ -106,7 +105,7 @@ impl CompositeState {
 
     /// Returns the token that asks the work to stop. Cancelling the token does not end the hold.
     pub(crate) fn stop_token(&self) -> &CancellationToken {
-        self.stop.token()
+        &self.stop
     }
 
     /// Waits until the hold has ended, and returns the loss.
@@ -160,9 +159,6 @@ impl CompositeState {
                 locked = self.members.lock();
                 loss
             } else if let Some(reason) = end {
-                if reason == LossReason::Released {
-                    self.stop.record_release();
-                }
                 End { reason, error: self.add_context(Error::lost("hold", reason)) }
             } else {
                 update(&mut locked.members);

@@ -1,108 +1,135 @@
-//! The loop of campaigning and working.
+//! The loop of campaigning and working. [`crate::client::work_loop`] has the argument.
 
 use std::future::Future;
 use std::pin::pin;
+use std::time::Duration;
 
-use futures_util::future::{FusedFuture, FutureExt};
+use tokio_util::sync::CancellationToken;
 
 use super::{Election, Leadership};
+use crate::client::work_loop::{run_until_stopped, stop_on};
 use crate::contract::contenders::Mode;
 use crate::engine::acquisition::AcquireOptions;
 use crate::engine::held::Held;
-use crate::engine::held::work::{Ending, Scope};
-use crate::engine::queue_entry::transient_backoff;
-use crate::error::Error;
+use crate::engine::hold_task::StopPolicy;
+use crate::error::{BoxError, Error};
 use crate::rules::FifoRule;
 
 impl Election {
-    /// Campaigns with the handle's [value](Election::value) and runs `work` while leading.
-    /// Campaigns again after each loss, until `work` finishes or `shutdown` resolves.
+    /// Sets the time that the work of [`Election::lead`] gets to return after a stop request.
     ///
-    /// * If the leadership is **lost**, `work` is dropped at its current await point and called
-    ///   again for the next leadership. Requests already sent can still take effect, so fence them.
-    ///   A return at the moment of the loss also counts as a loss.
-    /// * If `work` **stops on request**, the call drops the output, releases the leadership and
-    ///   campaigns again. This applies to work that returns after it has seen an [early
-    ///   warning](Held::expiring) or a [release request](Held::asked_to_release), unless it then
-    ///   calls [`Held::mark_finished`]. An inner lock's warning of failing renewals counts too.
-    /// * If `work` **finishes**, the call releases the leadership and returns the output.
-    /// * If `shutdown` **resolves** during a campaign, the call withdraws the candidacy and returns
-    ///   `None`.
-    /// * If `shutdown` resolves while leading, [`Held::cancellation_token`] is cancelled. The
-    ///   leadership is renewed until `work` returns, and then released. This wait has no timeout,
-    ///   so `work` should check the token.
-    ///
-    /// The call survives session loss, an unreachable service and manual removal of the entry. A
-    /// [coordinator shutdown](crate::Coordinator::shutdown) also cancels the token.
-    ///
-    /// Once the coordinator has had a session, the call also waits out a refused login, missing
-    /// rights and a full service. The pauses grow up to 5 s. Meanwhile the
-    /// [status](crate::observability::Status::stalled_loops) is not healthy.
-    ///
-    /// Each leadership calls a clone of `work`, so **changes to moved variables do not survive a
-    /// loss**. Keep lasting state in a `tokio::sync::Mutex` or an atomic, which the closure borrows
-    /// or captures in an `Arc`.
+    /// The default is [`DEFAULT_GRACE`](crate::config::DEFAULT_GRACE), and [`Duration::MAX`] is
+    /// unlimited. A shorter grace period of [`Coordinator::shutdown`](crate::Coordinator::shutdown)
+    /// ends the work earlier.
+    #[must_use]
+    pub fn grace(mut self, grace: Duration) -> Self {
+        self.grace = grace;
+        self
+    }
+
+    /// Campaigns with the handle's [value](Election::value), and runs `work` while leading, until
+    /// `shutdown` resolves or the coordinator shuts down.
     ///
     /// ```
     /// # use std::time::Duration;
+    /// # async fn schedule(_: leasehold_core::FencingToken) -> std::io::Result<()> { Ok(()) }
     /// # async fn example(
     /// #     coordinator: leasehold_core::Coordinator,
     /// #     shutdown: tokio_util::sync::CancellationToken,
     /// # ) -> Result<(), leasehold_core::Error> {
     /// let election = coordinator.election("scheduler").value("10.0.0.7:4000");
-    /// let interval = tokio::sync::Mutex::new(tokio::time::interval(Duration::from_secs(1)));
     /// election.lead(shutdown.cancelled(), async |held| {
-    ///     let stop = held.cancellation_token();
-    ///     let mut interval = interval.lock().await;
-    ///     while stop.run_until_cancelled(interval.tick()).await.is_some() {
-    ///         // Schedule, under held.fencing_token().
+    ///     let mut interval = tokio::time::interval(Duration::from_secs(1));
+    ///     loop {
+    ///         held.unless_stopped(interval.tick()).await?;
+    ///         schedule(held.fencing_token()).await?;
     ///     }
     /// }).await?;
     /// # Ok(()) }
     /// ```
     ///
-    /// Code after an await in `work` does not run after a loss. So do not track the leadership in a
-    /// flag; call [`Election::is_leader`].
+    /// # Restarts
+    ///
+    /// **Whenever the work ends, the call releases the leadership and campaigns again.** For a
+    /// single term, use [`Election::campaign`].
+    ///
+    /// | The work | Report |
+    /// |---|---|
+    /// | returns an error, or panics | a [failure](crate::observability::WorkFailure) |
+    /// | returns `Ok` | a warning, because the work was meant to run until a stop |
+    /// | returns anything after a stop request | no warning |
+    /// | loses the leadership, and is dropped at its current await point | a loss |
+    ///
+    /// A pause outside the queue precedes each campaign, so another candidate can lead. The pauses
+    /// double from 200 ms to 30 s, and jitter shortens each by up to a half. They start afresh
+    /// after a run of 30 s. The first restart after a loss has no pause.
+    ///
+    /// Each leadership calls a clone of `work`, so **changes to moved variables do not survive a
+    /// restart**. Keep lasting state in a `tokio::sync::Mutex` or an atomic, which the closure
+    /// borrows or captures in an `Arc`. Code after an await does not run after a loss. So do not
+    /// track the leadership in a flag; call [`Election::is_leader`].
+    ///
+    /// The call survives session loss, an unreachable service and manual removal of the entry. Once
+    /// the coordinator has had a session, the call also waits out a refused login, missing rights,
+    /// a full service or session, and invalid replies, with pauses of up to 5 s. Meanwhile the
+    /// [status](crate::observability::Status::stalled_loops) is not healthy.
+    ///
+    /// # Stopping
+    ///
+    /// A shutdown and a [release request](Held::asked_to_release) cancel the work's
+    /// [token](Held::cancellation_token). The leadership lasts until the work returns, at most for
+    /// the [grace period](Election::grace). Then the work is dropped, and the leadership is
+    /// [lost](crate::LossReason::GracePassed). The next candidate leads a TTL later, because the
+    /// work's threads and spawned tasks may still run.
+    ///
+    /// After a shutdown, the call returns `Ok`, however the work has ended. After a release
+    /// request, it campaigns again.
     ///
     /// # Errors
-    /// Same as [`Election::campaign`], except for these refusals. [`Lost`](crate::ErrorKind::Lost)
-    /// if the leadership was lost after `shutdown` resolved and before `work` returned. A release
-    /// that is not confirmed in time, or finds the leadership lost, is not an error.
+    /// Only faults of the configuration:
+    ///
+    /// - [`InvalidName`](crate::ErrorKind::InvalidName), or
+    ///   [`TooLarge`](crate::ErrorKind::TooLarge) for the value.
+    /// - A refusal of the coordinator's first session, or
+    ///   [`ReadOnly`](crate::ErrorKind::ReadOnly).
+    /// - [`DriverGone`](crate::ErrorKind::DriverGone) if a custom runtime has shut down.
     ///
     /// # Cancel safety
     /// Dropping the future drops `work`, and withdraws the candidacy or releases in the background.
-    pub async fn lead<F, W>(&self, shutdown: impl Future, work: F) -> Result<Option<W::Output>, Error>
+    pub async fn lead<F, W>(&self, shutdown: impl Future, work: F) -> Result<(), Error>
     where
         // With `AsyncFnMut`, the compiler cannot prove `Send` for work that borrows.
         F: FnOnce(Held) -> W + Clone,
-        W: Future,
+        W: Future<Output = Result<(), BoxError>>,
     {
-        let mut shutdown = pin!(shutdown.map(drop).fuse());
+        let (stop, leading) = self.lead_with_token(work);
+        stop_on(shutdown, &stop, pin!(leading)).await
+    }
+
+    /// Returns the loop of [`Election::lead`], and the token that shuts the loop down. For the
+    /// blocking API, which polls its shutdown future on another thread.
+    #[doc(hidden)]
+    pub fn lead_with_token<F, W>(
+        &self,
+        work: F,
+    ) -> (CancellationToken, impl Future<Output = Result<(), Error>>)
+    where
+        F: FnOnce(Held) -> W + Clone,
+        W: Future<Output = Result<(), BoxError>>,
+    {
+        let stop = self.resource.coordinator().engine().draining.child_token();
+        let policy = StopPolicy { request: stop.clone(), grace: self.grace };
+
         let work = Box::new(work);
-        let engine = self.resource.coordinator().engine();
-        let mut backoff = transient_backoff(&engine.random_source);
-        loop {
-            let options = AcquireOptions::persistent("lead", &FifoRule, Mode::Exclusive, self.value.clone());
-            let leadership = tokio::select! {
-                biased;
-                () = &mut shutdown => return Ok(None),
-                guard = self.resource.acquire_without_timeout(options) => Leadership::new(guard?),
-            };
-            let ending = leadership.run_work(Scope::OwnHold, &mut shutdown, work.clone()).await;
-            match ending {
-                Ending::Lost(lost) if shutdown.is_terminated() => return Err(lost),
-                Ending::Lost(_) => {}
-                Ending::Stopped(_) if !shutdown.is_terminated() && !engine.draining.is_cancelled() => {
-                    drop(leadership);
-                    // The next leadership may get the same warning at once.
-                    self.resource.sleep(backoff.next_delay()).await;
-                }
-                Ending::Stopped(output) | Ending::Finished(output) => {
-                    // The work ended while leading, so a failed release does not matter.
-                    let _ = leadership.release().await;
-                    return Ok(Some(output));
-                }
-            }
-        }
+        let leading = async move {
+            run_until_stopped(&self.resource, &policy.request, || self.campaign_in_loop(&policy), work).await
+        };
+        (stop, leading)
+    }
+
+    async fn campaign_in_loop(&self, policy: &StopPolicy) -> Result<Leadership, Error> {
+        let options = AcquireOptions::persistent("lead", &FifoRule, Mode::Exclusive, self.value.clone());
+        let options = AcquireOptions { stop_policy: Some(policy.clone()), ..options };
+        self.resource.acquire_without_timeout(options).await.map(Leadership::new)
     }
 }

@@ -27,6 +27,7 @@ pub use watch::{Candidate, LeaderStream};
 
 use crate::client::coordinator::{Coordinator, Resource};
 use crate::client::foreign_path::ForeignPath;
+use crate::client::work_loop::DEFAULT_GRACE;
 use crate::contract::contenders::Mode;
 use crate::contract::key_path::KeyKind;
 use crate::contract::recipe::Recipe;
@@ -76,6 +77,7 @@ use crate::util::acquire_timeout::AcquireTimeout;
 pub struct Election {
     resource: Arc<Resource>,
     value: Bytes,
+    grace: Duration,
 }
 
 impl Coordinator {
@@ -99,7 +101,7 @@ impl ForeignPath {
 
 impl Election {
     fn from_resource(resource: Resource) -> Self {
-        Self { resource: Arc::new(resource), value: Bytes::new() }
+        Self { resource: Arc::new(resource), value: Bytes::new(), grace: DEFAULT_GRACE }
     }
 
     /// Returns the name as given.

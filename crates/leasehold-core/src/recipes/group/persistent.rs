@@ -99,8 +99,8 @@ impl PersistentMembership {
     ///
     /// - [`ErrorKind::Lost`] with [`Released`](LossReason::Released) after `release` or a drop.
     /// - [`ErrorKind::Closed`] after a coordinator shutdown.
-    /// - [`ErrorKind::TooLarge`] or a similar error of the service. A refused login, missing rights
-    ///   and a full service do not end the membership.
+    /// - [`ErrorKind::TooLarge`] for the value, or a similar error of the service. A refused login,
+    ///   missing rights, and a full service or session do not end the membership.
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.

@@ -115,42 +115,32 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// counts only after 10 completions. The register `<namespace>/!times` keeps the times for both
 /// checks. Containers with different host names count as different hosts, even with the same clock.
 ///
-/// # Interrupted work
+/// # Stopping a job early
 ///
-/// Work that stops on request often returns `Ok`, although the job is half done. Such a run is not
-/// recorded, and fails with [`ErrorKind::Interrupted`]. The next caller runs the work. This applies
-/// in two cases:
-///
-/// - The work has taken a [cancellation token](Held::cancellation_token), and a
-///   [shutdown](Coordinator::shutdown) or a loss has cancelled the token.
-/// - The work has seen a [release request](Held::asked_to_release) or an
-///   [early warning](Held::expiring).
-///
-/// Both count for the job's own `Held` in any task, and for any further lock in the work's task.
-/// A further lock can be of any kind, or an item of a partition. Its release does not count. A
-/// token that was taken before the run counts only if it belongs to an enclosing `lead`, partition
-/// or `Once`, and then even if the work has not looked at the token.
-///
-/// Work that has finished nevertheless calls [`Held::mark_finished`]. Work that stops for any
-/// further reason, such as a token of the application, must return an error.
+/// **`Ok` means done.** Work that stops early must return an error, and
+/// [`Held::check_stop`] gives this error. Nothing is then recorded, and the next caller runs the
+/// work from the start.
 ///
 /// ```
 /// # use leasehold_core::Coordinator;
 /// # async fn import(_batch: u32) -> std::io::Result<()> { Ok(()) }
 /// # async fn example(coordinator: Coordinator) -> Result<(), Box<dyn std::error::Error>> {
 /// coordinator.once("import").run(async |held| {
-///     let stop = held.cancellation_token();
 ///     for batch in 0..10 {
-///         if stop.is_cancelled() {
-///             return Ok("stopped early"); // not recorded
-///         }
+///         held.check_stop()?;
 ///         import(batch).await?;
 ///     }
-///     held.mark_finished(); // recorded, even if a shutdown began during the last batch
 ///     Ok::<_, std::io::Error>("10 batches")
 /// }).await??;
 /// # Ok(()) }
 /// ```
+///
+/// The coordinator's [shutdown](Coordinator::shutdown) asks a job to stop, and sets the grace
+/// period. A [release request](Held::asked_to_release) stops only work that waits for it. A job
+/// inside a leader loop or a partition checks the outer hold too.
+///
+/// After the start of a shutdown, an error is no [failure](crate::observability::WorkFailure), and
+/// a job that returns `Ok` is recorded with a warning.
 #[derive(Clone)]
 pub struct Once {
     /// The job, for errors and requests.
@@ -220,9 +210,9 @@ impl Once {
     ///
     /// `work` receives the [`Held`] of the job's lock. If the lock is lost, `work` is dropped at
     /// its current await point. If `work` fails, the call records nothing and returns the error,
-    /// and the next waiter runs. On success, all callers get the result, of at most
-    /// [`Once::MAX_RESULT_BYTES`]. The runner's call then removes [expired records](Once#records),
-    /// for at most a request timeout.
+    /// and the next waiter runs. A panic likewise reaches the caller. On success, all callers get
+    /// the result, of at most [`Once::MAX_RESULT_BYTES`]. The runner's call then removes [expired
+    /// records](Once#records), for at most a request timeout.
     ///
     /// The [result](JobResult) is `()`, text or bytes. A closure that ends with `Ok(…)` must name
     /// its error type, like any async block: `Ok::<_, std::io::Error>(())`.
@@ -240,7 +230,6 @@ impl Once {
     ///
     /// - [`ErrorKind::Lost`] if the lock was lost before the completion was recorded. Causes
     ///   include an unreachable service and the end of a shutdown's grace period.
-    /// - [`ErrorKind::Interrupted`] if `work` [was asked to stop](Once#interrupted-work).
     /// - [`ErrorKind::TooLarge`] if the result is too large.
     /// - [`ErrorKind::Corrupt`], or a refusal by the service, while recording.
     ///
@@ -280,14 +269,23 @@ impl Once {
         self.run_and_release(OPERATION, guard, Box::new(work)).await
     }
 
-    /// Runs like [`Once::run`], but returns `Ok(None)` immediately if another runner is active.
+    /// Runs like [`Once::run`], but returns `Ok(Ok(None))` immediately if another runner is active.
+    ///
+    /// The inner `Result` must be used, so the compiler warns of a dropped error of `work`:
+    ///
+    /// ```compile_fail
+    /// # #![deny(unused_must_use)]
+    /// # async fn example(job: leasehold_core::Once) -> Result<(), leasehold_core::Error> {
+    /// job.try_run(async |_held| Err::<(), _>("disk full")).await?; // lacks a second `?`
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// Same as [`Once::run`].
     ///
     /// # Cancel safety
     /// Same as [`Once::run`].
-    pub async fn try_run<F, W, R, E>(&self, work: F) -> Result<Option<Result<Completion, E>>, Error>
+    pub async fn try_run<F, W, R, E>(&self, work: F) -> Result<Result<Option<Completion>, E>, Error>
     where
         F: FnOnce(Held) -> W,
         W: Future<Output = Result<R, E>>,
@@ -296,12 +294,12 @@ impl Once {
         const OPERATION: &str = "try_run";
         self.check(OPERATION)?;
         if let Some(done) = self.read_completion(OPERATION).await? {
-            return Ok(Some(Ok(done)));
+            return Ok(Ok(Some(done)));
         }
         match self.acquire_run_lock(OPERATION, AcquireTimeout::Immediate).await? {
-            Some(guard) => self.run_and_release(OPERATION, guard, Box::new(work)).await.map(Some),
+            Some(guard) => Ok(self.run_and_release(OPERATION, guard, Box::new(work)).await?.map(Some)),
             // The runner may have completed without having released yet.
-            None => Ok(self.read_completion(OPERATION).await?.map(Ok)),
+            None => Ok(Ok(self.read_completion(OPERATION).await?)),
         }
     }
 

@@ -13,14 +13,16 @@
 //!    following read prove that nothing was recorded.
 //! 4. Dropping the future drops the work. The service may still apply a write already sent.
 
-use std::future::{Future, pending};
+use std::future::Future;
+use std::panic::resume_unwind;
 
 use super::record::{Completion, Record, stored_time, whole_millis};
 use super::{JobResult, Once};
 use crate::client::coordinator::HeldGuard;
+use crate::client::work::{Ending, report_error, report_panic, run_work};
 use crate::contract::session::{RegisterWrite, RegisterWriteOutcome};
+use crate::engine::Engine;
 use crate::engine::held::Held;
-use crate::engine::held::work::{Ending, Scope};
 use crate::engine::queue_entry::transient_backoff;
 use crate::error::{Error, ErrorKind};
 
@@ -66,15 +68,10 @@ impl Once {
         }
         let engine = self.resource.coordinator().engine();
         let begun = engine.options.clock.now();
-        let result = match held.run_work(Scope::AnyHold, pending::<()>(), work).await {
-            Ending::Finished(Ok(result)) => result.into_bytes(),
-            Ending::Finished(Err(error)) | Ending::Stopped(Err(error)) => return Ok(Err(error)),
-            Ending::Stopped(Ok(_)) => {
-                let detail = "the work was asked to stop, so the job is not recorded as complete; \
-                              work that has finished nevertheless must call `Held::mark_finished`";
-                return Err(self.resource.error(ErrorKind::Interrupted, operation, detail));
-            }
-            Ending::Lost(error) => return Err(self.resource.add_context(error)),
+        let result = match run_job(engine, held, work).await {
+            Ok(Ok(result)) => result.into_bytes(),
+            Ok(Err(error)) => return Ok(Err(error)),
+            Err(lost) => return Err(self.resource.add_context(lost)),
         };
         if result.len() > Self::MAX_RESULT_BYTES {
             let detail = format!(
@@ -161,5 +158,32 @@ impl Once {
             Ok(_) if is_final => Err(error),
             _ => Err(in_doubt.unwrap_or(error)),
         }
+    }
+}
+
+/// Runs the work, and reports its ending. Only `Ok` means that the job is done.
+async fn run_job<F, W, R, E>(engine: &Engine, held: &Held, work: F) -> Result<Result<R, E>, Error>
+where
+    F: FnOnce(Held) -> W,
+    W: Future<Output = Result<R, E>>,
+{
+    match run_work(held, work).await {
+        Ending::Returned(result) => {
+            if result.is_err() {
+                report_error(engine, held, "the job has returned an error to its caller".to_owned());
+            }
+            Ok(result)
+        }
+        Ending::Stopped(result) => {
+            if result.is_ok() {
+                held.state().reporter().done_after_stop(held.fencing_token());
+            }
+            Ok(result)
+        }
+        Ending::Panicked(panic) => {
+            report_panic(engine, held, &*panic);
+            resume_unwind(panic)
+        }
+        Ending::Lost(lost) => Err(lost),
     }
 }

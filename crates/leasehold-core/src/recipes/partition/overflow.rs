@@ -8,7 +8,7 @@
 //!    turn, and each refusal removes one. After the refusal of the last turn, the line pauses. So a
 //!    full session gets a single try per pause, and a session with room fills quickly.
 //! 3. An item that has to wait for its former owner leaves the line after [`MAX_TURN_TIME`].
-//! 4. The future of the run polls all items. A dropped item gives up its place and its count.
+//! 4. The tasks of all items share this state. A dropped item gives up its place and its count.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -19,6 +19,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use crate::client::coordinator::{HeldGuard, Resource};
 use crate::contract::contenders::Mode;
 use crate::engine::acquisition::AcquireOptions;
+use crate::engine::hold_task::StopPolicy;
 use crate::engine::stall::Stall;
 use crate::error::{Error, ErrorKind};
 use crate::observability::partition_full;
@@ -29,8 +30,8 @@ const MAX_TURNS: usize = 64;
 const PAUSE: Duration = Duration::from_secs(2);
 const MAX_TURN_TIME: Duration = Duration::from_millis(100);
 
-pub(super) struct Overflow<'a> {
-    group: &'a Resource,
+pub(super) struct Overflow {
+    group: Resource,
     /// The number of excess items, and their stall.
     excess: Mutex<(usize, Stall)>,
     line: Semaphore,
@@ -51,21 +52,17 @@ impl Drop for Excess<'_> {
     }
 }
 
-impl<'a> Overflow<'a> {
-    pub(super) fn new(group: &'a Resource) -> Self {
+impl Overflow {
+    pub(super) fn new(group: Resource) -> Self {
         let excess = Mutex::new((0, Stall::new(group.coordinator().engine())));
         Self { group, excess, line: Semaphore::new(1), turns: Mutex::new(1) }
     }
 
     /// Acquires the lock of an item, and waits for room in the session if necessary.
-    pub(super) async fn acquire(&self, lock: &Resource) -> Result<HeldGuard, Error> {
+    pub(super) async fn acquire(&self, lock: &Resource, policy: &StopPolicy) -> Result<HeldGuard, Error> {
         let acquire = || {
-            lock.acquire_without_timeout(AcquireOptions::persistent(
-                "run",
-                &FifoRule,
-                Mode::Exclusive,
-                Bytes::new(),
-            ))
+            let options = AcquireOptions::persistent("run", &FifoRule, Mode::Exclusive, Bytes::new());
+            lock.acquire_without_timeout(AcquireOptions { stop_policy: Some(policy.clone()), ..options })
         };
         let _excess = match acquire().await {
             Err(error) if error.kind() == ErrorKind::TooLarge => self.add(&error),

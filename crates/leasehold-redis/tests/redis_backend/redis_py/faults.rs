@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use leasehold::{Error, ErrorKind, Lock, LossReason};
+use leasehold::{ErrorKind, Lock, LossReason};
 use leasehold_fixtures::servers::RedisServer;
 use leasehold_redis::SingleKeyLock;
 use leasehold_testkit::polls::drop_at_every_poll;
@@ -203,28 +203,12 @@ async fn a_mutex_does_not_exclude_a_key_of_the_same_name() {
 }
 
 #[tokio::test]
-async fn a_loss_interrupts_a_job_but_a_release_does_not() {
+async fn a_loss_stops_the_work() {
     let server = server().await;
-    let lock = lock(&server.endpoint()).await;
-    let jobs = leasehold::connect("memory://").await.unwrap();
-    for (is_lost, by_token) in [(true, true), (true, false), (false, true), (false, false)] {
-        let job = jobs.once(format!("{is_lost}-{by_token}"));
-        let run = job.run(async |_| {
-            let guard = lock.lock().await?;
-            let held = guard.held();
-            if is_lost {
-                server.command(&["DEL", KEY]).await;
-            } else {
-                guard.release().await?;
-            }
-            if by_token {
-                held.cancellation_token().cancelled().await;
-            } else {
-                held.expiring(Duration::ZERO).await;
-            }
-            Ok::<_, Error>(())
-        });
-        let outcome = soon(run).await.map(|ran| drop(ran.unwrap())).map_err(|error| error.kind());
-        assert_eq!(outcome, if is_lost { Err(ErrorKind::Interrupted) } else { Ok(()) });
-    }
+    let guard = lock(&server.endpoint()).await.lock().await.unwrap();
+    assert!(guard.check_stop().is_ok());
+
+    server.command(&["DEL", KEY]).await;
+    let error = soon(guard.unless_stopped(std::future::pending::<()>())).await.unwrap_err();
+    assert_eq!((error.kind(), error.loss_reason()), (ErrorKind::Stopped, Some(LossReason::EntryRemoved)));
 }

@@ -1,8 +1,11 @@
 //! Cases for `lead`, the loop that campaigns and runs the leader's work.
 
+use std::future::{pending, ready};
+use std::time::Duration;
+
 use leasehold_core::backend::KeyKind;
 use leasehold_core::backend::sync::Mutex;
-use leasehold_core::{Election, Error, ErrorKind, Held, LossReason};
+use leasehold_core::{BoxError, Election, Error, ErrorKind, Held, LossReason};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -11,14 +14,14 @@ use super::helpers::*;
 use crate::fixture::{Fixture, QUIET_PERIOD, TEST_TIMEOUT, assert_fails, joined, soon, spawn};
 
 /// Spawns a `lead` that shuts down when `stop` is cancelled.
-fn spawn_lead<W: Future<Output: Send + 'static> + Send + 'static>(
+fn spawn_lead<W: Future<Output = Result<(), BoxError>> + Send + 'static>(
     election: Election,
     stop: &CancellationToken,
     work: impl FnMut(Held) -> W + Send + 'static,
-) -> JoinHandle<Result<Option<W::Output>, Error>> {
+) -> JoinHandle<Result<(), Error>> {
     let stop = stop.clone();
     let work = Mutex::new(work);
-    spawn(async move { election.lead(stop.cancelled(), |held| work.lock()(held)).await })
+    spawn(async move { election.grace(Duration::MAX).lead(stop.cancelled(), |held| work.lock()(held)).await })
 }
 
 pub(super) async fn lead_campaigns_again_after_a_loss(fixture: Fixture) {
@@ -30,9 +33,7 @@ pub(super) async fn lead_campaigns_again_after_a_loss(fixture: Fixture) {
         let begun = begun.clone();
         async move {
             begun.send(held.clone()).expect("the case listens");
-            // The work also returns after a loss, but `lead` must then campaign again.
-            held.cancellation_token().cancelled().await;
-            held.fencing_token()
+            held.unless_stopped(pending()).await?
         }
     });
     let mut last = None::<Held>;
@@ -57,8 +58,7 @@ pub(super) async fn lead_campaigns_again_after_a_loss(fixture: Fixture) {
         let reason = soon("the term ends", held.lost()).await;
         assert_eq!(reason == LossReason::Released, nth == 3, "{reason:?} in term {nth}");
     }
-    let output = joined("`lead` ends", leading).await.expect("led");
-    assert_eq!(output, last.map(|last| last.fencing_token()), "the output of the last term");
+    joined("`lead` ends", leading).await.expect("led");
     assert!(terms.recv().await.is_none(), "no further term was begun");
     fixture.wait_until_empty().await;
 }
@@ -79,7 +79,7 @@ pub(super) async fn lead_waits_for_the_work_at_its_shutdown(fixture: Fixture) {
                 begun.send(held.clone()).expect("the case listens");
                 held.cancellation_token().cancelled().await;
                 finishing.await.expect("the case goes on");
-                held.is_held()
+                Ok(())
             }
         });
         let held = soon("the work begins", beginning).await.expect("begun");
@@ -99,8 +99,8 @@ pub(super) async fn lead_waits_for_the_work_at_its_shutdown(fixture: Fixture) {
         assert!(lost.is_err(), "the leadership is kept until the work has ended: {lost:?}");
         assert!(!leading.is_finished() && !next.is_finished());
         finish.send(()).expect("the work goes on");
-        let output = joined("`lead` ends", leading).await.expect("led");
-        assert_eq!(output, Some(true), "held to the end of the work");
+        joined("`lead` ends", leading).await.expect("led");
+        assert_eq!(held.lost().await, LossReason::Released, "held to the end of the work");
         wait_until_elected(next).await.release().await.expect("released");
         if let Some(shutdown) = shutdown {
             shutdown.await.expect("no panic").expect("nothing is held");
@@ -109,29 +109,26 @@ pub(super) async fn lead_waits_for_the_work_at_its_shutdown(fixture: Fixture) {
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn lead_ends_with_the_work_or_an_error(fixture: Fixture) {
+pub(super) async fn lead_ends_with_a_shutdown_or_a_wrong_configuration(fixture: Fixture) {
     let node = fixture.node().await;
     let other = fixture.node().await;
     let observer = fixture.observer().await;
-    let never = std::future::pending::<()>;
-    // The work returns.
-    let output = soon("done", election(&node).lead(never(), async |_held| 42)).await.expect("led");
-    assert_eq!(output, Some(42));
-    fixture.wait_until_empty().await;
+    let never = pending::<()>;
     // The shutdown comes before the campaign, and then during the campaign.
     let work = async |_held: Held| panic!("the work ran without a leadership");
-    assert!(election(&node).lead(std::future::ready(()), work).await.expect("no error").is_none());
+    election(&node).lead(ready(()), work).await.expect("no error");
     let leads = become_leader(&other, "leader").await;
     let stop = CancellationToken::new();
-    let standing = spawn_lead(election(&node), &stop, |_held| async {});
+    let standing = spawn_lead(election(&node), &stop, work);
     wait_for_candidates(&observer, 2).await;
     stop.cancel();
-    assert!(joined("`lead` ends", standing).await.expect("no error").is_none());
+    joined("`lead` ends", standing).await.expect("no error");
+    assert_eq!(node.status().borrow().last_failure, None, "the work has not run");
     wait_for_candidates(&observer, 1).await;
     leads.release().await.expect("released");
     // The value is refused.
     let too_large = vec![b'x'; node.capabilities().max_value_bytes + 1];
-    let refused = election(&node).value(too_large).lead(never(), async |_held| ()).await;
+    let refused = election(&node).value(too_large).lead(never(), work).await;
     assert_fails(refused, ErrorKind::TooLarge);
     // The leadership is lost while the work is stopping.
     let begin_endless_work = async |stop: &CancellationToken| {
@@ -139,23 +136,21 @@ pub(super) async fn lead_ends_with_the_work_or_an_error(fixture: Fixture) {
         let mut begun = Some(begun);
         let leading = spawn_lead(election(&node), stop, move |held| {
             begun.take().expect("there is one term").send(held).expect("the case listens");
-            never()
+            pending()
         });
         (leading, soon("the work begins", beginning).await.expect("begun"))
     };
     let stop = CancellationToken::new();
-    let (leading, _) = begin_endless_work(&stop).await;
+    let (leading, held) = begin_endless_work(&stop).await;
     stop.cancel();
     wait_for_candidates(&observer, 1).await;
     fixture.service.remove_queue(&fixture.path_of(KeyKind::Election, NAME)).await;
-    let error = joined("`lead` ends", leading).await.expect_err("lost");
-    assert_eq!(error.loss_reason(), Some(LossReason::EntryRemoved));
+    joined("`lead` ends", leading).await.expect("a shutdown is no error");
+    assert_eq!(held.lost().await, LossReason::EntryRemoved);
     // The future is dropped.
     let (dropped, held) = begin_endless_work(&CancellationToken::new()).await;
     dropped.abort();
     assert_eq!(soon("released", held.lost()).await, LossReason::Released);
     fixture.wait_until_empty().await;
     node.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
-    let closed = election(&node).lead(never(), async |_held| ()).await;
-    assert_fails(closed, ErrorKind::Closed);
 }

@@ -40,7 +40,7 @@ pub(super) async fn every_handle_knows_the_leadership_of_its_coordinator(fixture
         fixture.wait_until_empty().await;
     }
     let leader = election(&node);
-    let leading = spawn(async move { leader.lead(pending::<()>(), |_held| pending::<()>()).await });
+    let leading = spawn(async move { leader.lead(pending::<()>(), |_held| pending()).await });
     let held = soon("`lead` is elected", handle.wait_until_leader()).await.expect("leads");
     assert_eq!(own_token(&node), Some(held.fencing_token()));
     leading.abort();

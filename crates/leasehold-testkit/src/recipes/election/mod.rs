@@ -13,8 +13,8 @@
 //! * Reads succeed without candidates, and if candidates disappear between listing and reading.
 //! * New values are ordered and keep the leadership and its fencing token. They tolerate cuts,
 //!   lost replies and cancellation, and do not delay a release.
-//! * `lead` campaigns again after a loss, waits for the work at shutdown, and ends with the work or
-//!   an error.
+//! * `lead` campaigns again after a loss, waits for the work at shutdown, and ends only with a
+//!   shutdown or a wrong configuration.
 //! * Every handle of a coordinator knows whether the coordinator leads, and can wait until then.
 
 mod campaigning;
@@ -49,7 +49,7 @@ table! {
     watching::a_stream_ends_with_its_coordinator
     leading::lead_campaigns_again_after_a_loss
     leading::lead_waits_for_the_work_at_its_shutdown
-    leading::lead_ends_with_the_work_or_an_error
+    leading::lead_ends_with_a_shutdown_or_a_wrong_configuration
     local::every_handle_knows_the_leadership_of_its_coordinator
     local::a_lost_guard_does_not_hide_the_next_leadership
     local::an_unfinished_campaign_does_not_lead

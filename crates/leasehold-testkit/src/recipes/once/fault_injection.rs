@@ -1,9 +1,7 @@
 //! Cases with restarts, lost replies and shutdown.
 
-use std::convert::Infallible;
-
 use leasehold_core::backend::KeyKind;
-use leasehold_core::{Coordinator, ErrorKind};
+use leasehold_core::{Coordinator, Error, ErrorKind};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::sleep;
 
@@ -57,24 +55,25 @@ pub(super) async fn waits_outlast_a_restart(fixture: Fixture) {
     fixture.wait_until_empty().await;
 }
 
-/// The shutdown begins while the work runs, and the work then returns `Ok`.
+/// The shutdown begins while the work runs, and the work then finishes or stops.
 pub(super) async fn a_shutdown_waits_for_the_run(fixture: Fixture) {
     let other = fixture.node().await;
-    for (takes_token, marks_finished) in [(false, false), (true, false), (true, true)] {
+    for stops in [false, true] {
         let node = fixture.node().await;
-        let name = format!("{takes_token} {marks_finished}");
+        let name = format!("stops: {stops}");
         let witness = node.mutex("witness").lock().await.expect("locked");
         let (begun, beginning) = oneshot::channel();
         let (finish, finishing) = oneshot::channel();
         let once = node.once(&name);
         let running = once.run(async |held| {
-            let _stop = takes_token.then(|| held.cancellation_token());
+            let stop = held.cancellation_token();
             let _ = begun.send(());
             finishing.await.expect("the shutdown has begun");
-            if marks_finished {
-                held.mark_finished();
+            stop.cancelled().await;
+            if stops {
+                held.check_stop()?;
             }
-            Ok::<_, Infallible>("first")
+            Ok::<_, Error>("first")
         });
         let shutdown = async {
             beginning.await.expect("begun");
@@ -88,8 +87,8 @@ pub(super) async fn a_shutdown_waits_for_the_run(fixture: Fixture) {
         let (ran, (), ()) =
             soon("the shutdown waits", async { tokio::join!(running, shutdown, relay) }).await;
         let next = run(&other.once(&name), async { "second" }).await.expect("done");
-        if takes_token && !marks_finished {
-            assert_fails(ran, ErrorKind::Interrupted);
+        if stops {
+            assert_fails(ran.expect("the work has run"), ErrorKind::Stopped);
             assert_eq!(next.result(), "second");
         } else {
             assert!(ran.expect("recorded").expect("done").ran_here());

@@ -14,7 +14,7 @@
 //!   lost reply, the completion is confirmed or reported as indeterminate.
 //! * Waiters survive a restart of the service.
 //! * A cancelled run blocks no later run and changes no recorded result.
-//! * A completion can be recorded during a shutdown, unless the work may have stopped early.
+//! * A completion can be recorded during a shutdown, unless the work stops with an error.
 //! * Invalid names and results cause typed errors and leave no entry.
 
 mod failing;

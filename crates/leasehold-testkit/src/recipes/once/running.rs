@@ -55,7 +55,7 @@ pub(super) async fn a_late_caller_gets_the_recorded_result(fixture: Fixture) {
     assert_eq!(waited, theirs);
     let tried =
         today.try_run(|_held| async { Err::<Bytes, _>("it is done already") }).await.expect("answered");
-    assert_eq!(tried, Some(Ok(theirs)));
+    assert_eq!(tried, Ok(Some(theirs)));
     // The plain name, another occurrence and another name are all independent.
     for other in
         [node.once("billing"), node.once("billing").occurrence("2026-11-24"), node.once("2026-11-23")]
@@ -74,20 +74,20 @@ pub(super) async fn a_try_does_not_wait(fixture: Fixture) {
     for node in [&node, &other] {
         let once = node.once("billing");
         let tried = once.try_run(|_held| async { Err::<Bytes, _>("another one runs it") });
-        assert_eq!(soon("an answer", tried).await.expect("answered"), None);
+        assert_eq!(soon("an answer", tried).await.expect("answered"), Ok(None));
     }
     assert!(runner.finish_with("done").await.expect("done").ran_here());
     let once = other.once("billing");
     let tried = once.try_run(|_held| async { Err::<Bytes, _>("it is done") });
     let done =
-        tried.await.expect("answered").expect("no run is in progress").expect("the work does not run again");
+        tried.await.expect("answered").expect("the work does not run again").expect("no run is in progress");
     assert_eq!(done.result(), "done");
     let failed =
         other.once("other").try_run(|_held| async { Err::<Bytes, _>("no luck") }).await.expect("answered");
-    assert_eq!(failed, Some(Err("no luck")));
+    assert_eq!(failed, Err("no luck"));
     let ran =
         other.once("other").try_run(|_held| async { Ok::<_, Infallible>("luck") }).await.expect("answered");
-    assert!(ran.expect("free").expect("it ran").ran_here());
+    assert!(ran.expect("it ran").expect("free").ran_here());
     fixture.wait_until_empty().await;
 }
 

@@ -1,15 +1,16 @@
 //! Tests of the blocking election.
 
 use std::future::{pending, ready};
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::resume_unwind;
 use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
-use leasehold::ErrorKind;
-use leasehold::blocking::wait;
+use leasehold::admin::Recipe;
+use leasehold::blocking::{Election, wait, wait_for};
 use leasehold::election::Candidate;
 use leasehold::memory::MemoryService;
+use leasehold::{CancellationToken, ErrorKind, LossReason};
 use tokio::sync::oneshot;
 
 use super::{SHORT_TIMEOUT, TIMEOUT, expire, open, wait_until_empty};
@@ -85,29 +86,43 @@ fn leader_stream_reports_changes_until_shutdown() {
 
 /// The closure runs again after a loss, but not after a normal return.
 #[test]
-fn lead_campaigns_again_after_a_loss() {
+fn lead_campaigns_again_after_an_error_a_panic_and_a_loss() {
     let service = MemoryService::new();
     let coordinator = open(&service);
     let election = coordinator.election("one").value("me");
     let mut tokens = Vec::new();
-    let led = election.lead(pending::<()>(), |held| {
-        assert_eq!(election.leader().unwrap().unwrap().value(), "me");
+    let shutdown = CancellationToken::new();
+    let led = election.lead(shutdown.cancelled(), |held| {
+        assert_eq!(election.leader()?.unwrap().value(), "me");
         tokens.push(held.fencing_token());
-        if tokens.len() < 3 {
-            expire(&service, &coordinator);
-            wait(held.cancellation_token().cancelled());
-            assert!(!held.is_held());
+        match tokens.len() {
+            1 => return Err("broken".into()),
+            2 => resume_unwind(Box::new("on purpose")),
+            3 => expire(&service, &coordinator),
+            _ => shutdown.cancel(),
         }
-        tokens.len()
+        wait(held.unless_stopped(pending()))?
     });
-    assert_eq!(led.unwrap(), Some(3), "the output after a loss is dropped");
-    assert!(tokens.windows(2).all(|pair| pair[0] < pair[1]), "{tokens:?}");
-    assert!(service.keys("").is_empty(), "released");
-
-    let panicked =
-        catch_unwind(AssertUnwindSafe(|| election.lead(pending::<()>(), |_| panic!("on purpose"))));
-    assert!(panicked.is_err());
+    led.unwrap();
+    assert!(tokens.len() == 4 && tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
+    assert_eq!(coordinator.status().borrow().last_failure.as_ref().unwrap().error, "on purpose");
     wait_until_empty(&service);
+}
+
+#[test]
+fn lead_keeps_the_leadership_until_the_work_returns() {
+    let coordinator = open(&MemoryService::new());
+    let election = Election::from(coordinator.election("one").as_async().clone().grace(Duration::ZERO));
+    let shutdown = CancellationToken::new();
+    let mut was_held = false;
+    let led = election.lead(shutdown.cancelled(), |held| {
+        coordinator.admin().ask_to_release(Recipe::Election, "one", "ops")?;
+        wait(held.cancellation_token().cancelled());
+        was_held = wait_for(held.lost(), SHORT_TIMEOUT).is_none();
+        shutdown.cancel();
+        Ok(())
+    });
+    assert!(led.is_ok() && was_held);
 }
 
 #[test]
@@ -125,8 +140,9 @@ fn lead_ends_on_its_signal_or_on_coordinator_shutdown() {
         thread::yield_now();
     }
     stop.send(()).unwrap();
-    assert_eq!(led.join().unwrap().unwrap(), None::<()>);
-    assert_eq!(standing.election("one").lead(ready(()), |_| ()).unwrap(), None, "the work never started");
+    led.join().unwrap().unwrap();
+    standing.election("one").lead(ready(()), |_| unreachable!("the shutdown came first")).unwrap();
+    assert_eq!(standing.status().borrow().last_failure, None);
 
     // The coordinator's shutdown notifies the leader's work and ends a candidate's wait.
     let (working, works) = mpsc::channel();
@@ -134,16 +150,15 @@ fn lead_ends_on_its_signal_or_on_coordinator_shutdown() {
         let election = standing.election("one");
         move || {
             election.lead(pending::<()>(), |held| {
-                working.send(()).unwrap();
+                working.send(held.clone())?;
                 wait(held.cancellation_token().cancelled());
-                held.is_held()
+                Ok(())
             })
         }
     });
     leadership.release().unwrap();
-    works.recv_timeout(TIMEOUT).unwrap();
+    let held = works.recv_timeout(TIMEOUT).unwrap();
     standing.shutdown(TIMEOUT).unwrap();
-    assert_eq!(standing_too.join().unwrap().unwrap(), Some(true), "kept until the work had ended");
-    let closed = standing.election("one").lead(pending::<()>(), |_| ());
-    assert_eq!(closed.unwrap_err().kind(), ErrorKind::Closed);
+    standing_too.join().unwrap().unwrap();
+    assert_eq!(wait(held.lost()), LossReason::Released, "kept until the work had ended");
 }

@@ -1,15 +1,19 @@
 //! Tests of the blocking group.
 
 use std::collections::BTreeSet;
+use std::future::pending;
 use std::sync::mpsc;
 use std::thread;
 use std::time::Instant;
 
 use leasehold::ErrorKind;
 use leasehold::blocking::{Coordinator, wait};
+use leasehold::group::OwnedItem;
 use leasehold::group::{GroupEvent, Member};
 use leasehold::memory::MemoryService;
+use tokio::runtime::Builder;
 use tokio::sync::oneshot;
+use tokio::task::spawn_blocking;
 
 use super::{SHORT_TIMEOUT, TIMEOUT, expire, open, wait_until_empty};
 
@@ -132,21 +136,15 @@ fn items_are_divided_among_threads() {
             let (stop, stopped) = oneshot::channel::<()>();
             let worked = worked.clone();
             let run = thread::spawn(move || {
-                let stopped = async { drop(stopped.await) };
-                wait(partition.run(stopped, |item| {
-                    let worked = worked.clone();
-                    async move {
-                        let (done, ended) = oneshot::channel();
-                        thread::spawn(move || {
-                            let stop = item.cancellation_token();
-                            worked.send((item.item().to_owned(), item.held().fencing_token())).unwrap();
-                            wait(stop.cancelled());
-                            // If the test fails, the run may already be dropped.
-                            let _ = done.send(item.held().is_held());
-                        });
-                        assert!(ended.await.unwrap(), "kept until the work has ended");
-                    }
-                }))
+                let work = async move |item: OwnedItem| {
+                    let in_thread = move || {
+                        worked.send((item.item().to_owned(), item.fencing_token()))?;
+                        wait(item.unless_stopped(pending()))?
+                    };
+                    spawn_blocking(in_thread).await?
+                };
+                let runtime = Builder::new_current_thread().build().unwrap();
+                runtime.block_on(partition.run(stopped, work))
             });
             (stop, run)
         })

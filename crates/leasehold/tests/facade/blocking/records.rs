@@ -107,7 +107,7 @@ fn once_runs_the_work_on_only_one_thread() {
     assert_eq!(runs.into_inner(), 1);
     let once = open(&service).once("one");
     assert!(once.wait_for(SHORT_TIMEOUT).unwrap().is_none(), "a different occurrence was completed");
-    assert_eq!(once.try_run(|_| Err::<&str, _>("failed")).unwrap().unwrap().unwrap_err(), "failed");
+    assert_eq!(once.try_run(|_| Err::<&str, _>("failed")).unwrap().unwrap_err(), "failed");
     assert!(once.completion().unwrap().is_none());
     assert!(once.occurrence("today").wait().is_ok());
     assert_eq!(once.history().unwrap().len(), 1);

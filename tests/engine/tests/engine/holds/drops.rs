@@ -24,7 +24,7 @@ async fn a_try_waits_for_the_withdrawal_of_a_dropped_guard_or_run() {
     let quorum = QuorumLock::new(["a", "b", "c"].into_iter().zip(nodes), "one").unwrap();
     assert_free_after_each_drop(async || quorum.try_lock().await).await;
     assert!(timeout(secs(1), job.run(|_| pending::<Result<(), ()>>())).await.is_err());
-    assert!(job.try_run(async |_| Ok::<_, ()>(())).await.unwrap().is_some());
+    assert!(job.try_run(async |_| Ok::<_, ()>(())).await.unwrap().unwrap().is_some());
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,11 +1,12 @@
 //! Hold limits and forced release, on paused time over the memory service with injected faults.
 
 mod drops;
-mod endings;
 mod force_release;
-mod interruptions;
+mod jobs;
 mod limits;
+mod loops;
 mod pauses;
+mod warnings;
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! Work under a lock in a process that is paused for longer than the TTL.
 
-use std::future::{Future, pending, poll_fn};
+use std::future::{Future, poll_fn};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Poll;
 
@@ -57,14 +57,14 @@ async fn work_is_not_polled_again_after_a_long_pause() {
     // The leader campaigns again and restarts the work.
     let terms = std::cell::Cell::new(0);
     let election = coordinator.election("one");
-    let led = election.lead(pending::<()>(), |_| {
-        let is_last = terms.replace(terms.get() + 1) == 1;
-        async move {
-            if !is_last {
-                work(polls).await;
-            }
+    let second_term = tokio::sync::Notify::new();
+    let led = election.lead(second_term.notified(), async |_| {
+        match terms.replace(terms.get() + 1) {
+            0 => work(polls).await,
+            _ => second_term.notify_one(),
         }
+        Ok(())
     });
-    assert_eq!(led.await.unwrap(), Some(()));
+    led.await.unwrap();
     assert_eq!(polls.load(Ordering::SeqCst), 1, "Election::lead: polls of the work");
 }

@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use leasehold::Error;
 use leasehold::group::{GroupEvent, OwnedItem};
+use leasehold::{BoxError, Error};
 use leasehold_system_tests::FlockChecker;
 
 use crate::actor::{Actor, Reporter};
@@ -51,7 +51,7 @@ impl Actor {
                 Some(_) => self.exit_on_bad_command(),
             }
         };
-        partition.run(stopped, |item| work_on_item(reporter.clone(), dir.clone(), item)).await?;
+        partition.run(stopped, |item| work_on_item(reporter, dir, item)).await?;
         self.report("over");
         Ok(())
     }
@@ -71,12 +71,12 @@ impl Actor {
 }
 
 /// Keeps the item until the work is cancelled.
-async fn work_on_item(reporter: Reporter, dir: PathBuf, item: OwnedItem) {
+async fn work_on_item(reporter: Reporter, dir: PathBuf, item: OwnedItem) -> Result<(), BoxError> {
     let _witnessed =
         exit_on_violation(FlockChecker::new(&dir, item.item()).enter_exclusive(item.held().fencing_token()));
     reporter.report(format_args!("owns {}", item.item()));
     let _given = ReportOnDrop { reporter, item: item.item().to_owned() };
-    item.cancellation_token().cancelled().await;
+    item.unless_stopped(std::future::pending()).await?
 }
 
 /// A guard that reports `gave ITEM`, even if the work is dropped after a loss.

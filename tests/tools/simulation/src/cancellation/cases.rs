@@ -1,12 +1,11 @@
 //! The table of operations.
 
-use std::future::pending;
 use std::time::Duration;
 
 use leasehold_core::admin::Recipe;
 use leasehold_core::cohort::{CohortConfig, CohortMutex};
 use leasehold_core::composite::MultiLock;
-use leasehold_core::{Coordinator, Error, Held, Semaphore};
+use leasehold_core::{BoxError, Coordinator, Error, Held, Semaphore};
 use tokio::time::{sleep, timeout};
 
 use super::{Action, Case, Obstacle};
@@ -57,6 +56,11 @@ fn semaphore(node: &Coordinator) -> Semaphore {
 
 async fn work<H>(_held: H) {
     sleep(Duration::from_millis(15)).await;
+}
+
+async fn failing_work(held: Held) -> Result<(), BoxError> {
+    work(held).await;
+    Err("broken".into())
 }
 
 async fn result(_held: Held) -> Result<&'static str, Error> {
@@ -146,7 +150,7 @@ fn elections() -> Vec<Case> {
             node.election("e").try_campaign_for("node", WAIT),
             node.election("e").campaign("node").await?.set_value("leader"),
             node.election("e").campaign("node").await?.release(),
-            node.election("e").lead(pending::<()>(), work),
+            node.election("e").lead(sleep(WAIT), failing_work),
         ],
         Some(action!(|other| obstacle(other.election("e").campaign("other").await?))),
         action!(|other| other.election("e").try_campaign("other").await?.is_some()),

@@ -1,0 +1,81 @@
+//! A single run of the application's work under a hold, and the report of how the run ended.
+//!
+//! # Implementation
+//!
+//! 1. **Nothing is inferred.** The ending depends only on the work's result, and on the state of
+//!    the hold when the work returns. An error is never inspected, because wrappers hide its type.
+//! 2. **The hold is asked before the release**, because a release cancels the token too.
+//! 3. The caller's future polls the work. A loss, a panic or a drop of this future drops the work.
+
+use std::any::Any;
+use std::error::Error as StdError;
+use std::future::Future;
+use std::iter::successors;
+use std::panic::AssertUnwindSafe;
+
+use futures_util::FutureExt;
+
+use crate::engine::Engine;
+use crate::engine::held::Held;
+use crate::engine::hold::work_while_held;
+use crate::error::Error;
+use crate::observability::WorkFailure;
+
+/// The maximum number of causes in the report of an error. A chain of causes can have a cycle.
+const MAX_CAUSES: usize = 16;
+
+/// The way in which a run of the work has ended.
+pub(crate) enum Ending<T, E> {
+    /// The work has returned without a stop request.
+    Returned(Result<T, E>),
+    /// The work has returned after a stop request.
+    Stopped(Result<T, E>),
+    Panicked(Box<dyn Any + Send>),
+    /// The hold has ended first. The work was dropped, or never called.
+    Lost(Error),
+}
+
+/// Runs `work` while the hold lasts.
+pub(crate) fn run_work<F, W, T, E>(held: &Held, work: F) -> impl Future<Output = Ending<T, E>>
+where
+    F: FnOnce(Held) -> W,
+    W: Future<Output = Result<T, E>>,
+{
+    // After a panic, the work is gone. As with a spawned task, shared state may be half changed.
+    AssertUnwindSafe(work_while_held(held, work)).catch_unwind().map(|outcome| match outcome {
+        Ok(Ok(result)) if held.state().stop_token().is_cancelled() => Ending::Stopped(result),
+        Ok(Ok(result)) => Ending::Returned(result),
+        Ok(Err(lost)) => Ending::Lost(lost),
+        Err(panic) => Ending::Panicked(panic),
+    })
+}
+
+/// Reports that the work under `held` has returned the error `description`.
+pub(crate) fn report_error(engine: &Engine, held: &Held, description: String) {
+    report_failure(
+        engine,
+        held,
+        WorkFailure::new(held.name(), description, engine.options.clock.wall_time()),
+    );
+}
+
+/// Reports that the work under `held` has panicked.
+pub(crate) fn report_panic(engine: &Engine, held: &Held, panic: &(dyn Any + Send)) {
+    let literal = panic.downcast_ref::<&str>().copied();
+    let formatted = panic.downcast_ref::<String>().map(String::as_str);
+    let message = literal.or(formatted).unwrap_or("a panic without a message");
+
+    let failure = WorkFailure::new(held.name(), message.to_owned(), engine.options.clock.wall_time());
+    report_failure(engine, held, WorkFailure { is_panic: true, ..failure });
+}
+
+fn report_failure(engine: &Engine, held: &Held, failure: WorkFailure) {
+    held.state().reporter().work_failed(held.fencing_token(), &failure);
+    engine.update_status(|status| status.last_failure = Some(failure));
+}
+
+/// Returns the messages of `error` and of its causes, separated by colons.
+pub(crate) fn describe_chain(error: &(dyn StdError + 'static)) -> String {
+    let chain = successors(Some(error), |&error| error.source()).take(1 + MAX_CAUSES);
+    chain.map(ToString::to_string).collect::<Vec<_>>().join(": ")
+}

@@ -1,0 +1,51 @@
+//! The stop of a loop's work: the request, and the grace period after the request.
+//!
+//! # Implementation
+//!
+//! 1. **The hold's cancellation token is a child of the loop's token.** So a stop of the loop
+//!    cancels the token at once, without any task. A release request cancels the token too.
+//! 2. **The grace period starts when the token is cancelled.** The hold's task runs the timer, so
+//!    the period ends even if the application never polls its work again.
+//! 3. A dropped wait keeps its state, so further events of the hold do not restart the period.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use crate::engine::held::HoldState;
+use crate::util::environment::{deadline_after, sleep_until_deadline};
+
+/// The way in which a loop stops its work.
+#[derive(Clone)]
+pub(crate) struct StopPolicy {
+    /// Asks the work to stop. Must be a descendant of the engine's `draining`.
+    pub(crate) request: CancellationToken,
+    /// The time from a stop request to the end of the hold. `Duration::MAX` is unlimited.
+    pub(crate) grace: Duration,
+}
+
+/// The grace period of a hold.
+pub(super) enum Grace {
+    /// No stop has been requested.
+    NotBegun(Duration),
+    /// `None` is unlimited.
+    Until(Option<Instant>),
+}
+
+impl Grace {
+    /// Waits for a stop request, and then until the period has passed.
+    pub(super) async fn wait_passed(&mut self, state: &HoldState) {
+        let end = match *self {
+            Self::Until(end) => end,
+            Self::NotBegun(period) => {
+                state.stop_token().cancelled().await;
+
+                let end = deadline_after(Instant::now(), period);
+                *self = Self::Until(end);
+                end
+            }
+        };
+        sleep_until_deadline(end).await;
+    }
+}

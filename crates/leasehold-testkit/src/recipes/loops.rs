@@ -1,0 +1,342 @@
+//! The conformance suite of the two loops: `lead`, and the work of a partition's item.
+//!
+//! The cases prove for both:
+//!
+//! * Work that returns, fails or panics starts again, with a higher fencing token. A failure shows
+//!   in the status, and does not affect the health.
+//! * Work that fails on a guarded write starts again.
+//! * A release request cancels the token, and the work's error is then no failure.
+//! * Work that ignores a stop loses its hold after the grace period. The lock is free a TTL later.
+//! * Work with a backlog neither starves further items nor hides a shutdown.
+//! * The coordinator's shutdown ends a loop with `Ok`, also on a standby.
+//!
+//! A failing leader gives way to another candidate, and a failing item does not disturb the rest.
+
+use std::collections::BTreeSet;
+use std::future::pending;
+use std::io;
+use std::panic::resume_unwind;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use leasehold_core::admin::Recipe;
+use leasehold_core::backend::KeyKind;
+use leasehold_core::group::OwnedItem;
+use leasehold_core::{BoxError, Coordinator, Error, Held, LossReason};
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinHandle;
+use tokio::task::coop::consume_budget;
+use tokio_util::sync::CancellationToken;
+
+use super::table;
+use crate::fixture::{Fixture, TEST_TIMEOUT, joined, soon, spawn};
+
+table! {
+    work_starts_again_however_it_ends
+    work_starts_again_after_a_refused_write {if conditional_writes}
+    a_failing_leader_gives_way
+    a_failing_item_does_not_disturb_the_rest
+    a_release_request_stops_the_work
+    work_that_ignores_a_stop_keeps_the_lock_for_a_ttl
+    a_backlog_hides_no_item_and_no_shutdown
+    a_shutdown_ends_a_standby_with_ok
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Kind {
+    Leader,
+    Item,
+}
+
+impl Kind {
+    const BOTH: [Self; 2] = [Self::Leader, Self::Item];
+
+    fn recipe(self) -> Recipe {
+        match self {
+            Self::Leader => Recipe::Election,
+            Self::Item => Recipe::Partition,
+        }
+    }
+
+    fn key_kind(self) -> KeyKind {
+        match self {
+            Self::Leader => KeyKind::Election,
+            Self::Item => KeyKind::Partition,
+        }
+    }
+
+    fn lock_name(self) -> &'static str {
+        match self {
+            Self::Leader => "one",
+            Self::Item => "one/item",
+        }
+    }
+
+    /// Spawns a loop with an unlimited grace period. `work` also gets the number of its run.
+    fn spawn<W>(self, node: &Coordinator, work: impl Fn(usize, Held) -> W + Send + Sync + 'static) -> Loop
+    where
+        W: Future<Output = Result<(), BoxError>> + Send + 'static,
+    {
+        self.spawn_with_grace(node, Duration::MAX, work)
+    }
+
+    fn spawn_with_grace<W>(
+        self,
+        node: &Coordinator,
+        grace: Duration,
+        work: impl Fn(usize, Held) -> W + Send + Sync + 'static,
+    ) -> Loop
+    where
+        W: Future<Output = Result<(), BoxError>> + Send + 'static,
+    {
+        let (started, starts) = mpsc::unbounded_channel();
+        let runs = AtomicUsize::new(0);
+        let work = Arc::new(move |held: Held| {
+            let _ = started.send(held.clone());
+            work(runs.fetch_add(1, Ordering::SeqCst), held)
+        });
+
+        let stop = CancellationToken::new();
+        let shutdown = stop.clone().cancelled_owned();
+        let election = node.election("one").grace(grace);
+        let partition = node.group("one").partition(["item"]).expect("valid names").grace(grace);
+        let task = match self {
+            Self::Leader => spawn(async move { election.lead(shutdown, move |held| work(held)).await }),
+            Self::Item => {
+                let work = move |item: OwnedItem| work(item.held().clone());
+                spawn(async move { partition.run(shutdown, work).await })
+            }
+        };
+        Loop { stop, starts, task }
+    }
+}
+
+/// A spawned loop.
+struct Loop {
+    stop: CancellationToken,
+    starts: mpsc::UnboundedReceiver<Held>,
+    task: JoinHandle<Result<(), Error>>,
+}
+
+impl Loop {
+    async fn next_start(&mut self) -> Held {
+        soon("the work starts", self.starts.recv()).await.expect("the loop runs")
+    }
+
+    async fn stop(self) {
+        self.stop.cancel();
+        joined("the loop ends", self.task).await.expect("a shutdown is no error");
+    }
+}
+
+/// Works until a stop.
+async fn obey(held: Held) -> Result<(), BoxError> {
+    Ok(held.unless_stopped(pending()).await?)
+}
+
+async fn work_starts_again_however_it_ends(fixture: Fixture) {
+    for kind in Kind::BOTH {
+        let node = fixture.node().await;
+        let (go_on, may_go_on) = watch::channel(0);
+        let mut running = kind.spawn(&node, move |run, held| {
+            let mut may_go_on = may_go_on.clone();
+            async move {
+                held.unless_stopped(may_go_on.wait_for(|runs| *runs > run)).await??;
+                match run {
+                    0 => Ok(()),
+                    1 => Err(io::Error::other("the database did not answer").into()),
+                    _ => resume_unwind(Box::new("a bug")),
+                }
+            }
+        });
+
+        let mut held = running.next_start().await;
+        for expected in [None, Some(("the database did not answer", false)), Some(("a bug", true))] {
+            go_on.send_modify(|runs| *runs += 1);
+            let next = running.next_start().await;
+            assert_eq!(held.lost().await, LossReason::Released, "{kind:?}");
+            assert!(next.fencing_token() > held.fencing_token(), "{kind:?}");
+            held = next;
+
+            let status = node.status().borrow();
+            let failure = status.last_failure.as_ref();
+            assert_eq!(failure.map(|failure| (&*failure.error, failure.is_panic)), expected, "{kind:?}");
+            assert!(failure.is_none_or(|failure| failure.name == kind.lock_name()), "{failure:?}");
+        }
+
+        let mut status = node.status();
+        soon("the node is healthy", status.wait_for(|status| status.is_healthy())).await.expect("open");
+        running.stop().await;
+        fixture.wait_until_empty().await;
+    }
+}
+
+/// The service may report the loss before the hold does, so that the work returns an error.
+async fn work_starts_again_after_a_refused_write(fixture: Fixture) {
+    for kind in Kind::BOTH {
+        let node = fixture.node().await;
+        let position = node.register("position");
+        let (wrote, mut writers) = watch::channel(None);
+        let running = kind.spawn(&node, move |_, held| {
+            let position = position.clone();
+            let wrote = wrote.clone();
+            async move {
+                loop {
+                    held.check_stop()?;
+                    position.write_held(&held, "4711").await?;
+                    wrote.send_replace(Some(held.fencing_token()));
+                }
+            }
+        });
+
+        let first = *soon("a write", writers.wait_for(Option::is_some)).await.expect("the loop runs");
+        fixture.service.remove_queue(&fixture.path_of(kind.key_kind(), kind.lock_name())).await;
+        soon("a write of the next run", writers.wait_for(|token| *token > first))
+            .await
+            .expect("the loop runs");
+        running.stop().await;
+    }
+}
+
+async fn a_failing_leader_gives_way(fixture: Fixture) {
+    let mut failing = Kind::Leader.spawn(&fixture.node().await, async |_, _| Err("a broken disk".into()));
+    failing.next_start().await;
+
+    let mut sound = Kind::Leader.spawn(&fixture.node().await, |_, held| obey(held));
+    let held = sound.next_start().await;
+    fixture.observer().await.wait_for_len_of(KeyKind::Election, "one", 2).await;
+    assert!(held.is_held(), "the failing candidate waits in the queue");
+
+    failing.stop().await;
+    sound.stop().await;
+    fixture.wait_until_empty().await;
+}
+
+async fn a_failing_item_does_not_disturb_the_rest(fixture: Fixture) {
+    let node = fixture.node().await;
+    let partition = node.group("one").partition(["fails", "panics", "a", "b"]).expect("valid names");
+    let (started, mut starts) = watch::channel(Vec::new());
+    let work = async move |item: OwnedItem| {
+        started.send_modify(|starts| starts.push(item.item().to_owned()));
+        match item.item() {
+            "fails" => Err("a broken row".into()),
+            "panics" => resume_unwind(Box::new("a bug")),
+            _ => obey(item.held().clone()).await,
+        }
+    };
+
+    let count = |starts: &[String], item| starts.iter().filter(|started| *started == item).count();
+    let wanted = [("fails", 3), ("panics", 3), ("a", 1), ("b", 1)];
+    let enough = starts.wait_for(|starts| wanted.iter().all(|(item, times)| count(starts, *item) >= *times));
+    soon("the items start", partition.run(enough, work)).await.expect("stopped");
+
+    assert_eq!(["a", "b"].map(|item| count(&starts.borrow(), item)), [1, 1]);
+    fixture.wait_until_empty().await;
+}
+
+async fn a_release_request_stops_the_work(fixture: Fixture) {
+    let admin = fixture.node().await.admin();
+    for kind in Kind::BOTH {
+        let node = fixture.node().await;
+        let mut running = kind.spawn(&node, |_, held| obey(held));
+        let first = running.next_start().await;
+
+        let asked = admin.ask_to_release(kind.recipe(), kind.lock_name(), "operator").await;
+        assert_eq!(asked.expect("answered"), 1, "{kind:?}");
+        let second = running.next_start().await;
+        assert_eq!(first.lost().await, LossReason::Released, "{kind:?}");
+        assert!(second.check_stop().is_ok(), "{kind:?}: the request applies to a single run");
+
+        running.stop().await;
+        assert_eq!(node.status().borrow().last_failure, None, "{kind:?}: a stop is no failure");
+        fixture.wait_until_empty().await;
+    }
+}
+
+async fn work_that_ignores_a_stop_keeps_the_lock_for_a_ttl(fixture: Fixture) {
+    const GRACE: Duration = Duration::from_millis(100);
+    let fixture = fixture.with_expiry();
+    let check = async |kind: Kind| {
+        let node = fixture.node().await;
+        let ttl = node.status().borrow().ttl.expect("connected");
+        let mut deaf = kind.spawn_with_grace(&node, GRACE, |_, _| pending());
+        let held = deaf.next_start().await;
+
+        let stopped_at = Instant::now();
+        deaf.stop().await;
+        let reason = held.lost().await.reason();
+        // The lock must outlive the application's last handle.
+        drop(node);
+
+        let mut next = kind.spawn(&fixture.node().await, |_, held| obey(held));
+        next.next_start().await;
+        let waited = stopped_at.elapsed();
+        next.stop().await;
+
+        // A busy machine can cost the short session first.
+        if reason == LossReason::GracePassed {
+            assert!(waited >= ttl, "{kind:?}: free after {waited:?}");
+        }
+        reason
+    };
+    for kind in Kind::BOTH {
+        soon("the grace period passes", async { while check(kind).await != LossReason::GracePassed {} })
+            .await;
+    }
+}
+
+async fn a_backlog_hides_no_item_and_no_shutdown(fixture: Fixture) {
+    const ITEMS: usize = 16;
+
+    /// Never waits, like a consumer of a channel that is never empty.
+    async fn consume(held: Held, worked: watch::Sender<BTreeSet<String>>) -> Result<(), BoxError> {
+        consume_budget().await;
+        worked.send_modify(|names| names.extend([held.name().to_owned()]));
+        loop {
+            held.check_stop()?;
+            consume_budget().await;
+        }
+    }
+
+    let node = fixture.node().await;
+    let (worked, mut names) = watch::channel(BTreeSet::new());
+    let partition =
+        node.group("one").partition((0..ITEMS).map(|item| item.to_string())).expect("valid names");
+    let of_items = worked.clone();
+    let work = move |item: OwnedItem| consume(item.held().clone(), of_items);
+    let all_work = names.wait_for(|names| names.len() == ITEMS);
+    soon("all items work", partition.run(all_work, work)).await.expect("stopped");
+
+    // Unlike a cancellation token, a channel of Tokio needs budget.
+    let election = node.election("one").grace(Duration::MAX);
+    let leader_works = async { drop(names.wait_for(|names| names.contains("one")).await) };
+    soon("`lead` ends", election.lead(leader_works, |held| consume(held, worked.clone())))
+        .await
+        .expect("stopped");
+    fixture.wait_until_empty().await;
+}
+
+async fn a_shutdown_ends_a_standby_with_ok(fixture: Fixture) {
+    let observer = fixture.observer().await;
+    for kind in Kind::BOTH {
+        let nodes = [fixture.node().await, fixture.node().await];
+        let loops = nodes.each_ref().map(|node| kind.spawn(node, |_, held| obey(held)));
+        let members = match kind {
+            Kind::Leader => KeyKind::Election,
+            Kind::Item => KeyKind::Group,
+        };
+        observer.wait_for_len_of(members, "one", 2).await;
+
+        for node in &nodes {
+            node.shutdown(TEST_TIMEOUT).await.expect("the work obeys");
+        }
+        for ended in loops {
+            joined("the loop ends", ended.task).await.expect("a shutdown is no error");
+        }
+
+        let late = kind.spawn(&nodes[0], |_, held| obey(held));
+        joined("a later loop ends at once", late.task).await.expect("a shutdown is no error");
+        fixture.wait_until_empty().await;
+    }
+}

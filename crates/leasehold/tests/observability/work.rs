@@ -1,0 +1,114 @@
+//! The reports on the application's work.
+
+use std::future::pending;
+use std::panic::resume_unwind;
+use std::time::Duration;
+use std::{fmt, io};
+
+use leasehold::Held;
+use tokio::time::sleep;
+use tracing::{Instrument, Level};
+
+use crate::test_service::TestService;
+
+/// Shorter than the first pause, so the work runs once.
+const SINGLE_RUN: Duration = Duration::from_millis(50);
+
+fn failures(test_service: &TestService, kind: &str, cause: &str) -> f64 {
+    let labels = format!(r#"backend="memory",kind="{kind}",cause="{cause}""#);
+    test_service.metrics.value(&format!("leasehold_work_failures_total{{{labels}}}"))
+}
+
+#[derive(Debug)]
+struct CopyError(io::Error);
+
+impl fmt::Display for CopyError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("cannot copy")
+    }
+}
+
+impl std::error::Error for CopyError {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        Some(&self.0)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_error_is_reported_with_its_causes_and_leaves_the_node_healthy() {
+    let test_service = TestService::new();
+    let node = test_service.node().await;
+    let work = async |_| Err(CopyError(io::Error::other("disk full")))?;
+    node.election("boss").lead(sleep(SINGLE_RUN), work).await.unwrap();
+
+    let event = test_service.trace.event("work failed");
+    let fields = ["lock", "kind", "cause", "error"].map(|field| &*event.fields[field]);
+    assert_eq!(
+        (event.level, fields),
+        (Level::WARN, ["boss", "elections", "error", "cannot copy: disk full"])
+    );
+    assert_eq!(failures(&test_service, "elections", "error"), 1.0);
+    assert!(node.status().borrow().is_healthy());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_panic_of_an_item_is_reported_inside_the_span_of_the_run() {
+    let test_service = TestService::new();
+    let partition = test_service.node().await.group("sync").partition(["a"]).unwrap();
+    let run = partition.run(sleep(SINGLE_RUN), async |_| resume_unwind(Box::new("a bug")));
+    run.instrument(tracing::info_span!(target: "application", "work")).await.unwrap();
+
+    let event = test_service.trace.event("work failed");
+    assert_eq!(["lock", "cause", "error"].map(|field| &*event.fields[field]), ["sync/a", "panic", "a bug"]);
+    assert_eq!(failures(&test_service, "partitions", "panic"), 1.0);
+    let acquisitions = test_service.trace.spans("acquisition");
+    assert!(acquisitions.iter().all(|span| span.parent == Some("work")), "{acquisitions:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_return_without_a_stop_is_a_warning_and_a_stop_is_not() {
+    let test_service = TestService::new();
+    let election = test_service.node().await.election("boss");
+    election.lead(sleep(SINGLE_RUN), async |_| Ok(())).await.unwrap();
+    assert_eq!(test_service.trace.event("work returned without a stop").level, Level::WARN);
+
+    let hides_its_stop = async |held: Held| {
+        held.cancellation_token().cancelled().await;
+        Err("the connection was closed".into())
+    };
+    election.lead(sleep(SINGLE_RUN), hides_its_stop).await.unwrap();
+    assert!(test_service.trace.events("work failed").is_empty());
+    let event = test_service.trace.event("work stopped");
+    assert_eq!((event.level, &*event.fields["error"]), (Level::DEBUG, "the connection was closed"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn work_that_ignores_its_stop_is_a_loss() {
+    let test_service = TestService::new();
+    let election = test_service.node().await.election("boss");
+    election.lead(sleep(SINGLE_RUN), |_| pending()).await.unwrap();
+
+    let event = test_service.trace.event("lost");
+    assert_eq!((event.level, &*event.fields["reason"]), (Level::WARN, "grace_passed"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_reports_its_failure_and_a_completion_after_a_stop() {
+    let test_service = TestService::new();
+    let node = test_service.node().await;
+    let job = node.once("report");
+    job.run(async |_| Err::<(), _>("disk full")).await.unwrap().unwrap_err();
+    assert_eq!(test_service.trace.event("work failed").fields["lock"], "report/");
+    assert_eq!(failures(&test_service, "once-runs", "error"), 1.0);
+
+    let run = job.run(async |_| {
+        sleep(SINGLE_RUN * 2).await;
+        Ok::<_, ()>(())
+    });
+    let shutdown = async {
+        sleep(SINGLE_RUN).await;
+        node.shutdown(SINGLE_RUN * 2).await.unwrap();
+    };
+    assert!(tokio::join!(run, shutdown).0.unwrap().unwrap().ran_here());
+    assert_eq!(test_service.trace.event("job done after a stop").level, Level::WARN);
+}

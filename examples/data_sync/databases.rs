@@ -1,0 +1,119 @@
+//! The two databases, and the fenced checkpoint of a tenant.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use leasehold::{BoxError, FencingToken};
+use rusqlite::{Connection, OptionalExtension, TransactionBehavior};
+
+const BATCH_SIZE: u32 = 100;
+
+/// SQLite has a single writer at a time, so the ids rise in the order of the commits.
+const SOURCE_SCHEMA: &str = "
+    CREATE TABLE IF NOT EXISTS orders (id INTEGER PRIMARY KEY AUTOINCREMENT, tenant TEXT, amount INTEGER);
+    CREATE INDEX IF NOT EXISTS orders_by_tenant ON orders (tenant, id);";
+
+/// `id` is not unique here, so that a doubled order would show.
+const TARGET_SCHEMA: &str = "
+    CREATE TABLE IF NOT EXISTS orders (id INTEGER, tenant TEXT, amount INTEGER);
+    CREATE TABLE IF NOT EXISTS checkpoints (tenant TEXT PRIMARY KEY, position INTEGER, token TEXT);";
+
+/// The source and the target, as two files in a directory.
+#[derive(Clone)]
+pub(crate) struct Databases {
+    directory: PathBuf,
+}
+
+impl Databases {
+    /// Creates the files and their tables, unless they exist.
+    pub(crate) fn create(directory: PathBuf) -> rusqlite::Result<Self> {
+        let databases = Self { directory };
+        for (database, schema) in
+            [(databases.open_source()?, SOURCE_SCHEMA), (databases.open_target()?, TARGET_SCHEMA)]
+        {
+            database.pragma_update(None, "journal_mode", "WAL")?;
+            database.execute_batch(schema)?;
+        }
+        Ok(databases)
+    }
+
+    pub(crate) fn open_source(&self) -> rusqlite::Result<Connection> {
+        self.open("source.db")
+    }
+
+    pub(crate) fn open_target(&self) -> rusqlite::Result<Connection> {
+        self.open("target.db")
+    }
+
+    fn open(&self, file: &str) -> rusqlite::Result<Connection> {
+        let database = Connection::open(self.directory.join(file))?;
+        database.busy_timeout(Duration::from_secs(10))?;
+        Ok(database)
+    }
+}
+
+/// The copying of a tenant's orders during a single hold.
+pub(crate) struct Copier {
+    source: Connection,
+    target: Connection,
+    tenant: String,
+    /// The text of a token has a fixed width, so SQL compares it correctly.
+    token: String,
+    /// The id of the last copied order.
+    position: i64,
+}
+
+impl Copier {
+    /// Raises the tenant's fence and reads its checkpoint, in a single statement. From then on, the
+    /// target refuses the batches of all earlier owners.
+    pub(crate) fn claim(
+        databases: &Databases,
+        tenant: String,
+        token: FencingToken,
+    ) -> Result<Self, BoxError> {
+        const CLAIM: &str = "
+            INSERT INTO checkpoints VALUES (?1, 0, ?2)
+            ON CONFLICT (tenant) DO UPDATE SET token = ?2 WHERE token <= ?2
+            RETURNING position";
+
+        let source = databases.open_source()?;
+        let mut target = databases.open_target()?;
+        let token = token.to_string();
+
+        let transaction = target.transaction_with_behavior(TransactionBehavior::Immediate)?;
+        let position = transaction.query_row(CLAIM, (&tenant, &token), |row| row.get(0)).optional()?;
+        transaction.commit()?;
+
+        let position = position.ok_or("the tenant has a newer owner")?;
+        Ok(Self { source, target, tenant, token, position })
+    }
+
+    /// Copies the next orders. Returns their number.
+    pub(crate) fn copy_batch(&mut self) -> Result<usize, BoxError> {
+        const ADVANCE: &str = "UPDATE checkpoints SET position = ?1 WHERE tenant = ?2 AND token = ?3";
+
+        let orders = self.read_batch()?;
+        let Some(&(last_id, _)) = orders.last() else { return Ok(0) };
+
+        // The orders and the checkpoint commit together, and only for the newest owner.
+        let transaction = self.target.transaction_with_behavior(TransactionBehavior::Immediate)?;
+        if transaction.execute(ADVANCE, (last_id, &self.tenant, &self.token))? == 0 {
+            return Err("the tenant has a newer owner".into());
+        }
+        for (id, amount) in &orders {
+            transaction.execute("INSERT INTO orders VALUES (?1, ?2, ?3)", (id, &self.tenant, amount))?;
+        }
+        transaction.commit()?;
+
+        self.position = last_id;
+        Ok(orders.len())
+    }
+
+    /// Returns the id and the amount of the orders after the checkpoint.
+    fn read_batch(&self) -> rusqlite::Result<Vec<(i64, i64)>> {
+        const NEXT: &str = "SELECT id, amount FROM orders WHERE tenant = ?1 AND id > ?2 ORDER BY id LIMIT ?3";
+
+        let mut query = self.source.prepare(NEXT)?;
+        query.query_map((&self.tenant, self.position, BATCH_SIZE), |row| row.try_into())?.collect()
+    }
+}

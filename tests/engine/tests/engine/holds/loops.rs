@@ -1,0 +1,372 @@
+//! Attacks on the argument of the loops: pauses, grace periods, panics and drops.
+
+use std::cell::Cell;
+use std::future::{pending, ready};
+use std::hint::black_box;
+use std::panic::{AssertUnwindSafe, resume_unwind};
+use std::sync::{Arc, Barrier, Mutex};
+
+use futures::FutureExt;
+use leasehold::admin::Recipe;
+use leasehold::config::DEFAULT_GRACE;
+use leasehold::group::OwnedItem;
+use leasehold::memory::{Fault, Operation};
+use leasehold::{BoxError, Held};
+use tokio::sync::Notify;
+use tokio::time::timeout;
+
+use super::*;
+
+/// The loops, each with the name of its lock.
+const LOOPS: [(Recipe, &str); 2] = [(Recipe::Election, "one"), (Recipe::Partition, "one/a")];
+
+/// Runs a loop until `shutdown`. Returns the time of each start. `work` gets the number of its run.
+async fn starts<W>(
+    node: &Coordinator,
+    recipe: Recipe,
+    shutdown: impl Future,
+    work: impl FnOnce(usize, Held) -> W + Clone + Send + 'static,
+) -> Vec<Instant>
+where
+    W: Future<Output = Result<(), BoxError>> + Send + 'static,
+{
+    let starts = Arc::new(Mutex::new(Vec::new()));
+    let recorded = starts.clone();
+    let work = move |held| {
+        let mut starts = recorded.lock().unwrap();
+        starts.push(Instant::now());
+        work(starts.len() - 1, held)
+    };
+
+    if recipe == Recipe::Election {
+        node.election("one").lead(shutdown, work).await.unwrap();
+    } else {
+        let partition = node.group("one").partition(["a"]).unwrap();
+        partition.run(shutdown, |item: OwnedItem| work(item.held().clone())).await.unwrap();
+    }
+    starts.lock().unwrap().clone()
+}
+
+fn gaps(starts: &[Instant]) -> Vec<Duration> {
+    starts.windows(2).map(|pair| pair[1] - pair[0]).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn work_that_returns_at_once_costs_an_acquisition_per_growing_pause() {
+    for (recipe, _) in LOOPS {
+        let (service, [node]) = service_with_nodes().await;
+        let enqueues = inject(&service, Operation::Enqueue, Fault::None);
+        let work = async |run, _| if run % 2 == 0 { Ok(()) } else { Err("broken".into()) };
+        let starts = starts(&node, recipe, sleep(secs(3_600)), work).await;
+
+        let gaps = gaps(&starts);
+        for (run, gap) in gaps.iter().enumerate() {
+            let step = (millis(200) * 2_u32.pow(run.min(10) as u32)).min(secs(30));
+            assert!(*gap >= step / 2 && *gap <= step + TICK, "{recipe}: {gap:?} after run {run}");
+        }
+        assert!(gaps[20..].iter().any(|gap| gap.abs_diff(gaps[20]) > secs(1)), "{recipe}: no jitter");
+        assert!(enqueues.load(std::sync::atomic::Ordering::SeqCst) <= starts.len() as u64 + 1, "{recipe}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn pauses_start_afresh_after_a_long_run() {
+    for (recipe, _) in LOOPS {
+        let (_service, [node]) = service_with_nodes().await;
+        let work = async |run, held: Held| {
+            held.unless_stopped(sleep(secs(if run == 10 { 30 } else { 0 }))).await?;
+            Err("broken".into())
+        };
+        let gaps = gaps(&starts(&node, recipe, sleep(secs(300)), work).await);
+        assert!(gaps[9] >= secs(15) && gaps[10] < secs(31) && gaps[11] < secs(1), "{recipe}: {gaps:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_first_restart_after_a_loss_has_no_pause() {
+    for (recipe, name) in LOOPS {
+        let (_service, [node, other]) = service_with_nodes().await;
+        let work = async move |run, _| {
+            if run < 10 {
+                return Err("broken".into());
+            }
+            tokio::spawn(async move {
+                other.admin().grace(Duration::ZERO).force_release(recipe, name, "ops").await
+            });
+            pending().await
+        };
+        let gaps = gaps(&starts(&node, recipe, sleep(secs(300)), work).await);
+        assert!(gaps[10] < secs(1) && gaps[11] >= secs(15), "{recipe}: {gaps:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pause_is_spent_outside_the_queue() {
+    for (recipe, name) in LOOPS {
+        let (_service, [node]) = service_with_nodes().await;
+        let look = async {
+            sleep(millis(50)).await;
+            assert!(node.admin().contenders(recipe, name).await.unwrap().is_empty(), "{recipe}");
+        };
+        assert_eq!(starts(&node, recipe, look, async |_, _| Err("broken".into())).await.len(), 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn work_that_ignores_a_release_request_is_dropped_and_blocks_for_a_ttl() {
+    for (recipe, name) in LOOPS {
+        let (_service, [node, other]) = service_with_nodes().await;
+        let ask = async {
+            // A further request must not restart the grace period.
+            for _ in 0..2 {
+                sleep(secs(5)).await;
+                assert_eq!(other.admin().ask_to_release(recipe, name, "ops").await.unwrap(), 1);
+            }
+            sleep(secs(60)).await;
+        };
+        let work = async |run, held: Held| match run {
+            0 => pending().await,
+            _ => held.unless_stopped(pending()).await?,
+        };
+        let gaps = gaps(&starts(&node, recipe, ask, work).await);
+        assert_eq!(gaps.len(), 1, "{recipe}");
+        assert_about(gaps[0], secs(5) + DEFAULT_GRACE + TTL);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_grace_period_passes_even_if_the_loop_is_not_polled() {
+    let (_service, [node, other]) = service_with_nodes().await;
+    let election = node.election("one").grace(secs(2));
+    let mut leading = Box::pin(election.lead(sleep(secs(1)), |_| pending()));
+    assert!(timeout(secs(1) + TICK, &mut leading).await.is_err());
+    let held = election.held().unwrap();
+
+    let (_leadership, took) = timed(other.election("one").campaign("")).await;
+    assert_about(took + TICK, secs(2) + TTL);
+    assert_eq!(held.lost().await, LossReason::GracePassed);
+    leading.await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_is_busy_after_its_grace_period_until_a_forced_release() {
+    let (_service, [node]) = service_with_nodes().await;
+    let election = node.election("one").grace(Duration::ZERO);
+    election.lead(sleep(secs(1)), |_| pending()).await.unwrap();
+    assert!(!election.is_leader() && election.try_campaign("").await.unwrap().is_none());
+
+    let admin = node.admin().grace(Duration::ZERO);
+    let (released, took) = timed(admin.force_release(Recipe::Election, "one", "ops")).await;
+    assert!(released.is_ok() && took < secs(1), "{took:?}");
+    assert!(election.try_campaign("").await.unwrap().is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_shorter_of_both_grace_periods_wins_and_neither_frees_the_lock_early() {
+    for (own, of_coordinator) in [(Duration::MAX, secs(3)), (secs(3), secs(5)), (secs(3), secs(600))] {
+        let (_service, [node, other]) = service_with_nodes().await;
+        let election = node.election("one").grace(own);
+        let successor = other.election("one");
+        let ((led, leading), (_leadership, waiting), _) = tokio::join!(
+            timed(election.lead(pending::<()>(), |_| pending())),
+            timed(sleep(secs(1)).then(|()| successor.campaign(""))),
+            sleep(secs(1)).then(|()| node.shutdown(of_coordinator)),
+        );
+        led.unwrap();
+        assert_about(leading, secs(4));
+        assert!(waiting >= secs(4) + TTL && waiting <= secs(7) + TTL, "{waiting:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unlimited_grace_period_keeps_the_leadership() {
+    let (_service, [node]) = service_with_nodes().await;
+    let election = node.election("one").grace(Duration::MAX);
+    let work = async |held: Held| {
+        sleep(secs(3_600)).await;
+        assert!(held.is_held());
+        Ok(())
+    };
+    let (led, took) = timed(election.lead(sleep(secs(1)), work)).await;
+    led.unwrap();
+    assert_about(took, secs(3_600));
+    assert_eq!(node.status().borrow().last_failure, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_removed_item_that_ignores_its_token_starts_again_a_ttl_after_its_grace_period() {
+    let (_service, [node]) = service_with_nodes().await;
+    let partition = node.group("one").partition(["a"]).unwrap().grace(secs(2));
+    let (started, mut starts) = tokio::sync::mpsc::unbounded_channel();
+    let changes = async {
+        starts.recv().await;
+        partition.set_items(["b"; 0]).unwrap();
+        wait_until_idle().await;
+        partition.set_items(["a"]).unwrap();
+        assert_about(timed(starts.recv()).await.1 + millis(1), secs(2) + TTL);
+    };
+    let work = async move |_| {
+        started.send(())?;
+        pending().await
+    };
+    partition.run(changes, work).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_panic_before_the_first_poll_and_in_the_error_is_a_failure() {
+    #[derive(Debug)]
+    struct Unprintable;
+    impl std::error::Error for Unprintable {}
+    impl std::fmt::Display for Unprintable {
+        fn fmt(&self, _: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+            resume_unwind(Box::new(7))
+        }
+    }
+
+    let (_service, [node]) = service_with_nodes().await;
+    let election = node.election("one");
+    let last_error = || node.status().borrow().last_failure.clone().unwrap().to_string();
+    let panics = |_| -> std::future::Pending<_> { resume_unwind(Box::new("early".to_owned())) };
+    election.lead(sleep(secs(1)), panics).await.unwrap();
+    assert_eq!(last_error(), r#"the work of "one" panicked: early"#);
+
+    election.lead(sleep(secs(1)), |_| ready(Err(Unprintable.into()))).await.unwrap();
+    assert_eq!(last_error(), r#"the work of "one" panicked: a panic without a message"#);
+}
+
+#[tokio::test(start_paused = true)]
+async fn outside_a_loop_a_panic_releases_reaches_the_caller_and_records_nothing() {
+    async fn panics<H, T>(_held: H) -> T {
+        wait_until_idle().await;
+        resume_unwind(Box::new(7))
+    }
+    let (service, [node]) = service_with_nodes().await;
+    let mutex = node.mutex("one");
+    let job = node.once("one");
+    let flight = node.single_flight("one");
+    for call in [
+        mutex.with(panics::<_, ()>).map(drop).boxed_local(),
+        job.run(panics::<_, Result<(), ()>>).map(drop).boxed_local(),
+        flight.get_or_load(async || Ok(None), panics::<_, Result<(), ()>>).map(drop).boxed_local(),
+    ] {
+        assert_eq!(AssertUnwindSafe(call).catch_unwind().await.unwrap_err().downcast_ref(), Some(&7));
+        wait_until_idle().await;
+        assert!(service.keys("").is_empty() && service.registers().is_empty());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dropped_run_releases_an_item_only_after_its_last_poll() {
+    // The work blocks a thread of this runtime, so the coordinator needs the library's own.
+    let node = leasehold::connect("memory://dropped-run").await.unwrap();
+    let (started, mut starts) = tokio::sync::mpsc::unbounded_channel();
+    let blocker = Arc::new(Barrier::new(2));
+    let in_work = blocker.clone();
+    let work = async move |item: OwnedItem| {
+        started.send(item)?;
+        in_work.wait();
+        pending().await
+    };
+
+    let partition = node.group("one").partition(["a"]).unwrap();
+    let item = tokio::select! {
+        ended = partition.run(pending::<()>(), work) => panic!("{ended:?}"),
+        item = starts.recv() => item.unwrap(),
+    };
+    while !node.group("one").members().await.unwrap().is_empty() {}
+    let was_held = item.is_held();
+
+    blocker.wait();
+    assert!(was_held);
+    assert_eq!(item.lost().await, LossReason::Released);
+}
+
+#[tokio::test]
+async fn a_backlog_from_outside_tokio_hides_no_shutdown() {
+    let node = leasehold::connect("memory://backlog").await.unwrap();
+    let working = Notify::new();
+    let steps = Cell::new(0);
+    let work = async |held: Held| {
+        working.notify_one();
+        while steps.get() < 10_000 {
+            held.unless_stopped(ready(())).await?;
+            steps.update(|steps| steps + 1);
+        }
+        Err("no stop was seen".into())
+    };
+    node.election("one").lead(working.notified(), work).await.unwrap();
+    assert_eq!(node.status().borrow().last_failure, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn items_move_even_if_the_run_is_not_polled() {
+    let (_service, [node, other]) = service_with_nodes().await;
+    let partition = node.group("one").partition(["a"]).unwrap();
+    let work = async |item: OwnedItem| item.unless_stopped(pending()).await?;
+    let mut run = Box::pin(partition.run(pending::<()>(), work));
+    timeout(secs(1), &mut run).await.unwrap_err();
+
+    partition.set_items(["b"]).unwrap();
+    sleep(secs(1)).await;
+    for (name, holders) in [("one/a", 0), ("one/b", 1)] {
+        assert_eq!(other.admin().contenders(Recipe::Partition, name).await.unwrap().len(), holders, "{name}");
+    }
+}
+
+#[tokio::test]
+async fn a_busy_neighbour_in_the_callers_task_delays_neither_an_item_nor_a_stop() {
+    let (_service, [node]) = service_with_nodes().await;
+    let (started, mut starts) = tokio::sync::mpsc::unbounded_channel();
+    let work = async move |item: OwnedItem| {
+        started.send(())?;
+        item.unless_stopped(pending()).await?
+    };
+    let partition = node.group("one").partition(["a"]).unwrap();
+    let run = Box::pin(partition.run(starts.recv(), work));
+
+    // This `select` always polls the neighbour first.
+    let neighbour = Box::pin(async {
+        loop {
+            tokio::task::coop::consume_budget().await;
+        }
+    });
+    let first = timeout(secs(60), futures::future::select(neighbour, run)).await.unwrap();
+    assert!(matches!(first, futures::future::Either::Right((Ok(()), _))));
+}
+
+#[test]
+fn a_partition_needs_a_runtime() {
+    futures::executor::block_on(async {
+        let node = leasehold::connect("memory://no-runtime").await.unwrap();
+        let partition = node.group("one").partition(["a"]).unwrap();
+        let error = partition.run(pending::<()>(), |_| pending()).await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::InvalidConfig, "{error}");
+    });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_large_buffer_under_nested_recipes_fits_the_stack_of_a_task() {
+    const SIZE: usize = 64 * 1024;
+    async fn job() {
+        let mut buffer = [0_u8; SIZE];
+        tokio::task::yield_now().await;
+        black_box(&mut buffer);
+    }
+    let (_service, [node]) = service_with_ttl(TTL * 60).await;
+    let task = async move {
+        let with = async |_| {
+            let captured = job();
+            node.mutex("one").with(|_| captured).await?;
+            node.mutex("one").with(async |held| held.while_held(job()).await).await?
+        };
+        let done = Notify::new();
+        let once = async |_| {
+            node.once("one").run(with).await??;
+            done.notify_one();
+            Ok(())
+        };
+        node.election("one").lead(done.notified(), once).await
+    };
+    assert!(size_of_val(&task) < SIZE / 4, "{} bytes", size_of_val(&task));
+    tokio::spawn(task).await.unwrap().unwrap();
+}
