@@ -31,6 +31,8 @@ pub(crate) struct Flight {
     pub(crate) is_probing: bool,
     /// The lock, between its grant and its delivery to the first of `waiters`.
     pub(crate) grant: Option<HeldGuard>,
+    /// The number of grants that were released because no waiter took them, since the last load.
+    pub(crate) untaken_grants: u32,
     /// The tickets of the callers that are ready for a grant. Excludes the callers in a lookup.
     pub(crate) waiters: BTreeSet<u64>,
     /// The tickets of the waiters that ignore hits, and so need a grant.

@@ -87,3 +87,13 @@ async fn a_short_wait_costs_no_further_read_and_a_candidate_no_warning() {
     assert_eq!(test_service.trace.event("standing by").fields["lock"], "b");
     assert!(test_service.trace.events(WARNING).is_empty());
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_waiter_of_a_single_flight_is_reported_like_any_waiter() {
+    let test_service = TestService::new();
+    let _guard = test_service.node().await.mutex("a").lock().await.unwrap();
+    let flight = test_service.node().await.single_flight("a");
+    let wait = flight.try_get_or_load_for(SECOND * 11, async || Ok::<_, ()>(None), async |_| Ok(()));
+    assert_eq!(wait.await.unwrap(), None);
+    assert_eq!(test_service.trace.event(WARNING).seconds("waited").round(), 10.0);
+}

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 use std::time::Duration;
 
-use futures::FutureExt;
 use futures::future::join_all;
+use futures::{FutureExt, StreamExt, stream};
 use leasehold::memory::{Fault, Operation};
 use leasehold::{Coordinator, Error, ErrorKind};
 use leasehold_testkit::polls::poll_times;
@@ -89,7 +89,12 @@ async fn waiters_do_not_poll_and_look_up_concurrently() {
     let values = join_all((0..300).map(|at| cache.get(&nodes[at % 3]))).await;
     assert!(values.into_iter().all(|value| value.unwrap() == 1));
     assert!(start.elapsed() < secs(607), "{:?}", start.elapsed());
-    assert!(cache.lookups.load(SeqCst) <= 610 && reads.load(SeqCst) <= 6, "{reads:?} {:?}", cache.lookups);
+    // Each of the two waiting processes also reads the queue for its entry.
+    assert!(
+        cache.lookups.load(SeqCst) <= 610 && reads.load(SeqCst) <= 6 + 2,
+        "{reads:?} {:?}",
+        cache.lookups
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -248,8 +253,8 @@ async fn staggered_misses_share_a_try_and_few_reads() {
         let misses = (5..305).map(|at| after(millis(10 * at), cache.get_within(&second, millis(limit))));
         let (loaded, outcomes) = tokio::join!(cache.get(&first), join_all(misses));
         assert!(loaded.unwrap() == 1 && outcomes.iter().all(Result::is_ok));
-        // The misses arrive for three seconds.
-        assert!(calls.load(SeqCst) <= 30 + 10, "{calls:?} calls with a timeout of {limit} ms");
+        // The misses arrive for three seconds. After that, the wait also gets an entry.
+        assert!(calls.load(SeqCst) <= 30 + 10 + 4, "{calls:?} calls with a timeout of {limit} ms");
     }
 }
 
@@ -464,4 +469,71 @@ async fn a_dropped_load_ends_although_its_runtime_is_idle() {
 #[tokio::test(start_paused = true)]
 async fn a_dropped_wait_ends_although_its_runtime_is_idle() {
     drop_a_call_of_an_idle_runtime(false).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiters_that_are_not_polled_block_no_key() {
+    for has_polled_waiter in [false, true] {
+        let (_service, [holder, node, third]) = service_with_nodes().await;
+        let cache = Cache::new(millis(1), millis(50));
+        let guard = holder.mutex("one").lock().await.unwrap();
+
+        // As under `buffered`, the calls are polled until they are in the queue, and then no more.
+        let mut suspended = Box::pin(join_all((0..20).map(|_| cache.get(&node))));
+        assert!(timeout(secs(5), &mut suspended).await.is_err());
+        let polled = after(millis(10), cache.get(if has_polled_waiter { &node } else { &third }));
+        let (value, released) = tokio::join!(timeout(secs(1), polled), after(millis(100), guard.release()));
+        released.unwrap();
+
+        assert_eq!(value.expect("the key is blocked").unwrap(), 1);
+        assert!(suspended.await.into_iter().all(|value| value.unwrap() == 1));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_handler_that_prefetches_gets_a_key_after_a_failed_load() {
+    async fn get(node: &Coordinator, key: &'static str, load: Result<(), ()>, time: Duration) {
+        let load = move |_| sleep(time).map(move |()| load);
+        let _ = node.single_flight(key).get_or_load(async || Ok(None), load).await.unwrap();
+    }
+    let (_service, [failing, node, third]) = service_with_nodes().await;
+    let handler = after(millis(10), async {
+        let mut rows =
+            stream::iter(["order", "user"]).map(|key| get(&node, key, Ok(()), millis(50))).buffered(2);
+        while rows.next().await.is_some() {
+            get(&node, "user", Ok(()), millis(50)).await;
+        }
+    });
+    let other = after(secs(5), get(&third, "user", Ok(()), millis(50)));
+    let all = async { tokio::join!(get(&failing, "user", Err(()), secs(1)), handler, other) };
+    timeout(secs(6), all).await.expect("the key is blocked");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiter_that_is_polled_rarely_gets_a_grant_at_last() {
+    let (service, [node]) = service_with_nodes().await;
+    inject(&service, Operation::Enqueue, Fault::Delay(millis(1)));
+    let flight = node.single_flight("one");
+    let mut call = Box::pin(flight.get_or_load(async || Ok::<_, ()>(None), async |_| Ok(7)));
+    for _ in 0..10 {
+        if let std::task::Poll::Ready(value) = futures::poll!(&mut call) {
+            return assert_eq!(value.unwrap(), Ok(7));
+        }
+        sleep(secs(2)).await;
+    }
+    panic!("each grant was released before the next poll");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_wait_has_an_entry_until_the_load_ends() {
+    let (service, [loader, waiter]) = service_with_nodes().await;
+    let cache = Cache::new(millis(1), secs(60));
+    let look = async {
+        assert_eq!(after(secs(2), async { entries(&service) }).await, 1);
+        assert_eq!(after(secs(2), async { entries(&service) }).await, 2);
+    };
+    let (loaded, waited, ()) = tokio::join!(cache.get(&loader), after(millis(10), cache.get(&waiter)), look);
+    assert_eq!((loaded.unwrap(), waited.unwrap()), (1, 1));
+    wait_until_idle().await;
+    assert_eq!(entries(&service), 0);
 }

@@ -156,6 +156,7 @@ impl<'a> Caller<'a> {
         }
         let is_oldest = flight.waiters.first().is_none_or(|first| self.ticket <= *first);
         if let Some(guard) = flight.grant.take_if(|_| is_oldest) {
+            flight.untaken_grants = 0;
             return Some(Ok(Step::Load(guard)));
         }
         if self.patience.initialized() && !(is_oldest && flight.phase == Phase::Trying) {

@@ -16,9 +16,10 @@
 //!
 //! 1. **A single load.** A loader stores the value before its release, and every holder looks up
 //!    before loading. So a miss that races with the end of a load causes no second load.
-//! 2. **No grants in turn.** A waiter has no entry. After the end of a hold, a waiter looks up
-//!    before starting a round. So a stored value ends all waits without a write. Only a new caller
-//!    with an outdated miss, or a caller after its retries (step 5), causes a needless try.
+//! 2. **No grants in turn.** A waiter has no entry, except as in steps 5 and 10. After the end of a
+//!    hold, a waiter looks up before starting a round. So a stored value ends all waits without a
+//!    write. Only a new caller with an outdated miss, or a caller after its retries (step 5),
+//!    causes a needless try.
 //! 3. **No caller delays the flight, except under the lock.** Any waiter starts a round if none is
 //!    running. The round has no deadline, and lasts while the flight has a caller. A caller in a
 //!    lookup is not a waiter. The oldest waiter takes a grant even after its deadline, and a grant
@@ -50,6 +51,13 @@
 //!    the round. The end of the last call ends the requests, and withdraws their entry as in the
 //!    mutex. The timeout applies only to the waits. If the caller's runtime does not poll a
 //!    dropped call, the driver drops the call after the longest time that it can need.
+//! 10. **A long wait is a wait like any other.** After 3 s behind a single hold, the round also
+//!     joins the queue. So the wait is reported and listed, and removes a dead holder. The end of
+//!     the hold still ends the round, which withdraws the entry. So the waiting processes look up
+//!     side by side, and not in turn.
+//! 11. **A waiter that is not polled keeps no grant.** After 250 ms, the round offers an untaken
+//!     grant to all waiters, and after as long again, releases the grant. The second time doubles
+//!     with each untaken grant, so the waiters of an overloaded runtime get a grant at last.
 
 mod caller;
 mod hold_end;
@@ -101,7 +109,12 @@ use patience::{Patience, detach_on_drop};
 ///   remaining callers do not queue for the lock. They wait for the end of the load, and read the
 ///   cache again. All handles of a coordinator share a single wait at the service.
 /// - The loading caller runs a last lookup under the lock. If this lookup or the load hangs, the
-///   remaining callers wait. Any earlier lookup delays only its own caller.
+///   remaining callers wait. The same applies if the application stops polling the loading call, as
+///   `buffered` can. An earlier lookup delays only its own caller. A waiter that is not polled
+///   delays the rest by about half a second.
+/// - After 3 s, a wait shows in the queue of the mutex. It is then
+///   [reported](crate::observability#spans-and-events) and
+///   [recovers](crate::CoordinatorBuilder::recovery_dir) like any other wait.
 /// - Callers get values only through the cache. If a value is not stored, or expires immediately,
 ///   the callers load in turn. With a cache per process, the processes load in turn.
 /// - A load can use a single flight with a different name. With its own name, or in a cycle of

@@ -1,7 +1,10 @@
 //! The tasks that use the service for a flight. The [parent module](super) has the argument.
 
+use std::pin::pin;
+use std::time::Duration;
+
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::hold_end::HoldEnd;
 use crate::client::coordinator::{HeldGuard, Resource};
@@ -16,6 +19,15 @@ use crate::util::acquire_timeout::AcquireTimeout;
 
 /// The number of busy tries after which a flight joins the queue.
 const MAX_BUSY_TRIES: u32 = 3;
+
+/// The time of a wait for a single hold after which a flight joins the queue.
+const LONG_WAIT: Duration = Duration::from_secs(3);
+
+/// The time for which a grant is offered to the oldest waiter, and then to all waiters.
+const OFFER_TIME: Duration = Duration::from_millis(250);
+
+/// The limit on the growth of the offer to all waiters.
+const MAX_OFFER_DOUBLINGS: u32 = 5;
 
 /// A task of a flight.
 #[derive(Clone, Copy)]
@@ -71,27 +83,50 @@ impl Requests {
     }
 
     async fn round(&self, parent: CallerSpan) -> Result<(), Error> {
-        let mut grant = parent.apply(self.acquire(AcquireTimeout::Immediate)).await?;
+        let mut grant = parent.apply(self.acquire(AcquireTimeout::Immediate, None)).await?;
         if grant.is_none() {
-            let mut busy_tries = 0;
-            self.flight.send_modify(|flight| {
-                record_reply(flight);
-                flight.phase = Phase::Held;
-                if flight.busy_tries == 0 {
-                    flight.busy_since = Some(Instant::now());
-                }
-                flight.busy_tries += 1;
-                busy_tries = flight.busy_tries;
-            });
-            if busy_tries < MAX_BUSY_TRIES {
-                // The wait can outlast the starting caller, and must not keep its span open.
-                drop(parent);
-                let ended = self.resource.wait_for(self.operation, HoldEnd::new(self.path.clone()));
-                return self.unless_unreachable(ended).await;
-            }
-            grant = self.unless_unreachable(parent.apply(self.acquire(AcquireTimeout::Never))).await?;
+            grant = self.unless_unreachable(self.wait_behind_holder(parent)).await?;
         }
-        let Some(ended) = grant.as_ref().map(|grant| grant.held().lost()) else { return Ok(()) };
+        if let Some(grant) = grant {
+            self.offer(grant).await;
+        }
+        Ok(())
+    }
+
+    /// Waits after a busy try. Returns `None` if the hold has ended without a grant for the flight.
+    async fn wait_behind_holder(&self, parent: CallerSpan) -> Result<Option<HeldGuard>, Error> {
+        let now = Instant::now();
+        let mut busy_tries = 0;
+        self.flight.send_modify(|flight| {
+            record_reply(flight);
+            flight.phase = Phase::Held;
+            if flight.busy_tries == 0 {
+                flight.busy_since = Some(now);
+            }
+            flight.busy_tries += 1;
+            busy_tries = flight.busy_tries;
+        });
+        if busy_tries >= MAX_BUSY_TRIES {
+            return parent.apply(self.acquire(AcquireTimeout::Never, None)).await;
+        }
+
+        // The wait can outlast the starting caller, and must not keep its span open.
+        drop(parent);
+        let in_queue = async {
+            sleep(LONG_WAIT).await;
+            self.acquire(AcquireTimeout::Never, Some(now)).await
+        };
+        tokio::select! {
+            biased;
+            grant = in_queue => grant,
+            ended = self.resource.wait_for(self.operation, HoldEnd::new(self.path.clone())) => ended.map(|()| None),
+        }
+    }
+
+    /// Offers the grant to the waiters, and waits until its hold has ended.
+    async fn offer(&self, grant: HeldGuard) {
+        let mut ended = pin!(grant.held().lost());
+        let mut unwanted = Some(grant);
         self.flight.send_modify(|flight| {
             record_reply(flight);
             flight.phase = Phase::Held;
@@ -99,12 +134,41 @@ impl Requests {
             flight.waited = since.map(|since| since.elapsed()).unwrap_or_default();
             flight.busy_tries = 0;
             if !flight.waiters.is_empty() {
-                flight.grant = grant.take();
+                flight.grant = unwanted.take();
             }
         });
-        drop(grant);
-        ended.await;
-        Ok(())
+        drop(unwanted);
+
+        tokio::select! {
+            biased;
+            _ = &mut ended => {}
+            () = self.pass_on_untaken_grant() => drop(ended.await),
+        }
+    }
+
+    /// Takes the grant from waiters that are not polled: first from the oldest, and then from all.
+    async fn pass_on_untaken_grant(&self) {
+        sleep(OFFER_TIME).await;
+        let is_untaken = self.flight.send_if_modified(|flight| {
+            // Each waiter that is polled enters again, and the first of them takes the grant.
+            if flight.grant.is_some() {
+                flight.waiters.clear();
+            }
+            flight.grant.is_some()
+        });
+        if !is_untaken {
+            return;
+        }
+
+        let doublings = self.flight.borrow().untaken_grants.min(MAX_OFFER_DOUBLINGS);
+        sleep(OFFER_TIME * 2_u32.pow(doublings)).await;
+        let mut untaken = None;
+        self.flight.send_if_modified(|flight| {
+            untaken = flight.grant.take();
+            flight.untaken_grants += u32::from(untaken.is_some());
+            false
+        });
+        drop(untaken);
     }
 
     async fn probe(&self) -> Result<(), Error> {
@@ -113,9 +177,13 @@ impl Requests {
         Ok(())
     }
 
-    async fn acquire(&self, timeout: AcquireTimeout) -> Result<Option<HeldGuard>, Error> {
+    async fn acquire(
+        &self,
+        timeout: AcquireTimeout,
+        waiting_since: Option<Instant>,
+    ) -> Result<Option<HeldGuard>, Error> {
         let options = AcquireOptions::new(self.operation, &FifoRule, Mode::Exclusive, timeout);
-        self.resource.acquire_internal(options).await
+        self.resource.acquire_internal(AcquireOptions { waiting_since, ..options }).await
     }
 
     /// Runs `wait` until the coordinator has lost its session and fails to open a new session.

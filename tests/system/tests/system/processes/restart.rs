@@ -126,6 +126,24 @@ async fn a_restart_removes_the_dead_entries_of_every_recipe(service: Service) {
     .await;
 }
 
+#[tokio::test]
+async fn the_waiter_of_a_single_flight_notices_the_death_of_the_holder() {
+    let service = Service::etcd().await;
+    let (_parent, directory) = new_directory();
+    let url = url(&service, &directory);
+    let mut holder = start(&url, "plain");
+    holder.expect("holds ").await;
+
+    let node = leasehold::connect(&url).await.unwrap();
+    let flight = node.single_flight("last");
+    let loading = flight.get_or_load(async || Ok::<_, ()>(None), async |_| Ok(7));
+    let kill = async {
+        wait_for_len(&node, Recipe::Mutex, "last", 2).await;
+        holder.kill().await;
+    };
+    assert_eq!(tokio::join!(soon(loading), kill).0.unwrap(), Ok(7));
+}
+
 async fn a_living_process_loses_nothing(service: Service) {
     let (parent, directory) = new_directory();
     let direct = url(&service, &directory);
