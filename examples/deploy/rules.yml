@@ -9,6 +9,20 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: A lock was lost ({{ $labels.reason }}). Check the interrupted work.
+      - alert: LeaseholdWorkFailing # a single failure heals itself, and leaves the window in time
+        expr: increase(leasehold_work_failures_total{kind!="once-runs"}[2m]) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The work of a leader or an item keeps failing. The event "work failed" has the error.
+      - alert: LeaseholdJobFailed
+        expr: |
+          increase(leasehold_work_failures_total{kind="once-runs"}[10m]) > 0
+            or (leasehold_work_failures_total{kind="once-runs"}
+              unless last_over_time(leasehold_work_failures_total[1d] offset 10m))
+        labels: { severity: warning }
+        annotations:
+          summary: A job has failed, and runs again only with its next caller. Run leasehold history.
       - alert: LeaseholdRenewalLate
         expr: |
           increase(leasehold_late_renewals_total[10m]) > 0
