@@ -72,7 +72,7 @@ behind_a_session_pool() {
 # The last two modules check times, so they get the machine for themselves.
 processes() {
     local status=0
-    tests_in tests/system --skip={application,byte_sweep,recovery,cut_from_quorum}:: || status=$?
+    tests_in tests/system --skip={application,byte_sweep,data_sync,recovery,cut_from_quorum}:: || status=$?
     all_tests --test system -- recovery:: || status=$?
     all_tests --test system -- cut_from_quorum:: || status=$?
     return "$status"

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Runs every example without a server, and the workspace's examples also on each service. Runs the
-# example for sqlx on PostgreSQL. Then tests the guide's walkthrough.
+# example for sqlx on PostgreSQL. Then tests the data sync under faults, and the guide's
+# walkthrough.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
@@ -30,12 +31,14 @@ if [ "${1:-}" != with-servers ]; then
             cargo build --quiet --examples --manifest-path "$manifest" --target-dir "$target"
     done
     ci/with-servers.sh ci/steps/examples.sh with-servers
+    cargo test "${without_tools[@]}" --test system -- --ignored --test-threads=1 work::data_sync::
     exec timeout "$timeout_seconds" tests/examples/walkthrough.sh "$target/debug/examples/fenced_job"
 fi
 
 urls=("$LEASEHOLD_ZOOKEEPER_URL" "$LEASEHOLD_ETCD_URL" "$LEASEHOLD_REDIS_URL" "$LEASEHOLD_POSTGRES_URL" "$LEASEHOLD_SQLITE_URL")
 for url in '' "${urls[@]}"; do
     run quickstart ${url:+"$url"}
+    run data_sync ${url:+"$url"}
 done
 for file in examples/*.rs; do
     name=$(basename "$file" .rs)

@@ -11,3 +11,4 @@ mod own_data;
 mod processes;
 mod recovery;
 mod services;
+mod work;
