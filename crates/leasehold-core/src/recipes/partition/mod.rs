@@ -164,10 +164,10 @@ impl Partition {
     /// Each item has its own task on the caller's Tokio runtime, and each start calls a clone of
     /// `work`. So write the closure with `async move`, and capture shared state in an `Arc`.
     ///
-    /// An item [restarts](crate::Election::lead#restarts) and
-    /// [stops](crate::Election::lead#stopping) like the work of a leader, without affecting the
-    /// remaining items. A move or a removal of the item is a further stop request. The next owner
-    /// starts when the work has returned, or a TTL after the [grace period](Partition::grace).
+    /// An item restarts and stops like the [work of a leader](crate::Election::lead), without
+    /// affecting the remaining items. A move or a removal of the item is a further stop request.
+    /// The next owner starts when the work has returned, or a TTL after the
+    /// [grace period](Partition::grace).
     ///
     /// At a shutdown, the call leaves the group, and returns `Ok` when all work has ended.
     ///
