@@ -1,7 +1,6 @@
 //! The example `data_sync`: fifty tenants on three replicas, through a series of faults.
 
 use std::path::Path;
-use std::time::Duration;
 
 use leasehold::admin::Recipe;
 use leasehold_fixtures::process::Worker;
@@ -102,8 +101,9 @@ async fn all_tenants_advance_after_each_fault<S: Service>((server, url): (Server
 
     replicas[0] = start();
     wait_for_members(3).await;
+    let copied = databases.count("target.orders");
     databases.add_orders();
-    sleep(Duration::from_millis(200)).await;
+    until(async || databases.count("target.orders") > copied).await;
     replicas[1].kill().await;
     databases.assert_all_advance("SIGKILL").await;
 }
