@@ -18,13 +18,15 @@
 //! 4. **A pause follows the release**, so it blocks no contender. It also limits the rate of
 //!    acquisitions if the work returns at once.
 //! 5. **The application's shutdown future is polled before the work**, so it gets its share of
-//!    Tokio's budget even if the work uses up the rest.
+//!    Tokio's budget even if the work uses up the rest. It is exempt from the budget only if a
+//!    neighbour in its task has left none, because an exempt future with a backlog never yields.
 
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use tokio::task::coop::{has_budget_remaining, unconstrained};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -118,7 +120,11 @@ pub(crate) async fn stop_on<T>(
 ) -> T {
     let mut signal = pin!(shutdown.map(|_| stop.cancel()).fuse());
     poll_fn(|context| {
-        let _ = signal.as_mut().poll(context);
+        let _ = if has_budget_remaining() {
+            signal.as_mut().poll(context)
+        } else {
+            unconstrained(signal.as_mut()).poll_unpin(context)
+        };
         running.as_mut().poll(context)
     })
     .await

@@ -36,7 +36,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::watch;
-use tokio::task::unconstrained;
+use tokio::task::coop::unconstrained;
 use tokio_util::sync::CancellationToken;
 
 use self::assignment::assigned;
@@ -194,8 +194,8 @@ impl Partition {
         member.spawn(self.clone().run_as_member(stop.clone(), items));
 
         // Busy work in the caller's task can use up Tokio's budget before each poll of this future.
-        let ended = pin!(member.join_next());
-        let ended = unconstrained(stop_on(shutdown, &stop, ended)).await;
+        let ended = pin!(unconstrained(member.join_next()));
+        let ended = stop_on(shutdown, &stop, ended).await;
         match ended.expect("the member's task was spawned")? {
             Err(error) if error.kind() == ErrorKind::Closed && draining.is_cancelled() => Ok(()),
             outcome => outcome,

@@ -179,6 +179,21 @@ async fn the_shorter_of_both_grace_periods_wins_and_neither_frees_the_lock_early
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_passed_grace_period_frees_nested_guards_and_delays_the_coordinators_shutdown() {
+    let (_service, [node, other]) = service_with_nodes().await;
+    let work = async |_| {
+        let _nested = node.mutex("nested").lock().await?;
+        pending().await
+    };
+    node.election("one").grace(secs(1)).lead(sleep(secs(1)), work).await.unwrap();
+    assert!(other.mutex("nested").try_lock_for(secs(1)).await.unwrap().is_some());
+
+    let (shut_down, took) = timed(node.shutdown(secs(2))).await;
+    assert_eq!(shut_down.unwrap_err().kind(), ErrorKind::Unavailable);
+    assert_about(took, secs(2));
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_unlimited_grace_period_keeps_the_leadership() {
     let (_service, [node]) = service_with_nodes().await;
     let election = node.election("one").grace(Duration::MAX);
@@ -332,6 +347,21 @@ async fn a_busy_neighbour_in_the_callers_task_delays_neither_an_item_nor_a_stop(
     });
     let first = timeout(secs(60), futures::future::select(neighbour, run)).await.unwrap();
     assert!(matches!(first, futures::future::Either::Right((Ok(()), _))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_busy_shutdown_future_yields_to_further_tasks() {
+    for (recipe, _) in LOOPS {
+        let (_service, [node]) = service_with_nodes().await;
+        let shutdown = async {
+            let bystander = tokio::spawn(async {});
+            for _ in 0..100_000 {
+                tokio::task::coop::consume_budget().await;
+            }
+            assert!(bystander.is_finished(), "{recipe}");
+        };
+        starts(&node, recipe, shutdown, async |_, held| held.unless_stopped(pending()).await?).await;
+    }
 }
 
 #[test]
