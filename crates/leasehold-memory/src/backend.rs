@@ -2,12 +2,12 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 use leasehold_core::backend::{
     BackendError, Capabilities, Clock, LivenessCell, LockBackend, PollHook, Session, SessionOptions,
-    read_only,
+    WallClock, read_only,
 };
 use leasehold_core::{Coordinator, Error};
 use tokio::runtime::Handle;
@@ -33,12 +33,15 @@ pub struct MemoryBackend {
     service: Arc<SharedService>,
     network: Arc<Network>,
     poll_hook: Option<PollHook>,
+    clock: Clock,
+    wall_clock: WallClock,
 }
 
 impl MemoryBackend {
     pub(crate) fn new(service: Arc<SharedService>) -> Self {
         let network = service.new_network();
-        Self { service, network, poll_hook: None }
+        let (clock, wall_clock) = service.clock.clone().settable();
+        Self { service, network, poll_hook: None, clock, wall_clock }
     }
 
     /// Connects a coordinator with default settings. The coordinator runs on the current runtime,
@@ -61,6 +64,12 @@ impl MemoryBackend {
     #[doc(hidden)]
     pub fn poll_hook(self, poll_hook: PollHook) -> Self {
         Self { poll_hook: Some(poll_hook), ..self }
+    }
+
+    /// Sets the wall clock of this connection alone, like a host with a wrong clock. The clock then
+    /// keeps its distance from [the service's](crate::MemoryService::set_wall_time).
+    pub fn set_wall_time(&self, time: SystemTime) {
+        self.wall_clock.set(time);
     }
 
     /// Breaks the connection until `heal` is called.
@@ -120,7 +129,7 @@ impl LockBackend for MemoryBackend {
     }
 
     fn clock(&self) -> Clock {
-        self.service.clock.clone()
+        self.clock.clone()
     }
 
     async fn open_read_only(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {

@@ -20,7 +20,7 @@
 //! | Tries after a dropped guard | [`Withdrawals`] |
 //! | Proofs of death on Unix | `file_lock` |
 //! | Reports for `leasehold doctor` | [`ServerReport`] |
-//! | Tests | [`ManualClock`] |
+//! | Tests | [`ManualClock`], [`WallClock`] |
 //!
 //! # Reconciliation
 //!
@@ -108,7 +108,9 @@ pub use crate::engine::hold::{work_unless_stopped, work_while_held};
 pub use crate::url::credential_file::CredentialFile;
 pub use crate::url::scheme::Scheme;
 pub use crate::url::service_url::ServiceUrl;
-pub use crate::util::environment::{Backoff, Clock, ManualClock, RandomSource, Timestamp, deadline_after};
+pub use crate::util::environment::{
+    Backoff, Clock, ManualClock, RandomSource, Timestamp, WallClock, deadline_after,
+};
 #[cfg(unix)]
 pub use crate::util::file_lock;
 pub use crate::util::withdrawals::{Withdrawal, Withdrawals};

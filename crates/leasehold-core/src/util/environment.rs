@@ -5,6 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
+use futures_util::future::{FutureExt, select_all};
+use tokio::sync::watch;
+
 /// A point in time on a [`Clock`]. Only timestamps from the same clock are comparable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timestamp(Duration);
@@ -54,6 +57,7 @@ enum ClockSource {
     System,
     Tokio(tokio::time::Instant),
     Manual(Arc<AtomicU64>),
+    Settable(WallClock),
 }
 
 impl Clock {
@@ -76,21 +80,93 @@ impl Clock {
         (Self(ClockSource::Manual(nanos.clone())), ManualClock(nanos))
     }
 
+    /// Returns a clock on top of this clock, with a wall time that a test can set. The deadlines of
+    /// both clocks are the same.
+    pub fn settable(self) -> (Self, WallClock) {
+        let wall_clock =
+            WallClock(Arc::new(WallClockShared { base: self, offset: watch::Sender::default() }));
+        (Self(ClockSource::Settable(wall_clock.clone())), wall_clock)
+    }
+
     /// Returns the current time.
     pub fn now(&self) -> Timestamp {
         Timestamp(match &self.0 {
             ClockSource::System => boottime(),
             ClockSource::Tokio(origin) => origin.elapsed(),
             ClockSource::Manual(nanos) => Duration::from_nanos(nanos.load(Ordering::SeqCst)),
+            ClockSource::Settable(wall_clock) => return wall_clock.0.base.now(),
         })
     }
 
-    /// Returns the wall-clock time. For display, never for deadlines.
+    /// Returns the wall-clock time. For records and timetables, never for deadlines.
     pub(crate) fn wall_time(&self) -> SystemTime {
         match &self.0 {
             ClockSource::System => SystemTime::now(),
             ClockSource::Tokio(_) | ClockSource::Manual(_) => SystemTime::UNIX_EPOCH + self.now().0,
+            ClockSource::Settable(wall_clock) => wall_clock.now(),
         }
+    }
+
+    /// Waits until a test sets the wall time after this call. The system reports no such event.
+    pub(crate) fn wall_time_set(&self) -> impl Future<Output = ()> + Send + use<> {
+        let mut changes = Vec::new();
+        let mut clock = self;
+        while let ClockSource::Settable(wall_clock) = &clock.0 {
+            let mut offset = wall_clock.0.offset.subscribe();
+            changes.push(async move { offset.changed().await }.boxed());
+            clock = &wall_clock.0.base;
+        }
+
+        async move {
+            if changes.is_empty() {
+                return std::future::pending().await;
+            }
+            let _ = select_all(changes).await;
+        }
+    }
+}
+
+/// The handle that sets the wall time of a [`Clock::settable`].
+#[derive(Debug, Clone)]
+pub struct WallClock(Arc<WallClockShared>);
+
+#[derive(Debug)]
+struct WallClockShared {
+    base: Clock,
+    offset: watch::Sender<Offset>,
+}
+
+/// The difference between a wall clock and its base.
+#[derive(Debug, Clone, Copy)]
+enum Offset {
+    Ahead(Duration),
+    Behind(Duration),
+}
+
+impl Default for Offset {
+    fn default() -> Self {
+        Self::Ahead(Duration::ZERO)
+    }
+}
+
+impl WallClock {
+    /// Returns the wall time.
+    pub fn now(&self) -> SystemTime {
+        let base = self.0.base.wall_time();
+        let shifted = match *self.0.offset.borrow() {
+            Offset::Ahead(offset) => base.checked_add(offset),
+            Offset::Behind(offset) => base.checked_sub(offset),
+        };
+        shifted.unwrap_or(base)
+    }
+
+    /// Sets the wall time, which then keeps its distance from the underlying clock.
+    pub fn set(&self, time: SystemTime) {
+        let offset = match time.duration_since(self.0.base.wall_time()) {
+            Ok(ahead) => Offset::Ahead(ahead),
+            Err(behind) => Offset::Behind(behind.duration()),
+        };
+        self.0.offset.send_replace(offset);
     }
 }
 
@@ -270,6 +346,26 @@ mod tests {
         hand.advance(Duration::from_secs(3));
         assert_eq!(clock.now(), start + Duration::from_secs(3));
         assert_eq!(start.saturating_since(clock.now()), Duration::ZERO);
+    }
+
+    #[test]
+    fn a_set_wall_time_runs_on_and_moves_no_deadline() {
+        let (base, hand) = Clock::manual();
+        let (shared, shared_wall) = base.clone().settable();
+        let (skewed, skewed_wall) = shared.settable();
+        let at = |seconds| SystemTime::UNIX_EPOCH + Duration::from_secs(seconds);
+
+        shared_wall.set(at(100));
+        skewed_wall.set(at(90));
+        hand.advance(Duration::from_secs(3));
+        assert_eq!(skewed.wall_time(), at(93));
+
+        let set = skewed.wall_time_set();
+        shared_wall.set(at(1000));
+        assert_eq!(set.now_or_never(), Some(()));
+        assert_eq!(skewed.wall_time_set().now_or_never(), None);
+        assert_eq!(skewed.wall_time(), at(990));
+        assert_eq!(skewed.now(), base.now());
     }
 
     #[test]

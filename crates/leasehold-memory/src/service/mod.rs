@@ -11,7 +11,7 @@ mod undo_log;
 use std::collections::HashMap;
 use std::fmt;
 use std::sync::{Arc, LazyLock};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use leasehold_core::Coordinator;
 use leasehold_core::backend::sync::Mutex;
@@ -106,6 +106,20 @@ impl MemoryService {
     /// Creates a new connection to the service.
     pub fn backend(&self) -> MemoryBackend {
         MemoryBackend::new(Arc::clone(&self.0))
+    }
+
+    /// Returns the time on the wall clock of the service's coordinators. On [Tokio's
+    /// clock](Self::with_tokio_time), it starts at the Unix epoch.
+    pub fn wall_time(&self) -> SystemTime {
+        self.0.wall_clock.now()
+    }
+
+    /// Sets the wall clock of all coordinators of this service. The clock runs on from `time`.
+    ///
+    /// A [schedule](leasehold_core::Schedule) notices the jump at once, so a test need not wait for
+    /// a due time. Sessions, timeouts and Tokio's timers are not affected.
+    pub fn set_wall_time(&self, time: SystemTime) {
+        self.0.wall_clock.set(time);
     }
 
     /// Returns immediately, and calls `action` in a task after `delay`. Use this to inject a

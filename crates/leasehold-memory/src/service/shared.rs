@@ -3,7 +3,7 @@
 use std::sync::{Arc, Weak};
 
 use leasehold_core::backend::sync::Mutex;
-use leasehold_core::backend::{Clock, Timestamp};
+use leasehold_core::backend::{Clock, Timestamp, WallClock};
 use tokio::sync::{Notify, watch};
 
 use crate::connection::fault::FaultHook;
@@ -14,6 +14,7 @@ use crate::service::state::ServiceState;
 pub(crate) struct SharedService {
     pub(crate) name: String,
     pub(crate) clock: Clock,
+    pub(crate) wall_clock: WallClock,
     pub(crate) faults: FaultHook,
     pub(crate) event_hook: EventHook,
     /// `false` while paused. Requests are then delivered on resume.
@@ -27,9 +28,11 @@ pub(crate) struct SharedService {
 
 impl SharedService {
     pub(crate) fn new(name: String, clock: Clock) -> Self {
+        let (clock, wall_clock) = clock.settable();
         Self {
             name,
             clock,
+            wall_clock,
             faults: FaultHook::default(),
             event_hook: EventHook::default(),
             running: watch::Sender::new(true),
