@@ -9,7 +9,7 @@ set -euo pipefail
 
 readonly level=${1:-nightly}
 case $level in
-    test) echo 'This needs a C compiler, protoc, etcd, Java and ZooKeeper. Missing packages are installed with apt-get.' ;;
+    test) echo 'This needs a C compiler, protoc, tzdata, etcd, Java and ZooKeeper. Missing packages are installed with apt-get.' ;;
     gate | nightly) ;;
     *)
         echo 'usage: ci/install.sh [test|gate]' >&2
@@ -32,6 +32,7 @@ need protobuf-compiler command -v "${PROTOC:-protoc}"
 need libprotobuf-dev "${PROTOC:-protoc}" ${PROTOC_INCLUDE:+"-I$PROTOC_INCLUDE"} -o /dev/null google/protobuf/descriptor.proto
 need gcc command -v cc
 need libc6-dev cc -E -include stdlib.h -x c /dev/null
+need tzdata test -e /usr/share/zoneinfo/Europe/Berlin
 need etcd-server command -v "${LEASEHOLD_ETCD_BIN:-etcd}"
 need default-jre-headless command -v "${LEASEHOLD_JAVA_BIN:-java}"
 if [ -z "${LEASEHOLD_ZOOKEEPER_CLASSPATH:-}" ]; then

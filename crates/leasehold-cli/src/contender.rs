@@ -19,6 +19,7 @@ pub(crate) enum RecipeArg {
     Partition,
     DoubleBarrier,
     Once,
+    Schedule,
 }
 
 impl RecipeArg {
@@ -32,6 +33,7 @@ impl RecipeArg {
             RecipeArg::Partition => Recipe::Partition,
             RecipeArg::DoubleBarrier => Recipe::DoubleBarrier,
             RecipeArg::Once => Recipe::Once,
+            RecipeArg::Schedule => Recipe::Schedule,
         }
     }
 

@@ -18,6 +18,7 @@ impl StoredNames {
         let kinds: &[Stored] = match recipe {
             None => &Stored::ALL,
             Some(RecipeArg::Once) => &[Stored::Record],
+            Some(RecipeArg::Schedule) => &[Stored::Schedule],
             Some(RecipeArg::DoubleBarrier) => &[Stored::DoubleBarrier],
             Some(_) => &[],
         };

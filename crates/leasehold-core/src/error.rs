@@ -29,7 +29,7 @@ pub enum ErrorKind {
     /// A required peer is gone: a party of a barrier died.
     PeerLost,
     /// The object cannot be deleted now: a barrier is set, a latch is above zero, a double barrier
-    /// has parties, or an occurrence is running. Nothing was deleted.
+    /// has parties, an occurrence is running, or a schedule has replicas. Nothing was deleted.
     InUse,
     /// The work was asked to stop, or its hold has ended. See
     /// [`Hold::check_stop`](crate::Hold::check_stop).

@@ -61,6 +61,7 @@ pub use recipes::mutex::{Mutex, MutexGuard};
 pub use recipes::once::Once;
 pub use recipes::register::Register;
 pub use recipes::rw_lock::{RwLock, RwLockReadGuard, RwLockWriteGuard};
+pub use recipes::schedule::{Schedule, Timetable};
 pub use recipes::semaphore::{Semaphore, SemaphorePermit};
 pub use recipes::single_flight::SingleFlight;
 
@@ -123,4 +124,9 @@ pub mod register {
     pub use crate::contract::session::VersionedValue;
     pub use crate::recipes::counter::Counter;
     pub use crate::recipes::register::Updated;
+}
+
+/// The runs of a [`Schedule`], and its description for operators.
+pub mod schedule {
+    pub use crate::recipes::schedule::{FinishedRun, Run, ScheduleInfo, ScheduleState, Skipped, StartedRun};
 }

@@ -15,6 +15,7 @@ use crate::fencing::Fence;
 use crate::recipes::double_barrier::check_double_barrier as double_barrier;
 use crate::recipes::latch::check_latch as latch;
 use crate::recipes::once::record::check_completion as completion;
+use crate::recipes::schedule::check_schedule as schedule;
 
 /// Checks the types with a canonical text form.
 fn texts(bytes: &[u8]) -> bool {
@@ -54,7 +55,7 @@ fn fence(bytes: &[u8]) -> bool {
 
 /// Passes the bytes to each decoder.
 pub fn check(bytes: &[u8]) {
-    for check in [completion, double_barrier, entry_value, latch, record, texts, segment, fence] {
+    for check in [completion, double_barrier, entry_value, latch, record, schedule, texts, segment, fence] {
         check(bytes);
     }
 }
@@ -79,6 +80,7 @@ mod tests {
             double_barrier(format!("phase=open&round={b}&parties={a:0>32}").as_bytes());
             entry_value(format!("{a}&host={a}&pid={b}&since={c}&purpose={a}&{c}").as_bytes());
             completion(format!("at={b}&took={c}&expires={b}&by={c:0>32}&host={a}\n{a}").as_bytes());
+            schedule(format!("schedule/1\ntimetable {a}\nnext {b}\nready {c}\nfailures {b}\n").as_bytes());
             record(&[format!("leasehold/1 {b}:{a}\n").as_bytes(), &value].concat());
             record(&[format!("leasehold/1 {b}:{a:0>16} -:{c:0>16}\n").as_bytes(), &value].concat());
         }

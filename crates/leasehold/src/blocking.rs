@@ -101,12 +101,14 @@ mod once;
 mod quorum_lock;
 mod register;
 mod rw_lock;
+mod schedule;
 mod semaphore;
 mod single_flight;
 #[cfg(feature = "redis")]
 mod single_key;
 mod twin;
 mod wait;
+mod work_loop;
 
 pub use admin::Admin;
 pub use barrier::Barrier;
@@ -123,6 +125,7 @@ pub use once::Once;
 pub use quorum_lock::QuorumLock;
 pub use register::Register;
 pub use rw_lock::{RwLock, RwLockReadGuard, RwLockWriteGuard};
+pub use schedule::Schedule;
 pub use semaphore::{Semaphore, SemaphorePermit};
 pub use single_flight::SingleFlight;
 #[cfg(feature = "redis")]

@@ -45,6 +45,7 @@
 //! | Lock several names or services | [`MultiLock`] (all), [`QuorumLock`] (a majority) |
 //! | Elect a leader, divide work | [`Election`], [`Group`], [`Partition`] |
 //! | Wait for processes | [`Barrier`], [`DoubleBarrier`], [`CountDownLatch`] |
+//! | Run a periodic job on one replica | [`Schedule`] |
 //! | Run a job once, store small values | [`Once`], [`Register`], [`Counter`] |
 //! | Fill a cache with a single load | [`SingleFlight`] |
 //! | List holders, force a release | [`Admin`] |
@@ -79,14 +80,15 @@ pub use connector::Connector;
 pub use leasehold_core::{
     BoxError, Coordinator, CoordinatorBuilder, Election, Error, ErrorKind, FencingToken, Guard, Held, Hold,
     IntoValue, Leadership, Lock, Loss, LossCause, LossReason, Mutex, MutexGuard, Once, Register, RwLock,
-    RwLockReadGuard, RwLockWriteGuard, Semaphore, SemaphorePermit, SharedGuard, SingleFlight,
+    RwLockReadGuard, RwLockWriteGuard, Schedule, Semaphore, SemaphorePermit, SharedGuard, SingleFlight,
+    Timetable,
 };
 #[doc(no_inline)]
 pub use leasehold_core::{Bytes, CancellationToken, Stream, tokio};
 #[doc(inline)]
 pub use leasehold_core::{
     admin, backend, barrier, cohort, composite, config, election, fencing, group, interop, observability,
-    once, register,
+    once, register, schedule,
 };
 
 /// TLS settings for all services. A URL has [the same options](guide::urls#tls-options).

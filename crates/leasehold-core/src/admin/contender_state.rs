@@ -86,7 +86,7 @@ mod tests {
         for recipe in [Recipe::Group, Recipe::DoubleBarrier] {
             assert_eq!(states_of(recipe, &[s, s]), [Holding, Holding]);
         }
-        for recipe in [Recipe::Election, Recipe::Partition, Recipe::Once] {
+        for recipe in [Recipe::Election, Recipe::Partition, Recipe::Once, Recipe::Schedule] {
             assert_eq!(states_of(recipe, &[x, x]), [Holding, Waiting]);
         }
     }

@@ -26,7 +26,8 @@ use crate::error::{Error, ErrorKind};
 /// The default time for which [`Admin::force_release`] waits for the holder to release.
 pub(crate) const DEFAULT_GRACE: Duration = Duration::from_secs(10);
 
-/// A handle for inspecting a namespace's queues and for requesting or forcing releases.
+/// A handle for inspecting a namespace's queues, requesting or forcing releases, and steering
+/// [schedules](Admin::schedules).
 ///
 /// Created by [`Coordinator::admin`]. Works on the entries of all clients, and needs no lock, only
 /// a coordinator of the same namespace. Reading a queue costs one or two requests, plus a request
@@ -63,6 +64,10 @@ pub struct Admin {
 impl Admin {
     pub(crate) fn new(coordinator: Coordinator) -> Self {
         Self { coordinator, grace: DEFAULT_GRACE, layout: None }
+    }
+
+    pub(crate) fn coordinator(&self) -> &Coordinator {
+        &self.coordinator
     }
 
     /// Sets how long [`Admin::force_release`] waits for the holder to release the lock. The default

@@ -25,12 +25,20 @@ pub enum Stored {
     /// job's name, `%` is written as `%25` and `/` as `%2F`. An expired record is listed until
     /// its removal.
     Record,
+    /// The states of schedules.
+    Schedule,
 }
 
 impl Stored {
     /// All kinds of stored data.
-    pub const ALL: [Stored; 5] =
-        [Stored::Register, Stored::Barrier, Stored::Latch, Stored::DoubleBarrier, Stored::Record];
+    pub const ALL: [Stored; 6] = [
+        Stored::Register,
+        Stored::Barrier,
+        Stored::Latch,
+        Stored::DoubleBarrier,
+        Stored::Record,
+        Stored::Schedule,
+    ];
 
     fn kind(self) -> KeyKind {
         match self {
@@ -39,6 +47,7 @@ impl Stored {
             Stored::Latch => KeyKind::Latch,
             Stored::DoubleBarrier => KeyKind::DoubleBarrierRound,
             Stored::Record => KeyKind::Once,
+            Stored::Schedule => KeyKind::ScheduleState,
         }
     }
 }
@@ -51,6 +60,7 @@ impl fmt::Display for Stored {
             Stored::Latch => "latch",
             Stored::DoubleBarrier => "double barrier",
             Stored::Record => "record",
+            Stored::Schedule => "schedule",
         })
     }
 }

@@ -61,12 +61,15 @@ pub(crate) fn report_error(engine: &Engine, held: &Held, description: String) {
 
 /// Reports that the work under `held` has panicked.
 pub(crate) fn report_panic(engine: &Engine, held: &Held, panic: &(dyn Any + Send)) {
+    let message = panic_message(panic).to_owned();
+    let failure = WorkFailure::new(held.name(), message, engine.options.clock.wall_time());
+    report_failure(engine, held, WorkFailure { is_panic: true, ..failure });
+}
+
+pub(crate) fn panic_message(panic: &(dyn Any + Send)) -> &str {
     let literal = panic.downcast_ref::<&str>().copied();
     let formatted = panic.downcast_ref::<String>().map(String::as_str);
-    let message = literal.or(formatted).unwrap_or("a panic without a message");
-
-    let failure = WorkFailure::new(held.name(), message.to_owned(), engine.options.clock.wall_time());
-    report_failure(engine, held, WorkFailure { is_panic: true, ..failure });
+    literal.or(formatted).unwrap_or("a panic without a message")
 }
 
 fn report_failure(engine: &Engine, held: &Held, failure: WorkFailure) {

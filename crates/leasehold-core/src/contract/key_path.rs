@@ -112,11 +112,15 @@ pub enum KeyKind {
     OnceRun,
     /// Versioned registers, and counters.
     Register,
+    /// The queues of the replicas that run schedules.
+    Schedule,
+    /// The registers of schedules.
+    ScheduleState,
 }
 
 impl KeyKind {
     /// The kinds that are queues.
-    pub const QUEUES: [KeyKind; 8] = [
+    pub const QUEUES: [KeyKind; 9] = [
         KeyKind::Mutex,
         KeyKind::RwLock,
         KeyKind::Semaphore,
@@ -125,11 +129,18 @@ impl KeyKind {
         KeyKind::Partition,
         KeyKind::DoubleBarrier,
         KeyKind::OnceRun,
+        KeyKind::Schedule,
     ];
 
     /// The kinds that are registers.
-    pub const REGISTERS: [KeyKind; 5] =
-        [KeyKind::Barrier, KeyKind::DoubleBarrierRound, KeyKind::Latch, KeyKind::Once, KeyKind::Register];
+    pub const REGISTERS: [KeyKind; 6] = [
+        KeyKind::Barrier,
+        KeyKind::DoubleBarrierRound,
+        KeyKind::Latch,
+        KeyKind::Once,
+        KeyKind::Register,
+        KeyKind::ScheduleState,
+    ];
 
     /// Returns the path segment for this kind.
     pub fn segment(self) -> &'static str {
@@ -147,6 +158,8 @@ impl KeyKind {
             KeyKind::Once => "once",
             KeyKind::OnceRun => "once-runs",
             KeyKind::Register => "registers",
+            KeyKind::Schedule => "schedules",
+            KeyKind::ScheduleState => "schedule-states",
         }
     }
 

@@ -26,11 +26,13 @@ pub enum Recipe {
     DoubleBarrier,
     /// `Once`: the process running the work.
     Once,
+    /// Schedules: the replicas. The holder runs the occurrences.
+    Schedule,
 }
 
 impl Recipe {
     /// All recipes with contenders.
-    pub const ALL: [Recipe; 8] = [
+    pub const ALL: [Recipe; 9] = [
         Recipe::Mutex,
         Recipe::RwLock,
         Recipe::Semaphore,
@@ -39,6 +41,7 @@ impl Recipe {
         Recipe::Partition,
         Recipe::DoubleBarrier,
         Recipe::Once,
+        Recipe::Schedule,
     ];
 
     pub(crate) fn kind(self) -> KeyKind {
@@ -51,6 +54,7 @@ impl Recipe {
             Recipe::Partition => KeyKind::Partition,
             Recipe::DoubleBarrier => KeyKind::DoubleBarrier,
             Recipe::Once => KeyKind::OnceRun,
+            Recipe::Schedule => KeyKind::Schedule,
         }
     }
 }
@@ -66,6 +70,7 @@ impl fmt::Display for Recipe {
             Recipe::Partition => "partition",
             Recipe::DoubleBarrier => "double barrier",
             Recipe::Once => "once",
+            Recipe::Schedule => "schedule",
         })
     }
 }

@@ -520,9 +520,9 @@ impl Held {
     /// The request does not end the hold. It arrives within about a round trip, but no earlier than
     /// about 50 ms after the grant. Without a request, the future never completes.
     ///
-    /// Under [`lead`](crate::Election::lead) and in a [partition](crate::group::Partition::run),
-    /// the request also cancels the [token](Held::cancellation_token). Any other holder may ignore
-    /// the request.
+    /// Under [`lead`](crate::Election::lead), in a [partition](crate::group::Partition::run) and in
+    /// a [schedule](crate::Schedule::run), the request also cancels the
+    /// [token](Held::cancellation_token). Any other holder may ignore the request.
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
@@ -541,6 +541,7 @@ impl Held {
     /// | any | the coordinator's [shutdown](crate::Coordinator::shutdown) |
     /// | of [`lead`](crate::Election::lead) | also its shutdown future, and a release request |
     /// | of an [item](crate::group::Partition::run) | the same, and a move or removal of the item |
+    /// | of a [schedule](crate::Schedule::run) | as for `lead`, and the timeout |
     ///
     /// Each call returns a new token. Cancelling this token affects only its clones and children.
     pub fn cancellation_token(&self) -> CancellationToken {

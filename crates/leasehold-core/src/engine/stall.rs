@@ -1,4 +1,4 @@
-//! The patience of endless loops: leader loops, partitions, persistent members and watchers.
+//! The patience of endless loops: leaders, partitions, schedules, members and watchers.
 //!
 //! # Implementation
 //!
@@ -46,6 +46,8 @@ impl Stall {
         use ErrorKind::{Corrupt, InvalidConfig, PermissionDenied, Unauthenticated, Unavailable, Untrusted};
         let can_be_undone = match error.kind() {
             Unauthenticated | PermissionDenied | Untrusted | InvalidConfig | Unavailable => true,
+            // A loop that writes must be able to repeat its write.
+            ErrorKind::Indeterminate => true,
             // Such as etcd's alarm `CORRUPT`, but not a value that the application cannot decode.
             Corrupt => error.backend_kind().is_some(),
             ErrorKind::TooLarge => error.backend_kind() == Some(BackendErrorKind::SessionFull),

@@ -11,7 +11,9 @@ use tracing::{Instrument, debug, debug_span, info, warn};
 use super::report_queue::EVENTS;
 use super::span::is_debug_enabled;
 pub(crate) use super::span::{CallerSpan, Scope, Span};
-use super::{AcquireOutcome, LongWait, Origin, Reporter, WorkFailure, error_name, reason_name};
+use super::{
+    AcquireOutcome, LongWait, Origin, Reporter, ScheduleEvent, WorkFailure, error_name, reason_name,
+};
 use crate::contract::backend_error::BackendError;
 use crate::contract::contenders::AttemptId;
 use crate::contract::fencing_token::FencingToken;
@@ -144,7 +146,7 @@ pub(super) fn waiting_long(reporter: &Reporter, wait: LongWait) {
             };
         }
         // A candidate is meant to wait.
-        if [KeyKind::Election, KeyKind::Partition].map(KeyKind::segment).contains(&kind) {
+        if [KeyKind::Election, KeyKind::Partition, KeyKind::Schedule].map(KeyKind::segment).contains(&kind) {
             emit!(info, "standing by");
         } else {
             emit!(warn, "waiting long");
@@ -198,6 +200,30 @@ pub(super) fn work_stopped(reporter: &Reporter, token: FencingToken, error: Stri
 pub(super) fn done_after_stop(reporter: &Reporter, token: FencingToken) {
     lock_event(reporter, move |lock, kind, backend| {
         warn!(target: TARGET, lock, kind, backend, %token, "job done after a stop");
+    });
+}
+
+pub(super) fn schedule_event(reporter: &Reporter, token: FencingToken, event: ScheduleEvent) {
+    let time = |time| display(humantime::format_rfc3339_millis(time));
+    lock_event(reporter, move |lock, kind, backend| match event {
+        ScheduleEvent::Started { due, attempt, delay, .. } => {
+            let due = time(due);
+            let delay = delay.as_secs_f64();
+            info!(target: TARGET, lock, kind, backend, %token, due, number = attempt, delay, "run started");
+        }
+        ScheduleEvent::Succeeded { due, attempt } => {
+            let due = time(due);
+            info!(target: TARGET, lock, kind, backend, %token, due, number = attempt, "occurrence succeeded");
+        }
+        ScheduleEvent::Failed { due, attempts } => {
+            warn!(target: TARGET, lock, kind, backend, due = time(due), attempts, "occurrence failed");
+        }
+        ScheduleEvent::Skipped { first, last } => {
+            warn!(target: TARGET, lock, kind, backend, first = time(first), last = time(last), "occurrences skipped");
+        }
+        ScheduleEvent::Late { due } => {
+            warn!(target: TARGET, lock, kind, backend, due = time(due), "schedule late");
+        }
     });
 }
 

@@ -6,7 +6,7 @@ use metrics::{Unit, describe_counter, describe_gauge, describe_histogram, histog
 
 use super::report_queue::METRICS;
 use super::series::{DROPPED_REPORTS, Series};
-use super::{AcquireOutcome, Origin, Reporter, WorkFailure, reason_name};
+use super::{AcquireOutcome, Origin, Reporter, ScheduleEvent, WorkFailure, reason_name};
 use crate::contract::loss::LossReason;
 
 const ACQUISITIONS: &str = "leasehold_acquisitions_total";
@@ -17,6 +17,9 @@ const WAITERS: &str = "leasehold_waiters";
 const LONG_WAITERS: &str = "leasehold_long_waiters";
 const LOSSES: &str = "leasehold_losses_total";
 const WORK_FAILURES: &str = "leasehold_work_failures_total";
+const OCCURRENCES: &str = "leasehold_occurrences_total";
+const LATE_RUNS: &str = "leasehold_late_runs_total";
+const LATE_SCHEDULES: &str = "leasehold_late_schedules";
 const LATE_RENEWALS: &str = "leasehold_late_renewals_total";
 const WITHDRAWALS: &str = "leasehold_withdrawals_pending";
 const SESSION_CHANGES: &str = "leasehold_session_changes_total";
@@ -33,6 +36,9 @@ pub fn describe_metrics() {
     describe_gauge!(LONG_WAITERS, Unit::Count, "Acquisitions that have waited for more than 10 s.");
     describe_counter!(LOSSES, Unit::Count, "Holds that ended without a release, by reason.");
     describe_counter!(WORK_FAILURES, Unit::Count, "Runs of the application's work that failed, by cause.");
+    describe_counter!(OCCURRENCES, Unit::Count, "Settled occurrences of schedules, by outcome.");
+    describe_counter!(LATE_RUNS, Unit::Count, "Occurrences that started more than a minute late.");
+    describe_gauge!(LATE_SCHEDULES, Unit::Count, "Schedules with a run that is more than a minute late.");
     describe_counter!(
         LATE_RENEWALS,
         Unit::Count,
@@ -89,6 +95,19 @@ pub(super) fn work_failed(reporter: &Reporter, failure: &WorkFailure) {
     Series::counter(WORK_FAILURES, &labels).add(reporter.origin.delivery, 1);
 }
 
+pub(super) fn schedule_event(reporter: &Reporter, event: ScheduleEvent) {
+    let backend = ("backend", reporter.backend());
+    let settled = |outcome| Series::counter(OCCURRENCES, &[backend, ("outcome", outcome)]);
+    let series = match event {
+        ScheduleEvent::Started { is_late: true, .. } => Series::counter(LATE_RUNS, &[backend]),
+        ScheduleEvent::Succeeded { .. } => settled("succeeded"),
+        ScheduleEvent::Failed { .. } => settled("failed"),
+        ScheduleEvent::Skipped { .. } => settled("skipped"),
+        ScheduleEvent::Started { .. } | ScheduleEvent::Late { .. } => return,
+    };
+    series.add(reporter.origin.delivery, 1);
+}
+
 /// A count in a gauge, until dropped.
 pub(crate) struct Tracked {
     name: &'static str,
@@ -126,6 +145,10 @@ pub(super) fn track_waiter(reporter: &Reporter) -> Tracked {
 
 pub(super) fn track_long_waiter(reporter: &Reporter) -> Tracked {
     Tracked::begin(LONG_WAITERS, reporter.origin, Some(reporter.kind))
+}
+
+pub(super) fn track_late_schedule(reporter: &Reporter) -> Tracked {
+    Tracked::begin(LATE_SCHEDULES, reporter.origin, None)
 }
 
 pub(super) fn session_changed(origin: Origin, change: &'static str) {

@@ -53,7 +53,7 @@ mod span;
 pub(crate) mod status;
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use crate::contract::contenders::AttemptId;
 use crate::contract::fencing_token::FencingToken;
@@ -95,6 +95,35 @@ pub(crate) struct LongWait {
     /// `None` for another client's entry too.
     pub(crate) holder: Option<Arc<HolderInfo>>,
     pub(crate) is_own_process: bool,
+}
+
+/// A step of a schedule.
+#[cfg_attr(not(feature = "tracing"), allow(dead_code))]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ScheduleEvent {
+    Started {
+        due: SystemTime,
+        attempt: u32,
+        delay: Duration,
+        is_late: bool,
+    },
+    Succeeded {
+        due: SystemTime,
+        attempt: u32,
+    },
+    /// The occurrence has failed, and gets no further attempt.
+    Failed {
+        due: SystemTime,
+        attempts: u32,
+    },
+    Skipped {
+        first: SystemTime,
+        last: SystemTime,
+    },
+    /// The run of this time has not started.
+    Late {
+        due: SystemTime,
+    },
 }
 
 /// Returns the name of a loss reason, for fields and labels.
@@ -283,6 +312,16 @@ impl Reporter {
     /// Reports that a job has returned `Ok` after a stop request.
     pub(crate) fn done_after_stop(&self, token: FencingToken) {
         events::done_after_stop(self, token);
+    }
+
+    pub(crate) fn schedule_event(&self, token: FencingToken, event: ScheduleEvent) {
+        metrics::schedule_event(self, event);
+        events::schedule_event(self, token, event);
+    }
+
+    /// Counts a late schedule until the returned value is dropped.
+    pub(crate) fn track_late_schedule(&self) -> Tracked {
+        metrics::track_late_schedule(self)
     }
 
     /// Reports a hold that has passed the threshold of [`Alerts::held_longer_than`].

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{AcquireOutcome, Origin, Reporter, WorkFailure};
+use super::{AcquireOutcome, Origin, Reporter, ScheduleEvent, WorkFailure};
 use crate::contract::loss::LossReason;
 
 pub(super) fn acquisition_ended(_: &Reporter, _: AcquireOutcome) {}
@@ -12,6 +12,8 @@ pub(super) fn hold_began(_: &Reporter) {}
 pub(super) fn hold_ended(_: &Reporter, _: Duration, _: LossReason) {}
 
 pub(super) fn work_failed(_: &Reporter, _: &WorkFailure) {}
+
+pub(super) fn schedule_event(_: &Reporter, _: ScheduleEvent) {}
 
 pub(crate) struct Tracked;
 
@@ -24,6 +26,10 @@ pub(super) fn track_waiter(_: &Reporter) -> Tracked {
 }
 
 pub(super) fn track_long_waiter(_: &Reporter) -> Tracked {
+    Tracked
+}
+
+pub(super) fn track_late_schedule(_: &Reporter) -> Tracked {
     Tracked
 }
 

@@ -42,8 +42,8 @@ pub struct Status {
     pub requested_ttl: Duration,
     /// The granted TTL, which may differ from the requested TTL.
     pub ttl: Option<Duration>,
-    /// The number of leader loops, items of partitions, persistent members and watchers that are
-    /// waiting out an error, such as a refused login, missing rights or a full service.
+    /// The number of leader loops, items of partitions, schedules, persistent members and watchers
+    /// that are waiting out an error, such as a refused login, missing rights or a full service.
     pub stalled_loops: usize,
     /// The latest problem: failing renewals, a lost or refused session, or a stalled loop.
     pub last_error: Option<String>,
@@ -72,14 +72,14 @@ impl Status {
     }
 }
 
-/// A failed run of the work of a leader, of an item of a partition, or of a [`Once`](crate::Once).
+/// A failed run of the work of a leader, an item, a schedule or a [`Once`](crate::Once).
 ///
-/// A run fails if it panics, or returns an error without a stop request. `Display` writes the name
-/// and the error.
+/// A run fails if it panics, or returns an error without a stop request. A scheduled run also fails
+/// by its timeout, or by a loss. `Display` writes the name and the error.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct WorkFailure {
-    /// The name of the lock: the election, `GROUP/ITEM` or `JOB/OCCURRENCE`.
+    /// The name of the lock: the election, the schedule, `GROUP/ITEM` or `JOB/OCCURRENCE`.
     pub name: String,
     /// The error with its causes, or the message of the panic. The error of a `Once` can have any
     /// type, so only the job's caller knows its text.

@@ -17,5 +17,6 @@ pub(crate) mod partition;
 pub(crate) mod quorum_lock;
 pub(crate) mod register;
 pub(crate) mod rw_lock;
+pub(crate) mod schedule;
 pub(crate) mod semaphore;
 pub(crate) mod single_flight;

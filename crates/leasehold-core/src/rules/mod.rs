@@ -57,7 +57,9 @@ impl Decision {
 /// Returns the rule that decides which entries of the recipe hold; `None` if all of them hold.
 pub(crate) fn rule_of(recipe: Recipe) -> Option<&'static dyn GrantRule> {
     match recipe {
-        Recipe::Mutex | Recipe::Election | Recipe::Partition | Recipe::Once => Some(&FifoRule),
+        Recipe::Mutex | Recipe::Election | Recipe::Partition | Recipe::Once | Recipe::Schedule => {
+            Some(&FifoRule)
+        }
         Recipe::RwLock => Some(&RwLockRule),
         Recipe::Semaphore => Some(&SemaphoreRule),
         Recipe::Group | Recipe::DoubleBarrier => None,

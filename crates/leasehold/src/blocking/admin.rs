@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use leasehold_core::admin::{ContenderInfo, EntryId, Recipe, Released, Stored, WaitChain};
+use leasehold_core::schedule::ScheduleInfo;
 
 use super::twin;
 
@@ -72,5 +73,35 @@ impl Admin {
     twin::waits! {
         /// Returns the sorted names of `stored` data that begin with `prefix`.
         stored(stored: Stored, prefix: impl AsRef<str>) => Vec<String>
+    }
+
+    twin::waits! {
+        /// Describes the schedules with a name that begins with `prefix`.
+        schedules(prefix: impl AsRef<str>) => Vec<ScheduleInfo>
+    }
+
+    twin::waits! {
+        /// Describes the schedule `name`, if it exists.
+        schedule(name: impl AsRef<str>) => Option<ScheduleInfo>
+    }
+
+    twin::waits! {
+        /// Requests a run of a schedule; see [`Admin::run_now`](crate::admin::Admin::run_now).
+        run_now(name: impl AsRef<str>) => bool
+    }
+
+    twin::waits! {
+        /// Pauses a schedule. Returns `false` if there is no such schedule.
+        pause(name: impl AsRef<str>) => bool
+    }
+
+    twin::waits! {
+        /// Ends the pause of a schedule. Returns `false` if there is no such schedule.
+        resume(name: impl AsRef<str>) => bool
+    }
+
+    twin::waits! {
+        /// Deletes the state of a schedule without replicas. Returns `false` if there was no state.
+        delete_schedule(name: impl AsRef<str>) => bool
     }
 }

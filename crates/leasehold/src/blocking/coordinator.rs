@@ -5,12 +5,12 @@ use std::time::Duration;
 use leasehold_core::backend::Capabilities;
 use leasehold_core::config::Namespace;
 use leasehold_core::observability::StatusReceiver;
-use leasehold_core::{CoordinatorBuilder, Error};
+use leasehold_core::{CoordinatorBuilder, Error, Timetable};
 
 use super::wait::wait;
 use super::{
     Admin, Barrier, CountDownLatch, Counter, DoubleBarrier, Election, Group, Mutex, Once, Register, RwLock,
-    Semaphore, SingleFlight, twin,
+    Schedule, Semaphore, SingleFlight, twin,
 };
 
 twin::handle! {
@@ -98,6 +98,11 @@ impl Coordinator {
     /// Returns a handle to the run-once job `name`, without I/O.
     pub fn once(&self, name: impl AsRef<str>) -> Once {
         self.inner.once(name).into()
+    }
+
+    /// Returns a handle to the periodic job `name`, without I/O.
+    pub fn schedule(&self, name: impl AsRef<str>, timetable: Timetable) -> Schedule {
+        self.inner.schedule(name, timetable).into()
     }
 
     /// Returns a handle to the single flight `name`, without I/O.

@@ -2,15 +2,13 @@
 
 use std::cell::RefCell;
 use std::future::{Future, ready};
-use std::pin::pin;
-use std::thread;
 use std::time::Duration;
 
 use leasehold_core::election::Candidate;
 use leasehold_core::{BoxError, Error, Held, IntoValue};
 
 use super::twin;
-use super::wait::{wait, wait_for};
+use super::work_loop::wait_for_loop;
 
 twin::handle! {
     /// The blocking version of [`Election`](crate::Election).
@@ -139,24 +137,10 @@ impl Election {
         shutdown: impl Future + Send,
         work: impl FnMut(Held) -> Result<(), BoxError>,
     ) -> Result<(), Error> {
-        let mut shutdown = pin!(shutdown);
-        if wait_for(shutdown.as_mut(), Duration::ZERO).is_some() {
-            return Ok(());
-        }
-
         let election = self.inner.clone().grace(Duration::MAX);
         let work = RefCell::new(work);
         let (stop, leading) = election.lead_with_token(|held| ready(work.borrow_mut()(held)));
-
-        // Either thread ends the other through `stop`, also after a panic.
-        thread::scope(|scope| {
-            scope.spawn(|| {
-                let _stop_the_loop = stop.drop_guard_ref();
-                wait(stop.run_until_cancelled(shutdown));
-            });
-            let _stop_the_thread = stop.drop_guard_ref();
-            wait(leading)
-        })
+        wait_for_loop(shutdown, &stop, leading)
     }
 }
 

@@ -55,7 +55,8 @@ impl PendingWrite<'_> {
 }
 
 impl Held {
-    /// Starts a turn on this hold's entry. `sub_order` must exceed the previous turn's.
+    /// Starts a turn on this hold's entry. If the turns have different holders, `sub_order` must
+    /// exceed the previous turn's.
     pub(crate) fn new_turn(&self, sub_order: u32) -> Held {
         let entry = &self.state;
         Held::new(Arc::new(HoldState {

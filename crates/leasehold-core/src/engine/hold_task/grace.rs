@@ -7,6 +7,7 @@
 //! 2. **The grace period starts when the token is cancelled.** The hold's task runs the timer, so
 //!    the period ends even if the application never polls its work again.
 //! 3. A dropped wait keeps its state, so further events of the hold do not restart the period.
+//! 4. A loop with a timer of its own can [end the period](StopPolicy::give_up) earlier.
 
 use std::time::Duration;
 
@@ -23,10 +24,23 @@ pub(crate) struct StopPolicy {
     pub(crate) request: CancellationToken,
     /// The time from a stop request to the end of the hold. `Duration::MAX` is unlimited.
     pub(crate) grace: Duration,
+    /// Ends the grace period at once.
+    pub(crate) give_up: CancellationToken,
+}
+
+impl StopPolicy {
+    pub(crate) fn new(request: CancellationToken, grace: Duration) -> Self {
+        Self { request, grace, give_up: CancellationToken::new() }
+    }
 }
 
 /// The grace period of a hold.
-pub(super) enum Grace {
+pub(super) struct Grace {
+    period: Period,
+    give_up: CancellationToken,
+}
+
+enum Period {
     /// No stop has been requested.
     NotBegun(Duration),
     /// `None` is unlimited.
@@ -34,18 +48,22 @@ pub(super) enum Grace {
 }
 
 impl Grace {
+    pub(super) fn new(policy: &StopPolicy) -> Self {
+        Self { period: Period::NotBegun(policy.grace), give_up: policy.give_up.clone() }
+    }
+
     /// Waits for a stop request, and then until the period has passed.
     pub(super) async fn wait_passed(&mut self, state: &HoldState) {
-        let end = match *self {
-            Self::Until(end) => end,
-            Self::NotBegun(period) => {
+        let end = match self.period {
+            Period::Until(end) => end,
+            Period::NotBegun(period) => {
                 state.stop_token().cancelled().await;
 
                 let end = deadline_after(Instant::now(), period);
-                *self = Self::Until(end);
+                self.period = Period::Until(end);
                 end
             }
         };
-        sleep_until_deadline(end).await;
+        self.give_up.run_until_cancelled(sleep_until_deadline(end)).await;
     }
 }

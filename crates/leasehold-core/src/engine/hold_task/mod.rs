@@ -153,7 +153,7 @@ impl HoldTask {
             announce: granted.announce,
             check_with: granted.check_with,
             since,
-            grace: stop_policy.map(|policy| Grace::NotBegun(policy.grace)),
+            grace: stop_policy.map(Grace::new),
             alert_at: alert_after.and_then(|threshold| deadline_after(since, threshold)),
             _fail_closed: EndOnDrop(state.clone()),
             _span: span,

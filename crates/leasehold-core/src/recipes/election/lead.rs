@@ -118,7 +118,7 @@ impl Election {
         W: Future<Output = Result<(), BoxError>>,
     {
         let stop = self.resource.coordinator().engine().draining.child_token();
-        let policy = StopPolicy { request: stop.clone(), grace: self.grace };
+        let policy = StopPolicy::new(stop.clone(), self.grace);
 
         let work = Box::new(work);
         let leading = async move {

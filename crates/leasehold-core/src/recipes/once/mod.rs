@@ -82,6 +82,8 @@ use crate::util::acquire_timeout::AcquireTimeout;
 ///
 /// # Occurrences
 ///
+/// For a periodic job, prefer a [`Schedule`](crate::Schedule), unless another scheduler starts it.
+///
 /// [`Once::occurrence`] selects an instance of a recurring job, such as a day or a batch number.
 /// Occurrences neither block each other nor share results. A peer with a late clock does not repeat
 /// a short job, because it finds the occurrence recorded. (A plain lock would be free again by

@@ -78,7 +78,7 @@ where
     }
 
     fn start(&mut self, item: Arc<str>) {
-        let policy = StopPolicy { request: self.stop.child_token(), grace: self.grace };
+        let policy = StopPolicy::new(self.stop.child_token(), self.grace);
         self.running.insert(item.clone(), policy.request.clone());
 
         let lock = lock_of(&self.group, &item);

@@ -187,7 +187,7 @@ impl Partition {
         let resource = self.group.resource();
         let draining = &resource.coordinator().engine().draining;
         let stop = draining.child_token();
-        let policy = StopPolicy { request: stop.clone(), grace: self.grace };
+        let policy = StopPolicy::new(stop.clone(), self.grace);
 
         let mut member = TaskSet::new(resource)?;
         let items = ItemTasks::new(resource, policy, Box::new(work))?;

@@ -1,0 +1,250 @@
+//! Cron expressions and time zones. No type of croner or jiff leaves this file.
+
+use std::fmt;
+
+use croner::Cron;
+use croner::errors::CronError;
+use croner::parser::{CronParser, FixedTimeRule};
+use jiff::tz::{TimeZone, TimeZoneDatabase};
+use jiff::{Timestamp, ZonedDateTime};
+
+use super::wall_time::WallTime;
+use crate::error::{Error, ErrorKind};
+
+const FIELDS: [&str; 6] = ["second", "minute", "hour", "day of the month", "month", "weekday"];
+
+/// The expression is part of the stored state, which must stay small.
+const MAX_EXPRESSION_BYTES: usize = 1000;
+
+/// A cron expression in a time zone.
+pub(super) struct CronRule {
+    /// The fields, separated by single spaces.
+    expression: String,
+    cron: Cron,
+    zone: TimeZone,
+}
+
+impl CronRule {
+    pub(super) fn new(expression: &str, zone: &str) -> Result<Self, Error> {
+        let fields: Vec<_> = expression.split_whitespace().collect();
+        let rule = Self {
+            expression: fields.join(" "),
+            cron: parse_fields(&fields)?,
+            zone: find_zone(jiff::tz::db(), zone)?,
+        };
+
+        // The expression has no year, so any start gives the same answer.
+        if rule.after(WallTime::from_millis(0)).is_none() {
+            return Err(invalid(format!(
+                "the expression {expression:?} names a date that never comes; check the day of the month"
+            )));
+        }
+        Ok(rule)
+    }
+
+    pub(super) fn after(&self, time: WallTime) -> Option<WallTime> {
+        let next = self.cron.find_next_occurrence(&self.local(time)?, false).ok()?;
+        Some(WallTime::from_millis(next.timestamp().as_millisecond())).filter(|next| *next > time)
+    }
+
+    pub(super) fn format_time(&self, time: WallTime) -> Option<String> {
+        let local = self.local(time)?;
+        Some(local.timestamp().display_with_offset(local.offset()).to_string())
+    }
+
+    fn local(&self, time: WallTime) -> Option<ZonedDateTime> {
+        let timestamp = Timestamp::from_millisecond(time.as_millis().try_into().ok()?).ok()?;
+        Some(ZonedDateTime::new(timestamp, self.zone.clone()))
+    }
+}
+
+impl fmt::Display for CronRule {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.expression, self.zone.iana_name().unwrap_or("UTC"))
+    }
+}
+
+fn parse(fields: &[&str]) -> Result<Cron, CronError> {
+    // By default, croner would run `30 2,14 * * *` twice in a repeated hour.
+    CronParser::builder().fixed_time_rule(FixedTimeRule::NoWildcard).build().parse(&fields.join(" "))
+}
+
+fn parse_fields(fields: &[&str]) -> Result<Cron, Error> {
+    let expression = fields.join(" ");
+    if expression.len() > MAX_EXPRESSION_BYTES {
+        return Err(invalid(format!("the expression may have at most {MAX_EXPRESSION_BYTES} bytes")));
+    }
+
+    let is_nickname = matches!(fields, [word] if word.starts_with('@'));
+    if is_nickname {
+        return parse(fields).map_err(|_| {
+            invalid(format!(
+                "the expression {expression:?} is not @hourly, @daily, @weekly, @monthly or @yearly"
+            ))
+        });
+    }
+    if !matches!(fields.len(), 5 | 6) {
+        return Err(invalid(format!(
+            "the expression {expression:?} needs 5 fields: minute, hour, day of the month, month and weekday"
+        )));
+    }
+
+    parse(fields).map_err(|error| match find_wrong_field(fields) {
+        Some((name, text)) => invalid(format!("the {name} {text:?} of {expression:?} is wrong: {error}")),
+        None => invalid(format!("the expression {expression:?} is wrong: {error}")),
+    })
+}
+
+/// Returns the name and the text of the first wrong field, because croner's error names no field.
+fn find_wrong_field<'a>(fields: &[&'a str]) -> Option<(&'static str, &'a str)> {
+    let is_wrong = |position: &usize| {
+        let mut alone = vec!["*"; fields.len()];
+        alone[*position] = fields[*position];
+        parse(&alone).is_err()
+    };
+
+    let position = (0..fields.len()).find(is_wrong)?;
+    let names = &FIELDS[FIELDS.len() - fields.len()..];
+    Some((names[position], fields[position]))
+}
+
+fn find_zone(database: &TimeZoneDatabase, name: &str) -> Result<TimeZone, Error> {
+    if name.eq_ignore_ascii_case("UTC") {
+        return Ok(TimeZone::UTC);
+    }
+
+    match database.get(name) {
+        Ok(zone) if !zone.is_unknown() => Ok(zone),
+        _ if database.is_definitively_empty() => {
+            let detail = format!(
+                "the zone {name:?} needs a time zone database; install the package tzdata, or set TZDIR"
+            );
+            Err(Error::new(ErrorKind::InvalidConfig, "timetable", detail))
+        }
+        _ => Err(invalid(format!("the zone {name:?} is unknown; use a name such as Europe/Berlin or UTC"))),
+    }
+}
+
+fn invalid(detail: String) -> Error {
+    Error::new(ErrorKind::InvalidArgument, "timetable", detail)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::iter::successors;
+    use std::time::Duration;
+
+    use super::*;
+
+    const BERLIN: &str = "Europe/Berlin";
+    const HOUR: Duration = Duration::from_secs(3600);
+
+    fn at(text: &str) -> WallTime {
+        WallTime::from_millis(text.parse::<Timestamp>().unwrap().as_millisecond())
+    }
+
+    /// Returns the due times from a day before `date` until a day after it.
+    fn around(rule: &CronRule, date: &str) -> Vec<WallTime> {
+        let midnight = at(&format!("{date}T00:00:00Z"));
+        let due = successors(rule.after(midnight - 24 * HOUR), |time| rule.after(*time));
+        due.take_while(|time| *time < midnight + 48 * HOUR).collect()
+    }
+
+    /// Returns the local times of the day `date`, with their offsets.
+    fn on(expression: &str, zone: &str, date: &str) -> Vec<String> {
+        let rule = CronRule::new(expression, zone).unwrap();
+        let times = around(&rule, date).into_iter().map(|time| rule.format_time(time).unwrap());
+        times.filter_map(|time| Some(time.strip_prefix(date)?[1..].to_owned())).collect()
+    }
+
+    /// Situation S16.
+    #[test]
+    fn weekdays_count_as_in_a_crontab() {
+        let runs_on = |expression, day| !on(expression, "UTC", &format!("2027-01-{day:02}")).is_empty();
+        let days = |expression| (3..=16).filter(|day| runs_on(expression, *day)).collect::<Vec<_>>();
+
+        // 3 January 2027 is a Sunday.
+        assert_eq!(days("0 9 * * 1-5"), [4, 5, 6, 7, 8, 11, 12, 13, 14, 15]);
+        assert_eq!(days("0 9 * * 0"), [3, 10]);
+        assert_eq!(days("0 9 * * 7"), [3, 10]);
+        assert_eq!(days("0 0 13 * FRI"), [8, 13, 15]);
+    }
+
+    #[test]
+    fn a_fixed_time_is_due_once_when_the_clocks_change() {
+        assert_eq!(on("30 2 * * *", BERLIN, "2027-03-28"), ["03:00:00+02:00"]);
+        assert_eq!(on("30 2 * * *", BERLIN, "2027-10-31"), ["02:30:00+02:00"]);
+        assert_eq!(on("30 2,14 * * *", BERLIN, "2027-03-28"), ["03:00:00+02:00", "14:30:00+02:00"]);
+        assert_eq!(on("30 2,14 * * *", BERLIN, "2027-10-31"), ["02:30:00+02:00", "14:30:00+01:00"]);
+        assert_eq!(on("@daily", "America/Santiago", "2027-09-05"), ["01:00:00-03:00"]);
+        assert_eq!(on("15 2 * * *", "Australia/Lord_Howe", "2027-10-03"), ["02:30:00+11:00"]);
+    }
+
+    #[test]
+    fn a_wildcard_follows_the_clock() {
+        assert_eq!(on("*/15 * * * *", BERLIN, "2027-03-28").len(), 23 * 4);
+        assert_eq!(on("*/15 * * * *", BERLIN, "2027-10-31").len(), 25 * 4);
+        assert_eq!(on("@hourly", BERLIN, "2027-10-31").len(), 25);
+    }
+
+    /// A replica can take over at any moment.
+    #[test]
+    fn the_next_time_does_not_depend_on_the_start_of_the_search() {
+        let changes = [
+            (BERLIN, "2027-03-28"),
+            (BERLIN, "2027-10-31"),
+            ("America/Havana", "2027-11-07"),
+            ("Australia/Lord_Howe", "2027-04-04"),
+        ];
+        for (zone, date) in changes {
+            for expression in ["30 2 * * *", "0 0 * * *", "45 1,2 * * *", "*/15 * * * *", "0 */2 * * *"] {
+                let rule = CronRule::new(expression, zone).unwrap();
+                for pair in around(&rule, date).windows(2) {
+                    let starts =
+                        successors(Some(pair[0]), |time| Some(*time + Duration::from_millis(597_500)));
+                    for start in starts.take_while(|start| *start < pair[1]).chain([pair[1] - WallTime::TICK])
+                    {
+                        assert_eq!(rule.after(start), Some(pair[1]), "{rule} after {start}");
+                    }
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn an_error_names_the_field() {
+        for (expression, zone, expected) in [
+            ("60 2 * * *", "UTC", "the minute \"60\""),
+            ("0 25 * * *", "UTC", "the hour \"25\""),
+            ("0 0 32 * *", "UTC", "the day of the month \"32\""),
+            ("0 0 * FRI *", "UTC", "the month \"FRI\""),
+            ("0 0 * * 8", "UTC", "the weekday \"8\""),
+            ("*/0 0 0 * * *", "UTC", "the second \"*/0\""),
+            ("", "UTC", "needs 5 fields"),
+            ("0 0 0 1 1 * 2027", "UTC", "needs 5 fields"),
+            ("@reboot", "UTC", "is not @hourly"),
+            ("0 0 30 2 *", "UTC", "a date that never comes"),
+            ("0 0 * * *", "Europe/Bonn", "the zone \"Europe/Bonn\" is unknown"),
+            ("0 0 * * *", "Etc/Unknown", "is unknown"),
+            ("0 0 * * *", "", "the zone \"\" is unknown"),
+        ] {
+            let error = CronRule::new(expression, zone).err().expect(expression);
+            assert_eq!(error.kind(), ErrorKind::InvalidArgument);
+            assert!(error.detail().contains(expected), "{error}");
+        }
+    }
+
+    #[test]
+    fn only_utc_works_without_a_zone_database() {
+        let error = find_zone(&TimeZoneDatabase::none(), BERLIN).unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::InvalidConfig);
+        assert!(error.detail().contains("tzdata"), "{error}");
+        assert!(find_zone(&TimeZoneDatabase::none(), "UTC").is_ok());
+    }
+
+    #[test]
+    fn spaces_and_the_case_of_the_zone_do_not_change_the_text() {
+        let rule = CronRule::new(" 0  0 29\t2 * ", "europe/berlin").unwrap();
+        assert_eq!(rule.to_string(), "0 0 29 2 * Europe/Berlin");
+    }
+}

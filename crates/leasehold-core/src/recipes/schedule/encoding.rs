@@ -1,0 +1,279 @@
+//! The stored format of a schedule's state.
+//!
+//! The first line is `schedule/1`. Each further line has a keyword and its values, separated by
+//! spaces. Times are milliseconds since 1970, and texts are percent-encoded.
+//!
+//! | Line | Present |
+//! |---|---|
+//! | `timetable TEXT` | always |
+//! | `next TIME` | always |
+//! | `ready TIME` | always |
+//! | `failures COUNT` | always |
+//! | `former TEXT UNTIL` | after a change of the timetable |
+//! | `begun DUE` | after the first run |
+//! | `current DUE IS_EXTRA ATTEMPTS` | for an unsettled occurrence |
+//! | `retry TIME` | while this occurrence waits |
+//! | `claim ENTRY HOST START IS_REQUESTED` | while it runs; with `retry`, for a lost attempt |
+//! | `paused` | during a pause |
+//! | `requested TIME` | until a "run now" is served |
+//! | `success DUE ATTEMPT HOST START END ERROR` | after a success |
+//! | `failure DUE ATTEMPT HOST START END ERROR` | after a failure |
+//! | `skip FIRST LAST` | after a skip |
+//!
+//! The decoder accepts only what the encoder writes. So a build never overwrites a line that it
+//! does not understand.
+
+use std::fmt::{Display, Write};
+use std::iter::Peekable;
+use std::str::{FromStr, Lines, Split};
+
+use bytes::Bytes;
+use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
+
+use super::state::{Claim, FormerTimetable, Occurrence, Phase, RunRecord, SkippedRange, State};
+use crate::client::coordinator::Resource;
+use crate::client::register_record::RegisterRecord;
+use crate::error::{Error, ErrorKind};
+
+const FORMAT_PREFIX: &str = "schedule/";
+const FORMAT: u32 = 1;
+const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'%');
+
+/// The reason why a state cannot be read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(super) enum DecodeError {
+    #[error("the state is damaged; delete the schedule (`leasehold schedule delete`) to start afresh")]
+    Damaged,
+    #[error("the state has the newer format {0}; upgrade leasehold, or delete the schedule to start afresh")]
+    Newer(u32),
+}
+
+/// Decodes the content of a schedule's register. Returns `None` if the register has no value.
+///
+/// # Errors
+/// [`ErrorKind::Corrupt`] if the state is damaged, or has a newer format.
+pub(super) fn decode_state(
+    register: &Resource,
+    operation: &'static str,
+    stored: &RegisterRecord,
+) -> Result<Option<State>, Error> {
+    let state = stored.value.as_deref().map(State::decode).transpose();
+    state.map_err(|error| register.error(ErrorKind::Corrupt, operation, &error.to_string()))
+}
+
+/// Returns `true` if `error` is about the content of the register, and not a reply of the service.
+pub(super) fn is_unreadable_state(error: &Error) -> bool {
+    error.kind() == ErrorKind::Corrupt && error.backend_kind().is_none()
+}
+
+impl State {
+    pub(super) fn encode(&self) -> Bytes {
+        let mut writer = Writer(format!("{FORMAT_PREFIX}{FORMAT}\n"));
+        writer.line("timetable", &[&self.timetable]);
+        writer.line("next", &[&self.next]);
+        writer.line("ready", &[&self.ready_since]);
+        writer.line("failures", &[&self.failures]);
+
+        if let Some(former) = &self.former {
+            writer.line("former", &[&former.text, &former.until]);
+        }
+        if let Some(due) = &self.last_begun {
+            writer.line("begun", &[due]);
+        }
+        if let Some(current) = &self.current {
+            writer.occurrence(current);
+        }
+        if self.is_paused {
+            writer.line("paused", &[]);
+        }
+        if let Some(time) = &self.requested_at {
+            writer.line("requested", &[time]);
+        }
+
+        if let Some(run) = &self.last_success {
+            writer.run("success", run);
+        }
+        if let Some(run) = &self.last_failure {
+            writer.run("failure", run);
+        }
+        if let Some(skip) = &self.last_skip {
+            writer.line("skip", &[&skip.first, &skip.last]);
+        }
+        writer.0.into()
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+        let text = String::from_utf8_lossy(bytes);
+        let mut lines = text.lines();
+        let format = lines.next().and_then(|line| line.strip_prefix(FORMAT_PREFIX)?.parse().ok());
+        if let Some(newer) = format.filter(|format| *format > FORMAT) {
+            return Err(DecodeError::Newer(newer));
+        }
+
+        // The comparison finds every line that was unknown, malformed or out of order.
+        let state = Reader(lines.peekable()).state();
+        state.filter(|state| state.encode() == bytes).ok_or(DecodeError::Damaged)
+    }
+}
+
+struct Writer(String);
+
+impl Writer {
+    fn line(&mut self, keyword: &str, values: &[&dyn Display]) {
+        self.0.push_str(keyword);
+        for value in values {
+            // A write to a `String` cannot fail.
+            let _ = write!(self.0, " {}", utf8_percent_encode(&value.to_string(), ESCAPED));
+        }
+        self.0.push('\n');
+    }
+
+    fn occurrence(&mut self, occurrence: &Occurrence) {
+        self.line("current", &[&occurrence.due, &occurrence.is_extra, &occurrence.attempts]);
+
+        let claim = match &occurrence.phase {
+            Phase::Running(claim) => Some(claim),
+            Phase::Waiting { until, lost } => {
+                self.line("retry", &[until]);
+                lost.as_ref()
+            }
+        };
+        if let Some(claim) = claim {
+            self.line("claim", &[&claim.entry, &claim.host, &claim.started_at, &claim.is_requested]);
+        }
+    }
+
+    fn run(&mut self, keyword: &str, run: &RunRecord) {
+        self.line(keyword, &[&run.due, &run.attempt, &run.host, &run.started_at, &run.ended_at, &run.error]);
+    }
+}
+
+/// Reads the lines in the order of the encoder. A malformed line reads as absent.
+struct Reader<'a>(Peekable<Lines<'a>>);
+
+struct Values<'a>(Split<'a, char>);
+
+impl<'a> Reader<'a> {
+    fn state(&mut self) -> Option<State> {
+        Some(State {
+            timetable: self.value("timetable")?,
+            next: self.value("next")?,
+            ready_since: self.value("ready")?,
+            failures: self.value("failures")?,
+            former: self.former(),
+            last_begun: self.value("begun"),
+            current: self.occurrence(),
+            is_paused: self.line("paused").is_some(),
+            requested_at: self.value("requested"),
+            last_success: self.run("success"),
+            last_failure: self.run("failure"),
+            last_skip: self.skip(),
+        })
+    }
+
+    /// Consumes the next line if it starts with `keyword`.
+    fn line(&mut self, keyword: &str) -> Option<Values<'a>> {
+        let mut words = self.0.next_if(|line| line.split(' ').next() == Some(keyword))?.split(' ');
+        words.next();
+        Some(Values(words))
+    }
+
+    fn value<T: FromStr>(&mut self, keyword: &str) -> Option<T> {
+        self.line(keyword)?.next()
+    }
+
+    fn former(&mut self) -> Option<FormerTimetable> {
+        let mut values = self.line("former")?;
+        Some(FormerTimetable { text: values.next()?, until: values.next()? })
+    }
+
+    fn occurrence(&mut self) -> Option<Occurrence> {
+        let mut values = self.line("current")?;
+        let phase = match self.value("retry") {
+            Some(until) => Phase::Waiting { until, lost: self.claim() },
+            None => Phase::Running(self.claim()?),
+        };
+        Some(Occurrence { due: values.next()?, is_extra: values.next()?, attempts: values.next()?, phase })
+    }
+
+    fn claim(&mut self) -> Option<Claim> {
+        let mut values = self.line("claim")?;
+        Some(Claim {
+            entry: values.next()?,
+            host: values.next()?,
+            started_at: values.next()?,
+            is_requested: values.next()?,
+        })
+    }
+
+    fn run(&mut self, keyword: &str) -> Option<RunRecord> {
+        let mut values = self.line(keyword)?;
+        Some(RunRecord {
+            due: values.next()?,
+            attempt: values.next()?,
+            host: values.next()?,
+            started_at: values.next()?,
+            ended_at: values.next()?,
+            error: values.next()?,
+        })
+    }
+
+    fn skip(&mut self) -> Option<SkippedRange> {
+        let mut values = self.line("skip")?;
+        Some(SkippedRange { first: values.next()?, last: values.next()? })
+    }
+}
+
+impl Values<'_> {
+    fn next<T: FromStr>(&mut self) -> Option<T> {
+        percent_decode_str(self.0.next()?).decode_utf8().ok()?.parse().ok()
+    }
+}
+
+/// Checks that a decoded state is stored as it was read.
+#[cfg(any(test, fuzzing))]
+pub(crate) fn check_schedule(bytes: &[u8]) -> bool {
+    let Ok(state) = State::decode(bytes) else { return false };
+    assert_eq!(state.encode(), bytes);
+    true
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Every line of format 1. Later builds must read this text.
+    const FULL: &str = "schedule/1\n\
+        timetable 30%202%20*%20*%20*%20Europe/Berlin\nnext 9000\nready 5000\nfailures 2\n\
+        former every%201s 9500\nbegun 8000\ncurrent 8000 false 1\nretry 8700\n\
+        claim 0123456789abcdef0123456789abcdef web%201 8001 true\npaused\nrequested 8800\n\
+        success 1000 1 web-2 1001 1500 \nfailure 8000 1 web%201 8001 8600 disk%0A100%25%20voll%C3%BC\n\
+        skip 2000 7000\n";
+
+    #[test]
+    fn a_state_with_every_line_reads_back() {
+        let state = State::decode(FULL.as_bytes()).unwrap();
+        assert_eq!(state.timetable, "30 2 * * * Europe/Berlin");
+        assert_eq!(state.last_failure.as_ref().unwrap().error, "disk\n100% vollü");
+        assert_eq!(state.encode(), FULL);
+        assert!(state.running().is_none());
+
+        let running = State::decode(FULL.replace("retry 8700\n", "").as_bytes()).unwrap();
+        assert_eq!(running.running().unwrap().1.host, "web 1");
+    }
+
+    #[test]
+    fn an_unknown_or_malformed_line_is_damage() {
+        for text in [
+            "",
+            &FULL[..FULL.len() - 1],
+            &format!("{FULL}colour red\n"),
+            &FULL.replace("begun 8000", "begun soon"),
+            &FULL.replace("next 9000", "next 99999999999999999"),
+            &FULL.replace("paused", "paused by-ops"),
+        ] {
+            assert_eq!(State::decode(text.as_bytes()), Err(DecodeError::Damaged), "{text}");
+        }
+        assert_eq!(State::decode(b"schedule/2\n\xff"), Err(DecodeError::Newer(2)));
+    }
+}

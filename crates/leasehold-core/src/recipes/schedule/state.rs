@@ -1,0 +1,179 @@
+//! The stored state of a schedule. [`super::encoding`] has its format.
+
+use super::wall_time::WallTime;
+use crate::contract::contenders::AttemptId;
+
+/// The longest stored error, in bytes.
+const MAX_ERROR_BYTES: usize = 1000;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct State {
+    /// The text of the latest leader's timetable.
+    pub(super) timetable: String,
+    /// Present while occurrences from before a change of the timetable are due.
+    pub(super) former: Option<FormerTimetable>,
+    /// The oldest occurrence of the timetable that has neither begun nor been skipped. So a monitor
+    /// needs no cron parser to see that the job is late.
+    pub(super) next: WallTime,
+    /// The occurrence of the timetable that has begun last.
+    pub(super) last_begun: Option<WallTime>,
+    /// The occurrence that has begun, and is not settled.
+    pub(super) current: Option<Occurrence>,
+    pub(super) is_paused: bool,
+    /// The time of a "run now" that no run has served yet.
+    pub(super) requested_at: Option<WallTime>,
+    /// The end of the last run or pause. No start is late for the time before.
+    pub(super) ready_since: WallTime,
+    /// The number of failed attempts since the last success.
+    pub(super) failures: u32,
+    pub(super) last_success: Option<RunRecord>,
+    pub(super) last_failure: Option<RunRecord>,
+    pub(super) last_skip: Option<SkippedRange>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct FormerTimetable {
+    pub(super) text: String,
+    pub(super) until: WallTime,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Occurrence {
+    pub(super) due: WallTime,
+    /// `true` if a "run now" has added the occurrence.
+    pub(super) is_extra: bool,
+    /// The number of spent attempts, including a running attempt.
+    pub(super) attempts: u32,
+    pub(super) phase: Phase,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Phase {
+    Running(Claim),
+    /// The next attempt may start at `until`.
+    Waiting {
+        until: WallTime,
+        /// The last attempt, if its end is unknown. Its runner may still record a success.
+        lost: Option<Claim>,
+    },
+}
+
+/// A leader's right to make an attempt.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Claim {
+    /// The leader's queue entry.
+    pub(super) entry: AttemptId,
+    pub(super) host: String,
+    pub(super) started_at: WallTime,
+    /// `true` if the attempt serves a "run now".
+    pub(super) is_requested: bool,
+}
+
+/// An attempt that has ended.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct RunRecord {
+    pub(super) due: WallTime,
+    pub(super) attempt: u32,
+    pub(super) host: String,
+    pub(super) started_at: WallTime,
+    pub(super) ended_at: WallTime,
+    /// Empty after a success.
+    pub(super) error: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct SkippedRange {
+    pub(super) first: WallTime,
+    pub(super) last: WallTime,
+}
+
+impl State {
+    /// Returns the state of a job that has never run.
+    pub(super) fn new(timetable: String, next: WallTime, now: WallTime) -> Self {
+        Self {
+            timetable,
+            former: None,
+            next,
+            last_begun: None,
+            current: None,
+            is_paused: false,
+            requested_at: None,
+            ready_since: now,
+            failures: 0,
+            last_success: None,
+            last_failure: None,
+            last_skip: None,
+        }
+    }
+
+    /// Returns the occurrence that is recorded as running, and its claim.
+    pub(super) fn running(&self) -> Option<(&Occurrence, &Claim)> {
+        let current = self.current.as_ref()?;
+        match &current.phase {
+            Phase::Running(claim) => Some((current, claim)),
+            Phase::Waiting { .. } => None,
+        }
+    }
+
+    /// Returns the time of the next attempt, if no attempt is running.
+    pub(super) fn retry_at(&self) -> Option<WallTime> {
+        match self.current.as_ref()?.phase {
+            Phase::Running(_) => None,
+            Phase::Waiting { until, .. } => Some(until),
+        }
+    }
+
+    /// Returns the time at which the next run should start. `None` during a pause.
+    pub(super) fn next_start(&self) -> Option<WallTime> {
+        let regular = (!self.is_paused).then(|| self.retry_at().unwrap_or(self.next));
+        regular.into_iter().chain(self.requested_at).min()
+    }
+
+    /// Records the end of the running attempt as a failure. The next attempt starts at `retry_at`.
+    pub(super) fn fail(&mut self, error: &str, now: WallTime, retry_at: WallTime) {
+        let Some((current, claim)) = self.running() else { return };
+        let record = RunRecord { error: shorten(error), ..RunRecord::new(current, claim, now) };
+
+        self.last_failure = Some(record);
+        self.failures = self.failures.saturating_add(1);
+        self.set_phase(Phase::Waiting { until: retry_at, lost: None });
+    }
+
+    /// Records that the running attempt has lost its runner. Returns the error.
+    pub(super) fn lose_runner(&mut self, now: WallTime, retry_at: WallTime) -> Option<String> {
+        let claim = self.running()?.1.clone();
+        let error = format!("the runner on {} was lost before the end of the run was recorded", claim.host);
+
+        self.fail(&error, now, retry_at);
+        self.set_phase(Phase::Waiting { until: retry_at, lost: Some(claim) });
+        Some(error)
+    }
+
+    pub(super) fn set_phase(&mut self, phase: Phase) {
+        if let Some(current) = &mut self.current {
+            current.phase = phase;
+        }
+    }
+}
+
+impl RunRecord {
+    pub(super) fn new(occurrence: &Occurrence, claim: &Claim, ended_at: WallTime) -> Self {
+        Self {
+            due: occurrence.due,
+            attempt: occurrence.attempts,
+            host: claim.host.clone(),
+            started_at: claim.started_at,
+            ended_at,
+            error: String::new(),
+        }
+    }
+}
+
+fn shorten(error: &str) -> String {
+    if error.len() <= MAX_ERROR_BYTES {
+        return error.to_owned();
+    }
+
+    let end = (0..MAX_ERROR_BYTES).rfind(|end| error.is_char_boundary(*end)).unwrap_or(0);
+    format!("{}…", &error[..end])
+}

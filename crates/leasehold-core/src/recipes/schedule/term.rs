@@ -1,0 +1,292 @@
+//! A leader's term: from the grant of its entry to the release. [`super`] has the argument.
+
+use std::future::Future;
+use std::ops::ControlFlow;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use bytes::Bytes;
+use tokio::time::Instant;
+
+use super::encoding::decode_state;
+use super::plan::{Outcome, Plan, Report};
+use super::run::Run;
+use super::state::State;
+use super::timers::{LATE, LateTimer, Timeout};
+use super::wall_time::WallTime;
+use super::{OPERATION, Schedule};
+use crate::client::register_write::Update;
+use crate::client::work::{Ending, describe_chain, panic_message, report_error, report_panic, run_work};
+use crate::contract::loss::LossReason;
+use crate::contract::session::VersionedValue;
+use crate::engine::held::Held;
+use crate::engine::hold_task::StopPolicy;
+use crate::engine::register_view::Freshness;
+use crate::engine::stall::Stall;
+use crate::error::{BoxError, Error, ErrorKind};
+use crate::observability::ScheduleEvent;
+
+pub(super) struct Term<'a> {
+    schedule: &'a Schedule,
+    /// The hold of the entry. Each run gets a turn of this hold.
+    held: &'a Held,
+    stop_policy: &'a StopPolicy,
+    stall: Stall,
+    late_timer: LateTimer,
+    /// The last write, while its outcome is unknown.
+    unconfirmed: Option<Write>,
+}
+
+struct Write {
+    value: Bytes,
+    reports: Vec<Report>,
+}
+
+/// A state as it is stored, after a plan.
+struct Planned {
+    state: State,
+    value: Bytes,
+    planned_at: WallTime,
+    wake_time: WallTime,
+}
+
+impl<'a> Term<'a> {
+    pub(super) fn new(schedule: &'a Schedule, held: &'a Held, stop_policy: &'a StopPolicy) -> Self {
+        let stall = Stall::new(schedule.engine());
+        Self { schedule, held, stop_policy, stall, late_timer: LateTimer::default(), unconfirmed: None }
+    }
+
+    /// Runs the due occurrences, until a stop, a loss, or a run without success.
+    ///
+    /// # Errors
+    /// An error that a loop does not wait out, such as a state that cannot be read.
+    pub(super) async fn lead<F, W>(&mut self, work: F) -> Result<(), Error>
+    where
+        F: FnOnce(Run) -> W + Clone,
+        W: Future<Output = Result<(), BoxError>>,
+    {
+        let stop = self.held.cancellation_token();
+        while !stop.is_cancelled() {
+            match self.step(work.clone()).await {
+                Ok(ControlFlow::Continue(())) => {}
+                Ok(ControlFlow::Break(())) => return Ok(()),
+                Err(error) if matches!(error.kind(), ErrorKind::Lost | ErrorKind::Closed) => break,
+                Err(error) => {
+                    let pause = self.stall.pause_after(error)?;
+                    stop.run_until_cancelled(self.schedule.queue.sleep(pause)).await;
+                }
+            }
+        }
+
+        // The last write may have claimed an attempt.
+        if self.unconfirmed.is_some() {
+            self.record(&Outcome::NotStarted).await?;
+        }
+        Ok(())
+    }
+
+    /// Plans, and then makes an attempt or waits.
+    async fn step<F, W>(&mut self, work: F) -> Result<ControlFlow<()>, Error>
+    where
+        F: FnOnce(Run) -> W,
+        W: Future<Output = Result<(), BoxError>>,
+    {
+        let planned = self.plan().await?;
+        self.stall.end();
+        self.late_timer.expect(&self.schedule.queue, self.held, planned.state.next_start());
+
+        let Some(run) = self.claimed_run(&planned.state) else {
+            self.wait(planned).await?;
+            return Ok(ControlFlow::Continue(()));
+        };
+
+        let turn = run.held.clone();
+        let outcome = self.attempt(run, work).await;
+        let has_no_pending_write = turn.state().end_writes();
+        turn.state().end(turn.state().end_reason().unwrap_or(LossReason::Released));
+
+        let is_recorded = self.record(&outcome).await?;
+        let may_go_on = outcome == Outcome::Succeeded && is_recorded && has_no_pending_write;
+        Ok(if may_go_on { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
+    }
+
+    async fn plan(&mut self) -> Result<Planned, Error> {
+        let host = &self.schedule.engine().holder.host;
+        self.update(Some(self.held), |plan| plan.advance(host)).await
+    }
+
+    /// Waits until the plan's time has come, the state changes, or the term should end.
+    async fn wait(&self, planned: Planned) -> Result<(), Error> {
+        let register = &self.schedule.register;
+        let path = register.path(OPERATION)?;
+
+        // After a restore, a version can name another state. So compare the content.
+        let Planned { value, planned_at, wake_time, .. } = planned;
+        let differs = move |stored: Option<&VersionedValue>| {
+            stored.is_none_or(|stored| !stored.value.ends_with(&value)).then_some(())
+        };
+
+        tokio::select! {
+            biased;
+            () = self.held.state().stop_token().cancelled() => Ok(()),
+            () = wake_time.wait(register, planned_at) => Ok(()),
+            changed = register.wait_for_register(OPERATION, &path, Freshness::NewRead, differs) => changed,
+        }
+    }
+
+    /// Returns the run that the plan has claimed, if any.
+    fn claimed_run(&self, state: &State) -> Option<Run> {
+        let (occurrence, claim) = state.running()?;
+
+        // A sub-order would deny the token's short form to resources with 64-bit columns.
+        let held = self.held.new_turn(0);
+        Some(Run {
+            due: occurrence.due.into(),
+            attempt: occurrence.attempts,
+            is_requested: claim.is_requested,
+            held,
+        })
+    }
+
+    /// Runs the work under its timeout, and reports how it has ended.
+    async fn attempt<F, W>(&self, run: Run, work: F) -> Outcome
+    where
+        F: FnOnce(Run) -> W,
+        W: Future<Output = Result<(), BoxError>>,
+    {
+        if run.check_stop().is_err() {
+            return Outcome::NotStarted;
+        }
+        self.report_start(&run);
+
+        let turn = run.held.clone();
+        let timeout =
+            Timeout::start(&self.schedule.queue, self.held, self.stop_policy, self.schedule.timeout);
+
+        // The error's methods are code of the application, so they count as part of the work.
+        let work = async move |_| work(run).await.map_err(|error| describe_chain(&*error));
+        let ending = run_work(&turn, work).await;
+        self.judge(ending, &timeout)
+    }
+
+    fn judge(&self, ending: Ending<(), String>, timeout: &Timeout) -> Outcome {
+        let reporter = self.held.state().reporter();
+        let token = self.held.fencing_token();
+        let error = match ending {
+            Ending::Returned(Ok(())) => return Outcome::Succeeded,
+            Ending::Stopped(Ok(())) => {
+                reporter.done_after_stop(token);
+                return Outcome::Succeeded;
+            }
+            Ending::Stopped(Err(error)) if !timeout.has_passed() => {
+                reporter.work_stopped(token, error);
+                return Outcome::Stopped;
+            }
+            Ending::Panicked(panic) => {
+                report_panic(self.schedule.engine(), self.held, &*panic);
+                return Outcome::Failed(format!("the work has panicked: {}", panic_message(&*panic)));
+            }
+            Ending::Returned(Err(error)) | Ending::Stopped(Err(error)) => error,
+            Ending::Lost(lost) => lost.detail().to_owned(),
+        };
+
+        let error = match humantime::format_duration(self.schedule.timeout) {
+            limit if timeout.has_passed() => format!("the run has timed out after {limit}: {error}"),
+            _ => error,
+        };
+        report_error(self.schedule.engine(), self.held, error.clone());
+        Outcome::Failed(error)
+    }
+
+    /// Records the end of the claim, even after the end of the hold. Returns `false` if a shutdown
+    /// has ended the tries.
+    async fn record(&mut self, outcome: &Outcome) -> Result<bool, Error> {
+        let begun = Instant::now();
+        let shutdown = &self.stop_policy.request;
+        loop {
+            let error = match self.update(None, |plan| plan.record(outcome)).await {
+                Ok(_) => return Ok(true),
+                Err(error) if error.kind() == ErrorKind::Closed => return Ok(false),
+                Err(error) => error,
+            };
+            let pause = self.stall.pause_after(error)?;
+
+            // The session can outlive a refusal, such as a full service.
+            let is_patient = self.held.is_held() && begun.elapsed() < self.schedule.engine().options.ttl;
+            if shutdown.is_cancelled() && !is_patient {
+                return Ok(false);
+            }
+            self.schedule.queue.sleep(pause).await;
+        }
+    }
+
+    /// Applies `change` to the stored state by compare-and-set, and then makes the plan's reports.
+    ///
+    /// A write requires `held`, if given. Only such a write creates a state.
+    async fn update(
+        &mut self,
+        held: Option<&Held>,
+        change: impl Fn(&mut Plan<'_>),
+    ) -> Result<Planned, Error> {
+        let Schedule { register, policy, .. } = self.schedule;
+        let updated = register.update(OPERATION, held, |stored| {
+            // An earlier write may have been applied without a reply.
+            if let Some(write) = self.unconfirmed.take_if(|write| stored.value.as_ref() == Some(&write.value))
+            {
+                self.report(write.reports);
+            }
+
+            let state = decode_state(register, OPERATION, stored)?;
+            let may_write = state.is_some() || held.is_some();
+            let mut plan = Plan::new(policy, self.held.attempt(), state, WallTime::now(register));
+            change(&mut plan);
+
+            let value = plan.state.encode();
+            let wake_time = plan.wake_time();
+            let planned =
+                Planned { state: plan.state, value: value.clone(), planned_at: plan.now, wake_time };
+            if !may_write || stored.value.as_ref() == Some(&value) {
+                self.unconfirmed = None;
+                return Ok(Update::Keep(planned));
+            }
+            self.unconfirmed = Some(Write { value: value.clone(), reports: plan.reports });
+            Ok(Update::Write(value, planned))
+        });
+        let planned = updated.await?;
+
+        if let Some(write) = self.unconfirmed.take() {
+            self.report(write.reports);
+        }
+        Ok(planned)
+    }
+
+    fn report_start(&self, run: &Run) {
+        let delay = WallTime::now(&self.schedule.queue).since(run.due.into());
+        let is_late = run.attempt == 1 && !run.is_requested && delay > LATE;
+        self.emit(ScheduleEvent::Started { due: run.due, attempt: run.attempt, delay, is_late });
+    }
+
+    fn report(&self, reports: Vec<Report>) {
+        for report in reports {
+            match report {
+                Report::Succeeded { due, attempt } => {
+                    self.emit(ScheduleEvent::Succeeded { due: due.into(), attempt });
+                }
+                Report::Failed { due, attempts } => {
+                    self.emit(ScheduleEvent::Failed { due: due.into(), attempts });
+                }
+                Report::RunnerLost(error) => report_error(self.schedule.engine(), self.held, error),
+                Report::Skipped(range) => {
+                    self.emit(ScheduleEvent::Skipped { first: range.first.into(), last: range.last.into() });
+                    if let Some(hook) = &self.schedule.on_skip {
+                        // The panic hook has printed the panic, and the schedule must go on.
+                        let _ = catch_unwind(AssertUnwindSafe(|| hook(range.into())));
+                    }
+                }
+            }
+        }
+    }
+
+    fn emit(&self, event: ScheduleEvent) {
+        self.held.state().reporter().schedule_event(self.held.fencing_token(), event);
+    }
+}

@@ -1,0 +1,142 @@
+//! Searches among due times, which never enumerate the missed occurrences.
+
+use std::time::Duration;
+
+use super::state::FormerTimetable;
+use super::timetable::Timetable;
+use super::wall_time::WallTime;
+
+/// The due times of a job: by its former timetable until the change, and then by the current one.
+pub(super) struct Timeline<'a> {
+    current: &'a Timetable,
+    change: Option<Change>,
+}
+
+struct Change {
+    time: WallTime,
+    /// `None` if this process cannot read the former timetable.
+    former: Option<Timetable>,
+}
+
+impl<'a> Timeline<'a> {
+    pub(super) fn new(current: &'a Timetable, former: Option<&FormerTimetable>) -> Self {
+        let change =
+            former.map(|former| Change { time: former.until, former: Timetable::parse(&former.text) });
+        Self { current, change }
+    }
+
+    /// Returns the first due time after `time`.
+    pub(super) fn after(&self, time: WallTime) -> WallTime {
+        let Some(change) = self.change.as_ref().filter(|change| time < change.time) else {
+            return self.current.after(time);
+        };
+
+        let former_due = change.former.as_ref().map(|former| former.after(time));
+        former_due.filter(|due| *due <= change.time).unwrap_or_else(|| self.current.after(change.time))
+    }
+
+    /// Returns the last due time in `first..=end`. `first` must be a due time, and not after `end`.
+    ///
+    /// Steps back from `end` in growing windows, and then bisects.
+    pub(super) fn last(&self, first: WallTime, end: WallTime) -> WallTime {
+        // The result is always in `found..=bound`.
+        let mut found = first;
+        let mut bound = end.min(WallTime::NEVER - WallTime::TICK);
+        let mut window = self.min_gap();
+        while self.after(found) <= bound {
+            let middle = found + bound.since(found) / 2;
+            let probe = middle.max(bound - window);
+
+            let due = self.after(probe);
+            if due <= bound {
+                found = due;
+            } else {
+                bound = probe;
+                window = window.saturating_mul(2);
+            }
+        }
+        found
+    }
+
+    /// Returns the oldest of the last `count` due times in `first..=end`, or `None` if there are
+    /// fewer. `first` must be a due time.
+    pub(super) fn oldest_of_last(&self, count: u32, first: WallTime, end: WallTime) -> Option<WallTime> {
+        // Only the gap at a change of the timetable can be shorter than the minimum.
+        let shortest_span = self.min_gap().saturating_mul(count.saturating_sub(2));
+        if first > end || end.since(first) < shortest_span {
+            return None;
+        }
+
+        let mut oldest = self.last(first, end);
+        for _ in 1..count {
+            if oldest == first {
+                return None;
+            }
+            oldest = self.last(first, oldest - WallTime::TICK);
+        }
+        Some(oldest)
+    }
+
+    fn min_gap(&self) -> Duration {
+        let former = self.change.as_ref().and_then(|change| change.former.as_ref());
+        former.map_or(Duration::MAX, Timetable::min_gap).min(self.current.min_gap())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::iter::successors;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn every(millis: u64) -> Timetable {
+        Timetable::every(Duration::from_millis(millis)).unwrap()
+    }
+
+    proptest! {
+        #[test]
+        fn the_searches_agree_with_an_enumeration(
+            periods in [1..300_u64, 1..300_u64],
+            change in 0..2000_u64,
+            end in 0..2000_u64,
+            count in 1..12_u32,
+        ) {
+            let current = every(periods[0]);
+            let former = FormerTimetable { text: every(periods[1]).to_string(), until: WallTime::from_millis(change) };
+            let timeline = Timeline::new(&current, Some(&former));
+            let first = timeline.after(WallTime::from_millis(0));
+            let end = WallTime::from_millis(end);
+
+            let all = successors(Some(first), |due| Some(timeline.after(*due)));
+            let all: Vec<_> = all.take_while(|due| *due <= end).collect();
+            let expected = all.len().checked_sub(count as usize).map(|index| all[index]);
+            prop_assert_eq!(timeline.oldest_of_last(count, first, end), expected);
+        }
+    }
+
+    /// An enumeration would not end.
+    #[test]
+    fn thousands_of_years_of_milliseconds_are_not_enumerated() {
+        let timetable = every(1);
+        let timeline = Timeline::new(&timetable, None);
+        let first = WallTime::from_millis(1);
+        let end = WallTime::NEVER - Duration::from_secs(1);
+
+        assert_eq!(timeline.oldest_of_last(3, first, end), Some(end - 2 * WallTime::TICK));
+        assert_eq!(timeline.oldest_of_last(u32::MAX, first, first + Duration::from_secs(4_000_000)), None);
+    }
+
+    /// Each second of January, seen from December, for thousands of years.
+    #[cfg(feature = "cron")]
+    #[test]
+    fn a_dense_burst_before_a_long_gap_is_not_enumerated() {
+        let timetable = Timetable::cron("* * * * 1 *", "UTC").unwrap();
+        let timeline = Timeline::new(&timetable, None);
+        let at = |text| WallTime::from(humantime::parse_rfc3339(text).unwrap());
+
+        let oldest = timeline.oldest_of_last(2, at("1971-01-01T00:00:00Z"), at("4027-12-24T18:00:00Z"));
+        assert_eq!(oldest, Some(at("4027-01-31T23:59:58Z")));
+    }
+}

@@ -1,0 +1,88 @@
+//! The timers of a leader. They run on the driver, so they fire even if the work blocks.
+//!
+//! # Implementation
+//!
+//! 1. Each timer is a task that ends when its handle is dropped.
+//! 2. A timeout is recorded before it cancels the hold's token. So work that returns for the
+//!    timeout never counts as stopped.
+
+use std::future::pending;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::wall_time::WallTime;
+use crate::client::coordinator::Resource;
+use crate::client::work_loop::DEFAULT_GRACE;
+use crate::engine::held::Held;
+use crate::engine::hold_task::StopPolicy;
+use crate::observability::ScheduleEvent;
+use crate::util::environment::{deadline_after, sleep_until_deadline};
+
+/// The delay from which a run counts as late. It covers a takeover, and small clock differences.
+pub(super) const LATE: Duration = Duration::from_secs(60);
+
+/// The timeout of an attempt.
+pub(super) struct Timeout {
+    passed: CancellationToken,
+    _task: Option<AbortOnDropHandle<()>>,
+}
+
+impl Timeout {
+    /// Stops the work under `held` after `timeout`, and ends the hold after a finite grace period.
+    pub(super) fn start(queue: &Resource, held: &Held, policy: &StopPolicy, timeout: Duration) -> Self {
+        let passed = CancellationToken::new();
+        let Some(deadline) = deadline_after(Instant::now(), timeout) else {
+            return Self { passed, _task: None };
+        };
+
+        let grace_end = deadline_after(deadline, policy.grace).or(deadline_after(deadline, DEFAULT_GRACE));
+        let stop = held.state().stop_token().clone();
+        let give_up = policy.give_up.clone();
+        let mark_passed = passed.clone();
+        let task = queue.coordinator().engine().driver.spawn(async move {
+            sleep_until_deadline(Some(deadline)).await;
+            mark_passed.cancel();
+            stop.cancel();
+
+            sleep_until_deadline(grace_end).await;
+            give_up.cancel();
+        });
+        Self { passed, _task: Some(AbortOnDropHandle::new(task)) }
+    }
+
+    pub(super) fn has_passed(&self) -> bool {
+        self.passed.is_cancelled()
+    }
+}
+
+/// The report of a run that does not start in time.
+#[derive(Default)]
+pub(super) struct LateTimer {
+    start: Option<WallTime>,
+    _task: Option<AbortOnDropHandle<()>>,
+}
+
+impl LateTimer {
+    /// Sets the time at which the next run should start. A change ends the current report.
+    pub(super) fn expect(&mut self, queue: &Resource, held: &Held, start: Option<WallTime>) {
+        if start == self.start {
+            return;
+        }
+
+        let driver = &queue.coordinator().engine().driver;
+        let task = start.map(|start| driver.spawn(report_when_late(queue.clone(), held.clone(), start)));
+        *self = Self { start, _task: task.map(AbortOnDropHandle::new) };
+    }
+}
+
+async fn report_when_late(queue: Resource, held: Held, start: WallTime) {
+    (start + LATE).wait(&queue, WallTime::from_millis(0)).await;
+
+    let reporter = held.state().reporter();
+    let _late = reporter.track_late_schedule();
+    reporter.schedule_event(held.fencing_token(), ScheduleEvent::Late { due: start.into() });
+    pending().await
+}

@@ -1,0 +1,104 @@
+//! The times of a schedule.
+
+use std::fmt;
+use std::ops::{Add, Sub};
+use std::str::FromStr;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use crate::client::coordinator::Resource;
+
+/// The longest sleep without a look at the wall clock, which can jump or outlast a suspend.
+const MAX_SLEEP: Duration = Duration::from_secs(10);
+
+/// A time on a wall clock, in whole milliseconds since 1970.
+///
+/// All operations saturate at 1970 and at [`WallTime::NEVER`], so no clock can make them fail.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct WallTime(u64);
+
+impl WallTime {
+    /// The last millisecond of the year 9999, with which RFC 3339 ends.
+    pub(super) const NEVER: Self = Self(253_402_300_799_999);
+
+    /// The resolution.
+    pub(super) const TICK: Duration = Duration::from_millis(1);
+
+    pub(super) fn from_millis(millis: impl TryInto<u64>) -> Self {
+        millis.try_into().map_or(Self::NEVER, Self).min(Self::NEVER)
+    }
+
+    pub(super) fn as_millis(self) -> u64 {
+        self.0
+    }
+
+    /// Returns the time since `earlier`, or zero if `earlier` is later.
+    pub(super) fn since(self, earlier: Self) -> Duration {
+        Duration::from_millis(self.0.saturating_sub(earlier.0))
+    }
+
+    /// Returns the time on the wall clock of the coordinator of `resource`.
+    pub(super) fn now(resource: &Resource) -> Self {
+        resource.coordinator().engine().options.clock.wall_time().into()
+    }
+
+    /// Waits until the wall clock has reached this time, or shows a time before `start`.
+    pub(super) async fn wait(self, resource: &Resource, start: Self) {
+        let clock = &resource.coordinator().engine().options.clock;
+        loop {
+            let was_set = clock.wall_time_set();
+            let now = Self::now(resource);
+            if !(start..self).contains(&now) {
+                return;
+            }
+
+            tokio::select! {
+                biased;
+                () = was_set => {}
+                () = resource.sleep(self.since(now).min(MAX_SLEEP)) => {}
+            }
+        }
+    }
+}
+
+impl From<SystemTime> for WallTime {
+    fn from(time: SystemTime) -> Self {
+        Self::from_millis(time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis())
+    }
+}
+
+impl From<WallTime> for SystemTime {
+    fn from(time: WallTime) -> Self {
+        UNIX_EPOCH + Duration::from_millis(time.0)
+    }
+}
+
+impl Add<Duration> for WallTime {
+    type Output = Self;
+
+    fn add(self, duration: Duration) -> Self {
+        Self::from_millis(u128::from(self.0) + duration.as_millis())
+    }
+}
+
+impl Sub<Duration> for WallTime {
+    type Output = Self;
+
+    fn sub(self, duration: Duration) -> Self {
+        Self::from_millis(u128::from(self.0).saturating_sub(duration.as_millis()))
+    }
+}
+
+/// The stored form.
+impl fmt::Display for WallTime {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl FromStr for WallTime {
+    type Err = std::num::ParseIntError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        text.parse::<u64>().map(Self::from_millis)
+    }
+}

@@ -1,0 +1,109 @@
+//! The blocking schedule.
+
+use std::cell::RefCell;
+use std::future::ready;
+use std::time::Duration;
+
+use leasehold_core::schedule::{Run, Skipped};
+use leasehold_core::{BoxError, Error, Timetable};
+
+use super::twin;
+use super::work_loop::wait_for_loop;
+
+twin::handle! {
+    /// The blocking version of [`Schedule`](crate::Schedule).
+    ///
+    /// ```
+    /// use std::time::Duration;
+    ///
+    /// use leasehold::{CancellationToken, Timetable, blocking};
+    ///
+    /// # fn main() -> Result<(), leasehold::Error> {
+    /// let coordinator = blocking::connect("memory://")?;
+    /// let shutdown = CancellationToken::new(); // a signal handler's thread cancels a clone
+    /// let cleanup = coordinator.schedule("cleanup", Timetable::every(Duration::from_millis(50))?);
+    /// cleanup.run(shutdown.cancelled(), |run| {
+    ///     println!("cleaning up until {:?}, with token {}", run.due(), run.fencing_token());
+    /// #   shutdown.cancel();
+    ///     Ok(())
+    /// })?;
+    /// # Ok(()) }
+    /// ```
+    #[must_use = "a schedule does nothing until it runs"]
+    Schedule
+}
+
+impl Schedule {
+    /// Returns the name.
+    pub fn name(&self) -> &str {
+        self.inner.name()
+    }
+
+    /// Returns the timetable.
+    pub fn timetable(&self) -> &Timetable {
+        self.inner.timetable()
+    }
+
+    /// Sets how often an occurrence is tried; see [`attempts`](crate::Schedule::attempts).
+    pub fn attempts(self, attempts: u32) -> Self {
+        self.inner.attempts(attempts).into()
+    }
+
+    /// Sets the pause before the second attempt; see [`backoff`](crate::Schedule::backoff).
+    pub fn backoff(self, pause: Duration) -> Self {
+        self.inner.backoff(pause).into()
+    }
+
+    /// Sets the longest time of an attempt; see [`timeout`](crate::Schedule::timeout).
+    pub fn timeout(self, timeout: Duration) -> Self {
+        self.inner.timeout(timeout).into()
+    }
+
+    /// Sets the time that the work gets after a stop request; see
+    /// [`grace`](crate::Schedule::grace).
+    pub fn grace(self, grace: Duration) -> Self {
+        self.inner.grace(grace).into()
+    }
+
+    /// Sets how many due occurrences run; see [`catch_up`](crate::Schedule::catch_up).
+    pub fn catch_up(self, count: u32) -> Self {
+        self.inner.catch_up(count).into()
+    }
+
+    /// Sets the latest start of an attempt; see [`max_delay`](crate::Schedule::max_delay).
+    pub fn max_delay(self, delay: Duration) -> Self {
+        self.inner.max_delay(delay).into()
+    }
+
+    /// Sets a function that gets the skipped occurrences; see
+    /// [`on_skip`](crate::Schedule::on_skip).
+    pub fn on_skip(self, hook: impl Fn(Skipped) + Send + Sync + 'static) -> Self {
+        self.inner.on_skip(hook).into()
+    }
+
+    /// Takes part in the schedule, until `shutdown` resolves or the coordinator shuts down. See
+    /// [`Schedule::run`](crate::Schedule::run).
+    ///
+    /// `work` is never interrupted, so call [`check_stop`](crate::Held::check_stop) between its
+    /// steps. If `work` outlasts a timeout and the grace period, its hold ends. Another replica
+    /// then goes on a TTL later, and **only the fencing token stops the late work**.
+    ///
+    /// A further thread polls `shutdown`, which must need no runtime.
+    ///
+    /// # Errors
+    /// Same as the async method.
+    ///
+    /// # Panics
+    /// Panics in async code; see [the module](crate::blocking#panics). Also panics if the thread
+    /// cannot be started, or if `shutdown` panics.
+    #[track_caller]
+    pub fn run(
+        &self,
+        shutdown: impl Future + Send,
+        work: impl FnMut(Run) -> Result<(), BoxError>,
+    ) -> Result<(), Error> {
+        let work = RefCell::new(work);
+        let (stop, running) = self.inner.run_with_token(|run| ready(work.borrow_mut()(run)));
+        wait_for_loop(shutdown, &stop, running)
+    }
+}

@@ -1,0 +1,33 @@
+//! The wait for a loop with blocking work.
+
+use std::pin::pin;
+use std::thread;
+use std::time::Duration;
+
+use leasehold_core::{CancellationToken, Error};
+
+use super::wait::{wait, wait_for};
+
+/// Runs a loop on this thread. A further thread polls `shutdown`, and then cancels the loop's
+/// token `stop`.
+#[track_caller]
+pub(super) fn wait_for_loop(
+    shutdown: impl Future + Send,
+    stop: &CancellationToken,
+    running: impl Future<Output = Result<(), Error>>,
+) -> Result<(), Error> {
+    let mut shutdown = pin!(shutdown);
+    if wait_for(shutdown.as_mut(), Duration::ZERO).is_some() {
+        return Ok(());
+    }
+
+    // Either thread ends the other through `stop`, also after a panic.
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            let _stop_the_loop = stop.drop_guard_ref();
+            wait(stop.run_until_cancelled(shutdown));
+        });
+        let _stop_the_thread = stop.drop_guard_ref();
+        wait(running)
+    })
+}
