@@ -1,10 +1,11 @@
 //! Read-only connections, and the least rights.
 
 use std::convert::Infallible;
+use std::time::Duration;
 
 use leasehold_core::admin::Recipe;
 use leasehold_core::backend::KeyPath;
-use leasehold_core::{Coordinator, ErrorKind};
+use leasehold_core::{Coordinator, ErrorKind, Timetable};
 
 use super::helpers::{BusyLock, PASSWORD, access, assert_short_error, builder};
 use crate::contract::Access;
@@ -12,11 +13,20 @@ use crate::fixture::{Fixture, Release, next_matching, soon, wait_until, write_ra
 
 const NAME: &str = "a";
 
-/// Creates a busy lock, a leader, a record and a register.
+/// Creates a busy lock, a leader, a record, a schedule and a register.
 async fn create_state(node: &Coordinator) -> (BusyLock, impl Release + use<>) {
     node.register(NAME).write("value").await.expect("written");
     node.once(NAME).occurrence("1").run(async |_| Ok::<_, Infallible>(())).await.expect("run").expect("done");
+    deploy_schedule(node).await;
     (BusyLock::new(NAME, node, node).await, node.election(NAME).campaign("first").await.expect("elected"))
+}
+
+/// Runs a schedule until its state exists.
+async fn deploy_schedule(node: &Coordinator) {
+    let exists = async || node.admin().schedule(NAME).await.expect("read").is_some();
+    let timetable = Timetable::every(Duration::from_secs(3600)).expect("a valid period");
+    let schedule = node.schedule(NAME, timetable);
+    schedule.run(wait_until("the state exists", exists), async |_| Ok(())).await.expect("shut down");
 }
 
 /// Asserts that `reader` sees all of the state, or nothing.
@@ -32,6 +42,7 @@ async fn assert_state(reader: &Coordinator, exists: bool) {
     let leader = reader.election(NAME).leader().await.expect("read");
     assert_eq!(leader.map(|leader| leader.value() == "first"), exists.then_some(true));
     assert_eq!(reader.once(NAME).history().await.expect("listed").len(), count);
+    assert_eq!(reader.admin().schedules("").await.expect("listed").len(), count);
     let read = reader.register(NAME).read().await.expect("read");
     assert_eq!(read.map(|read| read.value == "value"), exists.then_some(true));
 }
@@ -64,6 +75,7 @@ pub(super) async fn looking_changes_nothing(fixture: Fixture) {
     assert_short_error(mutex.ask_to_release("test").await, kinds);
     assert_short_error(mutex.force_release("test").await, kinds);
     assert_short_error(register.write("other").await, kinds);
+    assert_short_error(second.admin().pause(NAME).await, kinds);
     assert_short_error(second.once(NAME).occurrence("1").delete().await, kinds);
     assert_short_error(
         soon("refused", second.election(NAME).lead(std::future::pending::<()>(), async |_| Ok(()))).await,

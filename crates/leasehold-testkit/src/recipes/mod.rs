@@ -27,6 +27,7 @@ mod partition;
 mod reconciliation;
 mod register;
 mod rw_lock;
+mod schedule;
 mod semaphore;
 mod shared_guard;
 mod single_flight;
@@ -36,7 +37,7 @@ use crate::conformance::Case;
 pub(crate) use table::table;
 
 /// The suites by name.
-pub(crate) static SUITES: [(&str, &[Case]); 21] = [
+pub(crate) static SUITES: [(&str, &[Case]); 22] = [
     ("admin", admin::CASES),
     ("application", application::CASES),
     ("bad_input", bad_input::CASES),
@@ -55,6 +56,7 @@ pub(crate) static SUITES: [(&str, &[Case]); 21] = [
     ("reconciliation", reconciliation::CASES),
     ("register", register::CASES),
     ("rw_lock", rw_lock::CASES),
+    ("schedule", schedule::CASES),
     ("semaphore", semaphore::CASES),
     ("shared_guard", shared_guard::CASES),
     ("single_flight", single_flight::CASES),

@@ -6,6 +6,8 @@ mod blocking;
 mod closures;
 #[cfg(feature = "memory")]
 mod connector;
+#[cfg(all(feature = "cron", feature = "memory"))]
+mod summer_time;
 #[cfg(feature = "memory")]
 mod text_values;
 #[cfg(all(feature = "blocking", feature = "memory", feature = "serde"))]

@@ -51,6 +51,9 @@ fn handles_are_plain_types() {
     plain::<DoubleBarrier>();
     plain::<CountDownLatch>();
     plain::<Once>();
+    plain::<leasehold::Schedule>();
+    plain::<leasehold::Timetable>();
+    plain::<leasehold::schedule::Run>();
     plain::<leasehold::SingleFlight>();
     plain::<Admin>();
     plain::<ForeignPath>();
@@ -138,6 +141,7 @@ fn blocking_types_have_the_same_bounds() {
     plain::<blocking::DoubleBarrier>();
     plain::<blocking::CountDownLatch>();
     plain::<blocking::Once>();
+    plain::<blocking::Schedule>();
     plain::<blocking::SingleFlight>();
     plain::<blocking::Admin>();
     owned::<blocking::MutexGuard>();
@@ -241,6 +245,19 @@ fn futures_on_registers_are_send(held: &Held, register: &Register, counter: &Cou
     send(&counter.add(1));
     send(&counter.delete());
     send(&counter.compare_and_set(0, 1));
+}
+
+#[allow(dead_code)]
+fn futures_of_schedules_are_send(schedule: &leasehold::Schedule, admin: &Admin, borrowed: &str) {
+    send(&schedule.run(std::future::pending::<()>(), async |run| {
+        Ok(run.unless_stopped(async { borrowed }).await.map(drop)?)
+    }));
+    send(&admin.schedules(""));
+    send(&admin.schedule("job"));
+    send(&admin.run_now("job"));
+    send(&admin.pause("job"));
+    send(&admin.resume("job"));
+    send(&admin.delete_schedule("job"));
 }
 
 #[allow(dead_code)]

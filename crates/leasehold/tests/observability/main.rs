@@ -10,6 +10,7 @@ mod parents;
 mod recipes;
 mod recording;
 mod reentrancy;
+mod schedules;
 mod sessions;
 mod test_service;
 mod work;

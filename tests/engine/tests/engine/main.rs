@@ -14,6 +14,7 @@ mod quorum_lock;
 mod races;
 mod reconciliation;
 mod registers;
+mod schedule;
 mod single_flight;
 mod single_flight_random;
 mod stalls;

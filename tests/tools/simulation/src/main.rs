@@ -6,13 +6,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use leasehold_core::backend::sync::Mutex;
-use leasehold_simulation::{Counts, Outcome, Plan, Violation, minimise, run, run_application};
+use leasehold_simulation::{Counts, Outcome, Plan, Violation, minimise, run, run_application, run_schedule};
 use lexopt::{Arg, Parser, ValueExt};
 
 /// Every n-th seed runs twice, to check determinism.
 const RERUN_EVERY: u64 = 32;
 
-/// Every n-th seed also simulates a whole application.
+/// Every n-th seed also simulates a whole application, and the next seed a schedule.
 const APPLICATION_EVERY: u64 = 20;
 
 /// The maximum number of runs to minimise a plan.
@@ -111,6 +111,9 @@ const REPEATABLE: &str = "repeatable";
 /// The promise that a stuck application breaks.
 const PROGRESS: &str = "progress";
 
+/// The promise that a faulty schedule breaks.
+const SCHEDULE: &str = "schedule";
+
 fn run_all(options: &Options) -> Total {
     let next = AtomicU64::new(options.from);
     let total = Mutex::new(Total::default());
@@ -153,6 +156,12 @@ fn run_seed(seed: u64, verbose: bool) -> Outcome {
         outcome.counts.insert("applications", 1);
         if let Err(description) = run_application(seed) {
             outcome.violations.push(Violation { promise: PROGRESS.to_owned(), description });
+        }
+    }
+    if seed % APPLICATION_EVERY == 1 {
+        outcome.counts.insert("schedules", 1);
+        if let Err(description) = run_schedule(seed) {
+            outcome.violations.push(Violation { promise: SCHEDULE.to_owned(), description });
         }
     }
     outcome

@@ -8,6 +8,7 @@ mod groups;
 mod guards;
 mod locks;
 mod records;
+mod schedules;
 mod single_flight;
 
 use std::thread;

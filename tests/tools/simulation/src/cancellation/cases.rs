@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use leasehold_core::admin::Recipe;
+use leasehold_core::admin::{Admin, Recipe};
 use leasehold_core::cohort::{CohortConfig, CohortMutex};
 use leasehold_core::composite::MultiLock;
-use leasehold_core::{BoxError, Coordinator, Error, Held, Semaphore};
+use leasehold_core::{BoxError, CancellationToken, Coordinator, Error, Held, Schedule, Semaphore, Timetable};
 use tokio::time::{sleep, timeout};
 
 use super::{Action, Case, Obstacle};
@@ -52,6 +52,16 @@ fn cohort(node: &Coordinator) -> CohortMutex {
 
 fn semaphore(node: &Coordinator) -> Semaphore {
     node.semaphore("s", LIMIT)
+}
+
+fn schedule(node: &Coordinator) -> Schedule {
+    node.schedule("s", Timetable::every(WAIT / 2).expect("a valid period"))
+}
+
+/// Creates the state of the schedule.
+async fn deployed(node: &Coordinator) -> Result<Admin, Error> {
+    schedule(node).run(sleep(WAIT), async |_| Ok(())).await?;
+    Ok(node.admin())
 }
 
 async fn work<H>(_held: H) {
@@ -269,5 +279,25 @@ fn registers() -> Vec<Case> {
         None,
         action!(|other| other.once("o").run(result).await??.result() == "result"),
     );
-    [registers, counters, latches, barriers, onces].into_iter().flatten().collect()
+    let schedules = cases!(
+        |node| [
+            schedule(node).run(sleep(WAIT), async |_| Ok(())),
+            schedule(node).run(sleep(WAIT), async |run| failing_work(run.held().clone()).await),
+            deployed(node).await?.pause("s"),
+            deployed(node).await?.run_now("s"),
+            deployed(node).await?.delete_schedule("s"),
+        ],
+        None,
+        action!(|other| {
+            let ran = CancellationToken::new();
+            other.admin().resume("s").await?;
+            let work = async |_| {
+                ran.cancel();
+                Ok(())
+            };
+            schedule(other).run(timeout(10 * WAIT, ran.cancelled()), work).await?;
+            ran.is_cancelled()
+        }),
+    );
+    [registers, counters, latches, barriers, onces, schedules].into_iter().flatten().collect()
 }

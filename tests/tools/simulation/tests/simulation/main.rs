@@ -3,12 +3,19 @@
 
 mod cancellation;
 
-use leasehold_simulation::{Counts, Plan, Violation, minimise, run, run_application};
+use leasehold_simulation::{Counts, Plan, Violation, minimise, run, run_application, run_schedule};
 
 #[test]
 fn applications_make_progress_after_the_last_fault() {
     for seed in 0..40 {
         assert_eq!(run_application(seed), Ok(()), "seed {seed}");
+    }
+}
+
+#[test]
+fn schedules_with_skewed_clocks_keep_their_guarantees() {
+    for seed in 0..60 {
+        assert_eq!(run_schedule(seed), Ok(()), "seed {seed}");
     }
 }
 

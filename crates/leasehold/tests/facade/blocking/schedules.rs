@@ -1,0 +1,57 @@
+//! Schedules with blocking work.
+
+use std::time::Duration;
+
+use leasehold::blocking::wait_for;
+use leasehold::memory::MemoryService;
+use leasehold::{CancellationToken, LossReason, Timetable};
+
+use super::{TIMEOUT, open};
+
+const SHORT: Duration = Duration::from_millis(10);
+
+#[test]
+fn blocking_work_is_retried_and_sees_its_shutdown() {
+    let coordinator = open(&MemoryService::new());
+    let timetable = Timetable::every(SHORT).unwrap();
+    let schedule = coordinator.schedule("job", timetable).backoff(Duration::ZERO).catch_up(u32::MAX);
+    let shutdown = CancellationToken::new();
+
+    let mut attempts = Vec::new();
+    let ended = schedule.run(shutdown.cancelled(), |run| {
+        attempts.push(run.attempt());
+        match attempts.len() {
+            1 => Err("the disk is full".into()),
+            2 => Ok(()),
+            _ => {
+                shutdown.cancel();
+                wait_for(run.cancellation_token().cancelled(), TIMEOUT);
+                Ok(run.check_stop()?)
+            }
+        }
+    });
+
+    ended.unwrap();
+    assert_eq!(attempts, [1, 2, 1]);
+    let job = coordinator.admin().schedule("job").unwrap().unwrap();
+    assert_eq!((job.failures, job.last_success.unwrap().attempt), (0, 2));
+}
+
+#[test]
+fn a_timeout_ends_the_hold_of_work_that_blocks() {
+    let coordinator = open(&MemoryService::new());
+    let schedule = coordinator.schedule("job", Timetable::every(SHORT).unwrap()).timeout(SHORT).grace(SHORT);
+    let shutdown = CancellationToken::new();
+
+    let mut loss = None;
+    let ended = schedule.run(shutdown.cancelled(), |run| {
+        loss = wait_for(run.lost(), TIMEOUT);
+        shutdown.cancel();
+        Ok(())
+    });
+
+    ended.unwrap();
+    assert_eq!(loss.unwrap(), LossReason::GracePassed);
+    let job = coordinator.admin().schedules("").unwrap().remove(0);
+    assert!(job.last_failure.unwrap().error.unwrap().contains("timed out"));
+}

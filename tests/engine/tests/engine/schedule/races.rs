@@ -1,0 +1,205 @@
+//! Attacks on the numbered argument of the schedule, and its costs.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use leasehold::admin::Recipe;
+use leasehold::memory::{Fault, MemoryService, Operation};
+use tokio::time::{Instant, sleep};
+
+use super::world::{HOUR, JOB, MINUTE, QUICK, SECOND, TTL, Work, World, hour};
+
+/// Applies `fault` to the write of this number, counted from 1.
+fn disturb_write(service: &MemoryService, number: usize, fault: Fault) {
+    let writes = AtomicUsize::new(0);
+    service.on_call(move |call| match call.operation {
+        Operation::Write if writes.fetch_add(1, Ordering::SeqCst) + 1 == number => fault,
+        _ => Fault::None,
+    });
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_delayed_claim_does_not_overwrite_the_success() {
+    let mut world = World::new(HOUR).await;
+    let first = world.start(QUICK).await;
+    let _second = world.start(QUICK).await;
+
+    disturb_write(&world.service, 1, Fault::DeliverLate(MINUTE));
+    world.pass(hour(1), 2 * MINUTE).await;
+    first.shut_down().await;
+
+    sleep(5 * MINUTE).await;
+    assert_eq!(world.dues(), [hour(1)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_success_outlives_an_outage_that_ends_the_hold() {
+    let mut world = World::new(HOUR).await;
+    let first = world.start(Work::Takes(5 * SECOND)).await;
+    let _second = world.start(QUICK).await;
+
+    // The successor has counted the run as lost, and waits for the retry.
+    world.pass(hour(1), 4 * SECOND).await;
+    first.link.cut();
+    sleep(TTL + 2 * SECOND).await;
+    assert!(world.job().await.is_failing());
+    first.link.heal();
+
+    sleep(5 * MINUTE).await;
+    assert_eq!(world.dues(), [hour(1)]);
+    assert!(!world.job().await.is_failing());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_record_does_not_disturb_the_successors_run() {
+    let mut world = World::new(HOUR).await;
+    let first = world.start(Work::Takes(5 * SECOND)).await;
+    let _second = world.start(Work::Hangs).await;
+
+    world.pass(hour(1), 4 * SECOND).await;
+    first.link.cut();
+    sleep(2 * MINUTE).await;
+    first.link.heal();
+
+    sleep(MINUTE).await;
+    let job = world.job().await;
+    assert_eq!((job.running.unwrap().attempt, job.last_success, job.replicas.len()), (2, None, 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_record_does_not_revive_a_deleted_job() {
+    let mut world = World::new(HOUR).await;
+    let replica = world.start(Work::Takes(5 * SECOND)).await;
+    world.pass(hour(1), 4 * SECOND).await;
+
+    replica.link.cut();
+    sleep(2 * TTL).await;
+    assert!(world.admin.delete_schedule(JOB).await.unwrap());
+    replica.link.heal();
+    replica.shut_down().await;
+
+    assert_eq!(world.admin.schedule(JOB).await.unwrap(), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stop_during_the_claim_spends_not_even_the_only_attempt() {
+    for fault in [Fault::Delay(2 * SECOND), Fault::DelayReply(2 * SECOND), Fault::DelayReply(MINUTE)] {
+        let mut world = World::new(HOUR).await;
+        let first = world.start_with(QUICK, |schedule| schedule.attempts(1)).await;
+        let _second = world.start_with(QUICK, |schedule| schedule.attempts(1)).await;
+
+        disturb_write(&world.service, 1, fault);
+        world.pass(hour(1), SECOND).await;
+        first.shut_down().await;
+
+        sleep(MINUTE).await;
+        let runs: Vec<_> = world.runs().iter().map(|run| (run.replica, run.attempt)).collect();
+        assert_eq!(runs, [(1, 1)], "{fault:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shutdown_does_not_wait_for_a_service_that_refuses_the_record() {
+    let mut world = World::new(HOUR).await;
+    let replica = world.start(Work::Takes(5 * SECOND)).await;
+    world.pass(hour(1), SECOND).await;
+
+    world.service.on_call(|call| if call.operation == Operation::Write { Fault::Deny } else { Fault::None });
+    sleep(10 * SECOND).await;
+    assert!(!replica.node.status().borrow().is_healthy());
+
+    let begun = Instant::now();
+    replica.shut_down().await;
+    assert!(begun.elapsed() <= TTL + 5 * SECOND);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_cannot_claim_is_listed_as_overdue() {
+    let mut world = World::new(HOUR).await;
+    let _replica = world.start(QUICK).await;
+    world.service.on_call(|call| if call.operation == Operation::Write { Fault::Deny } else { Fault::None });
+
+    world.pass(hour(1), 55 * SECOND).await;
+    assert!(!world.job().await.is_overdue());
+    sleep(10 * SECOND).await;
+    assert!(world.job().await.is_overdue());
+
+    world.service.clear_on_call();
+    sleep(10 * SECOND).await;
+    assert_eq!(world.dues(), [hour(1)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_request_does_not_kill_a_run_of_an_hour() {
+    let mut world = World::new(HOUR).await;
+    let _replica = world.start(Work::Takes(50 * MINUTE)).await;
+    world.pass(hour(1), SECOND).await;
+
+    world.admin.ask_to_release(Recipe::Schedule, JOB, "ops").await.unwrap();
+    sleep(51 * MINUTE).await;
+    assert_eq!(world.job().await.last_success.unwrap().attempt, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_newer_occurrence_replaces_a_waiting_retry() {
+    let mut world = World::new(MINUTE).await;
+    let _replica = world.start_with(Work::Fails, |schedule| schedule.backoff(HOUR)).await;
+
+    sleep(2 * MINUTE + SECOND).await;
+    let minute = |count| hour(0) + count * MINUTE;
+    let runs: Vec<_> = world.runs().iter().map(|run| (run.due, run.start)).collect();
+    assert_eq!(runs, [(minute(31), minute(31)), (minute(32), minute(32))]);
+    assert_eq!(world.skips(), [[minute(31), minute(31)]]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stopped_run_now_is_served_again_during_a_pause() {
+    let mut world = World::new(HOUR).await;
+    let first = world.start(Work::Obeys(MINUTE)).await;
+    let _second = world.start(QUICK).await;
+    world.admin.pause(JOB).await.unwrap();
+
+    world.admin.run_now(JOB).await.unwrap();
+    sleep(Duration::from_millis(10)).await;
+    first.shut_down().await;
+
+    sleep(2 * SECOND).await;
+    let runs: Vec<_> = world.runs().iter().map(|run| (run.replica, run.has_succeeded)).collect();
+    assert_eq!(runs, [(0, false), (1, true)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_panic_of_the_skip_hook_does_not_end_the_schedule() {
+    let mut world = World::new(HOUR).await;
+    let panic = |_| std::panic::resume_unwind(Box::new("in the hook"));
+    let _replica = world.start_with(QUICK, move |schedule| schedule.on_skip(panic)).await;
+
+    world.pass(hour(3) + MINUTE, MINUTE).await;
+    assert_eq!(world.dues(), [hour(3)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_run_costs_two_commits_with_any_number_of_replicas_and_a_wait_costs_none() {
+    for count in [3, 12] {
+        let mut world = World::new(10 * MINUTE).await;
+        let mut replicas = Vec::new();
+        for _ in 0..count {
+            replicas.push(world.start(QUICK).await);
+        }
+
+        let commits = Arc::new(AtomicUsize::new(0));
+        let counter = commits.clone();
+        world.service.on_call(move |call| {
+            use Operation::{Delete, Enqueue, UpdateEntry, Withdraw, Write};
+            let is_commit = matches!(call.operation, Delete | Enqueue | UpdateEntry | Withdraw | Write);
+            counter.fetch_add(usize::from(is_commit), Ordering::SeqCst);
+            Fault::None
+        });
+
+        sleep(9 * MINUTE).await;
+        assert_eq!(commits.load(Ordering::SeqCst), 0);
+        sleep(12 * MINUTE).await;
+        assert_eq!((world.runs().len(), commits.load(Ordering::SeqCst)), (2, 4));
+    }
+}
