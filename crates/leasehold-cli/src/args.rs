@@ -3,7 +3,8 @@
 use clap::{Parser, Subcommand};
 
 use crate::commands::{
-    ask, completions, doctor, elect, force_release, forget, history, leader, ls, once, run, watch, who, why,
+    ask, completions, cron, doctor, elect, force_release, forget, history, leader, ls, once, run, schedule,
+    watch, who, why,
 };
 use crate::connection::ConnectionArgs;
 use crate::exit::EXIT_STATUS_HELP;
@@ -29,6 +30,8 @@ pub(crate) struct Cli {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     Run(run::Arguments),
+    Cron(cron::Arguments),
+    Schedule(schedule::Arguments),
     Once(once::Arguments),
     History(history::Arguments),
     Forget(forget::Arguments),

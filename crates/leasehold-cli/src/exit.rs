@@ -9,6 +9,10 @@ use rustix::process::Signal;
 pub(crate) const NO_HOLDER: u8 = 1;
 /// `history` or `forget` found no record.
 pub(crate) const NO_RECORD: u8 = 1;
+/// `schedule` found no schedule of the given name.
+pub(crate) const NO_SCHEDULE: u8 = 1;
+/// `schedule ls` found a job that is overdue or failing.
+pub(crate) const OVERDUE_OR_FAILING: u8 = 2;
 /// The command line, the URL or a name is invalid.
 pub(crate) const USAGE: u8 = 64;
 /// The service is unreachable.
@@ -37,6 +41,8 @@ Exit status:
          once: also if another process has completed the job
   1    who, why, ask: the lock has no holder
          history, forget: the job has no such record
+         schedule: there is no such schedule
+  2    schedule ls: a job is overdue or failing
   64   the command line, the URL or a name is invalid
   69   the service is unreachable
   70   the service sent an invalid reply, or lacks a needed feature
@@ -46,6 +52,7 @@ Exit status:
          the command was ended
   75   the lock was not obtained in time
          history, forget: the occurrence is running
+         schedule delete: the job has living replicas
   76   the server's certificate is not trusted
   77   the service rejected the user, or denied permission
   126  the command cannot be run
@@ -169,9 +176,18 @@ mod tests {
     fn the_help_lists_every_status() {
         assert_eq!(Exit::from_signal(15), Exit::Signal(Signal::TERM));
         assert_eq!(Exit::from_signal(9), Exit::Status(137));
-        for status in
-            [NO_HOLDER, USAGE, UNAVAILABLE, SOFTWARE, OS, LOST, NOT_OBTAINED, UNTRUSTED, NO_PERMISSION]
-        {
+        for status in [
+            NO_HOLDER,
+            OVERDUE_OR_FAILING,
+            USAGE,
+            UNAVAILABLE,
+            SOFTWARE,
+            OS,
+            LOST,
+            NOT_OBTAINED,
+            UNTRUSTED,
+            NO_PERMISSION,
+        ] {
             assert!(EXIT_STATUS_HELP.contains(&format!("\n  {status:<5}")), "{status}");
         }
     }

@@ -33,8 +33,8 @@ pub(crate) enum AnyGuard {
     Exclusive(RwLockWriteGuard),
     Permits(SemaphorePermit),
     Leadership(Leadership),
-    /// The lock of a job. `Once::run` owns and releases this lock.
-    Once(Held),
+    /// The lock of a job, which `Once::run` or `Schedule::run` owns and releases.
+    Job(Held),
     #[cfg(feature = "redis")]
     SingleKey(leasehold::redis::SingleKeyGuard),
 }
@@ -142,7 +142,7 @@ impl AnyGuard {
             AnyGuard::Exclusive(guard) => guard.held(),
             AnyGuard::Permits(permit) => permit.held(),
             AnyGuard::Leadership(leadership) => leadership.held(),
-            AnyGuard::Once(held) => held.clone(),
+            AnyGuard::Job(held) => held.clone(),
             #[cfg(feature = "redis")]
             AnyGuard::SingleKey(_) => return None,
         })
@@ -210,7 +210,7 @@ impl Hold for AnyGuard {
             AnyGuard::Exclusive(guard) => guard.release().await,
             AnyGuard::Permits(permit) => permit.release().await,
             AnyGuard::Leadership(leadership) => leadership.release().await,
-            AnyGuard::Once(_) => Ok(()),
+            AnyGuard::Job(_) => Ok(()),
             #[cfg(feature = "redis")]
             AnyGuard::SingleKey(guard) => guard.release().await,
         }

@@ -12,6 +12,7 @@ mod lock_target;
 mod occurrence;
 mod output;
 mod progress;
+mod schedule_listing;
 mod service;
 #[cfg(feature = "redis")]
 mod single_key;
@@ -70,6 +71,8 @@ fn start(cli: Cli) -> CliResult {
 async fn dispatch(Cli { connection, command }: Cli) -> CliResult {
     match command {
         Command::Run(arguments) => commands::run::run(&connection, arguments).await,
+        Command::Cron(arguments) => commands::cron::run(&connection, arguments).await,
+        Command::Schedule(arguments) => commands::schedule::run(&connection, arguments).await,
         Command::Once(arguments) => commands::once::run(&connection, &arguments).await,
         Command::History(arguments) => commands::history::run(&connection, &arguments).await,
         Command::Forget(arguments) => commands::forget::run(&connection, &arguments).await,

@@ -3,6 +3,7 @@
 use humantime::format_duration;
 use leasehold::Coordinator;
 use leasehold::backend::{Finding, Severity};
+use leasehold::observability::SessionState;
 
 use crate::output;
 
@@ -37,6 +38,36 @@ pub(crate) fn print(coordinator: &Coordinator) {
     tokio::spawn(async move {
         while status.changed().await.is_ok() {
             print_new(&status.borrow().warnings);
+        }
+    });
+}
+
+/// Prints each new problem with the service, and its end. For a process that waits out problems.
+pub(crate) fn print_problems(coordinator: &Coordinator) {
+    let mut status = coordinator.status();
+    tokio::spawn(async move {
+        let mut printed = None;
+        loop {
+            let current = status.borrow_and_update();
+            match current.state {
+                SessionState::Draining | SessionState::Closed => return,
+                _ if current.is_healthy() => {
+                    if printed.take().is_some() {
+                        output::note("the problem is over");
+                    }
+                }
+                _ => {
+                    if let Some(error) = current.last_error.as_ref().filter(|_| printed != current.last_error)
+                    {
+                        output::note(&format!("warning: {error}; still trying"));
+                        printed = Some(error.clone());
+                    }
+                }
+            }
+
+            if status.changed().await.is_err() {
+                return;
+            }
         }
     });
 }

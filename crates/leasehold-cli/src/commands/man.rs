@@ -15,14 +15,18 @@ LEASEHOLD_URL         the service, if --url is not given
 LEASEHOLD_NAME        set for the command: the name of the lock
 LEASEHOLD_TOKEN       set for the command: the fencing token
 LEASEHOLD_JOB         set for the command: the ids that why follows
-LEASEHOLD_OCCURRENCE  set for the command of once: the occurrence";
+LEASEHOLD_OCCURRENCE  set for the command of once: the occurrence
+LEASEHOLD_DUE         set for the command of cron: the due time
+LEASEHOLD_ATTEMPT     set for the command of cron: the attempt, from 1";
 
 const EXAMPLES: &str = "\
 export LEASEHOLD_URL=etcd://127.0.0.1:2379/prod
 leasehold run nightly --wait 30s -- ./backup.sh
-leasehold once nightly --occurrence \"$(date -u +%F)\" -- ./job.sh
-leasehold history nightly --within 26h
-leasehold forget nightly --occurrence 2026-01-31
+leasehold cron report --schedule '30 2 * * *' --zone UTC -- ./report.sh
+leasehold schedule ls
+leasehold once import --occurrence \"$(date +%F)\" -- ./import.sh
+leasehold history import --within 26h
+leasehold forget import --occurrence 2026-01-31
 leasehold run table --shared -- ./report.sh
 leasehold run exports --permits 1/3 --max-hold 1h -- ./export.sh
 leasehold elect boss --value \"$HOSTNAME\" -- ./serve.sh

@@ -2,6 +2,7 @@
 
 pub(crate) mod ask;
 pub(crate) mod completions;
+pub(crate) mod cron;
 pub(crate) mod doctor;
 pub(crate) mod elect;
 pub(crate) mod force_release;
@@ -12,6 +13,7 @@ pub(crate) mod ls;
 pub(crate) mod man;
 pub(crate) mod once;
 pub(crate) mod run;
+pub(crate) mod schedule;
 #[cfg(feature = "postgres")]
 pub(crate) mod schema;
 pub(crate) mod watch;

@@ -48,8 +48,8 @@ use crate::supervise::{Limits, Outcome, Signals, supervise};
 pub(crate) struct Arguments {
     /// The name of the job
     name: String,
-    /// The occurrence, such as the date; must be the same on all machines. Without an occurrence,
-    /// a completed job never runs again
+    /// The occurrence, such as the date in cron's time zone; must be the same on all machines.
+    /// Without an occurrence, a completed job never runs again
     #[arg(long, value_name = "TEXT")]
     occurrence: Option<String>,
     /// Time to remember a completed occurrence; by default until 7d after the job's next
@@ -198,7 +198,7 @@ async fn attempt(
         () = elapsed => return Ok(Attempt::TimedOut),
     };
     let Arguments { name, command, occurrence, limits, .. } = arguments;
-    let guard = AnyGuard::Once(held.clone());
+    let guard = AnyGuard::Job(held.clone());
     let variables = [("LEASEHOLD_OCCURRENCE", occurrence.clone())];
     let Outcome { exit, is_interrupted } =
         supervise(name, &guard, command, &variables, limits, held.recovery_file(), signals).await?;

@@ -32,6 +32,9 @@ pub(crate) struct Limits {
     /// Terminate the command after this time, then release the lock
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub(crate) max_hold: Option<Duration>,
+    /// The name of the option `max_hold`, for messages.
+    #[arg(skip = "--max-hold")]
+    pub(crate) max_hold_option: &'static str,
     /// Action on the command when the lock is lost
     #[arg(long, value_name = "HOW", value_enum, default_value_t = OnLost::Term)]
     pub(super) on_lost: OnLost,

@@ -160,7 +160,8 @@ pub(crate) async fn supervise(
             () = sleep_until_some(max_hold_at) => {
                 max_hold_at = None;
                 let most = humantime::format_duration(limits.max_hold.unwrap_or_default());
-                supervisor.end_job(false, format!("{name:?} was held for {most}, the limit of --max-hold"));
+                let option = limits.max_hold_option;
+                supervisor.end_job(false, format!("{name:?} was held for {most}, the limit of {option}"));
             }
             asker = &mut asked, if !is_asked => {
                 is_asked = true;

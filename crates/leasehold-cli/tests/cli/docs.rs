@@ -8,8 +8,10 @@ use tokio::time::timeout;
 
 use crate::support::{TEST_TIMEOUT, output, text};
 
-const SUBCOMMANDS: [&str; 16] = [
+const SUBCOMMANDS: [&str; 18] = [
     "run",
+    "cron",
+    "schedule",
     "once",
     "history",
     "forget",
@@ -75,6 +77,28 @@ async fn the_manual_page_renders_without_warnings_in_80_columns() {
     }
     for subcommand in SUBCOMMANDS {
         assert!(shown.contains(&format!("\nLEASEHOLD {}\n", subcommand.to_uppercase())), "{subcommand}");
+    }
+}
+
+/// cron fires by local time. With the date in UTC, these firings would share an occurrence, and
+/// `once` would skip the second.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_documented_occurrences_differ_when_summer_time_begins() {
+    let manual = stdout_of(&["man"]).await.replace("\\-", "-");
+    for page in
+        [include_str!("../../../leasehold/src/guide/once.md"), include_str!("../../README.md"), &manual]
+    {
+        let calls: Vec<_> =
+            page.split("--occurrence \"$(").skip(1).map(|rest| rest.split(')').next().unwrap()).collect();
+        assert!(!calls.is_empty());
+
+        for call in calls {
+            let script =
+                format!("for day in 28 29; do {call} -d \"TZ=\\\"$TZ\\\" 2027-03-$day 02:00\"; done");
+            let printed =
+                Command::new("sh").args(["-c", &script]).env("TZ", "Europe/Helsinki").output().await;
+            assert_eq!(text(&printed.unwrap().stdout), "2027-03-28\n2027-03-29\n", "{call}");
+        }
     }
 }
 

@@ -6,15 +6,7 @@ use leasehold::config::HolderInfo;
 use leasehold_fixtures::servers::{EtcdServer, PostgresServer, RedisServer, ServerOptions, ZooKeeperServer};
 use serde_json::{Value, json};
 
-use crate::support::{output, spawn_cli, text, wait_for_exit_code};
-
-/// Runs the words of `line`, checks the exit status, and returns stdout and stderr.
-async fn check(url: &str, line: &str, code: i32) -> String {
-    let ended = output(url, &line.split(' ').collect::<Vec<_>>()).await;
-    let printed = text(&[ended.stdout, ended.stderr].concat());
-    assert_eq!(ended.status.code(), Some(code), "{line}: {printed}");
-    printed
-}
+use crate::support::{check, spawn_cli, wait_for_exit_code};
 
 async fn documents(url: &str, line: &str, code: i32) -> Vec<Value> {
     let printed = check(url, &format!("{line} --json"), code).await;

@@ -3,6 +3,8 @@
 #![cfg(target_os = "linux")]
 
 mod bad_input;
+mod cron;
+mod cron_cluster;
 mod descendants;
 mod docs;
 mod doctor;

@@ -32,6 +32,14 @@ pub(crate) async fn status(url: &str, arguments: &[&str]) -> Option<i32> {
     output(url, arguments).await.status.code()
 }
 
+/// Runs the words of `line`, checks the exit status, and returns stdout and stderr.
+pub(crate) async fn check(url: &str, line: &str, code: i32) -> String {
+    let ended = output(url, &line.split(' ').collect::<Vec<_>>()).await;
+    let printed = text(&[ended.stdout, ended.stderr].concat());
+    assert_eq!(ended.status.code(), Some(code), "{line}: {printed}");
+    printed
+}
+
 pub(crate) fn text(bytes: &[u8]) -> String {
     String::from_utf8(bytes.to_vec()).unwrap()
 }

@@ -28,9 +28,14 @@ pub mod leading {
     #![doc = include_str!("links.txt")]
     #![doc = include_str!("leading.md")]
 }
+#[cfg(any(feature = "cron", not(doctest)))] // the examples need the feature
 pub mod scheduling {
     #![doc = include_str!("links.txt")]
     #![doc = include_str!("scheduling.md")]
+}
+pub mod once {
+    #![doc = include_str!("links.txt")]
+    #![doc = include_str!("once.md")]
 }
 pub mod caching {
     #![doc = include_str!("links.txt")]

@@ -1,0 +1,253 @@
+//! `leasehold cron`.
+//!
+//! # Implementation
+//!
+//! 1. [`Schedule::run`] drops its work when the lock is lost, but a command needs a grace period.
+//!    So the work only hands out the run and waits for the result. The command is supervised
+//!    outside.
+//! 2. The schedule is not polled while the command runs. So this process neither records nor
+//!    campaigns before the whole job has ended.
+//! 3. A signal during a run cancels the schedule's token before the work gets its result. So the
+//!    run counts as stopped, and not as failed.
+//! 4. The watchdog writes no record for the fast recovery, because the record of an earlier run
+//!    would free the lock during a later run.
+
+use std::ffi::OsString;
+use std::iter::successors;
+use std::pin::pin;
+use std::time::{Duration, SystemTime};
+
+use clap::{ArgGroup, Args, value_parser};
+use leasehold::config::parse_duration;
+use leasehold::schedule::{Run, Skipped};
+use leasehold::{Coordinator, Hold, Schedule, Timetable};
+use serde_json::json;
+use tokio::sync::{mpsc, oneshot};
+
+use super::run::purpose_of;
+use crate::connection::{ConnectionArgs, close_session};
+use crate::exit::{CliError, CliResult, Exit};
+use crate::lock_request::AnyGuard;
+use crate::output::{self, note};
+use crate::supervise::{Limits, Outcome, Signals, supervise};
+use crate::warnings;
+
+/// Run a command periodically, on one of several machines
+///
+/// Start the same line on each machine, for example as a service of systemd. Each due time then
+/// runs on one of them, and runs never overlap. The process goes on through failures of the command
+/// and outages of the service, until a signal ends it with the status 0.
+///
+/// A run succeeds if the command exits with 0. A command that is interrupted by a signal to this
+/// process, or by leasehold ask, never succeeds. It starts again without spending an attempt,
+/// except with --attempts 1.
+///
+/// The command is supervised as in leasehold run. It gets the due time in LEASEHOLD_DUE, by RFC
+/// 3339 in the zone of the timetable, and the number of the attempt in LEASEHOLD_ATTEMPT. If a
+/// machine dies, its run is repeated, so make the command idempotent.
+///
+/// leasehold schedule lists, starts and pauses the jobs.
+#[derive(Debug, Args)]
+#[command(
+    override_usage = USAGE,
+    group = ArgGroup::new("timetable").required(true).args(["schedule", "every"]),
+    mut_arg("max_hold", |option| option.long("timeout").alias("max-hold").help(TIMEOUT_HELP)),
+)]
+pub(crate) struct Arguments {
+    /// The name of the job
+    #[arg(required_unless_present = "next")]
+    name: Option<String>,
+    /// The due times as in a crontab: minute, hour, day of the month, month and weekday
+    #[arg(long, value_name = "EXPRESSION", requires = "zone")]
+    schedule: Option<String>,
+    /// The time zone of --schedule, such as Europe/Berlin or UTC
+    #[arg(long, value_name = "ZONE", conflicts_with = "every")]
+    zone: Option<String>,
+    /// A fixed period, counted from 1970 in UTC: 1h is due at each full hour
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    every: Option<Duration>,
+    /// Print the next N due times and exit; needs no service
+    #[arg(long, value_name = "N")]
+    next: Option<usize>,
+    /// With --next: print JSON, one document per line
+    #[arg(long, requires = "next")]
+    json: bool,
+    /// The number of tries per due time. With 1, a due time starts at most once
+    #[arg(long, value_name = "N", default_value_t = Schedule::DEFAULT_ATTEMPTS, value_parser = value_parser!(u32).range(1..))]
+    attempts: u32,
+    /// The pause before the second attempt; each further pause doubles, up to 1h
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "30s")]
+    backoff: Duration,
+    /// The number of missed due times that still run; older ones are skipped
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = value_parser!(u32).range(1..))]
+    catch_up: u32,
+    /// Skip a run that would start later than this after its due time
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    max_delay: Option<Duration>,
+    /// Print nothing about the start and the success of runs
+    #[arg(short, long)]
+    quiet: bool,
+    /// Time until an unresponsive process loses the lock; defaults to the URL's TTL, or 15s
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    ttl: Option<Duration>,
+    #[command(flatten)]
+    limits: Limits,
+    /// The command and its arguments
+    #[arg(last = true, required_unless_present = "next", value_name = "CMD")]
+    command: Vec<OsString>,
+}
+
+const USAGE: &str = "\
+leasehold cron <NAME> --schedule <EXPRESSION> --zone <ZONE> -- <CMD>...
+       leasehold cron <NAME> --every <TIME> -- <CMD>...
+       leasehold cron --schedule <EXPRESSION> --zone <ZONE> --next <N>";
+
+const TIMEOUT_HELP: &str = "Terminate the command after this time, which spends an attempt";
+
+pub(crate) async fn run(connection: &ConnectionArgs, mut arguments: Arguments) -> CliResult {
+    arguments.limits.max_hold_option = "--timeout";
+    let timetable = arguments.timetable()?;
+    if let Some(count) = arguments.next {
+        return print_next(&timetable, count, arguments.json);
+    }
+    arguments.check_limits()?;
+
+    // A machine may start before the service, so the first session is awaited like any later one.
+    let mut signals = Signals::listen()?;
+    let builder = connection.builder(arguments.ttl, Some(&purpose_of(&arguments.command)))?;
+    let coordinator = builder.connect_lazy()?;
+    warnings::print(&coordinator);
+    warnings::print_problems(&coordinator);
+
+    let schedule = arguments.schedule(&coordinator, timetable);
+    let outcome = take_part(&schedule, &arguments, &mut signals).await;
+    close_session(&coordinator).await;
+    outcome
+}
+
+impl Arguments {
+    fn timetable(&self) -> Result<Timetable, CliError> {
+        Ok(match (self.every, &self.schedule, &self.zone) {
+            (Some(period), ..) => Timetable::every(period)?,
+            (None, Some(expression), Some(zone)) => Timetable::cron(expression, zone)?,
+            _ => return Err(CliError::usage("give --schedule with --zone, or --every")),
+        })
+    }
+
+    fn check_limits(&self) -> Result<(), CliError> {
+        for (option, limit) in [("--timeout", self.limits.max_hold), ("--max-delay", self.max_delay)] {
+            if limit == Some(Duration::ZERO) {
+                return Err(CliError::usage(format!("{option} must not be zero")));
+            }
+        }
+        Ok(())
+    }
+
+    fn schedule(&self, coordinator: &Coordinator, timetable: Timetable) -> Schedule {
+        let name = self.name.clone().unwrap_or_default();
+        let schedule = coordinator
+            .schedule(&name, timetable.clone())
+            .attempts(self.attempts)
+            .backoff(self.backoff)
+            .catch_up(self.catch_up)
+            .max_delay(self.max_delay.unwrap_or(Duration::MAX));
+
+        schedule.on_skip(move |Skipped { first, last, .. }| {
+            let first = timetable.format_time(first);
+            let last = timetable.format_time(last);
+            note(&format!("{name:?}: skipped the due times from {first} to {last}"));
+        })
+    }
+}
+
+fn print_next(timetable: &Timetable, count: usize, as_json: bool) -> CliResult {
+    let times = successors(timetable.next_after(SystemTime::now()), |time| timetable.next_after(*time));
+    for time in times.take(count) {
+        let due = timetable.format_time(time);
+        if as_json { output::json(&json!({ "due": due }))? } else { output::line(&due)? }
+    }
+    Ok(Exit::SUCCESS)
+}
+
+/// Runs the command for each run of this process, until a signal.
+async fn take_part(schedule: &Schedule, arguments: &Arguments, signals: &mut Signals) -> CliResult {
+    let (hand_out, mut runs) = mpsc::unbounded_channel();
+    let (stop, running) = schedule.run_with_token(async |run| {
+        let (finish, result) = oneshot::channel::<Result<(), String>>();
+        hand_out.send((run, finish))?;
+        Ok(result.await??)
+    });
+    let mut running = pin!(running);
+
+    loop {
+        if signals.is_exit_requested() {
+            stop.cancel();
+        }
+
+        tokio::select! {
+            biased;
+            ended = &mut running => return Ok(ended.map(|()| Exit::SUCCESS)?),
+            Some((run, finish)) = runs.recv() => {
+                let result = run_and_report(schedule, run, arguments, signals).await;
+
+                // The work is gone if the lock is lost.
+                let _ = finish.send(result);
+            }
+            _ = signals.next_terminating(|| ()) => {}
+        }
+    }
+}
+
+async fn run_and_report(
+    schedule: &Schedule,
+    run: Run,
+    arguments: &Arguments,
+    signals: &mut Signals,
+) -> Result<(), String> {
+    let name = schedule.name();
+    let due = schedule.timetable().format_time(run.due());
+    let report = |what: &str| note(&format!("{name:?}: attempt {} for {due} {what}", run.attempt()));
+    if !arguments.quiet {
+        report("starts");
+    }
+
+    let result = run_command(&run, &due, arguments, signals).await;
+    match &result {
+        Ok(()) if arguments.quiet => {}
+        Ok(()) => report("has succeeded"),
+        Err(error) => report(&format!("has not succeeded: {error}")),
+    }
+    result
+}
+
+/// Supervises the command, and returns the reason unless it has succeeded.
+async fn run_command(
+    run: &Run,
+    due: &str,
+    arguments: &Arguments,
+    signals: &mut Signals,
+) -> Result<(), String> {
+    if signals.is_exit_requested() {
+        return Err("a signal has arrived before the start of the command".to_owned());
+    }
+
+    let guard = AnyGuard::Job(run.held().clone());
+    let variables =
+        [("LEASEHOLD_DUE", Some(due.to_owned())), ("LEASEHOLD_ATTEMPT", Some(run.attempt().to_string()))];
+    let supervised =
+        supervise(run.name(), &guard, &arguments.command, &variables, &arguments.limits, None, signals);
+
+    match supervised.await.map_err(|error| error.message)? {
+        // Many programs exit with 0 after a graceful stop, although their work is unfinished.
+        Outcome { exit: Exit::SUCCESS, is_interrupted: true } => {
+            Err("the command was interrupted".to_owned())
+        }
+        Outcome { exit: Exit::SUCCESS, .. } => {
+            Ok(run.held().check().map_err(|lost| lost.detail().to_owned())?)
+        }
+        Outcome { exit: Exit::Status(status), .. } => Err(format!("the command has exited with {status}")),
+        Outcome { exit: Exit::Signal(signal), .. } => {
+            Err(format!("the command was ended by signal {}", signal.as_raw()))
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! `leasehold schedule`.
+
+use clap::{Args, Subcommand};
+use leasehold::admin::Admin;
+use leasehold::schedule::ScheduleInfo;
+use serde_json::json;
+
+use crate::connection::{ConnectionArgs, close_session};
+use crate::exit::{CliError, CliResult, Exit, NO_SCHEDULE, OVERDUE_OR_FAILING};
+use crate::output::{self, Format};
+use crate::schedule_listing;
+
+/// List, start, pause and delete scheduled jobs
+///
+/// Acts on the jobs of leasehold cron, and on the schedules of programs. The exit status is 1 if
+/// there is no job of the given name.
+#[derive(Debug, Args)]
+pub(crate) struct Arguments {
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// List the jobs, and check that they work
+    ///
+    /// Prints each job's state, timetable, next run, current runner, number of replicas, last
+    /// success and last failure. Needs only the right to read.
+    ///
+    /// The exit status is 2 if a listed job is overdue or failing. A job is overdue if a run is due
+    /// and no replica lives, or if the run has not started for a minute. A running or paused job is
+    /// not overdue. A job is failing from a failed attempt until its next success, and while its
+    /// stored state is unreadable.
+    #[command(alias = "list")]
+    Ls {
+        /// Only this job
+        name: Option<String>,
+        #[command(flatten)]
+        format: Format,
+    },
+    /// Start an extra run, also during a pause
+    ///
+    /// A run in progress finishes first. If the job waits for a retry, this retry starts instead.
+    /// Exits without waiting for the run.
+    RunNow(Target),
+    /// Start no further run; a run in progress finishes
+    Pause(Target),
+    /// End a pause, and catch up as after an outage
+    Resume(Target),
+    /// Delete a job that is no longer deployed, or an unreadable state
+    ///
+    /// The exit status is 75 if the job has living replicas, and its state is readable.
+    Delete(Target),
+}
+
+#[derive(Debug, Args)]
+struct Target {
+    /// The name of the job
+    name: String,
+    #[command(flatten)]
+    format: Format,
+}
+
+pub(crate) async fn run(connection: &ConnectionArgs, Arguments { action }: Arguments) -> CliResult {
+    let coordinator = match action {
+        Action::Ls { .. } => connection.read_only()?.connect().await?,
+        _ => connection.connect().await?,
+    };
+    let outcome = act(&coordinator.admin(), action).await;
+    close_session(&coordinator).await;
+    outcome
+}
+
+async fn act(admin: &Admin, action: Action) -> CliResult {
+    match action {
+        Action::Ls { name, format } => list(admin, name.as_deref(), format).await,
+        Action::RunNow(target) => target.report("requested", admin.run_now(&target.name).await?),
+        Action::Pause(target) => target.report("paused", admin.pause(&target.name).await?),
+        Action::Resume(target) => target.report("resumed", admin.resume(&target.name).await?),
+        Action::Delete(target) => target.report("deleted", admin.delete_schedule(&target.name).await?),
+    }
+}
+
+async fn list(admin: &Admin, name: Option<&str>, format: Format) -> CliResult {
+    let jobs = match name {
+        Some(name) => vec![admin.schedule(name).await?.ok_or_else(|| no_schedule(name))?],
+        None => admin.schedules("").await?,
+    };
+
+    if format.json {
+        jobs.iter().try_for_each(|job| output::json(&schedule_listing::to_json(job)))?;
+    } else if jobs.is_empty() {
+        output::line("there are no schedules")?;
+    } else {
+        output::write(&schedule_listing::to_text(&jobs))?;
+    }
+
+    let needs_attention = |job: &ScheduleInfo| job.is_overdue() || job.is_failing();
+    Ok(if jobs.iter().any(needs_attention) { Exit::Status(OVERDUE_OR_FAILING) } else { Exit::SUCCESS })
+}
+
+impl Target {
+    fn report(&self, result: &str, exists: bool) -> CliResult {
+        let name = &self.name;
+        if !exists {
+            return Err(no_schedule(name));
+        }
+
+        if self.format.json {
+            output::json(&json!({ "name": name, "result": result }))?;
+        } else {
+            output::line(&format!("{result} {name:?}"))?;
+        }
+        Ok(Exit::SUCCESS)
+    }
+}
+
+fn no_schedule(name: &str) -> CliError {
+    CliError::new(NO_SCHEDULE, format!("there is no schedule {name:?}; leasehold schedule ls lists all"))
+}

@@ -1,0 +1,117 @@
+//! Output formats for schedules.
+
+use std::iter::once;
+use std::time::SystemTime;
+
+use leasehold::schedule::{FinishedRun, ScheduleInfo, ScheduleState};
+use serde_json::{Value, json};
+
+use crate::contender;
+use crate::output::{self, format_timestamp};
+
+const HEADERS: [&str; 8] =
+    ["NAME", "STATE", "TIMETABLE", "NEXT RUN", "RUNNER", "REPLICAS", "LAST SUCCESS", "LAST FAILURE"];
+
+/// Returns a table, followed by the errors and the skips, which are too long for a column.
+pub(crate) fn to_text(jobs: &[ScheduleInfo]) -> String {
+    let headers = HEADERS.map(str::to_owned).into();
+    let rows: Vec<_> = once(headers).chain(jobs.iter().map(row)).collect();
+    let table = output::table(&rows);
+
+    let remarks: String = jobs.iter().flat_map(remarks).collect();
+    if remarks.is_empty() { table } else { format!("{table}\n{remarks}") }
+}
+
+fn row(job: &ScheduleInfo) -> Vec<String> {
+    let time = |time: Option<SystemTime>| time.map_or("-".to_owned(), format_timestamp);
+    let end = |run: &Option<FinishedRun>| time(run.as_ref().map(|run| run.ended_at));
+
+    let mut state = job.state.to_string();
+    if job.is_paused && job.state != ScheduleState::Paused {
+        state.push_str(",paused");
+    }
+    if job.failures > 0 {
+        state.push_str(",failing");
+    }
+
+    // Another process wrote the texts, so escape line breaks.
+    vec![
+        job.name.clone(),
+        state,
+        job.timetable.escape_debug().to_string(),
+        time(job.next_run),
+        job.running.as_ref().map_or("-".to_owned(), |run| run.host.escape_debug().to_string()),
+        job.replicas.len().to_string(),
+        end(&job.last_success),
+        end(&job.last_failure),
+    ]
+}
+
+fn remarks(job: &ScheduleInfo) -> Vec<String> {
+    let mut remarks = Vec::new();
+    if let ScheduleState::Unreadable(problem) = &job.state {
+        remarks.push(problem.clone());
+    }
+    if let Some(FinishedRun { due, attempt, host, error: Some(error), .. }) = &job.last_failure {
+        let due = format_timestamp(*due);
+        remarks.push(format!("attempt {attempt} for {due} failed on {host}: {error}"));
+    }
+    if let Some(skipped) = &job.last_skip {
+        let first = format_timestamp(skipped.first);
+        let last = format_timestamp(skipped.last);
+        remarks.push(format!("skipped the due times from {first} to {last}"));
+    }
+
+    let line = |remark: String| format!("{}: {}\n", job.name, remark.replace(char::is_control, " "));
+    remarks.into_iter().map(line).collect()
+}
+
+pub(crate) fn to_json(job: &ScheduleInfo) -> Value {
+    let problem = match &job.state {
+        ScheduleState::Unreadable(problem) => Some(problem),
+        _ => None,
+    };
+    let running = job.running.as_ref().map(|run| {
+        json!({
+            "due": precise(run.due),
+            "attempt": run.attempt,
+            "host": run.host,
+            "started_at": precise(run.started_at),
+        })
+    });
+
+    json!({
+        "name": job.name,
+        "state": job.state.to_string(),
+        "problem": problem,
+        "overdue": job.is_overdue(),
+        "failing": job.is_failing(),
+        "paused": job.is_paused,
+        "requested": job.is_requested,
+        "timetable": job.timetable,
+        "next_run": job.next_run.map(precise),
+        "replicas": job.replicas.len(),
+        "leader": job.replicas.first().map(contender::describe),
+        "running": running,
+        "failures": job.failures,
+        "last_success": job.last_success.as_ref().map(finished_run),
+        "last_failure": job.last_failure.as_ref().map(finished_run),
+        "last_skip": job.last_skip.map(|skip| json!({ "first": precise(skip.first), "last": precise(skip.last) })),
+    })
+}
+
+fn finished_run(run: &FinishedRun) -> Value {
+    json!({
+        "due": precise(run.due),
+        "attempt": run.attempt,
+        "host": run.host,
+        "started_at": precise(run.started_at),
+        "ended_at": precise(run.ended_at),
+        "error": run.error,
+    })
+}
+
+/// Keeps the milliseconds, because a due time names its occurrence.
+fn precise(time: SystemTime) -> String {
+    humantime::format_rfc3339_millis(time).to_string()
+}

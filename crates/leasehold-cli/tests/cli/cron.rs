@@ -1,0 +1,188 @@
+//! `leasehold cron` and `leasehold schedule`, on SQLite.
+
+use std::time::Duration;
+
+use leasehold_fixtures::process::Worker;
+use serde_json::Value;
+use tempfile::TempDir;
+use tokio::time::{sleep, timeout};
+
+use crate::support::{TEST_TIMEOUT, check, output, spawn_cli, text, wait_for_exit_code, wait_until_exited};
+
+/// Never due during a test, so only `run-now` starts a run.
+const RARELY: &str = "--every 36500d";
+
+fn database() -> (TempDir, String) {
+    let directory = tempfile::tempdir().unwrap();
+    let url = format!("sqlite://{}/locks.db", directory.path().display());
+    (directory, url)
+}
+
+/// Waits until the listing of the job meets `condition`.
+async fn wait_for_job(url: &str, condition: impl Fn(&Value) -> bool) -> Value {
+    let polling = async {
+        loop {
+            let listed = output(url, &["schedule", "ls", "job", "--json"]).await;
+            if let Some(job) = serde_json::from_slice(&listed.stdout).ok().filter(&condition) {
+                return job;
+            }
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    timeout(TEST_TIMEOUT, polling).await.expect("the listing shows the change")
+}
+
+fn spawn_replica(url: &str, options: &str, script: &str) -> Worker {
+    let words = ["cron", "job"].into_iter().chain(options.split(' ')).chain(["--", "sh", "-c", script]);
+    spawn_cli(url, &words.collect::<Vec<_>>())
+}
+
+/// Starts the replica of this position in the queue.
+async fn start_replica(url: &str, position: usize, options: &str, script: &str) -> Worker {
+    let replica = spawn_replica(url, &format!("{RARELY} {options}"), script);
+    wait_for_job(url, |job| job["replicas"] == position).await;
+    replica
+}
+
+async fn stop(mut replica: Worker) {
+    replica.terminate();
+    assert_eq!(wait_for_exit_code(&mut replica).await, Some(0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn next_prints_the_local_times_without_a_service() {
+    let arguments = ["cron", "--schedule", "30 2 1 1,7 *", "--zone", "Europe/Berlin", "--next", "2"];
+    let printed = text(&output("", &arguments).await.stdout);
+    let mut times: Vec<_> = printed.lines().map(|line| &line[5..]).collect();
+    times.sort_unstable();
+    assert_eq!(times, ["01-01T02:30:00+01:00", "07-01T02:30:00+02:00"]);
+
+    let document = check("", "cron job --every 1d --next 1 --json -- true", 0).await;
+    assert!(document.ends_with("T00:00:00Z\"}\n"), "{document}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wrong_timetable_fails_at_once_and_names_the_field() {
+    for (options, expected) in [
+        (&["--schedule", "0 24 * * *", "--zone", "UTC"][..], "the hour \"24\""),
+        (&["--schedule", "0 0 31 4 *", "--zone", "UTC"], "a date that never comes"),
+        (&["--schedule", "0 0 * * *", "--zone", "Berlin"], "the zone \"Berlin\""),
+        (&["--schedule", "0 0 * * *"], "--zone"),
+        (&["--every", "0s"], "the period"),
+        (&["--every", "1h", "--zone", "UTC"], "--zone"),
+        (&["--every", "1h", "--attempts", "0"], "--attempts"),
+        (&["--every", "1h", "--timeout", "0s"], "--timeout"),
+        (&[], "--every"),
+    ] {
+        let ended =
+            output("etcd://127.0.0.1:1", &[&["cron", "job"], options, &["--", "true"]].concat()).await;
+        assert_eq!(ended.status.code(), Some(64), "{options:?}");
+        assert!(text(&ended.stderr).contains(expected), "{options:?}: {}", text(&ended.stderr));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_due_time_runs_with_its_environment() {
+    let (_directory, url) = &database();
+    let script = "echo run $LEASEHOLD_NAME $LEASEHOLD_ATTEMPT ${#LEASEHOLD_TOKEN} $LEASEHOLD_DUE";
+    let mut replica = spawn_replica(url, "--every 1s --catch-up 1000", script);
+
+    let first = humantime::parse_rfc3339(&replica.expect("run job 1 32 ").await).unwrap();
+    let second = humantime::parse_rfc3339(&replica.expect("run job 1 32 ").await).unwrap();
+    assert_eq!(second, first + Duration::from_secs(1));
+    stop(replica).await;
+
+    wait_for_job(url, |job| job["overdue"] == true).await;
+    assert!(check(url, "schedule ls", 2).await.contains("overdue"));
+    check(url, "schedule pause job", 0).await;
+    assert!(check(url, "schedule ls", 0).await.contains("paused"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_command_is_retried_elsewhere_and_listed() {
+    let (_directory, url) = &database();
+    let options = "--attempts 2 --backoff 0s";
+    let script = "echo attempt $LEASEHOLD_ATTEMPT; read status; exit $status";
+    let mut first = start_replica(url, 1, options, script).await;
+    let mut second = start_replica(url, 2, options, script).await;
+    check(url, "schedule ls", 0).await;
+
+    check(url, "schedule run-now job", 0).await;
+    first.expect("attempt 1").await;
+    first.send("3").await;
+    second.expect("attempt 2").await;
+    second.send("4").await;
+
+    wait_for_job(url, |job| job["failures"] == 2).await;
+    let listing = check(url, "schedule ls job", 2).await;
+    assert!(
+        listing.contains("waiting,failing") && listing.contains("the command has exited with 4"),
+        "{listing}"
+    );
+
+    check(url, "schedule run-now job", 0).await;
+    first.expect("attempt 1").await;
+    first.send("0").await;
+    wait_for_job(url, |job| job["last_success"]["attempt"] == 1).await;
+    check(url, "schedule ls", 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_interrupted_command_neither_succeeds_nor_spends_an_attempt() {
+    let (_directory, url) = &database();
+    let script = "trap 'exit 0' TERM; echo attempt $LEASEHOLD_ATTEMPT; read line";
+    let mut first = start_replica(url, 1, "--quiet", script).await;
+    let mut second = start_replica(url, 2, "--quiet", script).await;
+
+    check(url, "schedule run-now job", 0).await;
+    first.expect("attempt 1").await;
+    check(url, "ask job", 0).await;
+    second.expect("attempt 1").await;
+    stop(second).await;
+    first.expect("attempt 1").await;
+
+    let job = wait_for_job(url, |job| job["state"] == "running").await;
+    assert_eq!([&job["last_success"], &job["last_failure"]], [&Value::Null; 2]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_timeout_and_a_kill_end_the_whole_job_and_spend_an_attempt() {
+    let (_directory, url) = &database();
+    let script = "sleep 600 & echo attempt $LEASEHOLD_ATTEMPT $!; wait";
+    let mut killed = start_replica(url, 1, "--backoff 0s", script).await;
+    let mut hasty = start_replica(url, 2, "--attempts 2 --backoff 0s --timeout 3s", script).await;
+    check(url, "schedule run-now job", 0).await;
+
+    let worker = killed.expect("attempt 1 ").await.parse().unwrap();
+    killed.kill().await;
+    wait_until_exited(worker).await;
+
+    let job = wait_for_job(url, |job| job["failures"] == 2).await;
+    let error = job["last_failure"]["error"].as_str().unwrap();
+    assert!(error.contains("the limit of --timeout"), "{error}");
+    wait_until_exited(hasty.expect("attempt 2 ").await.parse().unwrap()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_known_job_without_replicas_is_deleted() {
+    let (_directory, url) = &database();
+    let replica = start_replica(url, 1, "--quiet", "true").await;
+    for action in ["ls", "run-now", "pause", "resume", "delete"] {
+        assert!(check(url, &format!("schedule {action} other"), 1).await.contains("no schedule \"other\""));
+    }
+
+    assert!(check(url, "schedule delete job", 75).await.contains("living replicas"));
+    stop(replica).await;
+    assert_eq!(
+        check(url, "schedule delete job --json", 0).await,
+        "{\"name\":\"job\",\"result\":\"deleted\"}\n"
+    );
+    assert_eq!(check(url, "schedule ls --json", 0).await, "");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cron_waits_for_an_unreachable_service_and_says_so() {
+    let mut replica = spawn_replica("redis://127.0.0.1:1/cron?connect_timeout=200ms", RARELY, "true");
+    assert!(replica.expect("leasehold: warning: ").await.ends_with("still trying"));
+    stop(replica).await;
+}
