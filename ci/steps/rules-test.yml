@@ -8,6 +8,13 @@ tests:
       - { series: 'leasehold_work_failures_total{kind="elections"}', values: _x20 1+2x10 21x30 }
       - { series: 'leasehold_work_failures_total{kind="partitions"}', values: 0x14 1x46 }
       - { series: 'leasehold_work_failures_total{kind="once-runs"}', values: _x20 1x40 }
+      - { series: 'leasehold_work_failures_total{kind="schedules"}', values: 0+1x60 }
+      - { series: 'leasehold_occurrences_total{outcome="succeeded"}', values: 0+1x60 }
+      - { series: 'leasehold_occurrences_total{outcome="failed"}', values: _x20 1x40 }
+      - { series: 'leasehold_occurrences_total{outcome="skipped"}', values: 1x20 2x40 }
+      - { series: 'leasehold_late_schedules{instance="hung"}', values: 0x20 1x10 0x30 }
+      - { series: 'leasehold_late_runs_total{instance="restarted"}', values: _x20 1x40 }
+      - { series: 'leasehold_long_waiters{kind="schedules"}', values: 1x60 }
       - { series: leasehold_late_renewals_total, values: 1x20 2x40 }
       - { series: leasehold_withdrawals_pending, values: 0x20 1x10 0x30 }
       - { series: 'leasehold_long_waiters{kind="locks"}', values: 0x10 1x2 0x7 3x10 0x30 }
@@ -15,5 +22,5 @@ tests:
       - { series: 'leasehold_session_changes_total{change="refused"}', values: _x20 1+9x10 91x30 }
     promql_expr_test:
       - { expr: ALERTS, eval_time: 19m, exp_samples: [] }
-      - { expr: 'count(ALERTS{alertstate="firing"})', eval_time: 27m, exp_samples: [{ value: 7 }] }
+      - { expr: 'count(ALERTS{alertstate="firing"})', eval_time: 27m, exp_samples: [{ value: 11 }] }
       - { expr: ALERTS, eval_time: 50m, exp_samples: [] }

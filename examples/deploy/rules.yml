@@ -10,7 +10,7 @@ groups:
         annotations:
           summary: A lock was lost ({{ $labels.reason }}). Check the interrupted work.
       - alert: LeaseholdWorkFailing # a single failure heals itself, and leaves the window in time
-        expr: increase(leasehold_work_failures_total{kind!="once-runs"}[2m]) > 0
+        expr: increase(leasehold_work_failures_total{kind!~"once-runs|schedules"}[2m]) > 0
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -23,6 +23,25 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: A job has failed, and runs again only with its next caller. Run leasehold history.
+      - alert: LeaseholdScheduleFailed # an attempt that a retry repairs raises no alert
+        expr: |
+          increase(leasehold_occurrences_total{outcome="failed"}[10m]) > 0
+            or (leasehold_occurrences_total{outcome="failed"}
+              unless last_over_time(leasehold_occurrences_total[1d] offset 10m))
+        labels: { severity: warning }
+        annotations:
+          summary: A scheduled job has failed, and gets no further attempt. Run leasehold schedule ls.
+      - alert: LeaseholdScheduleLate # a job without replicas has no metrics; monitor leasehold schedule ls
+        expr: |
+          leasehold_late_schedules > 0
+            or increase(leasehold_late_runs_total[10m]) > 0
+            or (leasehold_late_runs_total unless last_over_time(leasehold_late_runs_total[1d] offset 10m))
+            or increase(leasehold_occurrences_total{outcome="skipped"}[10m]) > 0
+            or (leasehold_occurrences_total{outcome="skipped"}
+              unless last_over_time(leasehold_occurrences_total[1d] offset 10m))
+        labels: { severity: warning }
+        annotations:
+          summary: A scheduled job is more than a minute late, or was skipped. Run leasehold schedule ls.
       - alert: LeaseholdRenewalLate
         expr: |
           increase(leasehold_late_renewals_total[10m]) > 0
@@ -38,7 +57,7 @@ groups:
         annotations:
           summary: The service does not confirm releases. Run leasehold doctor.
       - alert: LeaseholdLongWait # candidates are meant to wait; exclude a lock's standby processes too
-        expr: leasehold_long_waiters{kind!~"elections|partitions"} > 0
+        expr: leasehold_long_waiters{kind!~"elections|partitions|schedules"} > 0
         for: 5m
         labels: { severity: warning }
         annotations:
