@@ -24,12 +24,10 @@ host_of() {
 
 if [ "${1:-}" != with-servers ]; then
     cargo build --quiet "${without_tools[@]}" --examples --bin leasehold
-    # The gate does not see these workspaces.
-    for manifest in examples/{schedulers,sqlx}/Cargo.toml; do
-        cargo fmt --check --manifest-path "$manifest"
-        RUSTC_WORKSPACE_WRAPPER=$PWD/ci/lib/linted.sh \
-            cargo build --quiet --examples --manifest-path "$manifest" --target-dir "$target"
-    done
+    # The gate does not see this workspace.
+    cargo fmt --check --manifest-path examples/sqlx/Cargo.toml
+    RUSTC_WORKSPACE_WRAPPER=$PWD/ci/lib/linted.sh \
+        cargo build --quiet --examples --manifest-path examples/sqlx/Cargo.toml --target-dir "$target"
     ci/with-servers.sh ci/steps/examples.sh with-servers
     cargo test "${without_tools[@]}" --test system -- --ignored --test-threads=1 work::data_sync::
     exec timeout "$timeout_seconds" tests/examples/walkthrough.sh "$target/debug/examples/fenced_job"
@@ -43,11 +41,8 @@ done
 for file in examples/*.rs; do
     name=$(basename "$file" .rs)
     [[ $name != own_* ]] || continue
-    output=$(run "$name")
-    echo "$output"
+    run "$name"
     case $name in
-        # A scheduler exits successfully even if its jobs fail.
-        apalis | cron_scheduler) grep -q 'ran here: true' <<<"$output" || { echo 'no job completed' >&2; exit 1; } ;;
         migration | quorum_lock) run "$name" "${urls[@]:0:3}" ;;
         *) for url in "${urls[@]}"; do run "$name" "$url"; done ;;
     esac

@@ -5,6 +5,7 @@
 //! curl 127.0.0.1:3001/status                                # which replica leads?
 //! curl -X POST 127.0.0.1:3001/users/7/export &              # takes two seconds
 //! curl -X POST 127.0.0.1:3002/users/7/export --include      # 409 Conflict
+//! curl -X POST 127.0.0.1:3003/report                        # runs the nightly job now
 //! ```
 //!
 //! The arguments are a URL and the ports of the replicas. With a real service, start a process per

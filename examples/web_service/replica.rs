@@ -1,14 +1,13 @@
 //! A replica: a lock per user, a leader loop, a status endpoint, a nightly job and a shutdown.
 
 use std::error::Error;
-use std::io;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use axum::Router;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::routing::{get, post};
-use leasehold::{CancellationToken, Coordinator};
+use leasehold::{CancellationToken, Coordinator, Timetable};
 use tokio::net::TcpListener;
 use tokio::time::{interval, sleep};
 
@@ -22,6 +21,7 @@ pub(crate) async fn run(
     println!("{address} listens");
     let routes = Router::new()
         .route("/users/{id}/export", post(export))
+        .route("/report", post(report_now))
         .route("/status", get(status))
         .with_state(coordinator.clone());
     let server = axum::serve(listener, routes).with_graceful_shutdown(shutdown.clone().cancelled_owned());
@@ -29,10 +29,7 @@ pub(crate) async fn run(
     tokio::try_join!(
         async { server.await.map_err(Box::<dyn Error + Send + Sync>::from) },
         async { Ok(lead(&coordinator, address.clone(), &shutdown).await?) },
-        async {
-            run_nightly_job(&coordinator, &address, &shutdown).await;
-            Ok(())
-        },
+        async { Ok(run_nightly_job(&coordinator, &address, &shutdown).await?) },
     )?;
     // The coordinator stops last, because the requests in progress still need their locks.
     coordinator.shutdown(Duration::from_secs(10)).await?;
@@ -85,21 +82,23 @@ async fn lead(
     leading.await
 }
 
-/// Completes a job once per day (UTC), on any replica. Retries a failed job each minute.
-async fn run_nightly_job(coordinator: &Coordinator, address: &str, shutdown: &CancellationToken) {
-    let mut ticks = interval(Duration::from_secs(60));
-    while shutdown.run_until_cancelled(ticks.tick()).await.is_some() {
-        let day = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() / (24 * 3600);
-        let report = coordinator.once("nightly report").occurrence(day.to_string());
-        // Unlike `run`, `try_run` does not wait for another replica, which would delay a shutdown.
-        let outcome = report.try_run(async |_held| {
-            println!("{address} writes the report of day {day}");
-            io::Result::Ok(())
-        });
-        match outcome.await {
-            Ok(Err(error)) => eprintln!("the report failed: {error}"),
-            Err(error) => eprintln!("leasehold failed: {error}"),
-            Ok(Ok(_)) => {}
-        }
-    }
+/// Takes part in a nightly job. Another replica retries a failed run.
+async fn run_nightly_job(
+    coordinator: &Coordinator,
+    address: &str,
+    shutdown: &CancellationToken,
+) -> Result<(), leasehold::Error> {
+    let timetable = Timetable::cron("30 2 * * *", "Europe/Berlin")?;
+    let report = coordinator.schedule("nightly report", timetable.clone()).timeout(Duration::from_secs(3600));
+    let running = report.run(shutdown.cancelled(), async |run| {
+        println!("{address} writes the report of {}", timetable.format_time(run.due()));
+        Ok(())
+    });
+    running.await
+}
+
+/// Starts the nightly job at once, on the replica that leads the job.
+async fn report_now(State(coordinator): State<Coordinator>) -> Result<StatusCode, Refusal> {
+    let exists = coordinator.admin().run_now("nightly report").await.map_err(unavailable)?;
+    Ok(if exists { StatusCode::ACCEPTED } else { StatusCode::NOT_FOUND })
 }

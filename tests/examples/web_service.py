@@ -51,6 +51,7 @@ def only_leader(addresses):
 def check_replicas():
     wait_until("three replicas", lambda: len(processes) == 3)
     leader = wait_until("a leader", lambda: only_leader(processes))
+    wait_until("the schedule", lambda: request(leader, "POST", "/report")[0] == 202)
     wait_until("the nightly job", lambda: count("writes the report"))
 
     # Two of three concurrent requests are refused. The shutdown lets the third finish.
