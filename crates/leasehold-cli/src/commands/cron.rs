@@ -8,7 +8,8 @@
 //! 2. The schedule is not polled while the command runs. So this process neither records nor
 //!    campaigns before the whole job has ended.
 //! 3. A signal during a run cancels the schedule's token before the work gets its result. So the
-//!    run counts as stopped, and not as failed.
+//!    run counts as stopped, and not as failed. A stop request that has not ended the job excuses
+//!    no failure.
 //! 4. The watchdog writes no record for the fast recovery, because the record of an earlier run
 //!    would free the lock during a later run.
 
@@ -35,8 +36,8 @@ use crate::warnings;
 /// Run a command periodically, on one of several machines
 ///
 /// Start the same line on each machine, for example as a service of systemd. Each due time then
-/// runs on one of them, and runs never overlap. The process goes on through failures of the command
-/// and outages of the service, until a signal ends it with the status 0.
+/// runs on one of them, under a lock that prevents an overlap. The process goes on through failures
+/// of the command and outages of the service, until a signal ends it with the status 0.
 ///
 /// A run succeeds if the command exits with 0. A command that is interrupted by a signal to this
 /// process, or by leasehold ask, never succeeds. It starts again without spending an attempt,
@@ -106,6 +107,7 @@ const TIMEOUT_HELP: &str = "Terminate the command after this time, which spends 
 
 pub(crate) async fn run(connection: &ConnectionArgs, mut arguments: Arguments) -> CliResult {
     arguments.limits.max_hold_option = "--timeout";
+    arguments.limits.is_retried = true;
     let timetable = arguments.timetable()?;
     if let Some(count) = arguments.next {
         return print_next(&timetable, count, arguments.json);
@@ -237,14 +239,17 @@ async fn run_command(
     let supervised =
         supervise(run.name(), &guard, &arguments.command, &variables, &arguments.limits, None, signals);
 
-    match supervised.await.map_err(|error| error.message)? {
+    let outcome = supervised.await;
+    if !matches!(outcome, Ok(Outcome { is_interrupted: true, .. } | Outcome { exit: Exit::SUCCESS, .. })) {
+        run.mark_failed();
+    }
+
+    match outcome.map_err(|error| error.message)? {
         // Many programs exit with 0 after a graceful stop, although their work is unfinished.
         Outcome { exit: Exit::SUCCESS, is_interrupted: true } => {
             Err("the command was interrupted".to_owned())
         }
-        Outcome { exit: Exit::SUCCESS, .. } => {
-            Ok(run.held().check().map_err(|lost| lost.detail().to_owned())?)
-        }
+        Outcome { exit: Exit::SUCCESS, .. } => run.held().check().map_err(|lost| lost.detail().to_owned()),
         Outcome { exit: Exit::Status(status), .. } => Err(format!("the command has exited with {status}")),
         Outcome { exit: Exit::Signal(signal), .. } => {
             Err(format!("the command was ended by signal {}", signal.as_raw()))

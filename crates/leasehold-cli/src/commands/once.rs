@@ -198,10 +198,12 @@ async fn attempt(
         () = elapsed => return Ok(Attempt::TimedOut),
     };
     let Arguments { name, command, occurrence, limits, .. } = arguments;
+    let mut limits = limits.clone();
+    limits.is_retried = true;
     let guard = AnyGuard::Job(held.clone());
     let variables = [("LEASEHOLD_OCCURRENCE", occurrence.clone())];
     let Outcome { exit, is_interrupted } =
-        supervise(name, &guard, command, &variables, limits, held.recovery_file(), signals).await?;
+        supervise(name, &guard, command, &variables, &limits, held.recovery_file(), signals).await?;
     if exit == Exit::SUCCESS {
         // Many programs exit with 0 after a graceful stop, although their work is unfinished.
         if is_interrupted {

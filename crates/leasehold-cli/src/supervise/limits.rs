@@ -35,6 +35,9 @@ pub(crate) struct Limits {
     /// The name of the option `max_hold`, for messages.
     #[arg(skip = "--max-hold")]
     pub(crate) max_hold_option: &'static str,
+    /// `true` if a failed command leaves no process behind, because a retry follows.
+    #[arg(skip)]
+    pub(crate) is_retried: bool,
     /// Action on the command when the lock is lost
     #[arg(long, value_name = "HOW", value_enum, default_value_t = OnLost::Term)]
     pub(super) on_lost: OnLost,

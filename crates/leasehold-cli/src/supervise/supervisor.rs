@@ -11,6 +11,8 @@
 //!    job cannot be told to continue.
 //! 4. The job's events come first: if the command exited while this process was stopped, the loss
 //!    did not end the command. [`run`] checks for a loss afterwards.
+//! 5. A job that is retried is ended as a whole if its first process fails. Otherwise its workers
+//!    would run beside the retry.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -113,6 +115,7 @@ pub(crate) async fn supervise(
     let mut expiring = guard.expiring(limits.grace);
     let mut asked = guard.asked_to_release();
     let mut is_asked = false;
+    let mut has_failed = false;
     let mut exit = Exit::Status(OS);
     let mut ending = "the command was ended";
     loop {
@@ -124,7 +127,11 @@ pub(crate) async fn supervise(
                     exit = first;
                     job.handle_exit(exit, by_signal || signals.is_exit_requested());
                     if !job.is_interrupted() {
-                        break;
+                        has_failed = exit != Exit::SUCCESS;
+                        if !(has_failed && limits.is_retried) {
+                            break;
+                        }
+                        job.terminate(limits.grace);
                     }
                 }
                 JobEvent::Gone => break,
@@ -171,7 +178,7 @@ pub(crate) async fn supervise(
         }
     }
     let Supervisor { job, cause, .. } = supervisor;
-    let is_interrupted = job.finish(cause.is_none().then_some(exit)).await;
+    let is_interrupted = job.finish(cause.is_none().then_some(exit)).await && !has_failed;
     match cause {
         None => Ok(Outcome { exit, is_interrupted }),
         // Repeat the reason: a full-screen command may have erased the first message.

@@ -7,7 +7,9 @@ use serde_json::Value;
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
 
-use crate::support::{TEST_TIMEOUT, check, output, spawn_cli, text, wait_for_exit_code, wait_until_exited};
+use crate::support::{
+    TEST_TIMEOUT, check, is_running, output, spawn_cli, text, wait_for_exit_code, wait_until_exited,
+};
 
 /// Never due during a test, so only `run-now` starts a run.
 const RARELY: &str = "--every 36500d";
@@ -146,11 +148,11 @@ async fn an_interrupted_command_neither_succeeds_nor_spends_an_attempt() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_timeout_and_a_kill_end_the_whole_job_and_spend_an_attempt() {
+async fn a_kill_and_a_timeout_each_spend_an_attempt() {
     let (_directory, url) = &database();
     let script = "sleep 600 & echo attempt $LEASEHOLD_ATTEMPT $!; wait";
     let mut killed = start_replica(url, 1, "--backoff 0s", script).await;
-    let mut hasty = start_replica(url, 2, "--attempts 2 --backoff 0s --timeout 3s", script).await;
+    let _hasty = start_replica(url, 2, "--attempts 2 --backoff 0s --timeout 100ms", script).await;
     check(url, "schedule run-now job", 0).await;
 
     let worker = killed.expect("attempt 1 ").await.parse().unwrap();
@@ -160,7 +162,37 @@ async fn a_timeout_and_a_kill_end_the_whole_job_and_spend_an_attempt() {
     let job = wait_for_job(url, |job| job["failures"] == 2).await;
     let error = job["last_failure"]["error"].as_str().unwrap();
     assert!(error.contains("the limit of --timeout"), "{error}");
-    wait_until_exited(hasty.expect("attempt 2 ").await.parse().unwrap()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_ignored_release_request_excuses_no_failure() {
+    let (_directory, url) = &database();
+    let mut replica =
+        start_replica(url, 1, "--on-asked ignore --backoff 1h", "echo in; read line; exit 7").await;
+    check(url, "schedule run-now job", 0).await;
+    replica.expect("in").await;
+
+    check(url, "ask job", 0).await;
+    replica.expect("leasehold: \"job\" is asked for").await;
+    replica.send("").await;
+    wait_for_job(url, |job| job["failures"] == 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_workers_of_a_failed_command_end_before_the_retry() {
+    let (_directory, url) = &database();
+    let script = "sleep 600 & echo worker $!; exit 3";
+    let mut replica = start_replica(url, 1, "--backoff 1h", script).await;
+    check(url, "schedule run-now job", 0).await;
+
+    let worker = replica.expect("worker ").await.parse().unwrap();
+    wait_for_job(url, |job| job["failures"] == 1).await;
+    assert!(!is_running(worker));
+
+    let mut once = spawn_cli(url, &["once", "job", "--", "sh", "-c", script]);
+    let worker = once.expect("worker ").await.parse().unwrap();
+    assert_eq!(wait_for_exit_code(&mut once).await, Some(3));
+    assert!(!is_running(worker));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,6 +1,8 @@
 //! The arguments of a schedule's closures.
 
 use std::ops::Deref;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::SystemTime;
 
 use super::state::SkippedRange;
@@ -13,6 +15,7 @@ pub struct Run {
     pub(super) attempt: u32,
     pub(super) is_requested: bool,
     pub(super) held: Held,
+    pub(super) has_failed: Arc<AtomicBool>,
 }
 
 impl Run {
@@ -37,6 +40,13 @@ impl Run {
     /// Returns the hold, with its fencing token. The hold ends when the work returns.
     pub fn held(&self) -> &Held {
         &self.held
+    }
+
+    /// Makes the work's error spend the attempt even after a stop request. For the `leasehold`
+    /// command, which knows whether the request has reached its job.
+    #[doc(hidden)]
+    pub fn mark_failed(&self) {
+        self.has_failed.store(true, Ordering::SeqCst);
     }
 }
 

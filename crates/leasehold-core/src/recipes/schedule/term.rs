@@ -3,6 +3,8 @@
 use std::future::Future;
 use std::ops::ControlFlow;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use tokio::time::Instant;
@@ -144,6 +146,7 @@ impl<'a> Term<'a> {
             attempt: occurrence.attempts,
             is_requested: claim.is_requested,
             held,
+            has_failed: Arc::default(),
         })
     }
 
@@ -159,12 +162,16 @@ impl<'a> Term<'a> {
         self.report_start(&run);
 
         let turn = run.held.clone();
+        let has_failed = run.has_failed.clone();
         let timeout =
             Timeout::start(&self.schedule.queue, self.held, self.stop_policy, self.schedule.timeout);
 
         // The error's methods are code of the application, so they count as part of the work.
         let work = async move |_| work(run).await.map_err(|error| describe_chain(&*error));
-        let ending = run_work(&turn, work).await;
+        let ending = match run_work(&turn, work).await {
+            Ending::Stopped(result) if has_failed.load(Ordering::SeqCst) => Ending::Returned(result),
+            ending => ending,
+        };
         self.judge(ending, &timeout)
     }
 
