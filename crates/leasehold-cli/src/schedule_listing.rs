@@ -30,7 +30,7 @@ fn row(job: &ScheduleInfo) -> Vec<String> {
     if job.is_paused && job.state != ScheduleState::Paused {
         state.push_str(",paused");
     }
-    if job.failures > 0 {
+    if job.failures > 0 || job.has_missed {
         state.push_str(",failing");
     }
 
@@ -94,6 +94,7 @@ pub(crate) fn to_json(job: &ScheduleInfo) -> Value {
         "leader": job.replicas.first().map(contender::describe),
         "running": running,
         "failures": job.failures,
+        "missed": job.has_missed,
         "last_success": job.last_success.as_ref().map(finished_run),
         "last_failure": job.last_failure.as_ref().map(finished_run),
         "last_skip": job.last_skip.map(|skip| json!({ "first": precise(skip.first), "last": precise(skip.last) })),

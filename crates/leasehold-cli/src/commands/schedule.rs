@@ -29,8 +29,8 @@ enum Action {
     ///
     /// The exit status is 2 if a listed job is overdue or failing. A job is overdue if a run is due
     /// and no replica lives, or if the run has not started for a minute. A running or paused job is
-    /// not overdue. A job is failing from a failed attempt until its next success, and while its
-    /// stored state is unreadable.
+    /// not overdue. A job is failing from a failed attempt, or a skip for --max-delay, until its
+    /// next success. It is also failing while its stored state is unreadable.
     #[command(alias = "list")]
     Ls {
         /// Only this job

@@ -112,7 +112,7 @@ impl Resource {
         self.error(
             ErrorKind::Corrupt,
             operation,
-            "the register holds something that was not written by this recipe",
+            "the register holds something that was not written by this recipe; delete it to start afresh",
         )
     }
 

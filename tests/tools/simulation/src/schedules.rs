@@ -296,17 +296,13 @@ impl Deployment {
             return Err(violation.clone());
         }
 
-        // After a clock from the past, an unlimited catch-up has a year of occurrences to run.
-        let has_backlog = ledger.had_wrong_clock && self.options.catch_up == u32::MAX;
         let now = self.service.wall_time();
         let is_recent = |time: SystemTime| {
             let margin = Schedule::CLOCK_TOLERANCE / 2 + 2 * PERIOD;
             (now - margin..now + margin).contains(&time)
         };
         let last_success = job.last_success.as_ref();
-        if job.is_failing()
-            || !last_success.is_some_and(|run| is_recent(run.ended_at) && (has_backlog || is_recent(run.due)))
-        {
+        if job.is_failing() || !last_success.is_some_and(|run| is_recent(run.due)) {
             return Err(format!("the schedule does not run on time: {job:?}"));
         }
 

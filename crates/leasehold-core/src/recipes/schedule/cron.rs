@@ -1,6 +1,7 @@
 //! Cron expressions and time zones. No type of croner or jiff leaves this file.
 
 use std::fmt;
+use std::time::SystemTime;
 
 use croner::Cron;
 use croner::errors::CronError;
@@ -33,8 +34,7 @@ impl CronRule {
             zone: find_zone(jiff::tz::db(), zone)?,
         };
 
-        // The expression has no year, so any start gives the same answer.
-        if rule.after(WallTime::from_millis(0)).is_none() {
+        if rule.after(SystemTime::now().into()).is_none() {
             return Err(invalid(format!(
                 "the expression {expression:?} names a date that never comes; check the day of the month"
             )));
@@ -65,8 +65,14 @@ impl fmt::Display for CronRule {
 }
 
 fn parse(fields: &[&str]) -> Result<Cron, CronError> {
+    // In a crontab, a date must match both day fields if either starts with `*`, as `*/2` does.
+    let needs_both_days =
+        matches!(fields, [.., day, _, weekday] if day.starts_with('*') || weekday.starts_with('*'));
+
     // By default, croner would run `30 2,14 * * *` twice in a repeated hour.
-    CronParser::builder().fixed_time_rule(FixedTimeRule::NoWildcard).build().parse(&fields.join(" "))
+    let parser =
+        CronParser::builder().fixed_time_rule(FixedTimeRule::NoWildcard).dom_and_dow(needs_both_days);
+    parser.build().parse(&fields.join(" "))
 }
 
 fn parse_fields(fields: &[&str]) -> Result<Cron, Error> {
@@ -168,6 +174,7 @@ mod tests {
         assert_eq!(days("0 9 * * 0"), [3, 10]);
         assert_eq!(days("0 9 * * 7"), [3, 10]);
         assert_eq!(days("0 0 13 * FRI"), [8, 13, 15]);
+        assert_eq!(days("0 0 */2 * MON"), [11]);
     }
 
     #[test]

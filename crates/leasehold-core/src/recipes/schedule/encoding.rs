@@ -9,13 +9,16 @@
 //! | `next TIME` | always |
 //! | `ready TIME` | always |
 //! | `failures COUNT` | always |
-//! | `former TEXT UNTIL` | after a change of the timetable |
+//! | `former TEXT UNTIL` | for each earlier timetable with due occurrences |
+//! | `rewound TIME` | for each correction of a time in the future |
 //! | `begun DUE` | after the first run |
 //! | `current DUE IS_EXTRA ATTEMPTS` | for an unsettled occurrence |
 //! | `retry TIME` | while this occurrence waits |
-//! | `claim ENTRY HOST START IS_REQUESTED` | while it runs; with `retry`, for a lost attempt |
+//! | `claim ENTRY HOST START IS_REQUESTED` | while this occurrence runs |
 //! | `paused` | during a pause |
 //! | `requested TIME` | until a "run now" is served |
+//! | `missed` | from a skip of the latest occurrence until a success |
+//! | `lost ENTRY` | from the loss of a runner until the next attempt |
 //! | `success DUE ATTEMPT HOST START END ERROR` | after a success |
 //! | `failure DUE ATTEMPT HOST START END ERROR` | after a failure |
 //! | `skip FIRST LAST` | after a skip |
@@ -24,7 +27,7 @@
 //! does not understand.
 
 use std::fmt::{Display, Write};
-use std::iter::Peekable;
+use std::iter::{Peekable, from_fn};
 use std::str::{FromStr, Lines, Split};
 
 use bytes::Bytes;
@@ -74,8 +77,11 @@ impl State {
         writer.line("ready", &[&self.ready_since]);
         writer.line("failures", &[&self.failures]);
 
-        if let Some(former) = &self.former {
+        for former in &self.former {
             writer.line("former", &[&former.text, &former.until]);
+        }
+        for time in &self.rewound {
+            writer.line("rewound", &[time]);
         }
         if let Some(due) = &self.last_begun {
             writer.line("begun", &[due]);
@@ -90,6 +96,12 @@ impl State {
             writer.line("requested", &[time]);
         }
 
+        if self.has_missed {
+            writer.line("missed", &[]);
+        }
+        if let Some(entry) = &self.lost_runner {
+            writer.line("lost", &[entry]);
+        }
         if let Some(run) = &self.last_success {
             writer.run("success", run);
         }
@@ -131,15 +143,11 @@ impl Writer {
     fn occurrence(&mut self, occurrence: &Occurrence) {
         self.line("current", &[&occurrence.due, &occurrence.is_extra, &occurrence.attempts]);
 
-        let claim = match &occurrence.phase {
-            Phase::Running(claim) => Some(claim),
-            Phase::Waiting { until, lost } => {
-                self.line("retry", &[until]);
-                lost.as_ref()
+        match &occurrence.phase {
+            Phase::Running(claim) => {
+                self.line("claim", &[&claim.entry, &claim.host, &claim.started_at, &claim.is_requested]);
             }
-        };
-        if let Some(claim) = claim {
-            self.line("claim", &[&claim.entry, &claim.host, &claim.started_at, &claim.is_requested]);
+            Phase::Waiting { until } => self.line("retry", &[until]),
         }
     }
 
@@ -160,11 +168,14 @@ impl<'a> Reader<'a> {
             next: self.value("next")?,
             ready_since: self.value("ready")?,
             failures: self.value("failures")?,
-            former: self.former(),
+            former: from_fn(|| self.former()).collect(),
+            rewound: from_fn(|| self.value("rewound")).collect(),
             last_begun: self.value("begun"),
             current: self.occurrence(),
             is_paused: self.line("paused").is_some(),
             requested_at: self.value("requested"),
+            has_missed: self.line("missed").is_some(),
+            lost_runner: self.value("lost"),
             last_success: self.run("success"),
             last_failure: self.run("failure"),
             last_skip: self.skip(),
@@ -190,7 +201,7 @@ impl<'a> Reader<'a> {
     fn occurrence(&mut self) -> Option<Occurrence> {
         let mut values = self.line("current")?;
         let phase = match self.value("retry") {
-            Some(until) => Phase::Waiting { until, lost: self.claim() },
+            Some(until) => Phase::Waiting { until },
             None => Phase::Running(self.claim()?),
         };
         Some(Occurrence { due: values.next()?, is_extra: values.next()?, attempts: values.next()?, phase })
@@ -242,11 +253,11 @@ pub(crate) fn check_schedule(bytes: &[u8]) -> bool {
 mod tests {
     use super::*;
 
-    /// Every line of format 1. Later builds must read this text.
+    /// The lines of format 1. Later builds must read this text.
     const FULL: &str = "schedule/1\n\
         timetable 30%202%20*%20*%20*%20Europe/Berlin\nnext 9000\nready 5000\nfailures 2\n\
-        former every%201s 9500\nbegun 8000\ncurrent 8000 false 1\nretry 8700\n\
-        claim 0123456789abcdef0123456789abcdef web%201 8001 true\npaused\nrequested 8800\n\
+        former every%201s 9500\nformer every%202s 9900\nrewound 70000\nbegun 8000\ncurrent 8000 false 1\n\
+        retry 8700\npaused\nrequested 8800\nmissed\nlost 0123456789abcdef0123456789abcdef\n\
         success 1000 1 web-2 1001 1500 \nfailure 8000 1 web%201 8001 8600 disk%0A100%25%20voll%C3%BC\n\
         skip 2000 7000\n";
 
@@ -258,7 +269,8 @@ mod tests {
         assert_eq!(state.encode(), FULL);
         assert!(state.running().is_none());
 
-        let running = State::decode(FULL.replace("retry 8700\n", "").as_bytes()).unwrap();
+        let claim = "claim 0123456789abcdef0123456789abcdef web%201 8001 true";
+        let running = State::decode(FULL.replace("retry 8700", claim).as_bytes()).unwrap();
         assert_eq!(running.running().unwrap().1.host, "web 1");
     }
 

@@ -34,6 +34,9 @@ pub struct ScheduleInfo {
     pub running: Option<StartedRun>,
     /// The number of failed attempts since the last success.
     pub failures: u32,
+    /// `true` if the latest due occurrence was skipped for its [delay](crate::Schedule::max_delay),
+    /// and no run has succeeded since.
+    pub has_missed: bool,
     /// The last run that has succeeded.
     pub last_success: Option<FinishedRun>,
     /// The last run that has failed, even if a success has followed.
@@ -96,9 +99,10 @@ impl ScheduleInfo {
         self.state == ScheduleState::Overdue
     }
 
-    /// Returns `true` if the last finished run has failed, or the state is unreadable.
+    /// Returns `true` if a run has failed or was [missed](Self::has_missed) since the last success,
+    /// or if the state is unreadable.
     pub fn is_failing(&self) -> bool {
-        self.failures > 0 || matches!(self.state, ScheduleState::Unreadable(_))
+        self.failures > 0 || self.has_missed || matches!(self.state, ScheduleState::Unreadable(_))
     }
 
     pub(super) fn new(name: &str, mut state: State, replicas: Vec<ContenderInfo>, now: WallTime) -> Self {
@@ -123,6 +127,7 @@ impl ScheduleInfo {
             replicas,
             running,
             failures: state.failures,
+            has_missed: state.has_missed,
             last_success: state.last_success.map(|run| FinishedRun { error: None, ..run.into() }),
             last_failure: state.last_failure.map(FinishedRun::from),
             last_skip: state.last_skip.map(Skipped::from),
@@ -140,6 +145,7 @@ impl ScheduleInfo {
             replicas,
             running: None,
             failures: 0,
+            has_missed: false,
             last_success: None,
             last_failure: None,
             last_skip: None,

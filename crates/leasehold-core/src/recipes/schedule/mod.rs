@@ -206,7 +206,8 @@ impl Schedule {
     /// Sets the time that the work gets to return after a stop request.
     ///
     /// The default is unlimited, so a release request does not kill a long job. The grace period of
-    /// [`Coordinator::shutdown`] applies in any case.
+    /// [`Coordinator::shutdown`] applies in any case. Work that outlasts a grace period is lost,
+    /// which spends its attempt.
     pub fn grace(mut self, grace: Duration) -> Self {
         self.grace = grace;
         self
@@ -216,8 +217,10 @@ impl Schedule {
     ///
     /// The latest `count` occurrences run, oldest first, and all older occurrences are skipped. An
     /// occurrence that waits for a retry counts too: by default, the next due time ends its tries.
-    /// With [`u32::MAX`], all occurrences run. To run no late occurrence, set
-    /// [`Schedule::max_delay`].
+    /// To run no late occurrence, set [`Schedule::max_delay`].
+    ///
+    /// With [`u32::MAX`], all occurrences run. During a backlog, any other `count` costs a search
+    /// of up to `count` due times per run, so keep it in the thousands.
     pub fn catch_up(mut self, count: u32) -> Self {
         self.policy.catch_up = count;
         self
@@ -226,7 +229,7 @@ impl Schedule {
     /// Sets the latest start of an attempt, counted from the due time. The default is unlimited.
     ///
     /// A later occurrence is skipped. Every start is a little late, and a takeover takes a TTL. So
-    /// allow at least several seconds.
+    /// allow at least several seconds, and also the pauses between the attempts.
     pub fn max_delay(mut self, delay: Duration) -> Self {
         self.policy.max_delay = delay;
         self
@@ -235,8 +238,9 @@ impl Schedule {
     /// Sets a function that gets each range of occurrences that this replica skips.
     ///
     /// The function is called by [`Schedule::run`] after the skip is stored, and must not block. If
-    /// the replica dies between these steps, only the [listing](ScheduleInfo::last_skip) has the
-    /// range. A skip is also an [event](crate::observability#spans-and-events).
+    /// the replica dies or is cut off between these steps, only the
+    /// [listing](ScheduleInfo::last_skip) has the range. A skip is also an
+    /// [event](crate::observability#spans-and-events).
     pub fn on_skip(mut self, hook: impl Fn(Skipped) + Send + Sync + 'static) -> Self {
         self.on_skip = Some(Arc::new(hook));
         self

@@ -14,6 +14,9 @@ pub(super) const CLOCK_TOLERANCE: Duration = Duration::from_secs(5 * 60);
 /// The limit of the growing pauses between attempts.
 const MAX_BACKOFF: Duration = Duration::from_secs(60 * 60);
 
+/// The number of former timetables, and of rewound times, that a state keeps.
+const MAX_HISTORY: usize = 8;
+
 /// The options that decide which occurrence runs, and when.
 #[derive(Debug, Clone)]
 pub(super) struct Policy {
@@ -92,20 +95,18 @@ impl<'a> Plan<'a> {
         self.claim_if_due(host);
 
         let next = self.state.next;
-        self.state.former.take_if(|former| next > former.until);
+        self.state.former.retain(|former| next <= former.until);
     }
 
     /// Records the end of this leader's claim. Does nothing if the state has no such claim.
     pub(super) fn record(&mut self, outcome: &Outcome) {
-        let Some(current) = &self.state.current else { return };
-        let claim = match &current.phase {
-            Phase::Running(claim) => claim,
-            Phase::Waiting { lost: Some(claim), .. } if *outcome == Outcome::Succeeded => claim,
-            Phase::Waiting { .. } => return,
-        };
-        if claim.entry != self.entry {
-            return;
+        if self.state.lost_runner == Some(self.entry) && *outcome == Outcome::Succeeded {
+            return self.succeed_after_loss();
         }
+        let Some((current, claim)) = self.state.running().filter(|(_, claim)| claim.entry == self.entry)
+        else {
+            return;
+        };
 
         match outcome {
             Outcome::Succeeded => self.succeed(RunRecord::new(current, claim, self.now)),
@@ -129,7 +130,7 @@ impl<'a> Plan<'a> {
     }
 
     fn timeline(&self) -> Timeline<'a> {
-        Timeline::new(&self.policy.timetable, self.state.former.as_ref())
+        Timeline::new(&self.policy.timetable, &self.state.former)
     }
 
     /// Returns the time of the retry if the current attempt fails now.
@@ -142,7 +143,16 @@ impl<'a> Plan<'a> {
         self.reports.push(Report::Succeeded { due: run.due, attempt: run.attempt });
         self.state.last_success = Some(run);
         self.state.failures = 0;
+        self.state.has_missed = false;
         self.state.current = None;
+    }
+
+    /// Records the success of the attempt that a successor has counted as lost.
+    fn succeed_after_loss(&mut self) {
+        self.state.lost_runner = None;
+        if let Some(lost) = self.state.last_failure.clone() {
+            self.succeed(RunRecord { ended_at: self.now, error: String::new(), ..lost });
+        }
     }
 
     fn fail(&mut self, error: &str) {
@@ -157,7 +167,7 @@ impl<'a> Plan<'a> {
         }
         if let Some(current) = &mut self.state.current {
             current.attempts = current.attempts.saturating_sub(1);
-            current.phase = Phase::Waiting { until: self.now, lost: None };
+            current.phase = Phase::Waiting { until: self.now };
         }
     }
 
@@ -195,65 +205,121 @@ impl<'a> Plan<'a> {
         }
 
         let replaced = std::mem::replace(&mut self.state.timetable, text);
-        let older = self.state.former.take();
-        if self.state.next <= self.now {
-            let text = older.map_or(replaced, |older| older.text);
-            self.state.former = Some(FormerTimetable { text, until: self.now });
-        } else {
+        if self.state.next > self.now {
+            self.state.former.clear();
             self.state.next = self.policy.timetable.after(self.now);
+            return;
+        }
+
+        self.state.former.push(FormerTimetable { text: replaced, until: self.now });
+        if self.state.former.len() > MAX_HISTORY {
+            let kept = self.timeline().after(self.state.former[0].until);
+            let skipped = self.skip_before(kept);
+            self.report_skip(skipped);
+            self.state.former.remove(0);
         }
     }
 
-    /// Corrects the times that a wrong clock has left, which could stop the job for years.
+    /// Corrects the times that a wrong clock has left, which could stop the job for years. The
+    /// wrong clock may also be this leader's, so a correction can be undone.
     fn correct_future_times(&mut self) {
-        let timetable = &self.policy.timetable;
         let horizon = self.now + CLOCK_TOLERANCE;
 
         if self.state.current.as_ref().is_some_and(|current| current.due > horizon) {
-            self.give_up();
+            self.put_back();
         }
         if self.state.retry_at().is_some_and(|time| time > self.retry_time() + CLOCK_TOLERANCE) {
-            self.state.set_phase(Phase::Waiting { until: self.now, lost: None });
+            self.state.set_phase(Phase::Waiting { until: self.now });
         }
 
-        self.state.former.take_if(|former| former.until > horizon);
-        if self.state.next > timetable.after(horizon) {
-            self.state.next = timetable.after(self.now);
+        self.state.former.retain(|former| former.until <= horizon);
+        if self.state.next > self.policy.timetable.after(horizon) {
+            self.rewind();
+        }
+        self.pass_settled(horizon);
+    }
+
+    /// Makes the current occurrence the next one again.
+    fn put_back(&mut self) {
+        match &self.state.current {
+            Some(current) if !current.is_extra => {
+                self.state.next = current.due;
+                self.state.last_begun = None;
+                self.state.lost_runner = None;
+                self.state.current = None;
+            }
+            _ => self.give_up(),
+        }
+    }
+
+    /// Sets the next occurrence back to this leader's time.
+    fn rewind(&mut self) {
+        let corrected = self.timeline().after(self.now);
+        let former_next = std::mem::replace(&mut self.state.next, corrected);
+        let rewound = &mut self.state.rewound;
+        if let Err(position) = rewound.binary_search(&former_next) {
+            rewound.insert(position, former_next);
+        }
+        if rewound.len() > MAX_HISTORY {
+            rewound.remove(0);
+        }
+    }
+
+    /// Moves `next` past the occurrences that were settled before a rewind, or before a change of
+    /// the timetable on a late clock. So a day in 1970 is not followed by decades of catching up.
+    fn pass_settled(&mut self, horizon: WallTime) {
+        let timeline = self.timeline();
+        let upcoming = timeline.after(self.now);
+        let reached = self.state.rewound.extract_if(.., |time| *time <= upcoming).max();
+        if let Some(time) = reached.filter(|time| *time > self.state.next) {
+            self.state.next = timeline.after(time - WallTime::TICK);
         }
 
-        // A correction, or a new timetable on a late clock, must not repeat the last occurrence.
         let plausible = self.state.next..=horizon.max(self.state.next);
         if let Some(begun) = self.state.last_begun.filter(|begun| plausible.contains(begun)) {
-            self.state.next = self.timeline().after(begun);
+            self.state.next = timeline.after(begun);
         }
     }
 
     /// Skips the occurrences that are too many, or too late.
     fn skip_missed(&mut self) {
         let timeline = self.timeline();
-        let next = self.state.next;
         let oldest_in_time = self.now - self.policy.max_delay;
-        let oldest_to_catch_up = timeline.oldest_of_last(self.policy.catch_up, next, self.now);
+        let oldest_to_catch_up = timeline.oldest_of_last(self.policy.catch_up, self.state.next, self.now);
 
-        let mut kept = oldest_to_catch_up.unwrap_or(next);
+        let mut kept = oldest_to_catch_up.unwrap_or(self.state.next);
         if kept < oldest_in_time {
             kept = timeline.after(oldest_in_time - WallTime::TICK);
         }
-        let last_skipped = (kept > next).then(|| timeline.last(next, kept - WallTime::TICK));
-        let mut skipped = last_skipped.map(|last| SkippedRange { first: next, last });
-        self.state.next = kept;
+        let mut skipped = self.skip_before(kept);
 
         // An occurrence that waits for a retry counts as the oldest of the missed occurrences.
         if let Some(current) = &self.state.current
             && (oldest_to_catch_up.is_some() || current.due < oldest_in_time)
         {
             if !current.is_extra {
-                skipped =
-                    Some(SkippedRange { first: current.due, last: last_skipped.unwrap_or(current.due) });
+                let last = skipped.map_or(current.due, |skipped| skipped.last);
+                skipped = Some(SkippedRange { first: current.due, last });
             }
             self.give_up();
         }
 
+        self.state.has_missed |= skipped.is_some() && kept > self.now;
+        self.report_skip(skipped);
+    }
+
+    /// Makes the due time `kept` the next occurrence, and returns the occurrences before it.
+    fn skip_before(&mut self, kept: WallTime) -> Option<SkippedRange> {
+        let first = self.state.next;
+        if kept <= first {
+            return None;
+        }
+
+        self.state.next = kept;
+        Some(SkippedRange { first, last: self.timeline().last(first, kept - WallTime::TICK) })
+    }
+
+    fn report_skip(&mut self, skipped: Option<SkippedRange>) {
         if let Some(skipped) = skipped {
             self.state.last_skip = Some(skipped);
             self.reports.push(Report::Skipped(skipped));
@@ -280,5 +346,6 @@ impl<'a> Plan<'a> {
             }
         };
         self.state.current = Some(occurrence);
+        self.state.lost_runner = None;
     }
 }

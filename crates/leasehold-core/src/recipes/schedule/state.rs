@@ -10,11 +10,13 @@ const MAX_ERROR_BYTES: usize = 1000;
 pub(super) struct State {
     /// The text of the latest leader's timetable.
     pub(super) timetable: String,
-    /// Present while occurrences from before a change of the timetable are due.
-    pub(super) former: Option<FormerTimetable>,
+    /// The earlier timetables that still have due occurrences, oldest first.
+    pub(super) former: Vec<FormerTimetable>,
     /// The oldest occurrence of the timetable that has neither begun nor been skipped. So a monitor
     /// needs no cron parser to see that the job is late.
     pub(super) next: WallTime,
+    /// The values of `next` that a leader has set back, because they lay in its future. Sorted.
+    pub(super) rewound: Vec<WallTime>,
     /// The occurrence of the timetable that has begun last.
     pub(super) last_begun: Option<WallTime>,
     /// The occurrence that has begun, and is not settled.
@@ -26,6 +28,11 @@ pub(super) struct State {
     pub(super) ready_since: WallTime,
     /// The number of failed attempts since the last success.
     pub(super) failures: u32,
+    /// `true` from a skip of the latest due occurrence until the next success.
+    pub(super) has_missed: bool,
+    /// The entry of the last failure's runner, if it was lost and no attempt has followed. This
+    /// runner may still record a success.
+    pub(super) lost_runner: Option<AttemptId>,
     pub(super) last_success: Option<RunRecord>,
     pub(super) last_failure: Option<RunRecord>,
     pub(super) last_skip: Option<SkippedRange>,
@@ -53,8 +60,6 @@ pub(super) enum Phase {
     /// The next attempt may start at `until`.
     Waiting {
         until: WallTime,
-        /// The last attempt, if its end is unknown. Its runner may still record a success.
-        lost: Option<Claim>,
     },
 }
 
@@ -92,14 +97,17 @@ impl State {
     pub(super) fn new(timetable: String, next: WallTime, now: WallTime) -> Self {
         Self {
             timetable,
-            former: None,
+            former: Vec::new(),
             next,
+            rewound: Vec::new(),
             last_begun: None,
             current: None,
             is_paused: false,
             requested_at: None,
             ready_since: now,
             failures: 0,
+            has_missed: false,
+            lost_runner: None,
             last_success: None,
             last_failure: None,
             last_skip: None,
@@ -119,7 +127,7 @@ impl State {
     pub(super) fn retry_at(&self) -> Option<WallTime> {
         match self.current.as_ref()?.phase {
             Phase::Running(_) => None,
-            Phase::Waiting { until, .. } => Some(until),
+            Phase::Waiting { until } => Some(until),
         }
     }
 
@@ -136,7 +144,7 @@ impl State {
 
         self.last_failure = Some(record);
         self.failures = self.failures.saturating_add(1);
-        self.set_phase(Phase::Waiting { until: retry_at, lost: None });
+        self.set_phase(Phase::Waiting { until: retry_at });
     }
 
     /// Records that the running attempt has lost its runner. Returns the error.
@@ -145,7 +153,7 @@ impl State {
         let error = format!("the runner on {} was lost before the end of the run was recorded", claim.host);
 
         self.fail(&error, now, retry_at);
-        self.set_phase(Phase::Waiting { until: retry_at, lost: Some(claim) });
+        self.lost_runner = Some(claim.entry);
         Some(error)
     }
 

@@ -6,10 +6,10 @@ use super::state::FormerTimetable;
 use super::timetable::Timetable;
 use super::wall_time::WallTime;
 
-/// The due times of a job: by its former timetable until the change, and then by the current one.
+/// The due times of a job: by each former timetable until its change, and then by the current one.
 pub(super) struct Timeline<'a> {
     current: &'a Timetable,
-    change: Option<Change>,
+    changes: Vec<Change>,
 }
 
 struct Change {
@@ -19,20 +19,22 @@ struct Change {
 }
 
 impl<'a> Timeline<'a> {
-    pub(super) fn new(current: &'a Timetable, former: Option<&FormerTimetable>) -> Self {
+    pub(super) fn new(current: &'a Timetable, former: &[FormerTimetable]) -> Self {
         let change =
-            former.map(|former| Change { time: former.until, former: Timetable::parse(&former.text) });
-        Self { current, change }
+            |former: &FormerTimetable| Change { time: former.until, former: Timetable::parse(&former.text) };
+        Self { current, changes: former.iter().map(change).collect() }
     }
 
     /// Returns the first due time after `time`.
-    pub(super) fn after(&self, time: WallTime) -> WallTime {
-        let Some(change) = self.change.as_ref().filter(|change| time < change.time) else {
-            return self.current.after(time);
-        };
-
-        let former_due = change.former.as_ref().map(|former| former.after(time));
-        former_due.filter(|due| *due <= change.time).unwrap_or_else(|| self.current.after(change.time))
+    pub(super) fn after(&self, mut time: WallTime) -> WallTime {
+        for change in &self.changes {
+            let due = change.former.as_ref().map(|former| former.after(time));
+            if let Some(due) = due.filter(|due| *due <= change.time) {
+                return due;
+            }
+            time = time.max(change.time);
+        }
+        self.current.after(time)
     }
 
     /// Returns the last due time in `first..=end`. `first` must be a due time, and not after `end`.
@@ -62,7 +64,8 @@ impl<'a> Timeline<'a> {
     /// fewer. `first` must be a due time.
     pub(super) fn oldest_of_last(&self, count: u32, first: WallTime, end: WallTime) -> Option<WallTime> {
         // Only the gap at a change of the timetable can be shorter than the minimum.
-        let shortest_span = self.min_gap().saturating_mul(count.saturating_sub(2));
+        let full_gaps = count.saturating_sub(1 + self.changes.len() as u32);
+        let shortest_span = self.min_gap().saturating_mul(full_gaps);
         if first > end || end.since(first) < shortest_span {
             return None;
         }
@@ -78,8 +81,8 @@ impl<'a> Timeline<'a> {
     }
 
     fn min_gap(&self) -> Duration {
-        let former = self.change.as_ref().and_then(|change| change.former.as_ref());
-        former.map_or(Duration::MAX, Timetable::min_gap).min(self.current.min_gap())
+        let former = self.changes.iter().flat_map(|change| &change.former);
+        former.map(Timetable::min_gap).fold(self.current.min_gap(), Duration::min)
     }
 }
 
@@ -105,7 +108,7 @@ mod tests {
         ) {
             let current = every(periods[0]);
             let former = FormerTimetable { text: every(periods[1]).to_string(), until: WallTime::from_millis(change) };
-            let timeline = Timeline::new(&current, Some(&former));
+            let timeline = Timeline::new(&current, &[former]);
             let first = timeline.after(WallTime::from_millis(0));
             let end = WallTime::from_millis(end);
 
@@ -120,7 +123,7 @@ mod tests {
     #[test]
     fn thousands_of_years_of_milliseconds_are_not_enumerated() {
         let timetable = every(1);
-        let timeline = Timeline::new(&timetable, None);
+        let timeline = Timeline::new(&timetable, &[]);
         let first = WallTime::from_millis(1);
         let end = WallTime::NEVER - Duration::from_secs(1);
 
@@ -133,7 +136,7 @@ mod tests {
     #[test]
     fn a_dense_burst_before_a_long_gap_is_not_enumerated() {
         let timetable = Timetable::cron("* * * * 1 *", "UTC").unwrap();
-        let timeline = Timeline::new(&timetable, None);
+        let timeline = Timeline::new(&timetable, &[]);
         let at = |text| WallTime::from(humantime::parse_rfc3339(text).unwrap());
 
         let oldest = timeline.oldest_of_last(2, at("1971-01-01T00:00:00Z"), at("4027-12-24T18:00:00Z"));

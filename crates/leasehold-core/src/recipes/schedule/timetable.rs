@@ -78,8 +78,8 @@ impl Timetable {
     ///
     /// # Summer time
     ///
-    /// The rules are those of cron(8). A job without `*` in its minute and hour runs once on the
-    /// day of a change: directly after a skipped hour, and in the first pass of a repeated hour.
+    /// The rules are those of cron(8). A job without `*` in its time of day runs once on the day of
+    /// a change: directly after a skipped hour, and in the first pass of a repeated hour.
     /// Any other job follows the clock, so an hourly job runs 23 or 25 times on that day.
     ///
     /// The zone's rules come from the system's database, and are read once, by this call.

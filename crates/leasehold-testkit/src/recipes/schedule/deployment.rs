@@ -75,7 +75,7 @@ impl Deployment {
         wall_clock.set(hour(0) + 10 * MINUTE);
 
         let backend = HookedBackend::new(fixture.service.direct_backend(), clock.clone());
-        let operator = fixture.connect(fixture.builder_over(backend)).await;
+        let operator = fixture.connect(fixture.without_faults().builder_over(backend)).await;
         Self {
             fixture,
             admin: operator.admin(),

@@ -63,9 +63,11 @@ pub(super) async fn a_late_occurrence_is_skipped(fixture: Fixture) {
 
     deployment.set_time(hour(2) + 21 * MINUTE);
     deployment.expect_skip(hour(1), hour(2)).await;
+    deployment.wait_for("a missed run counts as failing", |job| job.is_failing()).await;
 
     deployment.set_time(hour(3) + 10 * MINUTE);
     deployment.expect_run("a", hour(3), 1).await.end(Ending::Success);
+    deployment.wait_for("a success ends the failing", |job| !job.is_failing()).await;
 }
 
 pub(super) async fn a_late_clock_repeats_nothing(fixture: Fixture) {

@@ -35,20 +35,23 @@ async fn a_delayed_claim_does_not_overwrite_the_success() {
 
 #[tokio::test(start_paused = true)]
 async fn a_success_outlives_an_outage_that_ends_the_hold() {
-    let mut world = World::new(HOUR).await;
-    let first = world.start(Work::Takes(5 * SECOND)).await;
-    let _second = world.start(QUICK).await;
+    for attempts in [1, 3] {
+        let mut world = World::new(HOUR).await;
+        let first = world.start_with(Work::Takes(5 * SECOND), |schedule| schedule.attempts(attempts)).await;
+        let _second = world.start_with(QUICK, |schedule| schedule.attempts(attempts)).await;
 
-    // The successor has counted the run as lost, and waits for the retry.
-    world.pass(hour(1), 4 * SECOND).await;
-    first.link.cut();
-    sleep(TTL + 2 * SECOND).await;
-    assert!(world.job().await.is_failing());
-    first.link.heal();
+        // The successor counts the run as lost.
+        world.pass(hour(1), 4 * SECOND).await;
+        first.link.cut();
+        sleep(TTL + 2 * SECOND).await;
+        assert!(world.job().await.is_failing());
+        first.link.heal();
 
-    sleep(5 * MINUTE).await;
-    assert_eq!(world.dues(), [hour(1)]);
-    assert!(!world.job().await.is_failing());
+        sleep(5 * MINUTE).await;
+        assert_eq!(world.dues(), [hour(1)]);
+        let job = world.job().await;
+        assert_eq!((job.is_failing(), job.last_success.unwrap().due), (false, hour(1)));
+    }
 }
 
 #[tokio::test(start_paused = true)]
