@@ -52,7 +52,7 @@ async fn a_stopped_run_outlives_a_successor_with_a_slow_clock() {
         let _second = world.start(QUICK).await;
         world.pass(hour(24) + 2 * MINUTE, MINUTE).await;
         assert_eq!(world.dues(), [hour(24); 2]);
-        assert_eq!(world.skips(), [] as [[_; 2]; 0]);
+        assert!(world.skips().is_empty());
     }
 }
 
