@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasehold_fixtures::servers::{EtcdServer, KubernetesServer, ServerOptions};
 
 use crate::services::check_common_behaviour;
-use crate::support::{json_output, output, spawn_cli, spawn_holder, status, text};
+use crate::support::{check, json_output, output, spawn_cli, spawn_holder, status, text};
 
 /// A single test, because the server takes long to start.
 #[tokio::test(flavor = "multi_thread")]
@@ -39,10 +39,7 @@ async fn over_kubernetes() {
     let script = r#"echo '{"status": {"token": "app"}}'; sleep 0.3 &"#;
     let user = serde_json::json!({"exec": {"command": "sh", "args": ["-c", script]}});
     let with_plugin = server.kubeconfig_with(&format!("https://{}", server.endpoint()), user);
-    assert_eq!(
-        status(&KubernetesServer::url("locks", &with_plugin), &["run", "a", "--", "true"]).await,
-        Some(0)
-    );
+    check(&KubernetesServer::url("locks", &with_plugin), "run a -- true", 0).await;
 
     assert_eq!(status(url, &["doctor"]).await, Some(0));
     server.grant("locks", "guest", &["get", "list", "patch"]).await;
