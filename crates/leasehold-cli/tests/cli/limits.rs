@@ -10,8 +10,8 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use crate::support::{
-    BINARY, is_running, json_output, output, spawn_cli, spawn_holder, status, text, wait_for_exit_code,
-    wait_until_exited, wait_until_queued,
+    BINARY, copy_program, is_running, json_output, output, spawn_cli, spawn_holder, status, text,
+    wait_for_exit_code, wait_until_exited, wait_until_queued,
 };
 
 /// A script that prints `asked` on SIGTERM and continues.
@@ -176,7 +176,7 @@ async fn a_command_of_another_user_is_waited_for() {
     let directory = tempfile::tempdir().unwrap();
     let copy = |program: &str, mode| {
         let copy = directory.path().join(std::path::Path::new(program).file_name().unwrap());
-        fs::copy(program, &copy).unwrap();
+        copy_program(program, &copy);
         fs::set_permissions(&copy, fs::Permissions::from_mode(mode)).unwrap();
         copy
     };
@@ -201,7 +201,7 @@ async fn an_upgrade_of_the_program_does_a_waiting_run_no_harm() {
     let url = &format!("redis://{}/limits", server.endpoint());
     let directory = tempfile::tempdir().unwrap();
     let program = directory.path().join("leasehold");
-    fs::copy(BINARY, &program).unwrap();
+    copy_program(BINARY, &program);
     let (mut first, _) = spawn_holder(url, "a", &[]).await;
     let mut waits = tokio::process::Command::new(&program);
     let waits = waits.args(["run", "a", "--", "echo", "in"]).env("LEASEHOLD_URL", url).output();

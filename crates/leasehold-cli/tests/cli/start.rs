@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
 use crate::job::{Job, start_redis};
-use crate::support::{BINARY, wait_for_exit_code};
+use crate::support::{BINARY, copy_program, wait_for_exit_code};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_command_can_start_a_new_session() {
@@ -46,7 +46,7 @@ async fn a_job_starts_without_proc_and_through_the_loader() {
 async fn a_lack_of_descriptors_or_threads_gives_an_error_before_the_job_starts() {
     let (_server, url) = &start_redis().await;
     let job = Job::new("");
-    fs::copy(BINARY, job.path("leasehold")).unwrap();
+    copy_program(BINARY, job.path("leasehold"));
     fs::set_permissions(job.path(""), fs::Permissions::from_mode(0o777)).unwrap();
     for resource in ["nofile", "nproc"] {
         let least = if resource == "nofile" { 4 } else { 1 };

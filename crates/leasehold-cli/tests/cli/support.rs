@@ -1,5 +1,6 @@
 //! Helpers to run `leasehold` and inspect its child processes.
 
+use std::ffi::OsStr;
 use std::fs;
 use std::process::{Output, Stdio};
 use std::time::Duration;
@@ -68,6 +69,13 @@ pub(crate) async fn spawn_holder(url: &str, name: &str, more: &[&str]) -> (Worke
 
 pub(crate) async fn wait_for_exit_code(worker: &mut Worker) -> Option<i32> {
     timeout(TEST_TIMEOUT, worker.wait()).await.expect("the process exits").code()
+}
+
+/// Copies a program in a process of its own. Otherwise a fork of another test could inherit the
+/// open file, and running the copy would fail with `ETXTBSY`.
+pub(crate) fn copy_program(program: &str, copy: impl AsRef<OsStr>) {
+    let copied = std::process::Command::new("cp").arg(program).arg(copy).status();
+    assert!(copied.unwrap().success(), "cannot copy {program}");
 }
 
 /// Returns `true` if the process exists and has not exited.
