@@ -13,7 +13,7 @@ use super::encoding::decode_state;
 use super::plan::{Outcome, Plan, Report};
 use super::run::Run;
 use super::state::State;
-use super::timers::{LATE, LateTimer, Timeout};
+use super::timers::{LATE, LateTimer, Timeout, sleep_until};
 use super::wall_time::WallTime;
 use super::{OPERATION, Schedule};
 use crate::client::register_write::Update;
@@ -94,7 +94,7 @@ impl<'a> Term<'a> {
     {
         let planned = self.plan().await?;
         self.stall.end();
-        self.late_timer.expect(&self.schedule.queue, self.held, planned.state.next_start());
+        self.late_timer.expect(self.schedule.engine(), self.held, planned.state.next_start());
 
         let Some(run) = self.claimed_run(&planned.state) else {
             self.wait(planned).await?;
@@ -130,7 +130,7 @@ impl<'a> Term<'a> {
         tokio::select! {
             biased;
             () = self.held.state().stop_token().cancelled() => Ok(()),
-            () = wake_time.wait(register, planned_at) => Ok(()),
+            () = sleep_until(self.schedule.engine(), wake_time, planned_at) => Ok(()),
             changed = register.wait_for_register(OPERATION, &path, Freshness::NewRead, differs) => changed,
         }
     }
@@ -164,7 +164,7 @@ impl<'a> Term<'a> {
         let turn = run.held.clone();
         let has_failed = run.has_failed.clone();
         let timeout =
-            Timeout::start(&self.schedule.queue, self.held, self.stop_policy, self.schedule.timeout);
+            Timeout::start(self.schedule.engine(), self.held, self.stop_policy, self.schedule.timeout);
 
         // The error's methods are code of the application, so they count as part of the work.
         let work = async move |_| work(run).await.map_err(|error| describe_chain(&*error));

@@ -14,15 +14,22 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::wall_time::WallTime;
-use crate::client::coordinator::Resource;
 use crate::client::work_loop::DEFAULT_GRACE;
+use crate::engine::Engine;
 use crate::engine::held::Held;
 use crate::engine::hold_task::StopPolicy;
 use crate::observability::ScheduleEvent;
-use crate::util::environment::{deadline_after, sleep_until_deadline};
+use crate::util::environment::{Clock, deadline_after, sleep_until_deadline};
 
 /// The delay from which a run counts as late. It covers a takeover, and small clock differences.
 pub(super) const LATE: Duration = Duration::from_secs(60);
+
+/// Waits like [`WallTime::wait`], in a task of the driver. If the driver is gone, returns at once,
+/// and the next request reports the error.
+pub(super) async fn sleep_until(engine: &Engine, time: WallTime, start: WallTime) {
+    let task = engine.driver.spawn(time.wait(engine.options.clock.clone(), start));
+    let _ = AbortOnDropHandle::new(task).await;
+}
 
 /// The timeout of an attempt.
 pub(super) struct Timeout {
@@ -32,7 +39,7 @@ pub(super) struct Timeout {
 
 impl Timeout {
     /// Stops the work under `held` after `timeout`, and ends the hold after a finite grace period.
-    pub(super) fn start(queue: &Resource, held: &Held, policy: &StopPolicy, timeout: Duration) -> Self {
+    pub(super) fn start(engine: &Engine, held: &Held, policy: &StopPolicy, timeout: Duration) -> Self {
         let passed = CancellationToken::new();
         let Some(deadline) = deadline_after(Instant::now(), timeout) else {
             return Self { passed, _task: None };
@@ -42,7 +49,7 @@ impl Timeout {
         let stop = held.state().stop_token().clone();
         let give_up = policy.give_up.clone();
         let mark_passed = passed.clone();
-        let task = queue.coordinator().engine().driver.spawn(async move {
+        let task = engine.driver.spawn(async move {
             sleep_until_deadline(Some(deadline)).await;
             mark_passed.cancel();
             stop.cancel();
@@ -67,19 +74,19 @@ pub(super) struct LateTimer {
 
 impl LateTimer {
     /// Sets the time at which the next run should start. A change ends the current report.
-    pub(super) fn expect(&mut self, queue: &Resource, held: &Held, start: Option<WallTime>) {
+    pub(super) fn expect(&mut self, engine: &Engine, held: &Held, start: Option<WallTime>) {
         if start == self.start {
             return;
         }
 
-        let driver = &queue.coordinator().engine().driver;
-        let task = start.map(|start| driver.spawn(report_when_late(queue.clone(), held.clone(), start)));
+        let clock = engine.options.clock.clone();
+        let task = start.map(|start| engine.driver.spawn(report_when_late(clock, held.clone(), start)));
         *self = Self { start, _task: task.map(AbortOnDropHandle::new) };
     }
 }
 
-async fn report_when_late(queue: Resource, held: Held, start: WallTime) {
-    (start + LATE).wait(&queue, WallTime::from_millis(0)).await;
+async fn report_when_late(clock: Clock, held: Held, start: WallTime) {
+    (start + LATE).wait(clock, WallTime::from_millis(0)).await;
 
     let reporter = held.state().reporter();
     let _late = reporter.track_late_schedule();

@@ -5,7 +5,10 @@ use std::ops::{Add, Sub};
 use std::str::FromStr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use tokio::time::timeout;
+
 use crate::client::coordinator::Resource;
+use crate::util::environment::Clock;
 
 /// The longest sleep without a look at the wall clock, which can jump or outlast a suspend.
 const MAX_SLEEP: Duration = Duration::from_secs(10);
@@ -41,21 +44,17 @@ impl WallTime {
         resource.coordinator().engine().options.clock.wall_time().into()
     }
 
-    /// Waits until the wall clock has reached this time, or shows a time before `start`.
-    pub(super) async fn wait(self, resource: &Resource, start: Self) {
-        let clock = &resource.coordinator().engine().options.clock;
+    /// Waits until `clock` has reached this time, or shows a time before `start`. Must run on the
+    /// driver, because the caller may have no timers.
+    pub(super) async fn wait(self, clock: Clock, start: Self) {
         loop {
             let was_set = clock.wall_time_set();
-            let now = Self::now(resource);
+            let now = Self::from(clock.wall_time());
             if !(start..self).contains(&now) {
                 return;
             }
 
-            tokio::select! {
-                biased;
-                () = was_set => {}
-                () = resource.sleep(self.since(now).min(MAX_SLEEP)) => {}
-            }
+            let _ = timeout(self.since(now).min(MAX_SLEEP), was_set).await;
         }
     }
 }

@@ -1,14 +1,18 @@
 //! Schedules with blocking work.
 
+use std::future::pending;
+use std::sync::mpsc;
+use std::thread;
 use std::time::Duration;
 
-use leasehold::blocking::wait_for;
-use leasehold::memory::MemoryService;
-use leasehold::{CancellationToken, LossReason, Timetable};
+use leasehold::blocking::{Coordinator, wait_for};
+use leasehold::memory::{Fault, MemoryService, Operation};
+use leasehold::{CancellationToken, ErrorKind, LossReason, Timetable};
 
 use super::{TIMEOUT, open};
 
 const SHORT: Duration = Duration::from_millis(10);
+const CENTURY: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
 #[test]
 fn blocking_work_is_retried_and_sees_its_shutdown() {
@@ -54,4 +58,26 @@ fn a_timeout_ends_the_hold_of_work_that_blocks() {
     assert_eq!(loss.unwrap(), LossReason::GracePassed);
     let job = coordinator.admin().schedules("").unwrap().remove(0);
     assert!(job.last_failure.unwrap().error.unwrap().contains("timed out"));
+}
+
+#[test]
+fn a_waiting_schedule_ends_when_its_runtime_is_gone() {
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+    let service = MemoryService::new();
+    let builder = leasehold::Coordinator::builder(service.backend()).runtime(runtime.handle().clone());
+    let schedule = Coordinator::connect(builder).unwrap().schedule("job", Timetable::every(CENTURY).unwrap());
+
+    let (waits, is_waiting) = mpsc::channel();
+    service.on_call(move |call| {
+        if call.operation == Operation::RegisterChanged {
+            let _ = waits.send(());
+        }
+        Fault::None
+    });
+    let (end, ended) = mpsc::channel();
+    thread::spawn(move || end.send(schedule.run(pending::<()>(), |_| Ok(()))));
+
+    is_waiting.recv_timeout(TIMEOUT).unwrap();
+    drop(runtime);
+    assert_eq!(ended.recv_timeout(TIMEOUT).unwrap().unwrap_err().kind(), ErrorKind::DriverGone);
 }
