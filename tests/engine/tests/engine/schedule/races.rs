@@ -4,9 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use leasehold::Timetable;
 use leasehold::admin::Recipe;
 use leasehold::memory::{Fault, MemoryService, Operation};
-use tokio::time::{Instant, sleep};
+use leasehold::schedule::Run;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::world::{HOUR, JOB, MINUTE, QUICK, SECOND, TTL, Work, World, hour};
 
@@ -205,4 +207,57 @@ async fn a_run_costs_two_commits_with_any_number_of_replicas_and_a_wait_costs_no
         sleep(12 * MINUTE).await;
         assert_eq!((world.runs().len(), commits.load(Ordering::SeqCst)), (2, 4));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_pauses_between_attempts_grow_to_an_hour() {
+    let mut world = World::new(24 * HOUR).await;
+    let _replica = world.start_with(Work::Fails, |schedule| schedule.attempts(5).backoff(20 * MINUTE)).await;
+    world.pass(hour(24), SECOND).await;
+
+    for minutes in [20, 40, 60, 60] {
+        let job = world.job().await;
+        let retry = job.last_failure.unwrap().ended_at + minutes * MINUTE;
+        assert_eq!(job.next_run, Some(retry));
+        world.pass(retry, SECOND).await;
+    }
+    assert_eq!(world.runs().len(), 5);
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_retry_starts_after_the_latest_start() {
+    let mut world = World::new(HOUR).await;
+    let _replica = world.start_with(Work::Fails, |schedule| schedule.max_delay(MINUTE)).await;
+
+    // The third attempt would start after 90 s.
+    world.pass(hour(1), 5 * MINUTE).await;
+    assert_eq!(world.dues(), [hour(1); 2]);
+    assert_eq!(world.skips(), [[hour(1); 2]]);
+}
+
+/// The runs of a term share an entry, and the service checks only the entry.
+#[tokio::test(start_paused = true)]
+async fn a_guarded_write_in_flight_does_not_reach_the_next_run() {
+    let (service, node) = MemoryService::for_test().await;
+    let data = node.register("data");
+    data.write("old").await.unwrap();
+    service.on_call(|call| match &call.path {
+        Some(path) if call.operation == Operation::Write && path.name() == "data" => {
+            Fault::DeliverLate(MINUTE)
+        }
+        _ => Fault::None,
+    });
+
+    // Each run gives up its write, which arrives during the next run.
+    let work = async |run: Run| {
+        sleep(10 * SECOND).await;
+        assert!(timeout(SECOND, data.write_held(&run, "late")).await.is_err());
+        Ok(())
+    };
+    let schedule = node.schedule(JOB, Timetable::every(MINUTE - 5 * SECOND).unwrap());
+    schedule.run(sleep(5 * MINUTE), work).await.unwrap();
+
+    let job = node.admin().schedule(JOB).await.unwrap().unwrap();
+    assert!(job.last_success.is_some() && job.last_failure.is_none(), "{job:?}");
+    assert_eq!(data.read().await.unwrap().unwrap().value, "old");
 }
