@@ -37,7 +37,7 @@ pub(crate) fn contender_states(recipe: Recipe, entries: &[Entry]) -> Vec<Contend
     };
     let queue: Contenders = entries.iter().enumerate().map(place).collect();
     let state = |entry: &Entry| match rule.decide(&queue, entry.attempt) {
-        Decision::Granted { .. } => ContenderState::Holding,
+        Decision::Granted => ContenderState::Holding,
         _ => ContenderState::Waiting,
     };
     entries.iter().map(state).collect()

@@ -51,9 +51,9 @@
 //! - **Read/write lock:** a reader waits for the nearest exclusive entry ahead. A downgrade is an
 //!   `update_entry` with a new mode.
 //! - **Semaphore:** an entry is granted if its permits, plus the permits of all entries ahead, do
-//!   not exceed the limit. The mode `p<count>of<limit>` exposes conflicting limits. The first
-//!   waiter watches the queue. Later waiters watch their predecessor, which announces its grant in
-//!   its mode.
+//!   not exceed the limit. The mode `p<count>of<limit>` exposes conflicting limits. The earliest
+//!   waiter of each session follows the queue in [`QueueScope::Observed`]. A view in
+//!   [`QueueScope::Whole`] then decides the grant.
 //! - **Election:** a mutex with values. The leader publishes a new value with `update_entry`.
 //!   Observers use [`QueueScope::Observed`], and `WatchTarget::Entry` with a version.
 //! - **Barrier, latch:** a register, compare-and-set and `register_changed`.

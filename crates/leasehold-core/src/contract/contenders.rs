@@ -148,8 +148,8 @@ pub enum Mode {
         count: u32,
         /// The semaphore's total permits, as configured by this contender.
         limit: u32,
-        /// `true` if the contender has announced its grant to a waiter behind it. This is only a
-        /// hint: the queue alone decides grants.
+        /// A flag that decides no grant. A party of a double barrier sets it when it leaves. A
+        /// semaphore never sets it, but its holders of version 0.1 do.
         granted: bool,
     },
 }

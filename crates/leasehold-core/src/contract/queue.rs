@@ -184,11 +184,13 @@ pub enum QueueScope {
     /// their removal. A wait for that predecessor ends at the latest when no entry is ahead any
     /// more.
     Own(AttemptId),
-    /// All entries, for an observer that keeps their values. No grant depends on this scope, so a
-    /// view may lag behind the session's own changes until the next [`Queue::reload`].
+    /// All entries, for an observer that keeps their values, and for the wake-ups of a semaphore.
+    /// No grant depends on this scope, so a view may lag behind the session's own changes until the
+    /// next [`Queue::reload`].
     ///
     /// The observer keeps a wait for each entry, with the version that it has read after a view.
-    /// A change should cost it an event and the read of a single entry.
+    /// A change should cost it an event and the read of a single entry. A waiter of a semaphore
+    /// takes a view after each change, which should send no request.
     Observed,
 }
 

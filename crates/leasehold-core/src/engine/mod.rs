@@ -14,6 +14,7 @@ pub(crate) mod recovery;
 pub(crate) mod register_view;
 pub(crate) mod session_manager;
 pub(crate) mod stall;
+pub(crate) mod waiting_line;
 pub(crate) mod window;
 
 use std::future::Future;
@@ -30,6 +31,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::contract::backend::{LockBackend, SessionOptions};
 use crate::contract::backend_error::BackendError;
+use crate::contract::contenders::AttemptId;
 use crate::contract::holder_info::HolderInfo;
 use crate::contract::loss::LossReason;
 use crate::contract::path_cache::PathCache;
@@ -44,6 +46,7 @@ use crate::error::{Error, ErrorKind};
 use crate::observability::status::{SessionState, Status};
 use crate::observability::{AlertSink, Origin, mark_driver_thread};
 use crate::util::environment::RandomSource;
+use crate::util::line::Line;
 use crate::util::poll_hook::PollHook;
 use crate::util::sync::Mutex;
 use crate::util::withdrawals::Withdrawals;
@@ -85,6 +88,9 @@ pub(crate) struct LiveSession {
     pub(crate) window: Arc<Window>,
     pub(crate) beliefs: Arc<Beliefs>,
     pub(crate) register_views: PathCache<RegisterView>,
+    /// The [waiters](waiting_line) of each semaphore, by the order and the attempt of their
+    /// entries.
+    waiting_lines: PathCache<Line<(u64, AttemptId)>>,
     pub(crate) driver: Driver,
     pub(crate) random_source: RandomSource,
 }

@@ -33,7 +33,7 @@ use crate::contract::queue::{
     EnqueueStatus, Entry, GrantConfirmation, Queue, QueueScope, WaitOutcome, WatchTarget, WithdrawOutcome,
 };
 use crate::contract::session_deadline::{IgnoredRenewals, Liveness};
-use crate::engine::reconciliation::{Awaited, Ownership};
+use crate::engine::reconciliation::Ownership;
 use crate::engine::{Engine, LiveSession};
 use crate::observability;
 use crate::rules::{Decision, GrantRule};
@@ -116,20 +116,24 @@ impl QueueEntry {
         }
     }
 
+    /// Applies the rule to a state of the queue.
+    pub(crate) fn decide(&self, rule: &dyn GrantRule, contenders: &Contenders) -> Decision {
+        match contenders.get(self.attempt) {
+            Some(own) if own.mode == self.mode => rule.decide(contenders, self.attempt),
+            // The entry is missing, or another client changed its mode.
+            _ => Decision::NotQueued,
+        }
+    }
+
     async fn evaluate_once(&self, rule: &dyn GrantRule) -> Result<Decision, BackendError> {
         let mut decision = Decision::NotQueued;
-        let visit = &mut |contenders: &Contenders| {
-            decision = match contenders.get(self.attempt) {
-                Some(own) if own.mode == self.mode => rule.decide(contenders, self.attempt),
-                // The entry is missing, or another client changed its mode.
-                _ => Decision::NotQueued,
-            }
-        };
+        let visit = &mut |contenders: &Contenders| decision = self.decide(rule, contenders);
         self.queue.view(self.scope(), visit).await?;
+
         match decision {
-            // The entry may have been recreated. Orders are never reused, so a matching order
-            // proves that the read above saw the original entry.
-            Decision::Granted { .. } if self.enqueue_status == EnqueueStatus::Unknown => {
+            // Orders are never reused, so a matching order proves that the read above saw the
+            // original entry.
+            Decision::Granted if self.may_be_recreated() => {
                 let entry = self.queue.entry(self.attempt).await?;
                 let is_mine = entry.is_some_and(|entry| entry.order == self.order);
                 Ok(if is_mine { decision } else { Decision::NotQueued })
@@ -138,12 +142,10 @@ impl QueueEntry {
         }
     }
 
-    /// Applies the rule to the state that the backend confirms. Returns `granted` if the rule still
-    /// grants the entry.
+    /// Applies the rule to the state that the backend confirms.
     pub(crate) async fn evaluate_confirmed(
         &self,
         rule: &dyn GrantRule,
-        granted: Decision,
         confirmation: GrantConfirmation<'_>,
     ) -> Result<Decision, BackendError> {
         let decision = {
@@ -155,12 +157,11 @@ impl QueueEntry {
                 _ => Decision::NotQueued,
             }
         };
-        if let Decision::Granted { .. } = decision {
-            // The announcement may depend on entries behind, which are not confirmed.
-            return Ok(granted);
+
+        if decision != Decision::Granted {
+            // The cache is from before a failover.
+            self.queue.reload().await;
         }
-        // The cache is from before a failover.
-        self.queue.reload().await;
         Ok(decision)
     }
 
@@ -193,8 +194,7 @@ impl QueueEntry {
                     }
                     sleep(backoff.next_delay()).await;
                 };
-                if matches!(rule.decide(&contenders, attempt), Decision::Granted { .. } | Decision::NotQueued)
-                {
+                if matches!(rule.decide(&contenders, attempt), Decision::Granted | Decision::NotQueued) {
                     drop(contenders);
                     return std::future::pending().await;
                 }
@@ -210,28 +210,25 @@ impl QueueEntry {
         if self.needs_only_predecessor { QueueScope::Own(self.attempt) } else { QueueScope::Whole }
     }
 
-    /// Waits until the rule's target changes, or this entry is removed or changes mode. Starts
-    /// watching this entry at `watch_from`.
+    /// Waits until the rule's target changes, or this entry is removed or changes mode.
     pub(crate) async fn wait_target_or_own_changed(
         &self,
         target: WatchTarget,
     ) -> Result<WaitOutcome, BackendError> {
-        let own_changed = async {
-            sleep_until(self.watch_from).await;
-            let own = WatchTarget::Entry { attempt: self.attempt, mode: self.mode, version: None };
-            self.queue.wait(self.scope(), own).await
-        };
         let outcome = tokio::select! {
             outcome = self.queue.wait(self.scope(), target) => outcome?,
-            outcome = own_changed => outcome?,
+            outcome = self.wait_own_changed(self.scope()) => outcome?,
         };
         // An entry that may have been recreated needs the read of `evaluate`.
-        Ok(if self.enqueue_status == EnqueueStatus::Confirmed { outcome } else { WaitOutcome::ReadAgain })
+        Ok(if self.may_be_recreated() { WaitOutcome::ReadAgain } else { outcome })
     }
 
-    /// Waits until the session's reconciliation has reloaded the queue.
-    pub(crate) async fn wait_reloaded(&self) {
-        self.live.beliefs.wait_outdated(Arc::new(self.path.clone()), Awaited::Queue).await;
+    /// Waits until this entry is removed or changes mode. Starts watching at `watch_from`.
+    pub(crate) async fn wait_own_changed(&self, scope: QueueScope) -> Result<WaitOutcome, BackendError> {
+        sleep_until(self.watch_from).await;
+
+        let own = WatchTarget::Entry { attempt: self.attempt, mode: self.mode, version: None };
+        self.queue.wait(scope, own).await
     }
 
     /// Waits until the holder's entry has a version different from `seen`. Returns the entry, or
@@ -263,6 +260,11 @@ impl QueueEntry {
                 read => return read,
             }
         }
+    }
+
+    /// Returns `true` if a late enqueue may have replaced the entry; see clause 2.
+    pub(crate) fn may_be_recreated(&self) -> bool {
+        self.enqueue_status == EnqueueStatus::Unknown
     }
 
     /// Returns `true` if the entry was created or may still be created.

@@ -348,6 +348,7 @@ async fn try_open(engine: &Engine, connect_timeout: Duration) -> Result<Arc<Live
         window,
         beliefs,
         register_views: PathCache::default(),
+        waiting_lines: PathCache::default(),
         driver: engine.driver.clone(),
         random_source: engine.random_source.clone(),
     }))

@@ -13,7 +13,7 @@ impl GrantRule for AlwaysGranted {
 
     fn decide(&self, queue: &Contenders, me: AttemptId) -> Decision {
         match queue.get(me) {
-            Some(_) => Decision::GRANTED,
+            Some(_) => Decision::Granted,
             None => Decision::NotQueued,
         }
     }

@@ -38,7 +38,7 @@ impl GrantRule for FifoRule {
             return Decision::NotQueued;
         }
         match queue.ahead_of(me).next() {
-            None => Decision::GRANTED,
+            None => Decision::Granted,
             Some(next) => Decision::WaitFor(WatchTarget::Entry {
                 attempt: next.attempt,
                 mode: next.mode,
@@ -66,7 +66,7 @@ mod tests {
             .into_iter()
             .collect();
         let wait_for = |attempt| Decision::WaitFor(WatchTarget::Entry { attempt, mode, version: None });
-        assert_eq!(FifoRule.decide(&queue, a), Decision::GRANTED);
+        assert_eq!(FifoRule.decide(&queue, a), Decision::Granted);
         assert_eq!(FifoRule.decide(&queue, b), wait_for(a));
         assert_eq!(FifoRule.decide(&queue, c), wait_for(b));
         assert_eq!(FifoRule.decide(&queue, stranger), Decision::NotQueued);

@@ -7,7 +7,7 @@ mod model_checker;
 mod rw_lock;
 mod semaphore;
 
-use crate::contract::contenders::{AttemptId, Contenders, Mode};
+use crate::contract::contenders::{AttemptId, Contenders};
 use crate::contract::queue::WatchTarget;
 use crate::contract::recipe::Recipe;
 
@@ -39,19 +39,14 @@ pub(crate) enum Decision {
     /// The attempt has no entry in the queue.
     NotQueued,
     /// The entry holds the lock.
-    Granted {
-        /// The mode to write to the entry, if later waiters need to see the grant.
-        announce: Option<Mode>,
-    },
+    Granted,
     /// Wait until the target changes.
     WaitFor(WatchTarget),
-    /// Wait until the target changes, but also poll, because its owner may fail to change it.
-    WaitOrPoll(WatchTarget),
-}
-
-impl Decision {
-    /// A grant without an announcement.
-    pub(crate) const GRANTED: Decision = Decision::Granted { announce: None };
+    /// The removal of any entry ahead may grant the entry. Wait in the session's
+    /// [line](crate::engine::waiting_line).
+    ///
+    /// A rule that decides this must grant the entries of a queue in their order.
+    WaitInLine,
 }
 
 /// Returns the rule that decides which entries of the recipe hold; `None` if all of them hold.

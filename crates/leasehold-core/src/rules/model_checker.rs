@@ -1,9 +1,8 @@
 //! A model checker that explores all histories of small queues under a rule.
 //!
 //! It models the engine and a fault-free service. Contenders enqueue, read, wait, wake, get
-//! granted, announce, change mode and withdraw, in every possible order. Reads are never stale. In
-//! every state, the holders must be compatible. In every idle state, all entitled contenders must
-//! hold.
+//! granted, change mode and withdraw, in every possible order. Reads are never stale. In every
+//! state, the holders must be compatible. In every idle state, all entitled contenders must hold.
 
 use std::collections::HashSet;
 
@@ -23,8 +22,8 @@ pub(crate) struct Model {
     pub(crate) compatible: fn(&[Mode]) -> bool,
     /// `true` if an exclusive holder may become shared.
     pub(crate) downgrades: bool,
-    /// `true` if a granted contender may skip its announcement, like a frozen process.
-    pub(crate) announcements_get_lost: bool,
+    /// The number of sessions. The contenders belong to the sessions in rotation.
+    pub(crate) sessions: usize,
     /// Returns the maximum number of wake-ups when the entry at the index withdraws.
     pub(crate) max_woken_by_withdrawal: fn(&[Mode], usize) -> usize,
 }
@@ -48,10 +47,10 @@ enum ContenderPhase {
     NotEnqueued,
     /// The contender has just enqueued or woken, and must read the queue.
     Evaluating,
+    /// The contender is in its session's line, and must check if it is the follower and fits.
+    Observing,
     Waiting(WaitTarget),
-    Granted {
-        announce: Option<Mode>,
-    },
+    Granted,
     /// The entry does not belong to the recipe.
     Foreign,
     Withdrawn,
@@ -59,9 +58,12 @@ enum ContenderPhase {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum WaitTarget {
+    /// A change of the queue, for the follower of a line.
     Queue,
-    /// The entry's index, and `true` if the waiter also polls.
-    Entry(usize, bool),
+    /// The turn to follow the queue, for a further waiter in a line.
+    Turn,
+    /// A change of the entry with this index.
+    Entry(usize),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -91,22 +93,19 @@ impl Model {
 
     fn check(&self, state: &ModelState) {
         let holders: Vec<_> = (0..state.modes.len())
-            .filter(|index| matches!(state.phases[*index], ContenderPhase::Granted { .. }))
+            .filter(|index| state.phases[*index] == ContenderPhase::Granted)
             .map(|index| state.modes[index])
             .collect();
         assert!((self.compatible)(&holders), "{state:?}");
-        let busy = |phase: &ContenderPhase| {
-            matches!(phase, ContenderPhase::Evaluating | ContenderPhase::Granted { announce: Some(_) })
-        };
+        let busy =
+            |phase: &ContenderPhase| matches!(phase, ContenderPhase::Evaluating | ContenderPhase::Observing);
         if state.phases.iter().any(busy) {
             return;
         }
         let queue = state.queue();
         let modes: Vec<_> = queue.iter().map(|index| state.modes[*index]).collect();
         for (place, index) in queue.iter().enumerate() {
-            let polls = matches!(state.phases[*index], ContenderPhase::Waiting(WaitTarget::Entry(_, true)));
-            let excused = self.announcements_get_lost && polls;
-            if matches!(state.phases[*index], ContenderPhase::Waiting(_)) && !excused {
+            if matches!(state.phases[*index], ContenderPhase::Waiting(_)) {
                 assert!(!(self.entitled)(&modes, place), "{index} is entitled but still waits: {state:?}");
             }
         }
@@ -117,7 +116,7 @@ impl Model {
         let comes = state.phases.iter().position(|phase| *phase == ContenderPhase::NotEnqueued);
         if let Some(index) = comes {
             let mut state = state.clone();
-            state.wake(|on| on == WaitTarget::Queue);
+            state.wake_after_change_of(index);
             let own = (self.is_own)(state.modes[index]);
             state.phases[index] = if own { ContenderPhase::Evaluating } else { ContenderPhase::Foreign };
             next.push(state);
@@ -126,15 +125,8 @@ impl Model {
             next.push(self.withdraw(state, index));
             match state.phases[index] {
                 ContenderPhase::Evaluating => next.push(self.evaluate(state, index, attempts)),
-                ContenderPhase::Granted { announce } => {
-                    if let Some(mode) = announce {
-                        next.push(state.with_mode(index, mode));
-                        if self.announcements_get_lost {
-                            let mut frozen = state.clone();
-                            frozen.phases[index] = ContenderPhase::Granted { announce: None };
-                            next.push(frozen);
-                        }
-                    }
+                ContenderPhase::Observing => next.push(self.observe(state, index, attempts)),
+                ContenderPhase::Granted => {
                     if self.downgrades && state.modes[index] == Mode::Exclusive {
                         next.push(state.with_mode(index, Mode::Shared));
                     }
@@ -152,51 +144,84 @@ impl Model {
         let queue = state.queue();
         let modes: Vec<_> = queue.iter().map(|index| state.modes[*index]).collect();
         let place = queue.iter().position(|other| *other == index).expect("it is in the queue");
+
         let mut state = state.clone();
         state.phases[index] = ContenderPhase::Withdrawn;
-        let woken = state.wake(|on| {
-            on == WaitTarget::Queue || matches!(on, WaitTarget::Entry(other, _) if other == index)
-        });
+        let woken = state.wake_after_change_of(index);
         assert!(woken <= (self.max_woken_by_withdrawal)(&modes, place), "{index} woke {woken}: {state:?}");
+
+        self.pass_turn(&mut state, index);
         state
     }
 
-    fn evaluate(&self, state: &ModelState, index: usize, attempts: &[AttemptId]) -> ModelState {
-        const REVISION: u64 = 7;
+    /// Returns the rule's decision, which must agree with the independent definition.
+    fn decide(&self, state: &ModelState, index: usize, attempts: &[AttemptId]) -> Decision {
         let queue = state.queue();
-        let mut contenders: Contenders = queue
-            .iter()
-            .map(|other| Contender {
-                attempt: attempts[*other],
-                position: *other as u64,
-                mode: state.modes[*other],
-            })
-            .collect();
-        contenders.set_revision(REVISION);
+        let contender = |other: &usize| Contender {
+            attempt: attempts[*other],
+            position: *other as u64,
+            mode: state.modes[*other],
+        };
+        let contenders: Contenders = queue.iter().map(contender).collect();
+        let decision = self.rule.decide(&contenders, attempts[index]);
+
         let modes: Vec<_> = queue.iter().map(|index| state.modes[*index]).collect();
         let place = queue.iter().position(|other| *other == index).expect("it is in the queue");
-        let decision = self.rule.decide(&contenders, attempts[index]);
-        let granted = matches!(decision, Decision::Granted { .. });
-        assert_eq!(granted, (self.entitled)(&modes, place), "{decision:?} for {index} in {state:?}");
-        let of = |target: WatchTarget, hint: bool| match target {
-            WatchTarget::Queue { revision } => {
-                assert_eq!(revision, REVISION);
-                WaitTarget::Queue
-            }
-            WatchTarget::Entry { attempt, mode, version } => {
+        let is_entitled = (self.entitled)(&modes, place);
+        assert_eq!(decision == Decision::Granted, is_entitled, "{decision:?} for {index} in {state:?}");
+        decision
+    }
+
+    fn evaluate(&self, state: &ModelState, index: usize, attempts: &[AttemptId]) -> ModelState {
+        let phase = match self.decide(state, index, attempts) {
+            Decision::Granted => ContenderPhase::Granted,
+            Decision::WaitInLine => ContenderPhase::Observing,
+            Decision::WaitFor(WatchTarget::Entry { attempt, mode, version: None }) => {
                 let other = attempts.iter().position(|other| *other == attempt).expect("a known attempt");
-                assert!(other < index && mode == state.modes[other] && version.is_none(), "{state:?}");
-                WaitTarget::Entry(other, hint)
+                assert!(other < index && mode == state.modes[other], "{state:?}");
+                ContenderPhase::Waiting(WaitTarget::Entry(other))
             }
+            decision => panic!("{decision:?} for {index} in {state:?}"),
         };
+
         let mut state = state.clone();
-        state.phases[index] = match decision {
-            Decision::Granted { announce } => ContenderPhase::Granted { announce },
-            Decision::WaitFor(target) => ContenderPhase::Waiting(of(target, false)),
-            Decision::WaitOrPoll(target) => ContenderPhase::Waiting(of(target, true)),
-            Decision::NotQueued => panic!("{decision:?} for {index} in {state:?}"),
-        };
+        state.phases[index] = phase;
         state
+    }
+
+    /// Takes the step of a woken waiter in a line.
+    fn observe(&self, state: &ModelState, index: usize, attempts: &[AttemptId]) -> ModelState {
+        let mut next = state.clone();
+        if self.follower(state, index) != Some(index) {
+            next.phases[index] = ContenderPhase::Waiting(WaitTarget::Turn);
+        } else if self.decide(state, index, attempts) == Decision::WaitInLine {
+            next.phases[index] = ContenderPhase::Waiting(WaitTarget::Queue);
+        } else {
+            next.phases[index] = ContenderPhase::Evaluating;
+            self.pass_turn(&mut next, index);
+        }
+        next
+    }
+
+    /// Returns the earliest waiter in the line of the session of `index`.
+    fn follower(&self, state: &ModelState, index: usize) -> Option<usize> {
+        let mut of_session = (index % self.sessions..state.phases.len()).step_by(self.sessions);
+        of_session.find(|other| state.phases[*other].is_in_line())
+    }
+
+    /// Wakes the new follower, after `index` has left its line.
+    fn pass_turn(&self, state: &mut ModelState, index: usize) {
+        if let Some(follower) = self.follower(state, index)
+            && state.phases[follower] == ContenderPhase::Waiting(WaitTarget::Turn)
+        {
+            state.phases[follower] = ContenderPhase::Observing;
+        }
+    }
+}
+
+impl ContenderPhase {
+    fn is_in_line(self) -> bool {
+        matches!(self, Self::Observing | Self::Waiting(WaitTarget::Queue | WaitTarget::Turn))
     }
 }
 
@@ -209,14 +234,18 @@ impl ModelState {
         (0..self.phases.len()).filter(present).collect()
     }
 
-    /// Wakes the waiters with a matching target, and returns their number.
-    fn wake(&mut self, concerns: impl Fn(WaitTarget) -> bool) -> usize {
+    /// Wakes the waiters that watch the queue or the entry at `index`, and returns their number.
+    fn wake_after_change_of(&mut self, index: usize) -> usize {
         let mut woken = 0;
         for phase in &mut self.phases {
-            if matches!(phase, ContenderPhase::Waiting(on) if concerns(*on)) {
-                *phase = ContenderPhase::Evaluating;
-                woken += 1;
-            }
+            *phase = match *phase {
+                ContenderPhase::Waiting(WaitTarget::Queue) => ContenderPhase::Observing,
+                ContenderPhase::Waiting(WaitTarget::Entry(other)) if other == index => {
+                    ContenderPhase::Evaluating
+                }
+                _ => continue,
+            };
+            woken += 1;
         }
         woken
     }
@@ -225,10 +254,7 @@ impl ModelState {
     fn with_mode(&self, index: usize, mode: Mode) -> Self {
         let mut state = self.clone();
         state.modes[index] = mode;
-        state.phases[index] = ContenderPhase::Granted { announce: None };
-        state.wake(|on| {
-            on == WaitTarget::Queue || matches!(on, WaitTarget::Entry(other, _) if other == index)
-        });
+        state.wake_after_change_of(index);
         state
     }
 }

@@ -39,7 +39,7 @@ impl GrantRule for RwLockRule {
         let Some(own) = queue.get(me) else { return Decision::NotQueued };
         let excludes = |other: Mode| own.mode != Mode::Shared || other != Mode::Shared;
         match queue.ahead_of(me).find(|ahead| excludes(ahead.mode)) {
-            None => Decision::GRANTED,
+            None => Decision::Granted,
             Some(ahead) => Decision::WaitFor(WatchTarget::Entry {
                 attempt: ahead.attempt,
                 mode: ahead.mode,
@@ -77,7 +77,7 @@ mod tests {
                 entitled,
                 compatible,
                 downgrades: true,
-                announcements_get_lost: false,
+                sessions: 1,
                 // Foreign modes may cause extra wake-ups. The next test counts wake-ups.
                 max_woken_by_withdrawal: |_, _| usize::MAX,
             };
@@ -94,7 +94,7 @@ mod tests {
                 entitled,
                 compatible,
                 downgrades: false,
-                announcements_get_lost: false,
+                sessions: 1,
                 max_woken_by_withdrawal: |modes, leaving| match modes[leaving] {
                     Mode::Shared => {
                         usize::from(modes.get(leaving + 1).is_some_and(|next| *next != Mode::Shared))

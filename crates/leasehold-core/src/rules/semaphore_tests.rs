@@ -23,51 +23,53 @@ fn compatible(holders: &[Mode]) -> bool {
     holders.iter().all(|mode| matches!(mode, Mode::Permits { limit, .. } if total <= *limit))
 }
 
-fn model(announcements_get_lost: bool) -> Model {
+fn model(sessions: usize) -> Model {
     Model {
         rule: &SemaphoreRule,
         is_own: |mode| matches!(mode, Mode::Permits { .. }),
         entitled: |modes, me| compatible(&modes[..=me]),
         compatible,
         downgrades: false,
-        announcements_get_lost,
-        // The first waiter, and the successor of the withdrawn entry.
-        max_woken_by_withdrawal: |_, _| 2,
+        sessions,
+        // Waiters that join a line in reverse order are each a follower until the next change. The
+        // conformance suite counts the wake-ups.
+        max_woken_by_withdrawal: |_, _| usize::MAX,
     }
 }
 
 #[test]
 fn every_history_of_small_queues_keeps_the_limit_and_makes_progress() {
     for modes in queues_of(&[permits(1), permits(2), permits(3)], 4) {
-        model(false).explore(&modes);
+        model(2).explore(&modes);
     }
     for modes in [[1, 1, 1, 1, 1], [3, 1, 1, 1, 1], [1, 3, 1, 1, 1], [2, 2, 1, 1, 1], [1, 2, 3, 1, 2]] {
-        model(false).explore(&modes.map(permits));
+        model(2).explore(&modes.map(permits));
     }
 }
 
 #[test]
 fn every_history_with_mixed_limits_keeps_the_smallest_and_makes_progress() {
     for modes in queues_of(&MIXED, 4) {
-        model(false).explore(&modes);
-        model(true).explore(&modes);
+        model(1).explore(&modes);
+        model(2).explore(&modes);
     }
     for limits in [[3, 5, 5, 5, 5], [5, 5, 5, 3, 5], [5, 5, 5, 5, 3], [5, 3, 5, 3, 5]] {
-        model(false).explore(&limits.map(|limit| permits_of(1, limit)));
+        model(2).explore(&limits.map(|limit| permits_of(1, limit)));
     }
 }
 
 #[test]
-fn lost_grant_announcement_delays_only_polling_waiters() {
-    for modes in queues_of(&[permits(1), permits(2), permits(3)], 4) {
-        model(true).explore(&modes);
+fn the_flag_of_version_0_1_changes_no_decision() {
+    let flagged = |count| Mode::Permits { count, limit: 3, granted: true };
+    for modes in queues_of(&[permits(1), permits(2), flagged(1), flagged(2)], 3) {
+        model(2).explore(&modes);
     }
 }
 
 #[test]
 fn entries_of_other_modes_take_all_permits() {
     for modes in queues_of(&[permits(1), permits(2), Mode::Exclusive, Mode::Shared], 4) {
-        model(false).explore(&modes);
+        model(2).explore(&modes);
     }
 }
 
@@ -87,7 +89,7 @@ fn a_grant_survives_the_removal_of_any_other_entry() {
     for modes in queues_of(&MIXED, 4) {
         let (stale, attempts) = queue(&modes);
         let is_granted =
-            |queue: &Contenders, me| matches!(SemaphoreRule.decide(queue, me), Decision::Granted { .. });
+            |queue: &Contenders, me| matches!(SemaphoreRule.decide(queue, me), Decision::Granted);
         for removed in attempts {
             let mut current = stale.clone();
             current.remove(removed);
@@ -107,7 +109,7 @@ fn a_try_is_admitted_exactly_where_the_rule_grants() {
             continue;
         }
         let me = attempts[modes.len() - 1];
-        let granted = matches!(SemaphoreRule.decide(&queue, me), Decision::Granted { .. });
+        let granted = matches!(SemaphoreRule.decide(&queue, me), Decision::Granted);
         queue.remove(me);
         assert_eq!(queue.admits(*last), granted, "{modes:?}");
     }
@@ -117,7 +119,7 @@ fn a_try_is_admitted_exactly_where_the_rule_grants() {
 fn the_largest_numbers_are_counted_right() {
     let all = permits_of(u32::MAX, u32::MAX);
     let (queue, attempts) = queue(&[all, all, Mode::Exclusive, all]);
-    assert!(matches!(SemaphoreRule.decide(&queue, attempts[0]), Decision::Granted { .. }));
-    assert!(matches!(SemaphoreRule.decide(&queue, attempts[1]), Decision::WaitFor(_)));
-    assert!(matches!(SemaphoreRule.decide(&queue, attempts[3]), Decision::WaitOrPoll(_)));
+    assert_eq!(SemaphoreRule.decide(&queue, attempts[0]), Decision::Granted);
+    assert_eq!(SemaphoreRule.decide(&queue, attempts[1]), Decision::WaitInLine);
+    assert_eq!(SemaphoreRule.decide(&queue, attempts[3]), Decision::WaitInLine);
 }

@@ -24,7 +24,7 @@ async fn check<G>(server: &EtcdServer, what: &str, grants: usize, call: impl Asy
     let commits = commits(server).await - before;
     println!("{what}: {} grants, {commits} commits", guards.len());
     assert_eq!(guards.len(), grants, "{what}");
-    // A grant can cost an announcement too. One winner per round costs about 50 commits per try.
+    // One winner per round costs about 50 commits per try.
     assert!(commits <= 8 * TRIES, "{what}: {commits} commits");
     // Releases would count as commits of the next check.
     std::mem::forget(guards);

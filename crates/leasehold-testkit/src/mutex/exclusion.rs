@@ -114,7 +114,6 @@ pub(super) async fn try_lock_from_several_nodes(fixture: MutexFixture) {
             guards.extend(tried.await.expect("no panic").expect("answered"));
         }
         assert_eq!(guards.len(), 1, "exactly one node gets the lock");
-        // Compare only the count, because a pending grant announcement may rename a key.
         let before = fixture.list_keys().await.len();
         for node in &nodes {
             assert!(node.mutex(&name).try_lock().await.expect("answered").is_none(), "the lock is held");

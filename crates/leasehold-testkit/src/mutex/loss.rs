@@ -53,7 +53,6 @@ pub(super) async fn a_stale_release_does_not_affect_the_next_holder(fixture: Mut
     let stale = node.mutex("one").lock().await.expect("locked");
     fixture.expire(&node).await;
     let fresh = soon("the next is granted", other.mutex("one").lock()).await.expect("locked");
-    // Compare only the count, because a pending grant announcement may rename a key.
     let before = fixture.list_keys().await.len();
     assert_fails(stale.release().await, ErrorKind::Lost);
     let third = soon("a new session opens", node.mutex("one").try_lock()).await.expect("answered");

@@ -15,6 +15,7 @@ mod races;
 mod reconciliation;
 mod registers;
 mod schedule;
+mod semaphore;
 mod single_flight;
 mod single_flight_random;
 mod stalls;

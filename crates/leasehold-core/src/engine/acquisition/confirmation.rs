@@ -40,15 +40,14 @@ impl Evidence {
     }
 }
 
-/// Asks the rule again, in the state that the backend confirms. Returns `granted` if it stands.
+/// Asks the rule again, in the state that the backend confirms.
 pub(super) async fn confirm(
     entry: &QueueEntry,
-    granted: Decision,
     confirmation: GrantConfirmation<'_>,
     caller: &mut Caller<'_>,
 ) -> Result<Result<Decision, BackendError>, AttemptEnded> {
     caller.begin_confirming();
 
     let rule = caller.acquisition.options().rule;
-    caller.unless_stopped(entry, pin!(entry.evaluate_confirmed(rule, granted, confirmation))).await
+    caller.unless_stopped(entry, pin!(entry.evaluate_confirmed(rule, confirmation))).await
 }

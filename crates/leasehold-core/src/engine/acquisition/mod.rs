@@ -37,6 +37,7 @@
 //! | [`deadline`] | the caller's timeout |
 //! | [`entry`] | the enqueue and the withdrawal, with lost replies |
 //! | [`waiter`] | reads of the queue, and wake-ups |
+//! | [`waiting_line`](crate::engine::waiting_line) | the waiters of a semaphore |
 //! | [`confirmation`] | grants that a failover or a forged notification could make false |
 //! | [`dead_entries`] | recovery from crashed contenders |
 //! | [`long_waits`](crate::engine::long_waits) | reports of long waits |
@@ -100,16 +101,14 @@ async fn wait_for_grant(entry: &mut QueueEntry, caller: &mut Caller<'_>) -> Resu
         // 3. Ask the rule.
         match waiter.ask_rule(caller).await? {
             // Check the session after the rule, so that an expired session never gets a grant.
-            Decision::Granted { announce } if entry.live.liveness().is_alive() => {
-                return Ok(waiter.accept_grant(announce));
-            }
+            Decision::Granted if entry.live.liveness().is_alive() => return Ok(waiter.accept_grant()),
             // The session or the entry is lost.
-            Decision::Granted { .. } | Decision::NotQueued => return Err(AttemptEnded),
+            Decision::Granted | Decision::NotQueued => return Err(AttemptEnded),
 
-            // 4. Wait until the contender ahead changes. A `try_lock` gives up instead.
+            // 4. Wait until the contenders ahead change. A `try_lock` gives up instead.
             _ if caller.is_try() => return Err(give_up(entry, caller).await),
             Decision::WaitFor(target) => waiter.wait_for(target, caller).await?,
-            Decision::WaitOrPoll(target) => waiter.wait_or_poll(target, caller).await?,
+            Decision::WaitInLine => waiter.wait_in_line(caller).await?,
         }
     }
 }

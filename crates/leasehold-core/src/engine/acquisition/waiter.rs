@@ -4,10 +4,8 @@
 //!
 //! 1. **The task wakes** when:
 //!    - the target named by the rule changes (for a mutex, the predecessor);
-//!    - its own entry changes, for example because an administrator removed it;
-//!    - a recheck is due. For [`Decision::WaitOrPoll`], the expected change may never come, so the
-//!      task rechecks soon after the enqueue, and then after each round of the session's
-//!      [reconciliation](crate::engine::reconciliation).
+//!    - the rule grants the entry in the view that its [line](waiting_line) follows;
+//!    - its own entry changes, for example because an administrator removed it.
 //! 2. **After a wake-up, the task reads the queue again**, unless the backend
 //!    [proves](WaitOutcome::First) that the entry is first.
 //! 3. **The task watches its own entry only after a second**, which saves a watch for short waits.
@@ -18,14 +16,15 @@
 //! 5. **[Reports](crate::engine::long_waits) and [recovery](super::dead_entries) run beside the
 //!    waits**, and are suspended during the reads. Their requests have tasks of their own, so they
 //!    delay no grant.
+//! 6. **A waiter that returns to its line first reloads the view.** The view has caused a wake-up
+//!    that the read has refuted, and would cause the next at once.
 
 use std::convert::Infallible;
 use std::future::Future;
 use std::mem;
 use std::pin::{Pin, pin};
-use std::time::Duration;
 
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 
 use super::caller::{AttemptEnded, Caller};
 use super::confirmation::{Evidence, confirm};
@@ -37,14 +36,10 @@ use crate::contract::contenders::{Contenders, Mode};
 use crate::contract::queue::{WaitOutcome, WatchTarget};
 use crate::engine::entry_value::EntryValue;
 use crate::engine::hold_task::Granted;
-use crate::engine::long_waits;
 use crate::engine::queue_entry::{QueueEntry, transient_backoff};
+use crate::engine::{long_waits, waiting_line};
 use crate::rules::Decision;
 use crate::util::environment::Backoff;
-
-/// The delay before a polling waiter's first recheck. By then, the replicas of all contenders
-/// normally contain the waiter's entry.
-const FIRST_RECHECK_DELAY: Duration = Duration::from_millis(200);
 
 /// An entry that waits for its grant.
 pub(super) struct Waiter<'a> {
@@ -56,7 +51,7 @@ pub(super) struct Waiter<'a> {
     evidence: Evidence,
     /// `true` if other entries may be in the queue at the grant.
     may_have_company: bool,
-    next_recheck: Recheck,
+    has_been_in_line: bool,
     backoff: Backoff,
     upkeep: Upkeep<'a>,
 }
@@ -71,19 +66,6 @@ enum NextState {
     /// The backend has proved that the entry is first.
     ProvenFirst,
     Unread,
-}
-
-/// The time of the next recheck.
-enum Recheck {
-    At(Instant),
-    AfterReconciliation,
-}
-
-/// The events, besides a change, that end a wait.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Polling {
-    Never,
-    AtRechecks,
 }
 
 impl<'a> Waiter<'a> {
@@ -104,7 +86,7 @@ impl<'a> Waiter<'a> {
             next_state: contenders.map_or(NextState::Unread, NextState::FromReply),
             evidence: Evidence::Notifications,
             may_have_company: can_share && !is_alone,
-            next_recheck: Recheck::At(Instant::now() + FIRST_RECHECK_DELAY),
+            has_been_in_line: false,
             backoff: transient_backoff(&entry.live.random_source),
             upkeep,
         }
@@ -122,11 +104,11 @@ impl<'a> Waiter<'a> {
                 }
             };
 
-            if let Ok(granted @ Decision::Granted { .. }) = &decision
+            if let Ok(Decision::Granted) = decision
                 && let Some(confirmation) = entry.queue.confirm_grant(entry.attempt)
             {
                 self.evidence = Evidence::Reply;
-                decision = confirm(entry, granted.clone(), confirmation, caller).await?;
+                decision = confirm(entry, confirmation, caller).await?;
             }
 
             match decision {
@@ -159,29 +141,43 @@ impl<'a> Waiter<'a> {
         target: WatchTarget,
         caller: &mut Caller<'_>,
     ) -> Result<(), AttemptEnded> {
-        self.wait(target, Polling::Never, caller).await
+        let entry = self.entry;
+        self.wait(pin!(entry.wait_target_or_own_changed(target)), caller).await
     }
 
-    /// Waits like [`Self::wait_for`], but at most until the next recheck.
-    pub(super) async fn wait_or_poll(
-        &mut self,
-        target: WatchTarget,
-        caller: &mut Caller<'_>,
-    ) -> Result<(), AttemptEnded> {
-        self.wait(target, Polling::AtRechecks, caller).await
+    /// Waits in the session's line, until the entry may be granted or may have changed.
+    pub(super) async fn wait_in_line(&mut self, caller: &mut Caller<'_>) -> Result<(), AttemptEnded> {
+        let entry = self.entry;
+        let rule = self.acquisition.options().rule;
+        let is_view_refuted = mem::replace(&mut self.has_been_in_line, true);
+
+        // Boxed, because this future would enlarge the task of every mutex.
+        let wake_up = Box::pin(async move {
+            if is_view_refuted {
+                entry.queue.reload().await;
+            }
+            waiting_line::wait(entry, rule).await?;
+            Ok(WaitOutcome::ReadAgain)
+        });
+        self.wait(wake_up, caller).await
     }
 
+    /// Waits for `wake_up`, and runs the upkeep meanwhile.
     async fn wait(
         &mut self,
-        target: WatchTarget,
-        polling: Polling,
+        wake_up: impl Future<Output = Result<WaitOutcome, BackendError>> + Unpin,
         caller: &mut Caller<'_>,
     ) -> Result<(), AttemptEnded> {
         let entry = self.entry;
         caller.begin_waiting();
 
         let woken = {
-            let woken = pin!(self.wait_for_wake_up(target, polling));
+            let woken = pin!(async {
+                tokio::select! {
+                    woken = wake_up => woken,
+                    never = &mut self.upkeep => match never {},
+                }
+            });
             caller.unless_stopped(entry, woken).await?
         };
         match woken {
@@ -192,22 +188,8 @@ impl<'a> Waiter<'a> {
         Ok(())
     }
 
-    async fn wait_for_wake_up(
-        &mut self,
-        target: WatchTarget,
-        polling: Polling,
-    ) -> Result<WaitOutcome, BackendError> {
-        tokio::select! {
-            changed = self.entry.wait_target_or_own_changed(target) => changed,
-            never = &mut self.upkeep => match never {},
-            () = self.next_recheck.wait(self.entry), if polling == Polling::AtRechecks => {
-                Ok(WaitOutcome::ReadAgain)
-            }
-        }
-    }
-
     /// Ends the wait after the rule has granted the entry.
-    pub(super) fn accept_grant(self, announce: Option<Mode>) -> Granted {
+    pub(super) fn accept_grant(self) -> Granted {
         // A dead reader or member does not block this entry, but blocks or misleads other clients.
         if self.may_have_company {
             dead_entries::start_removal(self.acquisition, self.entry);
@@ -215,18 +197,7 @@ impl<'a> Waiter<'a> {
 
         let needs_check = self.evidence.needs_check(self.acquisition, self.entry);
         let check_with = needs_check.then_some(self.acquisition.options().rule);
-        Granted { value: self.value, announce, check_with }
-    }
-}
-
-impl Recheck {
-    /// Waits until a recheck is due. Rechecks cover contenders that fail to announce their grant.
-    async fn wait(&mut self, entry: &QueueEntry) {
-        match *self {
-            Self::At(time) => sleep_until(time).await,
-            Self::AfterReconciliation => entry.wait_reloaded().await,
-        }
-        *self = Self::AfterReconciliation;
+        Granted { value: self.value, check_with }
     }
 }
 

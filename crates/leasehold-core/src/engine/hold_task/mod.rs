@@ -64,7 +64,6 @@ pub(crate) use self::grant::Grant;
 use self::grant::{ChangeReply, HoldCommand, ReleaseReply};
 pub(crate) use self::granted_entry::EntryPatch;
 use self::granted_entry::{ChangeError, GrantedEntry};
-use crate::contract::contenders::Mode;
 use crate::contract::loss::LossReason;
 use crate::contract::queue::Entry;
 use crate::engine::Engine;
@@ -79,8 +78,6 @@ use crate::util::environment::{deadline_after, sleep_until_deadline};
 pub(crate) struct Granted {
     /// The value with which the entry was created.
     pub(crate) value: EntryValue,
-    /// The mode to write to the entry, if later waiters need to see the grant.
-    pub(crate) announce: Option<Mode>,
     /// The rule for a check of the grant, if the grant rests on notifications that may be forged.
     pub(crate) check_with: Option<&'static dyn GrantRule>,
 }
@@ -91,7 +88,6 @@ pub(crate) struct HoldTask {
     entry: GrantedEntry,
     state: Arc<HoldState>,
     commands: mpsc::UnboundedReceiver<HoldCommand>,
-    announce: Option<Mode>,
     check_with: Option<&'static dyn GrantRule>,
     /// The time of the grant.
     since: Instant,
@@ -150,7 +146,6 @@ impl HoldTask {
             ),
             entry: GrantedEntry::new(entry, granted.value, state.clone()),
             commands,
-            announce: granted.announce,
             check_with: granted.check_with,
             since,
             grace: stop_policy.map(Grace::new),
@@ -197,14 +192,6 @@ impl HoldTask {
 
     /// Serves the guard and watches the entry, until the hold ends.
     async fn hold(&mut self) -> HoldEnd {
-        if let Some(mode) = self.announce {
-            // Ignore a refusal: the announcement is only a hint for the waiters.
-            let announced = self.change(EntryPatch { mode: Some(mode), ..EntryPatch::default() }).await;
-            if let Some(reason) = loss_reason(&announced) {
-                return HoldEnd::Lost(reason);
-            }
-        }
-
         loop {
             match self.next_event().await {
                 HoldEvent::Change(patch, reply) => {

@@ -4,7 +4,7 @@
 //!
 //! 1. Each wait is recorded in the [`Beliefs`], and ends when the backend or a round reports a
 //!    change. No recipe can reach the backend's own session, so no wait is left out. Only the
-//!    entries of an observer are left to the [observer](crate::client::queue_watcher).
+//!    values of an observer are left to the [observer](crate::client::queue_watcher).
 //! 2. A read of a cache can wait for a notification that never comes. So a slow read reloads the
 //!    cache, once.
 //! 3. Every error passes through [`RefusedLogins`].
@@ -243,7 +243,7 @@ impl Queue for ReconciledQueue {
 
     async fn wait(&self, scope: QueueScope, target: WatchTarget) -> Result<WaitOutcome, BackendError> {
         let notified = self.inner.wait(scope, target);
-        if let (QueueScope::Observed, WatchTarget::Entry { .. }) = (scope, target) {
+        if let (QueueScope::Observed, WatchTarget::Entry { version: Some(_), .. }) = (scope, target) {
             return self.logins.tolerate(notified.await);
         }
         self.logins.tolerate(

@@ -46,8 +46,8 @@ use crate::util::acquire_timeout::AcquireTimeout;
 ///
 /// The held permits of a name never exceed the `limit` of any holder. Permits count as held until
 /// their local deadlines ([`Held::is_held`]), subject to the backend's
-/// [`Capabilities`](crate::backend::Capabilities). Free permits go to the next waiters, within
-/// about a round trip each.
+/// [`Capabilities`](crate::backend::Capabilities). A release grants all waiters that fit,
+/// within about a round trip, or two on ZooKeeper.
 ///
 /// No lease-based lock can enforce the limit on *code*: a process may be paused right after
 /// checking its permit. See [`SemaphorePermit`] for the uses of its token.

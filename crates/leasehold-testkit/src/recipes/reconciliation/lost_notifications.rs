@@ -36,7 +36,7 @@ pub(super) async fn waits_without_notifications(service: Arc<dyn TestService>) {
             waiters_for_a_mutex_are_granted_in_order,
             waiters_in_each_layout_are_granted,
             a_reader_is_granted_after_a_downgrade,
-            a_chain_of_waiters_gets_its_permits,
+            all_waiters_get_their_permits,
             the_next_candidate_leads,
             a_lingering_cohort_gives_way,
             a_change_of_a_register_is_reported,
@@ -124,8 +124,8 @@ async fn a_reader_is_granted_after_a_downgrade(scenario: &Scenario) {
     assert!(downgraded.is_held());
 }
 
-/// A single release grants all waiters, and each waiter may watch only its predecessor.
-async fn a_chain_of_waiters_gets_its_permits(scenario: &Scenario) {
+/// A single release grants all waiters.
+async fn all_waiters_get_their_permits(scenario: &Scenario) {
     const LIMIT: u32 = 3;
     let all =
         scenario.direct_node().await.semaphore(NAME, LIMIT).acquire_many(LIMIT).await.expect("acquired");

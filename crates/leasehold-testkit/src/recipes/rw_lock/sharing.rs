@@ -155,7 +155,6 @@ pub(super) async fn tries_neither_overtake_nor_wait(fixture: Fixture) {
     beside.release().await.expect("released");
     let writer = spawn_write(other.clone());
     observer.wait_for_len_of(KeyKind::RwLock, "one", 2).await;
-    // Compare only the count, because a pending grant announcement may rename a key.
     let before = fixture.list_keys().await.len();
     for lock in [&one, &other] {
         assert!(lock.try_read().await.expect("answered").is_none(), "it would overtake the writer");

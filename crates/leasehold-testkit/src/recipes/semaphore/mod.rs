@@ -6,8 +6,8 @@
 //! * Grants follow FIFO order, so large requests are not starved. `try_acquire` neither overtakes
 //!   nor deadlocks. Concurrent tries get all free permits.
 //! * The number of wake-ups is proportional to the number of grants.
-//! * A release can grant several waiters in order, through grant announcements. A missing
-//!   announcement only delays the next grant.
+//! * A release grants all waiters that fit, without a write in between. No grant waits for a step
+//!   of another contender.
 //! * A cancelled waiter blocks no later waiter, even from the middle of the queue.
 //! * A lost session returns its permits and gets no grant. No permit is returned twice.
 //! * Permits can be acquired after an outage or a restart.
@@ -42,8 +42,9 @@ use sharing::{
 use tries::concurrent_tries_get_exactly_the_free_permits;
 use wakeups::{
     a_cancelled_waiter_does_not_block_later_waiters, a_dead_predecessor_only_delays_the_grant,
-    a_frozen_predecessor_only_delays_the_grant, a_release_wakes_two_at_most,
-    new_waiters_wake_only_the_first_waiter, one_release_grants_several_waiters_in_order,
+    a_frozen_predecessor_keeps_only_its_own_permits, a_release_wakes_two_at_most,
+    new_waiters_wake_only_the_first_waiter, one_release_grants_all_that_fit_without_a_write,
+    one_release_grants_several_waiters_in_order, the_next_waiter_follows_the_queue_however_a_wait_ends,
 };
 
 use super::table;
@@ -59,8 +60,10 @@ table! {
     a_release_wakes_two_at_most
     new_waiters_wake_only_the_first_waiter
     one_release_grants_several_waiters_in_order
+    one_release_grants_all_that_fit_without_a_write
+    the_next_waiter_follows_the_queue_however_a_wait_ends [33]
     a_cancelled_waiter_does_not_block_later_waiters [33]
-    a_frozen_predecessor_only_delays_the_grant
+    a_frozen_predecessor_keeps_only_its_own_permits
     a_dead_predecessor_only_delays_the_grant
     a_lost_session_returns_its_permits [41]
     a_dead_holder_returns_its_permits [41]

@@ -121,7 +121,6 @@ pub(super) async fn tries_neither_overtake_nor_wait(service: Arc<dyn TestService
             permits.extend(soon("a try answers", tried).await.expect("no panic").expect("answered"));
         }
         assert_eq!(permits.len(), 2, "the limit is reached and not exceeded");
-        // Compare only the count, because a pending grant announcement may rename a key.
         let before = fixture.list_keys().await.len();
         for node in &nodes {
             assert!(node.semaphore(&name, 4).try_acquire().await.expect("answered").is_none());

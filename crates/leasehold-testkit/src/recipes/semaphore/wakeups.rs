@@ -1,15 +1,14 @@
 //! Cases for wake-ups: a change wakes few waiters, and no waiter is missed.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use leasehold_core::ErrorKind;
-use leasehold_core::backend::{KeyKind, Mode};
+use leasehold_core::backend::{EnqueueStatus, KeyKind, Mode};
 use tokio::sync::mpsc;
 
 use super::sharing::{expect_granted, spawn_waiter};
 use crate::contract::TestService;
-use crate::fixture::{Fixture, WATCH_SETUP_TIME, soon, spawn};
+use crate::fixture::{Fixture, WATCH_SETUP_TIME, soon, spawn, wait_until};
 use crate::recipes::common::{ForeignEntry, assert_still_waiting};
 
 pub(super) async fn a_release_wakes_two_at_most(service: Arc<dyn TestService>) {
@@ -42,11 +41,7 @@ pub(super) async fn a_release_wakes_two_at_most(service: Arc<dyn TestService>) {
     let woken = counts.wake_ups() - before;
     // A waiter that is still reading the queue at its turn needs no wake-up.
     assert!(woken > 0, "wake-ups are counted");
-    // Only on ZooKeeper, an announcement replaces a node. On a busy machine, the next waiter is
-    // notified while its replica still has the old node, and is woken again. Queue 4 allows this
-    // early wake-up.
-    let early = if service.name() == "zookeeper" { HANDOFFS } else { 0 };
-    assert!(woken <= 2 * HANDOFFS + early, "only the granted waiter and its successor are woken: {woken}");
+    assert!(woken <= 2 * HANDOFFS, "only the follower of the queue is woken: {woken}");
     drop((holders, permits));
     fixture.wait_until_empty().await;
 }
@@ -111,6 +106,73 @@ pub(super) async fn one_release_grants_several_waiters_in_order(service: Arc<dyn
     fixture.wait_until_empty().await;
 }
 
+pub(super) async fn one_release_grants_all_that_fit_without_a_write(service: Arc<dyn TestService>) {
+    const LIMIT: usize = 12;
+    let fixture = Fixture::new(&service);
+    let observer = fixture.observer().await;
+    let queue = observer.queue_of(KeyKind::Semaphore, "one");
+    let nodes = [fixture.node().await, fixture.node().await, fixture.node().await];
+    let semaphores = nodes.each_ref().map(|node| node.semaphore("one", LIMIT as u32));
+
+    let held = semaphores[0].acquire_many(LIMIT as u32).await.expect("acquired");
+    let mut waiting = Vec::new();
+    for place in 0..=LIMIT {
+        waiting.push(spawn_waiter(&observer, &semaphores[place % nodes.len()], 1, place + 2).await);
+    }
+    let mut last = waiting.pop().expect("one waiter does not fit");
+    let before = queue.entries().await.expect("listed");
+
+    held.release().await.expect("released");
+    let mut permits = Vec::new();
+    for waiter in waiting {
+        permits.push(expect_granted("each waiter that fits is granted", waiter).await);
+    }
+    assert_still_waiting("more than fit are granted", &mut last).await;
+
+    // Each write gives an entry a new version.
+    observer.wait_for_len_of(KeyKind::Semaphore, "one", LIMIT + 1).await;
+    assert_eq!(queue.entries().await.expect("listed"), before[1..], "no entry was written");
+
+    drop(permits);
+    drop(expect_granted("the last waiter is granted", last).await);
+    fixture.wait_until_empty().await;
+}
+
+/// Only the earliest waiter of a session follows the queue, so the next must take over.
+pub(super) async fn the_next_waiter_follows_the_queue_however_a_wait_ends(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let observer = fixture.observer().await;
+    let queue = observer.queue_of(KeyKind::Semaphore, "one");
+    let holder = fixture.node().await.semaphore("one", 1);
+    let semaphore = fixture.node().await.semaphore("one", 1);
+    let held = holder.acquire().await.expect("acquired");
+
+    let cancelled = spawn_waiter(&observer, &semaphore, 1, 2).await;
+    let removed_first = spawn_waiter(&observer, &semaphore, 1, 3).await;
+    let next = spawn_waiter(&observer, &semaphore, 1, 4).await;
+    let removed_later = spawn_waiter(&observer, &semaphore, 1, 5).await;
+    let entries = queue.entries().await.expect("listed");
+
+    cancelled.abort();
+    observer.wait_for_len_of(KeyKind::Semaphore, "one", 4).await;
+
+    // Each waiter notices its own removal, and enqueues again.
+    for removed in [&entries[2], &entries[4]] {
+        queue.withdraw(removed.attempt, EnqueueStatus::Confirmed).await.expect("removed");
+        let has_returned = async || {
+            let now = queue.entries().await.expect("listed");
+            now.len() == 4 && now.iter().all(|entry| entry.attempt != removed.attempt)
+        };
+        wait_until("the removed waiter enqueues again", has_returned).await;
+    }
+
+    held.release().await.expect("released");
+    for waiter in [next, removed_first, removed_later] {
+        drop(expect_granted("the waiters are granted in their new order", waiter).await);
+    }
+    fixture.wait_until_empty().await;
+}
+
 pub(super) async fn a_cancelled_waiter_does_not_block_later_waiters(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);
     let node = fixture.node().await;
@@ -127,7 +189,6 @@ pub(super) async fn a_cancelled_waiter_does_not_block_later_waiters(service: Arc
     large.abort();
     let first = expect_granted("the next waiter is granted", first).await;
     assert!(held.is_held() && !middle.is_finished() && !last.is_finished());
-    // `last` waits for the announcement of `middle`, and now gets a new predecessor.
     middle.abort();
     let last = expect_granted("the last waiter is granted", last).await;
     assert!(held.is_held() && first.is_held());
@@ -135,21 +196,19 @@ pub(super) async fn a_cancelled_waiter_does_not_block_later_waiters(service: Arc
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_frozen_predecessor_only_delays_the_grant(service: Arc<dyn TestService>) {
+pub(super) async fn a_frozen_predecessor_keeps_only_its_own_permits(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);
-    // A waiter reads the queue again within half of its TTL.
-    let builder = fixture.builder().ttl(Duration::from_secs(15));
-    let node = soon("a session is opened", builder.connect()).await.expect("the service is reached");
+    let node = fixture.node().await;
     let observer = fixture.observer().await;
     let semaphore = node.semaphore("one", 2);
     let held = semaphore.acquire_many(2).await.expect("acquired");
-    // Simulate a process that freezes at its grant and never announces the grant.
-    let mode = Mode::Permits { count: 1, limit: 2, granted: false };
+    // Simulate a frozen process. Its flag is that of a holder of version 0.1.
+    let mode = Mode::Permits { count: 1, limit: 2, granted: true };
     let frozen = ForeignEntry::enqueue(observer.queue_of(KeyKind::Semaphore, "one"), mode).await;
     let behind = spawn_waiter(&observer, &semaphore, 1, 3).await;
     tokio::time::sleep(WATCH_SETUP_TIME).await;
     held.release().await.expect("released");
-    let behind = expect_granted("the waiter reads the queue again without a notification", behind).await;
+    let behind = expect_granted("the waiter needs no step of its predecessor", behind).await;
     assert!(
         semaphore.try_acquire().await.expect("answered").is_none(),
         "the frozen contender also has a permit"

@@ -1,0 +1,214 @@
+//! The use of a semaphore's permits, and the line of its waiters, on paused time.
+//!
+//! The clauses are those of `engine/waiting_line.rs` in the core.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use leasehold::memory::{Fault, MemoryService, Operation};
+use leasehold::{Coordinator, Error, ErrorKind, SemaphorePermit};
+use leasehold_core::backend::{KeyKind, KeyPath};
+use leasehold_core::config::Namespace;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep};
+
+use crate::fixture::*;
+
+const ROUND_TRIP: Duration = Duration::from_millis(200);
+
+type Waiter = JoinHandle<Result<SemaphorePermit, Error>>;
+
+fn queue() -> KeyPath {
+    KeyPath::new(&Namespace::default(), KeyKind::Semaphore, "one").unwrap()
+}
+
+/// Makes each write take a round trip. Views stay free, as with a replica.
+fn delay_writes(service: &MemoryService) {
+    service.on_call(|call| match call.operation {
+        Operation::Enqueue | Operation::Withdraw | Operation::UpdateEntry => Fault::Delay(ROUND_TRIP),
+        _ => Fault::None,
+    });
+}
+
+/// Starts to acquire a permit of one, and returns when the task waits.
+async fn spawn_waiter(node: &Coordinator) -> Waiter {
+    let semaphore = node.semaphore("one", 1);
+    let waiter = tokio::spawn(async move { semaphore.acquire().await });
+    wait_until_idle().await;
+    waiter
+}
+
+/// Checks that each release grants the next waiter at once.
+async fn assert_granted_in_order(mut held: SemaphorePermit, waiters: impl IntoIterator<Item = Waiter>) {
+    for waiter in waiters {
+        let start = Instant::now();
+        held.release().await.unwrap();
+        held = waiter.await.unwrap().unwrap();
+        assert!(start.elapsed() <= TICK, "{:?}", start.elapsed());
+    }
+}
+
+/// A permit works for 10 round trips on average, and its handoff takes one. So the limit is 45.
+#[tokio::test(start_paused = true)]
+async fn waiting_tasks_use_nearly_all_permits() {
+    let (service, nodes) = service_with_nodes::<3>().await;
+    delay_writes(&service);
+
+    let in_use = Arc::new(AtomicU32::new(0));
+    for task in 0..150 {
+        let semaphore = nodes[task as usize % nodes.len()].semaphore("one", 50);
+        let in_use = in_use.clone();
+        tokio::spawn(async move {
+            loop {
+                let permit = semaphore.acquire().await.unwrap();
+                assert!(in_use.fetch_add(1, Ordering::SeqCst) < 50);
+                sleep(ROUND_TRIP * (5 + task % 11)).await;
+                in_use.fetch_sub(1, Ordering::SeqCst);
+                permit.release().await.unwrap();
+            }
+        });
+    }
+
+    sleep(ROUND_TRIP * 30).await;
+    let mut sum = 0;
+    for _ in 0..100 {
+        sleep(ROUND_TRIP).await;
+        sum += in_use.load(Ordering::SeqCst);
+    }
+    assert!(sum >= 43 * 100, "{} of 50 permits are in use", sum / 100);
+}
+
+/// The steady calls use half of the permits.
+#[tokio::test(start_paused = true)]
+async fn a_burst_drains() {
+    let (service, nodes) = service_with_nodes::<4>().await;
+    delay_writes(&service);
+
+    let call = |number: usize| {
+        let semaphore = nodes[number % nodes.len()].semaphore("one", 40);
+        tokio::spawn(async move { semaphore.with(async |_| sleep(secs(2)).await).await.unwrap() });
+    };
+    for number in 0..200 {
+        call(number);
+        if number == 50 {
+            (0..60).for_each(call);
+        }
+        sleep(millis(100)).await;
+    }
+
+    let contenders = service.entries(&queue()).len();
+    assert!(contenders <= 25, "{contenders} contenders, 15 s after the burst");
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_follower_reads_while_nothing_changes() {
+    let (service, [node]) = service_with_nodes().await;
+    let held = node.semaphore("one", 1).acquire().await.unwrap();
+    let mut waiters = Vec::new();
+    for _ in 0..10 {
+        waiters.push(spawn_waiter(&node).await);
+    }
+
+    let views = inject(&service, Operation::Contenders, Fault::None);
+    sleep(TTL * 10).await;
+    let views = views.load(Ordering::SeqCst);
+    assert!((29..=30).contains(&views), "a view per round of the reconciliation: {views}");
+
+    assert_granted_in_order(held, waiters).await;
+}
+
+/// Clause 3.
+#[tokio::test(start_paused = true)]
+async fn the_next_waiter_takes_over_after_a_timeout() {
+    let (_service, [holder, node]) = service_with_nodes().await;
+    let held = holder.semaphore("one", 1).acquire().await.unwrap();
+    let semaphore = node.semaphore("one", 1);
+    let impatient = tokio::spawn(async move { semaphore.try_acquire_for(millis(500)).await });
+    wait_until_idle().await;
+    let waiters = [spawn_waiter(&node).await, spawn_waiter(&node).await];
+
+    assert!(impatient.await.unwrap().unwrap().is_none());
+    wait_until_idle().await;
+    assert_granted_in_order(held, waiters).await;
+}
+
+/// Clause 3.
+#[tokio::test(start_paused = true)]
+async fn the_next_waiter_takes_over_after_an_error() {
+    for fault in [Fault::Deny, Fault::Refuse] {
+        let (service, [holder, node]) = service_with_nodes().await;
+        let held = holder.semaphore("one", 1).acquire().await.unwrap();
+        let follower = spawn_waiter(&node).await;
+        let mut waiters = vec![spawn_waiter(&node).await, spawn_waiter(&node).await];
+
+        // The next round of the reconciliation makes the follower take a view.
+        let views = inject_once(&service, Operation::Contenders, fault);
+        sleep(TTL / 2).await;
+        assert!(views.load(Ordering::SeqCst) > 1);
+
+        if matches!(fault, Fault::Deny) {
+            assert_eq!(follower.await.unwrap().unwrap_err().kind(), ErrorKind::PermissionDenied);
+        } else {
+            waiters.insert(0, follower);
+        }
+        assert_granted_in_order(held, waiters).await;
+    }
+}
+
+/// Clause 4.
+#[tokio::test(start_paused = true)]
+async fn an_earlier_waiter_that_joins_late_follows_the_queue() {
+    let (service, [holder, node]) = service_with_nodes().await;
+    let held = holder.semaphore("one", 1).acquire().await.unwrap();
+    inject_once(&service, Operation::Enqueue, Fault::DelayReply(millis(500)));
+    let waiters = [spawn_waiter(&node).await, spawn_waiter(&node).await];
+
+    sleep(millis(600)).await;
+    assert_granted_in_order(held, waiters).await;
+}
+
+/// Clause 7.
+#[tokio::test(start_paused = true)]
+async fn a_release_without_a_notification_grants_all_waiters_within_a_round() {
+    let service = MemoryService::with_tokio_time();
+    let backend = service.backend();
+    let deaf = builder_for(backend.clone()).connect().await.unwrap();
+    let held = node(&service).await.semaphore("one", 5).acquire_many(5).await.unwrap();
+    let acquire = |_| {
+        let semaphore = deaf.semaphore("one", 5);
+        tokio::spawn(async move { semaphore.acquire().await.unwrap() })
+    };
+    let waiters: Vec<_> = (0..5).map(acquire).collect();
+    sleep(secs(2)).await;
+
+    backend.drop_notifications();
+    let start = Instant::now();
+    held.release().await.unwrap();
+    let _permits = futures::future::try_join_all(waiters).await.unwrap();
+    assert!(start.elapsed() <= TTL / 3, "{:?}", start.elapsed());
+}
+
+/// Clause 8.
+#[tokio::test(start_paused = true)]
+async fn a_recreated_entry_blocks_no_waiter_ahead_of_it() {
+    let (service, [holder, node]) = service_with_nodes().await;
+    let held = holder.semaphore("one", 1).acquire().await.unwrap();
+    inject_once(&service, Operation::Enqueue, Fault::DeliverLate(millis(500)));
+    let recreated = spawn_waiter(&node).await;
+    sleep(millis(100)).await;
+    let next = spawn_waiter(&node).await;
+
+    // The waiter sees neither the removal nor the late enqueue, only their sum.
+    let attempt = service.entries(&queue())[1].attempt;
+    service.on_call(|call| match call.operation {
+        Operation::Contenders => Fault::Delay(millis(600)),
+        _ => Fault::None,
+    });
+    assert!(service.remove_entry(&queue(), attempt));
+    sleep(secs(2)).await;
+    service.clear_on_call();
+    assert_eq!(service.entries(&queue())[2].attempt, attempt);
+
+    assert_granted_in_order(held, [next, recreated]).await;
+}
