@@ -75,6 +75,8 @@
 //! - A handoff of a mutex or an election is the deletion and its event: a single round trip. For
 //!   this, the waiter also watches its own entry and the entry two ahead, and lists the queue while
 //!   its predecessor holds. So a contended acquisition costs about 7 requests and 3 events.
+//! - The waiters of a semaphore share a persistent watch instead. A change costs each waiting
+//!   session an event.
 //! - Every other handoff adds a listing: for read/write locks and semaphores, in a foreign layout,
 //!   after a reconnection, and in a session that watches more than about 300 nodes.
 //! - A watched group or election costs a persistent watch. A change costs each watching session an

@@ -22,8 +22,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::OptionFuture;
-use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, join, stream};
-use leasehold_core::backend::replica::ReplicaTask;
+use futures::{StreamExt, TryFutureExt, TryStreamExt, stream};
+use leasehold_core::backend::replica::{PathCache, ReplicaTask};
 use leasehold_core::backend::{
     AttemptId, BackendError, BackendErrorKind, EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation,
     KeyKind, KeyPath, Mode, NewEntry, Queue, QueueScope, UpdateEntry, UpdateEntryOutcome, VisitContenders,
@@ -48,24 +48,32 @@ const ENTRIES_PER_READ: usize = 64;
 /// The number of such requests in flight.
 const CONCURRENT_READS: usize = 4;
 
+/// The observers of a session. An observer outlives its queue by some seconds, and then serves the
+/// queue's next handle.
+pub(crate) type Observers = PathCache<ReplicaTask<Observer>>;
+
 pub(crate) struct ZooKeeperQueue {
     pub(crate) connection: Arc<Connection>,
+    path: KeyPath,
     pub(crate) directory: Directory,
     pub(crate) reader: Arc<QueueReader>,
     reserved_path_bytes: usize,
     modes_change: bool,
     /// The policy for a foreign directory, from the first enqueue.
     foreign_acl: OnceLock<AclPolicy>,
+    observers: Arc<Observers>,
     observer: OnceLock<Arc<ReplicaTask<Observer>>>,
 }
 
 impl ZooKeeperQueue {
-    pub(crate) fn new(connection: Arc<Connection>, path: &KeyPath) -> Self {
+    pub(crate) fn new(connection: Arc<Connection>, observers: Arc<Observers>, path: &KeyPath) -> Self {
         let directory = Directory::of(path);
         let kind = path.native_kind();
+        let observer = observers.find(path).map(OnceLock::from).unwrap_or_default();
         Self {
             reader: Arc::new(QueueReader::new(connection.clone(), directory.clone())),
             connection,
+            path: path.clone(),
             directory,
             reserved_path_bytes: if kind.is_some_and(KeyKind::fills_session) {
                 RESERVED_PATH_BYTES
@@ -74,16 +82,18 @@ impl ZooKeeperQueue {
             },
             modes_change: !kind.is_some_and(KeyKind::has_fixed_modes),
             foreign_acl: OnceLock::new(),
-            observer: OnceLock::new(),
+            observers,
+            observer,
         }
     }
 
     fn observer(&self) -> &Arc<ReplicaTask<Observer>> {
-        self.observer.get_or_init(|| {
-            let Connection { closing, pacer, .. } = &*self.connection;
+        let Connection { closing, pacer, .. } = &*self.connection;
+        let new_task = || {
             let observer = Observer::new(self.connection.clone(), self.reader.clone(), self.modes_change);
-            Arc::new(ReplicaTask::new(observer, closing.clone(), pacer.clone()))
-        })
+            ReplicaTask::new(observer, closing.clone(), pacer.clone())
+        };
+        self.observer.get_or_init(|| self.observers.get_or_insert_with(&self.path, new_task))
     }
 
     /// Runs a read of entries, and passes their versions to the observer.

@@ -1,7 +1,7 @@
 //! The replica of an observed queue, from a persistent recursive watch on its directory.
 //!
 //! The watch names each node that is created, changed or deleted. So a change needs neither a new
-//! watch nor a listing. No grant depends on this replica.
+//! watch nor a listing. No grant depends on this replica: it only wakes the waiters of a semaphore.
 //!
 //! # Implementation
 //!
@@ -15,9 +15,13 @@
 //! 4. A listing replaces the events that cannot be placed. These are the events of a foreign node,
 //!    a saturated directory, or a [mode change](super::update_entry), which looks like a removal.
 //! 5. zookeeper-client 0.11.2 does not restore a persistent watch after a reconnection. Before
-//!    ZooKeeper 3.9, a one-shot data watch on the directory also replaces it. So each listing adds
-//!    the watch again. After a reconnection, all nodes get new stamps.
-//! 6. Without room in the [path budget](crate::connection::watches), the replica polls.
+//!    ZooKeeper 3.9, a one-shot data watch on the directory also replaces it. So each further
+//!    listing adds the watch again. After a reconnection, all nodes get new stamps.
+//! 6. Without room in the [path budget](crate::connection::watches), the replica polls, until
+//!    there is room again.
+//! 7. A server with `WatchManagerOptimized` refuses persistent watches. The replica then lists
+//!    after each event of a one-shot watch on the children. Like polling, this misses changes of
+//!    values, which the engine's reconciliation finds.
 
 use std::collections::HashMap;
 use std::panic::AssertUnwindSafe;
@@ -30,13 +34,14 @@ use leasehold_core::backend::replica::{
 };
 use leasehold_core::backend::sync::Mutex;
 use leasehold_core::backend::{AttemptId, BackendError, Contender, Entry};
-use zookeeper_client::{AddWatchMode, EventType, PersistentWatcher, SessionState, WatchedEvent};
+use zookeeper_client::{AddWatchMode, Error, EventType, PersistentWatcher, SessionState, WatchedEvent};
 
 use crate::connection::watches::{POLL_INTERVAL, Reservation};
 use crate::connection::{Connection, watch_retry};
 use crate::error::{self, Idempotency};
 use crate::queue::layout::{Child, NodeName};
 use crate::queue::reader::QueueReader;
+use crate::queue::wait::queue_changed;
 
 pub(crate) struct Observer {
     connection: Arc<Connection>,
@@ -52,8 +57,21 @@ struct Nodes {
     last_stamp: u64,
     /// The node of the previous event, if its data changed and its mode can change.
     last_changed: Option<NodeName>,
-    is_watched: bool,
+    /// The server's revision of the last listing.
+    listed_revision: u64,
+    watch: PersistentWatch,
     is_saturated: bool,
+}
+
+/// The state of the watch at the server.
+#[derive(Default, Clone, Copy)]
+enum PersistentWatch {
+    #[default]
+    Absent,
+    /// Added, and not yet followed by a listing.
+    New,
+    /// The server may have lost the watch; see clause 5.
+    Doubtful,
 }
 
 #[derive(Clone, Copy)]
@@ -79,6 +97,18 @@ impl Nodes {
     fn next_stamp(&mut self) -> u64 {
         self.last_stamp += 1;
         self.last_stamp
+    }
+
+    /// Returns `true` if the watch must be added again before the listing.
+    fn begin_listing(&mut self) -> bool {
+        match self.watch {
+            PersistentWatch::Absent => false,
+            PersistentWatch::New => {
+                self.watch = PersistentWatch::Doubtful;
+                false
+            }
+            PersistentWatch::Doubtful => true,
+        }
     }
 
     fn put(&mut self, name: NodeName, position: u64) -> ListedEntry {
@@ -120,7 +150,10 @@ impl Nodes {
 enum WatchState {
     Closed,
     Open(PersistentWatcher, Reservation),
+    /// See clause 6.
     Polling,
+    /// See clause 7.
+    OneShot,
 }
 
 impl Observer {
@@ -155,24 +188,59 @@ impl Observer {
             .map(|node| node.stamp)
     }
 
+    /// Forgets the nodes, which may have changed without an event.
+    fn reset(&self, watch: PersistentWatch) {
+        let mut nodes = self.nodes.lock();
+        *nodes = Nodes { last_stamp: nodes.last_stamp, watch, ..Nodes::default() };
+    }
+
     async fn open(&self) -> Result<WatchState, BackendError> {
         let path = &self.reader.directory().path;
         let mut backoff = watch_retry::new_backoff();
-        let last_stamp = self.last_stamp();
-        *self.nodes.lock() = Nodes { last_stamp, ..Nodes::default() };
         loop {
             let client = self.connection.client()?;
             let Some(reservation) = self.connection.watches.reserve_persistent(&client, path) else {
                 return Ok(WatchState::Polling);
             };
+
             match client.watch(path, AddWatchMode::PersistentRecursive).await {
                 Ok(watcher) => {
-                    self.nodes.lock().is_watched = true;
+                    self.reset(PersistentWatch::New);
                     return Ok(WatchState::Open(watcher, reservation));
                 }
+                // The server reports every exception with this code.
+                Err(Error::MarshallingError) => return Ok(WatchState::OneShot),
                 Err(error) => watch_retry::wait_before_retry(&self.connection, error, &mut backoff).await?,
             }
         }
+    }
+
+    /// Waits for the replica's next event. Returns `None` after the session.
+    async fn advance(&self, state: WatchState) -> Option<(WatchEvent<Vec<EntryChange>>, WatchState)> {
+        let next = match state {
+            WatchState::Open(mut watcher, reservation) => {
+                let event = self.next_events(&mut watcher).await?;
+                return Some((event, WatchState::Open(watcher, reservation)));
+            }
+            WatchState::Closed => {
+                self.reset(PersistentWatch::Absent);
+                self.open().await
+            }
+            WatchState::Polling => {
+                tokio::time::sleep(POLL_INTERVAL).await;
+                self.open().await
+            }
+            WatchState::OneShot => {
+                let revision = self.nodes.lock().listed_revision;
+                let changed = queue_changed(&self.connection, &self.reader, revision).await;
+                changed.map(|()| WatchState::OneShot)
+            }
+        };
+
+        Some(match next {
+            Ok(state) => (WatchEvent::Resync, state),
+            Err(error) => (WatchEvent::Denied(error), WatchState::Closed),
+        })
     }
 
     /// Waits for events, and converts all that have arrived. Returns `None` after the session.
@@ -192,7 +260,9 @@ impl Observer {
 
     fn convert(&self, event: &WatchedEvent) -> Result<Option<EntryChange>, NeedsListing> {
         if event.event_type == EventType::Session && event.session_state == SessionState::SyncConnected {
-            self.nodes.lock().by_attempt.clear();
+            let mut nodes = self.nodes.lock();
+            nodes.by_attempt.clear();
+            nodes.watch = PersistentWatch::Doubtful;
             return Err(NeedsListing);
         }
         let directory = self.reader.directory();
@@ -221,32 +291,15 @@ impl ReplicaSource for Observer {
     type Replica = QueueReplica;
 
     fn watch(&self) -> impl Stream<Item = WatchEvent<Vec<EntryChange>>> + Send {
-        stream::unfold(WatchState::Closed, move |state| async move {
-            Some(match state {
-                WatchState::Closed => match self.open().await {
-                    Ok(state) => (WatchEvent::Resync, state),
-                    Err(error) => (WatchEvent::Denied(error), WatchState::Closed),
-                },
-                WatchState::Open(mut watcher, reservation) => {
-                    (self.next_events(&mut watcher).await?, WatchState::Open(watcher, reservation))
-                }
-                WatchState::Polling => {
-                    tokio::time::sleep(POLL_INTERVAL).await;
-                    (WatchEvent::Resync, WatchState::Polling)
-                }
-            })
-        })
+        stream::unfold(WatchState::Closed, move |state| self.advance(state))
     }
 
     async fn load(&self) -> Result<QueueSnapshot, BackendError> {
         let client = self.connection.client()?;
         let directory = self.reader.directory();
         // The first watcher gets the events, so the second is dropped.
-        let added = self
-            .nodes
-            .lock()
-            .is_watched
-            .then(|| client.watch(&directory.path, AddWatchMode::PersistentRecursive));
+        let needs_watch = self.nodes.lock().begin_listing();
+        let added = needs_watch.then(|| client.watch(&directory.path, AddWatchMode::PersistentRecursive));
         let (_, listing) =
             try_join!(OptionFuture::from(added).map(Option::transpose), self.reader.list(&client))
                 .map_err(|error| error::backend_error("watching the queue", Idempotency::ReadOnly, error))?;
@@ -259,6 +312,7 @@ impl ReplicaSource for Observer {
                 None => drop(nodes.put(name, position)),
             }
         }
+        nodes.listed_revision = listing.revision();
         nodes.is_saturated = listing.names().any(|name| name.is_sequence_saturated());
         Ok(QueueSnapshot {
             revision: nodes.next_stamp(),

@@ -20,10 +20,10 @@ use tokio::sync::watch;
 use zookeeper_client::{Error, MultiReadResult};
 
 use crate::connection::{Connection, Request};
-use crate::queue::ZooKeeperQueue;
 use crate::queue::attempts::CreateStatus;
 use crate::queue::layout::{Directory, parse_node};
 use crate::queue::listing::Children;
+use crate::queue::{Observers, ZooKeeperQueue};
 use crate::register::{self, Registers};
 
 /// The number of queues per request of a listing.
@@ -34,6 +34,7 @@ pub(crate) struct ZooKeeperSession {
     namespace: Namespace,
     ttl: Duration,
     queues: PathCache<ZooKeeperQueue>,
+    observers: Arc<Observers>,
     registers: Registers,
 }
 
@@ -45,6 +46,7 @@ impl ZooKeeperSession {
             namespace,
             ttl,
             queues: PathCache::default(),
+            observers: Arc::default(),
         }
     }
 }
@@ -84,7 +86,8 @@ impl Session for ZooKeeperSession {
 
     fn queue(&self, path: &KeyPath) -> Arc<dyn Queue> {
         // A queue's state is cheap to rebuild, so an unused queue is not kept.
-        self.queues.get_or_insert_with(path, || ZooKeeperQueue::new(self.connection.clone(), path))
+        let new_queue = || ZooKeeperQueue::new(self.connection.clone(), self.observers.clone(), path);
+        self.queues.get_or_insert_with(path, new_queue)
     }
 
     async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<KeyPath>, BackendError> {
