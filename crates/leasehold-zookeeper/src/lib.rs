@@ -69,6 +69,9 @@
 //! - An enqueue is one transaction, which creates the entry and counts the entries by rewriting the
 //!   directory's empty data. A listing follows if there are other entries. In a foreign layout, or
 //!   without write permission on the directory, the listing is pipelined behind the creation.
+//! - If the directory is missing, a second transaction creates it together with the entry. After
+//!   two such names in succession, a session sends this transaction first, until a directory
+//!   exists.
 //! - A release is one deletion.
 //! - A waiter sets a one-shot watch on its predecessor. A session's waiters share watches on the
 //!   same entry.

@@ -45,6 +45,7 @@ use self::watches::Watches;
 use crate::error::{self, Idempotency};
 use crate::queue::attempts::AttemptTable;
 use crate::queue::layout::{Directory, Layout};
+use crate::queue::new_names::NewNames;
 use crate::session::cleanup;
 use crate::session::extra_client::{self, Dialer, SessionCloser};
 
@@ -80,6 +81,7 @@ pub(crate) struct Connection {
     pub(crate) liveness: Arc<LivenessCell>,
     pub(crate) attempts: AttemptTable,
     pub(crate) watches: Arc<Watches>,
+    pub(crate) new_names: NewNames,
     pub(crate) pacer: WatchPacer,
     pub(crate) warnings: watch::Sender<Vec<Finding>>,
 }
@@ -106,6 +108,7 @@ impl Connection {
             acl,
             liveness,
             attempts: AttemptTable::default(),
+            new_names: NewNames::default(),
             pacer: WatchPacer::default(),
             warnings: watch::Sender::default(),
         }

@@ -53,25 +53,30 @@ impl CreatedEntry {
     /// Creates a sequential node in a native directory, and counts the children in the same
     /// transaction. Rewriting the directory's empty data returns the count and the zxid.
     ///
+    /// With `new_directory`, the transaction first creates the directory with these options.
+    ///
     /// # Errors
-    /// `NoNode` if the directory does not exist. `NoAuth` at index 1 without write permission on
-    /// the directory.
+    /// `NoNode` if the parent of the first node does not exist. `NodeExists` if a new directory
+    /// exists. `NoAuth` at the last index without write permission on the directory.
     pub(crate) fn create_and_count<'a>(
         client: &'a Client,
         directory: &str,
-        layout: Layout,
+        new_directory: Option<&CreateOptions<'_>>,
         prefix: &str,
         value: &[u8],
         options: &CreateOptions<'_>,
     ) -> impl Future<Output = Result<Self, TxnFailure>> + Send + 'a {
-        let committed = commit(client, |writer| {
+        let committed = commit(client, move |writer| {
+            if let Some(options) = new_directory {
+                writer.add_create(directory, &[], options)?;
+            }
             writer.add_create(prefix, value, options)?;
             writer.add_set_data(directory, &[], None)
         });
         async move {
             match &committed.await?[..] {
-                [MultiWriteResult::Create { path, .. }, MultiWriteResult::SetData { stat }] => {
-                    Self::new(layout, path, stat.mzxid, Some(*stat)).map_err(|error| (None, error))
+                [.., MultiWriteResult::Create { path, .. }, MultiWriteResult::SetData { stat }] => {
+                    Self::new(Layout::Native, path, stat.mzxid, Some(*stat)).map_err(|error| (None, error))
                 }
                 _ => Err((None, incomplete_response_error())),
             }

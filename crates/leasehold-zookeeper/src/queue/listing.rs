@@ -160,6 +160,11 @@ impl Listing {
     pub(crate) fn revision(&self) -> u64 {
         self.contenders.revision()
     }
+
+    /// Returns `false` if the directory does not exist. Revision 0 stands for this state.
+    pub(crate) fn has_directory(&self) -> bool {
+        self.revision() != 0
+    }
 }
 
 #[cfg(test)]

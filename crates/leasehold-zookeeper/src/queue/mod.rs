@@ -11,7 +11,9 @@ pub(crate) mod enqueue;
 pub(crate) mod handoff;
 pub(crate) mod layout;
 pub(crate) mod listing;
+pub(crate) mod new_names;
 pub(crate) mod observer;
+mod placement;
 mod reader;
 mod update_entry;
 mod wait;
@@ -25,14 +27,13 @@ use futures::future::OptionFuture;
 use futures::{StreamExt, TryFutureExt, TryStreamExt, stream};
 use leasehold_core::backend::replica::{PathCache, ReplicaTask};
 use leasehold_core::backend::{
-    AttemptId, BackendError, BackendErrorKind, EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation,
-    KeyKind, KeyPath, Mode, NewEntry, Queue, QueueScope, UpdateEntry, UpdateEntryOutcome, VisitContenders,
-    WaitOutcome, WatchTarget, WithdrawOutcome,
+    AttemptId, BackendError, EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation, KeyKind, KeyPath, Mode,
+    NewEntry, Queue, QueueScope, UpdateEntry, UpdateEntryOutcome, VisitContenders, WaitOutcome, WatchTarget,
+    WithdrawOutcome,
 };
-use zookeeper_client::{CreateMode, Error, MultiReadResult, Stat};
+use zookeeper_client::{Error, MultiReadResult, Stat};
 
 use self::attempts::{CreateStatus, RESERVED_PATH_BYTES};
-use self::enqueue::CreatedEntry;
 use self::handoff::Handoff;
 use self::layout::{Directory, Layout, NodeName};
 use self::listing::{Listing, as_unsigned, order};
@@ -138,190 +139,9 @@ impl ZooKeeperQueue {
         }
     }
 
-    async fn enqueue_within(
-        &self,
-        request: &Request<'_>,
-        entry: &NewEntry,
-    ) -> Result<EnqueueOutcome, BackendError> {
-        let attempts = &self.connection.attempts;
-        let attempt_lock = attempts.register(entry.attempt, &self.directory, self.reserved_path_bytes)?;
-        let _attempt_guard = attempt_lock.lock().await;
-        let recovered = match attempts.status(entry.attempt) {
-            None => None,
-            Some(status) => self.recover_entry(request, entry.attempt, status).await?,
-        };
-        let PlacedEntry { name, order, listing } = match recovered {
-            Some(placed) => placed,
-            None => {
-                request.set_indeterminate(false);
-                let mut is_empty = false;
-                if self.is_foreign() && self.foreign_acl.get().is_none() {
-                    let acl;
-                    (acl, is_empty) = request.inspect_foreign_directory(&self.directory.path).await?;
-                    self.foreign_acl.get_or_init(|| acl);
-                }
-                if !is_empty && (entry.only_if_free || self.is_foreign()) {
-                    // An old listing without foreign nodes is enough, because the check is repeated
-                    // after the creation. A foreign node may be deleted by now, so list again in
-                    // this case.
-                    let known = self.reader.last_listing().filter(|listing| {
-                        !entry.only_if_free && listing.check_no_foreign_node(&self.directory).is_ok()
-                    });
-                    let listing = match known {
-                        Some(listing) => listing,
-                        None => self.list(request).await?,
-                    };
-                    listing.check_no_foreign_node(&self.directory)?;
-                    if entry.only_if_free && !listing.contenders.admits(entry.mode) {
-                        return Ok(EnqueueOutcome::Busy);
-                    }
-                }
-                self.create_entry(request, entry).await?
-            }
-        };
-        let listing = match listing {
-            Some(listing) => listing,
-            None if entry.only_if_free || self.is_foreign() => self.list(request).await?,
-            None => return Ok(EnqueueOutcome::Placed { order, contenders: None }),
-        };
-        if let Err(error) = self.check_entry(&name, &listing) {
-            self.roll_back_entry(request, &name).await?;
-            return Err(error);
-        }
-        if entry.only_if_free && !listing.ahead_of(entry.attempt).admits(entry.mode) {
-            self.roll_back_entry(request, &name).await?;
-            return Ok(EnqueueOutcome::Busy);
-        }
-        Ok(EnqueueOutcome::Placed { order, contenders: Some(listing.contenders.clone()) })
-    }
-
     /// Returns `true` if the directory has another client's layout.
     fn is_foreign(&self) -> bool {
         self.directory.layout != Layout::Native
-    }
-
-    /// Checks that all clients of the directory see this node as a contender at the same position.
-    fn check_entry(&self, name: &NodeName, listing: &Listing) -> Result<(), BackendError> {
-        if self.is_foreign() && !name.has_sequence_headroom() {
-            let message = format!(
-                "{}: its sequence is about to run out, which breaks the order for other clients",
-                self.directory.path
-            );
-            return Err(BackendError::new(BackendErrorKind::Unsupported, message));
-        }
-        listing.check_no_foreign_node(&self.directory)
-    }
-
-    /// Deletes a new entry after a failed check.
-    async fn roll_back_entry(&self, request: &Request<'_>, name: &NodeName) -> Result<(), BackendError> {
-        let removed = request.write(cleanup::delete(request.client(), &self.directory, name)).await;
-        removed.map_err(|error| request.write_error(error))?;
-        self.connection.attempts.clear_status(name.attempt);
-        Ok(())
-    }
-
-    /// Returns the entry from an earlier enqueue of the attempt, or `None` if there is certainly
-    /// none.
-    async fn recover_entry(
-        &self,
-        request: &Request<'_>,
-        attempt: AttemptId,
-        status: CreateStatus,
-    ) -> Result<Option<PlacedEntry>, BackendError> {
-        let client = request.client();
-        if status == CreateStatus::Unknown {
-            request.read(client.sync(&self.directory.path)).await?;
-        }
-        let listing = self.list(request).await?;
-        let Some(name) = listing.name_of(attempt) else {
-            self.connection.attempts.clear_status(attempt);
-            return Ok(None);
-        };
-        let path = self.path_of(&name);
-        match request.read(client.check_stat(&path)).await? {
-            Some(stat) if stat.ephemeral_owner == self.connection.session_id() => {
-                let order = order(&name, stat.czxid);
-                self.connection.attempts.set_created(name, order)?;
-                Ok(Some(PlacedEntry { name, order, listing: Some(listing) }))
-            }
-            // The node belongs to another session, and would be deleted when that session ends.
-            Some(_) => {
-                let removed = request.write(cleanup::delete(request.client(), &self.directory, &name)).await;
-                removed.map_err(|error| request.write_error(error))?;
-                self.connection.attempts.clear_status(attempt);
-                Ok(None)
-            }
-            None => {
-                self.connection.attempts.clear_status(attempt);
-                Ok(None)
-            }
-        }
-    }
-
-    /// Creates the entry and reads the queue. In a native directory, the transaction also counts
-    /// the entries, and a single entry needs no listing. Otherwise a listing is pipelined.
-    async fn create_entry(
-        &self,
-        request: &Request<'_>,
-        entry: &NewEntry,
-    ) -> Result<PlacedEntry, BackendError> {
-        let client = request.client();
-        let attempts = &self.connection.attempts;
-        let layout = self.directory.layout;
-        let prefix = format!("{}/{}", self.directory.path, layout.name_prefix(entry.attempt, entry.mode)?);
-        let acl = self.foreign_acl.get().unwrap_or(&self.connection.acl);
-        let options = CreateMode::EphemeralSequential.with_acls(acl.for_nodes());
-        loop {
-            let counts = self.reader.can_count();
-            // The client gets all requests here, before they are polled.
-            let (created, listed) = attempts.send_create(entry.attempt, || {
-                request.set_indeterminate(true);
-                let path = &self.directory.path;
-                let value = &entry.value;
-                let created = if counts {
-                    CreatedEntry::create_and_count(client, path, layout, &prefix, value, &options)
-                        .left_future()
-                } else {
-                    let created = CreatedEntry::create(client, layout, &prefix, value, &options);
-                    created.map_err(|error| (None, error)).right_future()
-                };
-                (created, OptionFuture::from((!counts).then(|| self.reader.list(client))))
-            })?;
-            match join!(request.reply(created), listed) {
-                // The request stays indeterminate: after a timeout, the caller must still find the
-                // entry.
-                (Ok(created), listed) => {
-                    let order = as_unsigned(created.zxid);
-                    attempts.set_created(created.name, order)?;
-                    let listing = match (listed, created.listing_if_only_entry()) {
-                        (Some(listed), _) => listed,
-                        (None, Some(alone)) => Ok(Arc::new(alone)),
-                        // Concurrent enqueues share this listing.
-                        (None, None) => self.reader.list_shared().await,
-                    };
-                    return Ok(PlacedEntry { name: created.name, order, listing: listing.ok() });
-                }
-                // The directory was never created, or the server deleted the empty container.
-                (Err((_, Error::NoNode)), _) => {
-                    attempts.clear_status(entry.attempt);
-                    request.set_indeterminate(false);
-                    request.create_queue_directory(&self.directory, acl).await?;
-                }
-                // No write permission on the directory. The transaction had no effect.
-                (Err((Some(1), Error::NoAuth)), _) if counts => {
-                    attempts.clear_status(entry.attempt);
-                    request.set_indeterminate(false);
-                    self.reader.disable_counting();
-                }
-                (Err((_, error)), _) => {
-                    let error = request.write_error(error);
-                    if error.kind() != BackendErrorKind::Indeterminate {
-                        attempts.clear_status(entry.attempt);
-                    }
-                    return Err(error);
-                }
-            }
-        }
     }
 
     async fn withdraw_within(
@@ -417,12 +237,6 @@ fn as_entry(name: &NodeName, value: Vec<u8>, stat: &Stat) -> Entry {
     let order = order(name, stat.czxid);
     let version = as_unsigned(stat.mzxid);
     Entry { attempt: name.attempt, order, mode: name.mode, value: Bytes::from(value), version }
-}
-
-struct PlacedEntry {
-    name: NodeName,
-    order: u64,
-    listing: Option<Arc<Listing>>,
 }
 
 #[async_trait]
