@@ -82,6 +82,9 @@
 //!   session an event.
 //! - Every other handoff adds a listing: for read/write locks and semaphores, in a foreign layout,
 //!   after a reconnection, and in a session that watches more than about 300 nodes.
+//! - A holder watches its entry from 50 ms after the grant. Above 64 KiB of watched paths, the
+//!   session reads the further entries once per second, 128 per request. An entry with a
+//!   value above 2 KiB costs a request of its own, without the value.
 //! - A watched group or election costs a persistent watch. A change costs each watching session an
 //!   event, and a read unless an entry has left. Listing the members reads 64 values per request.
 //! - A register read is a `sync` and two pipelined reads, for the value and for the marker.
@@ -96,11 +99,24 @@
 //! - A reconnection costs a short session on each server, and so does a new session with several
 //!   servers.
 //!
-//! The client crate does not disable Nagle's algorithm, and polls its socket and requests in no
-//! fixed order. So pipelined requests sometimes become two socket writes, and the listing waits for
-//! the reply to the creation. With the server's data on disk and two busy cores, the median of
-//! 3,000 enqueues was 0.46 to 0.62 ms. It was 0.44 to 0.57 ms with this fix in `connect_endpoint`,
-//! in `session/connection.rs` of zookeeper-client 0.11.2:
+//! # Nagle's algorithm
+//!
+//! zookeeper-client 0.11.2 has no option for `TCP_NODELAY`. So a request that follows an
+//! unacknowledged request waits for up to a round trip, and the counts above hold only for a quiet
+//! connection. The backend avoids this where it controls the order: the removal of a watch waits
+//! for a second, so that a release, a withdrawal or the listing for a grant goes first. These
+//! delays remain:
+//!
+//! - A request can meet a renewal, a periodic check, a late removal of a watch, or a request of
+//!   another task. Renewals are never held back.
+//! - If more than about 200 watches of a session end within a second, the further ones are removed
+//!   at once.
+//! - A release waits behind the holder's watch, if the hold ends within a round trip after those
+//!   50 ms. The watch also proves that the granted entry exists, so it is not set later.
+//! - Pipelined requests often become two socket writes, and then take two round trips. This affects
+//!   reads of registers, and enqueues in a foreign layout.
+//!
+//! This change of `connect_endpoint`, in the client's `session/connection.rs`, would remove them:
 //!
 //! ```diff
 //! - TcpStream::connect((endpoint.host, endpoint.port)).await.map(Connection::new_raw)

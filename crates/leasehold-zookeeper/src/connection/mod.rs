@@ -46,6 +46,7 @@ use crate::error::{self, Idempotency};
 use crate::queue::attempts::AttemptTable;
 use crate::queue::layout::{Directory, Layout};
 use crate::queue::new_names::NewNames;
+use crate::queue::polled_entries::PolledEntries;
 use crate::session::cleanup;
 use crate::session::extra_client::{self, Dialer, SessionCloser};
 
@@ -81,6 +82,7 @@ pub(crate) struct Connection {
     pub(crate) liveness: Arc<LivenessCell>,
     pub(crate) attempts: AttemptTable,
     pub(crate) watches: Arc<Watches>,
+    pub(crate) polled_entries: PolledEntries,
     pub(crate) new_names: NewNames,
     pub(crate) pacer: WatchPacer,
     pub(crate) warnings: watch::Sender<Vec<Finding>>,
@@ -94,13 +96,14 @@ impl Connection {
         liveness: Arc<LivenessCell>,
         request_timeout: Duration,
     ) -> Self {
+        let closing = CancellationToken::new();
         Self {
             states: client.state_watcher(),
             session_id: client.session_id().0,
             root: client.path().trim_end_matches('/').to_owned(),
-            watches: Arc::new(Watches::new(&client)),
+            watches: Arc::new(Watches::new(&client, closing.clone())),
             client: Mutex::new(Some(Arc::new(client))),
-            closing: CancellationToken::new(),
+            closing,
             closed: CancellationToken::new(),
             pending_close: Arc::default(),
             ownership,
@@ -108,6 +111,7 @@ impl Connection {
             acl,
             liveness,
             attempts: AttemptTable::default(),
+            polled_entries: PolledEntries::default(),
             new_names: NewNames::default(),
             pacer: WatchPacer::default(),
             warnings: watch::Sender::default(),

@@ -8,8 +8,10 @@
 //! 3. A waiter that joins later compares its own view with the initial state. If the two differ
 //!    only because the initial state is older than the waiter's view, the waiter makes an
 //!    unnecessary read. It never misses a change after the registration.
-//! 4. When the last waiter is dropped, the client removes the watch at the server, even if the
-//!    registration is still pending.
+//! 4. **The removal of a watch waits for [`REMOVAL_DELAY`].** The end of a wait is usually followed
+//!    by a release or a read, and Nagle's algorithm would hold this request back for a round trip
+//!    behind a removal. A release also fires the watch, which then needs no removal. No new waiter
+//!    joins a watch meanwhile, so a wait after a reload starts with a new read.
 //! 5. The client restores one-shot watches after a reconnect, and fires them when the session ends.
 //!    Persistent watches are not restored, so only [observers](crate::queue::observer) use them.
 //! 6. A shared future looks pending while another thread polls it. So `fired` is polled under a
@@ -19,7 +21,8 @@
 //! this takes several requests. `zookeeper-client` 0.11.2 treats the second reply as an error, and
 //! the session never reconnects. So a client watches at most [`MAX_PATH_BYTES`] of paths. Further
 //! watches poll: they fire after [`POLL_INTERVAL`], and the waiter reads again. A polling watch is
-//! not shared, because its initial state becomes stale.
+//! not shared, because its initial state becomes stale. Entries are
+//! [polled together](crate::queue::polled_entries) instead, unless their values are large.
 
 use std::collections::HashMap;
 use std::future::poll_fn;
@@ -31,6 +34,9 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use leasehold_core::backend::sync::Mutex;
+use tokio::runtime::Handle;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 use zookeeper_client::{Client, Error, EventType, OneshotWatcher, Stat};
 
 use crate::connection::Continuity;
@@ -49,6 +55,13 @@ const MAX_HOLDER_PATH_BYTES: usize = 64 * 1024;
 /// The length of the watched paths from which a session adds no watches that only save time.
 const MAX_OPTIONAL_PATH_BYTES: usize = 32 * 1024;
 
+/// The part of the budget that watches without a waiter may keep. Further watches are removed at
+/// once.
+const MAX_UNUSED_PATH_BYTES: usize = 16 * 1024;
+
+/// The time for which a watch outlives its last waiter, unless it fires.
+const REMOVAL_DELAY: Duration = Duration::from_secs(1);
+
 /// The polling interval for watches over the budget.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -64,6 +77,15 @@ pub(crate) enum WatchKind {
     Creation,
 }
 
+impl WatchKind {
+    fn budget(self) -> usize {
+        match self {
+            Self::KnownEntry => MAX_HOLDER_PATH_BYTES,
+            Self::Data | Self::Children(_) | Self::Creation => MAX_PATH_BYTES,
+        }
+    }
+}
+
 /// The node's state when the watch was registered.
 #[derive(Debug, Clone)]
 pub(crate) enum InitialState {
@@ -74,6 +96,8 @@ pub(crate) enum InitialState {
         changed: u64,
         /// The session of an ephemeral node.
         owner: i64,
+        /// The length of the data.
+        value_bytes: i32,
     },
     Children(Arc<Children>),
 }
@@ -95,7 +119,8 @@ pub(crate) enum NodeEvent {
 #[derive(Clone)]
 pub(crate) struct RegisteredWatch {
     pub(crate) initial: InitialState,
-    is_watched: bool,
+    /// `false` if the watch polls.
+    pub(crate) is_watched: bool,
     fired: Option<Shared<BoxFuture<'static, NodeEvent>>>,
     poll_lock: Arc<Mutex<()>>,
 }
@@ -129,13 +154,16 @@ pub(crate) struct Watches {
     table: Mutex<HashMap<WatchKey, Weak<Watch>>>,
     /// The total length of the client's watched paths.
     bytes: Arc<AtomicUsize>,
+    /// The part of `bytes` for this session's watches without a waiter.
+    unused_bytes: Arc<AtomicUsize>,
+    closing: CancellationToken,
 }
 
 /// A watch, shared by its waiters.
 pub(crate) struct Watch {
     key: WatchKey,
     /// `None` if polling.
-    _reservation: Option<Reservation>,
+    reservation: Option<Reservation>,
     watches: Arc<Watches>,
     registered: Shared<BoxFuture<'static, Result<RegisteredWatch, Error>>>,
 }
@@ -146,6 +174,14 @@ pub(crate) struct Reservation {
     total: Arc<AtomicUsize>,
 }
 
+impl Reservation {
+    /// Adds `bytes` to `total`. Returns `None` if the sum would exceed `budget`.
+    fn new(total: &Arc<AtomicUsize>, bytes: usize, budget: usize) -> Option<Self> {
+        total.fetch_update(Relaxed, Relaxed, |used| Some(used + bytes).filter(|sum| *sum <= budget)).ok()?;
+        Some(Self { bytes, total: total.clone() })
+    }
+}
+
 impl Drop for Reservation {
     fn drop(&mut self) {
         self.total.fetch_sub(self.bytes, Relaxed);
@@ -153,13 +189,15 @@ impl Drop for Reservation {
 }
 
 impl Watches {
-    pub(crate) fn new(client: &Client) -> Self {
+    pub(crate) fn new(client: &Client, closing: CancellationToken) -> Self {
         // Several backends can have clones of the application's client. Only its id connects them.
         static BYTES_BY_CLIENT: LazyLock<Mutex<HashMap<i64, Arc<AtomicUsize>>>> =
             LazyLock::new(Mutex::default);
         let mut clients = BYTES_BY_CLIENT.lock();
         clients.retain(|_, bytes| Arc::strong_count(bytes) > 1);
-        Self { table: Mutex::default(), bytes: clients.entry(client.session_id().0).or_default().clone() }
+        let bytes = clients.entry(client.session_id().0).or_default().clone();
+
+        Self { table: Mutex::default(), bytes, unused_bytes: Arc::default(), closing }
     }
 
     /// Returns `true` if the session can afford watches that only save time.
@@ -167,16 +205,13 @@ impl Watches {
         self.bytes.load(Relaxed) < MAX_OPTIONAL_PATH_BYTES
     }
 
-    pub(crate) fn reserve_persistent(&self, client: &Client, path: &str) -> Option<Reservation> {
-        self.reserve(client, path, MAX_PERSISTENT_PATH_BYTES)
+    /// Returns `true` if further watches of `kind` can have paths with a total length of `bytes`.
+    pub(crate) fn has_room(&self, kind: WatchKind, bytes: usize) -> bool {
+        self.bytes.load(Relaxed) + bytes <= kind.budget()
     }
 
-    fn reserve(&self, client: &Client, path: &str, budget: usize) -> Option<Reservation> {
-        let bytes = client.path().len() + path.len();
-        self.bytes
-            .fetch_update(Relaxed, Relaxed, |used| Some(used + bytes).filter(|total| *total <= budget))
-            .ok()?;
-        Some(Reservation { bytes, total: self.bytes.clone() })
+    pub(crate) fn reserve_persistent(&self, client: &Client, path: &str) -> Option<Reservation> {
+        Reservation::new(&self.bytes, path_bytes(client, path), MAX_PERSISTENT_PATH_BYTES)
     }
 
     /// Returns the existing watch for `kind` and `path` if not known to have fired, or a new watch.
@@ -187,25 +222,21 @@ impl Watches {
         if let Some(shared) = shared.as_ref().filter(|watch| !watch.is_spent()) {
             return shared.clone();
         }
-        let budget = match kind {
-            WatchKind::KnownEntry => MAX_HOLDER_PATH_BYTES,
-            _ => MAX_PATH_BYTES,
-        };
-        let reservation = self.reserve(client, path, budget);
+        let reservation = Reservation::new(&self.bytes, path_bytes(client, path), kind.budget());
         let is_watched = reservation.is_some();
         let registered = register_watch(client.clone(), kind, path.to_owned(), is_watched).boxed().shared();
-        let watch = Arc::new(Watch {
-            key: key.clone(),
-            _reservation: reservation,
-            watches: self.clone(),
-            registered,
-        });
+        let watch = Arc::new(Watch { key: key.clone(), reservation, watches: self.clone(), registered });
         table.insert(key, Arc::downgrade(&watch));
         drop(table);
         // Unlock first: dropping the last reference to a watch locks the table.
         drop(shared);
         watch
     }
+}
+
+/// Returns the share of a path in the budget.
+pub(crate) fn path_bytes(client: &Client, path: &str) -> usize {
+    client.path().len() + path.len()
 }
 
 impl Watch {
@@ -221,13 +252,38 @@ impl Watch {
             Some(Err(_)) => true,
         }
     }
+
+    /// Passes the watch to a task, which drops it once it has fired or [`REMOVAL_DELAY`] has
+    /// passed. The client removes a watch at the server when it is dropped.
+    fn delay_removal(&mut self) {
+        let Watches { unused_bytes, closing, .. } = &*self.watches;
+        let Some(reservation) = self.reservation.take() else { return };
+        let Some(unused) = Reservation::new(unused_bytes, reservation.bytes, MAX_UNUSED_PATH_BYTES) else {
+            return;
+        };
+        let Ok(runtime) = Handle::try_current() else { return };
+
+        let registered = self.registered.clone();
+        let closing = closing.clone();
+        runtime.spawn(async move {
+            let _shares = (reservation, unused);
+            let fired = async { Some(registered.await.ok()?.wait_fired().await) };
+            let _ = timeout(REMOVAL_DELAY, closing.run_until_cancelled(fired)).await;
+        });
+    }
 }
 
 impl Drop for Watch {
     fn drop(&mut self) {
-        let mut table = self.watches.table.lock();
-        if table.get(&self.key).is_some_and(|entry| entry.strong_count() == 0) {
-            table.remove(&self.key);
+        {
+            let mut table = self.watches.table.lock();
+            if table.get(&self.key).is_some_and(|entry| entry.strong_count() == 0) {
+                table.remove(&self.key);
+            }
+        }
+
+        if !self.is_spent() {
+            self.delay_removal();
         }
     }
 }
@@ -244,8 +300,11 @@ async fn register_watch(
         let fired = watcher.map(|watcher| wait_event(watcher, continuity).boxed().shared());
         Ok(RegisteredWatch { initial, is_watched, fired, poll_lock: Arc::default() })
     };
-    let node =
-        |stat: &Stat| InitialState::Node { changed: as_unsigned(stat.mzxid), owner: stat.ephemeral_owner };
+    let node = |stat: &Stat| InitialState::Node {
+        changed: as_unsigned(stat.mzxid),
+        owner: stat.ephemeral_owner,
+        value_bytes: stat.data_length,
+    };
     let children = |layout, children: &[String], stat: &Stat| {
         InitialState::Children(Arc::new(Children::new(layout, children, stat.pzxid)))
     };

@@ -22,8 +22,8 @@
 //! record. A server cannot read a record above `jute.maxbuffer`, 1 MiB by default, and then fails
 //! to restart (ZOOKEEPER-4306). So a session's entries are limited to [`MAX_PATH_BYTES`]. This
 //! limit is far below 1 MiB for a second reason: a session can watch only a limited amount of path
-//! data (see [`watches`](crate::connection::watches)). Most further entries are polled, and each
-//! costs a request per second.
+//! data (see [`watches`](crate::connection::watches)). Most further entries are
+//! [polled](crate::queue::polled_entries).
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -31,7 +31,6 @@ use std::sync::Arc;
 use leasehold_core::backend::sync::Mutex;
 use leasehold_core::backend::{AttemptId, BackendError, BackendErrorKind};
 
-use crate::connection::watch_retry::WatchHandle;
 use crate::queue::layout::{Directory, NodeName};
 
 /// The number of remembered withdrawals. Bounds the memory use, and far exceeds the possible number
@@ -46,7 +45,7 @@ const MAX_PATH_BYTES: usize = 256 * 1024;
 pub(crate) const RESERVED_PATH_BYTES: usize = 16 * 1024;
 
 /// The maximum length of an entry's name, plus a slash and the 4-byte length prefix of the path.
-/// The announced grant of a semaphore has the longest name.
+/// A request for permits has the longest name, after a change of its mode.
 const NAME_BYTES: usize = 91;
 
 /// The known state of an attempt's entry.
@@ -70,8 +69,6 @@ struct AttemptRecord {
     directory: Directory,
     attempt_lock: AttemptLock,
     status: Option<CreateStatus>,
-    /// The watch that a [handoff](crate::queue::handoff) has set on the entry.
-    watch: Option<WatchHandle>,
 }
 
 #[derive(Default)]
@@ -139,7 +136,6 @@ impl AttemptTable {
             directory: directory.clone(),
             attempt_lock: AttemptLock::default(),
             status: None,
-            watch: None,
         };
         if state.bytes + record.bytes() + reserved > MAX_PATH_BYTES {
             let message = format!(
@@ -198,13 +194,6 @@ impl AttemptTable {
         let mut state = self.state.lock();
         if let Some(record) = state.records.get_mut(&name.attempt) {
             record.status = Some(CreateStatus::Created { name, order });
-        }
-    }
-
-    /// Replaces the watch that lives as long as the attempt's record, if there is a record.
-    pub(crate) fn set_watch(&self, attempt: AttemptId, watch: Option<WatchHandle>) {
-        if let Some(record) = self.state.lock().records.get_mut(&attempt) {
-            record.watch = watch;
         }
     }
 

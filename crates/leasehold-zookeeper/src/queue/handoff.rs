@@ -22,9 +22,8 @@
 //! 6. In every other case the engine reads the queue, as after any wake-up. This includes a session
 //!    that is short of [watches](crate::connection::watches), and the layouts of other clients.
 //!    There, each grant must check for foreign nodes, and Curator can insert a reader ahead.
-//! 7. The waiter's future owns the watches, and dropping it removes them. After the wait, the
-//!    attempt's record keeps the own watch. Removing that watch would cost a request, behind which
-//!    Nagle's algorithm could delay the release.
+//! 7. The waiter's future owns the watches. After it is dropped, they are
+//!    [removed later](crate::connection::watches), so that no request precedes the release.
 //!
 //! # Limits
 //!
@@ -100,7 +99,6 @@ impl<'a> Handoff<'a> {
         )?;
         let is_first =
             is_none_ahead && own_watch.registered.is_pending() && self.place.continuity.is_unbroken();
-        connection.attempts.set_watch(self.own.attempt, Some(own_watch));
         Ok(if is_first { WaitOutcome::First } else { WaitOutcome::ReadAgain })
     }
 

@@ -14,6 +14,7 @@ pub(crate) mod listing;
 pub(crate) mod new_names;
 pub(crate) mod observer;
 mod placement;
+pub(crate) mod polled_entries;
 mod reader;
 mod update_entry;
 mod wait;

@@ -9,6 +9,7 @@ use crate::connection::watches::{InitialState, NodeEvent, WatchKind};
 use crate::connection::{Connection, session_lost, watch_retry};
 use crate::queue::layout::NodeName;
 use crate::queue::listing::Listing;
+use crate::queue::polled_entries;
 use crate::queue::reader::QueueReader;
 
 /// The reason why a wait for an entry has ended.
@@ -22,7 +23,7 @@ pub(crate) enum EntryChange {
 
 /// Waits until an entry is deleted, or its mode or version differs.
 pub(crate) async fn entry_changed(
-    connection: &Connection,
+    connection: &Arc<Connection>,
     reader: &Arc<QueueReader>,
     attempt: AttemptId,
     mode: Mode,
@@ -35,18 +36,22 @@ pub(crate) async fn entry_changed(
     };
     let Some(name) = name else { return Ok(EntryChange::Unknown) };
     let kind = if version.is_some() { WatchKind::KnownEntry } else { WatchKind::Data };
+    let path = reader.path_of(&name);
     loop {
-        let watch = watch_retry::register_watch(connection, kind, &reader.path_of(&name)).await?;
-        if kind == WatchKind::KnownEntry {
-            // The holder's watch replaces that of the handoff, in the budget too.
-            connection.attempts.set_watch(attempt, None);
-        }
-        let owner = match watch.initial {
-            InitialState::Node { changed, owner } if version.is_none_or(|version| version == changed) => {
-                owner
-            }
-            _ => return Ok(EntryChange::Unknown),
+        let watch = watch_retry::register_watch(connection, kind, &path).await?;
+        let InitialState::Node { changed, owner, value_bytes } = watch.initial else {
+            return Ok(EntryChange::Unknown);
         };
+        if version.is_some_and(|version| version != changed) {
+            return Ok(EntryChange::Unknown);
+        }
+
+        if !watch.registered.is_watched && value_bytes <= polled_entries::MAX_VALUE_BYTES {
+            drop(watch);
+            polled_entries::wait_changed(connection, kind, path, changed).await;
+            return Ok(EntryChange::Unknown);
+        }
+
         match watch_retry::wait_fired(connection, watch).await? {
             NodeEvent::Deleted => return Ok(EntryChange::Deleted { owner }),
             NodeEvent::DeletedAfterReconnect => return Ok(EntryChange::Unknown),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use leasehold_core::Coordinator;
 use leasehold_core::backend::{
     AttemptId, AttemptIds, BackendErrorKind, Contender, EnqueueOutcome, ForeignQueueLayout, KeyKind, KeyPath,
     LockBackend, Mode, NewEntry, Queue, QueueScope, Session, SessionOptions,
@@ -54,6 +55,11 @@ pub(crate) async fn open_with(endpoint: &str, options: SessionOptions) -> Arc<dy
         }
     };
     soon(opened).await
+}
+
+pub(crate) async fn coordinator(endpoints: impl IntoIterator<Item = String>, ns: &Namespace) -> Coordinator {
+    let backend = ZooKeeperBackend::new(ZooKeeperConfig::new(endpoints).tick(TICK)).unwrap();
+    Coordinator::builder(backend).namespace(ns.clone()).ttl(TTL).connect_timeout(TTL).connect().await.unwrap()
 }
 
 /// Returns a unique namespace.

@@ -14,16 +14,10 @@ use leasehold_core::config::Namespace;
 use leasehold_core::{Coordinator, Held};
 use leasehold_fixtures::servers::{ServerOptions, ZooKeeperCluster};
 use leasehold_testkit::proxy::Proxy;
-use leasehold_zookeeper::{ZooKeeperBackend, ZooKeeperConfig};
 use tokio::time::sleep;
 use zookeeper_client::{Acls, Client};
 
 use crate::fixture::*;
-
-async fn coordinator(endpoints: impl IntoIterator<Item = String>, ns: &Namespace) -> Coordinator {
-    let backend = ZooKeeperBackend::new(ZooKeeperConfig::new(endpoints).tick(TICK)).unwrap();
-    Coordinator::builder(backend).namespace(ns.clone()).ttl(TTL).connect_timeout(TTL).connect().await.unwrap()
-}
 
 /// Waits until the shared server has this many watches of `session`.
 async fn wait_for_watches(session: &str, count: usize) {

@@ -17,5 +17,7 @@ mod names;
 mod operators;
 mod register_costs;
 mod registers;
+mod request_log;
+mod round_trips;
 mod saturation;
 mod shared_client;

@@ -1,0 +1,342 @@
+//! The requests of an operation, in their order.
+//!
+//! On a busy machine, a timer may add a request, such as the watch of a holder. So a test repeats
+//! its operation until the requests are as expected, and fails only after the test timeout.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::{join_all, try_join_all};
+use futures::join;
+use leasehold_core::admin::Recipe;
+use leasehold_core::backend::{AttemptIds, KeyKind, KeyPath};
+use leasehold_core::config::Namespace;
+use leasehold_core::{Coordinator, ErrorKind, MutexGuard};
+use leasehold_fixtures::servers::{ServerOptions, ZooKeeperServer};
+use leasehold_fixtures::services::ZooKeeperFraming;
+use leasehold_testkit::TEST_TIMEOUT;
+use leasehold_testkit::proxy::Proxy;
+use tokio::time::{Instant, sleep, timeout};
+use zookeeper_client::{Acl, Acls, AuthId, CreateMode, Permission};
+
+use crate::fixture::*;
+use crate::request_log::Request::{AddWatch, BatchedRead, Delete, Exists, GetChildren, GetData, Transaction};
+use crate::request_log::{Request, RequestLog};
+
+/// Two coordinators. The requests of `node` are recorded.
+struct Scenario {
+    ns: Namespace,
+    log: Arc<RequestLog>,
+    node: Coordinator,
+    other: Coordinator,
+    names: AttemptIds,
+}
+
+impl Scenario {
+    async fn start() -> Self {
+        let endpoint = server().await.endpoint();
+        let ns = namespace();
+        let log = Arc::new(RequestLog::start(endpoint.clone()).await);
+        let (node, other) = join!(coordinator([log.endpoint.clone()], &ns), coordinator([endpoint], &ns));
+        Self { ns, log, node, other, names: AttemptIds::new().unwrap() }
+    }
+
+    fn new_name(&self) -> String {
+        self.names.next().to_string()
+    }
+
+    /// Returns a name with a directory, unless the server has just deleted it.
+    async fn used_name(&self) -> String {
+        let name = self.new_name();
+        self.other.mutex(&name).lock().await.unwrap().release().await.unwrap();
+        name
+    }
+
+    /// Acquires and releases a mutex. Returns the requests until the grant.
+    async fn lock(&self, name: &str) -> Vec<Request> {
+        self.log.take();
+        let guard = self.node.mutex(name).lock().await.unwrap();
+        let requests = self.log.take();
+        guard.release().await.unwrap();
+        requests
+    }
+
+    /// Returns the requests of a cache miss with a new name, until its load.
+    async fn miss(&self) -> Vec<Request> {
+        let flight = self.node.single_flight(self.new_name());
+        let log = self.log.clone();
+        log.take();
+
+        let load = flight.get_or_load(async || Ok::<_, std::io::Error>(None), async move |_| Ok(log.take()));
+        load.await.unwrap().unwrap()
+    }
+
+    /// Waits until `node` has sent this many further requests for the data of a node.
+    async fn wait_for_reads(&self, count: usize) {
+        let mut reads = 0;
+        while reads < count {
+            sleep(Duration::from_millis(10)).await;
+            reads += self.log.take().iter().filter(|request| **request == GetData).count();
+        }
+        // Let the replies arrive.
+        sleep(Duration::from_millis(100)).await;
+    }
+}
+
+async fn assert_eventually<T: PartialEq + std::fmt::Debug>(expected: T, operation: impl AsyncFn() -> T) {
+    let start = Instant::now();
+    loop {
+        let found = soon(operation()).await;
+        if found == expected {
+            return;
+        }
+        assert!(start.elapsed() < TEST_TIMEOUT, "{found:?} instead of {expected:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_new_name_takes_two_round_trips_and_one_in_a_run() {
+    let scenario = Scenario::start().await;
+    let transactions = [2, 1, 2, 2, 1, 1, 2, 1].map(|count| vec![Transaction; count]);
+    assert_eventually(transactions.to_vec(), async || {
+        let used = scenario.used_name().await;
+        scenario.lock(&used).await;
+
+        let mut requests = Vec::new();
+        for is_new in [true, false, true, true, true, true, false, false] {
+            let name = if is_new { scenario.new_name() } else { used.clone() };
+            requests.push(scenario.lock(&name).await);
+        }
+        requests
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_cache_miss_takes_two_round_trips_and_one_in_a_run() {
+    let scenario = Scenario::start().await;
+    let alone = vec![GetChildren, Transaction];
+    assert_eventually([alone.clone(), alone, vec![Transaction]], async || {
+        scenario.miss().await;
+        scenario.lock(&scenario.used_name().await).await;
+        [scenario.miss().await, scenario.miss().await, scenario.miss().await]
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_wrong_guess_grants_no_busy_lock() {
+    let scenario = Scenario::start().await;
+    let held = scenario.other.mutex("busy").lock().await.unwrap();
+    for _ in 0..3 {
+        scenario.lock(&scenario.new_name()).await;
+    }
+
+    assert!(scenario.node.mutex("busy").try_lock().await.unwrap().is_none());
+    assert!(held.is_held());
+}
+
+#[tokio::test]
+async fn a_run_of_new_names_needs_no_right_to_create_an_existing_directory() {
+    let scenario = Scenario::start().await;
+    let operator = observer(&server().await.endpoint()).await;
+    let directory = format!("/{}", KeyPath::new(&scenario.ns, KeyKind::Semaphore, "provided").unwrap());
+    operator.mkdir(&directory, &CreateMode::Persistent.with_acls(Acls::anyone_all())).await.unwrap();
+    let read_only = [Acl::new(Permission::READ, AuthId::anyone())];
+    operator.set_acl(directory.rsplit_once('/').unwrap().0, &read_only, None).await.unwrap();
+
+    for name in ["provided", "missing"] {
+        for _ in 0..3 {
+            scenario.lock(&scenario.new_name()).await;
+        }
+        let kind = scenario.node.semaphore(name, 1).acquire().await.err().map(|error| error.kind());
+        assert_eq!(kind, (name == "missing").then_some(ErrorKind::PermissionDenied));
+    }
+}
+
+#[tokio::test]
+async fn nothing_precedes_or_follows_a_release() {
+    let scenario = Scenario::start().await;
+    assert_eventually(vec![Delete], async || {
+        let guard = scenario.node.mutex("a").lock().await.unwrap();
+        scenario.wait_for_reads(1).await;
+
+        guard.release().await.unwrap();
+        // The deletion has fired the holder's watch, so no removal is needed.
+        sleep(Duration::from_millis(1500)).await;
+        scenario.log.take()
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn nothing_precedes_the_listing_for_a_grant() {
+    let scenario = Scenario::start().await;
+    let lock = scenario.node.rw_lock("a");
+    assert_eventually(vec![GetChildren], async || {
+        let writer = scenario.other.rw_lock("a").write().await.unwrap();
+        scenario.log.take();
+
+        // The reader watches the writer, and later its own entry.
+        let (reader, ()) = join!(lock.read(), async {
+            scenario.wait_for_reads(2).await;
+            drop(writer);
+        });
+        let requests = scenario.log.take();
+        reader.unwrap().release().await.unwrap();
+        requests
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn nothing_precedes_the_withdrawal_of_a_waiter() {
+    let scenario = Scenario::start().await;
+    let _held = scenario.other.mutex("a").lock().await.unwrap();
+    let mutex = scenario.node.mutex("a");
+    assert_eventually(Some(Delete), async || {
+        scenario.log.take();
+        tokio::select! {
+            _ = mutex.lock() => panic!("the lock is busy"),
+            () = scenario.wait_for_reads(2) => {}
+        }
+
+        sleep(Duration::from_millis(100)).await;
+        scenario.log.take().first().copied()
+    })
+    .await;
+}
+
+/// Each acquisition has a handle of its own, but finds the observer of the last.
+#[tokio::test]
+async fn a_contended_permit_takes_two_writes_and_two_listings() {
+    let scenario = Scenario::start().await;
+    let semaphore = scenario.node.semaphore("a", 1);
+    assert_eventually(vec![Transaction, GetChildren, GetChildren, Delete], async || {
+        let held = scenario.other.semaphore("a", 1).acquire().await.unwrap();
+        scenario.log.take();
+
+        let (permit, ()) = join!(semaphore.acquire(), async {
+            sleep(Duration::from_millis(1200)).await;
+            drop(held);
+        });
+        permit.unwrap().release().await.unwrap();
+        scenario.log.take()
+    })
+    .await;
+}
+
+/// Without events, the observer lacks the entry of a new waiter, and so wakes it without a reason.
+#[tokio::test]
+async fn a_waiter_with_a_stale_view_does_not_keep_listing() {
+    let endpoint = server().await.endpoint();
+    let ns = namespace();
+    let proxy = Proxy::start_with_framing::<ZooKeeperFraming>(&endpoint).await;
+    let log = RequestLog::start(proxy.endpoint()).await;
+    let (node, other) = join!(coordinator([log.endpoint.clone()], &ns), coordinator([endpoint], &ns));
+    let _held = other.semaphore("a", 1).acquire().await.unwrap();
+
+    let semaphore = node.semaphore("a", 1);
+    let wait_in_vain = async || {
+        let granted = timeout(Duration::from_secs(2), semaphore.acquire()).await;
+        assert!(granted.is_err(), "{granted:?}");
+    };
+    wait_in_vain().await;
+    proxy.drop_notifications();
+    log.take();
+
+    wait_in_vain().await;
+    let requests = log.take();
+    assert!(requests.len() < 20, "{} requests", requests.len());
+}
+
+#[tokio::test]
+async fn many_held_locks_are_polled_together() {
+    const LOCKS: usize = 2_000;
+    const IDLE_SECONDS: usize = 3;
+    let endpoint = server().await.endpoint();
+    // The session has room for so many locks only with short paths.
+    let ns = Namespace::parse(&namespace().as_str()[..16]).unwrap();
+    let log = RequestLog::start(endpoint.clone()).await;
+    let node = coordinator([log.endpoint.clone()], &ns).await;
+    let mutexes: Vec<_> = (0..LOCKS).map(|number| node.mutex(number.to_string())).collect();
+    let mut guards = try_join_all(mutexes.iter().map(|mutex| mutex.lock())).await.unwrap();
+
+    assert_eventually(true, async || {
+        log.take();
+        sleep(Duration::from_secs(IDLE_SECONDS as u64)).await;
+        let requests = log.take();
+        requests.contains(&BatchedRead) && requests.len() <= 20 * IDLE_SECONDS
+    })
+    .await;
+
+    // Most of these locks have no watch. The reconciliation would need 10 s for each release
+    // request.
+    let admin = coordinator([endpoint], &ns).await.admin();
+    let disturb = async |guard: &MutexGuard| {
+        admin.ask_to_release(Recipe::Mutex, guard.name(), "operator").await.unwrap();
+        assert_eq!(guard.asked_to_release().await, "operator");
+        admin.force_release(Recipe::Mutex, guard.name(), "operator").await.unwrap();
+        guard.lost().await;
+    };
+    soon(join_all(guards.iter().step_by(20).map(disturb))).await;
+    assert_eq!(guards.iter().filter(|guard| guard.is_held()).count(), LOCKS - LOCKS / 20);
+
+    // With room in the budget, the remaining locks get watches.
+    guards.drain(..LOCKS - 100);
+    assert_eventually(false, async || {
+        log.take();
+        sleep(Duration::from_secs(2)).await;
+        log.take().contains(&BatchedRead)
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_session_without_room_polls_no_large_value_and_returns_to_watches() {
+    let Scenario { log, node, other, .. } = Scenario::start().await;
+    let name = |number: usize| format!("{number:0200}");
+    let acquire = async |number| other.semaphore(name(number), 1).acquire().await.unwrap();
+    let mut permits = join_all((0..500).map(acquire)).await;
+    let wait = |number| {
+        let semaphore = node.semaphore(name(number), 1);
+        tokio::spawn(async move { semaphore.acquire().await })
+    };
+    let observe = async |expected: Request| {
+        log.take();
+        sleep(Duration::from_millis(1500)).await;
+        let requests = log.take();
+        requests.contains(&expected) && !requests.contains(&BatchedRead)
+    };
+
+    // The observers of these waiters use up the budget, so the last waiter polls.
+    let waiters: Vec<_> = (0..499).map(wait).collect();
+    assert_eventually(false, async || observe(AddWatch).await).await;
+    let last = wait(499);
+
+    let leadership = node.election(name(0)).campaign(vec![0; 100_000]).await.unwrap();
+    assert_eventually(true, async || observe(Exists).await).await;
+    drop(leadership);
+
+    waiters.iter().for_each(|waiter| waiter.abort());
+    assert_eventually(false, async || observe(GetChildren).await).await;
+    drop(permits.pop());
+    soon(last).await.unwrap().unwrap().release().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_semaphore_needs_no_persistent_watch() {
+    let manager = "watchManagerName=org.apache.zookeeper.server.watch.WatchManagerOptimized";
+    let server = ZooKeeperServer::start(ServerOptions::default().config_line(manager)).await;
+    let ns = namespace();
+    let (holder, waiter) =
+        join!(coordinator([server.endpoint()], &ns), coordinator([server.endpoint()], &ns));
+
+    // The reconciliation alone would need 10 s for each handoff.
+    let contend = async |node: &Coordinator| {
+        for _ in 0..20 {
+            node.semaphore("a", 1).with(async |_| sleep(Duration::from_millis(50)).await).await.unwrap();
+        }
+    };
+    soon(async { join!(contend(&holder), contend(&waiter)) }).await;
+}
