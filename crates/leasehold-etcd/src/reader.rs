@@ -50,11 +50,11 @@ impl Reader for EtcdReader {
     async fn registers(
         &self,
         kind: KeyKind,
+        prefix: &str,
         after: &str,
         count: usize,
     ) -> Result<Vec<KeyPath>, BackendError> {
-        let read_keys =
-            |after, limit| register::read_keys(&self.connection, &self.keyspace, kind, after, limit);
-        scan_registers(&self.keyspace.namespace, kind, after, count, read_keys).await
+        let read_keys = |page| register::read_keys(&self.connection, &self.keyspace, kind, page);
+        scan_registers(&self.keyspace.namespace, kind, prefix, after, count, read_keys).await
     }
 }

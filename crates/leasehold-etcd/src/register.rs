@@ -16,7 +16,7 @@
 
 use etcd_client::{Compare, CompareOp, GetOptions, TxnOp, TxnOpResponse};
 use leasehold_core::backend::{
-    BackendError, BackendErrorKind, DeleteOutcome, HeldEntry, KeyKind, KeyPath, Mode, RegisterWrite,
+    BackendError, BackendErrorKind, DeleteOutcome, HeldEntry, KeyKind, KeyPage, KeyPath, Mode, RegisterWrite,
     RegisterWriteOutcome, VersionedValue, check_deletable,
 };
 use leasehold_core::fencing::EtcdCondition;
@@ -172,15 +172,15 @@ pub(crate) async fn read_keys(
     connection: &Connection,
     keyspace: &Keyspace,
     kind: KeyKind,
-    after: Vec<u8>,
-    limit: usize,
+    page: KeyPage,
 ) -> Result<Vec<Vec<u8>>, BackendError> {
     const WHAT: &str = "listing of registers";
+    let KeyPage { after, before, limit } = page;
     let prefix = keyspace.prefix(kind);
     let hash = leading_hash(&after).filter(|_| kind.is_hashed());
     let ends = HASH_RANGE_WIDTHS.into_iter().filter_map(|width| hash?.checked_add(width));
     let mut ends: Vec<_> = ends.map(|end| format!("{prefix}{end:08x}")).collect();
-    ends.push(keys::prefix_end(&prefix));
+    ends.push(format!("{prefix}{before}"));
     let mut found = Vec::new();
     let mut from = [prefix.as_bytes(), &after, b"\0"].concat();
     for end in ends {

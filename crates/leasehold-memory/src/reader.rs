@@ -61,20 +61,22 @@ impl Reader for MemoryReader {
     async fn registers(
         &self,
         kind: KeyKind,
+        prefix: &str,
         after: &str,
         count: usize,
     ) -> Result<Vec<KeyPath>, BackendError> {
         let session = self.session;
-        let prefix = KeyPath::prefix(&self.namespace, kind);
+        let of_kind = KeyPath::prefix(&self.namespace, kind);
+        let within = format!("{of_kind}{prefix}");
         let start = KeyPath::from_listing(&self.namespace, kind, after).map_or(Unbounded, Excluded);
-        let after = format!("{prefix}{after}");
+        let after = format!("{of_kind}{after}");
         self.connection
             .call(CallContext::new(Operation::Registers), move |state, _| {
                 session.map(|session| state.session(session)).transpose()?;
                 let paths = state.registers.range::<KeyPath, _>((start, Unbounded)).map(|(path, _)| &**path);
-                let paths = paths.skip_while(|path| *path.as_str() <= *after);
-                let paths = paths.take_while(|path| path.as_str().starts_with(&prefix));
-                Ok(paths.filter(|path| is_below(path, &prefix)).take(count).cloned().collect())
+                let paths = paths.skip_while(|path| *path.as_str() <= *after || *path.as_str() < *within);
+                let paths = paths.take_while(|path| path.as_str().starts_with(&within));
+                Ok(paths.filter(|path| is_below(path, &of_kind)).take(count).cloned().collect())
             })
             .await
     }

@@ -150,10 +150,11 @@ impl Session for MemorySession {
     async fn registers(
         &self,
         kind: KeyKind,
+        prefix: &str,
         after: &str,
         count: usize,
     ) -> Result<Vec<KeyPath>, BackendError> {
-        self.reader.registers(kind, after, count).await
+        self.reader.registers(kind, prefix, after, count).await
     }
 
     async fn register_changed(&self, register: &KeyPath, seen: u64) -> Result<(), BackendError> {

@@ -5,7 +5,7 @@
 
 use leasehold_core::backend::read_only::Reader;
 use leasehold_core::backend::{
-    BackendError, Entry, KeyKind, KeyPath, Namespace, SessionOptions, VersionedValue, async_trait,
+    BackendError, Entry, KeyKind, KeyPage, KeyPath, Namespace, SessionOptions, VersionedValue, async_trait,
     scan_registers,
 };
 use redis::cmd;
@@ -149,18 +149,21 @@ impl Reader for RedisReader {
     async fn registers(
         &self,
         kind: KeyKind,
+        prefix: &str,
         after: &str,
         count: usize,
     ) -> Result<Vec<KeyPath>, BackendError> {
-        let prefix = &format!("{}/", kind.segment());
-        let read_keys = |after: Vec<u8>, limit| async move {
-            let after = [prefix.as_bytes(), &after].concat();
-            let members = self.members("listing of registers", "registers", prefix, &after, limit).await?;
+        let of_kind = &format!("{}/", kind.segment());
+        let within = &format!("{of_kind}{prefix}");
+        let read_keys = |page: KeyPage| async move {
+            let after = [of_kind.as_bytes(), &page.after].concat();
+            let members =
+                self.members("listing of registers", "registers", within, &after, page.limit).await?;
             Ok(members
                 .iter()
-                .filter_map(|member| Some(member.strip_prefix(prefix.as_bytes())?.to_vec()))
+                .filter_map(|member| Some(member.strip_prefix(of_kind.as_bytes())?.to_vec()))
                 .collect())
         };
-        scan_registers(&self.namespace, kind, after, count, read_keys).await
+        scan_registers(&self.namespace, kind, prefix, after, count, read_keys).await
     }
 }

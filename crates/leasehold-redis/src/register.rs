@@ -17,8 +17,8 @@
 
 use leasehold_core::backend::replica::RegisterState;
 use leasehold_core::backend::{
-    BackendError, BackendErrorKind, DeleteOutcome, KeyKind, KeyPath, RegisterWrite, RegisterWriteOutcome,
-    VersionedValue,
+    BackendError, BackendErrorKind, DeleteOutcome, KeyKind, KeyPage, KeyPath, RegisterWrite,
+    RegisterWriteOutcome, VersionedValue,
 };
 
 use crate::connection::Call;
@@ -227,15 +227,20 @@ pub(crate) async fn load(store: &RedisStore, register: &KeyPath) -> Result<Regis
 pub(crate) async fn read_keys(
     store: &RedisStore,
     kind: KeyKind,
-    after: Vec<u8>,
-    limit: usize,
+    page: KeyPage,
 ) -> Result<Vec<Vec<u8>>, BackendError> {
     const WHAT: &str = "listing of registers";
     let index = store.keyspace.register_index();
     let prefix = store.keyspace.register_key("");
     let script = &scripts::REGISTERS;
-    let limit = limit.to_string();
-    let args = &[prefix.as_bytes(), kind.segment().as_bytes(), &after, limit.as_bytes()];
+    let limit = page.limit.to_string();
+    let args = &[
+        prefix.as_bytes(),
+        kind.segment().as_bytes(),
+        &page.after,
+        page.before.as_bytes(),
+        limit.as_bytes(),
+    ];
     let call = Call { what: WHAT, idempotency: Idempotency::ReadOnly, script, keys: &[&index], args };
     loop {
         match store.connection.run(&call).await?.as_slice() {

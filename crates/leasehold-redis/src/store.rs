@@ -29,7 +29,7 @@ use leasehold_core::backend::store::{
 };
 use leasehold_core::backend::{
     AttemptId, BackendError, BackendErrorKind, DeleteOutcome, EnqueueStatus, Entry, GrantConfirmation,
-    KeyKind, KeyPath, Mode, NewEntry, OwnEntry, RegisterWrite, RegisterWriteOutcome, SessionOptions,
+    KeyKind, KeyPage, KeyPath, Mode, NewEntry, OwnEntry, RegisterWrite, RegisterWriteOutcome, SessionOptions,
     UpdateEntry, VersionedValue, renewal_timeout,
 };
 use redis::Script;
@@ -334,13 +334,8 @@ impl Store for RedisStore {
         register::delete(self, register, version).await
     }
 
-    async fn register_keys(
-        &self,
-        kind: KeyKind,
-        after: Vec<u8>,
-        limit: usize,
-    ) -> Result<Vec<Vec<u8>>, BackendError> {
-        register::read_keys(self, kind, after, limit).await
+    async fn register_keys(&self, kind: KeyKind, page: KeyPage) -> Result<Vec<Vec<u8>>, BackendError> {
+        register::read_keys(self, kind, page).await
     }
 
     async fn load_register(&self, register: &KeyPath) -> Result<RegisterState, BackendError> {

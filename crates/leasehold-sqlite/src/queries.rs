@@ -1,6 +1,8 @@
 //! The queries that sessions and read-only connections share.
 
-use leasehold_core::backend::{AttemptId, Contender, Entry, KeyKind, KeyPath, Namespace, VersionedValue};
+use leasehold_core::backend::{
+    AttemptId, Contender, Entry, KeyKind, KeyPage, KeyPath, Namespace, VersionedValue,
+};
 
 use crate::database::{Transaction, Work};
 use crate::error::Result;
@@ -75,13 +77,14 @@ pub(crate) fn register(path: KeyPath) -> impl Work<Option<VersionedValue>> {
 pub(crate) fn register_keys(
     namespace: &Namespace,
     kind: KeyKind,
-    after: Vec<u8>,
-    limit: usize,
+    page: KeyPage,
 ) -> impl Work<Vec<Vec<u8>>> + use<> {
     let prefix = KeyPath::prefix(namespace, kind);
     move |tx: &Transaction<'_>| {
-        let sql = "SELECT path FROM registers WHERE path > ?1 || ?2 AND path < ?1 || char(127) ORDER BY path LIMIT ?3";
-        let paths = tx.texts(sql, (&prefix, &*String::from_utf8_lossy(&after), limit as i64))?;
+        let sql =
+            "SELECT path FROM registers WHERE path > ?1 || ?2 AND path < ?1 || ?3 ORDER BY path LIMIT ?4";
+        let after = String::from_utf8_lossy(&page.after);
+        let paths = tx.texts(sql, (&prefix, &*after, &page.before, page.limit as i64))?;
         Ok(paths.iter().filter_map(|path| Some(path.strip_prefix(&prefix)?.into())).collect())
     }
 }

@@ -89,13 +89,13 @@ impl Reader for SqliteReader {
     async fn registers(
         &self,
         kind: KeyKind,
+        prefix: &str,
         after: &str,
         count: usize,
     ) -> Result<Vec<KeyPath>, BackendError> {
         let namespace = &self.options.namespace;
-        let read_keys = |after, limit| {
-            self.select("listing of registers", queries::register_keys(namespace, kind, after, limit))
-        };
-        scan_registers(namespace, kind, after, count, read_keys).await
+        let read_keys =
+            |page| self.select("listing of registers", queries::register_keys(namespace, kind, page));
+        scan_registers(namespace, kind, prefix, after, count, read_keys).await
     }
 }

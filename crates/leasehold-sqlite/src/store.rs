@@ -20,8 +20,8 @@ use leasehold_core::backend::store::{
 };
 use leasehold_core::backend::{
     AttemptId, BackendError, BackendErrorKind, Contenders, DeleteOutcome, EnqueueStatus, Entry,
-    GrantConfirmation, Idempotency, KeyKind, KeyPath, Mode, Namespace, NewEntry, OwnEntry, RegisterWrite,
-    RegisterWriteOutcome, SessionOptions, UpdateEntry, VersionedValue,
+    GrantConfirmation, Idempotency, KeyKind, KeyPage, KeyPath, Mode, Namespace, NewEntry, OwnEntry,
+    RegisterWrite, RegisterWriteOutcome, SessionOptions, UpdateEntry, VersionedValue,
 };
 use tokio::net::unix::pipe;
 
@@ -340,8 +340,8 @@ impl Store for SqliteStore {
         self.change("deletion of a register", Access::Durable, delete).await
     }
 
-    async fn register_keys(&self, kind: KeyKind, after: Vec<u8>, limit: usize) -> Result<Vec<Vec<u8>>> {
-        self.select("listing of registers", queries::register_keys(&self.namespace, kind, after, limit)).await
+    async fn register_keys(&self, kind: KeyKind, page: KeyPage) -> Result<Vec<Vec<u8>>> {
+        self.select("listing of registers", queries::register_keys(&self.namespace, kind, page)).await
     }
 
     async fn load_register(&self, register: &KeyPath) -> Result<RegisterState> {

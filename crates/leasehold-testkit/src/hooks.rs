@@ -177,10 +177,11 @@ impl<A: BackendHooks> Session for HookedSession<A> {
     async fn registers(
         &self,
         kind: KeyKind,
+        prefix: &str,
         after: &str,
         count: usize,
     ) -> Result<Vec<KeyPath>, BackendError> {
-        self.session.registers(kind, after, count).await
+        self.session.registers(kind, prefix, after, count).await
     }
 
     async fn register_changed(&self, register: &KeyPath, seen: u64) -> Result<(), BackendError> {

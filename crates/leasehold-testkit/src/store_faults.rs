@@ -21,7 +21,7 @@ use leasehold_core::backend::store::{
 };
 use leasehold_core::backend::{
     AttemptId, BackendError, BackendErrorKind, DeleteOutcome, EnqueueStatus, Entry, GrantConfirmation,
-    Idempotency, KeyKind, KeyPath, Mode, NewEntry, OwnEntry, RegisterWrite, RegisterWriteOutcome,
+    Idempotency, KeyKind, KeyPage, KeyPath, Mode, NewEntry, OwnEntry, RegisterWrite, RegisterWriteOutcome,
     SessionOptions, UpdateEntry, VersionedValue,
 };
 use tokio::sync::{Notify, watch};
@@ -147,7 +147,7 @@ impl<S: Store> Store for FaultyStore<S> {
         ReadOnly read(register: &KeyPath) -> Option<VersionedValue>;
         AtMostOnce write(register: &KeyPath, write: RegisterWrite) -> RegisterWriteOutcome;
         AtMostOnce delete(register: &KeyPath, version: u64) -> DeleteOutcome;
-        ReadOnly register_keys(kind: KeyKind, after: Vec<u8>, limit: usize) -> Vec<Vec<u8>>;
+        ReadOnly register_keys(kind: KeyKind, page: KeyPage) -> Vec<Vec<u8>>;
         ReadOnly load_register(register: &KeyPath) -> RegisterState;
     }
 

@@ -24,10 +24,11 @@ impl Reader for ZooKeeperReader {
     async fn registers(
         &self,
         kind: KeyKind,
+        prefix: &str,
         after: &str,
         count: usize,
     ) -> Result<Vec<KeyPath>, BackendError> {
-        self.0.registers(kind, after, count).await
+        self.0.registers(kind, prefix, after, count).await
     }
 
     async fn close(&self) {

@@ -95,7 +95,7 @@ pub use crate::contract::queue::{
     EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation, NewEntry, Queue, QueueScope, UpdateEntry,
     UpdateEntryOutcome, VisitContenders, WaitOutcome, WatchTarget, WithdrawOutcome,
 };
-pub use crate::contract::register_scan::scan_registers;
+pub use crate::contract::register_scan::{KeyPage, scan_registers};
 pub use crate::contract::renewal::{Renewal, keep_renewed, renewal_timeout};
 pub use crate::contract::server_report::{ClockSkew, Finding, ServerReport, Severity};
 pub use crate::contract::session::{

@@ -91,13 +91,16 @@ impl Resource {
         &self,
         operation: &'static str,
         kind: KeyKind,
+        prefix: &str,
         after: &str,
         count: usize,
     ) -> Result<Vec<KeyPath>, Error> {
+        let prefix = Arc::<str>::from(prefix);
         let after = Arc::<str>::from(after);
         self.read_with_retry(operation, move |live| {
+            let prefix = prefix.clone();
             let after = after.clone();
-            async move { live.session.registers(kind, &after, count).await }
+            async move { live.session.registers(kind, &prefix, &after, count).await }
         })
         .await
     }
@@ -134,15 +137,12 @@ impl Resource {
         const PAGE_SIZE: usize = 1000;
         let mut found = Vec::new();
         let start = KeyPath::segment_prefix(kind, prefix);
-        // Begin just below the prefix. Segments are printable ASCII.
-        let mut after = start.clone();
-        if let Some(last) = after.pop() {
-            after.extend([char::from(last as u8 - 1), '\x7f']);
-        }
+        let mut after = String::new();
         loop {
-            let page = self.list_registers_after(operation, kind, &after, PAGE_SIZE).await?;
-            let last = page.last().filter(|_| page.len() >= PAGE_SIZE).map(KeyPath::last_segment);
-            let next = last.filter(|last| last.starts_with(&start)).map(str::to_owned);
+            let page = self.list_registers_after(operation, kind, &start, &after, PAGE_SIZE).await?;
+            let last = page.last().filter(|_| page.len() >= PAGE_SIZE);
+            let next = last.map(|last| last.last_segment().to_owned());
+
             found.extend(page.into_iter().filter(|path| path.name().starts_with(prefix)));
             let Some(next) = next else { return Ok(found) };
             after = next;

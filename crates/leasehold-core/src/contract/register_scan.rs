@@ -9,13 +9,23 @@ const MIN_PAGE_SIZE: usize = 16;
 /// The most keys per request.
 const MAX_PAGE_SIZE: usize = 1000;
 
+/// A page of the keys of a kind. All keys are relative to the kind's [prefix](KeyPath::prefix), and
+/// are compared by bytes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KeyPage {
+    /// The page starts above this key.
+    pub after: Vec<u8>,
+    /// The listing ends below this key. A backend that cannot stop there may return later keys.
+    pub before: String,
+    /// The number of keys. Only the last page has fewer.
+    pub limit: usize,
+}
+
 /// Implements [`Session::registers`](crate::backend::Session::registers) over a sorted range of
 /// keys.
 ///
-/// `read_keys(after, limit)` returns the first `limit` keys above `after`, sorted by bytes, and
-/// fewer keys only at the end. All keys are relative to the kind's [prefix](KeyPath::prefix).
-///
-/// The scan ignores foreign keys, and jumps over the rest of a nested namespace.
+/// `read_keys` returns the sorted keys of a page. The scan ignores foreign keys, and jumps over the
+/// rest of a nested namespace.
 ///
 /// # Errors
 /// The errors of `read_keys`.
@@ -25,23 +35,30 @@ const MAX_PAGE_SIZE: usize = 1000;
 pub async fn scan_registers<F>(
     namespace: &Namespace,
     kind: KeyKind,
+    prefix: &str,
     after: &str,
     count: usize,
-    read_keys: impl Fn(Vec<u8>, usize) -> F,
+    read_keys: impl Fn(KeyPage) -> F,
 ) -> Result<Vec<KeyPath>, BackendError>
 where
     F: Future<Output = Result<Vec<Vec<u8>>, BackendError>>,
 {
-    let parse = |key: &Vec<u8>| KeyPath::from_listing(namespace, kind, std::str::from_utf8(key).ok()?);
+    let parse = |key: &Vec<u8>| {
+        let segment = std::str::from_utf8(key).ok().filter(|segment| segment.starts_with(prefix))?;
+        KeyPath::from_listing(namespace, kind, segment)
+    };
+    // Every byte of an escaped path is below 0x7f.
+    let before = format!("{prefix}\x7f");
+
     let mut found = Vec::new();
-    let mut after = after.as_bytes().to_vec();
+    let mut after = just_below(prefix).max(after.as_bytes().to_vec());
     let mut limit = count.clamp(MIN_PAGE_SIZE, MAX_PAGE_SIZE);
-    while found.len() < count {
-        let keys = read_keys(after, limit).await?;
+    while found.len() < count && after.as_slice() < before.as_bytes() {
+        let keys = read_keys(KeyPage { after, before: before.clone(), limit }).await?;
         found.extend(keys.iter().filter_map(parse).take(count - found.len()));
+
         let Some(last) = keys.last().filter(|_| keys.len() >= limit) else { break };
         after = match last.iter().position(|byte| *byte == b'/') {
-            // Every byte of an escaped path is below 0x7f.
             Some(slash) => [&last[..=slash], b"\x7f"].concat().max(last.clone()),
             None => {
                 limit = MAX_PAGE_SIZE.min(2 * limit);
@@ -50,4 +67,13 @@ where
         };
     }
     Ok(found)
+}
+
+/// Returns a key below `prefix`, such that no escaped path lies between the two.
+fn just_below(prefix: &str) -> Vec<u8> {
+    let mut key = prefix.as_bytes().to_vec();
+    if let Some(last) = key.pop() {
+        key.extend([last.saturating_sub(1), 0x7f]);
+    }
+    key
 }

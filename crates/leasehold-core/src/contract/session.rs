@@ -135,11 +135,19 @@ pub trait Session: Send + Sync + 'static {
 
     /// Lists the next registers of a kind in the session's namespace, sorted by path.
     ///
-    /// The result starts with the first register with a [last segment](KeyPath::last_segment)
-    /// greater than `after`, by bytes. An empty `after` starts at the beginning. The result has
-    /// fewer than `count` registers only at the end of the listing, and may have more.
-    async fn registers(&self, kind: KeyKind, after: &str, count: usize)
-    -> Result<Vec<KeyPath>, BackendError>;
+    /// The listing has the registers with a [last segment](KeyPath::last_segment) that starts with
+    /// `prefix`. The result starts with the first such segment greater than `after`, by bytes. An
+    /// empty `after` starts at the beginning. The result has fewer than `count` registers only at
+    /// the end of the listing, and may have more.
+    ///
+    /// A service with sorted keys should read no key outside the prefix.
+    async fn registers(
+        &self,
+        kind: KeyKind,
+        prefix: &str,
+        after: &str,
+        count: usize,
+    ) -> Result<Vec<KeyPath>, BackendError>;
 
     /// Waits until the register's version differs from `seen` (0 means absent). The wait survives
     /// disconnections.

@@ -219,6 +219,7 @@ impl Session for FakeSession {
     async fn registers(
         &self,
         _kind: KeyKind,
+        _prefix: &str,
         _after: &str,
         _count: usize,
     ) -> Result<Vec<KeyPath>, BackendError> {

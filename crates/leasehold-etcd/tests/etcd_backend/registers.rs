@@ -33,7 +33,7 @@ async fn a_full_server_lists_and_deletes_registers() {
     while admin.put("elsewhere", vec![b'x'; 500_000], None).await.is_ok() {}
     let refused = session.write(&register("new"), write("v")).await.unwrap_err();
     assert!(refused.to_string().contains("space exceeded"), "{refused}");
-    assert!(session.registers(KeyKind::Register, "", 10).await.unwrap().contains(&register("r")));
+    assert!(session.registers(KeyKind::Register, "", "", 10).await.unwrap().contains(&register("r")));
     assert_eq!(session.delete(&register("r"), version).await.unwrap(), DeleteOutcome::Deleted);
     assert_eq!(session.read(&register("r")).await.unwrap(), None);
 }
@@ -48,7 +48,7 @@ async fn a_listing_reads_no_values_and_jumps_over_a_nested_namespace() {
     let foreign = (0..20).map(|byte| [own[1].as_str().as_bytes(), &[b'/', 0xff, byte]].concat());
     put_all(&server, nested.chain(foreign), b"").await;
     let before = sent_bytes(&server).await;
-    assert_eq!(session.registers(KeyKind::Register, "", 10).await.unwrap(), own);
+    assert_eq!(session.registers(KeyKind::Register, "", "", 10).await.unwrap(), own);
     let sent = sent_bytes(&server).await - before;
     assert!(sent < 10_000.0, "{sent} bytes");
 }
@@ -66,7 +66,11 @@ async fn records_are_listed_across_the_ranges_of_hashes() {
             let later = all.iter().filter(|path| path.last_segment() > after);
             let expected: Vec<_> = later.take(count).cloned().collect();
             let before = handled_requests(&server, "Range").await;
-            assert_eq!(session.registers(KeyKind::Once, after, count).await.unwrap(), expected, "{after}");
+            assert_eq!(
+                session.registers(KeyKind::Once, "", after, count).await.unwrap(),
+                expected,
+                "{after}"
+            );
             let requests = handled_requests(&server, "Range").await - before;
             // The session's watch also reads its key once.
             assert!(count > 1000 || requests <= 4, "{requests} requests for {count} after {after}");

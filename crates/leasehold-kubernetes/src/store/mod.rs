@@ -18,7 +18,7 @@ use leasehold_core::backend::store::{
 };
 use leasehold_core::backend::{
     AttemptId, BackendError, BackendErrorKind, DeleteOutcome, EnqueueStatus, Entry, GrantConfirmation,
-    KeyKind, KeyPath, Mode, NewEntry, OwnEntry, RegisterWrite, RegisterWriteOutcome, SessionOptions,
+    KeyKind, KeyPage, KeyPath, Mode, NewEntry, OwnEntry, RegisterWrite, RegisterWriteOutcome, SessionOptions,
     UpdateEntry, VersionedValue,
 };
 use tokio::sync::watch;
@@ -214,9 +214,9 @@ impl Store for KubernetesStore {
         Ok(DeleteOutcome::VersionDiffers)
     }
 
-    async fn register_keys(&self, kind: KeyKind, after: Vec<u8>, limit: usize) -> Result<Vec<Vec<u8>>> {
+    async fn register_keys(&self, kind: KeyKind, page: KeyPage) -> Result<Vec<Vec<u8>>> {
         let call = self.0.api.call("listing of registers");
-        registers::list_keys(&call, &self.0.layout, Some(&self.0), kind, &after, limit).await
+        registers::list_keys(&call, &self.0.layout, Some(&self.0), kind, &page.after, page.limit).await
     }
 
     async fn load_register(&self, register: &KeyPath) -> Result<RegisterState> {

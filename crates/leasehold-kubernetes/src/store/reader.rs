@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use leasehold_core::backend::read_only::Reader;
 use leasehold_core::backend::{
-    BackendError, Entry, KeyKind, KeyPath, VersionedValue, async_trait, scan_registers,
+    BackendError, Entry, KeyKind, KeyPage, KeyPath, VersionedValue, async_trait, scan_registers,
 };
 
 use super::registers::{list_keys, record_of};
@@ -88,13 +88,14 @@ impl Reader for KubernetesReader {
     async fn registers(
         &self,
         kind: KeyKind,
+        prefix: &str,
         after: &str,
         count: usize,
     ) -> Result<Vec<KeyPath>, BackendError> {
         let call = &self.api.call("listing of registers");
-        let read_keys = |after: Vec<u8>, limit| async move {
-            list_keys(call, &self.layout, None, kind, &after, limit).await
+        let read_keys = |page: KeyPage| async move {
+            list_keys(call, &self.layout, None, kind, &page.after, page.limit).await
         };
-        scan_registers(&self.layout.namespace, kind, after, count, read_keys).await
+        scan_registers(&self.layout.namespace, kind, prefix, after, count, read_keys).await
     }
 }

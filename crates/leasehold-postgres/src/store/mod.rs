@@ -34,8 +34,8 @@ use leasehold_core::backend::store::{
 use leasehold_core::backend::sync::Mutex;
 use leasehold_core::backend::{
     AttemptId, BackendError, BackendErrorKind, Contenders, DeleteOutcome, EnqueueStatus, Entry, Finding,
-    GrantConfirmation, KeyKind, KeyPath, Mode, NewEntry, OwnEntry, RegisterWrite, RegisterWriteOutcome,
-    SessionOptions, UpdateEntry, VersionedValue, random_id,
+    GrantConfirmation, KeyKind, KeyPage, KeyPath, Mode, NewEntry, OwnEntry, RegisterWrite,
+    RegisterWriteOutcome, SessionOptions, UpdateEntry, VersionedValue, random_id,
 };
 use tokio::time::Instant;
 
@@ -434,13 +434,8 @@ impl Store for PostgresStore {
         }
     }
 
-    async fn register_keys(
-        &self,
-        kind: KeyKind,
-        after: Vec<u8>,
-        limit: usize,
-    ) -> Result<Vec<Vec<u8>>, BackendError> {
-        self.reader.register_keys(kind, after, limit).await
+    async fn register_keys(&self, kind: KeyKind, page: KeyPage) -> Result<Vec<Vec<u8>>, BackendError> {
+        self.reader.register_keys(kind, page).await
     }
 
     async fn load_register(&self, register: &KeyPath) -> Result<RegisterState, BackendError> {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use leasehold_core::backend::read_only::Reader;
 use leasehold_core::backend::{
-    BackendError, Entry, KeyKind, KeyPath, Namespace, SessionOptions, VersionedValue, async_trait,
+    BackendError, Entry, KeyKind, KeyPage, KeyPath, Namespace, SessionOptions, VersionedValue, async_trait,
     scan_registers,
 };
 use tokio::time::Instant;
@@ -56,12 +56,10 @@ impl PostgresReader {
         &self,
         what: &'static str,
         kind: KeyKind,
-        query: impl FnOnce(&str, &str) -> String,
+        query: impl FnOnce(&str) -> String,
     ) -> Result<Vec<String>, BackendError> {
         let prefix = KeyPath::prefix(&self.namespace, kind);
-        // `0` follows `/` in ASCII.
-        let end = format!("{}0", prefix.trim_end_matches('/'));
-        let rows = self.requests.run(&Call::read(what, query(&prefix, &end))).await?;
+        let rows = self.requests.run(&Call::read(what, query(&prefix))).await?;
         Ok(rows.iter().filter_map(|row| Some(row.get(0)?.strip_prefix(&prefix)?.to_owned())).collect())
     }
 
@@ -70,7 +68,7 @@ impl PostgresReader {
         loop {
             // No path contains a space, so this is the first text above the last path.
             let from = found.last().map_or_else(|| prefix.to_owned(), |last| format!("{last} "));
-            let query = |start: &str, _: &str| {
+            let query = |start: &str| {
                 sql!(
                     "SELECT DISTINCT queue FROM leasehold.entries e WHERE queue >= {} AND queue < {} \
                      AND (SELECT expires_at FROM leasehold.sessions WHERE id = e.session) > statement_timestamp() \
@@ -92,15 +90,15 @@ impl PostgresReader {
     pub(super) async fn register_keys(
         &self,
         kind: KeyKind,
-        after: Vec<u8>,
-        limit: usize,
+        page: KeyPage,
     ) -> Result<Vec<Vec<u8>>, BackendError> {
-        let query = |prefix: &str, end: &str| {
+        let KeyPage { after, before, limit } = page;
+        let query = |prefix: &str| {
             let after = String::from_utf8_lossy(&after);
             sql!(
                 "SELECT path FROM leasehold.registers WHERE path > {} AND path < {} ORDER BY path LIMIT {}",
                 format!("{prefix}{after}"),
-                end,
+                format!("{prefix}{before}"),
                 limit as u64
             )
         };
@@ -130,12 +128,11 @@ impl Reader for PostgresReader {
     async fn registers(
         &self,
         kind: KeyKind,
+        prefix: &str,
         after: &str,
         count: usize,
     ) -> Result<Vec<KeyPath>, BackendError> {
-        scan_registers(&self.namespace, kind, after, count, |after, limit| {
-            self.register_keys(kind, after, limit)
-        })
-        .await
+        let read_keys = |page| self.register_keys(kind, page);
+        scan_registers(&self.namespace, kind, prefix, after, count, read_keys).await
     }
 }

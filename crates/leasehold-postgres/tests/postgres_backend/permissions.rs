@@ -75,7 +75,7 @@ async fn a_role_without_privileges_is_denied_and_leaves_no_rows() {
     let version = visitor.read(&register).await.unwrap().unwrap().version;
     let refused = visitor.delete(&register, version).await.unwrap_err();
     assert_eq!(refused.kind(), BackendErrorKind::PermissionDenied, "{refused:?}");
-    assert_eq!(visitor.registers(KeyKind::Register, "", 10).await.unwrap().len(), 1);
+    assert_eq!(visitor.registers(KeyKind::Register, "", "", 10).await.unwrap().len(), 1);
     assert_eq!(locker.delete(&register, version).await.unwrap(), DeleteOutcome::Deleted);
     visitor.close().await;
     locker.close().await;

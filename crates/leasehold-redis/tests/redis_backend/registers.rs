@@ -13,7 +13,7 @@ async fn a_full_server_lists_and_deletes_registers() {
     server.command(&["ZADD", &key("registers"), "0", "registers/evicted"]).await;
     server.command(&["CONFIG", "SET", "maxmemory", "1"]).await;
     assert_eq!(kind(session.write(&register("new"), write("v")).await), BackendErrorKind::Unavailable);
-    assert_eq!(session.registers(KeyKind::Register, "", 10).await.unwrap(), [register("r")]);
+    assert_eq!(session.registers(KeyKind::Register, "", "", 10).await.unwrap(), [register("r")]);
     assert_eq!(session.delete(&register("r"), version).await.unwrap(), DeleteOutcome::Deleted);
     assert_eq!(server.keys("*:register*").await, [key("register:!format")]);
 }
@@ -29,7 +29,7 @@ async fn a_listing_forgets_registers_that_were_deleted_by_hand() {
         }
     }
     assert_eq!(
-        session.registers(KeyKind::Register, "", 3).await.unwrap(),
+        session.registers(KeyKind::Register, "", "", 3).await.unwrap(),
         [register("120"), register("160")]
     );
     assert_eq!(server.command(&["ZCARD", &key("registers")]).await.text(), "2");
@@ -42,14 +42,14 @@ async fn a_write_lists_a_register_again_after_a_loss_of_the_index() {
     let index = key("registers");
     let version = written(session.write(&register("r"), write("v")).await);
     server.command(&["SET", &index, "foreign"]).await;
-    assert_fails(session.registers(KeyKind::Register, "", 1).await, BackendErrorKind::Corrupt, &index);
+    assert_fails(session.registers(KeyKind::Register, "", "", 1).await, BackendErrorKind::Corrupt, &index);
     assert_fails(session.write(&register("r"), write("w")).await, BackendErrorKind::Corrupt, &index);
     assert_fails(session.delete(&register("r"), version).await, BackendErrorKind::Corrupt, &index);
     assert_eq!(session.read(&register("r")).await.unwrap().unwrap().version, version);
     server.command(&["DEL", &index]).await;
-    assert_eq!(session.registers(KeyKind::Register, "", 1).await.unwrap(), []);
+    assert_eq!(session.registers(KeyKind::Register, "", "", 1).await.unwrap(), []);
     session.write(&register("r"), write("w")).await.unwrap();
-    assert_eq!(session.registers(KeyKind::Register, "", 1).await.unwrap(), [register("r")]);
+    assert_eq!(session.registers(KeyKind::Register, "", "", 1).await.unwrap(), [register("r")]);
 }
 
 #[tokio::test]
@@ -59,11 +59,11 @@ async fn the_documented_rights_allow_listing_and_deletion() {
     let config = leasehold_redis::RedisConfig::new(server.endpoint()).user("app", "pw");
     let session = open_over(config, LONG_TTL).await;
     let version = written(session.write(&register("r"), write("v")).await);
-    assert_eq!(session.registers(KeyKind::Register, "", 1).await.unwrap(), [register("r")]);
+    assert_eq!(session.registers(KeyKind::Register, "", "", 1).await.unwrap(), [register("r")]);
     assert_eq!(session.delete(&register("r"), version).await.unwrap(), DeleteOutcome::Deleted);
     // A deletion without a message would leave the waiters asleep.
     let version = written(session.write(&register("r"), write("v")).await);
     server.command(&["ACL", "SETUSER", "app", "resetchannels"]).await;
     assert_eq!(kind(session.delete(&register("r"), version).await), BackendErrorKind::PermissionDenied);
-    assert_eq!(session.registers(KeyKind::Register, "", 1).await.unwrap(), [register("r")]);
+    assert_eq!(session.registers(KeyKind::Register, "", "", 1).await.unwrap(), [register("r")]);
 }

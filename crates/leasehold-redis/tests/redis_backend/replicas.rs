@@ -235,7 +235,7 @@ async fn an_unconfirmed_deletion_is_never_reported_as_done() {
         assert_fails(session.delete(&path, unconfirmed).await, BackendErrorKind::Indeterminate, "replicas");
     }
     assert_fails(session.read(&path).await, BackendErrorKind::Unavailable, "replicas");
-    assert_eq!(session.registers(KeyKind::Register, "", 10).await.unwrap(), [register("r")]);
+    assert_eq!(session.registers(KeyKind::Register, "", "", 10).await.unwrap(), [register("r")]);
     pair.heal().await;
     assert_eq!(soon(retry_transient(async || session.read(&path).await)).await, None);
     assert_eq!(pair.primary.keys("*:register*").await, [key("register:!format")], "no tombstone is left");

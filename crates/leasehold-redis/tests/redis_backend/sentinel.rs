@@ -89,7 +89,7 @@ async fn a_failover_keeps_the_listing_and_a_waiter_learns_of_a_later_deletion() 
     let primary = sentinels.primary().await;
     replicated(primary).await;
     fail_over(&sentinels, primary).await;
-    let listed = soon(retry_transient(async || session.registers(KeyKind::Register, "", 10).await)).await;
+    let listed = soon(retry_transient(async || session.registers(KeyKind::Register, "", "", 10).await)).await;
     assert_eq!(listed, [register("kept")]);
     soon(retry_transient(async || session.delete(&kept, version).await)).await;
     soon(waiting).await.unwrap().unwrap();

@@ -123,6 +123,7 @@ table! {
     deletion::the_format_version_is_never_deleted "Session 9"
     register_listing::each_kind_is_listed_alone "Session 10"
     register_listing::a_page_starts_after_any_text "Session 10"
+    register_listing::a_prefix_selects_the_registers "Session 10"
     register_listing::hostile_names_are_listed_and_deleted_apart "Session 9, Session 10"
     register_listing::foreign_keys_and_nested_namespaces_are_skipped "Session 10"
     register_listing::a_listing_has_every_lasting_register_during_changes "Session 10"

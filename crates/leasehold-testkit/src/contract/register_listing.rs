@@ -12,7 +12,7 @@ use super::queue_client::*;
 use super::registers::{apply, read};
 
 async fn page(session: &Arc<dyn Session>, kind: KeyKind, after: &str, count: usize) -> Vec<KeyPath> {
-    soon("a listing ends", session.registers(kind, after, count)).await.expect("the listing succeeds")
+    soon("a listing ends", session.registers(kind, "", after, count)).await.expect("the listing succeeds")
 }
 
 /// Lists all registers of a kind, in pages of `count`.
@@ -86,6 +86,29 @@ pub(super) async fn a_page_starts_after_any_text(fixture: Fixture) {
                 let found = page(&session, kind, &after, count).await;
                 assert!(rest.starts_with(&found), "after {after:?}: {found:?}");
                 assert!(found.len() >= count.min(rest.len()), "after {after:?}: {found:?}");
+            }
+        }
+    }
+}
+
+pub(super) async fn a_prefix_selects_the_registers(fixture: Fixture) {
+    let session = fixture.session().await;
+    for kind in [KeyKind::Register, KeyKind::Once] {
+        let numbered = (0..20).flat_map(|number| ["a", "b", "c"].map(|start| format!("{start}{number}")));
+        let names = numbered.chain(["b", "b~", "b/", "a~~", "c"].map(str::to_owned));
+        let paths = create(&fixture, &session, kind, names).await;
+
+        let whole = paths[30].last_segment();
+        for prefix in ["b", "b1", "b%", "0", "d", "~", &whole[..1], whole] {
+            let matching = paths.iter().filter(|path| path.last_segment().starts_with(prefix));
+            for after in ["", "a~~", "b", "b15", "c"] {
+                let rest: Vec<_> =
+                    matching.clone().filter(|path| path.last_segment() > after).cloned().collect();
+                let listed = soon("a listing ends", session.registers(kind, prefix, after, 18)).await;
+                let found = listed.expect("the listing succeeds");
+
+                assert!(rest.starts_with(&found), "{prefix:?} after {after:?}: {found:?}");
+                assert!(found.len() >= rest.len().min(18), "{prefix:?} after {after:?}: {found:?}");
             }
         }
     }

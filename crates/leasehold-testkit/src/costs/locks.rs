@@ -158,7 +158,9 @@ pub(super) async fn a_listing_skips_other_names(fixture: Fixture) {
             outsider.register(&name).write("").await.expect("written");
             outsider.mutex(&name).lock().await.expect("free")
         };
-        let names = (0..3 * crowd.size).map(|index| index.to_string()).chain(["wanted".to_owned()]);
+        // The further names sort before and after the prefix.
+        let others = (0..3 * crowd.size).flat_map(|index| [format!("a{index}"), format!("z{index}")]);
+        let names = others.chain(["wanted".to_owned()]);
         (crowd.node().await.admin(), join_all(names.map(occupy)).await)
     };
     assert_growth(&fixture, Growth::Constant, prepare, async |(admin, _), _| {

@@ -42,7 +42,10 @@ pub(super) async fn full_storage_is_waited_out(fixture: Fixture) {
     // Deleting data is the remedy for a full service.
     for kind in KeyKind::REGISTERS {
         let register = fixture.path_of(kind, "old");
-        assert_eq!(cleaner.registers(kind, "", 2).await.expect("listed"), std::slice::from_ref(&register));
+        assert_eq!(
+            cleaner.registers(kind, "", "", 2).await.expect("listed"),
+            std::slice::from_ref(&register)
+        );
         let version = cleaner.read(&register).await.expect("read").expect("the register exists").version;
         assert_eq!(cleaner.delete(&register, version).await.expect("deleted"), DeleteOutcome::Deleted);
     }

@@ -16,16 +16,18 @@ use super::layout::{SHARD_DIGITS, kind_directory, shards};
 use crate::connection::{Connection, Request};
 
 /// Returns the next registers after the segment `after`: at least `count`, if there are so many.
+/// The server cannot select by `prefix`, so it sends the remaining names too.
 pub(crate) async fn list(
     connection: &Connection,
     namespace: &Namespace,
     kind: KeyKind,
+    prefix: &str,
     after: &str,
     count: usize,
 ) -> Result<Vec<KeyPath>, BackendError> {
     let request = connection.request("listing the registers")?;
     let directory = kind_directory(namespace.as_str(), kind.segment());
-    let listing = Listing { request: &request, directory, namespace, kind, after };
+    let listing = Listing { request: &request, directory, namespace, kind, prefix, after };
     let mut found = request.run(listing.run(count)).await?;
     found.sort_unstable();
     Ok(found)
@@ -36,6 +38,7 @@ struct Listing<'a> {
     directory: String,
     namespace: &'a Namespace,
     kind: KeyKind,
+    prefix: &'a str,
     after: &'a str,
 }
 
@@ -86,7 +89,7 @@ impl Listing<'_> {
     }
 
     fn registers(&self, names: &[String]) -> impl Iterator<Item = KeyPath> {
-        let later = names.iter().filter(|name| name.as_str() > self.after);
+        let later = names.iter().filter(|name| name.starts_with(self.prefix) && name.as_str() > self.after);
         later.filter_map(|name| KeyPath::from_listing(self.namespace, self.kind, name))
     }
 }

@@ -137,10 +137,11 @@ impl Session for ZooKeeperSession {
     async fn registers(
         &self,
         kind: KeyKind,
+        prefix: &str,
         after: &str,
         count: usize,
     ) -> Result<Vec<KeyPath>, BackendError> {
-        register::list(&self.connection, &self.namespace, kind, after, count).await
+        register::list(&self.connection, &self.namespace, kind, prefix, after, count).await
     }
 
     async fn register_changed(&self, register: &KeyPath, seen: u64) -> Result<(), BackendError> {

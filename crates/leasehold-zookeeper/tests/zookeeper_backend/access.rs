@@ -109,7 +109,7 @@ async fn below_a_root() {
     let record = KeyPath::new(&ns, KeyKind::Once, "r").unwrap();
     let version = written(session.write(&record, write("v")).await);
     assert_eq!(outside.get_data(&format!("/apps/ours{}", node_of(&record))).await.unwrap().0, b"v");
-    assert_eq!(session.registers(KeyKind::Once, "", 8).await.unwrap(), std::slice::from_ref(&record));
+    assert_eq!(session.registers(KeyKind::Once, "", "", 8).await.unwrap(), std::slice::from_ref(&record));
     assert_eq!(session.delete(&record, version).await.unwrap(), DeleteOutcome::Deleted);
     session.close().await;
 }

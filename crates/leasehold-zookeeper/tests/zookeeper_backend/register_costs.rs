@@ -79,7 +79,7 @@ async fn a_page_of_records_reads_few_shards() {
         let mut starts = records.iter().cycle();
         let before = proxy.counts().reply_bytes;
         let requests = requests_per_call(&server, async || {
-            session.registers(KeyKind::Once, starts.next().unwrap().last_segment(), 8).await.unwrap();
+            session.registers(KeyKind::Once, "", starts.next().unwrap().last_segment(), 8).await.unwrap();
         });
         let requests = requests.await;
         let bytes = (proxy.counts().reply_bytes - before) as u64 / ROUNDS;
@@ -87,7 +87,7 @@ async fn a_page_of_records_reads_few_shards() {
             requests <= max_requests && bytes <= max_bytes,
             "{count}: {requests} requests, {bytes} bytes"
         );
-        assert_eq!(session.registers(KeyKind::Once, "", usize::MAX).await.unwrap().len(), count);
+        assert_eq!(session.registers(KeyKind::Once, "", "", usize::MAX).await.unwrap().len(), count);
         session.close().await;
     }
 }
@@ -102,8 +102,8 @@ async fn a_listing_above_a_megabyte_keeps_the_connection() {
     let proxy = Proxy::start(&server.endpoint()).await;
     let session = open(&proxy.endpoint(), &ns).await;
     let before = proxy.counts();
-    assert!(session.registers(KeyKind::Register, "", 8).await.unwrap() == registers);
-    assert_eq!(session.registers(KeyKind::Latch, "", 8).await.unwrap(), []);
+    assert!(session.registers(KeyKind::Register, "", "", 8).await.unwrap() == registers);
+    assert_eq!(session.registers(KeyKind::Latch, "", "", 8).await.unwrap(), []);
     assert!(proxy.counts().reply_bytes - before.reply_bytes > 2 << 20);
     assert_eq!(proxy.counts().accepted, before.accepted);
 }
@@ -119,7 +119,7 @@ async fn empty_shards_vanish() {
     for round in 0..ROUNDS {
         let record = KeyPath::new(&ns, KeyKind::Once, &(round % 3).to_string()).unwrap();
         let version = written(session.write(&record, write("v", Some(0))).await);
-        assert_eq!(session.registers(KeyKind::Once, "", 8).await.unwrap(), std::slice::from_ref(&record));
+        assert_eq!(session.registers(KeyKind::Once, "", "", 8).await.unwrap(), std::slice::from_ref(&record));
         assert_eq!(session.delete(&record, version).await.unwrap(), DeleteOutcome::Deleted);
     }
     soon(async {

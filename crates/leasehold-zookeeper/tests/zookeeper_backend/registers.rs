@@ -172,7 +172,7 @@ async fn foreign_nodes_are_not_listed() {
         for node in ["a b", "%zz", "锁", misplaced, &outside].into_iter().chain(in_shard) {
             client.mkdir(&format!("/{}/!{}/{node}", ns.as_str(), kind.segment()), &options).await.unwrap();
         }
-        assert_eq!(session.registers(kind, "", 100).await.unwrap(), [register]);
+        assert_eq!(session.registers(kind, "", "", 100).await.unwrap(), [register]);
     }
 }
 

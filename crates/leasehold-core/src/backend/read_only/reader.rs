@@ -36,8 +36,13 @@ pub trait Reader: Send + Sync + 'static {
     async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError>;
 
     /// Lists the next registers of a kind.
-    async fn registers(&self, kind: KeyKind, after: &str, count: usize)
-    -> Result<Vec<KeyPath>, BackendError>;
+    async fn registers(
+        &self,
+        kind: KeyKind,
+        prefix: &str,
+        after: &str,
+        count: usize,
+    ) -> Result<Vec<KeyPath>, BackendError>;
 
     /// Ends the connection, if the service expects more than a closed socket.
     async fn close(&self) {}

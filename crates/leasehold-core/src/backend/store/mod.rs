@@ -31,6 +31,7 @@ use crate::contract::backend_error::BackendError;
 use crate::contract::contenders::{AttemptId, Mode};
 use crate::contract::key_path::{KeyKind, KeyPath};
 use crate::contract::queue::{EnqueueStatus, Entry, GrantConfirmation, NewEntry, UpdateEntry};
+use crate::contract::register_scan::KeyPage;
 use crate::contract::server_report::Finding;
 use crate::contract::session::{
     DeleteOutcome, OwnEntry, RegisterWrite, RegisterWriteOutcome, VersionedValue,
@@ -144,7 +145,7 @@ pub trait Store: Send + Sync + 'static {
     fn delete(&self, register: &KeyPath, version: u64) -> impl Request<DeleteOutcome>;
 
     /// Reads a page for [`scan_registers`](crate::backend::scan_registers).
-    fn register_keys(&self, kind: KeyKind, after: Vec<u8>, limit: usize) -> impl Request<Vec<Vec<u8>>>;
+    fn register_keys(&self, kind: KeyKind, page: KeyPage) -> impl Request<Vec<Vec<u8>>>;
 
     /// Loads the version of a register for a replica.
     fn load_register(&self, register: &KeyPath) -> impl Request<RegisterState>;

@@ -243,11 +243,12 @@ impl<S: Store> Session for StoreSession<S> {
     async fn registers(
         &self,
         kind: KeyKind,
+        prefix: &str,
         after: &str,
         count: usize,
     ) -> Result<Vec<KeyPath>, BackendError> {
-        let read_keys = |after, limit| self.state.store.register_keys(kind, after, limit);
-        self.state.note_end(scan_registers(&self.namespace, kind, after, count, read_keys).await)
+        let read_keys = |page| self.state.store.register_keys(kind, page);
+        self.state.note_end(scan_registers(&self.namespace, kind, prefix, after, count, read_keys).await)
     }
 
     async fn register_changed(&self, register: &KeyPath, seen: u64) -> Result<(), BackendError> {

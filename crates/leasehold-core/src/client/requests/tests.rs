@@ -165,6 +165,7 @@ impl Session for ScriptedSession {
     async fn registers(
         &self,
         _kind: KeyKind,
+        _prefix: &str,
         _after: &str,
         _count: usize,
     ) -> Result<Vec<KeyPath>, BackendError> {

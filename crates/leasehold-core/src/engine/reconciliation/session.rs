@@ -165,10 +165,11 @@ impl Session for ReconciledSession {
     async fn registers(
         &self,
         kind: KeyKind,
+        prefix: &str,
         after: &str,
         count: usize,
     ) -> Result<Vec<KeyPath>, BackendError> {
-        self.send(self.inner.registers(kind, after, count)).await
+        self.send(self.inner.registers(kind, prefix, after, count)).await
     }
 
     async fn register_changed(&self, register: &KeyPath, seen: u64) -> Result<(), BackendError> {

@@ -65,7 +65,7 @@ impl Once {
         };
         let mut after = String::new();
         loop {
-            let page = self.resource.list_registers_after(operation, KeyKind::Once, &after, SAMPLE_SIZE);
+            let page = self.resource.list_registers_after(operation, KeyKind::Once, "", &after, SAMPLE_SIZE);
             let mut page = page.await.unwrap_or_default();
             page.truncate(SAMPLE_SIZE);
             join_all(page.iter().map(|path| self.remove_if_expired(operation, path, &times))).await;
@@ -76,7 +76,8 @@ impl Once {
 
     async fn sample(&self, operation: &'static str) -> Result<Vec<KeyPath>, Error> {
         let own = self.record_path(operation)?;
-        let list = |after, count| self.resource.list_registers_after(operation, KeyKind::Once, after, count);
+        let list =
+            |after, count| self.resource.list_registers_after(operation, KeyKind::Once, "", after, count);
         let mut sample = list(own.last_segment(), SAMPLE_SIZE).await?;
         if sample.len() < SAMPLE_SIZE {
             let first = list("", SAMPLE_SIZE - sample.len()).await?;
