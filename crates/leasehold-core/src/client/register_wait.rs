@@ -167,7 +167,7 @@ impl<C: RegisterCheck> Condition for RegisterCondition<C> {
 
     async fn check_or_wait(&mut self, live: &LiveSession) -> Result<Option<Self::Output>, BackendError> {
         let mut reader = RegisterReader::new(live, &self.register);
-        let mut stored = reader.read(self.freshness).await?;
+        let mut stored = reader.read(&self.freshness).await?;
         self.was_read = true;
         loop {
             if let Some(output) = self.check.check(stored.as_ref()) {

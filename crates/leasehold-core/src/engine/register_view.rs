@@ -10,7 +10,8 @@
 //! 4. An error or a drop ends only the follower's wait, and the next wait takes the turn. A read is
 //!    a task of the view, and passes to the next follower. Otherwise a series of waits that each
 //!    time out before the reply would start the read for ever.
-//! 5. The view ends with its last user.
+//! 5. The view ends with its last user. A stream [keeps](KeptView) the view between its waits. If
+//!    the register changes meanwhile, the next wait for another version ends at once.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -24,6 +25,7 @@ use crate::contract::key_path::KeyPath;
 use crate::contract::session::VersionedValue;
 use crate::engine::LiveSession;
 use crate::engine::window::Lane;
+use crate::util::sync;
 
 /// The state that the waits for a register share.
 #[derive(Default)]
@@ -86,12 +88,23 @@ impl RegisterView {
 }
 
 /// The oldest content that a wait accepts as its first.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone)]
 pub(crate) enum Freshness {
     /// The content from a read that starts after the call.
     NewRead,
-    /// The latest content that any wait of this session has read.
-    LatestRead,
+    /// For a stream that has `seen` a content: the latest content of the `view` that its earlier
+    /// wait has kept. A new read if that view belongs to another session, or may be outdated.
+    Continued { view: KeptView, seen: Option<VersionedValue> },
+}
+
+/// The view of a stream's latest wait. Clones share it.
+#[derive(Clone, Default)]
+pub(crate) struct KeptView(Arc<sync::Mutex<Option<Arc<RegisterView>>>>);
+
+impl KeptView {
+    fn is(&self, view: &Arc<RegisterView>) -> bool {
+        self.0.lock().as_ref().is_some_and(|kept| Arc::ptr_eq(kept, view))
+    }
 }
 
 /// A single wait's use of a [`RegisterView`].
@@ -111,18 +124,33 @@ impl<'a> RegisterReader<'a> {
     /// Returns the content.
     pub(crate) async fn read(
         &mut self,
-        freshness: Freshness,
+        freshness: &Freshness,
     ) -> Result<Option<VersionedValue>, BackendError> {
-        let mut served = self.view.last_served.subscribe();
-        if freshness == Freshness::NewRead || *served.borrow() == 0 {
-            let ticket = self.view.take_ticket();
-            tokio::select! {
-                biased;
-                _ = served.wait_for(|served| *served >= ticket) => {}
-                Err(error) = self.view.follow(self.live, self.path) => return Err(error),
+        match freshness {
+            Freshness::NewRead => self.wait_for_new_read().await?,
+            Freshness::Continued { view, seen } if view.is(&self.view) && self.can_continue(seen) => {}
+            Freshness::Continued { view, .. } => {
+                self.wait_for_new_read().await?;
+                *view.0.lock() = Some(self.view.clone());
             }
         }
         Ok(self.content.borrow_and_update().clone())
+    }
+
+    /// Returns `false` if the view has an unseen content that no wait keeps up to date.
+    fn can_continue(&self, seen: &Option<VersionedValue>) -> bool {
+        let is_followed = self.view.content.receiver_count() > 1;
+        is_followed || *self.content.borrow() == *seen
+    }
+
+    async fn wait_for_new_read(&self) -> Result<(), BackendError> {
+        let mut served = self.view.last_served.subscribe();
+        let ticket = self.view.take_ticket();
+        tokio::select! {
+            biased;
+            _ = served.wait_for(|served| *served >= ticket) => Ok(()),
+            Err(error) = self.view.follow(self.live, self.path) => Err(error),
+        }
     }
 
     /// Waits for content that this reader has not seen.

@@ -20,7 +20,7 @@ use crate::client::register_write::{Precondition, Update, UpdateOutcome, WriteOu
 use crate::contract::key_path::KeyKind;
 use crate::contract::session::VersionedValue;
 use crate::engine::held::Held;
-use crate::engine::register_view::Freshness;
+use crate::engine::register_view::{Freshness, KeptView};
 use crate::engine::stall::Stall;
 use crate::error::{Error, ErrorKind};
 use crate::recipes::into_value::IntoValue;
@@ -354,7 +354,8 @@ impl<T> Register<T> {
     /// `None`.
     ///
     /// A value or deletion may be skipped if it is overwritten, but the latest is always delivered.
-    /// The streams of a coordinator share their reads, so a further stream costs a single read.
+    /// The streams of a coordinator share their reads, so a change costs a single read, and so does
+    /// a further stream.
     ///
     /// # Errors
     /// The stream waits out refusals like [`Election::lead`](crate::Election::lead). It yields any
@@ -370,20 +371,24 @@ impl<T> Register<T> {
         T: Send + 'static,
     {
         let register = self.clone();
-        futures_util::stream::unfold(Some((register, None::<Option<VersionedValue>>)), |state| async {
-            let (register, seen) = state?;
-            let freshness = if seen.is_none() { Freshness::NewRead } else { Freshness::LatestRead };
+        let start = (register, KeptView::default(), None::<Option<VersionedValue>>);
+        futures_util::stream::unfold(Some(start), |state| async {
+            let (register, mut view, seen) = state?;
+            let last = seen.clone().flatten();
             // After a restore, a version can name another value. So compare the whole content.
             let differs = move |now: Option<&VersionedValue>| seen.as_ref().map(Option::as_ref) != Some(now);
             let mut stall = Stall::new(register.resource.coordinator().engine());
             loop {
+                let freshness = Freshness::Continued { view: view.clone(), seen: last.clone() };
                 let error = match register.wait_until("watch", freshness, differs.clone()).await {
-                    Ok((stored, value)) => return Some((Ok(value), Some((register, Some(stored))))),
+                    Ok((stored, value)) => return Some((Ok(value), Some((register, view, Some(stored))))),
                     Err(error) => error,
                 };
                 if let Err(error) = register.wait_until_readable(&mut stall, error).await {
                     return Some((Err(error), None));
                 }
+                // The view may still have the content that caused the error.
+                view = KeptView::default();
             }
         })
     }

@@ -211,3 +211,41 @@ async fn an_acquire_timeout_covers_the_wait_for_the_window_and_sends_nothing() {
     assert!(join_all(burst).await.into_iter().all(|granted| granted.unwrap().is_ok()));
     assert_eq!((enqueues.load(Ordering::SeqCst), entries(&service)), (100, 0));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_lone_watch_reads_each_change_once() {
+    let (service, [writer, watcher]) = service_with_ttl(secs(3_600)).await;
+    let register = writer.register("one");
+    let mut values = std::pin::pin!(watcher.register("one").watch());
+    assert_eq!(values.next().await.unwrap().unwrap(), None);
+
+    let reads = inject(&service, Operation::Read, Fault::None);
+    for change in 0..20 {
+        // Every second change happens while the stream is not polled.
+        let written = async {
+            sleep(millis(10)).await;
+            register.write(change.to_string()).await.unwrap()
+        };
+        let (version, seen) = match change % 2 {
+            0 => tokio::join!(written, values.next()),
+            _ => (written.await, values.next().await),
+        };
+        assert_eq!(seen.unwrap().unwrap().unwrap().version, version);
+    }
+    assert_eq!(reads.load(Ordering::SeqCst), 20);
+}
+
+/// The stream keeps the view, which a further wait has updated and left.
+#[tokio::test(start_paused = true)]
+async fn an_idle_watch_skips_a_value_that_is_long_overwritten() {
+    let (_service, [writer, watcher]) = service_with_nodes().await;
+    let mut values = std::pin::pin!(watcher.register("one").watch());
+    assert_eq!(values.next().await.unwrap().unwrap(), None);
+
+    writer.register("one").write("old").await.unwrap();
+    watcher.register("one").changed(0).await.unwrap();
+    writer.register("one").write("new").await.unwrap();
+    sleep(secs(1)).await;
+
+    assert_eq!(values.next().await.unwrap().unwrap().unwrap().value, "new");
+}
