@@ -20,6 +20,15 @@ pub(crate) const USUAL_CLIENTS: usize = 8;
 /// The name of a contention's main figure.
 pub(crate) const RATE: &str = "acquisitions/s";
 
+/// The name of the figure with the physical limit of the [`RATE`].
+pub(crate) const LIMIT: &str = "limit/s";
+
+/// The name of the figure with the [`RATE`] as a share of the [`LIMIT`].
+pub(crate) const SHARE: &str = "% of limit";
+
+/// A generous number of round trips for a first acquisition.
+const ROUND_TRIPS_TO_ENQUEUE: u32 = 8;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize, Deserialize)]
 pub(crate) enum Recipe {
     Mutex,
@@ -61,31 +70,78 @@ impl Contest {
         format!("{recipe}, {} ms of work", self.work_ms)
     }
 
-    /// Returns the figures of the period `time` after the [`lead`]. Fails if the recipe
+    /// Returns the unmeasured time before a measurement of `time`, in which all clients enqueue and
+    /// the first holds end.
+    pub(crate) fn lead(self, time: Duration, round_trip: Duration) -> Duration {
+        let first_holds = round_trip * ROUND_TRIPS_TO_ENQUEUE + Duration::from_millis(self.work_ms) * 2;
+        first_holds.max(time / 3)
+    }
+
+    /// Returns the figures of the period `time` after the [lead](Self::lead). Fails if the recipe
     /// had too many holders.
-    pub(crate) fn evaluate(self, mut grants: Vec<Grant>, time: Duration) -> Result<Values, Failure> {
+    pub(crate) fn evaluate(
+        self,
+        mut grants: Vec<Grant>,
+        time: Duration,
+        round_trip: Duration,
+    ) -> Result<Values, Failure> {
         grants.sort_by_key(|grant| grant.granted);
         self.check_exclusion(&grants)?;
-        let lead = lead(time);
+
+        let lead = self.lead(time, round_trip);
         // A starved client is granted only after the period, and its wait must count.
         let late = &grants[grants.partition_point(|grant| grant.granted < lead)..];
         let measured = &late[..late.partition_point(|grant| grant.granted < lead + time)];
+
+        let waits = late.iter().map(|grant| (grant.granted - grant.asked).as_secs_f64() * 1e3);
+        let waits = Spread::of(waits).ok_or("a contention had no grant; raise --seconds")?;
+        let worked: Duration = late.iter().map(|grant| grant.done - grant.granted).sum();
+        let worked = worked / u32::try_from(late.len())?;
         let changes = measured.windows(2).filter(|pair| pair[0].client != pair[1].client).count();
         let shares = (0..self.clients).map(|own| measured.iter().filter(|g| g.client == own).count() as f64);
         let shares = Spread::of(shares).ok_or("a contention needs a client")?;
-        let millis = |time: fn(&Grant) -> Duration| {
-            Spread::of(late.iter().map(|grant| time(grant).as_secs_f64() * 1e3))
-                .ok_or("a contention had no grant; raise --seconds")
-        };
-        let waits = millis(|grant| grant.granted - grant.asked)?;
-        Ok(vec![
-            (RATE.into(), measured.len() as f64 / time.as_secs_f64()),
+
+        let rate = measured.len() as f64 / time.as_secs_f64();
+        let mut values = vec![(RATE.into(), rate)];
+        if let Some(limit) = self.limit(late, worked, round_trip) {
+            values.push((LIMIT.into(), limit));
+            values.push((SHARE.into(), rate / limit * 100.0));
+        }
+        values.extend([
             ("owner changes/s".into(), changes as f64 / time.as_secs_f64()),
             ("fairness".into(), shares.min / shares.max.max(1.0)),
             ("ms waited".into(), waits.median),
             ("longest wait".into(), waits.max),
-            ("ms worked".into(), millis(|grant| grant.done - grant.granted)?.median),
-        ])
+            ("ms worked".into(), worked.as_secs_f64() * 1e3),
+        ]);
+        Ok(values)
+    }
+
+    /// Returns the most acquisitions per second that the work and the network allow. Returns `None`
+    /// if there is neither work nor a network.
+    fn limit(self, grants: &[Grant], worked: Duration, round_trip: Duration) -> Option<f64> {
+        if self.work_ms == 0 && round_trip.is_zero() {
+            return None;
+        }
+
+        // A release travels to the server, and the next grant travels back.
+        let of_lock = self.holders(grants) / (worked + round_trip).as_secs_f64();
+        // A contender awaits both its acquisition and its release.
+        let of_contenders = self.clients as f64 / (worked + round_trip * 2).as_secs_f64();
+        Some(of_lock.min(of_contenders))
+    }
+
+    /// Returns the mean number of contenders that the recipe lets work at the same time.
+    fn holders(self, grants: &[Grant]) -> f64 {
+        match self.recipe {
+            Recipe::Mutex | Recipe::Election => 1.0,
+            Recipe::Semaphore => PERMITS.into(),
+            // The order of the queue decides: a writer works alone, and adjacent readers together.
+            Recipe::RwLock => {
+                let phases = grants.chunk_by(|a, b| !is_writer(a.client) && !is_writer(b.client));
+                grants.len() as f64 / phases.count() as f64
+            }
+        }
     }
 
     fn check_exclusion(self, grants: &[Grant]) -> Result<(), Failure> {
@@ -106,11 +162,6 @@ impl Contest {
     }
 }
 
-/// Returns the unmeasured time before a measurement of `time`, in which all clients enqueue.
-pub(crate) fn lead(time: Duration) -> Duration {
-    time / 3
-}
-
 pub(crate) fn is_writer(client: usize) -> bool {
     client.is_multiple_of(CLIENTS_PER_WRITER)
 }
@@ -119,20 +170,64 @@ pub(crate) fn is_writer(client: usize) -> bool {
 mod tests {
     use super::*;
 
-    fn evaluate(recipe: Recipe, grants: &[(usize, u64)]) -> Result<Vec<f64>, Failure> {
-        let grants = grants.iter().map(|&(client, at)| {
+    const SECOND: Duration = Duration::from_secs(1);
+    const ROUND_TRIP: Duration = Duration::from_millis(15);
+
+    /// Returns a grant with 5 ms of work for each contender and time.
+    fn grants(times: &[(usize, u64)]) -> Vec<Grant> {
+        let grants = times.iter().map(|&(client, at)| {
             let [asked, granted, done] = [at - 10, at, at + 5].map(Duration::from_millis);
             Grant { client, asked, granted, done }
         });
+        grants.collect()
+    }
+
+    fn evaluate(recipe: Recipe, times: &[(usize, u64)]) -> Result<Vec<f64>, Failure> {
         let contest = Contest { recipe, work_ms: 5, clients: 3 };
-        let values = contest.evaluate(grants.collect(), Duration::from_secs(1))?;
+        let values = contest.evaluate(grants(times), SECOND, ROUND_TRIP)?;
         Ok(values.into_iter().map(|(_, value)| value).collect())
     }
 
     #[test]
     fn only_grants_of_the_measured_period_count() {
         let grants = [(1, 100), (2, 700), (0, 400), (0, 500), (1, 600), (1, 2_000)];
-        assert_eq!(evaluate(Recipe::Mutex, &grants).unwrap(), [4.0, 2.0, 0.5, 10.0, 10.0, 5.0]);
+        assert_eq!(evaluate(Recipe::Mutex, &grants).unwrap(), [4.0, 50.0, 8.0, 2.0, 0.5, 10.0, 10.0, 5.0]);
+    }
+
+    #[test]
+    fn limit_depends_on_holders_and_contenders() {
+        let limit = |clients| {
+            let contest = Contest { recipe: Recipe::Semaphore, work_ms: 5, clients };
+            contest.limit(&[], Duration::from_millis(10), ROUND_TRIP)
+        };
+        assert_eq!(limit(8), Some(120.0));
+        assert_eq!(limit(2), Some(50.0));
+    }
+
+    #[test]
+    fn limit_needs_work_or_a_network() {
+        let limit = |work_ms, round_trip| {
+            let contest = Contest { recipe: Recipe::Mutex, work_ms, clients: 8 };
+            contest.limit(&[], Duration::from_millis(work_ms), round_trip)
+        };
+        assert_eq!(limit(0, Duration::ZERO), None);
+        assert_eq!(limit(5, Duration::ZERO), Some(200.0));
+        assert_eq!(limit(0, SECOND), Some(1.0));
+    }
+
+    #[test]
+    fn adjacent_readers_share_a_phase() {
+        let contest = Contest { recipe: Recipe::RwLock, work_ms: 5, clients: 8 };
+        let holders = |order: [usize; 8]| contest.holders(&grants(&order.map(|client| (client, 400))));
+        assert_eq!(holders([0, 1, 2, 3, 4, 5, 6, 7]), 2.0);
+        assert_eq!(holders([0, 4, 1, 2, 3, 5, 6, 7]), 8.0 / 3.0);
+    }
+
+    #[test]
+    fn lead_covers_a_slow_network_and_long_work() {
+        let contest = Contest { recipe: Recipe::Mutex, work_ms: 4_000, clients: 8 };
+        assert_eq!(contest.lead(SECOND * 3, SECOND), SECOND * 16);
+        assert_eq!(contest.lead(SECOND * 60, SECOND), SECOND * 20);
     }
 
     #[test]

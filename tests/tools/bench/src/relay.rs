@@ -23,8 +23,8 @@ const DELAY: Duration = Duration::from_micros(500);
 /// A running relay. Dropping it ends the process.
 pub(crate) struct Relay {
     pub(crate) endpoint: String,
-    /// The median round trip of an echo through the relay, as text.
-    pub(crate) round_trip: String,
+    /// The median round trip of an echo through the relay.
+    pub(crate) round_trip: Duration,
     _process: Worker,
 }
 
@@ -32,14 +32,15 @@ impl Relay {
     pub(crate) async fn start(server: &str) -> Result<Self, Failure> {
         let mut process = Worker::start(std::env::current_exe()?, ["relay", server]);
         let ready = process.expect("ready").await;
-        let (endpoint, round_trip) = ready.split_once(' ').ok_or("the relay did not start")?;
-        Ok(Self { endpoint: endpoint.to_owned(), round_trip: round_trip.to_owned(), _process: process })
+        let (endpoint, micros) = ready.split_once(' ').ok_or("the relay did not start")?;
+        let round_trip = Duration::from_micros(micros.parse()?);
+        Ok(Self { endpoint: endpoint.to_owned(), round_trip, _process: process })
     }
 }
 
 /// Runs the relay's process.
 pub(crate) async fn serve(server: SocketAddr) -> Result<(), Failure> {
-    println!("ready {} {} µs", listen(server)?, echo_time().await?.as_micros());
+    println!("ready {} {}", listen(server)?, echo_time().await?.as_micros());
     std::future::pending().await
 }
 

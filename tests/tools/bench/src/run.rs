@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use futures::future::{join_all, try_join_all};
 use tokio::time::sleep;
 
-use crate::contest::{self, Contest, Recipe, USUAL_CLIENTS};
+use crate::contest::{Contest, Recipe, USUAL_CLIENTS};
 use crate::options::{Measurement, Options, Service};
 use crate::peers::Peer;
 use crate::process::{self, ServerUsage};
@@ -142,13 +142,17 @@ impl Runner<'_> {
 
     async fn contend(&mut self, peer: &mut dyn Peer, contest: Contest) -> Result<(), Failure> {
         let time = self.options.time;
+        let round_trip = self.setup.round_trip;
         peer.connect(contest.clients).await?;
         // The first acquisition of a session opens streams and creates directories.
         peer.contend(Contest { work_ms: 0, ..contest }, Duration::ZERO).await?;
+
         let before = self.read(peer).await?;
-        let grants = peer.contend(contest, contest::lead(time) + time).await?;
+        let grants = peer.contend(contest, contest.lead(time, round_trip) + time).await?;
         let counts = self.since(&before, peer, grants.len() as f64).await?;
-        self.record(Work::Contended(contest), peer, &[], [contest.evaluate(grants, time)?, counts].concat());
+
+        let figures = contest.evaluate(grants, time, round_trip)?;
+        self.record(Work::Contended(contest), peer, &[], [figures, counts].concat());
         Ok(())
     }
 

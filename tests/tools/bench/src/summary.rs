@@ -10,7 +10,7 @@ use clap::ValueEnum;
 
 use crate::Failure;
 use crate::chart::{self, Line, Panel};
-use crate::contest::{Contest, RATE, Recipe, USUAL_CLIENTS};
+use crate::contest::{Contest, LIMIT, RATE, Recipe, SHARE, USUAL_CLIENTS};
 use crate::options::Service::{self, Etcd, Kubernetes, Postgres, Redis, ZooKeeper};
 use crate::options::Setting::{self, Cluster, Loopback, Network};
 use crate::peers::{Foreign, Library};
@@ -169,19 +169,28 @@ impl Summary {
         Ok(table(&rows))
     }
 
-    /// Returns a table with both sides of each ratio. A row without a title names its server.
+    /// Returns a table with both sides of each ratio. A row without a title names its server. The
+    /// rows of a contention also have the limit.
     fn details(
         &self,
         rows: impl IntoIterator<Item = (Option<String>, Pair, Figure)>,
     ) -> Result<String, Failure> {
-        let mut cells =
-            vec![["", "Compared with", "leasehold", "The other", "Ratio"].map(str::to_owned).to_vec()];
+        let heads = ["", "Compared with", "leasehold", "The other", "Ratio", "Limit", "Shares of the limit"];
+        let mut cells = vec![heads.map(str::to_owned).to_vec()];
         for (title, pair, figure) in rows {
             let Comparison { mut names, ours, theirs, ratio } = self.compare(pair, figure)?;
             if let Some(title) = title {
                 names[0] = title;
             }
-            cells.push([names, vec![with_range(ours), with_range(theirs), ratio]].concat());
+            let mut row = [names, vec![with_range(ours), with_range(theirs), ratio]].concat();
+            if let (work, RATE) = figure {
+                let limits = self.compare(pair, (work, LIMIT))?;
+                let shares = self.compare(pair, (work, SHARE))?;
+                row.push(number(limits.ours.median, 3));
+                row.push(format!("{} and {}", percent(shares.ours), percent(shares.theirs)));
+            }
+            cells[0].truncate(row.len());
+            cells.push(row);
         }
         Ok(table(&cells))
     }
@@ -215,6 +224,10 @@ impl Summary {
             [Etcd, ZooKeeper, Postgres, Redis].map(panel).into_iter().collect::<Result<Vec<_>, Failure>>()?;
         Ok(chart::svg(&format!("Acquisitions of one mutex per second, with {case}"), CEILING, &panels)?)
     }
+}
+
+fn percent(share: Spread) -> String {
+    format!("{:.0} %", share.median)
 }
 
 /// Returns the name of a peer with its version, but without its runtime.

@@ -64,6 +64,8 @@ impl Page {
         self.assert_shows(&[["A free lock", "at once"], CONTENTIONS, KILLS].concat(), peers);
         for peer in peers {
             assert!(self.number(CONTENTIONS[1], peer, "ms worked") >= 5.0, "{}", self.0);
+            assert!(self.number(CONTENTIONS[1], peer, "limit/s") <= 1e3 / 6.0, "{}", self.0);
+            self.cell(CONTENTIONS[0], peer, "% of limit");
         }
     }
 

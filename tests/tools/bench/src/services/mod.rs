@@ -7,6 +7,8 @@ mod redis;
 mod sqlite;
 mod zookeeper;
 
+use std::time::Duration;
+
 use async_trait::async_trait;
 use leasehold_fixtures::servers::{self, Cluster, Server, ServerOptions};
 
@@ -21,6 +23,9 @@ pub(crate) const WATCHES_OPENED: &str = "watches opened";
 
 /// The name of the fact with the server's name and version.
 pub(crate) const SERVER: &str = "server";
+
+/// The name of the fact with the measured round trip.
+pub(crate) const ROUND_TRIP: &str = "round trip";
 
 /// Named monotonic counters.
 pub(crate) type Counts = Vec<(&'static str, f64)>;
@@ -40,6 +45,8 @@ pub(crate) struct Setup {
     pub(crate) setting: Setting,
     pub(crate) pids: Vec<u32>,
     pub(crate) facts: Facts,
+    /// The measured round trip of the relay. Zero without a relay.
+    pub(crate) round_trip: Duration,
     /// The most idle locks that a session can watch.
     pub(crate) locks_per_session: usize,
     /// The `host:port` for the peers: the relay, or on loopback the server.
@@ -70,12 +77,15 @@ impl Setup {
         counters: impl Counters + 'static,
     ) -> Result<Self, Failure> {
         let relay = if setting == Setting::Loopback { None } else { Some(Relay::start(&endpoint).await?) };
-        facts.extend(relay.as_ref().map(|relay| ("round trip", relay.round_trip.clone())));
+        let round_trip = relay.as_ref().map(|relay| relay.round_trip);
+        facts.extend(round_trip.map(|time| (ROUND_TRIP, format!("{} µs", time.as_micros()))));
+
         Ok(Self {
             counters: Box::new(counters),
             setting,
             pids: pids.into_iter().collect::<Option<_>>().ok_or("a server has ended")?,
             facts,
+            round_trip: round_trip.unwrap_or_default(),
             locks_per_session: usize::MAX,
             endpoint: relay.as_ref().map_or(endpoint, |relay| relay.endpoint.clone()),
             _relay: relay,

@@ -1,5 +1,7 @@
 //! The peers on a file.
 
+use std::time::Duration;
+
 use async_trait::async_trait;
 use tempfile::TempDir;
 
@@ -24,6 +26,7 @@ pub(super) fn start(options: &Options) -> Result<Started, Failure> {
         setting: Setting::File,
         pids: Vec::new(),
         facts: vec![("SQLite", rusqlite::version().to_owned())],
+        round_trip: Duration::ZERO,
         locks_per_session: usize::MAX,
         endpoint: path,
         _relay: None,
