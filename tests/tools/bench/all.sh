@@ -51,11 +51,12 @@ PAGE
 measure() {
     local service
     case $part in
-        etcd | postgres | redis) run "$part" ;;
+        etcd) run etcd ;;
+        postgres | redis) run "$part" --measure free,contention,permits,takeover,at-once ;;
         zookeeper) run zookeeper --measure free,contention,recipes,takeover,at-once ;;
-        sqlite) run sqlite --measure free,contention,handoff,takeover,at-once --contenders 2,8,32 ;;
+        sqlite) run sqlite --measure free,contention,permits,handoff,takeover,at-once --contenders 2,8,32 ;;
         # The API server cannot serve 1,000 locks at once within the timeout of a request.
-        kubernetes) run kubernetes --measure free,contention,handoff,takeover --contenders 2,8,32 --work 0 ;;
+        kubernetes) run kubernetes --measure free,contention,permits,handoff,takeover --contenders 2,8,32 --work 0 ;;
         clusters) for service in etcd zookeeper; do run "$service" --setting cluster --contenders 8; done ;;
         loopback)
             for service in etcd zookeeper postgres redis; do

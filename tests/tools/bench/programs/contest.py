@@ -57,7 +57,7 @@ class Contest:
             list(ends)
             return [time.perf_counter_ns() - began]
 
-    def contend(self, recipe, work_millis, millis):
+    def contend(self, recipe, work_millis, millis, *_semaphore):
         work, span = int(work_millis) / 1e3, int(millis) * 1e6
         began = time.perf_counter_ns()
 

@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 use crate::Failure;
 use crate::results::{Spread, Values};
 
-pub(crate) const PERMITS: u32 = 3;
+/// The permits of the semaphore among the further recipes.
+const USUAL_PERMITS: u32 = 3;
 
 /// One of this many contenders for a read/write lock is a writer.
 pub(crate) const CLIENTS_PER_WRITER: usize = 4;
@@ -41,18 +42,25 @@ impl Recipe {
     pub(crate) const OTHERS: [Self; 3] = [Self::Semaphore, Self::RwLock, Self::Election];
 }
 
-/// A scenario: each client has its own session, and repeatedly acquires, works and releases.
+/// A scenario: each task repeatedly acquires, works and releases.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Contest {
     pub(crate) recipe: Recipe,
+    /// The permits of a semaphore; otherwise 1.
+    pub(crate) permits: u32,
+    /// The largest deviation of a hold from `work_ms`, in percent.
+    pub(crate) variation: u64,
     pub(crate) work_ms: u64,
+    /// The contenders, which are spread evenly over the clients.
+    pub(crate) tasks: usize,
+    /// The clients, with a session each.
     pub(crate) clients: usize,
 }
 
 /// An acquisition. The times count from the start of the contention.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Grant {
-    pub(crate) client: usize,
+    pub(crate) task: usize,
     pub(crate) asked: Duration,
     pub(crate) granted: Duration,
     /// The end of the work, before the release.
@@ -60,17 +68,43 @@ pub(crate) struct Grant {
 }
 
 impl Contest {
+    /// Returns a scenario with a task per client, and with constant work.
+    pub(crate) const fn new(recipe: Recipe, work_ms: u64, clients: usize) -> Self {
+        let permits = if matches!(recipe, Recipe::Semaphore) { USUAL_PERMITS } else { 1 };
+        Self { recipe, permits, variation: 0, work_ms, tasks: clients, clients }
+    }
+
+    /// Returns a scenario for a semaphore. The work varies, so that the holders do not move in
+    /// lockstep: releases at the same moment would share their notifications and reads.
+    pub(crate) const fn semaphore(permits: u32, work_ms: u64, tasks: usize, clients: usize) -> Self {
+        Self { recipe: Recipe::Semaphore, permits, variation: 50, work_ms, tasks, clients }
+    }
+
+    /// Returns the milliseconds of work for a task's hold with this number. `CuratorBenchmark.java`
+    /// has the same sequence.
+    pub(crate) fn work_of(self, task: usize, hold: usize) -> u64 {
+        // The factors scatter neighbouring tasks and holds over the range.
+        let offset = (37 * task + 61 * hold) as u64 % (2 * self.variation + 1);
+        let percent = 100 - self.variation + offset;
+        (self.work_ms * percent + 50) / 100
+    }
+
     pub(crate) fn title(self) -> String {
         let recipe = match self.recipe {
             Recipe::Mutex => "A mutex".to_owned(),
-            Recipe::Semaphore => format!("A semaphore with {PERMITS} permits"),
+            Recipe::Semaphore => format!("A semaphore with {} permits", self.permits),
             Recipe::RwLock => format!("A read/write lock with 1 writer in {CLIENTS_PER_WRITER} clients"),
             Recipe::Election => "An election".to_owned(),
         };
-        format!("{recipe}, {} ms of work", self.work_ms)
+        match self.variation {
+            0 => format!("{recipe}, {} ms of work", self.work_ms),
+            percent => {
+                format!("{recipe} and {} tasks, {} ms ± {percent} % of work", self.tasks, self.work_ms)
+            }
+        }
     }
 
-    /// Returns the unmeasured time before a measurement of `time`, in which all clients enqueue and
+    /// Returns the unmeasured time before a measurement of `time`, in which all tasks enqueue and
     /// the first holds end.
     pub(crate) fn lead(self, time: Duration, round_trip: Duration) -> Duration {
         let first_holds = round_trip * ROUND_TRIPS_TO_ENQUEUE + Duration::from_millis(self.work_ms) * 2;
@@ -89,7 +123,7 @@ impl Contest {
         self.check_exclusion(&grants)?;
 
         let lead = self.lead(time, round_trip);
-        // A starved client is granted only after the period, and its wait must count.
+        // A starved task is granted only after the period, and its wait must count.
         let late = &grants[grants.partition_point(|grant| grant.granted < lead)..];
         let measured = &late[..late.partition_point(|grant| grant.granted < lead + time)];
 
@@ -97,9 +131,9 @@ impl Contest {
         let waits = Spread::of(waits).ok_or("a contention had no grant; raise --seconds")?;
         let worked: Duration = late.iter().map(|grant| grant.done - grant.granted).sum();
         let worked = worked / u32::try_from(late.len())?;
-        let changes = measured.windows(2).filter(|pair| pair[0].client != pair[1].client).count();
-        let shares = (0..self.clients).map(|own| measured.iter().filter(|g| g.client == own).count() as f64);
-        let shares = Spread::of(shares).ok_or("a contention needs a client")?;
+        let changes = measured.windows(2).filter(|pair| pair[0].task != pair[1].task).count();
+        let shares = (0..self.tasks).map(|own| measured.iter().filter(|g| g.task == own).count() as f64);
+        let shares = Spread::of(shares).ok_or("a contention needs a task")?;
 
         let rate = measured.len() as f64 / time.as_secs_f64();
         let mut values = vec![(RATE.into(), rate)];
@@ -127,18 +161,17 @@ impl Contest {
         // A release travels to the server, and the next grant travels back.
         let of_lock = self.holders(grants) / (worked + round_trip).as_secs_f64();
         // A contender awaits both its acquisition and its release.
-        let of_contenders = self.clients as f64 / (worked + round_trip * 2).as_secs_f64();
+        let of_contenders = self.tasks as f64 / (worked + round_trip * 2).as_secs_f64();
         Some(of_lock.min(of_contenders))
     }
 
     /// Returns the mean number of contenders that the recipe lets work at the same time.
     fn holders(self, grants: &[Grant]) -> f64 {
         match self.recipe {
-            Recipe::Mutex | Recipe::Election => 1.0,
-            Recipe::Semaphore => PERMITS.into(),
+            Recipe::Mutex | Recipe::Semaphore | Recipe::Election => self.permits.into(),
             // The order of the queue decides: a writer works alone, and adjacent readers together.
             Recipe::RwLock => {
-                let phases = grants.chunk_by(|a, b| !is_writer(a.client) && !is_writer(b.client));
+                let phases = grants.chunk_by(|a, b| !is_writer(a.task) && !is_writer(b.task));
                 grants.len() as f64 / phases.count() as f64
             }
         }
@@ -150,9 +183,8 @@ impl Contest {
             holders.retain(|holder| holder.done > grant.granted);
             holders.push(grant);
             let limit = match self.recipe {
-                Recipe::Semaphore => PERMITS as usize,
-                Recipe::RwLock if !holders.iter().any(|holder| is_writer(holder.client)) => self.clients,
-                _ => 1,
+                Recipe::RwLock if !holders.iter().any(|holder| is_writer(holder.task)) => self.tasks,
+                _ => self.permits as usize,
             };
             if holders.len() > limit {
                 return Err(format!("{self:?} had too many holders: {holders:?}").into());
@@ -162,8 +194,8 @@ impl Contest {
     }
 }
 
-pub(crate) fn is_writer(client: usize) -> bool {
-    client.is_multiple_of(CLIENTS_PER_WRITER)
+pub(crate) fn is_writer(task: usize) -> bool {
+    task.is_multiple_of(CLIENTS_PER_WRITER)
 }
 
 #[cfg(test)]
@@ -175,15 +207,15 @@ mod tests {
 
     /// Returns a grant with 5 ms of work for each contender and time.
     fn grants(times: &[(usize, u64)]) -> Vec<Grant> {
-        let grants = times.iter().map(|&(client, at)| {
+        let grants = times.iter().map(|&(task, at)| {
             let [asked, granted, done] = [at - 10, at, at + 5].map(Duration::from_millis);
-            Grant { client, asked, granted, done }
+            Grant { task, asked, granted, done }
         });
         grants.collect()
     }
 
     fn evaluate(recipe: Recipe, times: &[(usize, u64)]) -> Result<Vec<f64>, Failure> {
-        let contest = Contest { recipe, work_ms: 5, clients: 3 };
+        let contest = Contest::new(recipe, 5, 3);
         let values = contest.evaluate(grants(times), SECOND, ROUND_TRIP)?;
         Ok(values.into_iter().map(|(_, value)| value).collect())
     }
@@ -196,8 +228,8 @@ mod tests {
 
     #[test]
     fn limit_depends_on_holders_and_contenders() {
-        let limit = |clients| {
-            let contest = Contest { recipe: Recipe::Semaphore, work_ms: 5, clients };
+        let limit = |tasks| {
+            let contest = Contest::semaphore(3, 5, tasks, 1);
             contest.limit(&[], Duration::from_millis(10), ROUND_TRIP)
         };
         assert_eq!(limit(8), Some(120.0));
@@ -207,7 +239,7 @@ mod tests {
     #[test]
     fn limit_needs_work_or_a_network() {
         let limit = |work_ms, round_trip| {
-            let contest = Contest { recipe: Recipe::Mutex, work_ms, clients: 8 };
+            let contest = Contest::new(Recipe::Mutex, work_ms, 8);
             contest.limit(&[], Duration::from_millis(work_ms), round_trip)
         };
         assert_eq!(limit(0, Duration::ZERO), None);
@@ -217,17 +249,34 @@ mod tests {
 
     #[test]
     fn adjacent_readers_share_a_phase() {
-        let contest = Contest { recipe: Recipe::RwLock, work_ms: 5, clients: 8 };
-        let holders = |order: [usize; 8]| contest.holders(&grants(&order.map(|client| (client, 400))));
+        let contest = Contest::new(Recipe::RwLock, 5, 8);
+        let holders = |order: [usize; 8]| contest.holders(&grants(&order.map(|task| (task, 400))));
         assert_eq!(holders([0, 1, 2, 3, 4, 5, 6, 7]), 2.0);
         assert_eq!(holders([0, 4, 1, 2, 3, 5, 6, 7]), 8.0 / 3.0);
     }
 
     #[test]
     fn lead_covers_a_slow_network_and_long_work() {
-        let contest = Contest { recipe: Recipe::Mutex, work_ms: 4_000, clients: 8 };
+        let contest = Contest::new(Recipe::Mutex, 4_000, 8);
         assert_eq!(contest.lead(SECOND * 3, SECOND), SECOND * 16);
         assert_eq!(contest.lead(SECOND * 60, SECOND), SECOND * 20);
+    }
+
+    #[test]
+    fn work_varies_evenly_around_its_mean() {
+        let contest = Contest::semaphore(100, 200, 256, 8);
+        let works = Spread::of((0..101).map(|hold| contest.work_of(7, hold) as f64));
+        assert_eq!(works, Some(Spread { median: 200.0, min: 100.0, max: 300.0 }));
+        assert_ne!(contest.work_of(0, 0), contest.work_of(1, 0));
+        assert_eq!(Contest::new(Recipe::Mutex, 5, 8).work_of(7, 3), 5);
+    }
+
+    #[test]
+    fn holder_beyond_many_permits_fails_the_run() {
+        let contest = Contest::semaphore(100, 5, 256, 8);
+        let times: Vec<_> = (0..101).map(|task| (task, 400)).collect();
+        assert!(contest.check_exclusion(&grants(&times[..100])).is_ok());
+        assert!(contest.check_exclusion(&grants(&times)).is_err());
     }
 
     #[test]

@@ -10,6 +10,7 @@ use leasehold_fixtures::servers::{ServerOptions, Storage};
 use serde::{Deserialize, Serialize};
 
 use crate::Failure;
+use crate::contest::Contest;
 use crate::peers::Library;
 
 const RESULTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/results");
@@ -87,6 +88,8 @@ pub(crate) enum Measurement {
     Contention,
     /// Eight clients contend for a semaphore, a read/write lock and a leadership
     Recipes,
+    /// Many tasks contend for a semaphore with many permits
+    Permits,
     /// Two processes pass a lock back and forth
     Handoff,
     /// A holder is killed, with and without a restart
@@ -131,6 +134,18 @@ pub(crate) struct Options {
     /// Milliseconds under a contended lock
     #[arg(long, value_delimiter = ',', default_value = "0,5")]
     pub(crate) work: Vec<u64>,
+    /// Permits of `permits`
+    #[arg(long, default_value = "100", value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) permits: u32,
+    /// Tasks of `permits`, in all clients together
+    #[arg(long, default_value = "256", value_parser = positive)]
+    pub(crate) tasks: usize,
+    /// Clients of `permits`
+    #[arg(long, default_value = "8", value_parser = positive)]
+    pub(crate) clients: usize,
+    /// The mean hold of `permits`, in round trips; without a relay, in milliseconds
+    #[arg(long, default_value = "20")]
+    hold: u64,
     /// The measured part of a contention
     #[arg(long = "seconds", default_value = "1.5", value_parser = seconds)]
     pub(crate) time: Duration,
@@ -160,6 +175,11 @@ pub(crate) struct Options {
 impl Options {
     pub(crate) fn ttl(&self) -> Duration {
         Duration::from_secs(self.ttl)
+    }
+
+    /// Returns the scenario of the measurement `permits`.
+    pub(crate) fn semaphore(&self) -> Contest {
+        Contest::semaphore(self.permits, self.hold, self.tasks, self.clients)
     }
 }
 

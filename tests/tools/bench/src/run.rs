@@ -51,7 +51,7 @@ pub(crate) async fn run(options: &Options) -> Result<Run, Failure> {
 fn workloads(options: &Options, measurement: Measurement) -> Vec<Work> {
     let sizes = |sizes: &[usize], work: fn(usize) -> Work| sizes.iter().copied().map(work).collect();
     let contests = |recipe, clients| {
-        options.work.iter().map(move |&work_ms| Work::Contended(Contest { recipe, work_ms, clients }))
+        options.work.iter().map(move |&work_ms| Work::Contended(Contest::new(recipe, work_ms, clients)))
     };
     match measurement {
         Measurement::Free => vec![Work::Free],
@@ -59,6 +59,7 @@ fn workloads(options: &Options, measurement: Measurement) -> Vec<Work> {
             options.contenders.iter().flat_map(|&n| contests(Recipe::Mutex, n)).collect()
         }
         Measurement::Recipes => Recipe::OTHERS.iter().flat_map(|&r| contests(r, USUAL_CLIENTS)).collect(),
+        Measurement::Permits => vec![Work::Contended(options.semaphore())],
         Measurement::Handoff => vec![Work::Handoff],
         Measurement::Takeover => vec![Work::Takeover, Work::Restart],
         Measurement::AtOnce => sizes(&options.locks, Work::AtOnce),
@@ -145,7 +146,7 @@ impl Runner<'_> {
         let round_trip = self.setup.round_trip;
         peer.connect(contest.clients).await?;
         // The first acquisition of a session opens streams and creates directories.
-        peer.contend(Contest { work_ms: 0, ..contest }, Duration::ZERO).await?;
+        peer.contend(Contest { work_ms: 0, tasks: contest.clients, ..contest }, Duration::ZERO).await?;
 
         let before = self.read(peer).await?;
         let grants = peer.contend(contest, contest.lead(time, round_trip) + time).await?;

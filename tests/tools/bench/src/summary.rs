@@ -44,7 +44,7 @@ const CEILING: f64 = 200.0;
 type Figure = (Work, &'static str);
 
 const fn contended(recipe: Recipe, work_ms: u64) -> Figure {
-    (Work::Contended(Contest { recipe, work_ms, clients: USUAL_CLIENTS }), RATE)
+    (Work::Contended(Contest::new(recipe, work_ms, USUAL_CLIENTS)), RATE)
 }
 
 /// The columns of the README: the name in the overview's template, the head, and the figure.
@@ -96,7 +96,7 @@ impl Summary {
         }
         let recipes = Recipe::OTHERS.into_iter().flat_map(|recipe| [5, 0].map(|work_ms| (recipe, work_ms)));
         let recipes = recipes.map(|(recipe, work_ms)| {
-            let title = Contest { recipe, work_ms, clients: USUAL_CLIENTS }.title();
+            let title = Contest::new(recipe, work_ms, USUAL_CLIENTS).title();
             (Some(title), curator(Network), contended(recipe, work_ms))
         });
         parts.push(("recipes", self.details(recipes)?));

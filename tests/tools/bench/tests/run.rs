@@ -4,6 +4,7 @@ use std::path::Path;
 use std::process::Command;
 
 const CONTENTIONS: [&str; 2] = ["A mutex, 0 ms", "A mutex, 5 ms"];
+const PERMITS: &str = "4 permits and 9 tasks";
 const KILLS: [&str; 2] = ["grant of a waiter", "after a restart"];
 
 /// The page of a short run.
@@ -19,7 +20,7 @@ impl Page {
     fn extended(service: &str, arguments: &str) -> Self {
         let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(service);
         let sizes = "--turns 1 --rounds 20 --seconds 1 --warm 20 --ttl 6 --contenders 3 --locks 20 \
-                     --members 4 --sessions 5 --held 5";
+                     --permits 4 --tasks 9 --clients 2 --members 4 --sessions 5 --held 5";
         let run = Command::new(env!("CARGO_BIN_EXE_leasehold-bench"))
             .args(["run", service])
             .args(sizes.split(' ').chain(arguments.split_whitespace()))
@@ -102,9 +103,10 @@ fn etcd_run_measures_every_peer_on_three_members() {
 #[test]
 #[ignore = "needs foreign clients"]
 fn zookeeper_run_measures_every_peer_and_recipe() {
-    let page = Page::of("zookeeper", "--measure free,contention,recipes,group,takeover,at-once");
+    let page = Page::of("zookeeper", "--measure free,contention,recipes,permits,group,takeover,at-once");
     page.assert_compares(&["leasehold", "zookeeper-client", "Curator", "kazoo"]);
-    let recipes = ["A semaphore", "A read/write lock", "An election", "An idle group", "joins a group"];
+    let recipes =
+        ["3 permits", PERMITS, "A read/write lock", "An election", "An idle group", "joins a group"];
     page.assert_shows(&recipes, &["leasehold", "Curator"]);
     page.assert_versions(&["server: ZooKeeper", "Curator:", "kazoo:", "zookeeper-client:"]);
 }
@@ -113,9 +115,10 @@ fn zookeeper_run_measures_every_peer_and_recipe() {
 #[test]
 fn postgres_run_measures_every_peer() {
     Page::of("postgres", "");
-    let page = Page::extended("postgres", "--setting loopback --measure sessions,held --only leasehold");
+    let page =
+        Page::extended("postgres", "--setting loopback --measure permits,sessions,held --only leasehold");
     page.assert_compares(&["leasehold", "advisory lock"]);
-    page.assert_shows(&["Idle sessions", "Idle locks"], &["leasehold"]);
+    page.assert_shows(&[PERMITS, "Idle sessions", "Idle locks"], &["leasehold"]);
     // Two requests each. Only the advisory lock writes nothing.
     for (peer, commits) in [("the floor", 2.0), ("leasehold", 2.0), ("advisory lock", 0.0)] {
         let counts = ["requests", "commits"].map(|count| page.number("A free lock", peer, count).floor());
@@ -125,9 +128,10 @@ fn postgres_run_measures_every_peer() {
 
 #[test]
 fn sqlite_run_measures_every_peer() {
-    let page = Page::of("sqlite", "--measure free,contention,handoff,takeover");
+    let page = Page::of("sqlite", "--measure free,contention,permits,handoff,takeover");
     page.assert_shows(&["A free lock"], &["the floor"]);
     page.assert_shows(&CONTENTIONS, &["leasehold"]);
+    assert!(page.number(PERMITS, "leasehold", "limit/s") > 0.0, "{}", page.0);
     page.assert_shows(&[["A free lock", "From a release"], KILLS].concat(), &["leasehold", "file lock"]);
 }
 
@@ -148,6 +152,7 @@ fn invalid_arguments_are_reported() {
         &["run", "redis", "--rounds", "0"],
         &["run", "redis", "--contenders", "a"],
         &["run", "redis", "--locks", "0"],
+        &["run", "redis", "--permits", "0"],
     ] {
         let run = Command::new(env!("CARGO_BIN_EXE_leasehold-bench")).args(arguments).output().unwrap();
         assert_eq!(run.status.code(), Some(2), "{arguments:?}");

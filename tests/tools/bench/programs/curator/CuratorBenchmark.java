@@ -22,13 +22,12 @@ import org.apache.zookeeper.Version;
 
 /**
  * The benchmark of Curator's recipes. src/peers/program.rs describes the line protocol. Each
- * contender has its own client and thread.
+ * contender has its own thread.
  *
  * <pre>CuratorBenchmark ENDPOINT</pre>
  */
 public final class CuratorBenchmark {
     // The same as in src/contest.rs.
-    private static final int PERMITS = 3;
     private static final int CLIENTS_PER_WRITER = 4;
 
     private static final List<CuratorFramework> clients = new ArrayList<>();
@@ -39,6 +38,31 @@ public final class CuratorBenchmark {
     /** A recipe. Closing the result of an acquisition releases it. */
     private interface Lock {
         AutoCloseable acquire() throws Exception;
+    }
+
+    /** A scenario, as in src/contest.rs. */
+    private static final class Contest {
+        final String recipe;
+        final long workMillis;
+        final long millis;
+        final int permits;
+        final int tasks;
+        final long variation;
+
+        Contest(String[] words) {
+            recipe = words[1];
+            workMillis = Long.parseLong(words[2]);
+            millis = Long.parseLong(words[3]);
+            permits = Integer.parseInt(words[4]);
+            tasks = Integer.parseInt(words[5]);
+            variation = Long.parseLong(words[6]);
+        }
+
+        long workOf(long task, long hold) {
+            long offset = (37 * task + 61 * hold) % (2 * variation + 1);
+            long percent = 100 - variation + offset;
+            return (workMillis * percent + 50) / 100;
+        }
     }
 
     public static void main(String[] arguments) {
@@ -73,14 +97,14 @@ public final class CuratorBenchmark {
                 return List.of();
             case "hold":
                 resize(1, Integer.parseInt(words[2]));
-                lock("mutex", 0, "killed-" + words[1]).acquire();
+                mutex("killed-" + words[1]).acquire();
                 return List.of();
             case "free":
                 return free(Integer.parseInt(words[1]));
             case "at-once":
                 return atOnce(Integer.parseInt(words[1]));
             case "contend":
-                return contend(words[1], Long.parseLong(words[2]), Long.parseLong(words[3]));
+                return contend(new Contest(words));
             case "group":
                 resizeGroup(Integer.parseInt(words[1]));
                 return List.of();
@@ -110,17 +134,21 @@ public final class CuratorBenchmark {
         join(ends);
     }
 
-    private static Lock lock(String recipe, int number, String name) {
-        CuratorFramework client = clients.get(number);
-        String path = "/curator/" + name;
-        switch (recipe) {
+    private static Lock mutex(String name) {
+        return adapt(new InterProcessMutex(clients.get(0), "/curator/" + name));
+    }
+
+    private static Lock lock(Contest contest, int task) {
+        CuratorFramework client = clients.get(task % clients.size());
+        String path = "/curator/" + contest.recipe + "-" + contest.permits;
+        switch (contest.recipe) {
             case "mutex":
                 return adapt(new InterProcessMutex(client, path));
             case "semaphore":
-                return new InterProcessSemaphoreV2(client, path, PERMITS)::acquire;
+                return new InterProcessSemaphoreV2(client, path, contest.permits)::acquire;
             case "rw-lock":
                 InterProcessReadWriteLock both = new InterProcessReadWriteLock(client, path);
-                return adapt(number % CLIENTS_PER_WRITER == 0 ? both.writeLock() : both.readLock());
+                return adapt(task % CLIENTS_PER_WRITER == 0 ? both.writeLock() : both.readLock());
             case "election":
                 // A latch serves a single term.
                 return () -> {
@@ -130,7 +158,7 @@ public final class CuratorBenchmark {
                     return latch;
                 };
             default:
-                throw new IllegalArgumentException(recipe);
+                throw new IllegalArgumentException(contest.recipe);
         }
     }
 
@@ -142,7 +170,7 @@ public final class CuratorBenchmark {
     }
 
     private static List<Long> free(int rounds) throws Exception {
-        Lock lock = lock("mutex", 0, "free");
+        Lock lock = mutex("free");
         long began = System.nanoTime();
         for (int round = 0; round < rounds; round++) {
             lock.acquire().close();
@@ -155,7 +183,7 @@ public final class CuratorBenchmark {
         CountDownLatch start = new CountDownLatch(1);
         List<Future<List<Long>>> ends = new ArrayList<>();
         for (int number = 0; number < locks; number++) {
-            Lock lock = lock("mutex", 0, Integer.toString(number));
+            Lock lock = mutex(Integer.toString(number));
             ends.add(threads.submit(() -> {
                 ready.countDown();
                 start.await();
@@ -170,21 +198,24 @@ public final class CuratorBenchmark {
         return List.of(System.nanoTime() - began);
     }
 
-    private static List<Long> contend(String recipe, long workMillis, long millis) throws Exception {
+    private static List<Long> contend(Contest contest) throws Exception {
         List<Callable<List<Long>>> contenders = new ArrayList<>();
+        long span = contest.millis * 1_000_000;
         long began = System.nanoTime();
-        for (int number = 0; number < clients.size(); number++) {
-            Lock lock = lock(recipe, number, recipe);
-            long client = number;
+        for (int number = 0; number < contest.tasks; number++) {
+            Lock lock = lock(contest, number);
+            long task = number;
             contenders.add(() -> {
                 List<Long> grants = new ArrayList<>();
-                for (long asked; (asked = System.nanoTime() - began) < millis * 1_000_000 || grants.isEmpty(); ) {
+                for (long hold = 0; hold == 0 || System.nanoTime() - began < span; hold++) {
+                    long workMillis = contest.workOf(task, hold);
+                    long asked = System.nanoTime() - began;
                     AutoCloseable held = lock.acquire();
                     long granted = System.nanoTime() - began;
                     if (workMillis > 0) {
                         Thread.sleep(workMillis);
                     }
-                    grants.addAll(List.of(client, asked, granted, System.nanoTime() - began));
+                    grants.addAll(List.of(task, asked, granted, System.nanoTime() - began));
                     held.close();
                 }
                 return grants;

@@ -9,7 +9,7 @@ use leasehold::Coordinator;
 
 use super::{Client, Release};
 use crate::Failure;
-use crate::contest::{PERMITS, Recipe, is_writer};
+use crate::contest::{Contest, Recipe, is_writer};
 
 /// The value of a leader or a member.
 const ADDRESS: &str = "10.0.0.1:80";
@@ -24,11 +24,11 @@ impl Client for Coordinator {
         Ok(boxed(self.mutex(name).lock().await?.release()))
     }
 
-    async fn acquire(&self, name: &str, recipe: Recipe, contender: usize) -> Result<Release, Failure> {
-        Ok(match recipe {
+    async fn acquire(&self, name: &str, contest: Contest, task: usize) -> Result<Release, Failure> {
+        Ok(match contest.recipe {
             Recipe::Mutex => self.lock(name).await?,
-            Recipe::Semaphore => boxed(self.semaphore(name, PERMITS).acquire().await?.release()),
-            Recipe::RwLock if is_writer(contender) => boxed(self.rw_lock(name).write().await?.release()),
+            Recipe::Semaphore => boxed(self.semaphore(name, contest.permits).acquire().await?.release()),
+            Recipe::RwLock if is_writer(task) => boxed(self.rw_lock(name).write().await?.release()),
             Recipe::RwLock => boxed(self.rw_lock(name).read().await?.release()),
             Recipe::Election => boxed(self.election(name).campaign(ADDRESS).await?.release()),
         })

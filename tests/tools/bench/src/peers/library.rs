@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 
 use super::{advisory_lock, etcd_lock, file_lock, leasehold, rslock, single_key, zookeeper_client};
-use crate::contest::Recipe;
+use crate::contest::{Contest, Recipe};
 use crate::results::Work;
 use crate::{Failure, floors};
 
@@ -21,8 +21,8 @@ pub(crate) trait Client: Send + Sync {
     /// Acquires a mutex.
     async fn lock(&self, name: &str) -> Result<Release, Failure>;
 
-    /// Acquires a recipe as the contender with this number.
-    async fn acquire(&self, name: &str, _recipe: Recipe, _contender: usize) -> Result<Release, Failure> {
+    /// Acquires the recipe of a contest as the task with this number.
+    async fn acquire(&self, name: &str, _contest: Contest, _task: usize) -> Result<Release, Failure> {
         self.lock(name).await
     }
 

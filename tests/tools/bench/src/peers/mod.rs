@@ -50,7 +50,7 @@ pub(crate) trait Peer {
     /// each.
     async fn at_once(&mut self, locks: usize) -> Result<Duration, Failure>;
 
-    /// Lets each client acquire once, and then again until `time` is over.
+    /// Lets each task acquire once, and then again until `time` is over.
     async fn contend(&mut self, contest: Contest, time: Duration) -> Result<Vec<Grant>, Failure>;
 
     /// Lets clients join or leave until the group has this size, and each member sees all others.

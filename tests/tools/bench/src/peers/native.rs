@@ -98,21 +98,23 @@ impl Peer for Native {
     }
 
     async fn contend(&mut self, contest: Contest, time: Duration) -> Result<Vec<Grant>, Failure> {
-        let work = match contest.work_ms {
-            0 => Duration::ZERO,
-            millis => Duration::from_millis(millis) + TIMER_SLACK,
-        };
         let began = Instant::now();
-        let tasks = self.clients.iter().cloned().enumerate().map(|(client, own)| async move {
-            let name = options::name(contest.recipe);
+        let clients = self.clients.iter().cycle().take(contest.tasks).cloned();
+        let tasks = clients.enumerate().map(|(task, client)| async move {
+            // Semaphores with different permits must not share a name.
+            let name = format!("{}-{}", options::name(contest.recipe), contest.permits);
             let mut timer = Timer::new()?;
             let mut grants = Vec::new();
             while began.elapsed() < time || grants.is_empty() {
+                let work = match contest.work_of(task, grants.len()) {
+                    0 => Duration::ZERO,
+                    millis => Duration::from_millis(millis) + TIMER_SLACK,
+                };
                 let asked = began.elapsed();
-                let release = own.acquire(&name, contest.recipe, client).await?;
+                let release = client.acquire(&name, contest, task).await?;
                 let granted = began.elapsed();
                 timer.sleep(work).await?;
-                grants.push(Grant { client, asked, granted, done: began.elapsed() });
+                grants.push(Grant { task, asked, granted, done: began.elapsed() });
                 release.await?;
             }
             Ok(grants)

@@ -7,8 +7,10 @@
 //! |---|---|
 //! | `connect CLIENTS TTL`, `group MEMBERS` | none |
 //! | `free ROUNDS`, `at-once LOCKS` | the elapsed time |
-//! | `contend RECIPE WORK_MS TIME_MS` | the four fields of each [`Grant`] |
+//! | `contend RECIPE WORK_MS TIME_MS PERMITS TASKS VARIATION` | the four fields of each [`Grant`] |
 //! | `hold LOCK TTL` | none; connects, and acquires and keeps the numbered lock |
+//!
+//! Only Curator has a semaphore, so the other programs ignore the last three words of `contend`.
 
 use std::path::Path;
 use std::time::Duration;
@@ -142,12 +144,13 @@ impl Peer for Program {
     }
 
     async fn contend(&mut self, contest: Contest, time: Duration) -> Result<Vec<Grant>, Failure> {
-        let line =
-            format!("contend {} {} {}", options::name(contest.recipe), contest.work_ms, time.as_millis());
+        let Contest { recipe, permits, variation, work_ms, tasks, .. } = contest;
+        let recipe = options::name(recipe);
+        let line = format!("contend {recipe} {work_ms} {} {permits} {tasks} {variation}", time.as_millis());
         let numbers = self.request(&line).await?;
-        let grants = numbers.as_chunks().0.iter().map(|&[client, asked, granted, done]| {
+        let grants = numbers.as_chunks().0.iter().map(|&[task, asked, granted, done]| {
             let [asked, granted, done] = [asked, granted, done].map(Duration::from_nanos);
-            Grant { client: client as usize, asked, granted, done }
+            Grant { task: task as usize, asked, granted, done }
         });
         Ok(grants.collect())
     }

@@ -45,10 +45,13 @@ async fn warm_up(peer: &mut dyn Peer, options: &Options) -> Result<(), Failure> 
     if options.measure.contains(&Measurement::Recipes) {
         // These recipes share most of their code with the mutex.
         recipes.extend(Recipe::OTHERS.map(|recipe| (recipe, options.warm / 4)));
+    } else if options.measure.contains(&Measurement::Permits) {
+        recipes.push((Recipe::Semaphore, options.warm / 4));
     }
+
     peer.connect(USUAL_CLIENTS).await?;
     for (recipe, mut left) in recipes {
-        let contest = Contest { recipe, work_ms: 0, clients: USUAL_CLIENTS };
+        let contest = Contest::new(recipe, 0, USUAL_CLIENTS);
         while left > 0 {
             let free = if recipe == Recipe::Mutex { options.rounds } else { 0 };
             peer.free(free).await?;
