@@ -24,6 +24,9 @@ import (
 
 var sessions []*concurrency.Session
 
+// The number of new names so far.
+var usedNames int
+
 func main() {
 	build, _ := debug.ReadBuildInfo()
 	for _, module := range build.Deps {
@@ -50,6 +53,8 @@ func obey(words []string) []int64 {
 		acquire(concurrency.NewMutex(sessions[0], "/go/killed-"+words[1]))
 	case "free":
 		return free(number(1))
+	case "new-names":
+		return newNames(number(1))
 	case "at-once":
 		return atOnce(number(1))
 	case "contend":
@@ -88,6 +93,17 @@ func resize(clients, ttlSeconds int) {
 func free(rounds int) []int64 {
 	mutex, began := concurrency.NewMutex(sessions[0], "/go/free"), time.Now()
 	for range rounds {
+		acquire(mutex)
+		release(mutex)
+	}
+	return []int64{int64(time.Since(began))}
+}
+
+func newNames(rounds int) []int64 {
+	began := time.Now()
+	for range rounds {
+		usedNames++
+		mutex := concurrency.NewMutex(sessions[0], fmt.Sprintf("/go/new-%d", usedNames))
 		acquire(mutex)
 		release(mutex)
 	}

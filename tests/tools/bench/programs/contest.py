@@ -15,6 +15,7 @@ class Contest:
     def __init__(self, connect, close, lock):
         self.connect, self.close, self.new_lock = connect, close, lock
         self.clients, self.ttl, self.held = [], None, None
+        self.used_names = 0
 
     def lock(self, client, name):
         return self.new_lock(self.clients[client], name, self.ttl)
@@ -38,6 +39,14 @@ class Contest:
         began = time.perf_counter_ns()
         for _ in range(int(rounds)):
             with lock:
+                pass
+        return [time.perf_counter_ns() - began]
+
+    def new_names(self, rounds):
+        began = time.perf_counter_ns()
+        for _ in range(int(rounds)):
+            self.used_names += 1
+            with self.lock(0, f"new-{self.used_names}"):
                 pass
         return [time.perf_counter_ns() - began]
 
@@ -79,6 +88,7 @@ class Contest:
             "connect": self.resize,
             "hold": self.hold,
             "free": self.free,
+            "new-names": self.new_names,
             "at-once": self.at_once,
             "contend": self.contend,
         }

@@ -84,6 +84,8 @@ impl Setting {
 pub(crate) enum Measurement {
     /// A single client acquires and releases a mutex
     Free,
+    /// The same with a new name for each acquisition
+    NewNames,
     /// Clients contend for a mutex
     Contention,
     /// Eight clients contend for a semaphore, a read/write lock and a leadership
@@ -122,10 +124,10 @@ pub(crate) struct Options {
     /// Measure only this peer; may be repeated
     #[arg(long, value_name = "PEER")]
     pub(crate) only: Vec<String>,
-    /// Turns per peer; four times as many for `free` and `at-once`, at most 2 for over 8 clients
+    /// Turns per peer; four times as many for free locks, at most 2 for over 8 clients
     #[arg(long, default_value = "5", value_parser = positive)]
     pub(crate) turns: usize,
-    /// Acquisitions per turn of `free` and `handoff`
+    /// Acquisitions per turn of `free`, `new-names` and `handoff`
     #[arg(long, default_value = "100", value_parser = positive)]
     pub(crate) rounds: usize,
     /// Clients of `contention`

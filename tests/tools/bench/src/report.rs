@@ -30,6 +30,7 @@ pub(crate) fn page(service: Service, results: &Results) -> String {
 fn heading(work: Work) -> (String, Option<(&'static str, usize)>) {
     let (title, size) = match work {
         Work::Free => ("A free lock and its release", None),
+        Work::NewNames => ("A lock with a new name, and its release", None),
         Work::Contended(contest) => {
             return (contest.title() + ": counts per acquisition", Some(("clients", contest.clients)));
         }

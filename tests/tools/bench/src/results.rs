@@ -41,6 +41,8 @@ pub(crate) struct Sample {
 pub(crate) enum Work {
     /// A single client repeatedly acquires and releases a lock.
     Free,
+    /// The same with a new name for each acquisition.
+    NewNames,
     Contended(Contest),
     /// This many tasks of a process each acquire their own lock at once.
     AtOnce(usize),

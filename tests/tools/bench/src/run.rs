@@ -55,6 +55,7 @@ fn workloads(options: &Options, measurement: Measurement) -> Vec<Work> {
     };
     match measurement {
         Measurement::Free => vec![Work::Free],
+        Measurement::NewNames => vec![Work::NewNames],
         Measurement::Contention => {
             options.contenders.iter().flat_map(|&n| contests(Recipe::Mutex, n)).collect()
         }
@@ -86,7 +87,7 @@ struct Snapshot {
 impl Runner<'_> {
     async fn measure(&mut self, work: Work, peers: &mut Peers<'_>) -> Result<(), Failure> {
         let turns = match work {
-            Work::Free | Work::AtOnce(_) => return self.short_turns(work, peers).await,
+            Work::Free | Work::NewNames | Work::AtOnce(_) => return self.short_turns(work, peers).await,
             Work::Takeover => return self.takeovers(peers).await,
             Work::Contended(contest) if contest.clients > USUAL_CLIENTS => {
                 self.options.turns.min(MAX_TURNS_OF_MANY)
@@ -124,12 +125,14 @@ impl Runner<'_> {
             for peer in peers.iter_mut() {
                 let peer = peer.as_mut();
                 let rounds = self.options.rounds;
+                let per_round = |time: Duration| ("ms", time.as_secs_f64() * 1e3 / rounds as f64);
                 let before = self.read(peer).await?;
                 let (figure, number) = match work {
                     Work::AtOnce(locks) => {
                         (("locks/s", locks as f64 / peer.at_once(locks).await?.as_secs_f64()), locks)
                     }
-                    _ => (("ms", peer.free(rounds).await?.as_secs_f64() * 1e3 / rounds as f64), rounds),
+                    Work::NewNames => (per_round(peer.new_names(rounds).await?), rounds),
+                    _ => (per_round(peer.free(rounds).await?), rounds),
                 };
                 let counts = self.since(&before, peer, number as f64).await?;
                 // The first turn only creates threads, connections, scripts and directories.

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::process::Command;
 
 const CONTENTIONS: [&str; 2] = ["A mutex, 0 ms", "A mutex, 5 ms"];
+const NEW_NAMES: &str = "A lock with a new name";
 const PERMITS: &str = "4 permits and 9 tasks";
 const KILLS: [&str; 2] = ["grant of a waiter", "after a restart"];
 
@@ -94,7 +95,8 @@ fn redis_run_measures_every_peer() {
 #[test]
 #[ignore = "needs foreign clients"]
 fn etcd_run_measures_every_peer_on_three_members() {
-    let page = Page::of("etcd", "--setting cluster");
+    let page = Page::of("etcd", "--setting cluster --measure free,new-names,contention,takeover,at-once");
+    page.assert_shows(&[NEW_NAMES], &["leasehold", "etcd's lock call", "Go's client", "the floor"]);
     page.assert_compares(&["leasehold", "etcd's lock call", "Go's client"]);
     page.assert_versions(&["server: etcd", "Go's client:"]);
     assert!(page.0.contains("## Three members"), "{}", page.0);
@@ -103,8 +105,10 @@ fn etcd_run_measures_every_peer_on_three_members() {
 #[test]
 #[ignore = "needs foreign clients"]
 fn zookeeper_run_measures_every_peer_and_recipe() {
-    let page = Page::of("zookeeper", "--measure free,contention,recipes,permits,group,takeover,at-once");
+    let page =
+        Page::of("zookeeper", "--measure free,new-names,contention,recipes,permits,group,takeover,at-once");
     page.assert_compares(&["leasehold", "zookeeper-client", "Curator", "kazoo"]);
+    page.assert_shows(&[NEW_NAMES], &["leasehold", "zookeeper-client", "Curator", "kazoo"]);
     let recipes =
         ["3 permits", PERMITS, "A read/write lock", "An election", "An idle group", "joins a group"];
     page.assert_shows(&recipes, &["leasehold", "Curator"]);
@@ -128,8 +132,9 @@ fn postgres_run_measures_every_peer() {
 
 #[test]
 fn sqlite_run_measures_every_peer() {
-    let page = Page::of("sqlite", "--measure free,contention,permits,handoff,takeover");
+    let page = Page::of("sqlite", "--measure free,new-names,contention,permits,handoff,takeover");
     page.assert_shows(&["A free lock"], &["the floor"]);
+    page.assert_shows(&[NEW_NAMES], &["leasehold", "file lock"]);
     page.assert_shows(&CONTENTIONS, &["leasehold"]);
     assert!(page.number(PERMITS, "leasehold", "limit/s") > 0.0, "{}", page.0);
     page.assert_shows(&[["A free lock", "From a release"], KILLS].concat(), &["leasehold", "file lock"]);

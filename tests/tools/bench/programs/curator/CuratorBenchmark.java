@@ -34,6 +34,7 @@ public final class CuratorBenchmark {
     private static final List<GroupMember> members = new ArrayList<>();
     private static final ExecutorService threads = Executors.newCachedThreadPool();
     private static String endpoint;
+    private static int usedNames;
 
     /** A recipe. Closing the result of an acquisition releases it. */
     private interface Lock {
@@ -101,6 +102,8 @@ public final class CuratorBenchmark {
                 return List.of();
             case "free":
                 return free(Integer.parseInt(words[1]));
+            case "new-names":
+                return newNames(Integer.parseInt(words[1]));
             case "at-once":
                 return atOnce(Integer.parseInt(words[1]));
             case "contend":
@@ -174,6 +177,15 @@ public final class CuratorBenchmark {
         long began = System.nanoTime();
         for (int round = 0; round < rounds; round++) {
             lock.acquire().close();
+        }
+        return List.of(System.nanoTime() - began);
+    }
+
+    private static List<Long> newNames(int rounds) throws Exception {
+        long began = System.nanoTime();
+        for (int round = 0; round < rounds; round++) {
+            usedNames++;
+            mutex("new-" + usedNames).acquire().close();
         }
         return List.of(System.nanoTime() - began);
     }

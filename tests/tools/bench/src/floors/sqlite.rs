@@ -13,9 +13,8 @@ pub(crate) struct SqliteFloor(Arc<Mutex<Connection>>);
 
 pub(crate) fn connect(directory: &str) -> Result<SqliteFloor, Failure> {
     let connection = Connection::open(format!("{directory}/floor.db"))?;
-    connection.execute_batch(
-        "PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL; CREATE TABLE locks (name TEXT PRIMARY KEY)",
-    )?;
+    connection.execute_batch("PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL")?;
+    connection.execute_batch("CREATE TABLE IF NOT EXISTS locks (name TEXT PRIMARY KEY)")?;
     Ok(SqliteFloor(Arc::new(connection.into())))
 }
 

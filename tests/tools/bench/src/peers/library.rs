@@ -78,7 +78,7 @@ impl Library {
 
     pub(super) fn is_suited_for(self, work: Work) -> bool {
         match (self, work) {
-            (Self::Leasehold, _) | (_, Work::Free) => true,
+            (Self::Leasehold, _) | (_, Work::Free | Work::NewNames) => true,
             _ if self.name() == Self::FLOOR => false,
             // A waiting file lock would block the benchmark's thread.
             (Self::FileLock, Work::Contended(_) | Work::AtOnce(_)) => false,

@@ -46,6 +46,9 @@ pub(crate) trait Peer {
     /// Returns the time of `rounds` acquisitions and releases by the first client.
     async fn free(&mut self, rounds: usize) -> Result<Duration, Failure>;
 
+    /// Returns the time of [`free`](Self::free) with a new name for each acquisition.
+    async fn new_names(&mut self, rounds: usize) -> Result<Duration, Failure>;
+
     /// Returns the time for concurrent tasks of the first client to acquire and release a lock
     /// each.
     async fn at_once(&mut self, locks: usize) -> Result<Duration, Failure>;

@@ -28,6 +28,8 @@ pub(crate) struct Native {
     clients: Vec<Arc<dyn Client>>,
     held: Vec<Release>,
     members: Vec<Member>,
+    /// The number of new names so far.
+    used_names: usize,
 }
 
 struct Member {
@@ -40,7 +42,15 @@ struct Member {
 impl Native {
     pub(crate) fn boxed(library: Library, address: &str, ttl: Duration) -> Box<dyn Peer> {
         let address = address.to_owned();
-        Box::new(Self { library, address, ttl, clients: Vec::new(), held: Vec::new(), members: Vec::new() })
+        Box::new(Self {
+            library,
+            address,
+            ttl,
+            clients: Vec::new(),
+            held: Vec::new(),
+            members: Vec::new(),
+            used_names: 0,
+        })
     }
 }
 
@@ -83,6 +93,15 @@ impl Peer for Native {
         let began = Instant::now();
         for _ in 0..rounds {
             self.clients[0].lock("free").await?.await?;
+        }
+        Ok(began.elapsed())
+    }
+
+    async fn new_names(&mut self, rounds: usize) -> Result<Duration, Failure> {
+        let began = Instant::now();
+        for _ in 0..rounds {
+            self.used_names += 1;
+            self.clients[0].lock(&format!("new-{}", self.used_names)).await?.await?;
         }
         Ok(began.elapsed())
     }

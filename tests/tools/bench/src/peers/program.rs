@@ -6,7 +6,7 @@
 //! | Command | Numbers |
 //! |---|---|
 //! | `connect CLIENTS TTL`, `group MEMBERS` | none |
-//! | `free ROUNDS`, `at-once LOCKS` | the elapsed time |
+//! | `free ROUNDS`, `new-names ROUNDS`, `at-once LOCKS` | the elapsed time |
 //! | `contend RECIPE WORK_MS TIME_MS PERMITS TASKS VARIATION` | the four fields of each [`Grant`] |
 //! | `hold LOCK TTL` | none; connects, and acquires and keeps the numbered lock |
 //!
@@ -119,7 +119,7 @@ impl Peer for Program {
             (Foreign::Curator, Work::Contended(_) | Work::Join(_)) => true,
             (_, Work::Contended(contest)) => contest.recipe == Recipe::Mutex,
             (_, Work::AtOnce(locks)) => locks <= MAX_LOCKS_AT_ONCE,
-            _ => matches!(work, Work::Free | Work::Takeover | Work::Restart),
+            _ => matches!(work, Work::Free | Work::NewNames | Work::Takeover | Work::Restart),
         }
     }
 
@@ -137,6 +137,10 @@ impl Peer for Program {
 
     async fn free(&mut self, rounds: usize) -> Result<Duration, Failure> {
         self.request_time(&format!("free {rounds}")).await
+    }
+
+    async fn new_names(&mut self, rounds: usize) -> Result<Duration, Failure> {
+        self.request_time(&format!("new-names {rounds}")).await
     }
 
     async fn at_once(&mut self, locks: usize) -> Result<Duration, Failure> {
