@@ -5,6 +5,7 @@
 
 mod chart;
 mod contest;
+mod delay_line;
 mod floors;
 mod machine;
 mod options;
@@ -37,7 +38,7 @@ async fn main() -> ExitCode {
     let outcome = match Command::parse() {
         Command::Run(options) => run(&options).await,
         Command::Summarize { results, readme } => summary::write(&results, &readme),
-        Command::Relay { server } => relay::serve(server).await,
+        Command::Relay { server, packets } => relay::serve(server, packets).await,
         Command::Hold { library, address } => takeover::serve(library, &address).await,
     };
     match outcome {

@@ -29,6 +29,9 @@ pub(crate) enum Command {
     #[command(hide = true)]
     Relay {
         server: SocketAddr,
+        /// Delay packets instead of bytes, for a round trip of this many milliseconds
+        #[arg(long)]
+        packets: Option<u64>,
     },
     #[command(hide = true)]
     Hold {
@@ -55,6 +58,8 @@ pub(crate) enum Setting {
     Network,
     /// The same with three members; only for etcd and ZooKeeper
     Cluster,
+    /// Delayed IP packets, and data on disk; only for etcd and ZooKeeper, and needs root
+    Packets,
     /// No delay, and data in memory
     Loopback,
     #[value(skip)]
@@ -66,6 +71,7 @@ impl Setting {
         match self {
             Setting::Network => "One server, round trip of 1 ms, data on disk",
             Setting::Cluster => "Three members, round trip of 1 ms to a follower, data on disk",
+            Setting::Packets => "One server, delayed packets, data on disk",
             Setting::Loopback => "One server on loopback, data in memory",
             Setting::File => "A file on disk, without a server",
         }
@@ -118,6 +124,9 @@ pub(crate) struct Options {
     /// The conditions; SQLite ignores them
     #[arg(long, default_value = "network")]
     pub(crate) setting: Setting,
+    /// The round trip of the setting `packets`, in milliseconds
+    #[arg(long, default_value = "20", value_parser = clap::value_parser!(u64).range(1..=500))]
+    round_trip: u64,
     /// The measurements, in the order of their execution
     #[arg(long, value_delimiter = ',', default_value = "free,contention,takeover,at-once")]
     pub(crate) measure: Vec<Measurement>,
@@ -166,7 +175,7 @@ pub(crate) struct Options {
     /// The TTL of all peers, and the duration of an idle measurement, in seconds
     #[arg(long, default_value = "15", value_parser = clap::value_parser!(u64).range(2..=30))]
     ttl: u64,
-    /// Acquisitions to warm up the JVMs of ZooKeeper and Curator
+    /// Acquisitions to warm up the JVMs of ZooKeeper and Curator; the setting `packets` has none
     #[arg(long, default_value = "12000")]
     pub(crate) warm: usize,
     /// The output directory
@@ -179,9 +188,15 @@ impl Options {
         Duration::from_secs(self.ttl)
     }
 
+    /// Returns the round trip in milliseconds, if the setting delays packets.
+    pub(crate) fn packet_round_trip(&self) -> Option<u64> {
+        (self.setting == Setting::Packets).then_some(self.round_trip)
+    }
+
     /// Returns the scenario of the measurement `permits`.
     pub(crate) fn semaphore(&self) -> Contest {
-        Contest::semaphore(self.permits, self.hold, self.tasks, self.clients)
+        let work_ms = self.hold * self.packet_round_trip().unwrap_or(1);
+        Contest::semaphore(self.permits, work_ms, self.tasks, self.clients)
     }
 }
 

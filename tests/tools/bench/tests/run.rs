@@ -1,6 +1,6 @@
 //! Minimal runs that check that every peer is measured, without judging the times.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 const CONTENTIONS: [&str; 2] = ["A mutex, 0 ms", "A mutex, 5 ms"];
@@ -8,18 +8,23 @@ const NEW_NAMES: &str = "A lock with a new name";
 const PERMITS: &str = "4 permits and 9 tasks";
 const KILLS: [&str; 2] = ["grant of a waiter", "after a restart"];
 
+/// Returns the directory of the current test.
+fn directory() -> PathBuf {
+    Path::new(env!("CARGO_TARGET_TMPDIR")).join(std::thread::current().name().unwrap())
+}
+
 /// The page of a short run.
 struct Page(String);
 
 impl Page {
     /// Runs the benchmark in a fresh directory.
     fn of(service: &str, arguments: &str) -> Self {
-        let _ = std::fs::remove_dir_all(Path::new(env!("CARGO_TARGET_TMPDIR")).join(service));
+        let _ = std::fs::remove_dir_all(directory());
         Self::extended(service, arguments)
     }
 
     fn extended(service: &str, arguments: &str) -> Self {
-        let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(service);
+        let dir = directory();
         let sizes = "--turns 1 --rounds 20 --seconds 1 --warm 20 --ttl 6 --contenders 3 --locks 20 \
                      --permits 4 --tasks 9 --clients 2 --members 4 --sessions 5 --held 5";
         let run = Command::new(env!("CARGO_BIN_EXE_leasehold-bench"))
@@ -113,6 +118,19 @@ fn zookeeper_run_measures_every_peer_and_recipe() {
         ["3 permits", PERMITS, "A read/write lock", "An election", "An idle group", "joins a group"];
     page.assert_shows(&recipes, &["leasehold", "Curator"]);
     page.assert_versions(&["server: ZooKeeper", "Curator:", "kazoo:", "zookeeper-client:"]);
+}
+
+#[test]
+#[ignore = "needs root, /dev/net/tun and foreign clients"]
+fn delayed_packets_lower_the_limit() {
+    for (service, other) in [("etcd", "Go's client"), ("zookeeper", "Curator")] {
+        let arguments = "--setting packets --round-trip 10 --measure contention,permits --work 40";
+        let page = Page::of(service, arguments);
+        page.assert_shows(&["9 tasks, 200 ms"], &["leasehold"]);
+        for peer in ["leasehold", other] {
+            assert!(page.number("A mutex, 40 ms", peer, "limit/s") <= 20.0, "{}", page.0);
+        }
+    }
 }
 
 /// Also checks that a partial run keeps the other results.

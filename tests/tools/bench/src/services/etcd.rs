@@ -11,8 +11,7 @@ use crate::peers::{Foreign, Library, Native, Program};
 pub(super) async fn start(options: &Options) -> Result<Started, Failure> {
     let members = Members::<Etcd>::start(options.setting, options.setting.server_options()).await?;
     let facts = vec![(SERVER, version(members.entry()).await?)];
-    let setup =
-        Setup::new(options.setting, members.entry().endpoint(), members.pids(), facts, members).await?;
+    let setup = Setup::new(options, members.entry().endpoint(), members.pids(), facts, members).await?;
     let endpoint = &setup.endpoint;
     let ttl = options.ttl();
     let peers = vec![

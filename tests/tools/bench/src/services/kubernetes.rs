@@ -29,7 +29,7 @@ pub(super) async fn start(options: &Options) -> Result<Started, Failure> {
         ["app", "guest"].map(|user| api.kubeconfig_with("https://RELAY", json!({"token": user})));
     let direct = api.endpoint();
     let pids = [api.pid(), etcd.pid()];
-    let setup = Setup::new(options.setting, direct, pids, facts, Servers { api, _etcd: etcd }).await?;
+    let setup = Setup::new(options, direct, pids, facts, Servers { api, _etcd: etcd }).await?;
     for file in [&ours, &theirs] {
         std::fs::write(file, std::fs::read_to_string(file)?.replace("RELAY", &setup.endpoint))?;
     }

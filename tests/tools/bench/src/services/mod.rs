@@ -61,6 +61,9 @@ impl Setup {
             Service::Etcd => etcd::start(options).await,
             Service::ZooKeeper => zookeeper::start(options).await,
             _ if options.setting == Setting::Cluster => Err("only etcd and zookeeper have a cluster".into()),
+            _ if options.setting == Setting::Packets => {
+                Err("only etcd and zookeeper have delayed packets".into())
+            }
             Service::Postgres => postgres::start(options).await,
             Service::Redis => redis::start(options).await,
             Service::Sqlite => sqlite::start(options),
@@ -70,13 +73,17 @@ impl Setup {
 
     /// Puts a relay in front of the `endpoint`, except on loopback.
     async fn new(
-        setting: Setting,
+        options: &Options,
         endpoint: String,
         pids: impl IntoIterator<Item = Option<u32>>,
         mut facts: Facts,
         counters: impl Counters + 'static,
     ) -> Result<Self, Failure> {
-        let relay = if setting == Setting::Loopback { None } else { Some(Relay::start(&endpoint).await?) };
+        let setting = options.setting;
+        let relay = match setting {
+            Setting::Loopback => None,
+            _ => Some(Relay::start(&endpoint, options.packet_round_trip()).await?),
+        };
         let round_trip = relay.as_ref().map(|relay| relay.round_trip);
         facts.extend(round_trip.map(|time| (ROUND_TRIP, format!("{} µs", time.as_micros()))));
 

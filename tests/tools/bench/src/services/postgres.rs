@@ -42,7 +42,7 @@ pub(super) async fn start(options: &Options) -> Result<Started, Failure> {
     let version = version.split(' ').next().unwrap_or_default();
     let facts = vec![(SERVER, format!("PostgreSQL {version}")), ("settings", SETTINGS.join(", "))];
     let statistics = Statistics { client, _server: server };
-    let setup = Setup::new(options.setting, direct.clone(), [pid], facts, statistics).await?;
+    let setup = Setup::new(options, direct.clone(), [pid], facts, statistics).await?;
     let endpoint = &setup.endpoint;
     let ttl = options.ttl();
     let peers = vec![

@@ -16,7 +16,7 @@ pub(super) async fn start(options: &Options) -> Result<Started, Failure> {
         (SERVER, format!("Redis {}", version.ok_or("Redis reports no version")?)),
         ("persistence", "appended and synced at every write".into()),
     ];
-    let setup = Setup::new(options.setting, server.endpoint(), [server.pid()], facts, server).await?;
+    let setup = Setup::new(options, server.endpoint(), [server.pid()], facts, server).await?;
     let url = format!("redis://{}", setup.endpoint);
     let ttl = options.ttl();
     let peers = vec![

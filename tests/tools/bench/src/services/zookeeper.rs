@@ -8,7 +8,7 @@ use leasehold_fixtures::servers::ZooKeeper;
 use super::{Counters, Counts, Members, SERVER, Setup, Started};
 use crate::Failure;
 use crate::contest::{Contest, Recipe, USUAL_CLIENTS};
-use crate::options::{Measurement, Options};
+use crate::options::{Measurement, Options, Setting};
 use crate::peers::{Foreign, Library, Native, Peer, Program};
 
 pub(super) async fn start(options: &Options) -> Result<Started, Failure> {
@@ -21,7 +21,7 @@ pub(super) async fn start(options: &Options) -> Result<Started, Failure> {
     let version = field(&status, "Zookeeper version:")?.split(['-', ',']).next().unwrap_or_default();
     let direct = members.entry().endpoint();
     let facts = vec![(SERVER, format!("ZooKeeper {version}"))];
-    let mut setup = Setup::new(options.setting, direct.clone(), members.pids(), facts, members).await?;
+    let mut setup = Setup::new(options, direct.clone(), members.pids(), facts, members).await?;
     setup.locks_per_session = 900;
     let endpoint = &setup.endpoint;
     let ttl = options.ttl();
@@ -41,6 +41,11 @@ pub(super) async fn start(options: &Options) -> Result<Started, Failure> {
 
 /// Acquires each measured recipe, so that the JVMs compile their code.
 async fn warm_up(peer: &mut dyn Peer, options: &Options) -> Result<(), Failure> {
+    // With long round trips, the acquisitions would take many minutes, and CPU time matters little.
+    if options.setting == Setting::Packets {
+        return Ok(());
+    }
+
     let mut recipes = vec![(Recipe::Mutex, options.warm)];
     if options.measure.contains(&Measurement::Recipes) {
         // These recipes share most of their code with the mutex.
