@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
 # Installs the current servers, measures them, and writes all pages and charts of `results`, and the
-# tables of the project's README. Takes about an hour on an idle machine.
+# tables of the project's README. Takes over an hour on an idle machine.
 #
 #     tests/tools/bench/all.sh [PART...] [-- OPTION...]
 #
-# The parts are etcd, zookeeper, postgres, redis, sqlite, kubernetes, clusters, loopback, idle and
-# compare. A part replaces only its own results. The part `summary` only writes the overview and the
+# The parts are etcd, zookeeper, postgres, redis, sqlite, kubernetes, clusters, loopback, idle,
+# compare, recipes and packets. A part replaces only its own results. The last two need no samples
+# of other parts, and `packets` needs root. The part `summary` only writes the overview and the
 # README again. The options are for `leasehold-bench run`. With LEASEHOLD_BENCH_RESULTS, the script
 # writes to this directory, and to a copy of the README.
 set -euo pipefail
@@ -14,12 +15,14 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../../.."
 # The clients' versions are in programs/curator/pom.xml, programs/requirements.txt, Cargo.lock, and
 # the go.mod of tests/peers/go/benchmark and tests/peers/go/election.
 readonly servers=('etcd 3.7.5' 'zookeeper 3.10.0' 'postgres 18.6' 'redis 8.8.0' 'kubernetes 1.34.3')
-readonly all=(etcd zookeeper postgres redis sqlite kubernetes clusters loopback idle compare)
+# These parts have their own pages, and their own sections of the overview.
+readonly sections=(recipes packets)
+readonly all=(etcd zookeeper postgres redis sqlite kubernetes clusters loopback idle compare "${sections[@]}")
 readonly results=${LEASEHOLD_BENCH_RESULTS:-tests/tools/bench/results}
 
 parts=() options=() failed=()
 while [ $# -gt 0 ] && [ "$1" != -- ]; do
-    [[ " ${all[*]} summary " == *" $1 "* ]] || { sed -n '5,10s/^# \?//p' tests/tools/bench/all.sh >&2; exit 2; }
+    [[ " ${all[*]} summary " == *" $1 "* ]] || { sed -n '5,11s/^# \?//p' tests/tools/bench/all.sh >&2; exit 2; }
     parts+=("$1")
     shift
 done
@@ -51,9 +54,8 @@ PAGE
 measure() {
     local service
     case $part in
-        etcd) run etcd ;;
+        etcd | zookeeper) run "$part" ;;
         postgres | redis) run "$part" --measure free,contention,permits,takeover,at-once ;;
-        zookeeper) run zookeeper --measure free,contention,recipes,takeover,at-once ;;
         sqlite) run sqlite --measure free,contention,permits,handoff,takeover,at-once --contenders 2,8,32 ;;
         # The API server cannot serve 1,000 locks at once within the timeout of a request.
         kubernetes) run kubernetes --measure free,contention,permits,handoff,takeover --contenders 2,8,32 --work 0 ;;
@@ -72,11 +74,34 @@ measure() {
             run kubernetes --setting loopback --measure sessions --only leasehold --sessions 30,100
             ;;
         compare) compare || failed+=(compare) ;;
+        recipes)
+            local recipes=(--section recipes --measure 'recipes,permits,new-names')
+            run etcd "${recipes[@]}"
+            run zookeeper "${recipes[@]}" --only leasehold --only Curator --only 'the floor'
+            ;;
+        # A mutex has only 8 grants per second here, so a turn must be long.
+        packets)
+            local packets=(--section packets --setting packets --measure 'contention,permits')
+            packets+=(--contenders 8 --work 100 --seconds 8 --turns 2 --only leasehold)
+            run etcd "${packets[@]}" --only "Go's client"
+            run zookeeper "${packets[@]}" --only Curator
+            ;;
     esac
+}
+
+# Succeeds if the command line names only parts with their own sections.
+has_only_sections() {
+    local part
+    for part in "${parts[@]:-all}"; do
+        [[ " ${sections[*]} " == *" $part "* ]] || return 1
+    done
 }
 
 ci/install.sh test
 for server in "${servers[@]}"; do
+    if has_only_sections && [[ $server != etcd* && $server != zookeeper* ]]; then
+        continue
+    fi
     selected=$(ci/lib/servers.sh "${server% *}" "${server#* }")
     export "${selected?}"
 done
@@ -100,5 +125,12 @@ readme=README.md
 if [ -n "${LEASEHOLD_BENCH_RESULTS:-}" ]; then
     readme=$results/project.md
     cp README.md "$readme"
+    [ -e "$results/README.md" ] || cp tests/tools/bench/results/README.md "$results"
 fi
-bench summarize --results "$results" "$readme"
+if has_only_sections; then
+    for part in "${parts[@]}"; do
+        bench summarize --results "$results" --section "$part" "$readme"
+    done
+else
+    bench summarize --results "$results" "$readme"
+fi

@@ -37,7 +37,10 @@ type Failure = Box<dyn std::error::Error + Send + Sync>;
 async fn main() -> ExitCode {
     let outcome = match Command::parse() {
         Command::Run(options) => run(&options).await,
-        Command::Summarize { results, readme } => summary::write(&results, &readme),
+        Command::Summarize { results, section: None, readme } => summary::write(&results, &readme),
+        Command::Summarize { results, section: Some(section), readme } => {
+            summary::write_section(&results, section, &readme)
+        }
         Command::Relay { server, packets } => relay::serve(server, packets).await,
         Command::Hold { library, address } => takeover::serve(library, &address).await,
     };
@@ -55,13 +58,14 @@ async fn run(options: &Options) -> Result<(), Failure> {
     // The relay inherits the limit, and needs four descriptors per connection.
     let (_, max_files) = getrlimit(Resource::RLIMIT_NOFILE)?;
     setrlimit(Resource::RLIMIT_NOFILE, max_files, max_files)?;
-    let directory = &options.results;
-    let service = options.service;
-    fs::create_dir_all(directory)?;
-    let mut results = Results::read(directory, service)?;
+
+    fs::create_dir_all(&options.results)?;
+    let path = results::page_path(&options.results, options.service, options.section);
+    let mut results = Results::read(&path)?;
     results.merge(run::run(options).await?);
-    results.write(directory, service)?;
-    let page = report::page(service, &results);
+    results.write(&path)?;
+
+    let page = report::page(options.service, &results);
     print!("{page}");
-    Ok(fs::write(directory.join(format!("{}.md", options::name(service))), page)?)
+    Ok(fs::write(path, page)?)
 }

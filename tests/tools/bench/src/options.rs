@@ -23,6 +23,9 @@ pub(crate) enum Command {
         /// The directory with the results of all runs
         #[arg(long, default_value = RESULTS)]
         results: PathBuf,
+        /// Write only this section, which needs no other results
+        #[arg(long)]
+        section: Option<Section>,
         /// The project's README
         readme: PathBuf,
     },
@@ -49,6 +52,13 @@ pub(crate) enum Service {
     Redis,
     Sqlite,
     Kubernetes,
+}
+
+/// A section of the overview with its own samples and pages, so that it can be measured alone.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Section {
+    Recipes,
+    Packets,
 }
 
 /// The conditions of a run.
@@ -178,6 +188,9 @@ pub(crate) struct Options {
     /// Acquisitions to warm up the JVMs of ZooKeeper and Curator; the setting `packets` has none
     #[arg(long, default_value = "12000")]
     pub(crate) warm: usize,
+    /// Write to `<service>-<section>.md`, for this section of the overview
+    #[arg(long)]
+    pub(crate) section: Option<Section>,
     /// The output directory
     #[arg(long, default_value = RESULTS)]
     pub(crate) results: PathBuf,

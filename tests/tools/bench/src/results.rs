@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Failure;
 use crate::contest::Contest;
-use crate::options::{self, Service, Setting};
+use crate::options::{self, Section, Service, Setting};
 
 /// Named figures. The first is the main figure of its measurement.
 pub(crate) type Values = Vec<(String, f64)>;
@@ -96,9 +96,9 @@ impl Run {
 }
 
 impl Results {
-    /// Reads the results of a service. A missing file gives empty results.
-    pub(crate) fn read(directory: &Path, service: Service) -> Result<Self, Failure> {
-        let path = file(directory, service);
+    /// Reads the samples beside a page. A missing file gives empty results.
+    pub(crate) fn read(page: &Path) -> Result<Self, Failure> {
+        let path = page.with_extension("json");
         let results = match fs::read(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Self::default()),
             bytes => serde_json::from_slice(&bytes?),
@@ -106,8 +106,8 @@ impl Results {
         Ok(results.map_err(|error| format!("{}: {error}; delete the file", path.display()))?)
     }
 
-    pub(crate) fn write(&self, directory: &Path, service: Service) -> Result<(), Failure> {
-        Ok(fs::write(file(directory, service), serde_json::to_vec(self)?)?)
+    pub(crate) fn write(&self, page: &Path) -> Result<(), Failure> {
+        Ok(fs::write(page.with_extension("json"), serde_json::to_vec(self)?)?)
     }
 
     /// Adds a run. It replaces the older samples of its workloads, also those of other peers, so
@@ -126,8 +126,13 @@ impl Results {
     }
 }
 
-fn file(directory: &Path, service: Service) -> PathBuf {
-    directory.join(format!("{}.json", options::name(service)))
+/// Returns the path of a service's page.
+pub(crate) fn page_path(directory: &Path, service: Service, section: Option<Section>) -> PathBuf {
+    let service = options::name(service);
+    directory.join(match section {
+        None => format!("{service}.md"),
+        Some(section) => format!("{service}-{}.md", options::name(section)),
+    })
 }
 
 #[cfg(test)]

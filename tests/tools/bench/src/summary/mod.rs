@@ -2,20 +2,24 @@
 //!
 //! The prose is in the folder `templates`. This file computes the `{name}` in a template.
 
+mod sections;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
 use clap::ValueEnum;
 
+pub(crate) use self::sections::write_section;
 use crate::Failure;
 use crate::chart::{self, Line, Panel};
 use crate::contest::{Contest, LIMIT, RATE, Recipe, SHARE, USUAL_CLIENTS};
+use crate::options::Section;
 use crate::options::Service::{self, Etcd, Kubernetes, Postgres, Redis, ZooKeeper};
 use crate::options::Setting::{self, Cluster, Loopback, Network};
 use crate::peers::{Foreign, Library};
 use crate::report::{number, table, with_range};
-use crate::results::{Results, Run, Spread, Work};
+use crate::results::{self, Results, Run, Spread, Work};
 use crate::services::SERVER;
 
 /// A service, its setting, leasehold's lock, and the name of the other client.
@@ -68,38 +72,40 @@ struct Comparison {
 
 struct Summary(BTreeMap<Service, Results>);
 
+/// The texts for the `{name}` of a template.
+type Parts = Vec<(&'static str, String)>;
+
 pub(crate) fn write(directory: &Path, readme: &Path) -> Result<(), Failure> {
-    let all =
-        Service::value_variants().iter().map(|&service| Ok((service, Results::read(directory, service)?)));
-    let summary = Summary(all.collect::<Result<_, Failure>>()?);
+    let summary = Summary::read(directory, None)?;
     let parts = summary.parts()?;
-    let fill = |template: &str| {
-        parts.iter().fold(template.to_owned(), |text, (name, part)| {
-            text.replace(&format!("{{{name}}}"), part.trim_end())
-        })
-    };
-    fs::write(directory.join("README.md"), fill(include_str!("../templates/overview.md.in")))?;
+
+    fs::write(directory.join("README.md"), fill(include_str!("../../templates/overview.md.in"), &parts))?;
+    for &section in Section::value_variants() {
+        write_section(directory, section, readme)?;
+    }
     fs::write(directory.join("summary.svg"), summary.chart(5, "5 ms of work under the lock (at most 200)")?)?;
     fs::write(directory.join("empty.svg"), summary.chart(0, "an empty critical section")?)?;
-    replace(readme, "speed", |_| Ok(fill(include_str!("../templates/speed.md.in"))))?;
+    replace(readme, "speed", |_| Ok(fill(include_str!("../../templates/speed.md.in"), &parts)))?;
     let path = directory.join("compare.md");
     let page = fs::read_to_string(&path).map_err(|error| format!("{}: {error}", path.display()))?;
     replace(readme, "compare", |old| same_rows(old, &page))
 }
 
 impl Summary {
-    fn parts(&self) -> Result<Vec<(&'static str, String)>, Failure> {
+    fn read(directory: &Path, section: Option<Section>) -> Result<Self, Failure> {
+        let mut all = BTreeMap::new();
+        for &service in Service::value_variants() {
+            all.insert(service, Results::read(&results::page_path(directory, service, section))?);
+        }
+        Ok(Self(all))
+    }
+
+    fn parts(&self) -> Result<Parts, Failure> {
         let mut parts = vec![("speed", self.ratios()?)];
         let empty = ("empty", "", contended(Recipe::Mutex, 0));
         for (name, _, figure) in COLUMNS.into_iter().chain([empty]) {
             parts.push((name, self.details(PAIRS.map(|pair| (None, pair, figure)))?));
         }
-        let recipes = Recipe::OTHERS.into_iter().flat_map(|recipe| [5, 0].map(|work_ms| (recipe, work_ms)));
-        let recipes = recipes.map(|(recipe, work_ms)| {
-            let title = Contest::new(recipe, work_ms, USUAL_CLIENTS).title();
-            (Some(title), curator(Network), contended(recipe, work_ms))
-        });
-        parts.push(("recipes", self.details(recipes)?));
         let group = [
             ("A join, ms", (Work::Join(100), "ms")),
             ("A join, requests", (Work::Join(100), "requests")),
@@ -224,6 +230,14 @@ impl Summary {
             [Etcd, ZooKeeper, Postgres, Redis].map(panel).into_iter().collect::<Result<Vec<_>, Failure>>()?;
         Ok(chart::svg(&format!("Acquisitions of one mutex per second, with {case}"), CEILING, &panels)?)
     }
+}
+
+fn fill(template: &str, parts: &Parts) -> String {
+    let mut text = template.to_owned();
+    for (name, part) in parts {
+        text = text.replace(&format!("{{{name}}}"), part.trim_end());
+    }
+    text
 }
 
 fn percent(share: Spread) -> String {

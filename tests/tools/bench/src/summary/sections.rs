@@ -1,0 +1,198 @@
+//! The sections of the overview that have their own samples.
+//!
+//! A section replaces only the text between its two comments. So a part of `all.sh` can publish its
+//! results without the samples of the other parts.
+
+use std::path::Path;
+
+use super::{Pair, Parts, Summary, curator, fill, percent, replace};
+use crate::Failure;
+use crate::contest::{Contest, LIMIT, RATE, Recipe, SHARE, USUAL_CLIENTS};
+use crate::options::Service::{Etcd, ZooKeeper};
+use crate::options::Setting::{self, Network, Packets};
+use crate::options::{self, Section};
+use crate::peers::{Foreign, Library};
+use crate::report::{number, table, with_range};
+use crate::results::{Run, Spread, Work};
+use crate::services::{ROUND_TRIP, SERVER};
+
+const LEASEHOLD: &str = Library::Leasehold.name();
+
+const fn go(setting: Setting) -> Pair {
+    Pair(Etcd, setting, Library::Leasehold, Foreign::Go.name())
+}
+
+/// Writes a section of the overview, and its figures in the project's README.
+pub(crate) fn write_section(directory: &Path, section: Section, readme: &Path) -> Result<(), Failure> {
+    let summary = Summary::read(directory, Some(section))?;
+    let overview = directory.join("README.md");
+    let name = options::name(section);
+
+    match section {
+        Section::Recipes => {
+            let parts = summary.recipes()?;
+            replace(&overview, &name, |_| Ok(fill(include_str!("../../templates/recipes.md.in"), &parts)))
+        }
+        Section::Packets => {
+            let parts = summary.packets()?;
+            replace(&overview, &name, |_| Ok(fill(include_str!("../../templates/packets.md.in"), &parts)))?;
+            replace(readme, &name, |_| Ok(fill(include_str!("../../templates/link.md.in"), &parts)))
+        }
+    }
+}
+
+impl Summary {
+    fn recipes(&self) -> Result<Parts, Failure> {
+        let mut contests = Vec::new();
+        for recipe in Recipe::OTHERS {
+            contests.extend([5, 0].map(|work_ms| Contest::new(recipe, work_ms, USUAL_CLIENTS)));
+        }
+        contests.push(self.latest(Network, "permits", is_of_permits)?);
+
+        let lock_call = Pair(Etcd, Network, Library::Leasehold, Library::EtcdLock.name());
+        let pairs = [go(Network), lock_call, curator(Network)];
+        let new_names = pairs.map(|pair| (None, pair, (Work::NewNames, "ms")));
+
+        Ok(vec![
+            ("conditions", conditions(self.run(ZooKeeper, Network, Work::NewNames)?)),
+            ("zookeeper", self.beside_curator(Network, &contests)?),
+            ("etcd", self.alone_on_etcd(Network, &contests)?),
+            ("new-names", self.details(new_names)?),
+        ])
+    }
+
+    fn packets(&self) -> Result<Parts, Failure> {
+        let mutex = self.latest(Packets, "contention", |contest| contest.recipe == Recipe::Mutex)?;
+        let semaphore = self.latest(Packets, "permits", is_of_permits)?;
+
+        let mutex_rate = (Work::Contended(mutex), RATE);
+        let permits = Work::Contended(semaphore);
+        let etcd_share = spread(self.run(Etcd, Packets, permits)?, permits, SHARE)?;
+        let zookeeper_shares = self.compare(curator(Packets), (permits, SHARE))?;
+        let run = self.run(ZooKeeper, Packets, mutex_rate.0)?;
+
+        Ok(vec![
+            ("conditions", conditions(run)),
+            ("round-trip", round_trip(run)?),
+            ("clients", mutex.clients.to_string()),
+            ("work", mutex.work_ms.to_string()),
+            ("permits", semaphore.permits.to_string()),
+            ("mutex", self.details([go(Packets), curator(Packets)].map(|pair| (None, pair, mutex_rate)))?),
+            ("zookeeper", self.beside_curator(Packets, &[semaphore])?),
+            ("etcd", self.alone_on_etcd(Packets, &[semaphore])?),
+            ("etcd-ratio", self.compare(go(Packets), mutex_rate)?.ratio),
+            ("zookeeper-ratio", self.compare(curator(Packets), mutex_rate)?.ratio),
+            ("etcd-share", percent(etcd_share)),
+            ("zookeeper-share", percent(zookeeper_shares.ours)),
+            ("curator-share", percent(zookeeper_shares.theirs)),
+        ])
+    }
+
+    /// Returns the last measured scenario of a `measurement`, because the options set its sizes.
+    fn latest(
+        &self,
+        setting: Setting,
+        measurement: &str,
+        is_wanted: fn(Contest) -> bool,
+    ) -> Result<Contest, Failure> {
+        let runs = self.0[&ZooKeeper].runs.iter().filter(|run| run.setting == setting);
+        let contest = runs.flat_map(|run| &run.samples).rev().find_map(|sample| match sample.work {
+            Work::Contended(contest) if is_wanted(contest) => Some(contest),
+            _ => None,
+        });
+        Ok(contest.ok_or_else(|| format!("no result of {setting:?}, {measurement}; run all.sh"))?)
+    }
+
+    fn beside_curator(&self, setting: Setting, contests: &[Contest]) -> Result<String, Failure> {
+        let row =
+            |&contest: &Contest| (Some(contest.title()), curator(setting), (Work::Contended(contest), RATE));
+        self.details(contests.iter().map(row))
+    }
+
+    /// Returns a table without a peer, because etcd's clients are measured only with a mutex.
+    fn alone_on_etcd(&self, setting: Setting, contests: &[Contest]) -> Result<String, Failure> {
+        let heads = ["", "Server", LEASEHOLD, "Limit", "Share of the limit"];
+        let mut rows = vec![heads.map(str::to_owned).to_vec()];
+        for &contest in contests {
+            let work = Work::Contended(contest);
+            let run = self.run(Etcd, setting, work)?;
+            rows.push(vec![
+                contest.title(),
+                run.fact(SERVER).unwrap_or_default().to_owned(),
+                with_range(spread(run, work, RATE)?),
+                number(spread(run, work, LIMIT)?.median, 3),
+                percent(spread(run, work, SHARE)?),
+            ]);
+        }
+        Ok(table(&rows))
+    }
+}
+
+/// Returns whether a scenario is that of the measurement `permits`.
+fn is_of_permits(contest: Contest) -> bool {
+    contest.variation > 0
+}
+
+/// Returns a figure of leasehold.
+fn spread(run: &Run, work: Work, figure: &str) -> Result<Spread, Failure> {
+    let spread = run.spread(work, LEASEHOLD, figure);
+    Ok(spread.ok_or_else(|| format!("no result of {LEASEHOLD}, {work:?}; run all.sh"))?)
+}
+
+/// Returns the day and the machine, which may differ from those of the other sections.
+fn conditions(run: &Run) -> String {
+    let [day, processor] = ["day", "processor"].map(|name| run.fact(name).unwrap_or_default());
+    format!("{day} ({processor})")
+}
+
+/// Returns the measured round trip in whole milliseconds.
+fn round_trip(run: &Run) -> Result<String, Failure> {
+    let micros = run.fact(ROUND_TRIP).and_then(|fact| fact.strip_suffix(" µs"));
+    let micros: f64 = micros.ok_or("a run has no round trip; run all.sh")?.parse()?;
+    Ok(format!("{:.0}", micros / 1e3))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+    use crate::results::{self, Results, Sample};
+
+    const PAGE: &str = "before\n<!-- packets -->\nstale\n<!-- packets -->\nafter\n";
+
+    fn results(other: Foreign) -> Results {
+        let mut samples = Vec::new();
+        for contest in [Contest::new(Recipe::Mutex, 100, 8), Contest::semaphore(100, 400, 256, 8)] {
+            for (peer, rate) in [(LEASEHOLD, 8.0), (other.name(), 4.0)] {
+                let values = vec![(RATE.into(), rate), (LIMIT.into(), 10.0), (SHARE.into(), rate * 10.0)];
+                samples.push(Sample { work: Work::Contended(contest), peer: peer.into(), values });
+            }
+        }
+        let facts = vec![(ROUND_TRIP.into(), "20210 µs".into())];
+        Results { runs: vec![Run { setting: Packets, facts, samples }] }
+    }
+
+    #[test]
+    fn section_needs_only_its_own_samples() {
+        let directory = tempfile::tempdir().unwrap();
+        let directory = directory.path();
+        let overview = directory.join("README.md");
+        let readme = directory.join("project.md");
+        fs::write(&overview, PAGE).unwrap();
+        fs::write(&readme, PAGE).unwrap();
+        assert!(write_section(directory, Section::Packets, &readme).is_err());
+
+        for (service, other) in [(Etcd, Foreign::Go), (ZooKeeper, Foreign::Curator)] {
+            results(other).write(&results::page_path(directory, service, Some(Section::Packets))).unwrap();
+        }
+        write_section(directory, Section::Packets, &readme).unwrap();
+
+        for path in [overview, readme] {
+            let page = fs::read_to_string(path).unwrap();
+            assert!(page.starts_with("before\n") && page.ends_with("after\n"), "{page}");
+            assert!(!page.contains("stale") && !page.contains('{'), "{page}");
+            assert!(["20 ms", "2.0×", "80 %", "40 %"].iter().all(|text| page.contains(text)), "{page}");
+        }
+    }
+}
