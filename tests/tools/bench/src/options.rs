@@ -182,8 +182,9 @@ pub(crate) struct Options {
     /// Locks of `held`
     #[arg(long, default_value = "10000", value_parser = numbers)]
     pub(crate) held: Numbers,
-    /// The TTL of all peers, and the duration of an idle measurement, in seconds
-    #[arg(long, default_value = "15", value_parser = clap::value_parser!(u64).range(2..=30))]
+    /// The TTL of all peers, and the duration of an idle measurement, in seconds. Only free and
+    /// contended locks support more than 30
+    #[arg(long, default_value = "15", value_parser = clap::value_parser!(u64).range(2..=900))]
     ttl: u64,
     /// Acquisitions to warm up the JVMs of ZooKeeper and Curator; the setting `packets` has none
     #[arg(long, default_value = "12000")]

@@ -16,6 +16,8 @@ pub(super) async fn start(options: &Options) -> Result<Started, Failure> {
     let server = options.setting.server_options().arg("-XX:TieredStopAtLevel=4").arg("-Xmx512m");
     // Deleting the empty directories of one peer would slow the next peer down.
     let server = server.arg("-Dznode.container.checkIntervalMs=86400000");
+    // The fixture's limit is below the longest `--ttl`.
+    let server = server.config_line("maxSessionTimeout=3600000");
     let members = Members::<ZooKeeper>::start(options.setting, server).await?;
     let status = members.entry().four_letter("srvr").await;
     let version = field(&status, "Zookeeper version:")?.split(['-', ',']).next().unwrap_or_default();
