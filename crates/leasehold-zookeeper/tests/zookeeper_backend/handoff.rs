@@ -1,11 +1,12 @@
 //! Attacks on the grant without a read. The steps are those of `src/queue/handoff.rs`.
 
 use std::collections::HashSet;
+use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use futures::future::{BoxFuture, join_all};
+use futures::future::{self, BoxFuture, join_all};
 use futures::{FutureExt, join};
 use leasehold_core::backend::{
     AttemptId, AttemptIds, EnqueueStatus, KeyPath, Mode, Queue, QueueScope, Session, UpdateEntry, WaitOutcome,
@@ -244,7 +245,8 @@ impl Grants {
         let token = held.fencing_token();
         assert!(!self.removed.contains(&token.order()), "a removed waiter was granted");
         if let Some(last) = self.last.replace(held) {
-            assert!(!last.is_held() && last.fencing_token() < token, "two holders");
+            assert!(!last.is_held(), "two holders: {last:?} and {:?}", self.last);
+            assert!(last.fencing_token() < token, "out of order: {last:?}, then {:?}", self.last);
         }
         self.count += 1;
         self.count
@@ -257,6 +259,15 @@ async fn remove_successor(queue: &dyn Queue, held: &Held) -> Option<u64> {
     let next = entries.into_iter().find(|entry| entry.order > held.fencing_token().order())?;
     retry_transient(|| queue.withdraw(next.attempt, EnqueueStatus::Confirmed)).await;
     Some(next.order)
+}
+
+/// Prints the servers' own evidence of diverged data, which a restart under load can cause.
+async fn print_divergence(cluster: &ZooKeeperCluster) {
+    for server in cluster.nodes() {
+        let metrics = server.try_four_letter("mntr").await.unwrap_or_default();
+        let mismatches = metrics.lines().find(|line| line.starts_with("zk_digest_mismatches_count"));
+        eprintln!("{}: {}", server.endpoint(), mismatches.unwrap_or("no answer"));
+    }
 }
 
 /// All steps. Waiters give up and are removed, while connections break and leaders die.
@@ -308,6 +319,10 @@ async fn an_ensemble_under_attack_has_one_holder() {
         is_over.store(true, Ordering::Relaxed);
     };
     // Two of the sessions have a second contender.
-    join!(attack, join_all(nodes.iter().cycle().take(7).map(&contend)));
+    let contenders = join_all(nodes.iter().cycle().take(7).map(&contend));
+    if let Err(panic) = AssertUnwindSafe(future::join(attack, contenders)).catch_unwind().await {
+        print_divergence(&cluster).await;
+        resume_unwind(panic);
+    }
     assert!(grants.into_inner().unwrap().removed.len() > 100);
 }
