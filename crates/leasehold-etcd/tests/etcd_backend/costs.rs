@@ -315,7 +315,8 @@ async fn miss_concurrently(nodes: &[Coordinator], callers: usize) {
     assert!(values.iter().all(|value| *value == Ok(42)), "{values:?}");
 }
 
-/// A stall of the machine ends the turns once, so the test repeats its additions.
+/// A stall of the machine ends the turns once, so the test repeats its additions. Such a round can
+/// cost a quadratic number of commits, so there are few additions.
 #[tokio::test]
 async fn concurrent_additions_cost_a_commit_each() {
     let server = EtcdServer::start(ServerOptions::default()).await;
@@ -323,8 +324,8 @@ async fn concurrent_additions_cost_a_commit_each() {
     let commits = async || server.metrics().await.sum("etcd_server_proposals_committed_total");
     until(async || {
         let before = commits().await;
-        join_all((0..200).map(|_| counter.add(1))).await;
-        let each = (commits().await - before) / 200.0;
+        join_all((0..40).map(|_| counter.add(1))).await;
+        let each = (commits().await - before) / 40.0;
         println!("{each} commits per addition");
         (1.0..=1.2).contains(&each)
     })
