@@ -71,6 +71,16 @@ impl Scenario {
         load.await.unwrap().unwrap()
     }
 
+    /// Returns the first request of `node` since the log was last taken.
+    async fn wait_for_first_request(&self) -> Request {
+        loop {
+            if let Some(request) = self.log.take().first() {
+                return *request;
+            }
+            sleep(Duration::from_millis(10)).await;
+        }
+    }
+
     /// Waits until `node` has sent this many further requests for the data of a node.
     async fn wait_for_reads(&self, count: usize) {
         let mut reads = 0;
@@ -194,15 +204,14 @@ async fn nothing_precedes_the_withdrawal_of_a_waiter() {
     let scenario = Scenario::start().await;
     let _held = scenario.other.mutex("a").lock().await.unwrap();
     let mutex = scenario.node.mutex("a");
-    assert_eventually(Some(Delete), async || {
+    assert_eventually(Delete, async || {
         scenario.log.take();
         tokio::select! {
             _ = mutex.lock() => panic!("the lock is busy"),
             () = scenario.wait_for_reads(2) => {}
         }
 
-        sleep(Duration::from_millis(100)).await;
-        scenario.log.take().first().copied()
+        scenario.wait_for_first_request().await
     })
     .await;
 }
@@ -324,10 +333,35 @@ async fn a_session_without_room_polls_no_large_value_and_returns_to_watches() {
     soon(last).await.unwrap().unwrap().release().await.unwrap();
 }
 
+async fn server_without_persistent_watches() -> ZooKeeperServer {
+    let manager = "watchManagerName=org.apache.zookeeper.server.watch.WatchManagerOptimized";
+    ZooKeeperServer::start(ServerOptions::default().config_line(manager)).await
+}
+
+#[tokio::test]
+async fn a_watcher_needs_no_persistent_watch() {
+    let server = server_without_persistent_watches().await;
+    let ns = namespace();
+    let (leader, watcher) =
+        join!(coordinator([server.endpoint()], &ns), coordinator([server.endpoint()], &ns));
+    let mut leaders = watcher.election("a").watch().unwrap();
+    let mut next_value = async || soon(leaders.next()).await.unwrap().map(|leader| leader.value().to_vec());
+    assert_eq!(next_value().await, None);
+
+    let leadership = leader.election("a").campaign("old").await.unwrap();
+    assert_eq!(next_value().await.unwrap(), b"old");
+
+    // Only the reconciliation finds this change.
+    leadership.set_value("new").await.unwrap();
+    assert_eq!(next_value().await.unwrap(), b"new");
+
+    drop(leadership);
+    assert_eq!(next_value().await, None);
+}
+
 #[tokio::test]
 async fn a_semaphore_needs_no_persistent_watch() {
-    let manager = "watchManagerName=org.apache.zookeeper.server.watch.WatchManagerOptimized";
-    let server = ZooKeeperServer::start(ServerOptions::default().config_line(manager)).await;
+    let server = server_without_persistent_watches().await;
     let ns = namespace();
     let (holder, waiter) =
         join!(coordinator([server.endpoint()], &ns), coordinator([server.endpoint()], &ns));

@@ -11,7 +11,7 @@ use leasehold::{Coordinator, Error, ErrorKind, SemaphorePermit};
 use leasehold_core::backend::{KeyKind, KeyPath};
 use leasehold_core::config::Namespace;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::fixture::*;
 
@@ -44,7 +44,7 @@ async fn assert_granted_in_order(mut held: SemaphorePermit, waiters: impl IntoIt
     for waiter in waiters {
         let start = Instant::now();
         held.release().await.unwrap();
-        held = waiter.await.unwrap().unwrap();
+        held = timeout(TTL, waiter).await.expect("the waiter is stuck").unwrap().unwrap();
         assert!(start.elapsed() <= TICK, "{:?}", start.elapsed());
     }
 }
