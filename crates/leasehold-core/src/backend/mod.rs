@@ -17,6 +17,7 @@
 //! | Local copies of queues | [`replica`] |
 //! | Servers and URLs | [`Endpoints`], [`Scheme`], [`ServiceUrl`], [`CredentialFile`] |
 //! | Further locks | [`work_while_held`], [`work_unless_stopped`], [`work_and_release`] |
+//! | The library's threads | [`driver_runtime`], [`timer_runtime`] |
 //! | Tries after a dropped guard | [`Withdrawals`] |
 //! | Proofs of death on Unix | `file_lock` |
 //! | Reports for `leasehold doctor` | [`ServerReport`] |
@@ -103,7 +104,7 @@ pub use crate::contract::session::{
 pub use crate::contract::session_deadline::{Liveness, LivenessCell, SessionTasks};
 pub use crate::endpoints::connect_retry::{ConnectLimit, retry_connect};
 pub use crate::endpoints::{ATTEMPT_DELAY, Endpoint, Endpoints};
-pub use crate::engine::driver_runtime;
+pub use crate::engine::driver::{driver_runtime, timer_runtime};
 pub use crate::engine::hold::{work_unless_stopped, work_while_held};
 pub use crate::url::credential_file::CredentialFile;
 pub use crate::url::scheme::Scheme;

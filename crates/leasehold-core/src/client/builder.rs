@@ -19,9 +19,10 @@ use crate::contract::key_path::Namespace;
 use crate::contract::server_report::ServerReport;
 use crate::endpoints::awaited_names::AwaitedNames;
 use crate::endpoints::connect_retry::ConnectLimit;
+use crate::engine::driver::{Driver, driver_runtime};
 use crate::engine::recovery::{Recovery, RecoveryOptions};
 use crate::engine::session_manager::{FirstSession, SessionManager};
-use crate::engine::{CurrentSession, Driver, Engine};
+use crate::engine::{CurrentSession, Engine};
 use crate::error::{Error, ErrorKind};
 use crate::observability::status::{SessionState, Status};
 use crate::observability::{AlertSink, Alerts, Delivery};
@@ -246,13 +247,12 @@ impl CoordinatorBuilder {
         Ok(self)
     }
 
-    /// Runs the background tasks on `runtime` instead of the library's own thread. The runtime
+    /// Runs the background tasks on `runtime` instead of the library's driver thread. The runtime
     /// needs timers enabled, and I/O for real services.
     ///
-    /// If the runtime is blocked for a TTL, the session is lost.
-    /// [`Held::is_held`](crate::Held::is_held) stays correct, because it reads the clock itself.
-    /// But [`Held::lost`](crate::Held::lost) and cancellation tokens fire only when the runtime
-    /// runs again. The library's own thread does not have this problem.
+    /// If the runtime is blocked for a TTL, the session is lost. The library's timer thread still
+    /// tells the holders at their deadline. But work on the blocked runtime is dropped only when
+    /// this runtime runs again.
     ///
     /// The coordinator then also calls the `tracing` subscriber and the metrics recorder directly,
     /// so a blocked log blocks the runtime. See [Delivery](crate::observability#delivery).
@@ -293,7 +293,7 @@ impl CoordinatorBuilder {
     /// - [`ErrorKind::Untrusted`], [`ErrorKind::Unauthenticated`], [`ErrorKind::PermissionDenied`]
     ///   or [`ErrorKind::InvalidConfig`].
     /// - [`ErrorKind::Unsupported`] if the backend does not support the service's version or kind.
-    /// - [`ErrorKind::DriverGone`] if the library's thread cannot be started, or the configured
+    /// - [`ErrorKind::DriverGone`] if a thread of the library cannot be started, or the configured
     ///   [runtime](Self::runtime) shuts down.
     ///
     /// # Cancel safety
@@ -338,7 +338,7 @@ impl CoordinatorBuilder {
     /// # Errors
     /// [`ErrorKind::InvalidConfig`] if the TTL or a timeout is zero, the TTL exceeds a year, or
     /// the recovery directory is refused.
-    /// [`ErrorKind::DriverGone`] if the library's thread cannot be started.
+    /// [`ErrorKind::DriverGone`] if a thread of the library cannot be started.
     pub fn connect_lazy(self) -> Result<Coordinator, Error> {
         self.start(None)
     }
@@ -406,7 +406,7 @@ impl CoordinatorBuilder {
         self.request_timeout = self.request_timeout.min(MAX_SESSION_TIME);
         let (mut driver, delivery) = match self.runtime.clone() {
             Some(handle) => (Driver::on_runtime(handle), Delivery::InPlace),
-            None => (Driver::global()?, Delivery::Queued),
+            None => (Driver::on_runtime(driver_runtime()?), Delivery::Queued),
         };
         if let Some(poll_hook) = self.poll_hook.clone() {
             driver = driver.with_poll_hook(poll_hook);
@@ -440,6 +440,7 @@ impl CoordinatorBuilder {
             clock: self.backend.clock(),
             include_children: self.include_children,
         };
+        let timer = driver.timer(&options.clock)?;
         let recovery = (self.recovery.directory.as_deref().filter(|_| !self.is_read_only))
             .map(|directory| Recovery::open(directory, self.recovery.needs_job_record, &options))
             .transpose()
@@ -454,6 +455,7 @@ impl CoordinatorBuilder {
             connect_limit: self.connect_limit,
             request_timeout: self.request_timeout,
             driver: driver.clone(),
+            timer,
             random_source: self.random_source,
             alerts: Arc::new(AlertSink { alerts: self.alerts, delivery, runtime: driver.handle().clone() }),
             long_waits: Default::default(),
@@ -461,10 +463,12 @@ impl CoordinatorBuilder {
             recovery,
             withdrawals: Default::default(),
             current_session,
-            status: watch::Sender::new(Arc::new(status)),
+            status: Arc::new(watch::Sender::new(Arc::new(status))),
+            holds: Arc::default(),
             acquisitions: TaskTracker::new(),
             draining: CancellationToken::new(),
             abandon: CancellationToken::new(),
+            shutdown_result: Arc::default(),
         });
         let manager = SessionManager::new(engine.clone(), session_sender, received);
         driver.spawn(manager.run(first));

@@ -3,10 +3,10 @@
 use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_channel::mpsc;
-use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::client::flights::Flights;
@@ -17,11 +17,11 @@ use crate::client::update_turns::{Active, Activity, Turn, UpdateTurns};
 use crate::contract::backend::Capabilities;
 use crate::contract::key_path::{KeyKind, KeyPath, NameError, Namespace};
 use crate::contract::loss::LossReason;
-use crate::engine::Engine;
 use crate::engine::acquisition::{self, AcquireOptions, AcquireRequest};
 use crate::engine::held::Held;
 use crate::engine::hold_task::{EntryPatch, Grant};
-use crate::engine::session_manager::Shutdown;
+use crate::engine::session_manager::ShutdownCommand;
+use crate::engine::{Engine, shutdown};
 use crate::error::{Error, ErrorKind};
 use crate::observability::status::StatusReceiver;
 use crate::util::acquire_timeout::AcquireTimeout;
@@ -43,7 +43,8 @@ pub struct Coordinator {
 struct CoordinatorShared {
     engine: Arc<Engine>,
     /// Closing this channel stops the session manager.
-    commands: mpsc::UnboundedSender<Shutdown>,
+    commands: mpsc::UnboundedSender<ShutdownCommand>,
+    has_shutdown_begun: AtomicBool,
     local_leaders: LocalLeaders,
     flights: Flights,
     queue_views: QueueViews,
@@ -51,11 +52,12 @@ struct CoordinatorShared {
 }
 
 impl Coordinator {
-    pub(crate) fn new(engine: Arc<Engine>, commands: mpsc::UnboundedSender<Shutdown>) -> Self {
+    pub(crate) fn new(engine: Arc<Engine>, commands: mpsc::UnboundedSender<ShutdownCommand>) -> Self {
         Self {
             shared: Arc::new(CoordinatorShared {
                 engine,
                 commands,
+                has_shutdown_begun: AtomicBool::new(false),
                 local_leaders: LocalLeaders::default(),
                 flights: Flights::default(),
                 queue_views: QueueViews::default(),
@@ -98,8 +100,9 @@ impl Coordinator {
     /// hold is reported as [lost](crate::LossReason::ShutDown). The session is then closed a TTL
     /// later, or expires after the process exits.
     ///
-    /// The call takes at most `grace` plus the request timeout plus this second. Concurrent calls
-    /// share the first call's `grace` and result. Later calls return `Ok` immediately.
+    /// The call takes at most `grace` plus the request timeout plus this second, even if the driver
+    /// is blocked. Concurrent calls share the first call's `grace` and result. Later calls return
+    /// `Ok` immediately.
     ///
     /// # Errors
     /// [`ErrorKind::Unavailable`] if holds, unconfirmed releases or requests remain after `grace`.
@@ -108,19 +111,26 @@ impl Coordinator {
     /// # Cancel safety
     /// After the first poll, the shutdown continues even if the future is dropped.
     pub async fn shutdown(&self, grace: Duration) -> Result<(), Error> {
-        let (done, answer) = oneshot::channel();
-        let asked = self.shared.commands.unbounded_send(Shutdown { grace, done });
-        match if asked.is_ok() { answer.await } else { Ok(0) } {
-            Ok(0) => Ok(()),
-            Ok(unfinished) => {
-                let detail = format!(
-                    "{unfinished} acquisition(s) had not ended when the grace period was over; their locks become free after the TTL"
-                );
-                Err(Error::new(ErrorKind::Unavailable, "shutdown", detail))
-            }
-            // The driver's runtime has shut down, so all tasks have ended.
-            Err(_) => Ok(()),
+        let engine = self.engine();
+        if engine.shutdown_result.initialized() {
+            return Ok(());
         }
+
+        let has_begun = self.shared.has_shutdown_begun.swap(true, Ordering::Relaxed);
+        if !has_begun {
+            shutdown::begin(engine, grace);
+            // A manager that is gone has set the result.
+            let _ = self.shared.commands.unbounded_send(ShutdownCommand { grace });
+        }
+
+        let unfinished = *engine.shutdown_result.wait().await;
+        if unfinished == 0 {
+            return Ok(());
+        }
+        let detail = format!(
+            "{unfinished} acquisition(s) had not ended when the grace period was over; their locks become free after the TTL"
+        );
+        Err(Error::new(ErrorKind::Unavailable, "shutdown", detail))
     }
 
     pub(crate) fn engine(&self) -> &Arc<Engine> {

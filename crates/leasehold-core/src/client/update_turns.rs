@@ -24,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::contract::key_path::KeyPath;
 use crate::contract::path_cache::PathCache;
-use crate::engine::Driver;
+use crate::engine::driver::Driver;
 use crate::util::environment::sleep_until_deadline;
 use crate::util::sync::Mutex;
 

@@ -73,9 +73,11 @@ impl fmt::Display for LossReason {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum LossCause {
-    /// This process did not run, or a custom [runtime](crate::CoordinatorBuilder::runtime) was
-    /// blocked.
+    /// This process did not run.
     Paused,
+    /// This process ran, but the renewals did not: the library's driver thread or a custom
+    /// [runtime](crate::CoordinatorBuilder::runtime) was blocked.
+    DriverBlocked,
     /// The service was silent, unreachable, or unable to serve requests.
     NoAnswer,
     /// The server's host refused the connection: no program listens at the port.
@@ -90,9 +92,8 @@ pub enum LossCause {
 impl LossCause {
     fn remedy(self) -> &'static str {
         match self {
-            LossCause::Paused => {
-                "look for a suspension, swapping, CPU throttling or a blocked runtime, or raise the TTL"
-            }
+            LossCause::Paused => "look for a suspension, swapping or CPU throttling, or raise the TTL",
+            LossCause::DriverBlocked => "look for a blocked log or custom runtime, or report a bug",
             LossCause::NoAnswer => "check the network and the servers, or raise the TTL",
             LossCause::ConnectionRefused => "check that the server runs",
             LossCause::LoginRefused => "check the user and the password",
@@ -165,7 +166,8 @@ impl Loss {
     }
 
     /// Returns the duration of the [cause](Loss::cause): the time since the last answer to a
-    /// renewal, or the length of a pause. A pause can have been up to a second longer.
+    /// renewal, or the time for which the process or the driver did not run. The latter can have
+    /// been up to a second longer.
     pub fn duration(&self) -> Option<Duration> {
         Some(self.facts.as_ref()?.cause?.1)
     }

@@ -1,10 +1,12 @@
 //! The observations that explain why a session is not renewed. They never affect the deadline.
 //!
-//! 1. The timer that enforces the deadline also shows that this process runs. A late timer is a
-//!    *pause*.
-//! 2. A renewal is due two thirds of a TTL before the deadline. A pause is the cause if it took
-//!    most of the time that the failed renewal had. A shorter pause is only mentioned.
-//! 3. A timeout often follows a refusal, and says less. So a refusal counts for half a TTL.
+//! 1. The timers that enforce the deadline also show that their threads run. A late timer is a
+//!    *pause* of its thread.
+//! 2. A renewal is due two thirds of a TTL before the deadline. A pause of the driver is the cause
+//!    if it took most of the time that the failed renewal had. A shorter pause is only mentioned.
+//! 3. The driver is blamed only if the timer thread ran for most of this pause. Otherwise the whole
+//!    process was paused.
+//! 4. A timeout often follows a refusal, and says less. So a refusal counts for half a TTL.
 
 use std::error::Error;
 use std::io;
@@ -14,23 +16,55 @@ use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::loss::{Loss, LossCause, LossReason};
 use crate::util::environment::Timestamp;
 
-/// The longest interval of the timer. Timers stop while the machine is suspended, but the
+/// The longest interval of a timer. Timers stop while the machine is suspended, but the
 /// deadline's clock keeps running.
 pub(super) const MAX_SLEEP: Duration = Duration::from_secs(1);
 
 /// The start and the end of a period.
 type Period = (Timestamp, Timestamp);
 
+/// A thread that watches the deadline.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Thread {
+    Driver,
+    Timer,
+}
+
 #[derive(Debug)]
 pub(super) struct RenewalRecord {
     ttl: Duration,
     pub(super) endpoint: String,
-    ran_at: Timestamp,
-    pause: Option<Period>,
+    driver: Runs,
+    timer: Runs,
     answered_at: Timestamp,
     /// `true` if the last answer left less than half of the TTL.
     is_answered_late: bool,
     failure: Option<Failure>,
+}
+
+/// The signs of life of a thread.
+#[derive(Debug)]
+struct Runs {
+    ttl: Duration,
+    last: Timestamp,
+    pause: Option<Period>,
+}
+
+impl Runs {
+    fn new(now: Timestamp, ttl: Duration) -> Self {
+        Self { ttl, last: now, pause: None }
+    }
+
+    fn interval(&self) -> Duration {
+        (self.ttl / 8).min(MAX_SLEEP)
+    }
+
+    /// Returns the pause that has taken most of the TTL before `until`, including a present pause.
+    fn longest_pause(&self, now: Timestamp, until: Timestamp) -> Option<Period> {
+        let due = self.last + self.interval();
+        let present = (now > due + self.interval()).then_some((due, now));
+        [self.pause, present].into_iter().max_by_key(|pause| overlap(*pause, (until - self.ttl, until)))?
+    }
 }
 
 #[derive(Debug)]
@@ -46,19 +80,23 @@ impl RenewalRecord {
         Self {
             ttl,
             endpoint,
-            ran_at: now,
-            pause: None,
+            driver: Runs::new(now, ttl),
+            timer: Runs::new(now, ttl),
             answered_at: now,
             is_answered_late: false,
             failure: None,
         }
     }
 
-    /// Records that the timer runs, and returns the longest time until its next run.
-    pub(super) fn record_run(&mut self, now: Timestamp, until: Timestamp) -> Duration {
-        self.pause = self.longest_pause(now, until);
-        self.ran_at = now;
-        self.interval()
+    /// Records that `thread` runs, and returns the longest time until its next run.
+    pub(super) fn record_run(&mut self, thread: Thread, now: Timestamp, until: Timestamp) -> Duration {
+        let runs = match thread {
+            Thread::Driver => &mut self.driver,
+            Thread::Timer => &mut self.timer,
+        };
+        runs.pause = runs.longest_pause(now, until);
+        runs.last = now;
+        runs.interval()
     }
 
     pub(super) fn record_answer(&mut self, now: Timestamp, until: Timestamp) {
@@ -80,15 +118,23 @@ impl RenewalRecord {
     /// Describes the failure of the renewals, for a session with the deadline `until`.
     pub(super) fn explain(&self, reason: LossReason, now: Timestamp, until: Timestamp) -> Loss {
         let end = now.min(until);
-        let pause = self.longest_pause(now, until);
+        let pause = self.driver.longest_pause(now, until);
         let (from, to) = pause.unwrap_or((end, end));
         let due = (until - self.ttl * 2 / 3).max(self.answered_at.min(from));
         let paused = to.saturating_since(from);
         let taken = overlap(pause, (due, end));
+
+        let shared = overlap(self.timer.longest_pause(now, until), (from.max(due), to.min(end)));
+        let (pause_cause, subject) = if shared < taken / 2 {
+            (LossCause::DriverBlocked, "leasehold's driver")
+        } else {
+            (LossCause::Paused, "this process")
+        };
         if reason == LossReason::DeadlinePassed && taken > end.saturating_since(due) / 2 {
-            let description = format!("this process did not run for at least {paused:.1?}");
-            return Loss::observed(reason, (LossCause::Paused, paused), description, None);
+            let description = format!("{subject} did not run for at least {paused:.1?}");
+            return Loss::observed(reason, (pause_cause, paused), description, None);
         }
+
         let cause = self.refusal(end).unwrap_or(LossCause::NoAnswer);
         let endpoint = &self.endpoint;
         let time = end.saturating_since(self.answered_at);
@@ -102,24 +148,14 @@ impl RenewalRecord {
             _ => format!("no answer from {endpoint} for {time:.1?}"),
         };
         if !taken.is_zero() {
-            description += &format!(", and this process did not run for {paused:.1?}");
+            description += &format!(", and {subject} did not run for {paused:.1?}");
         }
+
         let error = self.failure.as_ref().map(|failure| &failure.error);
         if let Some(error) = error {
             description += &format!(" (last error: {})", error.message());
         }
         Loss::observed(reason, (cause, time), description, error.and_then(BackendError::remedy))
-    }
-
-    fn interval(&self) -> Duration {
-        (self.ttl / 8).min(MAX_SLEEP)
-    }
-
-    /// Returns the pause that has taken most of the TTL before `until`, including a present pause.
-    fn longest_pause(&self, now: Timestamp, until: Timestamp) -> Option<Period> {
-        let due = self.ran_at + self.interval();
-        let present = (now > due + self.interval()).then_some((due, now));
-        [self.pause, present].into_iter().max_by_key(|pause| overlap(*pause, (until - self.ttl, until)))?
     }
 
     fn refusal(&self, now: Timestamp) -> Option<LossCause> {
@@ -157,7 +193,7 @@ mod tests {
     use crate::util::environment::Clock;
 
     /// Returns the loss of a session with a TTL of 15 s. `script` has a letter for each second:
-    /// the process runs (`.`), is paused (` `), or runs and sees an error.
+    /// the process runs (`.`), is paused (` `), runs without its driver (`-`), or sees an error.
     fn loss_after(script: &str) -> Loss {
         let start = Clock::manual().0.now();
         let ttl = Duration::from_secs(15);
@@ -165,15 +201,19 @@ mod tests {
         let mut now = start;
         for letter in script.chars() {
             now = now + Duration::from_secs(1);
+            if letter != ' ' {
+                record.record_run(Thread::Timer, now, start + ttl);
+            }
+
             let error = match letter {
-                ' ' => continue,
+                ' ' | '-' => continue,
                 'c' => Some(BackendError::new(Unavailable, "renewal: Connection refused (os error 111)")),
                 't' => Some(BackendError::new(Unavailable, "renewal: timed out")),
                 'l' => Some(BackendError::new(Unauthenticated, "WRONGPASS")),
                 'p' => Some(BackendError::new(PermissionDenied, "NOPERM")),
                 _ => None,
             };
-            record.record_run(now, start + ttl);
+            record.record_run(Thread::Driver, now, start + ttl);
             if let Some(error) = error {
                 record.record_failure(now, &error);
             }
@@ -187,6 +227,11 @@ mod tests {
             ("..                  ", LossCause::Paused, 17),
             ("..           tt", LossCause::Paused, 11),
             (".....t                    ", LossCause::Paused, 19),
+            ("..-------------", LossCause::DriverBlocked, 12),
+            ("..-----   -----", LossCause::DriverBlocked, 12),
+            ("..-----        ", LossCause::Paused, 12),
+            ("..           --", LossCause::Paused, 12),
+            ("....----.......", LossCause::NoAnswer, 15),
             (".....tttttttt                   ", LossCause::NoAnswer, 15),
             ("    .tttttttttt", LossCause::NoAnswer, 15),
             ("....    .......", LossCause::NoAnswer, 15),

@@ -10,10 +10,12 @@
 //! 3. Every transition runs under the lock of a `watch` channel and checks the clock first. So a
 //!    reply after the deadline cannot revive the session. Readers, timers and renewals all agree,
 //!    in whatever order they run.
-//! 4. [`LivenessCell::lost`] has its own timer and enforces the deadline. Only a few tasks per
-//!    session use it: the session manager and the backend's tasks.
+//! 4. [`LivenessCell::lost`] and [`LivenessCell::enforce_deadline`] each have a timer, and enforce
+//!    the deadline. The first serves a few tasks on the driver: the session manager and the
+//!    backend's tasks. The second serves a task on the timer thread, so the deadline does not
+//!    depend on the driver. Their delays tell a paused process from a blocked driver.
 //! 5. The many waiters and holders use [`LivenessCell::wait_loss_noticed`], which has no timer.
-//!    They wake only when another task notices the loss.
+//!    They wake only when one of these tasks, or a reader, notices the loss.
 //! 6. [`LivenessCell::expiring`] sleeps until the deadline would be near, and then reads the state
 //!    again, at least once per second. A renewal only moves the deadline later, so it need not wake
 //!    the task.
@@ -31,7 +33,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::contract::backend_error::BackendError;
 use crate::contract::loss::{Loss, LossReason};
-use crate::contract::renewal_record::{MAX_SLEEP, RenewalRecord};
+use crate::contract::renewal_record::{MAX_SLEEP, RenewalRecord, Thread};
 use crate::util::environment::{Clock, Timestamp};
 use crate::util::sync::Mutex;
 
@@ -250,7 +252,8 @@ impl LivenessCell {
     /// Waits until the session is lost.
     ///
     /// The future also enforces the deadline: within milliseconds, or within a second after the
-    /// machine resumes from suspend.
+    /// machine resumes from suspend. Await it on the runtime of the renewals, because its timer
+    /// shows that this runtime runs.
     ///
     /// # Panics
     /// If polled outside a tokio runtime with timers.
@@ -258,6 +261,22 @@ impl LivenessCell {
     /// # Cancel safety
     /// Dropping the future has no effect.
     pub async fn lost(&self) -> LossReason {
+        self.wait_lost_on(Thread::Driver).await
+    }
+
+    /// Works like [`LivenessCell::lost`], for a task on the [timer
+    /// thread](crate::backend::timer_runtime). The engine starts this task for each session.
+    ///
+    /// # Panics
+    /// If polled outside a tokio runtime with timers.
+    ///
+    /// # Cancel safety
+    /// Dropping the future has no effect.
+    pub async fn enforce_deadline(&self) -> LossReason {
+        self.wait_lost_on(Thread::Timer).await
+    }
+
+    async fn wait_lost_on(&self, thread: Thread) -> LossReason {
         let mut states = self.state.subscribe();
         loop {
             let until = match self.current() {
@@ -265,7 +284,9 @@ impl LivenessCell {
                 Liveness::Live { until } | Liveness::Suspect { until } => until,
             };
             let now = self.clock.now();
-            let remaining = until.saturating_since(now).min(self.record.lock().record_run(now, until));
+            let interval = self.record.lock().record_run(thread, now, until);
+            let remaining = until.saturating_since(now).min(interval);
+
             let ends_earlier = states.wait_for(|state| match *state {
                 Liveness::Live { until: new } | Liveness::Suspect { until: new } => new < until,
                 Liveness::Lost(_) => true,
@@ -303,7 +324,7 @@ impl LivenessCell {
     }
 
     /// Waits until the loss of the session is noticed. Has no timer and needs no runtime, so
-    /// another task must await [`LivenessCell::lost`].
+    /// another task must await [`LivenessCell::enforce_deadline`] or [`LivenessCell::lost`].
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.

@@ -5,7 +5,7 @@
 //! 1. The guard, the clones of [`Held`] and the acquisition task share a `HoldState`.
 //! 2. A hold ends once. The first call of [`HoldState::end`] sets the reason for all observers.
 //! 3. [`Held::is_held`] checks the session's local deadline itself. So it returns `false` in time
-//!    even if the driver is starved.
+//!    even if no task has run. For tasks that wait, the timer [ends the hold](super::session_end).
 //! 4. The cancellation token is created on demand, because few holders use it. `end` stores the
 //!    reason and then checks for a token. `stop_token` stores the token and then checks for a
 //!    reason. Both have a fence between their steps, so at least one cancels the token.
@@ -37,6 +37,7 @@ use crate::contract::loss::{Loss, LossReason};
 use crate::contract::session::HeldEntry;
 use crate::contract::session_deadline::{Liveness, LivenessCell};
 use crate::engine::hold::{Hold, work_unless_stopped, work_while_held};
+use crate::engine::open_holds::OpenHold;
 use crate::engine::queue_entry::QueueEntry;
 use crate::engine::{Engine, LiveSession};
 use crate::error::{Error, ErrorKind};
@@ -345,11 +346,11 @@ impl HoldState {
 
     /// Waits until the hold has ended, or its deadline is nearer than `margin`.
     pub(crate) async fn wait_expiring(&self, margin: Duration) {
-        // The timer runs on the driver, so the caller needs no tokio runtime.
+        // The wait is a task of the timer, so the caller needs no tokio runtime.
         let timer = self.engine.upgrade().map(|engine| {
             let liveness = self.liveness.clone();
             let warning = self.max_hold_warning(margin);
-            AbortOnDropHandle::new(engine.driver.spawn(async move {
+            AbortOnDropHandle::new(engine.timer.spawn(async move {
                 tokio::select! {
                     biased;
                     () = liveness.expiring(margin) => {}
@@ -390,6 +391,19 @@ impl HoldState {
 
     pub(crate) fn add_context(&self, error: Error) -> Error {
         error.with_name(self.reporter.name().clone()).with_backend(self.reporter.backend())
+    }
+}
+
+impl OpenHold for HoldState {
+    fn check_session(&self) {
+        if let Some(reason) = self.end_reason() {
+            // An earlier caller may be blocked in its report, before it has woken any task.
+            self.end(reason);
+        }
+    }
+
+    fn lose(&self, reason: LossReason) {
+        self.end(self.end_reason().unwrap_or(reason));
     }
 }
 
@@ -445,7 +459,7 @@ impl Held {
     /// host's clock must run at the speed of the service's clock (within 1 %). The service must not
     /// end sessions early ([`safe_deadline`](crate::backend::Capabilities::safe_deadline)).
     ///
-    /// This method reads the clock itself, so it works even if the driver is blocked.
+    /// This method reads the clock itself, so it is right even directly after a pause.
     ///
     /// The process may be paused between this check and its next action, and lose the lock. Only a
     /// fencing token checked by the resource closes this gap.
@@ -456,11 +470,8 @@ impl Held {
     /// Waits until the hold ends, and returns the loss with its cause. The reason is
     /// [`LossReason::Released`] if the guard was released or dropped.
     ///
-    /// The driver, or a call of [`Held::is_held`], detects a passed deadline. The library's own
-    /// driver thread does so in time. If the driver is a blocked [application
-    /// runtime](crate::CoordinatorBuilder::runtime), the notification waits until the runtime runs
-    /// again. The same applies to [`Held::cancellation_token`], and to [`Held::while_held`] while
-    /// its work is waiting.
+    /// The library's timer thread detects a passed deadline, even if the driver is blocked. The
+    /// same applies to [`Held::expiring`], [`Held::cancellation_token`] and [`Held::while_held`].
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.

@@ -1,6 +1,7 @@
-//! The shared state of a coordinator's tasks, and the driver: the runtime on which they run.
+//! The shared state of a coordinator's tasks.
 
 pub(crate) mod acquisition;
+pub(crate) mod driver;
 pub(crate) mod entry_value;
 #[cfg(test)]
 pub(crate) mod fake_backend;
@@ -8,23 +9,24 @@ pub(crate) mod held;
 pub(crate) mod hold;
 pub(crate) mod hold_task;
 mod long_waits;
+mod open_holds;
 pub(crate) mod queue_entry;
 pub(crate) mod reconciliation;
 pub(crate) mod recovery;
 pub(crate) mod register_view;
+mod session_end;
 pub(crate) mod session_manager;
+pub(crate) mod shutdown;
 pub(crate) mod stall;
 pub(crate) mod waiting_line;
 pub(crate) mod window;
 
+use std::fmt;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fmt, io};
 
-use futures_util::future::FutureExt;
-use tokio::runtime::{Builder, Handle};
-use tokio::sync::watch;
+use tokio::sync::{SetOnce, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -38,18 +40,17 @@ use crate::contract::path_cache::PathCache;
 use crate::contract::session::Session;
 use crate::contract::session_deadline::{Liveness, LivenessCell};
 use crate::endpoints::connect_retry::ConnectLimit;
+use crate::engine::driver::Driver;
 use crate::engine::long_waits::LongWaits;
+use crate::engine::open_holds::OpenHolds;
 use crate::engine::reconciliation::Beliefs;
 use crate::engine::recovery::{Recovery, RecoveryOptions};
 use crate::engine::register_view::RegisterView;
 use crate::engine::window::Window;
-use crate::error::{Error, ErrorKind};
-use crate::observability::status::{SessionState, Status};
-use crate::observability::{AlertSink, Origin, mark_driver_thread};
+use crate::observability::status::{SessionState, Status, set_state};
+use crate::observability::{AlertSink, Origin};
 use crate::util::environment::RandomSource;
 use crate::util::line::Line;
-use crate::util::poll_hook::PollHook;
-use crate::util::sync::Mutex;
 use crate::util::withdrawals::Withdrawals;
 
 /// The shared state of a coordinator's tasks. It has no coordinator handle, so it does not keep the
@@ -65,6 +66,8 @@ pub(crate) struct Engine {
     pub(crate) connect_limit: ConnectLimit,
     pub(crate) request_timeout: Duration,
     pub(crate) driver: Driver,
+    /// The runtime for the tasks that must not wait for the [driver].
+    pub(crate) timer: Driver,
     pub(crate) random_source: RandomSource,
     pub(crate) alerts: Arc<AlertSink>,
     pub(crate) long_waits: LongWaits,
@@ -72,7 +75,8 @@ pub(crate) struct Engine {
     pub(crate) recovery: Option<Recovery>,
     pub(crate) withdrawals: Withdrawals,
     pub(crate) current_session: watch::Receiver<CurrentSession>,
-    pub(crate) status: watch::Sender<Arc<Status>>,
+    pub(crate) status: Arc<watch::Sender<Arc<Status>>>,
+    pub(crate) holds: Arc<OpenHolds>,
     /// The tasks that a shutdown waits for: acquisitions, until their entries are withdrawn, and
     /// single requests.
     pub(crate) acquisitions: TaskTracker,
@@ -80,6 +84,8 @@ pub(crate) struct Engine {
     pub(crate) draining: CancellationToken,
     /// Cancelled when a shutdown stops waiting: remaining entries are left without a withdrawal.
     pub(crate) abandon: CancellationToken,
+    /// Set at the end of a shutdown: the number of tasks that outlasted the grace period.
+    pub(crate) shutdown_result: Arc<SetOnce<usize>>,
 }
 
 /// A session in use.
@@ -184,8 +190,13 @@ impl Engine {
     }
 
     pub(crate) fn set_state(&self, state: SessionState) {
-        self.status
-            .send_if_modified(|status| std::mem::replace(&mut Arc::make_mut(status).state, state) != state);
+        set_state(&self.status, state);
+    }
+
+    /// Rejects new acquisitions, and asks the holders to stop.
+    pub(crate) fn begin_draining(&self) {
+        self.set_state(SessionState::Draining);
+        self.draining.cancel();
     }
 }
 
@@ -196,88 +207,6 @@ impl fmt::Debug for Engine {
             .field("namespace", &self.options.namespace)
             .finish_non_exhaustive()
     }
-}
-
-/// Returns the runtime of the library's own thread.
-///
-/// Backends use it for work outside a session that must continue while the application's runtime is
-/// blocked.
-///
-/// # Errors
-/// [`ErrorKind::DriverGone`] if the thread cannot be started.
-pub fn driver_runtime() -> Result<Handle, Error> {
-    Ok(Driver::global()?.handle)
-}
-
-/// The runtime that runs a coordinator's background tasks.
-#[derive(Debug, Clone)]
-pub(crate) struct Driver {
-    handle: Handle,
-    poll_hook: Option<PollHook>,
-}
-
-impl Driver {
-    /// Returns the driver on the library's own thread, which starts on first use.
-    pub(crate) fn global() -> Result<Self, Error> {
-        static OWN: Mutex<Option<Driver>> = Mutex::new(None);
-        let mut own = OWN.lock();
-        Ok(match &*own {
-            Some(driver) => driver.clone(),
-            None => own.insert(Self::on_runtime(start_thread().map_err(thread_start_error)?)).clone(),
-        })
-    }
-
-    pub(crate) fn on_runtime(handle: Handle) -> Self {
-        Self { handle, poll_hook: None }
-    }
-
-    pub(crate) fn with_poll_hook(self, poll_hook: PollHook) -> Self {
-        Self { poll_hook: Some(poll_hook), ..self }
-    }
-
-    /// Starts a task.
-    ///
-    /// The task is boxed, because tokio's task code is compiled once per future type, in every
-    /// program that uses this crate.
-    pub(crate) fn spawn<F>(&self, task: F) -> JoinHandle<F::Output>
-    where
-        F: Future + Send + 'static,
-        F::Output: Send + 'static,
-    {
-        let task = task.boxed();
-        match &self.poll_hook {
-            Some(poll_hook) => self.handle.spawn(poll_hook.clone().wrap(task)),
-            None => self.handle.spawn(task),
-        }
-    }
-
-    pub(crate) fn poll_hook(&self) -> Option<&PollHook> {
-        self.poll_hook.as_ref()
-    }
-
-    pub(crate) fn handle(&self) -> &Handle {
-        &self.handle
-    }
-}
-
-fn thread_start_error(error: io::Error) -> Error {
-    Error::new(ErrorKind::DriverGone, "connect", format!("the driver's thread could not be started: {error}"))
-        .with_source(error)
-}
-
-fn start_thread() -> io::Result<Handle> {
-    // A failed spawn drops the closure, and dropping a runtime in an async context would panic.
-    let (start, started) = std::sync::mpsc::channel::<tokio::runtime::Runtime>();
-    std::thread::Builder::new().name("leasehold-driver".into()).spawn(move || {
-        mark_driver_thread();
-        if let Ok(runtime) = started.recv() {
-            runtime.block_on(std::future::pending::<()>());
-        }
-    })?;
-    let runtime = Builder::new_current_thread().enable_all().build()?;
-    let handle = runtime.handle().clone();
-    let _ = start.send(runtime);
-    Ok(handle)
 }
 
 #[cfg(test)]

@@ -2,11 +2,11 @@
 //!
 //! # Implementation
 //!
-//! 1. Each coordinator has one such task, on the driver. Only this task writes `current_session`
-//!    and the session's part of the status.
-//! 2. The task opens a session, publishes it and monitors its liveness, which also enforces the
-//!    local deadline. After a loss, the task opens a new session, retrying with backoff. Each
-//!    session gets a task for its [reconciliation](crate::engine::reconciliation).
+//! 1. Each coordinator has one such task, on the driver. Only this task writes `current_session`.
+//! 2. The task opens a session, publishes it and monitors its liveness. The timer enforces the
+//!    local deadline, and [announces the loss](super::session_end) if this task does not run. After
+//!    a loss, the task opens a new session, retrying with backoff. Each session gets a task for its
+//!    [reconciliation](crate::engine::reconciliation).
 //! 3. A session that passed its local deadline may still exist at the service. The task closes it
 //!    immediately, and again between opening and publishing the next session. So no acquisition
 //!    waits behind an entry of this process's dead session.
@@ -16,8 +16,7 @@
 //!    - when the last coordinator handle and guard are dropped, which closes the command channel.
 //!      This acts as a shutdown in which only withdrawals can be pending.
 //! 5. The task is dropped only with its runtime. Then `current_session` closes, so waiters see that
-//!    no session will follow. A caller of `shutdown` sees its reply channel close, as in
-//!    [`crate::engine::hold_task`].
+//!    no session will follow. The drop also finishes the [shutdown](super::shutdown).
 //! 6. The process may exit after a failed `connect` or a shutdown. So the task first waits briefly
 //!    for the queued [reports](crate::observability#delivery).
 
@@ -43,16 +42,16 @@ use crate::endpoints::awaited_names::AwaitedNames;
 use crate::endpoints::connect_retry::{ConnectLimit, retry_connect};
 use crate::engine::reconciliation::{Beliefs, ReconciledSession, Reconciler};
 use crate::engine::recovery::Recovery;
+use crate::engine::session_end::SessionEnd;
 use crate::engine::window::Window;
 use crate::engine::{CurrentSession, Engine, LiveSession};
 use crate::observability::status::SessionState;
 use crate::observability::{self, SessionObserver};
 use crate::util::environment::Backoff;
 
-/// A shutdown command. `done` receives the number of tasks still running after `grace`.
-pub(crate) struct Shutdown {
+/// A shutdown command.
+pub(crate) struct ShutdownCommand {
     pub(crate) grace: Duration,
-    pub(crate) done: oneshot::Sender<usize>,
 }
 
 /// A caller that waits up to `limit` for the first session.
@@ -64,19 +63,19 @@ pub(crate) struct FirstSession {
 pub(crate) struct SessionManager {
     engine: Arc<Engine>,
     current_session: watch::Sender<CurrentSession>,
-    commands: mpsc::UnboundedReceiver<Shutdown>,
+    commands: mpsc::UnboundedReceiver<ShutdownCommand>,
 }
 
 enum StopReason {
     SessionLost(LossReason),
-    Command(Option<Shutdown>),
+    Command(Option<ShutdownCommand>),
 }
 
 impl SessionManager {
     pub(crate) fn new(
         engine: Arc<Engine>,
         current_session: watch::Sender<CurrentSession>,
-        commands: mpsc::UnboundedReceiver<Shutdown>,
+        commands: mpsc::UnboundedReceiver<ShutdownCommand>,
     ) -> Self {
         Self { engine, current_session, commands }
     }
@@ -118,13 +117,14 @@ impl SessionManager {
                 }
             }
 
-            self.publish_session(&live);
+            let end = self.publish_session(&live);
             if let Some(first) = first.take() {
                 let _ = first.opened.send(Ok(()));
             }
 
             match self.monitor_session(&live).await {
                 StopReason::SessionLost(reason) => {
+                    end.publish(reason);
                     expired = (reason == LossReason::DeadlinePassed).then(|| live.clone());
                     self.discard(live);
                 }
@@ -164,19 +164,28 @@ impl SessionManager {
         )
     }
 
-    fn publish_session(&self, live: &Arc<LiveSession>) {
+    fn publish_session(&self, live: &Arc<LiveSession>) -> Arc<SessionEnd> {
+        // The timer needs the status's lock, so no code of the backend runs under this lock.
+        let id = live.session.id();
+        let ttl = live.session.ttl();
         let mut newly_shortened = false;
         self.engine.update_status(|status| {
-            status.state = SessionState::Live;
-            status.session = Some(live.session.id());
-            let previous = status.ttl.replace(live.session.ttl());
+            status.session = Some(id);
+            if status.can_enter(SessionState::Live) {
+                status.state = SessionState::Live;
+            }
+            let previous = status.ttl.replace(ttl);
             newly_shortened = status.shortened_ttl().is_some() && status.ttl != previous;
         });
+        let end = SessionEnd::watch(&self.engine, &*live.session);
+
         if newly_shortened {
             observability::ttl_shortened(self.engine.origin(), &*live.session, self.engine.options.ttl);
         }
         self.follow_warnings(&*live.session);
+
         self.current_session.send_replace(CurrentSession { live: Some(live.clone()), error: None });
+        end
     }
 
     /// Copies the session's warnings to the status until the session ends, and reports new ones.
@@ -210,17 +219,7 @@ impl SessionManager {
         tokio::pin!(lost);
         loop {
             tokio::select! {
-                reason = &mut lost => {
-                    let loss = liveness.explain(reason);
-                    observer.on_lost(&loss);
-                    self.engine.update_status(|status| {
-                        status.state = SessionState::Connecting;
-                        status.session = None;
-                        status.last_error = Some(loss.to_string());
-                        status.last_loss = Some(loss);
-                    });
-                    return StopReason::SessionLost(reason);
-                }
+                reason = &mut lost => return StopReason::SessionLost(reason),
                 // Cannot fail, because `liveness` owns the sender.
                 Ok(()) = states.changed() => {
                     let seen = *states.borrow_and_update();
@@ -228,8 +227,10 @@ impl SessionManager {
                     match (seen, liveness.impending_loss()) {
                         (Liveness::Live { .. }, _) => self.engine.set_state(SessionState::Live),
                         (Liveness::Suspect { .. }, Some(loss)) => self.engine.update_status(|status| {
-                            status.state = SessionState::Suspect;
-                            status.last_error = Some(loss.to_string());
+                            if status.can_enter(SessionState::Suspect) {
+                                status.state = SessionState::Suspect;
+                                status.last_error = Some(loss.to_string());
+                            }
                         }),
                         // A further change is pending.
                         _ => {}
@@ -247,19 +248,22 @@ impl SessionManager {
         self.engine.driver.spawn(async move { timeout(bound, live.session.close()).await });
     }
 
-    /// Drains, closes the session, and replies to every shutdown command.
-    async fn shut_down(mut self, command: Option<Shutdown>, live: Option<Arc<LiveSession>>) {
+    /// Drains, closes the session, and sets the result of the shutdown.
+    async fn shut_down(self, command: Option<ShutdownCommand>, live: Option<Arc<LiveSession>>) {
         let engine = self.engine.clone();
-        engine.set_state(SessionState::Draining);
-        engine.draining.cancel();
+        engine.begin_draining();
         engine.acquisitions.close();
+
         // Without a command, no guard exists. Only withdrawals can be pending, and they end with
         // the session at the latest.
-        let grace = command.as_ref().map_or(engine.request_timeout, |c| c.grace);
-        let drained = timeout(grace, self.drain(live.as_deref())).await.is_ok();
+        let grace = command.as_ref().map_or(engine.request_timeout, |command| command.grace);
+        let is_in_time = timeout(grace, self.drain(live.as_deref())).await.is_ok();
+        // If the driver was blocked, the timer may have ended the holds under running work.
+        let drained = is_in_time && !engine.abandon.is_cancelled();
         // Tasks started after a complete drain are rejected and do not count as unfinished.
         let left = if drained { 0 } else { engine.acquisitions.len() };
         engine.abandon.cancel();
+
         if let Some(live) = live {
             observability::session_closed(engine.origin(), &*live.session);
             self.current_session.send_replace(CurrentSession::default());
@@ -276,14 +280,10 @@ impl SessionManager {
         if drained {
             self.close_recovery().await;
         }
+
         engine.set_state(SessionState::Closed);
         engine.origin().delivery.flush().await;
-        self.commands.close();
-        let mut next = command;
-        while let Some(command) = next {
-            let _ = command.done.send(left);
-            next = self.commands.next().await;
-        }
+        let _ = engine.shutdown_result.set(left);
     }
 
     /// Deletes the lock file of a coordinator that has no entries any more.
@@ -293,7 +293,7 @@ impl SessionManager {
         }
     }
 
-    /// Waits until all tracked tasks end. Enforces the deadline meanwhile, for remaining guards.
+    /// Waits until all tracked tasks end. Shows the session meanwhile that the driver runs.
     async fn drain(&self, live: Option<&LiveSession>) {
         let acquisitions = &self.engine.acquisitions;
         match live {
@@ -305,6 +305,13 @@ impl SessionManager {
             }
             None => acquisitions.wait().await,
         }
+    }
+}
+
+impl Drop for SessionManager {
+    fn drop(&mut self) {
+        // If the runtime is gone, so are all tasks.
+        let _ = self.engine.shutdown_result.set(0);
     }
 }
 

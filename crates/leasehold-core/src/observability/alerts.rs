@@ -100,7 +100,7 @@ impl Alerts {
     /// The hooks of all coordinators run on a single thread, in the order of the alerts. A blocked
     /// hook delays later alerts, but no lock. A panic has no effect. With a configured
     /// [runtime](crate::CoordinatorBuilder::runtime), the hook runs on the blocking pool of this
-    /// runtime instead, and calls may overlap.
+    /// runtime instead, and calls may overlap. Only a lost session can still take the thread.
     pub fn new(hook: impl Fn(Alert) + Send + Sync + 'static) -> Self {
         Self { hook: Arc::new(hook), held_longer_than: None }
     }
@@ -133,7 +133,7 @@ pub(crate) struct AlertSink {
 impl AlertSink {
     pub(crate) fn raise(&self, alert: Alert) {
         let Some(hook) = self.alerts.as_ref().map(|alerts| alerts.hook.clone()) else { return };
-        match self.delivery {
+        match self.delivery.on_this_thread() {
             // Not the driver's blocking pool: reconnecting needs this pool to resolve host names.
             Delivery::Queued => ALERTS.push(move || hook(alert)),
             Delivery::InPlace => drop(self.runtime.spawn_blocking(move || hook(alert))),

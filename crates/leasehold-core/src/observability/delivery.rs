@@ -9,16 +9,16 @@ use super::report_queue::{ReportQueue, contain_panic, wait_delivered};
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 thread_local! {
-    static IS_DRIVER_THREAD: Cell<bool> = const { Cell::new(false) };
+    static IS_LIBRARY_THREAD: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Marks the calling thread as the library's own driver, which never runs a report.
-pub(crate) fn mark_driver_thread() {
-    IS_DRIVER_THREAD.set(true);
+/// Marks the calling thread as the library's driver or timer thread, which never runs a report.
+pub(crate) fn mark_library_thread() {
+    IS_LIBRARY_THREAD.set(true);
 }
 
-pub(super) fn is_driver_thread() -> bool {
-    IS_DRIVER_THREAD.get()
+pub(super) fn is_library_thread() -> bool {
+    IS_LIBRARY_THREAD.get()
 }
 
 /// The way in which a coordinator's reports reach the application.
@@ -33,9 +33,9 @@ pub(crate) enum Delivery {
 
 impl Delivery {
     /// Returns the delivery for the calling thread. A recipe over several coordinators can use any
-    /// of them on the library's own driver.
+    /// of them on the library's own driver, and the timer thread serves all coordinators.
     pub(super) fn on_this_thread(self) -> Self {
-        if is_driver_thread() { Self::Queued } else { self }
+        if is_library_thread() { Self::Queued } else { self }
     }
 
     /// Runs or queues a report. A full queue drops the report.
@@ -57,7 +57,7 @@ impl Delivery {
 
     /// Waits until the application has received the earlier reports, at most [`FLUSH_TIMEOUT`].
     pub(crate) async fn flush(self) {
-        if self == Self::Queued {
+        if self.on_this_thread() == Self::Queued {
             let _ = tokio::time::timeout(FLUSH_TIMEOUT, wait_delivered()).await;
         }
     }

@@ -64,6 +64,7 @@ fn session_event(origin: Origin, session: &dyn Session, event: impl FnOnce(&str,
 fn cause_name(loss: &Loss) -> Option<&'static str> {
     Some(match loss.cause()? {
         LossCause::Paused => "paused",
+        LossCause::DriverBlocked => "driver_blocked",
         LossCause::NoAnswer => "no_answer",
         LossCause::ConnectionRefused => "connection_refused",
         LossCause::LoginRefused => "login_refused",
@@ -271,11 +272,12 @@ pub(super) fn session_recovered(origin: Origin, session: &dyn Session, remaining
     });
 }
 
-pub(super) fn session_lost(origin: Origin, session: &dyn Session, loss: Loss) {
+pub(super) fn session_lost(origin: Origin, session: String, loss: Loss) {
+    let backend = origin.backend;
     let reason = reason_name(loss.reason());
     let cause = cause_name(&loss);
     let detail = display(loss);
-    session_event(origin, session, move |backend, session| {
+    origin.delivery.deliver(&EVENTS, move || {
         warn!(target: TARGET, backend, session, reason, cause, detail, "session lost");
     });
 }

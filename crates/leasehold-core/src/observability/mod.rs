@@ -67,11 +67,13 @@ pub(crate) use self::metrics::Tracked;
 pub use self::metrics::describe_metrics;
 pub(crate) use alerts::AlertSink;
 pub use alerts::{Alert, Alerts};
-pub(crate) use delivery::{Delivery, Origin, mark_driver_thread};
+pub(crate) use delivery::{Delivery, Origin, mark_library_thread};
 use events::Scope;
 pub(crate) use events::{CallerSpan, Span, in_current_span, loop_stalled};
 pub use report_queue::dropped_reports;
-pub(crate) use session::{SessionObserver, risky_setup, session_closed, session_refused, ttl_shortened};
+pub(crate) use session::{
+    SessionObserver, risky_setup, session_closed, session_lost, session_refused, ttl_shortened,
+};
 pub use status::{SessionState, Status, StatusReceiver, WorkFailure};
 
 /// Counts a pending withdrawal until the returned value is dropped.

@@ -92,7 +92,7 @@ pub(super) fn session_suspect(_: Origin, _: &dyn Session, _: Duration) {}
 
 pub(super) fn session_recovered(_: Origin, _: &dyn Session, _: Duration) {}
 
-pub(super) fn session_lost(_: Origin, _: &dyn Session, _: Loss) {}
+pub(super) fn session_lost(_: Origin, _: String, _: Loss) {}
 
 pub(super) fn session_refused(_: Origin, _: &BackendError) {}
 

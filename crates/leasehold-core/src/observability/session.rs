@@ -59,23 +59,12 @@ impl SessionObserver {
                 let remaining = until.saturating_since(now);
                 metrics::session_changed(origin, "suspect");
                 events::session_suspect(origin, &*self.session, remaining);
-                self.alert("suspect", Alert::SessionSuspect { backend: origin.backend, remaining });
+                metrics::alert(origin, "suspect");
+                self.alerts.raise(Alert::SessionSuspect { backend: origin.backend, remaining });
             }
             Liveness::Suspect { .. } | Liveness::Lost(_) => {}
         }
         self.until = deadline(liveness);
-    }
-
-    pub(crate) fn on_lost(&self, loss: &Loss) {
-        let origin = self.origin;
-        metrics::session_changed(origin, "lost");
-        events::session_lost(origin, &*self.session, loss.clone());
-        self.alert("session_lost", Alert::SessionLost { backend: origin.backend, loss: loss.clone() });
-    }
-
-    fn alert(&self, name: &'static str, alert: Alert) {
-        metrics::alert(self.origin, name);
-        self.alerts.raise(alert);
     }
 }
 
@@ -84,6 +73,15 @@ fn deadline(liveness: Liveness) -> Option<Timestamp> {
         Liveness::Live { until } | Liveness::Suspect { until } => Some(until),
         Liveness::Lost(_) => None,
     }
+}
+
+/// Reports the loss of the session with this `id`.
+pub(crate) fn session_lost(origin: Origin, alerts: &AlertSink, id: String, loss: Loss) {
+    metrics::session_changed(origin, "lost");
+    events::session_lost(origin, id, loss.clone());
+
+    metrics::alert(origin, "session_lost");
+    alerts.raise(Alert::SessionLost { backend: origin.backend, loss });
 }
 
 /// Reports a failure to open a session.

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use tracing::Level;
 use tracing::level_filters::{LevelFilter, STATIC_MAX_LEVEL};
 
-use super::delivery::{Delivery, Origin, is_driver_thread};
+use super::delivery::{Delivery, Origin, is_library_thread};
 use super::report_queue::{EVENTS, contain_panic};
 use crate::util::sync::Mutex;
 
@@ -78,7 +78,7 @@ impl Span {
         let inherited = || CALLER.try_with(Scope::clone).unwrap_or_default();
         let parent = if parent.0.is_some() { parent.clone() } else { inherited() };
         let mut caller = None;
-        if is_queued && parent.0.is_none() && !is_driver_thread() {
+        if is_queued && parent.0.is_none() && !is_library_thread() {
             contain_panic(|| caller = Some(tracing::Span::current()));
         }
         let scope = Scope(Some(Arc::default()));
@@ -112,7 +112,7 @@ impl CallerSpan {
     pub(crate) fn current(origin: Origin) -> Self {
         let mut scope = Scope::default();
         let delivery = origin.delivery;
-        if is_debug_enabled() && !is_driver_thread() && (delivery == Delivery::InPlace || EVENTS.admit()) {
+        if is_debug_enabled() && !is_library_thread() && (delivery == Delivery::InPlace || EVENTS.admit()) {
             scope = Scope(Some(Arc::default()));
             contain_panic(|| scope.set(Some(tracing::Span::current())));
         }

@@ -65,11 +65,36 @@ impl Status {
         self.state == SessionState::Live && self.stalled_loops == 0
     }
 
+    pub(crate) fn is_shutting_down(&self) -> bool {
+        matches!(self.state, SessionState::Draining | SessionState::Closed)
+    }
+
+    /// Returns `true` if `state` can follow. The driver, the timer and a caller of `shutdown` all
+    /// set the state, so a late writer must not undo a loss or a shutdown.
+    pub(crate) fn can_enter(&self, state: SessionState) -> bool {
+        match state {
+            SessionState::Live | SessionState::Suspect => self.session.is_some() && !self.is_shutting_down(),
+            SessionState::Connecting | SessionState::Draining => !self.is_shutting_down(),
+            SessionState::Closed => true,
+        }
+    }
+
     /// Returns the granted TTL if the service has shortened the requested TTL, as ZooKeeper does
     /// above `maxSessionTimeout`. Rounding down to whole milliseconds does not count.
     pub fn shortened_ttl(&self) -> Option<Duration> {
         self.ttl.filter(|granted| granted.as_millis() < self.requested_ttl.as_millis())
     }
+}
+
+/// Publishes `state`, if it is new and can follow the current state.
+pub(crate) fn set_state(status: &watch::Sender<Arc<Status>>, state: SessionState) {
+    status.send_if_modified(|status| {
+        let is_change = status.state != state && status.can_enter(state);
+        if is_change {
+            Arc::make_mut(status).state = state;
+        }
+        is_change
+    });
 }
 
 /// A failed run of the work of a leader, an item, a schedule or a [`Once`](crate::Once).

@@ -98,6 +98,15 @@ impl Clock {
         })
     }
 
+    /// Returns `true` if [`Clock::now`] reads the system's clock, so any thread can wait for it.
+    pub(crate) fn has_system_deadlines(&self) -> bool {
+        match &self.0 {
+            ClockSource::System => true,
+            ClockSource::Tokio(_) | ClockSource::Manual(_) => false,
+            ClockSource::Settable(wall_clock) => wall_clock.0.base.has_system_deadlines(),
+        }
+    }
+
     /// Returns the wall-clock time. For records and timetables, never for deadlines.
     pub(crate) fn wall_time(&self) -> SystemTime {
         match &self.0 {

@@ -14,6 +14,7 @@ use tokio::runtime::Handle;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::deadlines::Deadlines;
 use super::held::BACKEND;
 use super::lock::SingleKeyLock;
 use crate::config::{RedisConfig, Servers};
@@ -46,6 +47,7 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct SingleKeyClient {
     pub(super) connection: Arc<Connection>,
     pub(super) driver: Handle,
+    pub(super) deadlines: Deadlines,
     pub(super) withdrawals: Withdrawals,
     pub(super) ttl: Duration,
 }
@@ -219,7 +221,15 @@ impl SingleKeyClientBuilder {
         });
         let gone = |_| Error::new(ErrorKind::DriverGone, "connect", LossReason::DriverGone.to_string());
         let connection = AbortOnDropHandle::new(connecting).await.map_err(gone)?.map_err(connect_error)?;
-        Ok(SingleKeyClient { connection, driver, withdrawals: Withdrawals::default(), ttl: self.ttl })
+
+        let deadlines = Deadlines::start()?;
+        Ok(SingleKeyClient {
+            connection,
+            driver,
+            deadlines,
+            withdrawals: Withdrawals::default(),
+            ttl: self.ttl,
+        })
     }
 }
 

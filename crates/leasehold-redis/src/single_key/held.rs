@@ -21,12 +21,12 @@ pub(super) const BACKEND: &str = "redis";
 pub struct SingleKeyHeld {
     key: Arc<str>,
     pub(super) liveness: Arc<LivenessCell>,
-    driver: Handle,
+    timer: Handle,
 }
 
 impl SingleKeyHeld {
-    pub(super) fn new(key: Arc<str>, liveness: Arc<LivenessCell>, driver: Handle) -> Self {
-        Self { key, liveness, driver }
+    pub(super) fn new(key: Arc<str>, liveness: Arc<LivenessCell>, timer: Handle) -> Self {
+        Self { key, liveness, timer }
     }
 
     /// Returns the key.
@@ -54,7 +54,7 @@ impl SingleKeyHeld {
     /// Dropping the future has no effect.
     pub fn lost(&self) -> impl Future<Output = Loss> + Send + 'static + use<> {
         let liveness = self.liveness.clone();
-        // The hold task enforces the deadline.
+        // The timer thread enforces the deadline.
         async move { liveness.explain(liveness.wait_loss_noticed().await) }
     }
 
@@ -72,11 +72,11 @@ impl SingleKeyHeld {
     /// # Cancel safety
     /// Dropping the future has no effect.
     pub fn expiring(&self, margin: Duration) -> impl Future<Output = ()> + Send + 'static + use<> {
-        let Self { liveness, driver, .. } = self.clone();
+        let Self { liveness, timer, .. } = self.clone();
         async move {
-            // A join error means that the driver is gone, which also ends the hold.
-            let _ =
-                AbortOnDropHandle::new(driver.spawn(async move { liveness.expiring(margin).await })).await;
+            let warning = timer.spawn(async move { liveness.expiring(margin).await });
+            // The timer thread ends only with the process.
+            let _ = AbortOnDropHandle::new(warning).await;
         }
     }
 

@@ -42,8 +42,10 @@ pub(super) fn begin(
     liveness: Arc<LivenessCell>,
     lock: SingleKeyLock,
 ) -> (SingleKeyGuard, HoldTask) {
+    lock.client.deadlines.add(&liveness);
+
     let (release, released) = oneshot::channel();
-    let held = SingleKeyHeld::new(lock.key.clone(), liveness.clone(), lock.client.driver.clone());
+    let held = SingleKeyHeld::new(lock.key.clone(), liveness.clone(), lock.client.deadlines.timer().clone());
     let guard = SingleKeyGuard::new(held, lock.client.withdrawals.clone(), release);
     (guard, HoldTask { owner, lock, liveness: FailClosed(liveness), released })
 }

@@ -13,12 +13,14 @@
 //!    release.
 //! 4. Guard and task share only a channel and a
 //!    [`LivenessCell`](leasehold_core::backend::LivenessCell). The cell keeps the first reason for
-//!    its end: `Released` from the guard, a loss found by a renewal, or the deadline.
+//!    its end: `Released` from the guard, a loss found by a renewal, or the deadline. The timer
+//!    thread [enforces the deadline](deadlines).
 //! 5. Every script compares the token before changing an existing key, so another holder's key is
 //!    never changed.
 
 mod acquisition;
 mod client;
+mod deadlines;
 mod guard;
 mod held;
 mod hold_task;

@@ -1,17 +1,17 @@
 //! The cause of each loss, on which the hold, its error, the status and the alert agree.
 
 use std::fs;
-use std::sync::mpsc;
 
+use leasehold_core::backend::Clock;
 use leasehold_core::config::Secret;
 use leasehold_core::observability::{Alert, Alerts};
 use leasehold_core::{CoordinatorBuilder, ErrorKind, Held, Loss, LossCause, LossReason};
-use tokio::runtime::Builder;
 use tokio::sync::watch;
 
 use super::helpers::{PASSWORD, access, assert_short_error, builder};
 use crate::contract::Access;
-use crate::fixture::{Fixture, soon, wait_until};
+use crate::fixture::{BlockableDriver, Fixture, soon, wait_until};
+use crate::hooks::HookedBackend;
 
 /// Returns the loss of a lock after `fault`, and checks that all reports agree.
 async fn lose(fixture: &Fixture, builder: CoordinatorBuilder, fault: impl AsyncFnOnce(Held)) -> Loss {
@@ -50,19 +50,34 @@ async fn assert_cause(fixture: &Fixture, cause: LossCause, lose: impl AsyncFn() 
     loss
 }
 
+/// Blocks the driver of a holder until the deadline, and returns the loss.
+async fn lose_by_blocking(fixture: &Fixture, builder: CoordinatorBuilder) -> Loss {
+    let driver = BlockableDriver::start();
+    let block = async |held: Held| {
+        let _blocked = driver.block().await;
+        wait_until("the deadline passes", async || !held.is_held()).await;
+    };
+    lose(fixture, builder.runtime(driver.handle()), block).await
+}
+
 pub(super) async fn a_loss_names_a_pause(fixture: Fixture) {
     let fixture = fixture.with_expiry();
-    let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
-    let pause = async |held: Held| {
-        let (resume, resumed) = mpsc::channel::<()>();
-        runtime.spawn(async move { resumed.recv() });
-        wait_until("the deadline passes", async || !held.is_held()).await;
-        drop(resume);
-    };
-    let loss = lose(&fixture, fixture.builder().runtime(runtime.handle().clone()), pause).await;
-    runtime.shutdown_background();
+    // With this clock, the timer's tasks stop with the driver, as in a paused process.
+    let backend = HookedBackend::new(fixture.service.backend(), Clock::tokio());
+
+    let loss = lose_by_blocking(&fixture, fixture.builder_over(backend)).await;
+
     assert_eq!(loss.cause(), Some(LossCause::Paused), "{loss}");
     assert!(loss.to_string().starts_with("this process did not run for"), "{loss}");
+}
+
+pub(super) async fn a_loss_names_a_blocked_driver(fixture: Fixture) {
+    let fixture = fixture.with_expiry();
+
+    let lose = async || lose_by_blocking(&fixture, fixture.builder()).await;
+    let loss = assert_cause(&fixture, LossCause::DriverBlocked, lose).await;
+
+    assert!(loss.to_string().starts_with("leasehold's driver did not run for"), "{loss}");
 }
 
 pub(super) async fn a_loss_names_a_silent_service(fixture: Fixture) {

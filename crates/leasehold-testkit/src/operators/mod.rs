@@ -44,6 +44,7 @@ crate::recipes::table! {
     read_only::a_reader_works_on_a_full_service [101] {if conditional_writes}
     read_only::the_least_rights_suffice_for_locking_and_looking [102] {if conditional_writes}
     loss_causes::a_loss_names_a_pause [103]
+    loss_causes::a_loss_names_a_blocked_driver [103]
     loss_causes::a_loss_names_a_silent_service [103]
     loss_causes::a_loss_names_an_ended_session [103]
     loss_causes::a_loss_names_a_refused_connection [104]

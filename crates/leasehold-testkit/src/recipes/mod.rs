@@ -11,6 +11,8 @@ mod admin;
 pub mod application;
 mod bad_input;
 mod barriers;
+#[doc(hidden)]
+pub mod blocked_driver;
 mod cohort;
 mod common;
 mod deletion;
@@ -37,11 +39,12 @@ use crate::conformance::Case;
 pub(crate) use table::table;
 
 /// The suites by name.
-pub(crate) static SUITES: [(&str, &[Case]); 22] = [
+pub(crate) static SUITES: [(&str, &[Case]); 23] = [
     ("admin", admin::CASES),
     ("application", application::CASES),
     ("bad_input", bad_input::CASES),
     ("barriers", barriers::CASES),
+    ("blocked_driver", blocked_driver::CASES),
     ("cohort", cohort::CASES),
     ("deletion", deletion::CASES),
     ("double_barrier", double_barrier::CASES),

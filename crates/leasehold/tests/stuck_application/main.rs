@@ -1,9 +1,11 @@
-//! Tests that no lock waits for the application's subscriber, recorder, hook or borrowed status.
+//! Tests that no lock waits for the application's subscriber, recorder, hook or borrowed status,
+//! and that no notice of a loss waits for the driver.
 //!
 //! The coordinators run on the library's own thread. The subscriber and the recorder are global, so
 //! the tests take turns.
 
 mod application;
+mod blocked_driver;
 #[allow(dead_code)]
 #[path = "../observability/recording.rs"]
 mod recording;

@@ -43,8 +43,9 @@ async fn idle_waiters_and_holders_are_not_polled() {
     sleep(TTL * 60).await;
     let polled = polls.load(Ordering::Relaxed) - before;
     assert!(held.is_held(), "renewed meanwhile");
-    // The session manager wakes each second to check the clock, and on each renewal.
-    assert!(polled < 2000, "{polled} polls for {WAITERS} waiters in ten minutes");
+    // The session manager and the timer's task each wake every second to check the clock, and on
+    // each renewal.
+    assert!(polled < 3000, "{polled} polls for {WAITERS} waiters in ten minutes");
     waiters.iter().for_each(|waiter| waiter.abort());
 }
 

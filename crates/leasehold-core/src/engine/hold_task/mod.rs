@@ -38,6 +38,8 @@
 //!    threads and spawned tasks may still run.
 //! 7. **The task is dropped only with its runtime.** Then [`EndOnDrop`] notifies the holder, and
 //!    the entry expires with the session.
+//! 8. **The end does not depend on this task.** The hold is [open](super::open_holds) while the
+//!    task exists, so the timer can end the hold if the driver is blocked.
 //!
 //! [`_keep_alive`]: crate::engine::acquisition::AcquireRequest::_keep_alive
 
@@ -69,6 +71,7 @@ use crate::contract::queue::Entry;
 use crate::engine::Engine;
 use crate::engine::entry_value::EntryValue;
 use crate::engine::held::HoldState;
+use crate::engine::open_holds::OpenHolds;
 use crate::engine::queue_entry::{QueueEntry, ReleaseOutcome};
 use crate::observability::Span;
 use crate::rules::GrantRule;
@@ -150,7 +153,7 @@ impl HoldTask {
             since,
             grace: stop_policy.map(Grace::new),
             alert_at: alert_after.and_then(|threshold| deadline_after(since, threshold)),
-            _fail_closed: EndOnDrop(state.clone()),
+            _fail_closed: EndOnDrop::open(&engine, &state),
             _span: span,
             state,
             engine,
@@ -356,13 +359,27 @@ fn send_reply(reply: Option<ReleaseReply>, outcome: ReleaseOutcome) {
     }
 }
 
-/// A drop guard that ends the hold when the hold task is dropped.
-struct EndOnDrop(Arc<HoldState>);
+/// A drop guard that keeps the hold open, and ends the hold when the hold task is dropped.
+struct EndOnDrop {
+    state: Arc<HoldState>,
+    holds: Arc<OpenHolds>,
+}
+
+impl EndOnDrop {
+    fn open(engine: &Engine, state: &Arc<HoldState>) -> Self {
+        let (_path, attempt) = state.entry();
+        engine.holds.add(attempt, state);
+        Self { state: state.clone(), holds: engine.holds.clone() }
+    }
+}
 
 impl Drop for EndOnDrop {
     fn drop(&mut self) {
-        self.0.end(LossReason::DriverGone);
-        self.0.mark_gone();
+        self.state.end(LossReason::DriverGone);
+        self.state.mark_gone();
+
+        let (_path, attempt) = self.state.entry();
+        self.holds.remove(attempt);
     }
 }
 

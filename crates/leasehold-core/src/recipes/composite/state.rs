@@ -24,8 +24,13 @@
 //!    this hold. So the count under the mutex only reads the deadlines, and the loss is described
 //!    outside the mutex. Meanwhile every call finds too few members too, because a passed deadline
 //!    stays passed. So no member is restored, and no release is recorded.
+//! 10. A token cannot check the members itself. So the first request for the token starts a task on
+//!     the [timer](crate::engine::driver), which does not depend on a driver. The task ends with
+//!     the hold.
 
+use std::future::pending;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::{FutureExt, select_all};
@@ -33,6 +38,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::member::CompositeMember;
 use crate::contract::loss::{Loss, LossReason};
+use crate::engine::driver::Driver;
 use crate::engine::held::{Held, any_lost};
 use crate::error::Error;
 use crate::util::sync::Mutex;
@@ -60,6 +66,9 @@ pub(crate) struct CompositeState {
     ended: CancellationToken,
     /// Cancelled with `ended`, and when shutdowns would leave too few members.
     stop: CancellationToken,
+    timer: Driver,
+    /// `true` once `stop` has its task.
+    is_watched: AtomicBool,
 }
 
 impl CompositeState {
@@ -68,13 +77,14 @@ impl CompositeState {
         name: Option<Arc<str>>,
         required: usize,
         mut members: Vec<CompositeMember>,
+        timer: Driver,
     ) -> Arc<Self> {
         let needs_all = required == members.len();
         members.iter_mut().for_each(|member| member.is_required = needs_all);
         let members = Mutex::new(Members { members, end: None });
         let ended = CancellationToken::new();
         let stop = CancellationToken::new();
-        Arc::new(Self { name, required, members, ended, stop })
+        Arc::new(Self { name, required, members, ended, stop, timer, is_watched: AtomicBool::new(false) })
     }
 
     pub(super) fn members(&self) -> Vec<CompositeMember> {
@@ -103,9 +113,45 @@ impl CompositeState {
         self.transition(None, |members| std::mem::swap(&mut members[index].hold, &mut hold)).is_none()
     }
 
-    /// Returns the token that asks the work to stop. Cancelling the token does not end the hold.
-    pub(crate) fn stop_token(&self) -> &CancellationToken {
+    /// Asks the work to stop, which does not end the hold.
+    pub(crate) fn request_stop(&self) {
+        self.stop.cancel();
+    }
+
+    /// Returns the token that asks the work to stop.
+    pub(super) fn stop_token(self: &Arc<Self>) -> &CancellationToken {
+        if self.is_watched.load(Ordering::Acquire) {
+            return &self.stop;
+        }
+
+        // An earlier stop or loss must show at once. If two callers race, each starts a task.
+        let mut watching = Box::pin(self.clone().stop_with_members());
+        if watching.as_mut().now_or_never().is_none() {
+            self.timer.spawn(watching);
+        }
+        self.is_watched.store(true, Ordering::Release);
         &self.stop
+    }
+
+    /// Cancels `stop` when the hold ends, or a required member is asked to stop. Also cancels it if
+    /// the future is dropped with its runtime.
+    async fn stop_with_members(self: Arc<Self>) {
+        let _stop = self.stop.drop_guard_ref();
+        let required = self.members().into_iter().filter_map(|member| member.held());
+        let stops: Vec<_> =
+            required.map(|held| held.cancellation_token().cancelled_owned().boxed()).collect();
+        let any_stopped = async {
+            if stops.is_empty() {
+                return pending().await;
+            }
+            select_all(stops).await;
+        };
+
+        tokio::select! {
+            biased;
+            _ = self.wait_ended() => {}
+            () = any_stopped => {}
+        }
     }
 
     /// Waits until the hold has ended, and returns the loss.
@@ -167,7 +213,7 @@ impl CompositeState {
             locked.end.get_or_insert(end).clone()
         };
         // Cancel `stop` first, so a task woken by `ended` sees both tokens cancelled.
-        self.stop_token().cancel();
+        self.stop.cancel();
         self.ended.cancel();
         Some(end)
     }

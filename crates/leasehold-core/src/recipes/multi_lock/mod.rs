@@ -18,16 +18,14 @@
 //!    the order. Earlier members stay held.
 //! 6. **Cancellation.** Dropping the future drops the guards and the current acquisition. Each
 //!    cleans up on its driver. The same applies during the rollback of a failed attempt.
-//! 7. **The request to stop.** A task cancels the hold's token as soon as the token of any member
-//!    is cancelled. The token is also cancelled if the task is dropped with its runtime.
+//! 7. **The request to stop.** The hold's token is cancelled as soon as the token of any member is
+//!    cancelled. See [`CompositeState`].
 
 use std::collections::HashMap;
 use std::fmt;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
-
-use futures_util::future::{FutureExt, select_all};
 
 use crate::client::lock::impl_lock;
 use crate::contract::key_path::KeyPath;
@@ -292,18 +290,13 @@ impl fmt::Debug for MultiLock {
 /// Returns the guard of all members. `acquired` has a guard for each member of `order`.
 fn deliver(order: &[OrderedMember<'_>], acquired: Vec<AcquiredMember>) -> CompositeGuard {
     let mut members = Vec::new();
-    let mut stops = Vec::new();
     for (member, (label, guard)) in order.iter().zip(&acquired) {
         guard.mark_delivered();
         members.push(CompositeMember::new(label.clone(), member.mutex, Some(guard.held().clone())));
-        stops.push(guard.held().state().stop_token().clone().cancelled_owned().boxed());
     }
-    let state = CompositeState::new(None, members.len(), members);
-    let cancel_when_dropped = state.stop_token().clone().drop_guard();
-    acquired[0].1.coordinator().engine().driver.spawn(async move {
-        select_all(stops).await;
-        drop(cancel_when_dropped);
-    });
+
+    let timer = acquired[0].1.coordinator().engine().timer.clone();
+    let state = CompositeState::new(None, members.len(), members, timer);
     CompositeGuard::new(state, MemberOwner::Guard(acquired))
 }
 

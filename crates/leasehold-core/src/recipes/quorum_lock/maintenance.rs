@@ -63,7 +63,7 @@ impl QuorumMaintenance {
         acquired: Vec<(usize, HeldGuard)>,
         pending: FuturesUnordered<MemberRequest>,
     ) -> CompositeGuard {
-        let driver = acquired[0].1.coordinator().engine().driver.clone();
+        let engine = acquired[0].1.coordinator().engine().clone();
         let mut guards: Vec<_> = lock.members.iter().map(|_| None).collect();
         for (index, guard) in acquired {
             guards[index] = Some(guard);
@@ -72,9 +72,11 @@ impl QuorumMaintenance {
             let held = guard.as_ref().map(|guard| guard.held().clone());
             CompositeMember::new(member.label.clone(), &member.mutex, held)
         });
-        let state = CompositeState::new(Some(lock.name.clone()), lock.majority(), members.collect());
+        let name = Some(lock.name.clone());
+        let state = CompositeState::new(name, lock.majority(), members.collect(), engine.timer.clone());
+
         let (release, released) = oneshot::channel();
-        driver.handle().spawn(Self::new(state.clone(), lock.clone(), guards, pending).run(released));
+        engine.driver.handle().spawn(Self::new(state.clone(), lock.clone(), guards, pending).run(released));
         CompositeGuard::new(state, MemberOwner::Task(release))
     }
 
@@ -166,7 +168,7 @@ impl QuorumMaintenance {
             self.acquired[index] = None;
             return;
         }
-        self.state.stop_token().cancel();
+        self.state.request_stop();
         if let Some(guard) = &self.acquired[index] {
             let lost = guard.held().lost();
             self.events.push(async move { MemberEvent::Ended(index, lost.await.reason()) }.boxed());

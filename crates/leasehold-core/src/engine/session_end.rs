@@ -1,0 +1,85 @@
+//! The notice of a lost session, which reaches the application even if the driver is blocked.
+//!
+//! # Implementation
+//!
+//! 1. Each session has a task on the [timer](super::driver). The task enforces the deadline, and
+//!    ends with the session. After a loss, it publishes the loss and ends the session's holds.
+//! 2. The session manager publishes the loss too, before it opens the next session. A flag under
+//!    the status's lock picks the first of both. So a loss is reported once, and a late timer never
+//!    overwrites the status of a later session.
+//! 3. The timer ends the holds in any case, because the driver can block at any point.
+//! 4. The task does not keep the status open, so a receiver sees when the coordinator is gone.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+
+use tokio::sync::watch;
+
+use crate::contract::loss::{Loss, LossReason};
+use crate::contract::session::Session;
+use crate::contract::session_deadline::LivenessCell;
+use crate::engine::Engine;
+use crate::engine::open_holds::OpenHolds;
+use crate::observability::status::{SessionState, Status};
+use crate::observability::{self, AlertSink, Origin};
+
+/// The receivers of a session's loss.
+pub(super) struct SessionEnd {
+    session_id: String,
+    liveness: Arc<LivenessCell>,
+    origin: Origin,
+    alerts: Arc<AlertSink>,
+    status: Weak<watch::Sender<Arc<Status>>>,
+    holds: Arc<OpenHolds>,
+    is_published: AtomicBool,
+}
+
+impl SessionEnd {
+    /// Starts the timer's task for a session that the status shows.
+    pub(super) fn watch(engine: &Engine, session: &dyn Session) -> Arc<Self> {
+        let end = Arc::new(Self {
+            session_id: session.id(),
+            liveness: session.liveness().clone(),
+            origin: engine.origin(),
+            alerts: engine.alerts.clone(),
+            status: Arc::downgrade(&engine.status),
+            holds: engine.holds.clone(),
+            is_published: AtomicBool::new(false),
+        });
+        engine.timer.spawn(end.clone().run());
+        end
+    }
+
+    async fn run(self: Arc<Self>) {
+        let reason = self.liveness.enforce_deadline().await;
+        self.publish(reason);
+        self.holds.check_sessions();
+    }
+
+    /// Shows the loss in the status, and reports it. Does nothing for the second caller, or during
+    /// a shutdown.
+    pub(super) fn publish(&self, reason: LossReason) {
+        let Some(status) = self.status.upgrade() else { return };
+        let loss = self.liveness.explain(reason);
+
+        let is_news = status.send_if_modified(|status| self.record(status, &loss));
+        if is_news {
+            observability::session_lost(self.origin, &self.alerts, self.session_id.clone(), loss);
+        }
+    }
+
+    /// Returns `true` if the status has changed.
+    fn record(&self, status: &mut Arc<Status>, loss: &Loss) -> bool {
+        let was_published = self.is_published.swap(true, Ordering::Relaxed);
+        if was_published || status.is_shutting_down() {
+            return false;
+        }
+
+        let status = Arc::make_mut(status);
+        status.state = SessionState::Connecting;
+        status.session = None;
+        status.last_error = Some(loss.to_string());
+        status.last_loss = Some(loss.clone());
+        true
+    }
+}

@@ -1,0 +1,76 @@
+//! The start of a coordinator's shutdown, and its time limit.
+//!
+//! # Implementation
+//!
+//! 1. **The first caller starts the shutdown.** It asks the holders to stop, and starts a task on
+//!    the [timer](super::driver). So neither waits for the driver. The [session
+//!    manager](super::session_manager) then drains the holds, and closes the session.
+//! 2. **The first result counts**, and all callers wait for it. The manager sets the result at its
+//!    end, also if it is dropped with its runtime. Dropping a caller has no effect.
+//! 3. **The timer sets the result if the manager is late.** It first ends the remaining holds, and
+//!    cancels `abandon`. So a driver that runs again frees no lock under running work.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use tokio::sync::{SetOnce, watch};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use crate::contract::loss::LossReason;
+use crate::engine::Engine;
+use crate::engine::open_holds::OpenHolds;
+use crate::observability::Delivery;
+use crate::observability::status::{SessionState, Status, set_state};
+use crate::util::environment::{deadline_after, sleep_until_deadline};
+
+/// Asks the holders to stop, and starts the time limit of the shutdown.
+pub(crate) fn begin(engine: &Engine, grace: Duration) {
+    engine.begin_draining();
+
+    let limit = Limit {
+        deadline: deadline_after(Instant::now(), grace.saturating_add(engine.request_timeout)),
+        result: engine.shutdown_result.clone(),
+        acquisitions: engine.acquisitions.clone(),
+        abandon: engine.abandon.clone(),
+        holds: engine.holds.clone(),
+        status: Arc::downgrade(&engine.status),
+        delivery: engine.origin().delivery,
+    };
+    engine.timer.spawn(limit.enforce());
+}
+
+/// The timer's task for a shutdown.
+struct Limit {
+    /// `None` is unlimited.
+    deadline: Option<Instant>,
+    result: Arc<SetOnce<usize>>,
+    acquisitions: TaskTracker,
+    abandon: CancellationToken,
+    holds: Arc<OpenHolds>,
+    status: Weak<watch::Sender<Arc<Status>>>,
+    delivery: Delivery,
+}
+
+impl Limit {
+    async fn enforce(self) {
+        tokio::select! {
+            biased;
+            _ = self.result.wait() => return,
+            () = sleep_until_deadline(self.deadline) => {}
+        }
+
+        let unfinished = self.acquisitions.len();
+        if unfinished > 0 {
+            self.abandon.cancel();
+            self.holds.lose_all(LossReason::ShutDown);
+        }
+        if let Some(status) = self.status.upgrade() {
+            set_state(&status, SessionState::Closed);
+        }
+
+        self.delivery.flush().await;
+        let _ = self.result.set(unfinished);
+    }
+}

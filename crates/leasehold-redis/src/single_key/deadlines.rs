@@ -1,0 +1,77 @@
+//! The enforcement of the deadlines of held keys, on the library's timer thread.
+//!
+//! # Implementation
+//!
+//! 1. A holder must learn of its loss even if the driver is blocked. So each hold that lasts gets a
+//!    task on the timer thread, which ends with the hold.
+//! 2. **An acquisition does not wake this thread.** It only adds its hold to a list. The client's
+//!    collector empties the list in each [`INTERVAL`], and starts the tasks. Most holds have ended
+//!    by then.
+//! 3. **The task starts long before the deadline.** A hold with less than [`MIN_REMAINING`] does
+//!    not wait for the collector.
+//! 4. The collector ends with the last handle. The task of each hold owns a handle, so no hold is
+//!    left in the list.
+
+use std::mem::take;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use leasehold_core::Error;
+use leasehold_core::backend::sync::Mutex;
+use leasehold_core::backend::{Liveness, LivenessCell, timer_runtime};
+use tokio::runtime::Handle;
+use tokio::time::sleep;
+
+const INTERVAL: Duration = Duration::from_millis(500);
+
+/// The task then starts before the first renewal is due, and so can tell why a renewal is missing.
+const MIN_REMAINING: Duration = INTERVAL.saturating_mul(3);
+
+type NewHolds = Mutex<Vec<Weak<LivenessCell>>>;
+
+/// A client's handle to the timer thread.
+#[derive(Clone)]
+pub(super) struct Deadlines {
+    timer: Handle,
+    new_holds: Arc<NewHolds>,
+}
+
+impl Deadlines {
+    pub(super) fn start() -> Result<Self, Error> {
+        let timer = timer_runtime()?;
+        let new_holds = Arc::default();
+        timer.spawn(collect(Arc::downgrade(&new_holds)));
+        Ok(Self { timer, new_holds })
+    }
+
+    pub(super) fn timer(&self) -> &Handle {
+        &self.timer
+    }
+
+    /// Makes the timer thread end a new hold at its deadline.
+    pub(super) fn add(&self, liveness: &Arc<LivenessCell>) {
+        let (Liveness::Live { until } | Liveness::Suspect { until }) = liveness.current() else { return };
+
+        if until.saturating_since(liveness.clock().now()) < MIN_REMAINING {
+            self.timer.spawn(enforce(liveness.clone()));
+        } else {
+            self.new_holds.lock().push(Arc::downgrade(liveness));
+        }
+    }
+}
+
+async fn collect(new_holds: Weak<NewHolds>) {
+    loop {
+        sleep(INTERVAL).await;
+
+        let Some(new_holds) = new_holds.upgrade() else { return };
+        let holds = take(&mut *new_holds.lock());
+        for liveness in holds.iter().filter_map(Weak::upgrade) {
+            tokio::spawn(enforce(liveness));
+        }
+    }
+}
+
+async fn enforce(liveness: Arc<LivenessCell>) {
+    liveness.enforce_deadline().await;
+}

@@ -1,0 +1,239 @@
+//! The conformance suite for a driver that stops running, while the application runs on.
+//!
+//! The cases prove:
+//!
+//! * Each kind of guard ends at its deadline: `expiring` and `lost` resolve, the token is
+//!   cancelled, and the work under `with` is dropped. The status is unhealthy.
+//! * The work of each loop and job is dropped too. The loops go on when the driver runs again.
+//! * A shutdown keeps its time limit, and frees no lock under running work.
+//!
+//! No case calls `is_held` before the loss, because this call would notice the deadline itself.
+
+use std::any::type_name;
+use std::future::pending;
+use std::time::Duration;
+
+use leasehold_core::cohort::CohortConfig;
+use leasehold_core::composite::MultiLock;
+use leasehold_core::group::OwnedItem;
+use leasehold_core::observability::SessionState;
+use leasehold_core::{
+    BoxError, Coordinator, Error, ErrorKind, Guard, Held, Hold, Loss, LossCause, LossReason, Timetable,
+};
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::{JoinHandle, JoinSet};
+
+use super::table;
+use crate::fixture::{BlockableDriver, Fixture, assert_fails, joined, soon, spawn};
+
+table! {
+    every_guard_ends_at_its_deadline [108]
+    the_work_of_every_loop_is_dropped_at_the_deadline [108] {if conditional_writes}
+    a_shutdown_keeps_its_time_limit [108]
+}
+
+/// Holders that only wait, for locks outside the conformance suites too.
+#[derive(Debug, Default)]
+pub struct WaitingHolders {
+    holders: Vec<WaitingHolder>,
+}
+
+/// A task for each way in which a holder learns of its loss.
+#[derive(Debug)]
+struct WaitingHolder {
+    guard: &'static str,
+    expiring: JoinHandle<()>,
+    lost: JoinHandle<Loss>,
+    cancelled: JoinHandle<()>,
+    work: JoinHandle<Result<(), Error>>,
+}
+
+impl WaitingHolders {
+    /// Starts endless work under `guard`, and waits until the work has begun.
+    ///
+    /// # Panics
+    /// If the hold has ended.
+    pub async fn add<G: Guard>(&mut self, guard: G) {
+        let (begin, begun) = oneshot::channel();
+        let endless = async |_| {
+            let _ = begin.send(());
+            pending().await
+        };
+        self.holders.push(WaitingHolder {
+            guard: type_name::<G>(),
+            expiring: spawn(guard.expiring(Duration::MAX)),
+            lost: spawn(guard.lost()),
+            cancelled: spawn(guard.cancellation_token().cancelled_owned()),
+            work: spawn(guard.with(endless)),
+        });
+
+        begun.await.expect("the work begins");
+    }
+
+    /// Waits until each holder has learned in each way that its deadline has passed.
+    ///
+    /// # Panics
+    /// If a holder is not told, or the loss has another cause.
+    pub async fn wait_until_told(self) {
+        for WaitingHolder { guard, expiring, lost, cancelled, work } in self.holders {
+            joined(&format!("{guard} is warned"), expiring).await;
+            joined(&format!("the token of {guard} is cancelled"), cancelled).await;
+            assert_fails(joined(&format!("the work of {guard} is dropped"), work).await, ErrorKind::Lost);
+            assert_driver_did_not_run(&joined(&format!("{guard} is lost"), lost).await);
+        }
+    }
+}
+
+/// A busy machine can pause the whole process too.
+fn assert_driver_did_not_run(loss: &Loss) {
+    assert_eq!(loss.reason(), LossReason::DeadlinePassed, "{loss}");
+    assert!(matches!(loss.cause(), Some(LossCause::DriverBlocked | LossCause::Paused)), "{loss}");
+}
+
+async fn node_on(fixture: &Fixture, driver: &BlockableDriver) -> Coordinator {
+    fixture.connect(fixture.builder().runtime(driver.handle())).await
+}
+
+async fn every_guard_ends_at_its_deadline(fixture: Fixture) {
+    let fixture = fixture.with_session_kills();
+    let driver = BlockableDriver::start();
+    let node = node_on(&fixture, &driver).await;
+    let both = MultiLock::new().member("a", node.mutex("a")).member("b", node.mutex("b"));
+    let cohort = node.mutex("cohort").cohort(CohortConfig::default());
+
+    let mut holders = WaitingHolders::default();
+    holders.add(node.mutex("mutex").lock().await.expect("locked")).await;
+    holders.add(node.mutex("shared").lock().await.expect("locked").share()).await;
+    holders.add(cohort.lock().await.expect("locked")).await;
+    holders.add(both.lock().await.expect("locked")).await;
+    holders.add(node.rw_lock("read").read().await.expect("locked")).await;
+    holders.add(node.rw_lock("write").write().await.expect("locked")).await;
+    holders.add(node.semaphore("permit", 3).acquire().await.expect("acquired")).await;
+    holders.add(node.election("leader").campaign("").await.expect("elected")).await;
+    holders.add(node.group("member").join("").await.expect("joined")).await;
+
+    let _blocked = driver.block().await;
+
+    holders.wait_until_told().await;
+    let mut status = node.status();
+    let lost = soon("the status", status.wait_for(|status| status.last_loss.is_some())).await.expect("open");
+    assert!(!lost.is_healthy() && lost.session.is_none(), "{lost:?}");
+}
+
+/// A run of endless work.
+struct Run {
+    held: Held,
+    dropped: oneshot::Receiver<()>,
+}
+
+/// Reports its run, and then ignores the hold.
+async fn endless_work(runs: mpsc::UnboundedSender<Run>, held: Held) -> Result<(), BoxError> {
+    let (_running, dropped) = oneshot::channel();
+    let _ = runs.send(Run { held, dropped });
+    pending().await
+}
+
+/// Starts a leader, a partition with an item, and a schedule. Returns their number.
+fn start_loops(node: &Coordinator, runs: &mpsc::UnboundedSender<Run>, tasks: &mut JoinSet<()>) -> usize {
+    let election = node.election("leader");
+    let of_leader = runs.clone();
+    let lead = move |held| endless_work(of_leader, held);
+    tasks.spawn(async move { election.lead(pending::<()>(), lead).await.expect("leads") });
+
+    let partition = node.group("partition").partition(["item"]).expect("a valid name");
+    let of_item = runs.clone();
+    tasks.spawn(async move {
+        let own = async move |item: OwnedItem| endless_work(of_item, Held::clone(&item)).await;
+        partition.run(pending::<()>(), own).await.expect("runs");
+    });
+
+    let timetable = Timetable::every(Duration::from_secs(1)).expect("a valid interval");
+    let schedule = node.schedule("schedule", timetable);
+    let of_schedule = runs.clone();
+    tasks.spawn(async move {
+        let running = schedule.run(pending::<()>(), move |run| endless_work(of_schedule, run.held().clone()));
+        running.await.expect("runs");
+    });
+    3
+}
+
+/// Starts a job, a load, and the party of a double barrier. Returns their number.
+fn start_jobs(node: &Coordinator, runs: &mpsc::UnboundedSender<Run>, tasks: &mut JoinSet<()>) -> usize {
+    let once = node.once("job");
+    let of_job = runs.clone();
+    tasks.spawn(async move { drop(once.run(move |held| endless_work(of_job, held)).await) });
+
+    let flight = node.single_flight("load");
+    let of_load = runs.clone();
+    let load = move |held| endless_work(of_load, held);
+    tasks.spawn(async move { drop(flight.get_or_load(async || Ok(None), load).await) });
+
+    let barrier = node.double_barrier("party", 1);
+    let of_party = runs.clone();
+    tasks.spawn(async move {
+        let party = barrier.enter().await.expect("entered");
+        drop(party.with(move |held| endless_work(of_party, held)).await);
+    });
+    3
+}
+
+async fn next_runs(runs: &mut mpsc::UnboundedReceiver<Run>, count: usize) -> Vec<Run> {
+    let mut begun = Vec::new();
+    while begun.len() < count {
+        begun.push(soon("work begins", runs.recv()).await.expect("the case has a sender"));
+    }
+    begun
+}
+
+async fn the_work_of_every_loop_is_dropped_at_the_deadline(fixture: Fixture) {
+    let fixture = fixture.with_session_kills();
+    let driver = BlockableDriver::start();
+    let node = node_on(&fixture, &driver).await;
+
+    let mut tasks = JoinSet::new();
+    let (of_loops, mut loop_runs) = mpsc::unbounded_channel();
+    let (of_jobs, mut job_runs) = mpsc::unbounded_channel();
+    let loops = start_loops(&node, &of_loops, &mut tasks);
+    let jobs = start_jobs(&node, &of_jobs, &mut tasks);
+    let mut runs = next_runs(&mut loop_runs, loops).await;
+    runs.extend(next_runs(&mut job_runs, jobs).await);
+
+    let blocked = driver.block().await;
+
+    for Run { held, dropped } in runs {
+        let _ = soon(&format!("the work of {} is dropped", held.name()), dropped).await;
+        assert!(held.cancellation_token().is_cancelled());
+        assert_driver_did_not_run(&held.lost().await);
+    }
+
+    drop(blocked);
+    next_runs(&mut loop_runs, loops).await;
+}
+
+async fn a_shutdown_keeps_its_time_limit(fixture: Fixture) {
+    let fixture = fixture.with_cuts();
+    let driver = BlockableDriver::start();
+    let node = node_on(&fixture, &driver).await;
+    let rival = fixture.direct_node().await;
+    let guard = node.mutex("one").lock().await.expect("locked");
+    let stop = guard.cancellation_token();
+
+    let blocked = driver.block().await;
+    let shutdown = spawn({
+        let node = node.clone();
+        async move { node.shutdown(Duration::ZERO).await }
+    });
+
+    soon("the holder is asked to stop", stop.cancelled()).await;
+    assert_fails(joined("the shutdown returns", shutdown).await, ErrorKind::Unavailable);
+    // The deadline is much later.
+    assert_eq!(guard.lost().await, LossReason::ShutDown);
+    assert_eq!(node.status().borrow().state, SessionState::Closed);
+    node.shutdown(Duration::MAX).await.expect("a later call returns at once");
+
+    drop(blocked);
+    for _ in 0..10 {
+        let tried = rival.mutex("one").try_lock().await.expect("answered");
+        assert!(tried.is_none(), "the lock is free under running work");
+    }
+}
