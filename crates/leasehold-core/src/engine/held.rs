@@ -453,6 +453,12 @@ impl Held {
         self.state.engine.upgrade()?.recovery.as_ref()?.own_file()
     }
 
+    /// Returns the state of the hold's session. For the watchdog of the `leasehold` command.
+    #[doc(hidden)]
+    pub fn liveness(&self) -> &LivenessCell {
+        &self.state.liveness
+    }
+
     /// Returns `true` if the lock is still held, according to the local deadline.
     ///
     /// The result becomes `false` before the service can reassign the lock, on two conditions. This

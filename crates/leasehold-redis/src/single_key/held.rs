@@ -34,6 +34,12 @@ impl SingleKeyHeld {
         &self.key
     }
 
+    /// Returns the state of the key's renewals. For the watchdog of the `leasehold` command.
+    #[doc(hidden)]
+    pub fn liveness(&self) -> &LivenessCell {
+        &self.liveness
+    }
+
     /// Returns `true` if the lock is held according to the local deadline.
     ///
     /// Reads only the local clock. Returns `false` before the key can expire, provided the clock
