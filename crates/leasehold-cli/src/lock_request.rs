@@ -9,6 +9,8 @@ use leasehold::{
     Coordinator, Error, FencingToken, Held, Leadership, Loss, MutexGuard, RwLockReadGuard, RwLockWriteGuard,
     SemaphorePermit,
 };
+use leasehold_core::backend::Liveness;
+use tokio::sync::watch;
 
 use crate::acquire_timeout::AcquireTimeout;
 use crate::exit::CliError;
@@ -160,6 +162,20 @@ impl Hold for AnyGuard {
             AnyGuard::SingleKey(guard) => guard.is_held(),
             other => other.held().is_some_and(|held| held.is_held()),
         }
+    }
+
+    fn liveness(&self) -> watch::Receiver<Liveness> {
+        let liveness = match self {
+            AnyGuard::Mutex(guard) => guard.liveness(),
+            AnyGuard::Shared(guard) => guard.liveness(),
+            AnyGuard::Exclusive(guard) => guard.liveness(),
+            AnyGuard::Permits(permit) => permit.liveness(),
+            AnyGuard::Leadership(leadership) => leadership.liveness(),
+            AnyGuard::Job(held) => held.liveness(),
+            #[cfg(feature = "redis")]
+            AnyGuard::SingleKey(guard) => guard.liveness(),
+        };
+        liveness.subscribe()
     }
 
     fn lost(&self) -> BoxFuture<'static, Loss> {

@@ -28,8 +28,10 @@ use crate::supervise::{self, Limits, Signals};
 /// machine, a command cannot notice the loss of its lock.
 ///
 /// If the lock is lost, or is about to expire in an outage, all processes of the command are
-/// terminated and the exit status is 74. If this process is killed, they are killed too. Processes
-/// of another user cannot be killed. Except on Linux, only the command's process group is reached.
+/// terminated and the exit status is 74. If this process is killed, they are killed too. If it is
+/// stopped, as by Ctrl-Z, a watchdog process kills them when the lock expires, except with
+/// --on-lost warn. Processes of another user cannot be killed. Except on Linux, only the command's
+/// process group is reached.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use leasehold::{Error, FencingToken, Loss};
+use leasehold_core::backend::Liveness;
+use tokio::sync::watch;
 
 /// The lock under which a job runs.
 pub(crate) trait Hold {
@@ -12,6 +14,9 @@ pub(crate) trait Hold {
     fn fencing_token(&self) -> Option<FencingToken>;
 
     fn is_held(&self) -> bool;
+
+    /// Subscribes to the state of the lock's session, which has the local deadline.
+    fn liveness(&self) -> watch::Receiver<Liveness>;
 
     /// Waits until the lock is no longer held.
     fn lost(&self) -> BoxFuture<'static, Loss>;

@@ -19,21 +19,26 @@
 //!    link, so the watchdog kills the job.
 //! 7. A stopped process renews no lock. So this process stops the whole job before stopping itself.
 //!    The reports of this stop arrive after the job has continued, so the state is checked first.
+//! 8. The watchdog reports its kill at the [deadline](super::deadline) before the resulting exits.
+//!    So a job that ends by this kill always ends as *expired*.
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal};
 use std::path::Path;
 use std::time::Duration;
 
+use leasehold_core::backend::Liveness;
 use rustix::process::{Pid, Signal};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use super::deadline::DeadlineSender;
 use super::descendants::{Descendants, POLL_INTERVAL, become_subreaper, own_descendants};
 use super::job_control::JobControl;
 use super::link::{Link, Report};
 use super::procfs::{ProcId, own_id};
 use super::terminal::Terminal;
-use crate::exit::{CliError, Exit};
+use crate::exit::{CliError, Exit, LOST};
 
 /// The time that a sender has to signal the witness after this process.
 const WITNESS_DELAY: Duration = Duration::from_millis(200);
@@ -62,6 +67,16 @@ pub(super) enum JobEvent {
     Gone,
 }
 
+/// The circumstances of a job's end.
+pub(super) struct JobEnd {
+    /// `true` if the job was told to stop.
+    pub(super) is_interrupted: bool,
+    /// `true` if the watchdog has killed the job at the deadline.
+    pub(super) is_expired: bool,
+    /// `true` if a process could not be killed.
+    pub(super) is_out_of_reach: bool,
+}
+
 /// A running job.
 pub(super) struct Job {
     control: JobControl,
@@ -82,22 +97,26 @@ pub(super) struct Job {
     is_first_running: bool,
     /// `true` while reports can arrive. Afterwards the remaining processes are polled.
     is_watched: bool,
+    is_expired: bool,
     is_out_of_reach: bool,
 }
 
 impl Job {
     /// Starts a command. Sets the variables in `environment`, or removes them if they are `None`.
+    /// The watchdog kills the job at the local deadline of `session`.
     pub(super) async fn start(
         command: &[OsString],
         environment: &[(&str, Option<String>)],
         record: Option<&Path>,
+        session: Option<watch::Receiver<Liveness>>,
         grace: Duration,
     ) -> Result<Self, CliError> {
         let cannot_start = |error| CliError::os("cannot start the command", error);
         become_subreaper().map_err(cannot_start)?;
         let inherited = own_descendants();
         let terminal = Terminal::open_controlling();
-        let mut link = Link::spawn(command, environment, record).map_err(cannot_start)?;
+        let deadlines = DeadlineSender::new(session).map_err(cannot_start)?;
+        let mut link = Link::spawn(command, environment, record, deadlines).map_err(cannot_start)?;
         let mut early = Vec::new();
         let (first, group, witness, root) = loop {
             match link.next_report().await {
@@ -106,6 +125,9 @@ impl Job {
                 }
                 Some(Report::Failed { errno }) => {
                     return Err(cannot_start(io::Error::from_raw_os_error(errno)));
+                }
+                Some(Report::Expired) => {
+                    return Err(CliError::new(LOST, "the lock was lost before the command had started"));
                 }
                 None => return Err(cannot_start(io::Error::other("the watchdog process has died"))),
                 signalled => early.push(signalled),
@@ -125,6 +147,7 @@ impl Job {
             is_signalled: false,
             is_first_running: true,
             is_watched: true,
+            is_expired: false,
             is_out_of_reach: false,
         };
         for report in early {
@@ -176,6 +199,13 @@ impl Job {
         self.is_interrupted = true;
         self.descendants.signal(&[Signal::KILL], &[]);
         self.kill_at = Some(Instant::now() + POLL_INTERVAL);
+    }
+
+    /// Moves the watchdog's deadline to the next SIGKILL, for a job that has lost its lock.
+    pub(super) fn expire_at_kill(&mut self) {
+        let now = Instant::now();
+        let kill_at = self.kill_at.unwrap_or(now);
+        self.link.set_final_deadline(kill_at.saturating_duration_since(now));
     }
 
     /// Stops all processes, and then this process until SIGCONT arrives. Does nothing if the first
@@ -248,8 +278,8 @@ impl Job {
     }
 
     /// Ends the supervision, and leaves the remaining processes running. `exit` is `None` if this
-    /// process has terminated the job. Returns `true` if the job was told to stop.
-    pub(super) async fn finish(mut self, exit: Option<Exit>) -> bool {
+    /// process has terminated the job.
+    pub(super) async fn finish(mut self, exit: Option<Exit>) -> JobEnd {
         self.link.dismiss_witness();
         // An orphaned witness would stay a zombie in a container without an init process.
         let reaped = async {
@@ -257,6 +287,7 @@ impl Job {
                 match self.link.next_report().await {
                     Some(Report::WitnessEnded { signal }) => self.handle_witness_end(signal),
                     Some(Report::Terminate) => self.is_signalled = true,
+                    Some(Report::Expired) => self.is_expired = true,
                     Some(_) => {}
                     None => break,
                 }
@@ -265,7 +296,11 @@ impl Job {
         let _ = timeout(WITNESS_TIMEOUT, reaped).await;
         self.link.kill_watchdog();
         self.control.finish(exit);
-        self.is_interrupted || self.is_signalled
+        JobEnd {
+            is_interrupted: self.is_interrupted || self.is_signalled,
+            is_expired: self.is_expired,
+            is_out_of_reach: self.is_out_of_reach,
+        }
     }
 
     fn handle_report(&mut self, report: Option<Report>) -> Option<JobEvent> {
@@ -292,6 +327,10 @@ impl Job {
             Some(Report::GroupSignalled { signal }) => return self.handle_group_signal(signal),
             Some(Report::Terminate) if self.is_interrupted => {}
             Some(Report::Terminate) => self.forward(Signal::TERM),
+            Some(Report::Expired) => {
+                self.is_expired = true;
+                self.kill();
+            }
             Some(Report::Childless) => self.is_watched = false,
             Some(Report::Started { .. } | Report::Failed { .. }) | None => {
                 self.link.kill_watchdog();

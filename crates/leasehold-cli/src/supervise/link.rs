@@ -9,6 +9,8 @@
 //! 3. The watchdog and the [group witness](super::witness) send a line per [`Report`]. The witness
 //!    exits with the watchdog.
 //! 4. A stopped watchdog would report nothing, so this process continues the watchdog at SIGCHLD.
+//! 5. The [deadlines](super::deadline) have a pipe of their own. The first deadline is sent before
+//!    the order. Each wait for a report forwards the later deadlines, and forwards them first.
 
 use std::ffi::OsString;
 use std::io::{self, IoSlice, IoSliceMut, PipeWriter, Read, Write};
@@ -19,6 +21,7 @@ use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Child;
+use std::time::Duration;
 
 use rustix::cmsg_space;
 use rustix::io::{FdFlags, fcntl_setfd};
@@ -30,6 +33,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::signal::unix::{self, SignalKind};
 
+use super::deadline::DeadlineSender;
 use super::launch::own_command;
 use super::procfs::ProcId;
 
@@ -41,13 +45,15 @@ pub(super) struct Order {
     pub(super) command: Vec<OsString>,
     pub(super) stdin: OwnedFd,
     pub(super) witness_stdin: OwnedFd,
+    /// The receiving end of the pipe for deadlines.
+    pub(super) deadlines: OwnedFd,
 }
 
 impl Order {
     /// Sends the descriptors with a single byte, the length of the command, and its words.
     fn send(&self, mut socket: &UnixStream) -> io::Result<()> {
-        let descriptors = [self.stdin.as_fd(), self.witness_stdin.as_fd()];
-        let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(2))];
+        let descriptors = [self.stdin.as_fd(), self.witness_stdin.as_fd(), self.deadlines.as_fd()];
+        let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(3))];
         let mut control = SendAncillaryBuffer::new(&mut space);
         control.push(SendAncillaryMessage::ScmRights(&descriptors));
         sendmsg(socket, &[IoSlice::new(&[0])], &mut control, SendFlags::empty())?;
@@ -57,23 +63,24 @@ impl Order {
     }
 
     pub(super) fn receive(mut socket: &UnixStream) -> io::Result<Self> {
-        let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(2))];
+        let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(3))];
         let mut control = RecvAncillaryBuffer::new(&mut space);
         recvmsg(socket, &mut [IoSliceMut::new(&mut [0])], &mut control, RecvFlags::empty())?;
         let descriptors = match control.drain().next() {
             Some(RecvAncillaryMessage::ScmRights(descriptors)) => descriptors.collect(),
             _ => Vec::new(),
         };
-        let [stdin, witness_stdin]: [OwnedFd; 2] =
+        let [stdin, witness_stdin, deadlines]: [OwnedFd; 3] =
             descriptors.try_into().map_err(|_| io::ErrorKind::InvalidData)?;
         fcntl_setfd(&stdin, FdFlags::CLOEXEC)?;
         fcntl_setfd(&witness_stdin, FdFlags::CLOEXEC)?;
+        fcntl_setfd(&deadlines, FdFlags::CLOEXEC)?;
         let mut length = [0; size_of::<usize>()];
         socket.read_exact(&mut length)?;
         let mut words = vec![0; usize::from_ne_bytes(length)];
         socket.read_exact(&mut words)?;
         let command = words.split(|byte| *byte == 0).map(|word| OsString::from_vec(word.to_vec())).collect();
-        Ok(Self { command, stdin, witness_stdin })
+        Ok(Self { command, stdin, witness_stdin, deadlines })
     }
 }
 
@@ -98,6 +105,8 @@ pub(super) enum Report {
     GroupSignalled { signal: i32 },
     /// The watchdog has received SIGTERM.
     Terminate,
+    /// The deadline has passed, so the watchdog kills the job, or does not start it.
+    Expired,
     /// The watchdog has no children any more.
     Childless,
 }
@@ -117,9 +126,10 @@ impl Report {
             Report::WitnessEnded { signal } => format!("witness {signal}\n"),
             Report::GroupSignalled { signal } => format!("group {signal}\n"),
             Report::Terminate => "terminate\n".to_owned(),
+            Report::Expired => "expired\n".to_owned(),
             Report::Childless => "childless\n".to_owned(),
         };
-        // After an error, the watchdog's main thread reads the end of the stream.
+        // An error means that leasehold has exited, which the watchdog's main thread notices.
         let _ = socket.write_all(line.as_bytes());
     }
 
@@ -142,6 +152,7 @@ impl Report {
             "witness" => Report::WitnessEnded { signal: number()? },
             "group" => Report::GroupSignalled { signal: number()? },
             "terminate" => Report::Terminate,
+            "expired" => Report::Expired,
             "childless" => Report::Childless,
             _ => return None,
         })
@@ -152,6 +163,7 @@ impl Report {
 pub(super) struct Link {
     process: Child,
     reports: Lines<BufReader<tokio::net::UnixStream>>,
+    deadlines: DeadlineSender,
     child_changes: unix::Signal,
     /// The signal witness exits when this pipe closes.
     witness_input: Option<PipeWriter>,
@@ -164,6 +176,7 @@ impl Link {
         command: &[OsString],
         environment: &[(&str, Option<String>)],
         record: Option<&Path>,
+        deadlines: DeadlineSender,
     ) -> io::Result<Self> {
         let (socket, peer) = UnixStream::pair()?;
         let (witness_stdin, witness_input) = io::pipe()?;
@@ -180,10 +193,16 @@ impl Link {
         // Closes our copy of the watchdog's end.
         drop(watchdog);
         let stdin = io::stdin().as_fd().try_clone_to_owned()?;
-        Order { command: command.to_vec(), stdin, witness_stdin: witness_stdin.into() }.send(&socket)?;
+        let order = Order {
+            command: command.to_vec(),
+            stdin,
+            witness_stdin: witness_stdin.into(),
+            deadlines: deadlines.receiving_end()?,
+        };
+        order.send(&socket)?;
         socket.set_nonblocking(true)?;
         let reports = BufReader::new(tokio::net::UnixStream::from_std(socket)?).lines();
-        Ok(Self { process, reports, child_changes, witness_input: Some(witness_input) })
+        Ok(Self { process, reports, deadlines, child_changes, witness_input: Some(witness_input) })
     }
 
     /// Waits for the next report. Returns `None` if the watchdog has died.
@@ -194,12 +213,18 @@ impl Link {
         loop {
             tokio::select! {
                 biased;
+                () = self.deadlines.forward_change() => {}
                 line = self.reports.next_line() => return Report::parse(&line.ok()??),
                 _ = self.child_changes.recv() => {
                     let _ = kill_process(Pid::from_child(&self.process), Signal::CONT);
                 }
             }
         }
+    }
+
+    /// Makes the watchdog kill the job after `remaining`, and no longer at the session's deadline.
+    pub(super) fn set_final_deadline(&mut self, remaining: Duration) {
+        self.deadlines.send_final(remaining);
     }
 
     /// Makes the signal witness exit.

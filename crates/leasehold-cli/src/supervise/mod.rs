@@ -15,11 +15,13 @@
 //! | [`job`] | ends a job |
 //! | [`descendants`] | finds and signals the processes of a job |
 //! | [`watchdog`], [`link`], [`launch`] | start a job, reap it, and kill it after this process |
+//! | [`deadline`] | tells the watchdog when to kill a job without this process |
 //! | [`witness`] | shows the signals that a job receives |
 //! | [`job_control`], [`terminal`], [`signals`] | Ctrl-C, Ctrl-Z and incoming signals |
 //!
 //! The folder imports only `exit` and `output`, which `ci/steps/layers.py` checks.
 
+mod deadline;
 mod descendants;
 mod hold;
 mod job;

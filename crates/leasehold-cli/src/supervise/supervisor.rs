@@ -13,6 +13,12 @@
 //!    did not end the command. [`run`] checks for a loss afterwards.
 //! 5. A job that is retried is ended as a whole if its first process fails. Otherwise its workers
 //!    would run beside the retry.
+//! 6. This process may be stopped at any time, so the watchdog has a [deadline](super::deadline)
+//!    too. While the lock is held, this is the local deadline, also in the grace period after a
+//!    signal or `--max-hold`. After a loss, it is the end of the grace period. With
+//!    `--on-lost warn` there is none.
+//! 7. The watchdog's kill counts as a loss even if the lock is still held. This happens if a
+//!    renewal was in time, but this process was too late to forward it.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -24,7 +30,7 @@ use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
 
 use super::hold::Hold;
-use super::job::{Job, JobEvent, sleep_until_some};
+use super::job::{Job, JobEnd, JobEvent, sleep_until_some};
 use super::limits::{Limits, OnAsked, OnLost};
 use super::signals::Signals;
 use crate::exit::{CliError, CliResult, Exit, LOST, OS};
@@ -108,7 +114,8 @@ pub(crate) async fn supervise(
         (JOB_VARIABLE, Some(job_ids().to_string())),
     ];
     environment.extend_from_slice(variables);
-    let job = Job::start(command, &environment, record.as_deref(), limits.grace).await?;
+    let session = (limits.on_lost != OnLost::Warn).then(|| guard.liveness());
+    let job = Job::start(command, &environment, record.as_deref(), session, limits.grace).await?;
     let mut supervisor = Supervisor { name, limits, job, cause: None, is_expiring: false, is_lost: false };
     let mut max_hold_at = limits.max_hold.and_then(|time| Instant::now().checked_add(time));
     let mut lost = guard.lost();
@@ -117,7 +124,6 @@ pub(crate) async fn supervise(
     let mut is_asked = false;
     let mut has_failed = false;
     let mut exit = Exit::Status(OS);
-    let mut ending = "the command was ended";
     loop {
         let Supervisor { job, is_expiring, is_lost, .. } = &mut supervisor;
         tokio::select! {
@@ -149,7 +155,6 @@ pub(crate) async fn supervise(
                 }
                 JobEvent::OutOfReach => {
                     note("a process of the command runs as another user and cannot be killed; waiting for its exit");
-                    ending = "a process of the command could not be killed, and ran to its end";
                 }
                 JobEvent::WatchdogDied => supervisor.record(OS, "the watchdog process has died".to_owned()),
             },
@@ -168,7 +173,8 @@ pub(crate) async fn supervise(
                 max_hold_at = None;
                 let most = humantime::format_duration(limits.max_hold.unwrap_or_default());
                 let option = limits.max_hold_option;
-                supervisor.end_job(false, format!("{name:?} was held for {most}, the limit of {option}"));
+                supervisor.end_job();
+                supervisor.record(LOST, format!("{name:?} was held for {most}, the limit of {option}"));
             }
             asker = &mut asked, if !is_asked => {
                 is_asked = true;
@@ -178,11 +184,36 @@ pub(crate) async fn supervise(
         }
     }
     let Supervisor { job, cause, .. } = supervisor;
-    let is_interrupted = job.finish(cause.is_none().then_some(exit)).await && !has_failed;
-    match cause {
-        None => Ok(Outcome { exit, is_interrupted }),
-        // Repeat the reason: a full-screen command may have erased the first message.
-        Some(CliError { status, message }) => Err(CliError::new(status, format!("{message}; {ending}"))),
+    let end = job.finish(cause.is_none().then_some(exit)).await;
+
+    let CliError { status, message } = match cause {
+        Some(cause) => cause,
+        None if end.is_expired => explain_expiry(name, guard).await,
+        None => return Ok(Outcome { exit, is_interrupted: end.is_interrupted && !has_failed }),
+    };
+    // Repeat the reason: a full-screen command may have erased the first message.
+    Err(CliError::new(status, format!("{message}; {}", describe_end(&end))))
+}
+
+/// Returns the reason for a kill by the watchdog.
+async fn explain_expiry(name: &str, guard: &impl Hold) -> CliError {
+    let why = if guard.is_held() {
+        "this process did not run in time to pass a renewal to its watchdog; look for a suspension, \
+         swapping or CPU throttling, or raise the TTL"
+            .to_owned()
+    } else {
+        guard.lost().await.to_string()
+    };
+    CliError::new(LOST, format!("{name:?} was lost: {why}"))
+}
+
+fn describe_end(end: &JobEnd) -> &'static str {
+    if end.is_out_of_reach {
+        "a process of the command could not be killed, and ran to its end"
+    } else if end.is_expired {
+        "the command was ended by the watchdog"
+    } else {
+        "the command was ended"
     }
 }
 
@@ -202,10 +233,17 @@ impl Supervisor<'_> {
     fn handle_loss(&mut self, loss: &Loss) {
         self.is_lost = true;
         let why = format!("{:?} was lost: {loss}", self.name);
-        match self.limits.on_lost {
-            OnLost::Warn => note(&format!("{why}; the command continues without the lock")),
-            _ => self.end_job(self.is_expiring || *loss == LossReason::DeadlinePassed, why),
+        if self.limits.on_lost == OnLost::Warn {
+            return note(&format!("{why}; the command continues without the lock"));
         }
+
+        if self.is_expiring || *loss == LossReason::DeadlinePassed {
+            self.job.kill();
+        } else {
+            self.end_job();
+        }
+        self.job.expire_at_kill();
+        self.record(LOST, why);
     }
 
     fn handle_request(&mut self, asker: &str) {
@@ -219,13 +257,12 @@ impl Supervisor<'_> {
         note(&format!("{:?} is asked for by {}; {action}", self.name, asker.escape_debug()));
     }
 
-    fn end_job(&mut self, at_once: bool, why: String) {
-        if at_once || self.limits.on_lost == OnLost::Kill {
+    fn end_job(&mut self) {
+        if self.limits.on_lost == OnLost::Kill {
             self.job.kill();
         } else {
             self.job.terminate(self.limits.grace);
         }
-        self.record(LOST, why);
     }
 
     /// Reports the reason why the job is being terminated. The first reason decides the exit.

@@ -8,10 +8,11 @@
 //!    leasehold may have inherited children.
 //! 2. A thread reaps the children, and sends [reports](Report) to leasehold, which decides and
 //!    sends the signals.
-//! 3. When leasehold exits for any reason, the socket closes. The watchdog then kills the job. To
-//!    let daemons survive, leasehold kills the watchdog first.
+//! 3. When leasehold exits for any reason, its pipe and its socket close. The watchdog then kills
+//!    the job. To let daemons survive, leasehold kills the watchdog first.
 //! 4. The watchdog has its own process group and name, and blocks all signals. So the watchdog
-//!    survives a signal to leasehold's group or control group, and `killall -9 leasehold`.
+//!    survives a signal to leasehold's group or control group, and `killall -9 leasehold`. Neither
+//!    the terminal nor SIGSTOP for leasehold's group stops the watchdog.
 //! 5. The threads and the [witnesses](super::witness) start before the job. So a lack of resources
 //!    ends no running job.
 //! 6. The exit of the first process is reported after the exit of the group witness. So a Ctrl-C is
@@ -22,6 +23,14 @@
 //!    the lock of a killed leasehold is not free while its job runs.
 //! 9. With a recovery directory, the death of leasehold counts only with the watchdog's record that
 //!    no process of the job is left. Only a subreaper can know this, so the record needs Linux.
+//! 10. leasehold may be stopped or stuck. So the main thread kills the job at the latest
+//!     [deadline](super::deadline), and starts no job after it.
+//! 11. A stopped leasehold reads no reports, so the socket can be full. The main thread therefore
+//!     leaves the report of its kill to the reaper, and hands it over before the first signal. The
+//!     reaper sends this report before that of the next exit. So leasehold never takes the kill for
+//!     the command's own end.
+//! 12. After its kill, the watchdog stays until leasehold exits, because leasehold looks for the
+//!     job below the watchdog's id.
 
 use std::ffi::OsString;
 use std::io::{self, Read};
@@ -30,13 +39,14 @@ use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::process::Child;
 use std::sync::{Arc, mpsc};
-use std::thread;
+use std::thread::{self, JoinHandle};
 
-use leasehold_core::backend::JobRecord;
+use leasehold_core::backend::{Clock, JobRecord};
 use nix::sys::signal::{SigSet, Signal::SIGTERM};
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, WaitOptions, getppid, kill_process, wait};
 
+use super::deadline::{Deadline, DeadlineReceiver};
 use super::descendants::{Descendants, POLL_INTERVAL, become_subreaper};
 use super::launch;
 use super::link::{Order, Report};
@@ -71,14 +81,16 @@ fn watch(socket: &Arc<UnixStream>) -> io::Result<()> {
     // A stopped watchdog could not kill the job.
     #[cfg(target_os = "linux")]
     rustix::process::set_parent_process_death_signal(Some(Signal::CONT))?;
-    let Order { command, stdin, witness_stdin } = Order::receive(socket)?;
+    let Order { command, stdin, witness_stdin, deadlines } = Order::receive(socket)?;
+    let mut deadlines = DeadlineReceiver::new(deadlines, Clock::system());
 
     let reports = socket.clone();
     let requests = socket.clone();
     let (start, started) = mpsc::channel();
+    let (announce, announced) = mpsc::channel();
     let reaper = thread::Builder::new().spawn(move || {
         if let Ok((first, witness, group_witness)) = started.recv() {
-            reap(first, witness, group_witness, &reports);
+            reap(first, witness, group_witness, &announced, &reports);
         }
     })?;
     // A job that sends SIGTERM to its parent means leasehold.
@@ -91,23 +103,46 @@ fn watch(socket: &Arc<UnixStream>) -> io::Result<()> {
     let group_witness = spawn_group_witness(socket)?;
     let group = Pid::from_child(&group_witness);
     let witness = spawn_signal_witness(witness_stdin).ok();
+    if deadlines.check() == Deadline::Passed {
+        Report::Expired.send(socket);
+        return Ok(());
+    }
+
     let first = launch::command(&command)?.process_group(group.as_raw_pid()).stdin(stdin).spawn()?;
     let first = Pid::from_child(&first);
     Report::Started { first, group, witness, watchdog: own_id() }.send(socket);
     let _ = start.send((first, witness, group_witness));
 
+    let job = Descendants { root: own_id(), strangers: Vec::new(), first, group };
+    let deadline = deadlines.wait();
+    // The signal witness outlasts a job that has ended by itself.
+    if deadline == Deadline::Passed && !job.is_empty(witness.as_slice()) {
+        let _ = announce.send(Report::Expired);
+    }
+    kill(&job, &reaper);
+
     // An error also means that leasehold has exited.
     let _ = (&**socket).read_to_end(&mut Vec::new());
-    let job = Descendants { root: own_id(), strangers: Vec::new(), first, group };
+    Ok(())
+}
+
+/// Kills the job and the witnesses, and returns when no process is left.
+fn kill(job: &Descendants, reaper: &JoinHandle<()>) {
     while !(reaper.is_finished() && job.is_empty(&[])) {
         job.signal(&[Signal::KILL], &[]);
         thread::sleep(POLL_INTERVAL);
     }
-    Ok(())
 }
 
 /// Reaps children until none is left, and reports the changes of the first process and witnesses.
-fn reap(first: Pid, mut witness: Option<Pid>, mut group_witness: Child, socket: &UnixStream) {
+/// The `announced` reports precede the report of the next change.
+fn reap(
+    first: Pid,
+    mut witness: Option<Pid>,
+    mut group_witness: Child,
+    announced: &mpsc::Receiver<Report>,
+    socket: &UnixStream,
+) {
     // An id is forgotten after the exit, because a later process of the job may get the same id.
     let mut first = Some(first);
     let mut leader = Some(Pid::from_child(&group_witness));
@@ -119,6 +154,10 @@ fn reap(first: Pid, mut witness: Option<Pid>, mut group_witness: Child, socket: 
             Err(Errno::CHILD) => return Report::Childless.send(socket),
             _ => continue,
         };
+        for report in announced.try_iter() {
+            report.send(socket);
+        }
+
         if status.continued() {
             if child == first {
                 resume(getppid());

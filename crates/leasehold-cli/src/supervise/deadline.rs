@@ -1,0 +1,279 @@
+//! The time at which the [watchdog](super::watchdog) kills the job, and the pipe that carries it.
+//!
+//! # Implementation
+//!
+//! 1. A message is an absolute time on [`Clock::system`], which both processes share. So a message
+//!    that waits in the pipe extends no deadline. The latest message counts, also if its time is
+//!    earlier. Without any message, there is no deadline.
+//! 2. The kernel writes and reads so short a message as a whole.
+//! 3. Sending never blocks. The sender has both ends, and makes room in a full pipe by reading the
+//!    oldest messages. So the latest deadline also reaches a watchdog that has not read for long.
+//! 4. The receiver reads the clock, then all pending messages, and then compares. So a message that
+//!    was sent before the deadline always counts.
+//! 5. Timers stop while the machine is suspended, but the clock runs on. So the receiver sleeps at
+//!    most for [`MAX_SLEEP`].
+//! 6. Only the sender has the end for writing. So the receiver sees the exit of the sender's
+//!    process as the end of the stream.
+
+use std::future::pending;
+use std::io::{self, PipeReader, PipeWriter, Read, Write};
+use std::os::fd::OwnedFd;
+use std::thread;
+use std::time::Duration;
+
+use leasehold_core::backend::{Clock, Liveness, Timestamp};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::io::ioctl_fionbio;
+use tokio::sync::watch;
+
+use super::descendants::POLL_INTERVAL;
+
+/// The longest time between two readings of the clock.
+const MAX_SLEEP: Duration = Duration::from_secs(1);
+
+/// The nanoseconds from the clock's origin to a deadline.
+type Message = [u8; size_of::<u64>()];
+
+/// The end of the pipe in leasehold.
+pub(super) struct DeadlineSender {
+    writer: PipeWriter,
+    reader: PipeReader,
+    /// The state of the lock's session, while the watchdog follows its deadline.
+    session: Option<watch::Receiver<Liveness>>,
+}
+
+impl DeadlineSender {
+    /// Creates the pipe, and sends the present deadline of `session`. Without a session, the job
+    /// has no deadline.
+    pub(super) fn new(mut session: Option<watch::Receiver<Liveness>>) -> io::Result<Self> {
+        let (reader, writer) = io::pipe()?;
+        ioctl_fionbio(&reader, true)?;
+        ioctl_fionbio(&writer, true)?;
+
+        let state = session.as_mut().map(|session| *session.borrow_and_update());
+        let sender = Self { writer, reader, session };
+        match state {
+            Some(Liveness::Live { until } | Liveness::Suspect { until }) => sender.send(until),
+            Some(Liveness::Lost(_)) => sender.send(Clock::system().now()),
+            None => {}
+        }
+        Ok(sender)
+    }
+
+    /// Returns the descriptor for a [`DeadlineReceiver`].
+    pub(super) fn receiving_end(&self) -> io::Result<OwnedFd> {
+        Ok(self.reader.try_clone()?.into())
+    }
+
+    /// Waits for a change of the session, and sends its deadline.
+    ///
+    /// # Cancel safety
+    /// Dropping the future loses no change.
+    pub(super) async fn forward_change(&mut self) {
+        let Some(session) = &mut self.session else { return pending().await };
+        let Ok(()) = session.changed().await else { return pending().await };
+
+        let state = *session.borrow_and_update();
+        match state {
+            Liveness::Live { until } | Liveness::Suspect { until } => self.send(until),
+            // The last deadline stays, until the supervisor has decided on a grace period.
+            Liveness::Lost(_) => {}
+        }
+    }
+
+    /// Sends a last deadline, which no renewal moves.
+    pub(super) fn send_final(&mut self, remaining: Duration) {
+        self.session = None;
+        self.send(Clock::system().now() + remaining);
+    }
+
+    fn send(&self, deadline: Timestamp) {
+        let nanoseconds = u64::try_from(deadline.since_origin().as_nanos()).unwrap_or(u64::MAX);
+        let message: Message = nanoseconds.to_ne_bytes();
+        loop {
+            match (&self.writer).write_all(&message) {
+                // This read fails only if the watchdog has emptied the pipe meanwhile.
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    let _ = (&self.reader).read(&mut Message::default());
+                }
+                // A pipe with an open reader has no further errors.
+                _ => return,
+            }
+        }
+    }
+}
+
+/// The state of the deadline, as the watchdog sees it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Deadline {
+    /// The job may run for this time.
+    Ahead(Duration),
+    Passed,
+    /// leasehold has exited, or has dropped the job.
+    Abandoned,
+}
+
+/// The end of the pipe in the watchdog.
+pub(super) struct DeadlineReceiver {
+    reader: PipeReader,
+    clock: Clock,
+    /// The time from the clock's origin to the latest deadline.
+    latest: Duration,
+}
+
+impl DeadlineReceiver {
+    pub(super) fn new(receiving_end: OwnedFd, clock: Clock) -> Self {
+        Self { reader: receiving_end.into(), clock, latest: Duration::MAX }
+    }
+
+    /// Reads all pending messages, and returns the state of the latest deadline.
+    pub(super) fn check(&mut self) -> Deadline {
+        let now = self.clock.now().since_origin();
+
+        let mut message = Message::default();
+        loop {
+            match self.reader.read_exact(&mut message) {
+                Ok(()) => self.latest = Duration::from_nanos(u64::from_ne_bytes(message)),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
+                Err(_) => return Deadline::Abandoned,
+            }
+        }
+
+        if now < self.latest { Deadline::Ahead(self.latest - now) } else { Deadline::Passed }
+    }
+
+    /// Blocks until the deadline is no longer ahead.
+    pub(super) fn wait(&mut self) -> Deadline {
+        loop {
+            match self.check() {
+                Deadline::Ahead(remaining) => self.sleep(remaining.min(MAX_SLEEP)),
+                over => return over,
+            }
+        }
+    }
+
+    /// Blocks for `time`, or until the pipe can be read.
+    fn sleep(&self, time: Duration) {
+        let timeout = Timespec::try_from(time).unwrap_or_default();
+        let polled = poll(&mut [PollFd::new(&self.reader, PollFlags::IN)], Some(&timeout));
+        if polled.is_err() {
+            thread::sleep(time.min(POLL_INTERVAL));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+
+    use futures_util::FutureExt;
+    use leasehold::LossReason;
+    use leasehold_core::backend::LivenessCell;
+
+    use super::*;
+
+    const HOUR: Duration = Duration::from_secs(3600);
+
+    /// Longer than any expected wait.
+    const TEST_TIMEOUT: Duration = Duration::from_secs(30);
+
+    fn connect(session: Option<&LivenessCell>, clock: &Clock) -> (DeadlineSender, DeadlineReceiver) {
+        let sender = DeadlineSender::new(session.map(LivenessCell::subscribe)).unwrap();
+        let receiver = DeadlineReceiver::new(sender.receiving_end().unwrap(), clock.clone());
+        (sender, receiver)
+    }
+
+    fn deadline_of(session: &LivenessCell) -> Deadline {
+        let (Liveness::Live { until } | Liveness::Suspect { until }) = session.current() else {
+            panic!("the session is lost")
+        };
+        Deadline::Ahead(until.saturating_since(session.clock().now()))
+    }
+
+    /// Waits for the deadline on a thread, and returns when the thread has had time to fall asleep.
+    fn spawn_wait(mut receiver: DeadlineReceiver) -> mpsc::Receiver<Deadline> {
+        let (report, outcome) = mpsc::channel();
+        thread::spawn(move || report.send(receiver.wait()));
+        assert!(outcome.recv_timeout(Duration::from_millis(100)).is_err());
+        outcome
+    }
+
+    #[test]
+    fn the_receiver_follows_the_session_in_both_directions() {
+        let (clock, hand) = Clock::manual();
+        let session = LivenessCell::new(clock.clone(), clock.now(), HOUR);
+        let (mut sender, mut receiver) = connect(Some(&session), &clock);
+        assert_eq!(receiver.check(), deadline_of(&session));
+
+        hand.advance(HOUR / 2);
+        session.record_renewal(clock.now(), HOUR);
+        sender.forward_change().now_or_never().unwrap();
+        assert_eq!(receiver.check(), deadline_of(&session));
+
+        session.shorten(clock.now(), HOUR / 10);
+        sender.forward_change().now_or_never().unwrap();
+        assert_eq!(receiver.check(), deadline_of(&session));
+
+        hand.advance(HOUR / 10);
+        assert_eq!(receiver.check(), Deadline::Passed);
+    }
+
+    #[test]
+    fn a_session_that_is_lost_at_the_start_leaves_no_time() {
+        let clock = Clock::system();
+        let session = LivenessCell::new(clock.clone(), clock.now(), HOUR);
+        session.end(LossReason::SessionEnded);
+
+        let (_sender, mut receiver) = connect(Some(&session), &clock);
+        assert_eq!(receiver.check(), Deadline::Passed);
+    }
+
+    #[test]
+    fn no_renewal_moves_the_final_deadline() {
+        let clock = Clock::system();
+        let session = LivenessCell::new(clock.clone(), clock.now(), HOUR);
+        let (mut sender, mut receiver) = connect(Some(&session), &clock);
+
+        sender.send_final(Duration::ZERO);
+        session.record_renewal(clock.now(), HOUR * 2);
+        assert_eq!(sender.forward_change().now_or_never(), None);
+        assert_eq!(receiver.check(), Deadline::Passed);
+    }
+
+    #[test]
+    fn the_latest_message_counts_although_the_pipe_was_full_of_passed_deadlines() {
+        let (clock, hand) = Clock::manual();
+        let (sender, mut receiver) = connect(None, &clock);
+
+        // A pipe has room for 64 KiB, or for 1 MiB with large pages.
+        for _ in 0..200_000 {
+            sender.send(clock.now());
+        }
+        sender.send(clock.now() + HOUR * 2);
+        hand.advance(HOUR);
+
+        assert_eq!(receiver.check(), Deadline::Ahead(HOUR));
+    }
+
+    #[test]
+    fn a_deadline_that_passes_during_a_suspend_is_noticed() {
+        let (clock, hand) = Clock::manual();
+        let (sender, receiver) = connect(None, &clock);
+        sender.send(clock.now() + HOUR);
+        let outcome = spawn_wait(receiver);
+
+        hand.advance(HOUR);
+        assert_eq!(outcome.recv_timeout(TEST_TIMEOUT), Ok(Deadline::Passed));
+    }
+
+    #[test]
+    fn without_a_deadline_only_the_end_of_the_sender_ends_the_wait() {
+        let (clock, hand) = Clock::manual();
+        let (sender, receiver) = connect(None, &clock);
+        hand.advance(HOUR * 24 * 365);
+        let outcome = spawn_wait(receiver);
+
+        drop(sender);
+        assert_eq!(outcome.recv_timeout(TEST_TIMEOUT), Ok(Deadline::Abandoned));
+    }
+}
