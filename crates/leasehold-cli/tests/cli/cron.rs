@@ -21,7 +21,7 @@ fn database() -> (TempDir, String) {
 }
 
 /// Waits until the listing of the job meets `condition`.
-async fn wait_for_job(url: &str, condition: impl Fn(&Value) -> bool) -> Value {
+pub(crate) async fn wait_for_job(url: &str, condition: impl Fn(&Value) -> bool) -> Value {
     let polling = async {
         loop {
             let listed = output(url, &["schedule", "ls", "job", "--json"]).await;
@@ -40,7 +40,7 @@ fn spawn_replica(url: &str, options: &str, script: &str) -> Worker {
 }
 
 /// Starts the replica of this position in the queue.
-async fn start_replica(url: &str, position: usize, options: &str, script: &str) -> Worker {
+pub(crate) async fn start_replica(url: &str, position: usize, options: &str, script: &str) -> Worker {
     let replica = spawn_replica(url, &format!("{RARELY} {options}"), script);
     wait_for_job(url, |job| job["replicas"] == position).await;
     replica

@@ -21,11 +21,12 @@ fn print_and_sleep_command(word: &str) -> String {
 /// A command that prints its process id, then reads and prints a line.
 const READER: &str = r#"sh -c 'echo has-$$-; read line; echo got-$line'"#;
 
-/// Waits until `READER` reads from the terminal.
-fn wait_for_reader(shell: &mut Shell) {
+/// Waits until `READER` reads from the terminal, and returns its process id.
+fn wait_for_reader(shell: &mut Shell) -> u32 {
     shell.expect("has-");
     let process = shell.expect("-").parse().expect("a process id");
     shell.wait_until_reading(process);
+    process
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -170,17 +171,19 @@ async fn ctrl_z_stops_a_script_and_fg_resumes_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_command_stopped_beyond_the_ttl_is_terminated_on_fg() {
+async fn a_stopped_command_is_killed_at_the_deadline_and_fg_reports_it() {
     let (_server, url) = start_redis().await;
     let mut shell = Shell::start(&url);
     shell.type_line(&format!("leasehold run a --ttl 2s -- {READER}"));
-    wait_for_reader(&mut shell);
+    let reader = wait_for_reader(&mut shell);
     shell.type_text(CTRL_Z);
     shell.expect("Stopped");
+    wait_until_exited(reader).await;
     let next = output(&url, &["run", "a", "--wait", "20s", "--", "echo", "mine"]).await;
     assert_eq!(text(&next.stdout), "mine\n", "{}", text(&next.stderr));
     shell.type_line("fg");
     shell.expect("\"a\" was lost");
+    shell.expect("the command was ended by the watchdog");
     let (status, before) = shell.status();
     assert_eq!((status, before.contains("got-")), (74, false), "{before}");
 }
