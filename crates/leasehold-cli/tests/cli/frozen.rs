@@ -51,6 +51,8 @@ async fn with_a_frozen_driver_the_job_ends_before_the_next_job_starts() {
         let mut tracer = freeze(driver_thread(run.pid().unwrap())).await;
         assert_eq!(next.expect("next").await, "alone", "{lock}");
 
+        // Only its tracer can reap the frozen thread.
+        wait_until_exited(run.pid().unwrap()).await;
         tracer.kill().await;
         assert_eq!(wait_for_exit_code(&mut run).await, Some(74), "{lock}");
     }
