@@ -5,8 +5,10 @@
 //! 1. The client crate hides the TTL in the first reply of a stream. So the request is made here.
 //!    The application's client has no accessible channel, and sends a second message instead.
 //! 2. etcd counts a dropped stream as a failed request, and its proxy gives no reply after the end
-//!    of the requests. So the requests end after the reply, and a task reads the stream to its end.
-//! 3. Dropping the future resets the stream. The renewal may still arrive.
+//!    of the requests. So the requests end after the reply, and a task waits for the stream's end.
+//! 3. This task reads a single item. After a body that is not gRPC, such as an error page, tonic
+//!    repeats its error without end and without yielding. A loop would block the thread.
+//! 4. Dropping the future resets the stream. The renewal may still arrive.
 
 use std::time::Duration;
 
@@ -68,6 +70,6 @@ async fn only_reply<T: 'static, E: Into<Error> + 'static>(
 ) -> Result<T, Error> {
     let reply =
         replies.next().await.ok_or_else(|| Error::LeaseKeepAliveError("the stream has ended".into()))?;
-    tokio::spawn(timeout(END_TIMEOUT, replies.count()));
+    tokio::spawn(timeout(END_TIMEOUT, async move { drop(replies.next().await) }));
     reply.map_err(Into::into)
 }
