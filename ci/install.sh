@@ -54,6 +54,8 @@ fi
 if [ "$level" = nightly ]; then
     need etcd-client command -v etcdctl
     need pgpool2 command -v "${LEASEHOLD_PGPOOL_BIN:-/usr/sbin/pgpool}"
+    need nginx command -v "${LEASEHOLD_NGINX_BIN:-/usr/sbin/nginx}"
+    need haproxy command -v "${LEASEHOLD_HAPROXY_BIN:-/usr/sbin/haproxy}"
     need golang-go command -v "${LEASEHOLD_GO_BIN:-go}"
     need npm command -v npm
     need curl command -v curl
@@ -126,7 +128,7 @@ fi
 
 # The policy covers only the installation, so also disable the servers for the next boot.
 for service in etcd-server:etcd redis-server:redis-server postgresql:postgresql pgbouncer:pgbouncer \
-    prometheus:prometheus; do
+    prometheus:prometheus nginx:nginx haproxy:haproxy; do
     if [[ " ${missing[*]} " == *" ${service%:*} "* ]] && command -v systemctl >/dev/null; then
         "${as_root[@]}" systemctl --quiet disable "${service#*:}.service" ||
             echo "note: ${service#*:}.service may start at the next boot" >&2
