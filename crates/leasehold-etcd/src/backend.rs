@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -16,6 +17,7 @@ use crate::config::{DEFAULT_REPLICA_LIMIT, EtcdConfig};
 use crate::connection::txn_batcher::TxnBatcher;
 use crate::connection::{ClientSource, Connection};
 use crate::diagnostics;
+use crate::foreign_reply::refuse_first_session;
 use crate::queue::key_pool::KeyPool;
 use crate::queue::keys::{Keyspace, MAX_VALUE_BYTES};
 use crate::reader::EtcdReader;
@@ -47,6 +49,8 @@ const FORMAT: u32 = 4;
 pub struct EtcdBackend {
     source: ClientSource,
     root: String,
+    /// `true` once a session has opened, which proves that the address leads to etcd.
+    had_session: Arc<AtomicBool>,
 }
 
 impl EtcdBackend {
@@ -61,7 +65,7 @@ impl EtcdBackend {
     /// - the user name is empty;
     /// - the TLS certificates or the key are invalid.
     pub fn new(config: EtcdConfig) -> Result<Self, BackendError> {
-        Ok(Self { source: ClientSource::new(config)?, root: String::new() })
+        Ok(Self { source: ClientSource::new(config)?, root: String::new(), had_session: Arc::default() })
     }
 
     /// Creates a backend from an existing client.
@@ -73,7 +77,7 @@ impl EtcdBackend {
     /// `with_auto_token_refresh`. A request timeout (`with_timeout`) also applies to renewals, so
     /// sessions expire if etcd takes longer to reply.
     pub fn from_client(client: Client) -> Self {
-        Self { source: ClientSource::from_client(client), root: String::new() }
+        Self { source: ClientSource::from_client(client), root: String::new(), had_session: Arc::default() }
     }
 
     /// Puts `root` before every key, like the package `namespace` of etcd's Go client.
@@ -94,6 +98,9 @@ impl EtcdBackend {
             "the user needs to {rights} the keys that begin with {keys}; the URL's option root sets their start"
         );
         let error = error.with_remedy(BackendErrorKind::PermissionDenied, &remedy);
+
+        let had_session = self.had_session.load(Ordering::Relaxed);
+        let error = if had_session { error } else { refuse_first_session(error) };
         self.source.diagnose_tls("opening of a session", &endpoints, error, options.connect_timeout).await
     }
 
@@ -141,10 +148,13 @@ impl LockBackend for EtcdBackend {
                     .await?;
             Ok(EtcdReader { connection: Arc::new(connection), keyspace: self.keyspace(&options) })
         };
-        match read_only::open(self, &options, FORMAT, connect).await {
-            Err(error) => Err(self.explain(error, "read", &options).await),
-            opened => opened,
-        }
+        let session = match read_only::open(self, &options, FORMAT, connect).await {
+            Ok(session) => session,
+            Err(error) => return Err(self.explain(error, "read", &options).await),
+        };
+
+        self.had_session.store(true, Ordering::Relaxed);
+        Ok(session)
     }
 
     async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
@@ -165,7 +175,8 @@ impl LockBackend for EtcdBackend {
                 Ok(key) => key,
                 Err(refused) => {
                     // The lease has no keys, and expires if the revocation fails.
-                    lease.revoke(&connection).await;
+                    let _ =
+                        timeout(limit.saturating_sub(begun.elapsed()) / 2, lease.revoke(&connection)).await;
                     return Err(refused);
                 }
             };
@@ -201,6 +212,9 @@ impl LockBackend for EtcdBackend {
             let _ = timeout(remaining(), session.close()).await;
             return Err(self.explain(error, "read and write", &options).await);
         }
-        check_format(session, namespace, FORMAT, remaining()).await
+        let session = check_format(session, namespace, FORMAT, remaining()).await?;
+
+        self.had_session.store(true, Ordering::Relaxed);
+        Ok(session)
     }
 }

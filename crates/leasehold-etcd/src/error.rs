@@ -2,7 +2,8 @@
 //!
 //! The main question is whether a request may have been applied. A status from the server is
 //! recognised by its text, which etcd keeps stable for its own clients. A status from the transport
-//! has a source error. Every error except a known rejection counts as unanswered.
+//! has a source error. Any other status is a [`ForeignReply`], whatever its code. Every error
+//! except a known rejection counts as unanswered.
 
 use std::error::Error as StdError;
 
@@ -12,6 +13,10 @@ use leasehold_core::backend::{BackendError, BackendErrorKind};
 use tonic::{Code, ConnectError, Status};
 
 use crate::connection::endpoint::RequestFailure;
+use crate::foreign_reply::{self, ForeignReply};
+
+/// The start of nearly all of etcd's error texts.
+const ETCD_PREFIX: &str = "etcdserver: ";
 
 /// The meaning of a client error for the request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,7 +71,7 @@ impl ErrorClass {
         if sources(status).any(|source| source.is::<ConnectError>()) {
             return ErrorClass::NotSent;
         }
-        if status.source().is_some() {
+        if status.source().is_some() || !is_from_etcd(status) {
             return ErrorClass::Unanswered;
         }
         Self::of_message(status.message()).unwrap_or_else(|| Self::of_code(status.code()))
@@ -84,7 +89,7 @@ impl ErrorClass {
         if message == "not a primary lessor" {
             return Some(ErrorClass::WrongServer);
         }
-        Some(match message.strip_prefix("etcdserver: ")? {
+        Some(match message.strip_prefix(ETCD_PREFIX)? {
             "requested lease not found" => ErrorClass::Refused(Kind::SessionLost),
             "request is too large" => ErrorClass::Refused(Kind::TooLarge),
             // Temporary rejections, before the Raft proposal.
@@ -112,13 +117,14 @@ impl ErrorClass {
         })
     }
 
+    /// Classifies a rejection by etcd with an unknown text.
     fn of_code(code: Code) -> Self {
         use BackendErrorKind as Kind;
         match code {
             Code::Unauthenticated => ErrorClass::Refused(Kind::Unauthenticated),
             Code::PermissionDenied => ErrorClass::Refused(Kind::PermissionDenied),
             Code::Unimplemented => ErrorClass::Refused(Kind::Unsupported),
-            // Rejections that valid requests never cause, or undecodable replies.
+            // Rejections that valid requests never cause.
             Code::InvalidArgument
             | Code::NotFound
             | Code::AlreadyExists
@@ -167,9 +173,14 @@ impl ErrorClass {
     }
 }
 
+/// Returns `true` if the status has a text of etcd.
+pub(crate) fn is_from_etcd(status: &Status) -> bool {
+    status.message().starts_with(ETCD_PREFIX) || ErrorClass::of_message(status.message()).is_some()
+}
+
 /// Classifies the reason for a failed watch creation. etcd's text may follow a gRPC prefix.
 pub(crate) fn classify_watch_refusal(reason: &str) -> ErrorClass {
-    let own_words = reason.find("etcdserver: ").map_or(reason, |at| &reason[at..]);
+    let own_words = reason.find(ETCD_PREFIX).map_or(reason, |at| &reason[at..]);
     ErrorClass::of_message(own_words).unwrap_or(ErrorClass::Refused(BackendErrorKind::Corrupt))
 }
 
@@ -192,6 +203,7 @@ pub(crate) fn backend_error(
         ErrorClass::WrongServer => {
             explained.with_remedy(kind, "check that a majority of the members runs and is connected, and that the leader's disk is fast enough")
         }
+        _ if ForeignReply::of(&error).is_some() => explained.with_remedy(kind, foreign_reply::REMEDY),
         _ => explained,
     };
     explained.with_source(error)
@@ -204,6 +216,10 @@ pub(crate) fn corrupt(what: &str) -> BackendError {
 
 /// Returns the text of the innermost error, which says more than "transport error".
 fn detail(error: &Error) -> String {
+    if let Some(reply) = ForeignReply::of(error) {
+        return reply.to_string();
+    }
+
     match error {
         Error::GRpcStatus(status) => match sources(status).last() {
             Some(cause) => cause.to_string(),
@@ -325,7 +341,8 @@ mod tests {
                 Kind::InvalidConfig,
             ),
             (by_server(Code::DataLoss, "etcdserver: corrupt cluster"), Kind::Corrupt, Kind::Corrupt),
-            (by_server(Code::Unimplemented, "unknown method"), Kind::Unsupported, Kind::Unsupported),
+            (by_server(Code::Unimplemented, "etcdserver: new text"), Kind::Unsupported, Kind::Unsupported),
+            (by_server(Code::Unimplemented, "unknown method"), Kind::Indeterminate, Kind::Unavailable),
             (
                 by_server(Code::InvalidArgument, "etcdserver: key is not provided"),
                 Kind::Corrupt,

@@ -74,6 +74,7 @@ mod config;
 mod connection;
 mod diagnostics;
 mod error;
+mod foreign_reply;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
 pub mod properties;

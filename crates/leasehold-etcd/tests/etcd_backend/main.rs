@@ -15,6 +15,7 @@ mod overload;
 mod records;
 mod registers;
 mod restores;
+mod reverse_proxy;
 mod silent_endpoint;
 mod tries;
 mod watches;

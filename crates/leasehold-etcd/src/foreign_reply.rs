@@ -1,0 +1,156 @@
+//! The replies that etcd has not written, such as the error page of a proxy.
+//!
+//! Such a reply says nothing about a key, a lease or the user, and the proxy may have forwarded the
+//! request. So the reply counts as lost. Only before a backend's first session can it also mean a
+//! wrong address or an unfit server.
+//!
+//! The application's client has no accessible channel. So a page is recognised by tonic's error,
+//! which names the HTTP status unless the page has only one to four bytes.
+
+use std::error::Error as StdError;
+use std::fmt;
+
+use etcd_client::Error;
+use leasehold_core::backend::{BackendError, BackendErrorKind};
+use tonic::codegen::http::StatusCode;
+use tonic::{Code, Status};
+
+use crate::error::is_from_etcd;
+
+pub(crate) const REMEDY: &str = "check that the address leads to etcd, and check any proxy in between";
+
+/// The words before the HTTP status in tonic's errors, for a page with a body and an empty page.
+const BEFORE_HTTP_STATUS: [&str; 2] = ["response with status: ", "mapped from HTTP status code "];
+
+/// A reply without any of etcd's texts. `Display` names its HTTP status or its gRPC status.
+pub(crate) struct ForeignReply<'a>(&'a Status);
+
+impl<'a> ForeignReply<'a> {
+    /// Returns `None` for an error of etcd, of the transport or of the client.
+    pub(crate) fn of(error: &'a Error) -> Option<Self> {
+        match error {
+            Error::GRpcStatus(status) if status.source().is_none() && !is_from_etcd(status) => {
+                Some(Self(status))
+            }
+            _ => None,
+        }
+    }
+
+    fn http_status(&self) -> Option<StatusCode> {
+        let (_, rest) = BEFORE_HTTP_STATUS.iter().find_map(|words| self.0.message().split_once(words))?;
+        rest.get(..3)?.parse().ok()
+    }
+}
+
+impl fmt::Display for ForeignReply<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(status) = self.http_status() {
+            return write!(f, "a reply with HTTP status {status} is not gRPC");
+        }
+
+        let code = self.0.code();
+        write!(f, "gRPC status {} ({code:?})", code as i32)?;
+        match self.0.message() {
+            "" => Ok(()),
+            message => write!(f, ": {message}"),
+        }
+    }
+}
+
+/// Makes the error of a first session permanent, if a foreign reply has refused the user or the
+/// method. tonic gives an empty 401, 403 or 404 the same codes.
+pub(crate) fn refuse_first_session(error: BackendError) -> BackendError {
+    let cause = error.source().and_then(|source| source.downcast_ref::<Error>());
+    let Some(ForeignReply(status)) = cause.and_then(ForeignReply::of) else { return error };
+
+    let kind = match status.code() {
+        Code::Unauthenticated => BackendErrorKind::Unauthenticated,
+        Code::PermissionDenied => BackendErrorKind::PermissionDenied,
+        Code::Unimplemented | Code::NotFound => BackendErrorKind::Unsupported,
+        _ => return error,
+    };
+    error.reworded(kind, error.message()).with_source(Error::GRpcStatus(status.clone()))
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use tonic::Streaming;
+    use tonic::codec::Codec;
+    use tonic_prost::ProstCodec;
+
+    use super::*;
+    use crate::error::{ErrorClass, Idempotency, backend_error};
+    use BackendErrorKind as Kind;
+
+    fn convert(status: &Status, idempotency: Idempotency) -> BackendError {
+        backend_error("request", "a:1", Error::GRpcStatus(status.clone()).into(), idempotency)
+    }
+
+    /// Returns the error of tonic's decoder, so a change of its texts fails the tests.
+    async fn page(http_status: u16, body: &'static str) -> Status {
+        let decoder = ProstCodec::<(), Bytes>::default().decoder();
+        let http_status = StatusCode::from_u16(http_status).unwrap();
+        let mut replies = Streaming::new_response(decoder, body.to_owned(), http_status, None, None);
+        replies.message().await.unwrap_err()
+    }
+
+    #[track_caller]
+    fn assert_lost_reply(status: &Status, text: &str) {
+        let read = convert(status, Idempotency::ReadOnly);
+        assert_eq!(read.kind(), Kind::Unavailable, "{read}");
+        assert!(read.message().contains(text), "{read}");
+        assert_eq!(read.remedy(), Some(REMEDY));
+
+        assert_eq!(convert(status, Idempotency::AtMostOnce).kind(), Kind::Indeterminate, "{read}");
+        assert_eq!(ErrorClass::of(&Error::GRpcStatus(status.clone())), ErrorClass::Unanswered, "{read}");
+    }
+
+    #[tokio::test]
+    async fn every_page_is_a_lost_reply_that_names_its_status() {
+        for http_status in 200..600 {
+            let text = format!("HTTP status {http_status}");
+            for body in ["<html>Sorry</html>", r#"{"error":"no route"}"#, "etcdserver: no leader"] {
+                assert_lost_reply(&page(http_status, body).await, &text);
+            }
+            if http_status != 200 {
+                assert_lost_reply(&page(http_status, "").await, &text);
+            }
+        }
+
+        assert_lost_reply(&page(200, "").await, "missing grpc-status");
+        assert_lost_reply(&page(503, "no").await, "Unexpected EOF");
+    }
+
+    #[test]
+    fn every_status_without_a_text_of_etcd_is_a_lost_reply_that_names_its_code() {
+        for code in 1..=16 {
+            for message in ["", "no route", "requested lease not found"] {
+                assert_lost_reply(&Status::new(code.into(), message), &format!("gRPC status {code} ("));
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_first_session_is_refused_only_for_the_user_or_the_method() {
+        for (status, kind) in [
+            (Status::unimplemented("unknown service etcdserverpb.Lease"), Kind::Unsupported),
+            (Status::not_found(""), Kind::Unsupported),
+            (page(404, "").await, Kind::Unsupported),
+            (page(401, "").await, Kind::Unauthenticated),
+            (page(403, "").await, Kind::PermissionDenied),
+            (page(502, "<html>Sorry</html>").await, Kind::Unavailable),
+            (Status::unavailable(""), Kind::Unavailable),
+            (Status::unauthenticated("etcdserver: invalid auth token"), Kind::Unavailable),
+            (Status::not_found("etcdserver: requested lease not found"), Kind::SessionLost),
+        ] {
+            let error = convert(&status, Idempotency::ReadOnly);
+            let line = error.to_string();
+
+            let refused = refuse_first_session(error);
+
+            assert_eq!(refused.kind(), kind, "{line}");
+            assert_eq!(refused.to_string(), line);
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! etcd behind a reverse proxy that answers in its place.
+
+use std::time::Duration;
+
+use etcd_client::{Client, ConnectOptions, GetOptions};
+use futures::future::join_all;
+use leasehold_core::{Coordinator, ErrorKind};
+use leasehold_etcd::EtcdBackend;
+use leasehold_fixtures::proxy_outage::{Outage, check_loops, check_requests};
+use leasehold_fixtures::servers::{Answer, EtcdServer, NginxServer, ServerOptions};
+use leasehold_fixtures::{patient_builder, until};
+use leasehold_testkit::{TEST_TIMEOUT, soon};
+use tokio::time::{Instant, sleep};
+
+use crate::fixture::{TTL, admin, backend, coordinator};
+
+const ANSWERS: [Answer; 10] = [
+    Answer::Grpc(12),
+    Answer::Grpc(5),
+    Answer::Grpc(14),
+    Answer::Grpc(16),
+    Answer::Empty(404),
+    Answer::Empty(403),
+    Answer::Page(502),
+    Answer::Page(200),
+    Answer::Json(404),
+    Answer::Redirect,
+];
+
+async fn etcd_behind_nginx() -> (EtcdServer, NginxServer) {
+    let etcd = EtcdServer::start(ServerOptions::default()).await;
+    let nginx = NginxServer::in_front_of_etcd(&etcd).await;
+    (etcd, nginx)
+}
+
+/// Keeps etcd down until nginx has answered a renewal with its page.
+async fn restart_during_a_renewal(etcd: &EtcdServer, nginx: &NginxServer) {
+    etcd.kill().await;
+    nginx.wait_for_error_page("/LeaseKeepAlive").await;
+    etcd.restart().await;
+}
+
+/// Needs nothing from the coordinator after the restart, so it also holds with a stuck driver.
+#[tokio::test]
+#[ignore = "needs nginx"]
+async fn after_a_restart_a_holder_keeps_its_entry_or_is_told() {
+    let (etcd, nginx) = etcd_behind_nginx().await;
+    let node = coordinator(&nginx.endpoint()).await;
+    let guard = node.mutex("a").lock().await.unwrap();
+    // `is_held` would check the deadline by itself.
+    let told = guard.cancellation_token();
+
+    restart_during_a_renewal(&etcd, &nginx).await;
+
+    let mut admin = admin(&etcd).await;
+    let begun = Instant::now();
+    while begun.elapsed() < TTL * 2 {
+        let entries = admin.get("leasehold/locks/a/", Some(GetOptions::new().with_prefix())).await.unwrap();
+        assert!(entries.count() > 0 || told.is_cancelled(), "the lock is free, and its holder is not told");
+        sleep(Duration::from_millis(50)).await;
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs nginx"]
+async fn after_a_restart_the_calls_of_all_coordinators_return() {
+    let (etcd, nginx) = etcd_behind_nginx().await;
+    let proxied = coordinator(&nginx.endpoint()).await;
+    let direct = coordinator(&etcd.endpoint()).await;
+
+    restart_during_a_renewal(&etcd, &nginx).await;
+
+    for node in [proxied, direct] {
+        soon(node.mutex("a").lock()).await.unwrap().release().await.unwrap();
+        soon(node.shutdown(TEST_TIMEOUT)).await.unwrap();
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs nginx"]
+async fn each_answer_of_a_proxy_is_a_lost_reply() {
+    let (_etcd, nginx) = etcd_behind_nginx().await;
+    check_requests(&nginx, &backend(&nginx.endpoint()), &ANSWERS).await;
+}
+
+#[tokio::test]
+#[ignore = "needs nginx"]
+async fn each_answer_of_a_proxy_is_a_lost_reply_with_the_applications_client() {
+    let (_etcd, nginx) = etcd_behind_nginx().await;
+    let options = ConnectOptions::new().with_require_leader(true);
+    let client = Client::connect([nginx.endpoint()], Some(options)).await.unwrap();
+
+    check_requests(&nginx, &EtcdBackend::from_client(client), &ANSWERS).await;
+}
+
+async fn check_loops_with_each_answer(outage: Outage) {
+    let etcd = EtcdServer::start(ServerOptions::default()).await;
+    let check = async |(index, answer)| {
+        let nginx = NginxServer::in_front_of_etcd(&etcd).await;
+        let builder = || Coordinator::builder(backend(&nginx.endpoint()).root(format!("{index}/")));
+        check_loops(&nginx, builder, answer, outage).await;
+    };
+    join_all(ANSWERS.into_iter().enumerate().map(check)).await;
+}
+
+#[tokio::test]
+#[ignore = "needs nginx"]
+async fn loops_waits_and_watches_go_on_after_a_short_outage() {
+    check_loops_with_each_answer(Outage::Short).await;
+}
+
+#[tokio::test]
+#[ignore = "needs nginx"]
+async fn loops_waits_and_watches_go_on_after_an_outage_beyond_the_ttl() {
+    check_loops_with_each_answer(Outage::BeyondTtl).await;
+}
+
+/// A restart of etcd makes it forget its auth tokens, so the session also needs a new login.
+#[tokio::test]
+#[ignore = "needs nginx"]
+async fn a_proxys_refusal_is_no_refusal_of_the_user() {
+    let (etcd, nginx) = etcd_behind_nginx().await;
+    etcd.require_users("/prod/", "pw").await;
+    let url = format!("etcd://app:pw@{}/prod?root=/", nginx.endpoint());
+    let builder = leasehold::builder(url).unwrap().ttl(Duration::from_secs(5));
+    let node = builder.connect_timeout(TEST_TIMEOUT).connect().await.unwrap();
+
+    nginx.answer(Answer::Empty(401)).await;
+    etcd.restart().await;
+    until(async || node.status().borrow().last_loss.is_some()).await;
+    let error = node.mutex("a").try_lock().await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
+    assert!(error.to_string().contains("HTTP status 401"), "{error}");
+
+    nginx.forward().await;
+    soon(node.mutex("a").lock()).await.unwrap().release().await.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs nginx"]
+async fn a_session_leaves_an_endpoint_that_answers_with_pages() {
+    let (etcd, first) = etcd_behind_nginx().await;
+    let second = NginxServer::in_front_of_etcd(&etcd).await;
+    let url = format!("etcd://{},{}", first.endpoint(), second.endpoint());
+    second.answer(Answer::Empty(403)).await;
+    let node = leasehold::builder(url).unwrap().connect_timeout(TEST_TIMEOUT).connect().await.unwrap();
+    let guard = node.mutex("a").lock().await.unwrap();
+
+    second.forward().await;
+    first.answer(Answer::Grpc(12)).await;
+
+    until(async || node.register("r").read().await.is_ok()).await;
+    guard.release().await.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs nginx"]
+async fn a_first_session_is_refused_by_a_server_without_the_methods_of_etcd() {
+    let (_etcd, nginx) = etcd_behind_nginx().await;
+    for answer in [Answer::Grpc(12), Answer::Empty(404)] {
+        nginx.answer(answer).await;
+
+        for is_read_only in [false, true] {
+            let builder = patient_builder(backend(&nginx.endpoint())).read_only(is_read_only);
+            let error = builder.connect().await.unwrap_err();
+            assert_eq!(error.kind(), ErrorKind::Unsupported, "{error}");
+            assert!(error.to_string().contains(&answer.status()), "{error}");
+        }
+    }
+}
