@@ -112,13 +112,19 @@ impl LockBackend for KubernetesBackend {
     async fn open_read_only(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
         let api = Api::new(self.connector.clone(), options.request_timeout);
         let reader = KubernetesReader { api, layout: Layout::new(&options.namespace, "") };
-        read_only::open(self, &options, FORMAT, async { Ok(reader) }).await
+        let session = read_only::open(self, &options, FORMAT, async { Ok(reader) }).await?;
+
+        self.connector.record_session();
+        Ok(session)
     }
 
     async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
         let api = Api::new(self.connector.clone(), options.request_timeout);
         let connect = |session| KubernetesStore::connect(api, self.first_seen.clone(), &options, session);
-        store::open_session(self, &options, FORMAT, connect).await
+        let session = store::open_session(self, &options, FORMAT, connect).await?;
+
+        self.connector.record_session();
+        Ok(session)
     }
 }
 

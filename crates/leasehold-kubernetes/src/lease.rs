@@ -14,6 +14,8 @@ use crate::Result;
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Object {
+    /// Empty for an item of a list.
+    pub(crate) kind: String,
     pub(crate) metadata: Metadata,
     pub(crate) spec: Spec,
     pub(crate) items: Option<Vec<Object>>,

@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use http::header::{AUTHORIZATION, HOST};
 use http::{HeaderValue, Request, Response, StatusCode, Uri};
@@ -15,6 +16,7 @@ use serde_json::json;
 
 use super::error::{self, invalid_config};
 use super::plugin::{self, Credential};
+use super::{READINESS_PATH, error_page};
 use crate::Result;
 use crate::config::KubernetesConfig;
 
@@ -23,6 +25,8 @@ pub(crate) struct Connector {
     pub(crate) config: KubernetesConfig,
     application_client: Option<Client>,
     cluster: Mutex<Option<Arc<Cluster>>>,
+    /// `true` once a session has opened, which proves that the address leads to an API server.
+    had_session: AtomicBool,
 }
 
 /// The last usable configuration.
@@ -53,7 +57,15 @@ enum Route {
 
 impl Connector {
     pub(crate) fn new(config: KubernetesConfig, application_client: Option<Client>) -> Self {
-        Self { config, application_client, cluster: Mutex::default() }
+        Self { config, application_client, cluster: Mutex::default(), had_session: AtomicBool::new(false) }
+    }
+
+    pub(crate) fn record_session(&self) {
+        self.had_session.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn had_session(&self) -> bool {
+        self.had_session.load(Ordering::Relaxed)
     }
 
     /// Names the server for error messages.
@@ -208,6 +220,7 @@ impl Pool {
     }
 
     /// Sends a request. Repeats it only with another token, after the server has refused the first.
+    /// An [error page](error_page) is an error.
     pub(super) async fn send(&self, request: &Request<Bytes>) -> Result<Response<Body>> {
         match &self.route {
             Route::Own(cluster, _) => match (&cluster.token, &cluster.plugin) {
@@ -234,7 +247,11 @@ impl Pool {
             value.set_sensitive(true);
             head.headers.insert(AUTHORIZATION, value);
         }
-        let response = self.client.send(Request::from_parts(head, body)).await.map_err(failed)?;
+
+        let mut response = self.client.send(Request::from_parts(head, body)).await.map_err(failed)?;
+        if request.uri() != READINESS_PATH {
+            response = error_page::reject(response, request.method()).await?;
+        }
         match response.status() {
             StatusCode::UNAUTHORIZED => Err(error::unauthenticated("the credentials were refused")),
             _ => Ok(response),

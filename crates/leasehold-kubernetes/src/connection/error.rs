@@ -74,7 +74,7 @@ pub(super) fn from_transport(error: &kube::Error, method: &Method) -> BackendErr
     }
 }
 
-/// A reply with an error status. The body is usually a `Status`, but a 429 has plain text.
+/// A reply of the API server with an error status. The body is a `Status`, or the text of a 429.
 pub(super) struct Refusal {
     pub(super) code: StatusCode,
     status: Value,
@@ -89,8 +89,8 @@ impl Refusal {
         self.status["message"].as_str().unwrap_or_default()
     }
 
-    /// Returns `true` if the Lease is missing, exists already, or fails a precondition. A 404 of a
-    /// proxy or of a starting server says nothing about the Lease.
+    /// Returns `true` if the Lease is missing, exists already, or fails a precondition. A 404
+    /// without the Lease's kind, as from a starting server, says nothing about the Lease.
     pub(super) fn is_mismatch(&self, method: &Method) -> bool {
         match (self.code.as_u16(), self.status["details"]["kind"].as_str()) {
             (404 | 409, Some("leases" | "Lease")) => true,
@@ -114,7 +114,7 @@ impl Refusal {
                 (PermissionDenied, "exempt this namespace from the policy")
             }
             403 => (PermissionDenied, RIGHTS),
-            404 => (Unavailable, "check that the address leads to an API server"),
+            404 => (no_reply_kind(method), "check that the address leads to an API server"),
             409 | 410 => (Unavailable, ""),
             413 => (TooLarge, ""),
             422 if message.contains("Too long") => (TooLarge, "remove foreign annotations from the Lease"),

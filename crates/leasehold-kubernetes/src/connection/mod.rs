@@ -5,14 +5,16 @@
 //! 1. A session has its own pool of HTTP/1.1 connections, with a connection per running request.
 //! 2. A [`Call`] is an operation of several requests. In a call of the application, each success
 //!    restarts the timeout. The engine limits these calls.
-//! 3. A request is repeated only after a refusal that proves that nothing was applied.
-//! 4. Idle connections can die silently. So after a timeout, a slow renewal or a server's error,
-//!    the pool is discarded. Running requests keep their connections.
+//! 3. A request is repeated only after a refusal that proves that nothing was applied. An
+//!    [error page](error_page) proves nothing.
+//! 4. Idle connections can die silently. So after a timeout, a slow renewal, a server's error or
+//!    an error page, the pool is discarded. Running requests keep their connections.
 //! 5. A single call creates the next pool. Renewals do not wait for that call, which may hang.
 //! 6. Dropping a request closes its connection. A write may still be applied.
 
 mod connector;
 mod error;
+mod error_page;
 mod plugin;
 mod watch;
 
@@ -34,6 +36,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 pub(crate) use self::connector::Connector;
 use self::connector::Pool;
 use self::error::{Refusal, no_reply_kind};
+use self::error_page::ErrorPage;
 pub(crate) use self::watch::{Event, Watch};
 use crate::Result;
 use crate::lease::{Lease, Object};
@@ -43,6 +46,9 @@ pub(crate) const MAX_CALLS: usize = 16;
 
 /// The verbs that a session needs on Leases.
 pub(crate) const VERBS: [&str; 6] = ["get", "list", "watch", "create", "patch", "delete"];
+
+/// The only path that the API server answers with plain text.
+const READINESS_PATH: &str = "/readyz";
 
 /// A session's access to the Leases of a Kubernetes namespace.
 pub(crate) struct Api {
@@ -205,7 +211,8 @@ impl Call<'_> {
         let response = self.fetch(&format!("{}?{query}", self.api.leases)).await?;
         let date = response.headers().get(DATE).and_then(|date| date.to_str().ok());
         let server_time = date.and_then(|date| httpdate::parse_http_date(date).ok());
-        let Object { metadata, items, .. } = self.parse(&Method::GET, response).await?;
+        let is_list = |object: &Object| object.kind == "LeaseList";
+        let Object { metadata, items, .. } = self.parse(&Method::GET, response, is_list).await?;
         let revision = metadata.revision()?;
         let objects = items.unwrap_or_default();
         Ok(Listing { objects, revision, next_page: metadata.next_page, server_time })
@@ -218,7 +225,7 @@ impl Call<'_> {
     }
 
     pub(crate) async fn version(&self) -> Result<Value> {
-        self.parse(&Method::GET, self.fetch("/version").await?).await
+        self.parse(&Method::GET, self.fetch("/version").await?, Value::is_object).await
     }
 
     /// Tries one of the [`VERBS`], without changing anything.
@@ -243,8 +250,10 @@ impl Call<'_> {
 
     async fn on_lease(&self, method: &str, suffix: &str, body: Option<&Value>) -> Result<Option<Object>> {
         let request = request(method, &format!("{}{suffix}", self.api.leases), body)?;
+        let is_lease =
+            |object: &Object| object.kind == "Lease" || (method == "DELETE" && object.kind == "Status");
         match Box::pin(self.send(&request)).await? {
-            Ok(response) => self.parse(request.method(), response).await.map(Some),
+            Ok(response) => self.parse(request.method(), response, is_lease).await.map(Some),
             Err(refusal) if refusal.is_mismatch(request.method()) => Ok(None),
             // A test in a JSON patch has failed.
             Err(refusal) if refusal.code == 422 && body.is_some_and(Value::is_array) => Ok(None),
@@ -252,9 +261,17 @@ impl Call<'_> {
         }
     }
 
-    async fn parse<T: DeserializeOwned>(&self, method: &Method, response: Response<Body>) -> Result<T> {
-        serde_json::from_slice(&self.read_body(method, response).await?)
-            .map_err(|_| self.error(no_reply_kind(method), "the reply is not the JSON of an API server"))
+    /// Decodes the body of a success. A proxy's page can be valid JSON too.
+    async fn parse<T: DeserializeOwned>(
+        &self,
+        method: &Method,
+        response: Response<Body>,
+        is_expected: impl Fn(&T) -> bool,
+    ) -> Result<T> {
+        let page = ErrorPage(response.status());
+        let body = self.read_body(method, response).await?;
+        let decoded = serde_json::from_slice(&body).ok().filter(is_expected);
+        decoded.ok_or_else(|| self.describe(page.to_error(method)))
     }
 
     async fn read_body(&self, method: &Method, response: Response<Body>) -> Result<Bytes> {
@@ -291,7 +308,7 @@ impl Call<'_> {
                 sleep(pause).await;
             } else if error.kind() == PermissionDenied && !is_ready {
                 // A starting server denies everything until it has loaded the roles.
-                let status = self.send_once(&self::request("GET", "/readyz", None)?).await?.status();
+                let status = self.send_once(&self::request("GET", READINESS_PATH, None)?).await?.status();
                 is_ready = !status.is_server_error() && status != StatusCode::FORBIDDEN;
                 if !is_ready {
                     let cause = format!("the server may be starting: {}", error.message());
@@ -311,7 +328,11 @@ impl Call<'_> {
                 "no time was left after the address lookup, the credential plugin or earlier requests",
             ));
         };
-        let pool = pool.map_err(|error| self.describe(error))?;
+        let had_session = self.api.connector.had_session();
+        let failed = |error, method: &Method| self.describe(error_page::settle(error, method, had_session));
+        // The choice of an address only reads.
+        let pool = pool.map_err(|error| failed(error, &Method::GET))?;
+
         let mut sending = std::pin::pin!(timeout_at(self.deadline(), pool.send(request)));
         let sent = tokio::select! {
             sent = &mut sending => sent,
@@ -324,6 +345,6 @@ impl Call<'_> {
             self.api.discard(&pool);
         }
         let timed_out = |_| Err(BackendError::new(no_reply_kind(request.method()), "no reply in time"));
-        sent.unwrap_or_else(timed_out).map_err(|error| self.describe(error))
+        sent.unwrap_or_else(timed_out).map_err(|error| failed(error, request.method()))
     }
 }

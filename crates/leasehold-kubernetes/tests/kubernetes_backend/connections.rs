@@ -107,7 +107,7 @@ async fn a_429_is_waited_out_and_a_404_of_a_proxy_ends_no_session() {
     let node = place.connect(place.via_gateway(), TTL).await;
     let creation = place.gateway.catch(&["POST"]);
     let locking = spawn_lock(node.mutex("a"));
-    soon(creation).await.answer("429 Too Many Requests");
+    soon(creation).await.answer_with("429 Too Many Requests", "Too many requests, please try again later.\n");
     let refused_at = Instant::now();
     let guard = granted(locking).await;
     assert!(refused_at.elapsed() >= Duration::from_secs(1), "Retry-After is obeyed");

@@ -9,4 +9,5 @@ mod edits;
 mod expiry;
 mod guarded_writes;
 mod refusals;
+mod reverse_proxy;
 mod support;
