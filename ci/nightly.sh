@@ -194,7 +194,7 @@ nightly kubernetes-oldest 'kubernetes testkit fixtures' kubernetes 1.29.4
 nightly clients 'etcd zookeeper redis' all_tests --test={etcd,zookeeper,redis}_backend -- interop:: redis_py::
 nightly processes 'leasehold memory etcd zookeeper redis postgres' processes
 nightly tables '' tables
-nightly cli 'leasehold postgres sqlite kubernetes cli' tests_in crates/leasehold-cli --skip unfit_servers::
+nightly cli 'leasehold etcd postgres sqlite kubernetes cli' tests_in crates/leasehold-cli --skip unfit_servers::
 nightly unfit-servers 'etcd zookeeper postgres cli' unfit_servers
 nightly tools 'testkit fixtures history bench chaos' test_tools
 nightly examples 'leasehold memory postgres sqlite examples' ci/steps/examples.sh

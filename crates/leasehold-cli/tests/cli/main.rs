@@ -26,6 +26,7 @@ mod outage;
 mod postgres_doctor;
 mod postgres_url;
 mod redis_py;
+mod reverse_proxy;
 mod scheduling;
 mod schema;
 mod security;
