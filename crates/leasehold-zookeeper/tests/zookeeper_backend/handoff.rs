@@ -9,15 +9,16 @@ use std::time::Duration;
 use futures::future::{self, BoxFuture, join_all};
 use futures::{FutureExt, join};
 use leasehold_core::backend::{
-    AttemptId, AttemptIds, EnqueueStatus, KeyPath, Mode, Queue, QueueScope, Session, UpdateEntry, WaitOutcome,
+    AttemptId, AttemptIds, KeyPath, Mode, Queue, QueueScope, Session, UpdateEntry, WaitOutcome,
 };
 use leasehold_core::config::Namespace;
 use leasehold_core::{Coordinator, Held};
-use leasehold_fixtures::servers::{ServerOptions, ZooKeeperCluster};
+use leasehold_fixtures::servers::ZooKeeperCluster;
 use leasehold_testkit::proxy::Proxy;
 use tokio::time::sleep;
 use zookeeper_client::{Acls, Client};
 
+use crate::evidence;
 use crate::fixture::*;
 
 /// Waits until the shared server has this many watches of `session`.
@@ -253,33 +254,55 @@ impl Grants {
     }
 }
 
-/// Removes the entry behind the holder, and returns its order.
-async fn remove_successor(queue: &dyn Queue, held: &Held) -> Option<u64> {
-    let entries = retry_transient(|| queue.entries()).await;
-    let next = entries.into_iter().find(|entry| entry.order > held.fencing_token().order())?;
-    retry_transient(|| queue.withdraw(next.attempt, EnqueueStatus::Confirmed)).await;
-    Some(next.order)
+/// Removes the entry behind the holder's, and returns its order. Returns `None` unless the removal
+/// is confirmed.
+///
+/// The transaction requires the holder's node. After a lost session, the next entry holds the lock.
+async fn remove_successor(operator: &Client, queue: &KeyPath, holder: AttemptId) -> Option<u64> {
+    let mut nodes = operator.list_children(&format!("/{queue}")).await.ok()?;
+    nodes.sort_by_key(|node| node.rsplit('-').next().map(str::to_owned));
+    let position = nodes.iter().position(|node| node.starts_with(&holder.to_string()))?;
+    let own = format!("/{queue}/{}", nodes[position]);
+    let next = format!("/{queue}/{}", nodes.get(position + 1)?);
+    let created = operator.check_stat(&next).await.ok()??.czxid;
+
+    let mut transaction = operator.new_multi_writer();
+    transaction.add_check_version(&own, -1).unwrap();
+    transaction.add_delete(&next, None).unwrap();
+    transaction.commit().await.ok()?;
+    Some(created.cast_unsigned())
 }
 
-/// Prints the servers' own evidence of diverged data, which a restart under load can cause.
-async fn print_divergence(cluster: &ZooKeeperCluster) {
-    for server in cluster.nodes() {
-        let metrics = server.try_four_letter("mntr").await.unwrap_or_default();
-        let mismatches = metrics.lines().find(|line| line.starts_with("zk_digest_mismatches_count"));
-        eprintln!("{}: {}", server.endpoint(), mismatches.unwrap_or("no answer"));
-    }
+#[tokio::test]
+async fn the_attack_removes_a_waiter_but_never_the_next_holder() {
+    let endpoint = server().await.endpoint();
+    let ns = namespace();
+    let ids = AttemptIds::new().unwrap();
+    let operator = observer(&endpoint).await;
+    let session = open(&endpoint, &ns).await;
+    let path = lock(&ns, "a");
+    let queue = session.queue(&path);
+    let holder = enqueue(&*queue, &ids).await;
+    let waiter_order = enqueue_exclusive(&*queue, ids.next()).await;
+    let next_holder = enqueue(&*queue, &ids).await;
+
+    assert_eq!(remove_successor(&operator, &path, holder).await, Some(waiter_order));
+    withdraw(&*queue, holder).await;
+    assert_eq!(remove_successor(&operator, &path, holder).await, None);
+
+    assert_eq!(attempts(&*queue).await, [next_holder]);
 }
 
 /// All steps. Waiters give up and are removed, while connections break and leaders die.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes too long for the gate"]
 async fn an_ensemble_under_attack_has_one_holder() {
-    let cluster = ZooKeeperCluster::start(ServerOptions::default()).await;
+    let cluster = ZooKeeperCluster::start(evidence::server_options()).await;
     let ns = namespace();
     let proxies = join_all(cluster.endpoints().iter().map(|endpoint| Proxy::start(endpoint))).await;
     let nodes = join_all((0..5).map(|_| coordinator(proxies.iter().map(Proxy::endpoint), &ns))).await;
-    let operator = open(&cluster.endpoints()[0], &ns).await;
-    let queue = operator.queue(&lock(&ns, "a"));
+    let operator = observer(&cluster.endpoints().join(",")).await;
+    let queue = lock(&ns, "a");
     let grants = Mutex::new(Grants::default());
     let is_over = AtomicBool::new(false);
     let contend = async |node: &Coordinator| {
@@ -289,7 +312,7 @@ async fn an_ensemble_under_attack_has_one_holder() {
             }
             let Ok(Some(guard)) = node.mutex("a").try_lock_for(timeout).await else { continue };
             if grants.lock().unwrap().record(guard.held()) % 4 == 0 {
-                let removed = remove_successor(&*queue, &guard).await;
+                let removed = remove_successor(&operator, &queue, guard.held().attempt()).await;
                 grants.lock().unwrap().removed.extend(removed);
             }
             tokio::task::yield_now().await;
@@ -321,7 +344,7 @@ async fn an_ensemble_under_attack_has_one_holder() {
     // Two of the sessions have a second contender.
     let contenders = join_all(nodes.iter().cycle().take(7).map(&contend));
     if let Err(panic) = AssertUnwindSafe(future::join(attack, contenders)).catch_unwind().await {
-        print_divergence(&cluster).await;
+        evidence::keep(&cluster, ns.as_str()).await;
         resume_unwind(panic);
     }
     assert!(grants.into_inner().unwrap().removed.len() > 100);

@@ -7,6 +7,7 @@ mod clock_jumps;
 mod costs;
 mod defaults;
 mod entries;
+mod evidence;
 mod faults;
 mod fixture;
 mod groups;
