@@ -107,6 +107,8 @@ async fn reports_healthy_zookeeper_and_capped_ttl() {
     assert_eq!(status, Some(0), "{findings:?}");
     assert_eq!(count(&findings, "server", "ok", &format!("{} is zookeeper 3.", server.endpoint())), 1);
     assert_eq!(count(&findings, "server", "ok", "standalone"), 1, "{findings:?}");
+    assert_eq!(count(&findings, "server", "warning", ""), 0, "{findings:?}");
+    assert_eq!(count(&findings, "server", "note", ""), 0, "{findings:?}");
     assert_eq!(count(&findings, "ttl", "warning", "1m instead of the requested 1day"), 1, "{findings:?}");
     for (ttl, severity) in [("5m", "warning"), ("30s", "ok"), ("15s", "ok")] {
         let (findings, _) = run_doctor(&format!("{url}?tick=500ms&ttl={ttl}"), &[]).await;
@@ -125,6 +127,26 @@ async fn warns_about_a_short_ttl_on_a_zookeeper_ensemble() {
 
     let (findings, _) = run_doctor(&url, &["--ttl", "29s"]).await;
     assert_eq!(count(&findings, "ttl", "warning", "death of the leader"), 1, "{findings:?}");
+}
+
+#[tokio::test]
+async fn warns_about_an_old_zookeeper_ensemble_and_asks_for_mntr() {
+    let options = ServerOptions::default().config_line("4lw.commands.whitelist=srvr");
+    let cluster = ZooKeeperCluster::start(options).await;
+    let url = format!("zookeeper://{}/doctor?connect_timeout=20s", cluster.endpoints().join(","));
+    // Debian has 3.8.0, but the environment can select another version.
+    let srvr = cluster.node(0).four_letter("srvr").await;
+    let version = srvr.strip_prefix("Zookeeper version: ").unwrap().split(['.', '-']).take(3);
+    let is_old = version.map(|number| number.parse::<u32>().unwrap()).lt([3, 9, 4]);
+
+    let (findings, status) = run_doctor(&url, &[]).await;
+
+    assert_eq!(status, Some(0), "{findings:?}");
+    let warnings = if is_old { 3 } else { 0 };
+    assert_eq!(count(&findings, "server", "warning", "two holders"), warnings, "{findings:?}");
+    let names_version = |finding: &&Value| finding["remedy"].to_string().contains("3.9.4 or later");
+    assert_eq!(findings.iter().filter(names_version).count(), warnings, "{findings:?}");
+    assert_eq!(count(&findings, "server", "note", "mntr"), 3, "{findings:?}");
 }
 
 #[tokio::test]

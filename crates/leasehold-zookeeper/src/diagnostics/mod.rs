@@ -1,15 +1,20 @@
 //! Status reports of the ensemble's servers.
 //!
-//! Uses the four-letter word `srvr`, which servers allow by default, and `mntr` for extra details.
+//! Uses the four-letter word `srvr`, which servers allow by default, and `mntr` for diverged data.
 
+mod divergence;
+
+use std::cmp::Reverse;
 use std::time::Duration;
 use std::{fmt, io};
 
+use futures::future::join_all;
 use leasehold_core::backend::{BackendError, BackendErrorKind, Endpoint, Finding, ServerReport, Severity};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+use self::divergence::{CheckedServer, Mismatches};
 use crate::connection::ensemble::Ensemble;
 #[cfg(feature = "tls")]
 use crate::connection::tls::TlsSettings;
@@ -20,9 +25,6 @@ const MAX_RESPONSE_BYTES: u64 = 64 * 1024;
 
 #[cfg(feature = "tls")]
 const WHAT: &str = "check of a server";
-
-/// Counts how often a server's data differed from its leader or log. Available since 3.6.
-const DIGEST_MISMATCH_METRIC: &str = "zk_digest_mismatches_count";
 
 pub(crate) async fn server_reports(ensemble: &Ensemble, limit: Duration) -> Vec<ServerReport> {
     let report = |endpoint| Server::new(ensemble, endpoint).server_report(limit);
@@ -37,7 +39,33 @@ pub(crate) async fn server_reports(ensemble: &Ensemble, limit: Duration) -> Vec<
             ));
         }
     }
+
+    check_digests(ensemble, &mut reports, limit).await;
+    for report in &mut reports {
+        let warning = version_warning(report);
+        report.findings.extend(warning);
+        report.findings.sort_by_key(|finding| Reverse(finding.severity));
+    }
     reports
+}
+
+/// Asks each server with a supported version for its digest mismatches, and adds the findings.
+async fn check_digests(ensemble: &Ensemble, reports: &mut [ServerReport], limit: Duration) {
+    let endpoints = ensemble.endpoints.known();
+    let endpoints = &endpoints;
+    let supported = reports
+        .iter_mut()
+        .filter(|report| report.version.as_deref().is_some_and(|version| !is_too_old(version)));
+    let checks = supported.map(|report| async move {
+        let mismatches = match endpoints.iter().find(|endpoint| endpoint.to_string() == report.endpoint) {
+            Some(endpoint) => Server::new(ensemble, endpoint.clone()).mismatches(limit).await,
+            None => Mismatches::Unknown,
+        };
+        CheckedServer { report, mismatches }
+    });
+
+    let mut servers = join_all(checks).await;
+    divergence::add_findings(&mut servers);
 }
 
 /// Returns `true` if the server replies or closes the connection. Waits while the server is silent.
@@ -68,13 +96,14 @@ impl Server {
             Ok(response) => read_srvr(&response, &mut report),
             Err(error) => report.findings.push(Finding::from_error(error)),
         }
-        if report.version.is_some() {
-            // `mntr` may be disabled. The report is valid without it.
-            if let Ok(Ok(response)) = timeout(limit, self.send_command("mntr")).await {
-                report.findings.extend(read_mntr(&response));
-            }
-        }
         report
+    }
+
+    async fn mismatches(self, limit: Duration) -> Mismatches {
+        match timeout(limit, self.send_command("mntr")).await {
+            Ok(Ok(response)) => Mismatches::of_mntr(&response),
+            Ok(Err(_)) | Err(_) => Mismatches::Unknown,
+        }
     }
 
     async fn send_command(&self, command: &str) -> Result<String, BackendError> {
@@ -157,17 +186,32 @@ fn read_srvr(response: &str, report: &mut ServerReport) {
 
 /// Returns `true` for a version without the request that a new session tests.
 fn is_too_old(version: &str) -> bool {
-    let numbers: Vec<u32> = version.split('.').map_while(|number| number.parse().ok()).collect();
-    matches!(numbers[..], [major, minor, ..] if (major, minor) < (3, 6))
+    is_before(version, [3, 6, 0])
 }
 
-fn read_mntr(response: &str) -> Option<Finding> {
-    let text = response.lines().find_map(|line| line.strip_prefix(DIGEST_MISMATCH_METRIC))?;
-    let times = text.trim().parse::<u64>().ok().filter(|times| *times > 0)?;
+/// Returns `false` for a version that cannot be parsed.
+fn is_before(version: &str, bound: [u32; 3]) -> bool {
+    let numbers: Vec<u32> = version.split('.').map_while(|number| number.parse().ok()).collect();
+    numbers.first_chunk::<3>().is_some_and(|numbers| *numbers < bound)
+}
+
+/// Returns a warning for a member of an ensemble with a version before 3.9.4.
+///
+/// Before 3.9.3, a follower can lose logged writes (ZOOKEEPER-4541 and 4712). In 3.9.3, a leader
+/// can pass on a log with a gap (ZOOKEEPER-4925).
+fn version_warning(report: &ServerReport) -> Option<Finding> {
+    let version = report.version.as_deref()?;
+    let is_member = report.role.as_deref().is_some_and(|role| role != "standalone");
+    if !is_member || is_too_old(version) || !is_before(version, [3, 9, 4]) {
+        return None;
+    }
+
     Some(Finding::new(
-        Severity::Problem,
-        format!("the server's data differ from its leader or its own log ({DIGEST_MISMATCH_METRIC} {times})"),
-        "stop the server, empty its data directory except for the file myid, and restart it to copy the ensemble's data; this resets the counter",
+        Severity::Warning,
+        format!(
+            "version {version} has known bugs that can lose writes in a leader change, and give a lock two holders"
+        ),
+        "upgrade the ensemble to 3.9.4 or later; no version is immune, so also monitor the servers for digest mismatches",
     ))
 }
 
@@ -211,10 +255,21 @@ mod tests {
     }
 
     #[test]
-    fn digest_mismatches_are_reported_as_a_problem() {
-        let text = |count: &str| format!("zk_server_state\tleader\nzk_digest_mismatches_count\t{count}\n");
-        assert_eq!(read_mntr(&text("2")).unwrap().severity, Severity::Problem);
-        assert_eq!(read_mntr(&text("0")), None);
-        assert_eq!(read_mntr("mntr is not executed because it is not in the whitelist.\n"), None);
+    fn only_a_member_of_an_ensemble_before_3_9_4_gets_a_warning() {
+        let warning = |version, role| {
+            version_warning(&report(&format!("Zookeeper version: {version}-a\nMode: {role}\n")))
+        };
+
+        for version in ["3.6.4", "3.8.0", "3.8.6", "3.9.2", "3.9.3"] {
+            for role in ["leader", "follower", "observer"] {
+                let warning = warning(version, role).unwrap();
+                assert!(warning.severity == Severity::Warning && warning.remedy.contains("3.9.4"));
+            }
+            assert_eq!(warning(version, "standalone"), None);
+        }
+        // A version before 3.6 has a problem instead.
+        for version in ["3.5.10", "3.9.4", "3.9.10", "3.10.0", "4.0.0", "unknown"] {
+            assert_eq!(warning(version, "leader"), None, "{version}");
+        }
     }
 }
