@@ -161,6 +161,10 @@ impl<A: BackendHooks> Session for HookedSession<A> {
         self.session.read(register).await
     }
 
+    async fn read_confirmed(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
+        self.session.read_confirmed(register).await
+    }
+
     async fn write(
         &self,
         register: &KeyPath,

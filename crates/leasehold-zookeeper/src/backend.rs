@@ -240,6 +240,7 @@ impl LockBackend for ZooKeeperBackend {
     fn capabilities(&self) -> Capabilities {
         // The minimum TTL is two ticks, but the tick is unknown before connecting.
         let mut capabilities = Capabilities::full(Duration::ZERO, MAX_VALUE_BYTES);
+        capabilities.fresh_reads = false;
         capabilities.default_ttl = DEFAULT_TTL;
         capabilities.client_layouts = layout::SUPPORTED_LAYOUTS;
         capabilities.has_ambiguous_root = self.has_ambiguous_root;

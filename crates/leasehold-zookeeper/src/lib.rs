@@ -90,6 +90,9 @@
 //! - A register read is a `sync` and two pipelined reads, for the value and for the marker.
 //! - A register write or deletion is one transaction. With an expected version, a `sync` and a read
 //!   come first, unless the session has recently read or conditionally written this version.
+//! - A `sync` does not exclude a stale read. So before a change of a register is skipped, the read
+//!   is repeated behind a transaction that changes nothing. Such a transaction also precedes the
+//!   search for an entry with an unknown node, such as after a lost reply.
 //! - A page of records lists the shards, and reads only the needed shards. A shard has a 256th of
 //!   the records. Any other kind of register is listed in a single reply, which may exceed 1 MB.
 //! - A session uses one connection and sends a `sync` every tick. If this gives fewer than six

@@ -14,11 +14,13 @@
 //!    - Any different content may have been created after this deletion. To start again could
 //!      delete twice, so the result is [`ErrorKind::Indeterminate`].
 //! 4. A deletion also removes a placeholder, but does not start again if a writer was faster.
-//! 5. Dropping the future starts no further deletion. A started deletion may still be applied.
+//! 5. Only a read that cannot be stale proves the lack of a value (`Session` contract, clause 5).
+//! 6. Dropping the future starts no further deletion. A started deletion may still be applied.
 
 use crate::client::coordinator::Resource;
 use crate::client::register_record::{RegisterRecord, without_placeholder};
 use crate::client::requests::request_idempotent;
+use crate::contract::key_path::KeyPath;
 use crate::contract::session::{DeleteOutcome, VersionedValue};
 use crate::error::{Error, ErrorKind};
 
@@ -44,7 +46,7 @@ impl Resource {
         let register = self.path(operation)?;
         let mut backoff = self.conflict_backoff();
         loop {
-            let stored = self.read_register(operation, &register).await?;
+            let stored = self.read_for_deletion(operation, &register).await?;
             let value = without_placeholder(stored.as_ref()).cloned();
             let has_value = value.is_some();
             check(value).await?;
@@ -54,6 +56,20 @@ impl Resource {
                 _ => return Ok(has_value),
             }
         }
+    }
+
+    /// Reads the register. The result can only be stale if it has a value.
+    async fn read_for_deletion(
+        &self,
+        operation: &'static str,
+        register: &KeyPath,
+    ) -> Result<Option<VersionedValue>, Error> {
+        let stored = self.read_register(operation, register).await?;
+        let has_value = without_placeholder(stored.as_ref()).is_some();
+        if has_value || self.coordinator().capabilities().fresh_reads {
+            return Ok(stored);
+        }
+        self.read_register_confirmed(operation, register).await
     }
 
     /// Deletes the register at `version`. Returns `true` if this call made the deletion.

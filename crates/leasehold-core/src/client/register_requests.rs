@@ -26,6 +26,23 @@ impl Resource {
         .await
     }
 
+    /// Reads a register, and never returns a stale result. Precedes the decision to skip a change.
+    ///
+    /// # Errors
+    /// As [`Resource::read_with_retry`].
+    pub(crate) async fn read_register_confirmed(
+        &self,
+        operation: &'static str,
+        register: &KeyPath,
+    ) -> Result<Option<VersionedValue>, Error> {
+        let register = register.clone();
+        self.read_with_retry(operation, move |live| {
+            let register = register.clone();
+            async move { live.session.read_confirmed(&register).await }
+        })
+        .await
+    }
+
     /// Writes a register, if the write's conditions are met.
     ///
     /// # Errors

@@ -27,8 +27,9 @@
 //!    unchanged. After a conflict it starts again, with exponential backoff and jitter to spread
 //!    the writers. Some caller always succeeds, because only an applied write or deletion causes a
 //!    conflict. The updates of a coordinator [take turns](super::update_turns).
-//! 5. An update with nothing to write ends after the read, which is never stale (`Session`
-//!    contract, clause 5).
+//! 5. An update with nothing to write ends only after a read that cannot be stale (`Session`
+//!    contract, clause 5). Without `fresh_reads`, a confirmed read follows the first read. If it
+//!    shows another version, the update computes again, and needs no further confirmation.
 //! 6. A guarded write is registered with its hold until the outcome is known
 //!    ([`HoldState::begin_write`](crate::engine::held::HoldState::begin_write)). The service checks
 //!    only the entry, which several holders may use in turn.
@@ -76,6 +77,9 @@ pub(crate) enum WriteOutcome {
 pub(crate) enum Update<T> {
     /// Leave the register unchanged.
     Keep(T),
+    /// Leave the register unchanged, even if the read may be stale. For a caller that watches the
+    /// register, and then computes again.
+    KeepUnconfirmed(T),
     /// Write this value.
     Write(Bytes, T),
     /// Create a placeholder and compute again, because the first value depends on its version.
@@ -104,6 +108,12 @@ impl Resource {
     /// As [`Resource::read_register`], and [`ErrorKind::Corrupt`] for an invalid format.
     pub(crate) async fn read_record(&self, operation: &'static str) -> Result<RegisterRecord, Error> {
         let register = self.read_register(operation, &self.path(operation)?).await?;
+        RegisterRecord::decode(register.as_ref()).ok_or_else(|| self.corrupt_register(operation))
+    }
+
+    /// Reads like [`Resource::read_record`], but never returns a stale record.
+    async fn read_record_confirmed(&self, operation: &'static str) -> Result<RegisterRecord, Error> {
+        let register = self.read_register_confirmed(operation, &self.path(operation)?).await?;
         RegisterRecord::decode(register.as_ref()).ok_or_else(|| self.corrupt_register(operation))
     }
 
@@ -312,13 +322,26 @@ impl Resource {
         held: Option<&Held>,
         compute: &mut impl FnMut(&RegisterRecord) -> Result<Update<T>, Error>,
     ) -> Result<Option<UpdateOutcome<T>>, Error> {
+        let mut seen = self.read_record(operation).await?;
+        let mut may_be_stale = !self.coordinator().capabilities().fresh_reads;
         loop {
-            let seen = self.read_record(operation).await?;
             let (value, output) = match compute(&seen)? {
-                Update::Keep(output) => return Ok(Some(UpdateOutcome::Kept(output))),
+                Update::Keep(output) if may_be_stale => {
+                    let confirmed = self.read_record_confirmed(operation).await?;
+                    if confirmed.version == seen.version {
+                        return Ok(Some(UpdateOutcome::Kept(output)));
+                    }
+                    seen = confirmed;
+                    may_be_stale = false;
+                    continue;
+                }
+                Update::Keep(output) | Update::KeepUnconfirmed(output) => {
+                    return Ok(Some(UpdateOutcome::Kept(output)));
+                }
                 Update::Write(value, output) => (value, output),
                 Update::Reserve => {
                     self.reserve(operation, held).await?;
+                    seen = self.read_record(operation).await?;
                     continue;
                 }
             };

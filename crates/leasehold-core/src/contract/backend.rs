@@ -178,6 +178,9 @@ pub struct Capabilities {
     /// `true` if only a client with the right to write can cause a notification. Otherwise the
     /// engine checks a lasting grant against the service, if the grant rests on notifications.
     pub trusted_notifications: bool,
+    /// `true` if a read of a register is as new as every earlier reply to any session. Otherwise
+    /// the engine [confirms a read](Session::read_confirmed) before it skips a change.
+    pub fresh_reads: bool,
     /// The smallest TTL that the service grants, or zero if unknown in advance.
     pub min_ttl: Duration,
     /// The TTL that a session requests by default. With the service's usual settings, a session
@@ -207,6 +210,7 @@ impl Capabilities {
             fifo: true,
             conditional_writes: true,
             trusted_notifications: true,
+            fresh_reads: true,
             min_ttl,
             default_ttl: DEFAULT_TTL,
             max_value_bytes,

@@ -37,8 +37,10 @@ use crate::contract::session_deadline::LivenessCell;
 ///    unreachable, they expire after the TTL. A dropped session stops renewing and may end
 ///    immediately.
 /// 5. An absent register has version 0. Each write gives a version above all earlier versions of
-///    the register, also after a deletion. A `read` is at least as new as everything that any
-///    session observed before the call.
+///    the register, also after a deletion. A `read_confirmed` is at least as new as everything
+///    that any session observed before the call, and so is the reason for a `VersionDiffers`. With
+///    [`fresh_reads`](crate::backend::Capabilities::fresh_reads), this also holds for a `read`.
+///    Otherwise a `read` is only as new as every earlier reply to this session.
 /// 6. `write` checks its conditions and writes in a single transaction of the service. If the reply
 ///    is lost, the backend returns `Indeterminate` and never repeats the write. `if_held` is met
 ///    only by an entry that [matches](HeldEntry::matches), whichever session sends the write.
@@ -50,9 +52,10 @@ use crate::contract::session_deadline::LivenessCell;
 ///    Waits in `register_changed` then end, and no write or deletion with an earlier version is
 ///    applied any more. The format version is never deleted.
 /// 10. `registers` lists every register that exists during the whole call, and no register that
-///     any session saw deleted before the call. Keys that leasehold cannot have written are
-///     skipped. For a [hashed kind](KeyKind::is_hashed), a call reads at most a small share of the
-///     registers beyond `count`, because every completion makes such a call.
+///     any session saw deleted before the call. Without `fresh_reads`, the listing can be as old as
+///     a `read`. Keys that leasehold cannot have written are skipped. For a
+///     [hashed kind](KeyKind::is_hashed), a call reads at most a small share of the registers
+///     beyond `count`, because every completion makes such a call.
 ///
 /// # Errors
 /// Unless stated otherwise, operations fail with the *general* kinds: `Unavailable`,
@@ -107,11 +110,17 @@ pub trait Session: Send + Sync + 'static {
     /// cannot find the entries that no attempt owns.
     async fn own_entries(&self) -> Result<Vec<OwnEntry>, BackendError>;
 
-    /// Reads a register.
+    /// Reads a register. Clause 5 says how new the result is.
+    async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError>;
+
+    /// Reads a register, at up to the cost of a write.
     ///
     /// The result is at least as new as every register or queue state that any session observed
-    /// earlier. Recipes rely on this when they decide to skip a write.
-    async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError>;
+    /// earlier. Recipes rely on this when they decide to skip a change. A backend without
+    /// [`fresh_reads`](crate::backend::Capabilities::fresh_reads) must implement this method.
+    async fn read_confirmed(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
+        self.read(register).await
+    }
 
     /// Writes a register, if the conditions are met.
     async fn write(

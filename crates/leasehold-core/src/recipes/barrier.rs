@@ -52,7 +52,8 @@ const LIFTED: &[u8] = b"lifted";
 ///
 /// [`Barrier::wait`] returns if the barrier was lifted at some time after the call. A waiter that
 /// has read the set barrier misses no lift, even if the barrier is set again before the next read.
-/// Reads are as fresh as [`Register`](crate::Register) reads.
+/// Reads are as fresh as [`Register`](crate::Register) reads. So on ZooKeeper, a wait can pass a
+/// barrier that another session has just set.
 ///
 /// A lost barrier looks like a deleted barrier. So a waiter fails with
 /// [`ErrorKind::Indeterminate`] if the set barrier vanishes. **A later wait returns immediately**,

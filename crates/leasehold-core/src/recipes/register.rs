@@ -77,7 +77,8 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// A read is at least as fresh as every reply to any client before the read began. The exception is
 /// ZooKeeper: a read can miss a write that another session has just completed, and a deposed leader
 /// serves old values until it notices its replacement. But a holder sees the writes of the lock's
-/// earlier holders, and a conditional write based on a stale value is never applied.
+/// earlier holders. A stale value never lets a conditional write succeed or fail, and never makes
+/// an update or a deletion end without a change.
 ///
 /// These guarantees have two conditions:
 ///

@@ -18,6 +18,7 @@
 //!    [`Indeterminate`](BackendErrorKind::Indeterminate).
 
 pub(crate) mod acl;
+mod catch_up;
 mod continuity;
 pub(crate) mod ensemble;
 pub(crate) mod survey;
@@ -40,6 +41,7 @@ use tokio_util::sync::CancellationToken;
 use zookeeper_client::{Acls, Client, CreateMode, CreateOptions, Error, SessionState, StateWatcher};
 
 use self::acl::{AclPolicy, NearestNode};
+pub(crate) use self::catch_up::CatchUp;
 pub(crate) use self::continuity::Continuity;
 use self::watches::Watches;
 use crate::error::{self, Idempotency};

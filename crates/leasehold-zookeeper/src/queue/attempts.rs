@@ -12,11 +12,14 @@
 //!    no creation is sent.
 //! 3. A creation precedes all later requests of the session. The client keeps requests in order,
 //!    even while disconnected, and fails the unanswered requests of a broken connection.
-//! 4. A request on an old connection can only be applied before the new connection is confirmed. A
+//! 4. A request on an old connection can only be accepted before the new connection is confirmed. A
 //!    server closes the old connection of a reconnecting session, and a leader processes a
 //!    follower's requests in order. After a move to another server, the request is rejected
 //!    (`SessionMovedException`).
-//! 5. So a `sync` followed by a listing shows every creation that can ever be applied.
+//! 5. So the leader has accepted every creation that can ever be applied before it gets a request
+//!    of the new connection. A listing behind a [transaction](crate::connection::CatchUp) shows
+//!    them all. A `sync` is not enough: on the leader, it can overtake a creation that a follower
+//!    has forwarded (`forward_learner_requests_to_commit_processor_disabled`).
 //!
 //! **Path budget.** When a session ends, the servers log the paths of all its entries in a single
 //! record. A server cannot read a record above `jute.maxbuffer`, 1 MiB by default, and then fails

@@ -24,8 +24,8 @@ use super::attempts::CreateStatus;
 use super::enqueue::CreatedEntry;
 use super::layout::NodeName;
 use super::listing::{Listing, as_unsigned, order};
-use crate::connection::Request;
 use crate::connection::acl::AclPolicy;
+use crate::connection::{CatchUp, Request};
 use crate::error;
 use crate::session::cleanup;
 
@@ -186,7 +186,7 @@ impl ZooKeeperQueue {
     ) -> Result<Option<PlacedEntry>, BackendError> {
         let client = request.client();
         if status == CreateStatus::Unknown {
-            request.read(client.sync(&self.directory.path)).await?;
+            request.read(CatchUp::Quorum.send(client, &self.directory.path)).await?;
         }
         let listing = self.list(request).await?;
         let Some(name) = listing.name_of(attempt) else {

@@ -2,7 +2,7 @@
 //!
 //! # Implementation
 //!
-//! 1. All requests follow a `sync`, so no listing shows a register that was seen deleted.
+//! 1. All requests follow a `sync`, so a listing is as new as a [plain read](super).
 //! 2. The shards are listed in order, and each in full. A shard exists as long as its records, so
 //!    the list of shards covers every record that exists during the whole call.
 //! 3. The first shard is listed together with the list of shards. The records are spread evenly, so

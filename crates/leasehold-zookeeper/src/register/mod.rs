@@ -3,8 +3,8 @@
 //! # Implementation
 //!
 //! 1. **Reads.** A server serves reads from its local state, which may be stale. So each read is
-//!    pipelined behind a `sync`, and sees at least the synced state. A limit of ZooKeeper remains:
-//!    a leader replies to `sync` at once, even if it is deposed or has commits left to apply.
+//!    pipelined behind a [`CatchUp`]. A plain read follows a `sync`, and can still be stale. A
+//!    confirmed read follows a transaction.
 //! 2. **Versions.** A register's version is the zxid of its last write. Zxids rise across the whole
 //!    ensemble, so versions also rise across deletions.
 //! 3. **Conditions.** A transaction cannot compare a zxid. It can compare the data version, which
@@ -15,7 +15,9 @@
 //!    with the expected zxid, and requires its marker and its data version in the transaction.
 //! 5. **Cache.** Reads and writes keep their stamps in a [`StampCache`]. An outdated stamp only
 //!    fails its transaction. Without a stamp of the expected zxid, the server is asked, as in 1.
-//! 6. A node without a marker was made by hand. Only its data version is required.
+//! 6. **Refusals.** A later version than the expected one refuses a condition for good, by 2. An
+//!    earlier version or an absent node may be stale, so a confirmed read decides.
+//! 7. A node without a marker was made by hand. Only its data version is required.
 
 mod layout;
 mod listing;
@@ -31,7 +33,7 @@ use leasehold_core::backend::{
 use zookeeper_client::Error;
 
 use crate::connection::watches::{InitialState, NodeEvent, WatchKind};
-use crate::connection::{Connection, MAX_VALUE_BYTES, Request, watch_retry};
+use crate::connection::{CatchUp, Connection, MAX_VALUE_BYTES, Request, watch_retry};
 use crate::queue::enqueue::commit;
 use crate::queue::listing::as_unsigned;
 use layout::RegisterNode;
@@ -50,13 +52,17 @@ impl Registers {
         Self { stamps: StampCache::new(connection.states()), connection }
     }
 
-    pub(crate) async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
+    pub(crate) async fn read(
+        &self,
+        register: &KeyPath,
+        catch_up: CatchUp,
+    ) -> Result<Option<VersionedValue>, BackendError> {
         let request = self.connection.request("reading a register")?;
         let client = request.client();
         let path = RegisterNode::of(register).path;
         request
             .run(async {
-                let stamp = self.load_stamp(&request, &path);
+                let stamp = self.load_stamp(&request, &path, catch_up);
                 let data = client.get_data(&path);
                 stamp.await?;
                 match data.await {
@@ -149,7 +155,7 @@ impl Registers {
     ) -> Result<Option<Stamp>, BackendError> {
         let is_expected = |stamp: &Stamp| stamp.version == version;
         let stamp = match self.stamps.take(path).filter(is_expected) {
-            None => self.load_stamp(request, path).await?.filter(is_expected),
+            None => self.load_stamp_since(request, path, version).await?.filter(is_expected),
             cached => cached,
         };
         // The data version is −1 after 2³² − 1 writes, and the server reads −1 as "any version".
@@ -160,17 +166,31 @@ impl Registers {
         Ok(stamp)
     }
 
+    /// Reads a stamp that has at least `version`, or else is confirmed.
+    async fn load_stamp_since(
+        &self,
+        request: &Request<'_>,
+        path: &str,
+        version: u64,
+    ) -> Result<Option<Stamp>, BackendError> {
+        match self.load_stamp(request, path, CatchUp::Sync).await? {
+            Some(stamp) if stamp.version >= version => Ok(Some(stamp)),
+            _ => self.load_stamp(request, path, CatchUp::Quorum).await,
+        }
+    }
+
     /// Reads and caches the current stamp. Passes the requests to the client when called, so a
-    /// later request is also behind the `sync`.
+    /// later request is also behind `catch_up`.
     fn load_stamp<'a>(
         &'a self,
         request: &'a Request<'_>,
         path: &'a str,
+        catch_up: CatchUp,
     ) -> impl Future<Output = Result<Option<Stamp>, BackendError>> + Send + 'a {
-        let synced = request.client().sync(path);
+        let caught_up = catch_up.send(request.client(), path);
         let listed = request.client().get_children(path);
         async move {
-            request.read(synced).await?;
+            request.read(caught_up).await?;
             let (children, stat) = match listed.await {
                 Err(Error::NoNode) => return Ok(None),
                 listed => listed.map_err(|error| request.read_error(error))?,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use leasehold_core::backend::AttemptId;
 use zookeeper_client::{Client, Error};
 
-use crate::connection::wait_connected;
+use crate::connection::{CatchUp, wait_connected};
 use crate::error;
 use crate::queue::attempts::CreateStatus;
 use crate::queue::layout::{Directory, NodeName};
@@ -57,7 +57,7 @@ pub(crate) async fn delete_attempt_nodes(
     directory: &Directory,
     attempt: AttemptId,
 ) -> Result<bool, Error> {
-    client.sync(&directory.path).await?;
+    CatchUp::Quorum.send(client, &directory.path).await?;
     let children = match client.list_children(&directory.path).await {
         Err(Error::NoNode) => return Ok(false),
         children => children?,

@@ -19,7 +19,7 @@ use leasehold_core::fencing::ZooKeeperCondition;
 use tokio::sync::watch;
 use zookeeper_client::{Error, MultiReadResult};
 
-use crate::connection::{Connection, Request};
+use crate::connection::{CatchUp, Connection, Request};
 use crate::queue::attempts::CreateStatus;
 use crate::queue::layout::{Directory, parse_node};
 use crate::queue::listing::Children;
@@ -119,7 +119,11 @@ impl Session for ZooKeeperSession {
     }
 
     async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
-        self.registers.read(register).await
+        self.registers.read(register, CatchUp::Sync).await
+    }
+
+    async fn read_confirmed(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
+        self.registers.read(register, CatchUp::Quorum).await
     }
 
     async fn write(

@@ -24,3 +24,4 @@ mod request_log;
 mod round_trips;
 mod saturation;
 mod shared_client;
+mod stale_reads;

@@ -150,6 +150,10 @@ impl Session for ReconciledSession {
         self.send(self.inner.read(register)).await
     }
 
+    async fn read_confirmed(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
+        self.send(self.inner.read_confirmed(register)).await
+    }
+
     async fn write(
         &self,
         register: &KeyPath,

@@ -120,7 +120,7 @@ impl Once {
         const OPERATION: &str = "delete";
         let path = self.record_path(OPERATION)?;
         self.runs.wait_for_withdrawals(&self.runs.path(OPERATION)?).await;
-        let stored = self.resource.read_register(OPERATION, &path).await?;
+        let stored = self.resource.read_register_confirmed(OPERATION, &path).await?;
         let record = stored.as_ref().and_then(|stored| Record::decode(&stored.value));
         let record = record.filter(|record| !self.is_expired(record));
         // Beside a valid record, further holders are about to find the record, and do not run.

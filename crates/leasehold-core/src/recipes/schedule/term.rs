@@ -253,7 +253,8 @@ impl<'a> Term<'a> {
                 Planned { state: plan.state, value: value.clone(), planned_at: plan.now, wake_time };
             if !may_write || stored.value.as_ref() == Some(&value) {
                 self.unconfirmed = None;
-                return Ok(Update::Keep(planned));
+                // The read shows the leader's own writes, and its wait notices all further writes.
+                return Ok(Update::KeepUnconfirmed(planned));
             }
             self.unconfirmed = Some(Write { value: value.clone(), reports: plan.reports });
             Ok(Update::Write(value, planned))

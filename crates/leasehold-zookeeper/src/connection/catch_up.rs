@@ -1,0 +1,50 @@
+//! Requests that bring the session's server up to date for the session's next read.
+//!
+//! # Implementation
+//!
+//! 1. A server answers reads from its local state, but only after the session's earlier requests.
+//! 2. A follower answers a `sync` once it has its leader's state. But a leader answers at once,
+//!    even if it is deposed, or has writes left to apply (ZOOKEEPER-1675).
+//! 3. A transaction is ordered behind all writes that the leader has accepted, and is answered
+//!    after a quorum has logged it. A deposed leader has no quorum.
+//! 4. Step 3 also holds for a transaction that changes nothing, or fails its check.
+
+use futures::FutureExt;
+use zookeeper_client::{Client, Error};
+
+use crate::error::split_txn_error;
+
+/// The request that precedes a read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum CatchUp {
+    /// A `sync`, after which the read can still be stale.
+    Sync,
+    /// A transaction with a single check. It costs the servers as much as a write.
+    Quorum,
+}
+
+impl CatchUp {
+    /// Passes the request to the client before the future is polled. The node at `path` may be
+    /// absent. Otherwise the session needs the right to read the node.
+    pub(crate) fn send<'a>(
+        self,
+        client: &'a Client,
+        path: &'a str,
+    ) -> impl Future<Output = Result<(), Error>> + Send + 'a {
+        match self {
+            Self::Sync => client.sync(path).left_future(),
+            Self::Quorum => check(client, path).right_future(),
+        }
+    }
+}
+
+fn check<'a>(client: &'a Client, path: &str) -> impl Future<Output = Result<(), Error>> + Send + use<'a> {
+    let mut transaction = client.new_multi_writer();
+    let reply = transaction.add_check_version(path, -1).map(|()| transaction.commit());
+    async move {
+        match reply?.await.map_err(split_txn_error) {
+            Ok(_) | Err((_, Error::NoNode)) => Ok(()),
+            Err((_, error)) => Err(error),
+        }
+    }
+}

@@ -1,0 +1,240 @@
+//! Decisions on a leader that serves stale reads, even after a `sync`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use futures::{FutureExt, join};
+use leasehold_core::backend::{AttemptIds, BackendErrorKind, EnqueueStatus, WithdrawOutcome};
+use leasehold_core::{Coordinator, Error, ErrorKind};
+use leasehold_fixtures::network::Network;
+use leasehold_fixtures::servers::{ServerOptions, ZooKeeperCluster, ZooKeeperServer};
+use leasehold_fixtures::{patient_builder, until};
+use tokio::net::TcpListener;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::fixture::*;
+use crate::request_log::Request::Transaction;
+use crate::request_log::RequestLog;
+
+/// Returns options with which a leader serves for two minutes without its followers.
+fn patient_servers() -> ServerOptions {
+    ServerOptions::default().config_line("syncLimit=240")
+}
+
+/// Returns the number of transactions that a leader has proposed, committed or not.
+async fn proposals(leader: &ZooKeeperServer) -> u64 {
+    let metrics = leader.four_letter("mntr").await;
+    let count = metrics.lines().find_map(|line| line.strip_prefix("zk_proposal_count\t"));
+    count.unwrap().parse().unwrap()
+}
+
+/// A call that changes nothing in the state of [`prepare`], but does after [`invalidate`].
+#[derive(Debug, Clone, Copy)]
+enum Change {
+    Lift,
+    Set,
+    CountDown,
+    Reset,
+    CompareNumber,
+    Update,
+    CompareAndSet,
+    CompareAndDelete,
+    Delete,
+    DeleteCompletion,
+}
+
+impl Change {
+    const ALL: [Self; 10] = [
+        Self::Lift,
+        Self::Set,
+        Self::CountDown,
+        Self::Reset,
+        Self::CompareNumber,
+        Self::Update,
+        Self::CompareAndSet,
+        Self::CompareAndDelete,
+        Self::Delete,
+        Self::DeleteCompletion,
+    ];
+
+    /// Makes the call. A comparison of the register expects `version`.
+    async fn call(self, node: &Coordinator, version: u64) -> Result<(), Error> {
+        match self {
+            Self::Lift => node.barrier("lifted").lift().await,
+            Self::Set => node.barrier("set").set().await,
+            Self::CountDown => node.latch("open", 1).count_down().await.map(drop),
+            Self::Reset => node.latch("closed", 1).reset().await.map(drop),
+            Self::CompareNumber => node.counter("zero").compare_and_set(1, 2).await.map(drop),
+            Self::Update => node.register("absent").update(|seen| Some(seen?.value)).await.map(drop),
+            Self::CompareAndSet => node.register("old").compare_and_set(version, "").await.map(drop),
+            Self::CompareAndDelete => node.register("absent").compare_and_delete(version).await.map(drop),
+            Self::Delete => node.register("absent").delete().await.map(drop),
+            Self::DeleteCompletion => node.once("due").delete().await.map(drop),
+        }
+    }
+}
+
+/// Returns the version of the last write.
+async fn prepare(node: &Coordinator) -> u64 {
+    node.barrier("set").set().await.unwrap();
+    node.latch("open", 1).count_down().await.unwrap();
+    node.register("old").write("old").await.unwrap()
+}
+
+/// Returns the new version of the register `old`.
+async fn invalidate(node: &Coordinator) -> u64 {
+    node.barrier("lifted").set().await.unwrap();
+    node.barrier("set").lift().await.unwrap();
+    node.latch("open", 1).reset().await.unwrap();
+    node.latch("closed", 1).count_down().await.unwrap();
+    node.counter("zero").add(1).await.unwrap();
+    node.register("absent").write("new").await.unwrap();
+    node.once("due").run(async |_| Ok::<_, Error>(())).await.unwrap().unwrap();
+    node.register("old").write("new").await.unwrap()
+}
+
+#[tokio::test]
+async fn a_skipped_change_sends_a_transaction_and_a_read_does_not() {
+    let log = RequestLog::start(server().await.endpoint()).await;
+    let node = coordinator([log.endpoint.clone()], &namespace()).await;
+    let version = prepare(&node).await;
+
+    for change in Change::ALL {
+        log.take();
+        change.call(&node, version + 1).await.unwrap();
+        assert!(log.take().contains(&Transaction), "{change:?}");
+    }
+
+    assert!(node.barrier("set").is_set().await.unwrap());
+    node.barrier("lifted").wait().await.unwrap();
+    // An outdated version never returns.
+    assert_eq!(node.register("old").compare_and_set(version - 1, "").await.unwrap(), None);
+    assert!(!log.take().contains(&Transaction));
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn a_deposed_leader_confirms_no_skipped_change() {
+    let network = Network::start(3);
+    let cluster = ZooKeeperCluster::start(patient_servers().network(&network)).await;
+    let leader = cluster.leader().await;
+    let followers = [1, 2].map(|step| cluster.node((leader + step) % 3));
+    let ns = namespace();
+    let connect = async || {
+        let builder = patient_builder(backend(&cluster.node(leader).endpoint())).namespace(ns.clone());
+        builder.ttl(TTL).request_timeout(Duration::from_secs(5)).connect().await.unwrap()
+    };
+    // An unanswered transaction blocks its session, so each call gets a session of its own.
+    let stale = join_all(Change::ALL.map(|_| connect())).await;
+    prepare(&stale[0]).await;
+
+    // The leader does not see its followers restart and elect a new leader.
+    network.isolate(leader);
+    join_all(followers.map(ZooKeeperServer::kill)).await;
+    join_all(followers.map(ZooKeeperServer::restart)).await;
+    let current = coordinator(followers.map(ZooKeeperServer::endpoint), &ns).await;
+    let version = invalidate(&current).await;
+    assert!(!stale[0].barrier("lifted").is_set().await.unwrap(), "the old leader serves a stale read");
+
+    let calls = Change::ALL.iter().zip(&stale).map(|(change, node)| change.call(node, version));
+    let outcomes = soon(join_all(calls)).await;
+
+    let kinds = outcomes.into_iter().map(|outcome| outcome.map_err(|error| error.kind()));
+    let mut wrong: Vec<_> = Change::ALL.iter().zip(kinds).collect();
+    wrong.retain(|(_, kind)| *kind != Err(ErrorKind::Unavailable));
+    assert!(wrong.is_empty(), "{wrong:?}");
+}
+
+#[tokio::test]
+#[ignore = "needs an idle machine"]
+async fn a_lift_is_written_if_the_confirmed_read_shows_a_set_barrier() {
+    let cluster = ZooKeeperCluster::start(patient_servers()).await;
+    let index = cluster.leader().await;
+    let leader = cluster.node(index);
+    let followers = [1, 2].map(|step| cluster.node((index + step) % 3));
+    let ns = namespace();
+    let setter = coordinator([leader.endpoint()], &ns).await.barrier("b");
+    let lifter = coordinator([leader.endpoint()], &ns).await.barrier("b");
+    setter.set().await.unwrap();
+    setter.lift().await.unwrap();
+
+    // The leader accepts the write, but cannot commit it before the lift has read the barrier.
+    followers.into_iter().for_each(ZooKeeperServer::pause);
+    let before = proposals(leader).await;
+    let lift = async {
+        until(async || proposals(leader).await > before).await;
+        lifter.lift().await
+    };
+    let resume = async {
+        until(async || proposals(leader).await > before + 1).await;
+        followers.into_iter().for_each(ZooKeeperServer::resume);
+    };
+    let (set, lifted, ()) = join!(setter.set(), lift, resume);
+
+    set.unwrap();
+    lifted.unwrap();
+    assert!(!lifter.is_set().await.unwrap());
+}
+
+/// Step 5 of `src/queue/attempts.rs`, for a repeated enqueue and for a withdrawal.
+#[tokio::test]
+#[ignore = "needs an idle machine"]
+async fn a_creation_that_a_sync_overtakes_is_found() {
+    let overtaking = "-Dzookeeper.forward_learner_requests_to_commit_processor_disabled=true";
+    let cluster = ZooKeeperCluster::start(patient_servers().arg(overtaking)).await;
+    let index = cluster.leader().await;
+    let [leader, near, far] = [0, 1, 2].map(|step| cluster.node((index + step) % 3));
+    let ns = namespace();
+    let ids = AttemptIds::new().unwrap();
+    let balancer = Arc::new(TcpListener::bind("127.0.0.1:0").await.unwrap());
+    let route_to = |server: &ZooKeeperServer| {
+        let balancer = balancer.clone();
+        let upstream = server.endpoint();
+        AbortOnDropHandle::new(tokio::spawn(async move { relay(&balancer, upstream).await }))
+    };
+
+    for withdraws in [false, true] {
+        let first_route = route_to(near);
+        let session = open(&balancer.local_addr().unwrap().to_string(), &ns).await;
+        let path = lock(&ns, &withdraws.to_string());
+        let queue = session.queue(&path);
+        let holder = enqueue(&*queue, &ids).await;
+        let attempt = ids.next();
+        let before = proposals(leader).await;
+
+        // A follower forwards the creation, and then no follower acknowledges it.
+        far.pause();
+        leader.pause();
+        let mut creation = queue.enqueue(entry(attempt));
+        assert!(stays_pending(&mut creation).await);
+        near.pause();
+        leader.resume();
+        until(async || proposals(leader).await > before).await;
+
+        // The session moves to the leader.
+        drop(first_route);
+        assert_eq!(kind(soon(creation).await), BackendErrorKind::Indeterminate);
+        let _second_route = route_to(leader);
+        retry_transient(|| session.read(&path)).await;
+        assert_eq!(attempts(&*queue).await, [holder], "the `sync` of the read has overtaken the creation");
+
+        let search = async {
+            if withdraws {
+                let outcome = queue.withdraw(attempt, EnqueueStatus::Unknown).await;
+                assert_eq!(outcome.unwrap(), WithdrawOutcome::Removed);
+            } else {
+                enqueue_exclusive(&*queue, attempt).await;
+            }
+        };
+        let mut search = search.boxed_local();
+        assert!(stays_pending(&mut search).await);
+        near.resume();
+        far.resume();
+        soon(search).await;
+
+        let nodes = observer(&leader.endpoint()).await.list_children(&format!("/{path}")).await.unwrap();
+        assert_eq!(nodes.len(), if withdraws { 1 } else { 2 }, "{nodes:?}");
+        session.close().await;
+    }
+}
