@@ -77,12 +77,16 @@ impl ErrorClass {
         Self::of_message(status.message()).unwrap_or_else(|| Self::of_code(status.code()))
     }
 
-    /// Matches the texts in `rpctypes` of etcd 3.4 to 3.6.
+    /// Matches the texts in `rpctypes` of etcd 3.4 to 3.6, and those of the limits of gRPC.
     fn of_message(message: &str) -> Option<Self> {
         use BackendErrorKind as Kind;
         // The server checks this limit before it processes the request.
         if message.starts_with("grpc: received message larger than max") {
             return Some(ErrorClass::Refused(Kind::TooLarge));
+        }
+        // The client has refused etcd's reply for its size.
+        if message.starts_with("Error, decoded message length too large") {
+            return Some(ErrorClass::Refused(Kind::Corrupt));
         }
         // The leader could not confirm its leadership in time, and did not renew the lease (issue
         // 21671).
@@ -173,7 +177,7 @@ impl ErrorClass {
     }
 }
 
-/// Returns `true` if the status has a text of etcd.
+/// Returns `true` if the status has a text of etcd, or describes a reply of etcd.
 pub(crate) fn is_from_etcd(status: &Status) -> bool {
     status.message().starts_with(ETCD_PREFIX) || ErrorClass::of_message(status.message()).is_some()
 }

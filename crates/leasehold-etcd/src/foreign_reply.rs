@@ -122,6 +122,14 @@ mod tests {
         assert_lost_reply(&page(503, "no").await, "Unexpected EOF");
     }
 
+    #[tokio::test]
+    async fn a_reply_above_the_limit_of_the_client_is_not_foreign() {
+        // The header of a message with 5 MiB.
+        let status = page(200, "\0\0\x50\0\0").await;
+
+        assert_eq!(convert(&status, Idempotency::ReadOnly).kind(), Kind::Corrupt);
+    }
+
     #[test]
     fn every_status_without_a_text_of_etcd_is_a_lost_reply_that_names_its_code() {
         for code in 1..=16 {
