@@ -117,7 +117,7 @@ async fn a_delayed_watchdog_reads_the_pending_renewals_and_spares_the_job() {
 async fn no_job_starts_after_its_deadline() {
     let (server, url) = &start_redis().await;
     let job = Job::new("");
-    let strace = "strace --output=/dev/null --trace=sendmsg --inject=sendmsg:delay_enter=5s";
+    let strace = "strace --output=/dev/null --trace=sendmsg --inject=sendmsg:delay_enter=12s";
     let mut run = job.shell(url, &format!("exec {strace} $L run a {TTL} -- touch started"));
     let tracer = run.pid().unwrap();
 

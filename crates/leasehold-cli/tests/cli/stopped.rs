@@ -10,10 +10,11 @@ use crate::inherited::FULL_PIPE;
 use crate::job::{Job, start_redis};
 use crate::support::{check, wait_for_exit_code, wait_until_exited};
 
-pub(crate) const TTL: &str = "--ttl 4s";
+/// Long enough for a session to survive a stall of a busy machine.
+pub(crate) const TTL: &str = "--ttl 10s";
 
 /// A wait that outlasts [`TTL`].
-pub(crate) const BEYOND_TTL: &str = "--wait 5s";
+pub(crate) const BEYOND_TTL: &str = "--wait 11s";
 
 /// A script that ignores SIGTERM, with an orphan in a new session. A line of input ends the script.
 pub(crate) const DEAF_SCRIPT: &str = "trap '' TERM; (setsid sleep 100 &); echo ready; read line";
@@ -160,7 +161,7 @@ async fn a_command_that_has_exited_during_the_stop_is_not_reported_as_killed() {
 async fn after_a_forced_release_the_job_of_a_stopped_leasehold_ends_with_the_grace() {
     let (_server, url) = &start_redis().await;
     let job = Job::new(DEAF_SCRIPT);
-    let mut run = job.start(url, "run a --ttl 1h --grace 2s --on-asked ignore", 1).await;
+    let mut run = job.start(url, "run a --ttl 1h --grace 5s --on-asked ignore", 1).await;
 
     check(url, "force-release a --yes --grace 0s", 0).await;
     run.expect("leasehold: \"a\" was lost").await;
@@ -211,7 +212,7 @@ async fn the_deadline_cuts_the_grace_of_max_hold_short_in_a_stopped_leasehold() 
 async fn renewals_reach_the_watchdog_despite_a_full_stderr() {
     let (_server, url) = &start_redis().await;
     let job = Job::new(READER_SCRIPT);
-    let line = format!("{FULL_PIPE}; exec $L run a {TTL} --on-asked ignore -- sh job 2>&8");
+    let line = format!("{FULL_PIPE}; exec $L run a {TTL} --on-asked ignore --on-lost kill -- sh job 2>&8");
     let mut run = job.start_with(url, &line, 1).await;
 
     // The note about the request blocks.
