@@ -78,7 +78,7 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// ZooKeeper: a read can miss a write that another session has just completed, and a deposed leader
 /// serves old values until it notices its replacement. But a holder sees the writes of the lock's
 /// earlier holders. A stale value never lets a conditional write succeed or fail, and never makes
-/// an update or a deletion end without a change.
+/// an update or a deletion return `Ok` without a change.
 ///
 /// These guarantees have two conditions:
 ///
