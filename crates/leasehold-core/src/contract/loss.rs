@@ -182,6 +182,15 @@ impl Loss {
         let of_backend = self.facts.as_ref().and_then(|facts| facts.remedy.as_deref());
         of_backend.or(self.cause().map(LossCause::remedy)).or(self.reason.remedy())
     }
+
+    pub(crate) fn to_backend_error(&self) -> BackendError {
+        let description = match &self.facts {
+            Some(facts) => facts.description.clone(),
+            None => self.reason.to_string(),
+        };
+        let kind = BackendErrorKind::SessionLost;
+        BackendError::new(kind, description).with_remedy(kind, self.remedy().unwrap_or_default())
+    }
 }
 
 impl From<LossReason> for Loss {
@@ -198,11 +207,8 @@ impl PartialEq<LossReason> for Loss {
 
 impl fmt::Display for Loss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let description =
-            self.facts.as_ref().map_or_else(|| self.reason.to_string(), |facts| facts.description.clone());
         // A backend's error keeps the line short, and free of control characters.
-        let kind = BackendErrorKind::SessionLost;
-        BackendError::new(kind, description).with_remedy(kind, self.remedy().unwrap_or_default()).fmt(f)
+        self.to_backend_error().fmt(f)
     }
 }
 

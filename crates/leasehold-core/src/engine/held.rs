@@ -18,7 +18,7 @@ mod condition;
 mod local_turn;
 
 use std::fmt;
-use std::future::Future;
+use std::future::{Future, pending};
 use std::sync::atomic::{AtomicBool, Ordering, fence};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -327,6 +327,16 @@ impl HoldState {
                 reason = parent.entry().ended.wait() => self.end(*reason),
             },
         }
+    }
+
+    /// Waits until the deadline of the session has passed, and returns the cause. Never completes
+    /// if the session ends for another reason.
+    pub(crate) async fn wait_deadline_passed(&self) -> BackendError {
+        let reason = self.liveness.wait_loss_noticed().await;
+        if reason != LossReason::DeadlinePassed {
+            return pending().await;
+        }
+        self.liveness.explain(reason).to_backend_error()
     }
 
     /// Returns `true` if the hold has ended, or its deadline is nearer than `margin`.
@@ -665,7 +675,7 @@ impl Hold for Held {
 pub(crate) async fn any_lost(holds: impl Iterator<Item = &Held>) {
     let ends: Vec<_> = holds.map(|held| held.lost().boxed()).collect();
     if ends.is_empty() {
-        return std::future::pending().await;
+        return pending().await;
     }
     select_all(ends).await;
 }

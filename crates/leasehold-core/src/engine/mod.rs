@@ -176,6 +176,14 @@ impl Engine {
         self.draining.run_until_cancelled(async { while sessions.changed().await.is_ok() {} }).await;
     }
 
+    /// Waits until the current session is lost. Returns at once if there is no session.
+    pub(crate) async fn wait_session_lost(&self) {
+        let liveness = self.current_session.borrow().live.as_ref().map(|live| live.liveness().clone());
+        if let Some(liveness) = liveness {
+            liveness.wait_loss_noticed().await;
+        }
+    }
+
     /// Returns the error if the last attempt to open a session failed.
     pub(crate) fn connection_error(&self) -> Option<Arc<BackendError>> {
         self.current_session.borrow().error.clone()

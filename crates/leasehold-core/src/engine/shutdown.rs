@@ -30,7 +30,7 @@ pub(crate) fn begin(engine: &Engine, grace: Duration) {
     engine.begin_draining();
 
     let limit = Limit {
-        deadline: deadline_after(Instant::now(), grace.saturating_add(engine.request_timeout)),
+        duration: grace.saturating_add(engine.request_timeout),
         result: engine.shutdown_result.clone(),
         acquisitions: engine.acquisitions.clone(),
         abandon: engine.abandon.clone(),
@@ -43,8 +43,7 @@ pub(crate) fn begin(engine: &Engine, grace: Duration) {
 
 /// The timer's task for a shutdown.
 struct Limit {
-    /// `None` is unlimited.
-    deadline: Option<Instant>,
+    duration: Duration,
     result: Arc<SetOnce<usize>>,
     acquisitions: TaskTracker,
     abandon: CancellationToken,
@@ -55,10 +54,11 @@ struct Limit {
 
 impl Limit {
     async fn enforce(self) {
+        let deadline = deadline_after(Instant::now(), self.duration);
         tokio::select! {
             biased;
             _ = self.result.wait() => return,
-            () = sleep_until_deadline(self.deadline) => {}
+            () = sleep_until_deadline(deadline) => {}
         }
 
         let unfinished = self.acquisitions.len();

@@ -75,3 +75,27 @@ async fn collect(new_holds: Weak<NewHolds>) {
 async fn enforce(liveness: Arc<LivenessCell>) {
     liveness.enforce_deadline().await;
 }
+
+#[cfg(test)]
+mod tests {
+    use leasehold_core::LossReason;
+    use leasehold_core::backend::Clock;
+    use leasehold_testkit::soon;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn holds_with_and_without_the_collector_end_at_their_deadlines() {
+        let deadlines = Deadlines::start().unwrap();
+        for ttl in [INTERVAL / 10, MIN_REMAINING + INTERVAL] {
+            let clock = Clock::system();
+            let liveness = Arc::new(LivenessCell::new(clock.clone(), clock.now(), ttl));
+
+            deadlines.add(&liveness);
+
+            // The token reads no clock.
+            soon(liveness.cancellation_token().cancelled()).await;
+            assert_eq!(liveness.current(), Liveness::Lost(LossReason::DeadlinePassed));
+        }
+    }
+}

@@ -3,7 +3,8 @@
 //! The cases prove:
 //!
 //! * Each kind of guard ends at its deadline: `expiring` and `lost` resolve, the token is
-//!   cancelled, and the work under `with` is dropped. The status is unhealthy.
+//!   cancelled, and the work under `with` is dropped. The status is unhealthy, and a release
+//!   returns.
 //! * The work of each loop and job is dropped too. The loops go on when the driver runs again.
 //! * A shutdown keeps its time limit, and frees no lock under running work.
 //!
@@ -111,9 +112,13 @@ async fn every_guard_ends_at_its_deadline(fixture: Fixture) {
     holders.add(node.semaphore("permit", 3).acquire().await.expect("acquired")).await;
     holders.add(node.election("leader").campaign("").await.expect("elected")).await;
     holders.add(node.group("member").join("").await.expect("joined")).await;
+    let released = node.mutex("released").lock().await.expect("locked");
 
     let _blocked = driver.block().await;
 
+    // On a busy machine, the deadline can precede the call.
+    let error = joined("the release returns", spawn(released.release())).await.expect_err("not confirmed");
+    assert!(matches!(error.kind(), ErrorKind::Indeterminate | ErrorKind::Lost), "{error}");
     holders.wait_until_told().await;
     let mut status = node.status();
     let lost = soon("the status", status.wait_for(|status| status.last_loss.is_some())).await.expect("open");

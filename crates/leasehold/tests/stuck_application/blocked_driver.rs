@@ -1,5 +1,6 @@
 //! Tests of the timer thread, while the library's driver thread or a custom runtime is blocked.
 
+use std::future::pending;
 use std::sync::mpsc;
 use std::time::Duration;
 
@@ -7,9 +8,10 @@ use leasehold::backend::driver_runtime;
 use leasehold::composite::QuorumLock;
 use leasehold::memory::MemoryService;
 use leasehold::observability::Alert;
-use leasehold::{Coordinator, LossReason};
+use leasehold::{CancellationToken, Coordinator, Held, LossReason};
 use leasehold_testkit::recipes::blocked_driver::WaitingHolders;
 use tokio::runtime::{Builder, Handle};
+use tokio::sync::mpsc::unbounded_channel;
 use tokio::sync::oneshot;
 
 use crate::application::{ALERTS, Behaviour, LOG, TRACE, alerts};
@@ -54,6 +56,35 @@ fn holders_are_told_while_the_driver_thread_is_blocked() {
         node.status().wait_for(|status| !status.is_healthy()).await.unwrap();
         until(|| TRACE.events("session lost").iter().any(|event| event.fields["session"] == session)).await;
         until(|| ALERTS.lock().unwrap().iter().any(|alert| matches!(alert, Alert::SessionLost { .. }))).await;
+    });
+}
+
+#[test]
+fn a_leader_and_a_partition_stop_while_the_driver_thread_is_blocked() {
+    run(async || {
+        let node = connect_with_short_ttl().await;
+        let shutdown = CancellationToken::new();
+        let (begin, mut begun) = unbounded_channel();
+        let work = async move |held: Held| {
+            begin.send(())?;
+            Ok(held.unless_stopped(pending()).await?)
+        };
+
+        let election = node.election("leader");
+        let leading = election.lead(shutdown.cancelled(), work.clone());
+        let partition = node.group("partition").partition(["item"]).unwrap();
+        let owning = partition.run(shutdown.cancelled(), async move |item| work(Held::clone(&item)).await);
+        let block_and_stop = async {
+            begun.recv().await;
+            begun.recv().await;
+            let blocked = block(&driver_runtime().unwrap()).await;
+            shutdown.cancel();
+            blocked
+        };
+        let (led, owned, _blocked) = tokio::join!(leading, owning, block_and_stop);
+
+        led.unwrap();
+        owned.unwrap();
     });
 }
 

@@ -11,6 +11,8 @@
 //!    is dropped, the queued commands must be dropped too, because the closed reply channel tells
 //!    the guard to stop waiting. If a send races with the drop of the receiver, tokio's channel
 //!    keeps the command while a sender exists. The guard is that sender, so it would wait forever.
+//! 4. **A release waits at most until the deadline**, even if the driver is blocked. Work that
+//!    returns at its early warning would otherwise never get back to its caller.
 
 use std::sync::Arc;
 
@@ -67,7 +69,13 @@ impl Grant {
 
         let (reply, outcome) = oneshot::channel();
         self.send(HoldCommand::Release(reply));
-        match outcome.await {
+        let outcome = tokio::select! {
+            biased;
+            outcome = outcome => outcome,
+            cause = state.wait_deadline_passed() => return Err(state.unconfirmed_release_error(Some(cause))),
+        };
+
+        match outcome {
             Ok(ReleaseOutcome::Done) => Ok(()),
             Ok(ReleaseOutcome::Lost(reason)) => Err(state.error("release", reason)),
             Ok(ReleaseOutcome::Unknown(cause)) => {

@@ -220,8 +220,16 @@ impl Partition {
             error = self.keep_assigning(members, &membership, &mut tasks) => Err(error),
         };
 
-        // Ignore errors from leaving the group: only releasing the items matters.
-        let (stopped, _left) = tokio::join!(tasks.stop(), membership.release());
+        // Ignore errors from leaving the group: only releasing the items matters. The entry also
+        // ends with its session, so a blocked driver does not keep this task waiting.
+        let leaving = async {
+            tokio::select! {
+                biased;
+                _ = membership.release() => {}
+                () = self.group.resource().coordinator().engine().wait_session_lost() => {}
+            }
+        };
+        let (stopped, ()) = tokio::join!(tasks.stop(), leaving);
         outcome.and(stopped)
     }
 
