@@ -117,7 +117,7 @@ impl CoordinatorBuilder {
             is_read_only: engine.is_read_only,
             include_children: engine.options.include_children,
             recovery: engine.recovery_options.clone(),
-            runtime: (engine.origin().delivery == Delivery::InPlace).then(|| engine.driver.handle().clone()),
+            runtime: engine.custom_runtime.clone(),
             poll_hook: engine.driver.poll_hook().cloned(),
             random_source: engine.random_source.clone(),
             alerts: engine.alerts.alerts.clone(),
@@ -254,8 +254,9 @@ impl CoordinatorBuilder {
     /// tells the holders at their deadline. But work on the blocked runtime is dropped only when
     /// this runtime runs again.
     ///
-    /// The coordinator then also calls the `tracing` subscriber and the metrics recorder directly,
-    /// so a blocked log blocks the runtime. See [Delivery](crate::observability#delivery).
+    /// On a current-thread runtime, the coordinator also calls the `tracing` subscriber and the
+    /// metrics recorder directly, so a blocked log blocks the runtime. See
+    /// [Delivery](crate::observability#delivery).
     pub fn runtime(mut self, runtime: Handle) -> Self {
         self.runtime = Some(runtime);
         self
@@ -404,10 +405,13 @@ impl CoordinatorBuilder {
             return invalid("the TTL must not exceed a year");
         }
         self.request_timeout = self.request_timeout.min(MAX_SESSION_TIME);
-        let (mut driver, delivery) = match self.runtime.clone() {
-            Some(handle) => (Driver::on_runtime(handle), Delivery::InPlace),
-            None => (Driver::on_runtime(driver_runtime()?), Delivery::Queued),
+
+        let delivery = self.runtime.as_ref().map_or(Delivery::Queued, Delivery::for_custom_runtime);
+        let handle = match &self.runtime {
+            Some(handle) => handle.clone(),
+            None => driver_runtime()?,
         };
+        let mut driver = Driver::on_runtime(handle);
         if let Some(poll_hook) = self.poll_hook.clone() {
             driver = driver.with_poll_hook(poll_hook);
         }
@@ -455,6 +459,7 @@ impl CoordinatorBuilder {
             connect_limit: self.connect_limit,
             request_timeout: self.request_timeout,
             driver: driver.clone(),
+            custom_runtime: self.runtime,
             timer,
             random_source: self.random_source,
             alerts: Arc::new(AlertSink { alerts: self.alerts, delivery, runtime: driver.handle().clone() }),

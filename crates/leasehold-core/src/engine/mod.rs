@@ -26,6 +26,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::runtime::Handle;
 use tokio::sync::{SetOnce, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -66,6 +67,8 @@ pub(crate) struct Engine {
     pub(crate) connect_limit: ConnectLimit,
     pub(crate) request_timeout: Duration,
     pub(crate) driver: Driver,
+    /// The driver's runtime, if the application has chosen it.
+    pub(crate) custom_runtime: Option<Handle>,
     /// The runtime for the tasks that must not wait for the [driver].
     pub(crate) timer: Driver,
     pub(crate) random_source: RandomSource,

@@ -98,9 +98,9 @@ impl Alerts {
     /// for long holds.
     ///
     /// The hooks of all coordinators run on a single thread, in the order of the alerts. A blocked
-    /// hook delays later alerts, but no lock. A panic has no effect. With a configured
+    /// hook delays later alerts, but no lock. A panic has no effect. With a current-thread
     /// [runtime](crate::CoordinatorBuilder::runtime), the hook runs on the blocking pool of this
-    /// runtime instead, and calls may overlap. Only a lost session can still take the thread.
+    /// runtime instead, and calls may overlap. Only the alert of a lost session can use either.
     pub fn new(hook: impl Fn(Alert) + Send + Sync + 'static) -> Self {
         Self { hook: Arc::new(hook), held_longer_than: None }
     }

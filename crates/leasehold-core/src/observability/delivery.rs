@@ -3,6 +3,8 @@
 use std::cell::Cell;
 use std::time::Duration;
 
+use tokio::runtime::{Handle, RuntimeFlavor};
+
 use super::report_queue::{ReportQueue, contain_panic, wait_delivered};
 
 /// The longest wait for queued reports, when the process may be about to exit.
@@ -24,14 +26,25 @@ pub(super) fn is_library_thread() -> bool {
 /// The way in which a coordinator's reports reach the application.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Delivery {
-    /// Through a [`ReportQueue`]. For coordinators on the library's own driver.
+    /// Through a [`ReportQueue`].
     Queued,
-    /// By a direct call. For coordinators on an application's runtime, because tests need
-    /// thread-local subscribers and a deterministic order.
+    /// By a direct call. For coordinators on an application's current-thread runtime, because
+    /// tests need thread-local subscribers and a deterministic order.
     InPlace,
 }
 
 impl Delivery {
+    /// Returns the delivery for a coordinator on an application's runtime.
+    ///
+    /// A report in place can block the task of a hold. This is only safe if the renewals stop too,
+    /// so that the deadline ends the hold. With several threads, they would go on.
+    pub(crate) fn for_custom_runtime(runtime: &Handle) -> Self {
+        match runtime.runtime_flavor() {
+            RuntimeFlavor::CurrentThread => Self::InPlace,
+            _ => Self::Queued,
+        }
+    }
+
     /// Returns the delivery for the calling thread. A recipe over several coordinators can use any
     /// of them on the library's own driver, and the timer thread serves all coordinators.
     pub(super) fn on_this_thread(self) -> Self {

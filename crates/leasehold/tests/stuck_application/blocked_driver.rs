@@ -10,12 +10,12 @@ use leasehold::memory::MemoryService;
 use leasehold::observability::Alert;
 use leasehold::{CancellationToken, Coordinator, Held, LossReason};
 use leasehold_testkit::recipes::blocked_driver::WaitingHolders;
-use tokio::runtime::{Builder, Handle};
+use tokio::runtime::Handle;
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::sync::oneshot;
 
 use crate::application::{ALERTS, Behaviour, LOG, TRACE, alerts};
-use crate::{builder, connect, run, until};
+use crate::{builder, connect, run, start_current_thread_runtime, until};
 
 const TTL: Duration = Duration::from_secs(6);
 
@@ -88,17 +88,16 @@ fn a_leader_and_a_partition_stop_while_the_driver_thread_is_blocked() {
     });
 }
 
-/// A custom runtime calls the subscriber in place. The timer thread must not.
+/// A current-thread runtime calls the subscriber in place. The timer thread must not.
 #[test]
 fn a_blocked_log_does_not_block_the_timer_thread() {
     run(async || {
-        let runtime = Builder::new_multi_thread().worker_threads(1).enable_time().build().unwrap();
-        let runtime = Box::leak(Box::new(runtime)).handle();
+        let runtime = start_current_thread_runtime();
         let on_runtime = builder(&MemoryService::new()).ttl(TTL).runtime(runtime.clone());
         let node = on_runtime.alerts(alerts()).connect().await.unwrap();
         let guards = [node.mutex("a").lock().await.unwrap(), node.mutex("b").lock().await.unwrap()];
 
-        let _blocked = block(runtime).await;
+        let _blocked = block(&runtime).await;
         LOG.set(Behaviour::Block);
 
         for guard in &guards {

@@ -23,7 +23,7 @@ use leasehold::composite::QuorumLock;
 use leasehold::memory::{Fault, MemoryService, Operation};
 use leasehold::observability::{Alert, SessionState, dropped_reports};
 use leasehold::{Coordinator, CoordinatorBuilder, LossReason};
-use tokio::runtime::Builder;
+use tokio::runtime::{Builder, Handle};
 use tokio::time::sleep;
 
 /// The time limit of a test.
@@ -73,8 +73,16 @@ async fn connect(service: &MemoryService) -> Coordinator {
     builder(service).connect().await.unwrap()
 }
 
+/// Starts a runtime on which reports are made in place.
+fn start_current_thread_runtime() -> Handle {
+    let runtime = Builder::new_current_thread().enable_time().build().unwrap();
+    let handle = runtime.handle().clone();
+    thread::spawn(move || runtime.block_on(std::future::pending::<()>()));
+    handle
+}
+
 /// Uses all safety mechanisms of a lock, while the application's code misbehaves.
-async fn locks_stay_safe(behaviour: Behaviour) {
+async fn locks_stay_safe(behaviour: Behaviour, runtime: Option<Handle>) {
     let service = MemoryService::new();
     let renewals = Arc::new(AtomicU32::new(0));
     let counted = renewals.clone();
@@ -83,7 +91,11 @@ async fn locks_stay_safe(behaviour: Behaviour) {
         Fault::None
     });
     let alerts = alerts().held_longer_than(Duration::ZERO);
-    let node = builder(&service).alerts(alerts).connect().await.unwrap();
+    let mut of_node = builder(&service).alerts(alerts);
+    if let Some(runtime) = runtime {
+        of_node = of_node.runtime(runtime);
+    }
+    let node = of_node.connect().await.unwrap();
     let early = node.mutex("early").lock().await.unwrap();
     until(|| !TRACE.spans("hold").iter().all(|span| span.closed)).await;
     set_all(behaviour);
@@ -121,12 +133,20 @@ async fn locks_stay_safe(behaviour: Behaviour) {
 
 #[test]
 fn locks_stay_safe_while_the_application_blocks() {
-    run(async || locks_stay_safe(Behaviour::Block).await);
+    run(async || locks_stay_safe(Behaviour::Block, None).await);
+}
+
+/// A blocked report in place would silence a hold, while further threads renew its session.
+#[test]
+fn locks_on_a_runtime_with_several_threads_stay_safe_while_the_application_blocks() {
+    let runtime = Builder::new_multi_thread().worker_threads(4).enable_time().build().unwrap();
+    let handle = Box::leak(Box::new(runtime)).handle().clone();
+    run(async || locks_stay_safe(Behaviour::Block, Some(handle)).await);
 }
 
 #[test]
 fn locks_stay_safe_while_the_application_panics() {
-    run(async || locks_stay_safe(Behaviour::Panic).await);
+    run(async || locks_stay_safe(Behaviour::Panic, None).await);
 }
 
 #[test]
@@ -166,9 +186,7 @@ fn coordinator_on_another_runtime_does_not_block_the_driver() {
     run(async || {
         let first = connect(&MemoryService::new()).await;
         let second = connect(&MemoryService::new()).await;
-        let other = Builder::new_multi_thread().worker_threads(1).enable_time().build().unwrap();
-        let handle = Box::leak(Box::new(other)).handle().clone();
-        let third = builder(&MemoryService::new()).runtime(handle);
+        let third = builder(&MemoryService::new()).runtime(start_current_thread_runtime());
         let members = [("a", first), ("b", second), ("c", third.connect().await.unwrap())];
         let quorum_lock = QuorumLock::new(members, "a").unwrap();
         LOG.set(Behaviour::Block);
