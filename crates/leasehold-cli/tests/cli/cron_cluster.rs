@@ -1,6 +1,6 @@
 //! Three processes of `leasehold cron`, through kills, pauses and a restart of the server.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs;
 use std::iter::successors;
 use std::path::Path;
@@ -51,7 +51,11 @@ fn read_runs(directory: &Path) -> Vec<Line> {
         },
         _ => panic!("a malformed line: {line}"),
     };
-    fs::read_to_string(directory.join("runs")).unwrap_or_default().lines().map(parse).collect()
+
+    // A read can see a part of the line that a job is appending.
+    let log = fs::read_to_string(directory.join("runs")).unwrap_or_default();
+    let complete_lines = log.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n'));
+    complete_lines.map(parse).collect()
 }
 
 fn start_replica(url: &str, directory: &Path, number: usize) -> Worker {
@@ -80,7 +84,6 @@ async fn check_cluster(url: &str, restart_server: impl AsyncFn()) {
     let mut replicas = [0, 1, 2].map(|number| start_replica(url, directory, number));
 
     // Each fault hits the middle of a run.
-    let mut paused_jobs = BTreeSet::new();
     let faults = OCCURRENCES / FAULT_EVERY;
     for fault in 1..=faults {
         wait_for(directory, "end", fault * FAULT_EVERY).await;
@@ -91,7 +94,6 @@ async fn check_cluster(url: &str, restart_server: impl AsyncFn()) {
         if fault % 5 == 0 {
             restart_server().await;
         } else if fault % 2 == 0 {
-            paused_jobs.insert(victim.pid);
             replica.pause();
             sleep(TTL * 5 / 2).await;
             replica.resume();
@@ -108,20 +110,19 @@ async fn check_cluster(url: &str, restart_server: impl AsyncFn()) {
     }
 
     let runs = read_runs(directory);
-    assert_overlaps_are_fenced(&runs, &paused_jobs);
+    assert_no_overlap(&runs);
     assert_accounted_for(&runs, &fs::read_to_string(directory.join("notes")).unwrap(), faults);
 }
 
-/// Asserts that only the job of a paused process writes after a later start, with a stale token.
-fn assert_overlaps_are_fenced(runs: &[Line], paused_jobs: &BTreeSet<u32>) {
+/// Asserts that no job writes after a later start, not even the job of a paused process.
+fn assert_no_overlap(runs: &[Line]) {
     let mut latest = &runs[0];
     for line in runs {
         if line.event == "start" {
             assert!(line.token >= latest.token, "{line:?} starts after {latest:?}");
             latest = line;
-        } else if line.pid != latest.pid {
-            assert!(paused_jobs.contains(&line.pid), "{line:?} overlaps {latest:?}");
-            assert!(line.token < latest.token, "{line:?} has a valid token beside {latest:?}");
+        } else {
+            assert_eq!(line.pid, latest.pid, "{line:?} overlaps {latest:?}");
         }
     }
 }
