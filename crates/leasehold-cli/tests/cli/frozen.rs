@@ -58,6 +58,22 @@ async fn with_a_frozen_driver_the_job_ends_before_the_next_job_starts() {
     }
 }
 
+/// The job ends before the deadline, so the release waits for the frozen driver.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the right to trace, and an idle machine"]
+async fn with_a_frozen_driver_leasehold_exits_after_its_job() {
+    let (_server, url) = &start_redis().await;
+    let job = Job::new("echo ready; read line; exit 7");
+    let mut run = job.start(url, &format!("run a {TTL}"), 1).await;
+
+    let mut tracer = freeze(driver_thread(run.pid().unwrap())).await;
+    run.send("").await;
+
+    wait_until_exited(run.pid().unwrap()).await;
+    tracer.kill().await;
+    assert_eq!(wait_for_exit_code(&mut run).await, Some(7));
+}
+
 /// The driver renews the session, but the main thread forwards no deadline.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the right to trace"]
