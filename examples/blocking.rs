@@ -7,10 +7,12 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let coordinator = leasehold::blocking::connect(&url)?;
 
     coordinator.mutex("import").with(|held| {
-        // Blocking work cannot be cancelled, so check for a loss between the steps.
-        for file in (1..=3).take_while(|_| held.is_held()) {
+        // Blocking work cannot be cancelled, so check for a loss or a stop between the steps.
+        for file in 1..=3 {
+            held.check_stop()?;
             println!("importing file {file} with token {}", held.fencing_token());
         }
-    })?;
+        Ok::<_, leasehold::Error>(())
+    })??;
     Ok(coordinator.shutdown(Duration::from_secs(5))?)
 }

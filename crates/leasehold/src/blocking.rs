@@ -11,7 +11,7 @@
 //! })?; // an error if the lock was lost meanwhile
 //!
 //! if let Some(guard) = coordinator.mutex("cache/users").try_lock_for(Duration::from_secs(3))? {
-//!     guard.with(|held| assert!(held.is_held()))?; // check before each step that needs the lock
+//!     guard.with(|held| held.check_stop())??; // check before each step that needs the lock
 //! }
 //! coordinator.shutdown(Duration::from_secs(10))?;
 //! # Ok(()) }

@@ -250,7 +250,9 @@ async fn run_command(
         Outcome { exit: Exit::SUCCESS, is_interrupted: true } => {
             Err("the command was interrupted".to_owned())
         }
-        Outcome { exit: Exit::SUCCESS, .. } => run.held().check().map_err(|lost| lost.detail().to_owned()),
+        Outcome { exit: Exit::SUCCESS, .. } => {
+            run.held().check_ignoring_stop().map_err(|lost| lost.detail().to_owned())
+        }
         Outcome { exit: Exit::Status(status), .. } => Err(format!("the command has exited with {status}")),
         Outcome { exit: Exit::Signal(signal), .. } => {
             Err(format!("the command was ended by signal {}", signal.as_raw()))

@@ -16,7 +16,7 @@
 //! | Renewals | [`keep_renewed`], [`LivenessCell`], [`SessionTasks`] |
 //! | Local copies of queues | [`replica`] |
 //! | Servers and URLs | [`Endpoints`], [`Scheme`], [`ServiceUrl`], [`CredentialFile`] |
-//! | Further locks | [`work_while_held`], [`work_unless_stopped`], [`work_and_release`] |
+//! | Further locks | [`work_ignoring_stop`], [`work_unless_stopped`], [`work_and_release`] |
 //! | The library's threads | [`driver_runtime`], [`timer_runtime`] |
 //! | Tries after a dropped guard | [`Withdrawals`] |
 //! | Proofs of death on Unix | `file_lock` |
@@ -105,7 +105,7 @@ pub use crate::contract::session_deadline::{Liveness, LivenessCell, SessionTasks
 pub use crate::endpoints::connect_retry::{ConnectLimit, retry_connect};
 pub use crate::endpoints::{ATTEMPT_DELAY, Endpoint, Endpoints};
 pub use crate::engine::driver::{driver_runtime, timer_runtime};
-pub use crate::engine::hold::{work_unless_stopped, work_while_held};
+pub use crate::engine::hold::{work_ignoring_stop, work_unless_stopped};
 pub use crate::url::credential_file::CredentialFile;
 pub use crate::url::scheme::Scheme;
 pub use crate::url::service_url::ServiceUrl;

@@ -10,7 +10,7 @@ use std::future::Future;
 use std::ops::Deref;
 use std::sync::Arc;
 
-use crate::engine::hold::{Hold, WorkFuture, work_while_held};
+use crate::engine::hold::{Hold, WorkFuture, work_ignoring_stop};
 use crate::error::{Error, ErrorKind};
 
 /// The guard of any lock, for generic code. Each guard also has these methods without the trait.
@@ -88,7 +88,7 @@ where
     F: FnOnce(G::Target) -> W,
     W: Future,
 {
-    let output = work_while_held(&*guard, work).await?;
+    let output = work_ignoring_stop(&*guard, work).await?;
     match guard.release().await {
         Err(error) if error.kind() != ErrorKind::Indeterminate => Err(error),
         _ => Ok(output),
@@ -150,7 +150,7 @@ impl<G: Guard> SharedGuard<G> {
     /// future earlier drops this clone.
     pub async fn release(self) -> Result<(), Error> {
         // Check first, because the last clone may release as soon as this clone is gone.
-        let checked = self.check();
+        let checked = self.check_ignoring_stop();
         match Arc::into_inner(self.guard) {
             Some(guard) => guard.release().await,
             None => checked.map_err(|error| error.with_operation("release")),

@@ -17,7 +17,7 @@ use futures_util::FutureExt;
 
 use crate::engine::Engine;
 use crate::engine::held::Held;
-use crate::engine::hold::work_while_held;
+use crate::engine::hold::work_ignoring_stop;
 use crate::error::Error;
 use crate::observability::WorkFailure;
 
@@ -42,7 +42,7 @@ where
     W: Future<Output = Result<T, E>>,
 {
     // After a panic, the work is gone. As with a spawned task, shared state may be half changed.
-    AssertUnwindSafe(work_while_held(held, work)).catch_unwind().map(|outcome| match outcome {
+    AssertUnwindSafe(work_ignoring_stop(held, work)).catch_unwind().map(|outcome| match outcome {
         Ok(Ok(result)) if held.state().stop_token().is_cancelled() => Ending::Stopped(result),
         Ok(Ok(result)) => Ending::Returned(result),
         Ok(Err(lost)) => Ending::Lost(lost),

@@ -36,7 +36,7 @@ use crate::contract::key_path::KeyPath;
 use crate::contract::loss::{Loss, LossReason};
 use crate::contract::session::HeldEntry;
 use crate::contract::session_deadline::{Liveness, LivenessCell};
-use crate::engine::hold::{Hold, work_unless_stopped, work_while_held};
+use crate::engine::hold::{Hold, work_ignoring_stop, work_unless_stopped};
 use crate::engine::open_holds::OpenHold;
 use crate::engine::queue_entry::QueueEntry;
 use crate::engine::{Engine, LiveSession};
@@ -487,7 +487,8 @@ impl Held {
     /// [`LossReason::Released`] if the guard was released or dropped.
     ///
     /// The library's timer thread detects a passed deadline, even if the driver is blocked. The
-    /// same applies to [`Held::expiring`], [`Held::cancellation_token`] and [`Held::while_held`].
+    /// same applies to [`Held::expiring`], [`Held::cancellation_token`] and
+    /// [`Held::unless_stopped`].
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
@@ -601,7 +602,7 @@ impl Held {
     pub fn check_stop(&self) -> Result<(), Error> {
         // Read the token first, because the end of the hold cancels it too.
         let is_cancelled = self.state.stop_token().is_cancelled();
-        self.check().map_err(Error::into_stopped)?;
+        self.check_ignoring_stop().map_err(Error::into_stopped)?;
         if is_cancelled {
             return Err(self.state.add_context(Error::stop_requested()));
         }
@@ -629,7 +630,11 @@ impl Held {
         work_unless_stopped(self, future)
     }
 
-    /// Runs `work` while the hold lasts.
+    /// Runs `work` while the hold lasts, **even after a stop request**.
+    ///
+    /// Use this method for a step that must finish in a shutdown, such as the wait for a child
+    /// process. Any other wait needs [`Held::unless_stopped`]. A leader that misses its stop delays
+    /// the handover by the grace period and a TTL.
     ///
     /// Checks the clock before each poll of `work`. If the process is paused past the deadline,
     /// `work` runs at most until its next pending await and is then dropped.
@@ -640,8 +645,8 @@ impl Held {
     ///
     /// # Cancel safety
     /// Dropping the future drops `work`.
-    pub fn while_held<F: Future>(&self, work: F) -> impl Future<Output = Result<F::Output, Error>> {
-        work_while_held(self, |_| work)
+    pub fn run_ignoring_stop<F: Future>(&self, work: F) -> impl Future<Output = Result<F::Output, Error>> {
+        work_ignoring_stop(self, |_| work)
     }
 }
 
@@ -650,7 +655,7 @@ impl Hold for Held {
         self.is_held()
     }
 
-    fn check(&self) -> Result<(), Error> {
+    fn check_ignoring_stop(&self) -> Result<(), Error> {
         self.state.end_reason().map_or(Ok(()), |reason| Err(self.state.error("hold", reason)))
     }
 

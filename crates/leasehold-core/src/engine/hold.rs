@@ -20,6 +20,9 @@ pub(crate) type WorkFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>
 /// A handle for observing the hold of any lock. Each [`Guard`](crate::Guard) dereferences to a
 /// `Hold`.
 ///
+/// Work calls [`Hold::check_stop`] between its steps, and waits in [`Hold::unless_stopped`]. Both
+/// end the work at a loss, and when it is asked to stop.
+///
 /// The trait has no fencing token, because some locks have none. Code that needs a token takes a
 /// [`Held`](crate::Held).
 ///
@@ -29,7 +32,7 @@ pub(crate) type WorkFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>
 ///
 /// fn import(held: &impl Hold, rows: &[&str]) -> Result<(), Error> {
 ///     for row in rows {
-///         held.check()?;
+///         held.check_stop()?;
 ///         println!("importing {row}");
 ///     }
 ///     Ok(())
@@ -42,9 +45,13 @@ pub trait Hold: Clone + fmt::Debug + Send + Sync + 'static {
 
     /// Checks that the lock is still held, like [`Hold::is_held`].
     ///
+    /// **This check passes after a stop request**, so it suits only the steps that finish the work,
+    /// such as a last checkpoint. A loop needs [`Hold::check_stop`], or it delays each handover by
+    /// the grace period and a TTL.
+    ///
     /// # Errors
     /// [`Lost`](crate::ErrorKind::Lost), with its [cause](Error::loss), if the hold has ended.
-    fn check(&self) -> Result<(), Error>;
+    fn check_ignoring_stop(&self) -> Result<(), Error>;
 
     /// Waits until the hold ends, and returns the loss. See [`Held::lost`](crate::Held::lost).
     ///
@@ -70,7 +77,7 @@ pub trait Hold: Clone + fmt::Debug + Send + Sync + 'static {
     /// # Errors
     /// [`Stopped`](crate::ErrorKind::Stopped) otherwise.
     fn check_stop(&self) -> Result<(), Error> {
-        self.check().map_err(Error::into_stopped)?;
+        self.check_ignoring_stop().map_err(Error::into_stopped)?;
         if self.cancellation_token().is_cancelled() {
             return Err(Error::stop_requested());
         }
@@ -93,19 +100,20 @@ pub trait Hold: Clone + fmt::Debug + Send + Sync + 'static {
         Box::pin(work_unless_stopped(self, future))
     }
 
-    /// Runs `work` while the hold lasts. See [`Held::while_held`](crate::Held::while_held).
+    /// Runs `work` while the hold lasts, even after a stop request. See
+    /// [`Held::run_ignoring_stop`](crate::Held::run_ignoring_stop).
     ///
     /// # Errors
     /// [`Lost`](crate::ErrorKind::Lost) if the hold ends first.
     ///
     /// # Cancel safety
     /// Dropping the future drops `work`.
-    fn while_held<'a, F, T>(&'a self, work: F) -> WorkFuture<'a, T>
+    fn run_ignoring_stop<'a, F, T>(&'a self, work: F) -> WorkFuture<'a, T>
     where
         F: Future<Output = T> + Send + 'a,
         T: 'a,
     {
-        Box::pin(work_while_held(self, |_| work))
+        Box::pin(work_ignoring_stop(self, |_| work))
     }
 }
 
@@ -134,16 +142,17 @@ pub async fn work_unless_stopped<F: Future>(held: &impl Hold, future: F) -> Resu
 }
 
 /// Calls `work` and polls its future while the hold lasts. Skips the call if the hold has ended.
-/// For authors of a [`Hold`]: implements [`Hold::while_held`], also for work that is not `Send`.
+/// For authors of a [`Hold`]: implements [`Hold::run_ignoring_stop`], also for work that is not
+/// `Send`.
 ///
 /// The work is stored on the heap. So nested recipes do not multiply its size on the stack.
 ///
 /// # Errors
-/// Same as [`Hold::while_held`].
+/// Same as [`Hold::run_ignoring_stop`].
 ///
 /// # Cancel safety
 /// Dropping the future drops `work`.
-pub fn work_while_held<H, F, W>(held: &H, work: F) -> impl Future<Output = Result<W::Output, Error>>
+pub fn work_ignoring_stop<H, F, W>(held: &H, work: F) -> impl Future<Output = Result<W::Output, Error>>
 where
     H: Hold,
     F: FnOnce(H) -> W,
@@ -151,18 +160,18 @@ where
 {
     let work = Box::new(work);
     async move {
-        held.check()?;
+        held.check_ignoring_stop()?;
         let mut ended = pin!(held.lost());
         let mut work = start(held, work);
         poll_fn(|cx| {
             let ended = ended.as_mut().poll(cx);
             // After a pause, the runtime may poll the work before the task that reports the loss.
-            held.check()?;
+            held.check_ignoring_stop()?;
             if let Poll::Ready(loss) = ended {
                 return Poll::Ready(Err(Error::lost("hold", loss)));
             }
             // The hold may have ended while the work ran.
-            work.as_mut().poll(cx).map(|output| held.check().map(|()| output))
+            work.as_mut().poll(cx).map(|output| held.check_ignoring_stop().map(|()| output))
         })
         .await
     }

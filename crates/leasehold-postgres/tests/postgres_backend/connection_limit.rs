@@ -24,7 +24,7 @@ async fn hold_beyond_the_ttl(admin: &Admin, node: &Coordinator) {
     let guard = soon(mutex.lock()).await.unwrap();
     let waiter = spawn_lock(mutex.clone());
     until_queued(&mutex, 2).await;
-    guard.while_held(admin.until_outlives_ttl(&session)).await.unwrap();
+    guard.run_ignoring_stop(admin.until_outlives_ttl(&session)).await.unwrap();
     guard.release().await.unwrap();
     soon(waiter).await.unwrap().unwrap().release().await.unwrap();
 }
@@ -87,7 +87,7 @@ async fn a_slow_reply_does_not_cost_the_place_in_a_full_pool() {
         behind.hold_replies();
         soon(in_front.wait_until(|counts| counts.accepted > accepted)).await;
         behind.heal();
-        guard.while_held(admin.until_outlives_ttl(&session_of(&node))).await.unwrap();
+        guard.run_ignoring_stop(admin.until_outlives_ttl(&session_of(&node))).await.unwrap();
     };
     tokio::select! { () = application => panic!("the session has lost its place"), () = holder => {} }
 }

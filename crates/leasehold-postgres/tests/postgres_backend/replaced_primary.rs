@@ -51,7 +51,7 @@ async fn a_holder_and_a_waiter_move_to_the_new_primary(ttl: Duration) {
     promoted.until_count("leasehold.entries", 2).await;
     promoted.run("SELECT pg_promote()").await;
 
-    guard.while_held(promoted.until_outlives_ttl(&session_of(&holder))).await.unwrap();
+    guard.run_ignoring_stop(promoted.until_outlives_ttl(&session_of(&holder))).await.unwrap();
     assert!(!waiter.is_finished());
     guard.release().await.unwrap();
     soon(waiter).await.unwrap().unwrap().release().await.unwrap();

@@ -39,7 +39,7 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// let keys = SingleKeyClient::builder(RedisConfig::new("127.0.0.1:6379")).connect().await?;
 /// // In Python: redis.Redis().lock("report", timeout=10)
 /// let guard = keys.lock("report").ttl(Duration::from_secs(10)).lock().await?;
-/// guard.while_held(async { /* dropped if the lock is lost */ }).await?;
+/// guard.unless_stopped(async { /* dropped if the lock is lost */ }).await?;
 /// guard.release().await?;
 /// # Ok(()) }
 /// ```

@@ -5,7 +5,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::backend::{Liveness, LivenessCell, work_unless_stopped, work_while_held};
+use leasehold_core::backend::{Liveness, LivenessCell, work_ignoring_stop, work_unless_stopped};
 use leasehold_core::{Error, Hold, Loss};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
@@ -112,7 +112,8 @@ impl SingleKeyHeld {
         work_unless_stopped(self, future)
     }
 
-    /// Runs `work` for as long as the hold lasts.
+    /// Runs `work` while the hold lasts. See
+    /// [`Held::run_ignoring_stop`](leasehold_core::Held::run_ignoring_stop).
     ///
     /// # Errors
     /// [`Lost`](leasehold_core::ErrorKind::Lost) if the hold ends first. `work` is then dropped at
@@ -120,8 +121,8 @@ impl SingleKeyHeld {
     ///
     /// # Cancel safety
     /// Dropping the future drops `work`.
-    pub fn while_held<F: Future>(&self, work: F) -> impl Future<Output = Result<F::Output, Error>> {
-        work_while_held(self, |_| work)
+    pub fn run_ignoring_stop<F: Future>(&self, work: F) -> impl Future<Output = Result<F::Output, Error>> {
+        work_ignoring_stop(self, |_| work)
     }
 
     pub(super) fn add_context(&self, error: Error) -> Error {
@@ -134,7 +135,7 @@ impl Hold for SingleKeyHeld {
         self.is_held()
     }
 
-    fn check(&self) -> Result<(), Error> {
+    fn check_ignoring_stop(&self) -> Result<(), Error> {
         match self.liveness.current() {
             Liveness::Lost(reason) => {
                 Err(self.add_context(Error::lost("hold", self.liveness.explain(reason))))

@@ -322,7 +322,7 @@ async fn contenders_while_members_die() {
                 let guard = lock.lock().await.unwrap();
                 let before = last.lock().unwrap().replace(guard.held());
                 assert!(before.is_none_or(|before| !before.is_held()), "two holders at once");
-                let worked = guard.while_held(sleep(Duration::from_millis(20))).await;
+                let worked = guard.run_ignoring_stop(sleep(Duration::from_millis(20))).await;
                 kept += usize::from(worked.is_ok() && guard.release().await.is_ok());
             }
             kept

@@ -25,7 +25,7 @@ pub(crate) enum MutexAdapter {
     /// The write lock of a read/write lock without readers.
     WriteLock,
     /// An election, in which campaigning acquires the lock. Elections have no `with`, so
-    /// the adapter uses `while_held`.
+    /// the adapter uses `run_ignoring_stop`.
     Election,
     /// A new cohort for each call. There are no handovers, so this tests only how the cohort
     /// acquires on behalf of the caller.
@@ -145,7 +145,7 @@ impl Lock {
                 WriteLock => node.rw_lock(&name).with_write(work).await,
                 Election => {
                     let leadership = node.election(&name).campaign("candidate").await?;
-                    let output = leadership.while_held(work(leadership.held())).await?;
+                    let output = leadership.run_ignoring_stop(work(leadership.held())).await?;
                     // Ignore errors like `Mutex::with`: the work is done, and the entry is
                     // withdrawn in the background.
                     let _ = leadership.release().await;

@@ -157,7 +157,7 @@ pub(super) async fn a_release_is_reported_and_final(fixture: MutexFixture) {
     fixture.wait_until_empty().await;
     assert!(!held.is_held() && stop.is_cancelled());
     assert_eq!(held.lost().await, LossReason::Released);
-    assert!(held.while_held(async {}).await.is_err(), "no work under a released lock");
+    assert!(held.run_ignoring_stop(async {}).await.is_err(), "no work under a released lock");
     drop(node.mutex("one").lock().await.expect("free at once"));
     fixture.wait_until_empty().await;
 }

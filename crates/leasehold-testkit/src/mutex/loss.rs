@@ -38,7 +38,7 @@ pub(super) async fn a_lost_guard_stays_lost(fixture: MutexFixture) {
     // The guard stays lost after the coordinator has opened a new session.
     drop(soon("a new session opens", node.mutex("two").lock()).await.expect("locked"));
     assert!(!guard.is_held());
-    let worked = guard.while_held(async { panic!("no work is begun under a lost lock") }).await;
+    let worked = guard.run_ignoring_stop(async { panic!("no work is begun under a lost lock") }).await;
     assert_fails(worked, ErrorKind::Lost);
     soon("the loss is reported again", guard.lost()).await;
     let error = guard.release().await.expect_err("lost");
@@ -66,7 +66,7 @@ pub(super) async fn an_entry_removed_by_hand_is_reported_as_lost(fixture: MutexF
     let fixture = fixture.with_session_kills();
     let node = fixture.node().await;
     let guard = node.mutex("one").lock().await.expect("locked");
-    let work = spawn(async move { (guard.while_held(std::future::pending::<()>()).await, guard) });
+    let work = spawn(async move { (guard.run_ignoring_stop(std::future::pending::<()>()).await, guard) });
     fixture.observer().await.wait_for_len("one", 1).await;
     fixture.service.remove_queue(&fixture.path("one")).await;
     let removed = Instant::now();

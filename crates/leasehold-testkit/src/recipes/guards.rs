@@ -116,7 +116,7 @@ async fn use_guard<G: Guard>(
     let stop = guard.cancellation_token();
     let mut steps = 0;
     let work = async {
-        assert!(held.is_held() && held.check().is_ok() && !stop.is_cancelled());
+        assert!(held.is_held() && held.check_ignoring_stop().is_ok() && !stop.is_cancelled());
         begun.send(()).expect("the trial listens");
         disturbed.cancelled().await;
         if usage == Usage::EndlessWork {
@@ -133,7 +133,7 @@ async fn use_guard<G: Guard>(
     };
     held.expiring(TEST_TIMEOUT).await;
     assert!(!held.is_held() && stop.is_cancelled());
-    assert_eq!(held.check().expect_err("ended").loss(), Some(&held.lost().await));
+    assert_eq!(held.check_ignoring_stop().expect_err("ended").loss(), Some(&held.lost().await));
     outcome
 }
 

@@ -33,7 +33,7 @@ async fn a_maximum_hold_is_lost_and_handed_over(fixture: Fixture) {
     let mutex = node.mutex("one").max_hold(Duration::from_millis(300));
     let guard = mutex.lock().await.expect("locked");
     let next = spawn_lock(other.mutex("one"));
-    let worked = soon("the work is dropped", guard.while_held(std::future::pending::<()>())).await;
+    let worked = soon("the work is dropped", guard.run_ignoring_stop(std::future::pending::<()>())).await;
     assert_eq!(worked.expect_err("lost").loss_reason(), Some(LossReason::MaxHoldPassed));
     let next = granted("the next is granted", next).await;
     assert!(next.fencing_token() > guard.fencing_token());

@@ -287,7 +287,7 @@ async fn losing_one_member_loses_the_multi_lock(fixture: Fixture) {
     soon("the work is asked to stop", stop.cancelled()).await;
     assert!(held.member("one", "a").expect("a member").is_held(), "the remaining member is still held");
     assert!(other.mutex("a").try_lock().await.expect("answered").is_none());
-    let worked = guard.while_held(async { panic!("no work is begun after a loss") }).await;
+    let worked = guard.run_ignoring_stop(async { panic!("no work is begun after a loss") }).await;
     let error = worked.expect_err("lost");
     assert_eq!((error.kind(), error.loss_reason()), (ErrorKind::Lost, Some(loss)));
     assert!(error.to_string().contains("member \"two\""), "{error}");

@@ -19,7 +19,7 @@ twin::handle! {
     /// let config = RedisConfig::new("127.0.0.1:6379");
     /// let keys = SingleKeyClient::connect(redis::SingleKeyClient::builder(config))?;
     /// // In Python: redis.Redis().lock("report", timeout=15)
-    /// keys.lock("report").with(|held| while held.is_held() { /* one step of the work */ })?;
+    /// keys.lock("report").with(|held| held.check_stop())??; // check before each step
     /// # Ok(()) }
     /// ```
     SingleKeyClient of leasehold_redis::SingleKeyClient

@@ -273,7 +273,7 @@ async fn generic_code_needs_no_further_bounds() -> Result<(), Error> {
         let task = tokio::spawn(async move {
             let mut log = String::new();
             let text = String::from("x");
-            lock.with(async |held| held.while_held(append(&mut log, &text)).await).await??;
+            lock.with(async |held| held.run_ignoring_stop(append(&mut log, &text)).await).await??;
             lock.try_lock().await?.unwrap().with(async move |_| log + &text).await
         });
         task.await.unwrap()
@@ -291,7 +291,7 @@ async fn generic_code_needs_no_further_bounds() -> Result<(), Error> {
 #[tokio::test]
 async fn a_generic_function_with_borrowing_work_can_be_spawned() -> Result<(), Error> {
     async fn through_lock<L: Lock>(lock: &L, log: &mut String, text: &str) -> Result<(), Error> {
-        lock.with(async |held| held.while_held(append(log, text)).await).await?
+        lock.with(async |held| held.run_ignoring_stop(append(log, text)).await).await?
     }
     async fn through_guard<G: Guard>(guard: G, log: &mut String, text: &str) -> Result<(), Error> {
         guard.with(async |_| append(log, text).await).await

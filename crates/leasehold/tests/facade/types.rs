@@ -184,7 +184,7 @@ fn futures_are_send(coordinator: &Coordinator, mutex: &Mutex, guard: MutexGuard)
     send(&mutex.force_release("who"));
     send(&coordinator.admin().names(Recipe::Mutex, ""));
     send(&coordinator.admin().force_release(Recipe::Mutex, "name", "who"));
-    send(&guard.while_held(async {}));
+    send(&guard.run_ignoring_stop(async {}));
     independent(guard.lost());
     independent(guard.held().lost());
     send(&guard);
@@ -211,7 +211,7 @@ fn futures_of_a_multi_lock_are_send(
     send(&multi.try_lock());
     send(&multi.try_lock_for(Duration::ZERO));
     send(&multi.with(|held| async move { held.members() }));
-    send(&guard.while_held(async {}));
+    send(&guard.run_ignoring_stop(async {}));
     independent(guard.lost());
     independent(guard.release());
     independent(shared.release());
@@ -223,7 +223,7 @@ fn futures_of_a_quorum_are_send(quorum: &QuorumLock, guard: CompositeGuard) {
     send(&quorum.try_lock());
     send(&quorum.try_lock_for(Duration::ZERO));
     send(&quorum.with(|held| async move { held.remaining() }));
-    send(&guard.while_held(async {}));
+    send(&guard.run_ignoring_stop(async {}));
     independent(guard.lost());
     independent(guard.release());
 }
@@ -336,7 +336,7 @@ fn futures_of_groups_are_send(
     independent(membership.release());
     independent(persistent.ended());
     independent(persistent.release());
-    send(&partition.run(async {}, |item| async move { Ok(item.held().while_held(async {}).await?) }));
+    send(&partition.run(async {}, |item| async move { Ok(item.held().run_ignoring_stop(async {}).await?) }));
     send(&states.next());
     send(&events.next());
 }

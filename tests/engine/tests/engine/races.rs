@@ -253,7 +253,7 @@ fn work_that_ends_in_the_moment_of_the_loss_is_lost() {
         let node = builder.connect().await.unwrap();
         let guard = node.mutex("one").lock().await.unwrap();
         // Blocks all tasks on this thread.
-        let worked = guard.while_held(async { std::thread::sleep(millis(150)) }).await;
+        let worked = guard.run_ignoring_stop(async { std::thread::sleep(millis(150)) }).await;
         assert_eq!(worked.unwrap_err().kind(), ErrorKind::Lost);
     });
 }

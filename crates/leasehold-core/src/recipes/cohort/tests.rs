@@ -94,7 +94,7 @@ async fn ended_turn_stays_ended_during_the_next_turn() {
     assert!(!held.is_held() && second.is_held());
     assert_eq!([lost.await, held.lost().await], [LossReason::Released; 2]);
     assert!(held.cancellation_token().is_cancelled() && !second.cancellation_token().is_cancelled());
-    assert_eq!(held.while_held(async {}).await.unwrap_err().loss_reason(), Some(LossReason::Released));
+    assert_eq!(held.run_ignoring_stop(async {}).await.unwrap_err().loss_reason(), Some(LossReason::Released));
     second.release().await.unwrap();
 }
 

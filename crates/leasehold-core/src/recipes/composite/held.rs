@@ -11,7 +11,7 @@ use super::member::CompositeMember;
 use super::state::CompositeState;
 use crate::contract::fencing_token::FencingToken;
 use crate::contract::loss::Loss;
-use crate::engine::hold::{Hold, work_unless_stopped, work_while_held};
+use crate::engine::hold::{Hold, work_ignoring_stop, work_unless_stopped};
 use crate::error::Error;
 
 /// A handle to the hold of a [`MultiLock`](crate::composite::MultiLock) or a
@@ -135,8 +135,8 @@ impl CompositeHeld {
         work_unless_stopped(self, future)
     }
 
-    /// Runs `work` while enough members are held. See
-    /// [`Held::while_held`](crate::Held::while_held).
+    /// Runs `work` while enough members are held, even after a stop request. See
+    /// [`Held::run_ignoring_stop`](crate::Held::run_ignoring_stop).
     ///
     /// # Errors
     /// [`Lost`](crate::ErrorKind::Lost), naming the lost members, if the hold ends first. `work` is
@@ -144,8 +144,8 @@ impl CompositeHeld {
     ///
     /// # Cancel safety
     /// Dropping the future drops `work`.
-    pub fn while_held<F: Future>(&self, work: F) -> impl Future<Output = Result<F::Output, Error>> {
-        work_while_held(self, |_| work)
+    pub fn run_ignoring_stop<F: Future>(&self, work: F) -> impl Future<Output = Result<F::Output, Error>> {
+        work_ignoring_stop(self, |_| work)
     }
 }
 
@@ -154,7 +154,7 @@ impl Hold for CompositeHeld {
         self.is_held()
     }
 
-    fn check(&self) -> Result<(), Error> {
+    fn check_ignoring_stop(&self) -> Result<(), Error> {
         self.state.check_members().map_or(Ok(()), |end| Err(end.error))
     }
 

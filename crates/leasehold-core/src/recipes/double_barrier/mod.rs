@@ -126,7 +126,7 @@ use crate::contract::key_path::KeyKind;
 use crate::contract::loss::LossReason;
 use crate::engine::acquisition::AcquireOptions;
 use crate::engine::held::Held;
-use crate::engine::hold::work_while_held;
+use crate::engine::hold::work_ignoring_stop;
 use crate::engine::hold_task::EntryPatch;
 use crate::error::{Error, ErrorKind};
 use crate::rules::AlwaysGranted;
@@ -350,7 +350,7 @@ impl DoubleBarrierGuard {
         F: FnOnce(Held) -> W,
         W: Future,
     {
-        let output = work_while_held(&*self, work).await?;
+        let output = work_ignoring_stop(&*self, work).await?;
         self.leave().await.map(|()| output)
     }
 

@@ -116,7 +116,9 @@ impl GatedAcquire {
             let first = AcquireOptions::new(self.operation, &FifoRule, Mode::Exclusive, remaining);
             let Some(gate_lock) = self.gate_lock.acquire_internal(first).await? else { return Ok(None) };
             // If the gate lock is lost meanwhile, rejoin the end of its queue.
-            let Ok(permit) = gate_lock.held().while_held(self.acquire_permit()).await else { continue };
+            let Ok(permit) = gate_lock.held().run_ignoring_stop(self.acquire_permit()).await else {
+                continue;
+            };
             self.release_gate(gate_lock).await;
             match permit? {
                 Some(permit) if !permit.held().is_held() => {}

@@ -74,7 +74,7 @@ use tokio::time::Instant;
 use crate::client::coordinator::{Coordinator, Resource};
 use crate::contract::key_path::{KeyKind, KeyPath};
 use crate::engine::held::Held;
-use crate::engine::hold::work_while_held;
+use crate::engine::hold::work_ignoring_stop;
 use crate::error::{Error, ErrorKind};
 use crate::util::acquire_timeout::AcquireTimeout;
 use caller::{Caller, Step};
@@ -348,7 +348,7 @@ impl SingleFlight {
         };
         let value = tokio::select! {
             biased;
-            value = work_while_held(guard.held(), work) => value.map_err(|error| error.with_operation(operation))?,
+            value = work_ignoring_stop(guard.held(), work) => value.map_err(|error| error.with_operation(operation))?,
             () = exhausted => return Ok(None),
         };
         // The value is valid even if the release fails.

@@ -160,7 +160,7 @@ async fn a_key_that_python_took_by_force_is_lost_and_stays_pythons() {
             assert_eq!(soon(guard.lost()).await, LossReason::EntryRemoved);
             assert!(start.elapsed() < TTL, "{:?}", start.elapsed());
             assert!(!guard.is_held());
-            let work = guard.while_held(std::future::pending::<()>()).await.unwrap_err();
+            let work = guard.run_ignoring_stop(std::future::pending::<()>()).await.unwrap_err();
             assert_eq!(work.loss_reason(), Some(LossReason::EntryRemoved), "{work}");
         }
         let error = guard.release().await.unwrap_err();

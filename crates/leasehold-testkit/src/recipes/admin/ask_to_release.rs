@@ -27,7 +27,7 @@ pub(super) async fn an_asked_holder_is_notified_once_and_keeps_the_lock(fixture:
     let listed = admin.mutex("one").contenders().await.expect("listed");
     let asked = listed[0].details.as_ref().and_then(|details| details.asked_to_release.as_deref());
     assert_eq!(asked, Some(who), "the first requester is kept");
-    assert_eq!(guard.while_held(async { 7 }).await.expect("the holder may continue"), 7);
+    assert_eq!(guard.run_ignoring_stop(async { 7 }).await.expect("the holder may continue"), 7);
     assert!(!waiting.is_finished());
     guard.release().await.expect("released");
     let next = granted("the next is granted", waiting).await;

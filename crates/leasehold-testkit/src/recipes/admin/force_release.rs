@@ -49,7 +49,7 @@ pub(super) async fn a_live_holder_is_released_by_force(fixture: Fixture) {
     let held = guard.held();
     let waiting = spawn_lock(other.mutex("one"));
     fixture.observer().await.wait_for_len("one", 2).await;
-    let working = spawn(async move { (guard.while_held(std::future::pending::<()>()).await, guard) });
+    let working = spawn(async move { (guard.run_ignoring_stop(std::future::pending::<()>()).await, guard) });
     let admin = admin.admin().grace(Duration::ZERO);
     let broken = admin.force_release(Recipe::Mutex, "one", "a test").await;
     assert_eq!(broken.expect("broken"), Released::ByForce);

@@ -17,7 +17,7 @@ async fn a_maximum_hold_is_lost_on_time_and_handed_over() {
     let mutex = holder.mutex("one").max_hold(secs(60));
     let guard = mutex.lock().await.unwrap();
     let next = tokio::spawn(async move { other.mutex("one").lock().await.unwrap() });
-    let (worked, took) = timed(guard.while_held(std::future::pending::<()>())).await;
+    let (worked, took) = timed(guard.run_ignoring_stop(std::future::pending::<()>())).await;
     assert_about(took, secs(60));
     assert_eq!(worked.unwrap_err().loss_reason(), Some(LossReason::MaxHoldPassed));
     assert!(!guard.is_held() && guard.cancellation_token().is_cancelled());

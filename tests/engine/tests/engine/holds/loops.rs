@@ -387,7 +387,7 @@ async fn a_large_buffer_under_nested_recipes_fits_the_stack_of_a_task() {
         let with = async |_| {
             let captured = job();
             node.mutex("one").with(|_| captured).await?;
-            node.mutex("one").with(async |held| held.while_held(job()).await).await?
+            node.mutex("one").with(async |held| held.run_ignoring_stop(job()).await).await?
         };
         let done = Notify::new();
         let once = async |_| {

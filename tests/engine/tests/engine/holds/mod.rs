@@ -6,6 +6,7 @@ mod jobs;
 mod limits;
 mod loops;
 mod pauses;
+mod stop_checks;
 mod warnings;
 
 use std::time::Duration;

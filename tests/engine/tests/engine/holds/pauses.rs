@@ -42,7 +42,7 @@ async fn work_is_not_polled_again_after_a_long_pause() {
     let mutex = coordinator.mutex("one");
     ends_with_its_poll("Mutex::with", polls, mutex.with(|_| work(polls))).await;
     let guard = mutex.lock().await.unwrap();
-    ends_with_its_poll("Held::while_held", polls, guard.while_held(work(polls))).await;
+    ends_with_its_poll("Held::run_ignoring_stop", polls, guard.run_ignoring_stop(work(polls))).await;
 
     let both = MultiLock::new().member("a", coordinator.mutex("a")).member("b", coordinator.mutex("b"));
     ends_with_its_poll("MultiLock::with", polls, both.with(|_| work(polls))).await;

@@ -154,7 +154,7 @@ impl ExclusionChecker {
         }
         self.hold_count.fetch_add(1, Ordering::SeqCst);
         // Losing the lock is acceptable here.
-        let _ = guard.while_held(sleep(time)).await;
+        let _ = guard.run_ignoring_stop(sleep(time)).await;
         guard
     }
 

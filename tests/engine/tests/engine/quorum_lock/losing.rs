@@ -155,7 +155,7 @@ async fn loss_is_signalled_and_remaining_entries_stay() {
     assert!(lost != LossReason::Released && !guard.is_held());
     assert!(stop.is_cancelled());
     assert_eq!(held(&guard), [false, false, true]);
-    let error = guard.while_held(async { panic!("no work is begun after a loss") }).await.unwrap_err();
+    let error = guard.run_ignoring_stop(async { panic!("no work is begun after a loss") }).await.unwrap_err();
     assert_eq!((error.kind(), error.loss_reason()), (ErrorKind::Lost, Some(lost.reason())), "{error}");
     assert!(error.detail().starts_with("1 of 3 members are left; member \"1\": "), "{error}");
     // `other` acquires the majority, while `one` still holds the third member.
