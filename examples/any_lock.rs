@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use leasehold::composite::MultiLock;
-use leasehold::{Error, Guard, Held, Hold, Lock};
+use leasehold::{Error, Guard, Held, Hold, Lock, OptionalExt};
 
 async fn compact<L: Lock>(lock: &L, what: &str) -> Result<(), Error> {
-    let Some(guard) = lock.try_lock_for(Duration::from_secs(5)).await? else {
+    let Some(guard) = lock.try_lock_for(Duration::from_secs(5)).await.optional()? else {
         println!("{what} is busy");
         return Ok(());
     };

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use leasehold::OptionalExt;
+
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let url = std::env::args().nth(1).unwrap_or("memory://".into());
@@ -9,7 +11,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mutex = coordinator.mutex("invoices");
 
     let guard = mutex.lock().await?;
-    if mutex.try_lock_for(Duration::from_secs(1)).await?.is_none() {
+    if mutex.try_lock_for(Duration::from_secs(1)).await.optional()?.is_none() {
         println!("a second attempt times out, because the mutex is not reentrant");
     }
 

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use leasehold::OptionalExt;
+
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let url = std::env::args().nth(1).unwrap_or("memory://".into());
@@ -10,7 +12,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 
     let version = seats.write("pilot").await?;
     for name in ["ada", "bob"] {
-        match seats.compare_and_set(version, format!("pilot, {name}")).await? {
+        match seats.compare_and_set(version, format!("pilot, {name}")).await.optional()? {
             Some(version) => println!("{name} has booked, in version {version}"),
             None => println!("{name} has a conflict"),
         }

@@ -6,7 +6,7 @@
 use std::env;
 
 use etcd_client::{Compare, CompareOp, LockOptions, Txn, TxnOp};
-use leasehold::ErrorKind;
+use leasehold::{OptionalExt, ErrorKind};
 use leasehold::interop::ClientLayout;
 
 type Result = std::result::Result<(), Box<dyn std::error::Error>>;
@@ -44,7 +44,7 @@ async fn beside_etcd_client(host: &str) -> Result {
     let coordinator = leasehold::connect(&format!("etcd://{host}")).await?;
     let mutex = coordinator.at(ClientLayout::EtcdV3, "/app/lock").mutex()?;
     let election = coordinator.at(ClientLayout::EtcdV3, "/app/leader").election()?;
-    assert!(mutex.try_lock().await?.is_none() && election.try_campaign("new").await?.is_none());
+    assert!(mutex.try_lock().await.optional()?.is_none() && election.try_campaign("new").await.optional()?.is_none());
     client.lease_revoke(lease).await?;
     let _guard = mutex.lock().await?;
     let leadership = election.campaign("new").await?;

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use leasehold::group::OwnedItem;
 use leasehold::register::{Updated, VersionedValue};
-use leasehold::{BoxError, Coordinator, Error, ErrorKind, Held, Register};
+use leasehold::{BoxError, Coordinator, Error, ErrorKind, Held, OptionalExt, Register};
 use serde::{Deserialize, Serialize};
 
 /// The most tasks that run at once. Change the number only while the queue is empty and unused.
@@ -77,7 +77,7 @@ impl WorkQueue {
 
         match updated.await? {
             Updated::Written(_) => Ok(Put::Stored),
-            Updated::Declined | Updated::TimedOut => Ok(Put::Full),
+            Updated::Declined => Ok(Put::Full),
         }
     }
 
@@ -114,7 +114,8 @@ impl WorkQueue {
             // The task moves to the back before its work, so not even a crash blocks the lane.
             task.attempt += 1;
             lane.push_back(task.clone());
-            if register.compare_and_set(version, lane).await?.is_none() {
+            let claimed = register.compare_and_set(version, lane).await.optional()?;
+            if claimed.is_none() {
                 continue;
             }
 

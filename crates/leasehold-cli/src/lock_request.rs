@@ -6,8 +6,8 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use leasehold::admin::Recipe;
 use leasehold::{
-    Coordinator, Error, FencingToken, Held, Leadership, Loss, MutexGuard, RwLockReadGuard, RwLockWriteGuard,
-    SemaphorePermit,
+    Coordinator, Error, FencingToken, Held, Leadership, Loss, MutexGuard, OptionalExt, RwLockReadGuard,
+    RwLockWriteGuard, SemaphorePermit,
 };
 use leasehold_core::backend::Liveness;
 use tokio::sync::watch;
@@ -66,11 +66,11 @@ impl LockRequest {
             Service::SingleKey(lock) => {
                 lock_target.check_supports(self)?;
                 let guard = match acquire_timeout {
-                    AcquireTimeout::Never => Some(lock.lock().await?),
-                    AcquireTimeout::After(wait) => lock.try_lock_for(wait.remaining()).await?,
-                    AcquireTimeout::Immediate => lock.try_lock().await?,
+                    AcquireTimeout::Never => lock.lock().await,
+                    AcquireTimeout::After(wait) => lock.try_lock_for(wait.remaining()).await,
+                    AcquireTimeout::Immediate => lock.try_lock().await,
                 };
-                Ok(guard.map(AnyGuard::SingleKey))
+                Ok(guard.map(AnyGuard::SingleKey).optional()?)
             }
         }
     }
@@ -85,38 +85,38 @@ impl LockRequest {
             LockRequest::Mutex => {
                 let mutex = lock_target.mutex(coordinator)?;
                 let guard = match acquire_timeout {
-                    AcquireTimeout::Never => Some(mutex.lock().await?),
-                    AcquireTimeout::After(wait) => mutex.try_lock_for(wait.remaining()).await?,
-                    AcquireTimeout::Immediate => mutex.try_lock().await?,
+                    AcquireTimeout::Never => mutex.lock().await,
+                    AcquireTimeout::After(wait) => mutex.try_lock_for(wait.remaining()).await,
+                    AcquireTimeout::Immediate => mutex.try_lock().await,
                 };
                 guard.map(AnyGuard::Mutex)
             }
             LockRequest::Shared => {
                 let lock = lock_target.rw_lock(coordinator)?;
                 let guard = match acquire_timeout {
-                    AcquireTimeout::Never => Some(lock.read().await?),
-                    AcquireTimeout::After(wait) => lock.try_read_for(wait.remaining()).await?,
-                    AcquireTimeout::Immediate => lock.try_read().await?,
+                    AcquireTimeout::Never => lock.read().await,
+                    AcquireTimeout::After(wait) => lock.try_read_for(wait.remaining()).await,
+                    AcquireTimeout::Immediate => lock.try_read().await,
                 };
                 guard.map(AnyGuard::Shared)
             }
             LockRequest::Exclusive => {
                 let lock = lock_target.rw_lock(coordinator)?;
                 let guard = match acquire_timeout {
-                    AcquireTimeout::Never => Some(lock.write().await?),
-                    AcquireTimeout::After(wait) => lock.try_write_for(wait.remaining()).await?,
-                    AcquireTimeout::Immediate => lock.try_write().await?,
+                    AcquireTimeout::Never => lock.write().await,
+                    AcquireTimeout::After(wait) => lock.try_write_for(wait.remaining()).await,
+                    AcquireTimeout::Immediate => lock.try_write().await,
                 };
                 guard.map(AnyGuard::Exclusive)
             }
             LockRequest::Permits { count, limit } => {
                 let semaphore = lock_target.semaphore(coordinator, *limit)?;
                 let permit = match acquire_timeout {
-                    AcquireTimeout::Never => Some(semaphore.acquire_many(*count).await?),
+                    AcquireTimeout::Never => semaphore.acquire_many(*count).await,
                     AcquireTimeout::After(wait) => {
-                        semaphore.try_acquire_many_for(*count, wait.remaining()).await?
+                        semaphore.try_acquire_many_for(*count, wait.remaining()).await
                     }
-                    AcquireTimeout::Immediate => semaphore.try_acquire_many(*count).await?,
+                    AcquireTimeout::Immediate => semaphore.try_acquire_many(*count).await,
                 };
                 permit.map(AnyGuard::Permits)
             }
@@ -124,14 +124,14 @@ impl LockRequest {
                 let election = lock_target.election(coordinator)?;
                 let value = value.clone();
                 let leadership = match acquire_timeout {
-                    AcquireTimeout::Never => Some(election.campaign(value).await?),
-                    AcquireTimeout::After(wait) => election.try_campaign_for(value, wait.remaining()).await?,
-                    AcquireTimeout::Immediate => election.try_campaign(value).await?,
+                    AcquireTimeout::Never => election.campaign(value).await,
+                    AcquireTimeout::After(wait) => election.try_campaign_for(value, wait.remaining()).await,
+                    AcquireTimeout::Immediate => election.try_campaign(value).await,
                 };
                 leadership.map(AnyGuard::Leadership)
             }
         };
-        Ok(any_guard)
+        any_guard.optional()
     }
 }
 

@@ -17,6 +17,20 @@ pub type BoxError = Box<dyn StdError + Send + Sync>;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ErrorKind {
+    /// A try did not get the lock, because a holder or a waiter was ahead. The call holds nothing,
+    /// and its work did not run. See [`OptionalExt`].
+    ///
+    /// A wait that has seen the lock busy ends with this kind even if an outage began later. So the
+    /// kind does not prove that the service is reachable.
+    Busy,
+    /// A comparison has failed: the stored version or value is not the expected one. Nothing was
+    /// changed. See [`OptionalExt`].
+    Conflict,
+    /// A wait for a barrier, a latch or a job has reached its timeout. See [`OptionalExt`].
+    ///
+    /// A service that did not reply to the wait at all gives
+    /// [`Unavailable`](ErrorKind::Unavailable).
+    TimedOut,
     /// The name is invalid. The error's source gives the reason.
     InvalidName,
     /// The URL or an option is invalid.
@@ -130,6 +144,11 @@ impl Error {
         Self { loss: Some(loss), ..error }
     }
 
+    /// Creates the error for a try that contenders were ahead of.
+    pub(crate) fn busy(operation: &'static str) -> Self {
+        Self::new(ErrorKind::Busy, operation, "the lock is busy")
+    }
+
     /// Creates the error for work that was asked to stop.
     pub(crate) fn stop_requested() -> Self {
         Self::new(ErrorKind::Stopped, "work", "asked to stop")
@@ -178,8 +197,10 @@ impl Error {
         self.kind
     }
 
-    /// Returns `true` if the same call may succeed later: the kind is
+    /// Returns `true` after a fault that may pass: the kind is
     /// [`Unavailable`](ErrorKind::Unavailable) or [`Lost`](ErrorKind::Lost).
+    ///
+    /// `Busy`, `Conflict` and `TimedOut` are answers and no faults, so they give `false`.
     pub fn is_retryable(&self) -> bool {
         matches!(self.kind, ErrorKind::Unavailable | ErrorKind::Lost)
     }
@@ -271,6 +292,46 @@ impl From<Error> for io::Error {
     }
 }
 
+/// An adapter for callers that expect a busy lock, a conflict or the end of a timeout.
+///
+/// These outcomes are errors, so that `?` never continues without the lock or the write. To handle
+/// them, call [`optional`](OptionalExt::optional) or match on the [kind](Error::kind). Do not use
+/// `.ok()` or `if let Ok(…)`, which would also hide an outage.
+///
+/// ```
+/// # extern crate leasehold_core as leasehold;
+/// use leasehold::OptionalExt;
+///
+/// # async fn example(mutex: leasehold::Mutex) -> Result<(), leasehold::Error> {
+/// match mutex.try_lock().await.optional()? {
+///     Some(guard) => guard.with(async |_held| println!("compacting")).await?,
+///     None => println!("another process is compacting"),
+/// }
+/// # Ok(()) }
+/// ```
+pub trait OptionalExt<T> {
+    /// Converts [`Busy`](ErrorKind::Busy), [`Conflict`](ErrorKind::Conflict) and
+    /// [`TimedOut`](ErrorKind::TimedOut) into `Ok(None)`, and a value into `Ok(Some(value))`.
+    ///
+    /// The inner result of work is such a value, so its error stays an error.
+    ///
+    /// # Errors
+    /// An error of any further kind, unchanged.
+    fn optional(self) -> Result<Option<T>, Error>;
+}
+
+impl<T> OptionalExt<T> for Result<T, Error> {
+    fn optional(self) -> Result<Option<T>, Error> {
+        match self {
+            Ok(value) => Ok(Some(value)),
+            Err(error) => match error.kind() {
+                ErrorKind::Busy | ErrorKind::Conflict | ErrorKind::TimedOut => Ok(None),
+                _ => Err(error),
+            },
+        }
+    }
+}
+
 /// A name, truncated for error messages.
 struct TruncatedName<'a>(&'a str);
 
@@ -297,6 +358,27 @@ mod tests {
         assert_eq!(error.source().unwrap().to_string(), "connection refused");
         assert!(error.is_retryable() && error.kind() == ErrorKind::Unavailable);
         assert_eq!((error.name(), error.backend()), (Some("users"), Some("etcd")));
+    }
+
+    #[test]
+    fn optional_hides_only_the_three_answers_of_the_outer_error() {
+        let failed = |kind| Err::<(), _>(Error::new(kind, "call", "failed"));
+
+        for kind in [ErrorKind::Busy, ErrorKind::Conflict, ErrorKind::TimedOut] {
+            assert_eq!(failed(kind).optional().unwrap(), None);
+
+            let of_work = Ok(failed(kind)).optional().unwrap().unwrap();
+            assert_eq!(of_work.unwrap_err().kind(), kind);
+        }
+        for kind in [
+            ErrorKind::Unavailable,
+            ErrorKind::Indeterminate,
+            ErrorKind::Lost,
+            ErrorKind::InUse,
+            ErrorKind::Closed,
+        ] {
+            assert_eq!(failed(kind).optional().unwrap_err().kind(), kind);
+        }
     }
 
     #[test]

@@ -54,7 +54,7 @@ pub use contract::fencing_token::FencingToken;
 pub use contract::loss::{Loss, LossCause, LossReason};
 pub use engine::held::Held;
 pub use engine::hold::Hold;
-pub use error::{BoxError, Error, ErrorKind};
+pub use error::{BoxError, Error, ErrorKind, OptionalExt};
 pub use recipes::election::{Election, Leadership};
 pub use recipes::into_value::IntoValue;
 pub use recipes::mutex::{Mutex, MutexGuard};

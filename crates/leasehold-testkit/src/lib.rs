@@ -8,7 +8,7 @@
 //! * [`proxy`] cuts, holds back, drops or delays the traffic between a client and a server.
 //! * [`store_faults`] does the same for a store without a network.
 //! * [`hooks`] changes the capabilities or the behaviour of a backend for a test.
-//! * [`soon`] waits for an expected event, with a timeout.
+//! * [`soon`] waits for an expected event, with a timeout. [`is_busy`] checks the outcome of a try.
 //! * [`polls`] tests cancel safety by dropping a future after a given number of polls.
 //!
 //! The backend's tests start the servers. The proxy, `operators` and `costs` need Linux.
@@ -35,8 +35,10 @@ pub mod recipes;
 mod seeded_rng;
 pub mod store_faults;
 mod test_timeout;
+mod tries;
 
 #[cfg(target_os = "linux")]
 pub use ports::Port;
 pub use seeded_rng::SeededRng;
 pub use test_timeout::{TEST_TIMEOUT, soon};
+pub use tries::is_busy;

@@ -10,9 +10,8 @@
 //!     println!("locked, with token {}", held.fencing_token());
 //! })?; // an error if the lock was lost meanwhile
 //!
-//! if let Some(guard) = coordinator.mutex("cache/users").try_lock_for(Duration::from_secs(3))? {
-//!     guard.with(|held| held.check_stop())??; // check before each step that needs the lock
-//! }
+//! let guard = coordinator.mutex("cache/users").try_lock_for(Duration::from_secs(3))?;
+//! guard.with(|held| held.check_stop())??; // check before each step that needs the lock
 //! coordinator.shutdown(Duration::from_secs(10))?;
 //! # Ok(()) }
 //! ```

@@ -11,11 +11,10 @@
 //!     println!("token {}", held.fencing_token());
 //! }).await?; // an error if the lock was lost
 //!
-//! // Limit the wait, but not the work.
-//! match coordinator.mutex("user/7").try_lock_for(std::time::Duration::from_millis(500)).await? {
-//!     Some(guard) => guard.with(async |_held| { /* dropped if the lock is lost */ }).await?,
-//!     None => println!("busy"),
-//! }
+//! // Limit the wait, but not the work. A lock that stays busy is an error of the kind `Busy`.
+//! let timeout = std::time::Duration::from_millis(500);
+//! let guard = coordinator.mutex("user/7").try_lock_for(timeout).await?;
+//! guard.with(async |_held| { /* dropped if the lock is lost */ }).await?;
 //!
 //! coordinator.shutdown(std::time::Duration::from_secs(10)).await?;
 //! # Ok(()) }
@@ -79,9 +78,9 @@ pub use connect::{builder, connect, connect_lazy};
 pub use connector::Connector;
 pub use leasehold_core::{
     BoxError, Coordinator, CoordinatorBuilder, Election, Error, ErrorKind, FencingToken, Guard, Held, Hold,
-    IntoValue, Leadership, Lock, Loss, LossCause, LossReason, Mutex, MutexGuard, Once, Register, RwLock,
-    RwLockReadGuard, RwLockWriteGuard, Schedule, Semaphore, SemaphorePermit, SharedGuard, SingleFlight,
-    Timetable,
+    IntoValue, Leadership, Lock, Loss, LossCause, LossReason, Mutex, MutexGuard, Once, OptionalExt, Register,
+    RwLock, RwLockReadGuard, RwLockWriteGuard, Schedule, Semaphore, SemaphorePermit, SharedGuard,
+    SingleFlight, Timetable,
 };
 #[doc(no_inline)]
 pub use leasehold_core::{Bytes, CancellationToken, Stream, tokio};

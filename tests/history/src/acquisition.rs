@@ -22,11 +22,12 @@ macro_rules! acquiring {
         let lock = &$lock;
         let acquire: $crate::Acquire<'_, _> = Box::new(move |max_wait| {
             Box::pin(async move {
-                match max_wait {
-                    None => lock.$forever($($argument),*).await.map(Some),
+                let acquired = match max_wait {
+                    None => lock.$forever($($argument),*).await,
                     Some(std::time::Duration::ZERO) => lock.$try($($argument),*).await,
                     Some(time) => lock.$try_for($($argument,)* time).await,
-                }
+                };
+                leasehold_core::OptionalExt::optional(acquired)
             })
         });
         acquire

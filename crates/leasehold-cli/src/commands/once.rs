@@ -18,7 +18,7 @@ use clap::Args;
 use futures_util::future::OptionFuture;
 use leasehold::admin::Recipe;
 use leasehold::config::parse_duration;
-use leasehold::{Held, Once};
+use leasehold::{Held, Once, OptionalExt};
 use leasehold_core::backend::{Backoff, join_names};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
@@ -180,14 +180,13 @@ async fn attempt(
         let _ = grant.send(held);
         succeeded.await.map(|()| "")
     };
-    let mut completion =
-        pin!(async { if waits { Ok(job.run(work).await?.map(Some)) } else { job.try_run(work).await } });
+    let mut completion = pin!(async { if waits { job.run(work).await } else { job.try_run(work).await } });
     let held: Held = tokio::select! {
         biased;
         signal = signals.next_terminating(|| ()) => return Ok(Attempt::Ended(Exit::Signal(signal))),
         completion = &mut completion => {
-            let done = match completion {
-                Ok(Ok(Some(done))) => done,
+            let done = match completion.optional() {
+                Ok(Some(Ok(done))) => done,
                 Ok(_) => return Ok(Attempt::Busy),
                 Err(error) if error.is_retryable() => return Ok(Attempt::Unavailable(error.into())),
                 Err(error) => return Err(error.into()),

@@ -24,7 +24,6 @@ use crate::engine::session_manager::ShutdownCommand;
 use crate::engine::{Engine, shutdown};
 use crate::error::{Error, ErrorKind};
 use crate::observability::status::StatusReceiver;
-use crate::util::acquire_timeout::AcquireTimeout;
 
 /// A client of a coordination service, which maintains a session and creates locks.
 ///
@@ -231,30 +230,33 @@ impl Resource {
         Ok(AcquireRequest { name: self.name.clone(), path, options, _keep_alive })
     }
 
-    /// Acquires for the application. Returns `None` if the lock stayed busy until the timeout.
-    pub(crate) async fn acquire_within(&self, options: AcquireOptions) -> Result<Option<HeldGuard>, Error> {
-        let guard = self.acquire_internal(options).await?;
-        Ok(guard.inspect(HeldGuard::mark_delivered))
+    /// Acquires for the application.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Busy`] if the lock stayed busy until the timeout, and the engine's errors.
+    pub(crate) async fn acquire(&self, options: AcquireOptions) -> Result<HeldGuard, Error> {
+        let operation = options.operation;
+        let Some(guard) = self.acquire_internal(options).await? else {
+            return Err(self.busy_error(operation));
+        };
+
+        guard.mark_delivered();
+        Ok(guard)
     }
 
     /// Acquires part of a larger acquisition, to be [delivered](HeldGuard::mark_delivered) later.
+    /// Returns `None` if the lock stayed busy until the timeout.
     pub(crate) async fn acquire_internal(&self, options: AcquireOptions) -> Result<Option<HeldGuard>, Error> {
         let grant = self.coordinator.acquire(self.request(options)?).await?;
         Ok(grant.map(|grant| HeldGuard::new(grant, self.coordinator.clone())))
     }
 
-    pub(crate) async fn acquire_without_timeout(&self, options: AcquireOptions) -> Result<HeldGuard, Error> {
-        let operation = options.operation;
-        debug_assert_eq!(options.timeout, AcquireTimeout::Never);
-        match self.acquire_within(options).await? {
-            Some(guard) => Ok(guard),
-            // Only a try, a timeout or a cancellation ends without a guard.
-            None => Err(self.error(ErrorKind::Closed, operation, "the acquisition was given up")),
-        }
-    }
-
     pub(crate) fn error(&self, kind: ErrorKind, operation: &'static str, detail: &str) -> Error {
         self.add_context(Error::new(kind, operation, detail))
+    }
+
+    pub(crate) fn busy_error(&self, operation: &'static str) -> Error {
+        self.add_context(Error::busy(operation))
     }
 
     /// Returns the error for a coordinator shutdown or a stopped driver.

@@ -42,26 +42,25 @@ pub trait Lock: Clone + fmt::Debug + Send + Sync + 'static {
     /// Dropping the future ends the wait, and nothing stays held.
     fn lock(&self) -> impl Future<Output = Result<Self::Guard, Error>> + Send;
 
-    /// Acquires the lock if it is free. Returns `Ok(None)` if the lock is busy.
+    /// Acquires the lock if it is free.
     ///
     /// # Errors
-    /// Same as the lock's own method, such as [`Mutex::try_lock`](crate::Mutex::try_lock).
+    /// [`Busy`](crate::ErrorKind::Busy) if the lock is busy. The further errors are those of the
+    /// lock's own method, such as [`Mutex::try_lock`](crate::Mutex::try_lock).
     ///
     /// # Cancel safety
     /// Same as [`Lock::lock`].
-    fn try_lock(&self) -> impl Future<Output = Result<Option<Self::Guard>, Error>> + Send;
+    fn try_lock(&self) -> impl Future<Output = Result<Self::Guard, Error>> + Send;
 
-    /// Acquires the lock, waiting at most `timeout`. Returns `Ok(None)` if the lock stayed busy.
+    /// Acquires the lock, waiting at most `timeout`.
     ///
     /// # Errors
-    /// Same as the lock's own method, such as [`Mutex::try_lock_for`](crate::Mutex::try_lock_for).
+    /// [`Busy`](crate::ErrorKind::Busy) if the lock stayed busy. The further errors are those of
+    /// the lock's own method, such as [`Mutex::try_lock_for`](crate::Mutex::try_lock_for).
     ///
     /// # Cancel safety
     /// Same as [`Lock::lock`].
-    fn try_lock_for(
-        &self,
-        timeout: Duration,
-    ) -> impl Future<Output = Result<Option<Self::Guard>, Error>> + Send;
+    fn try_lock_for(&self, timeout: Duration) -> impl Future<Output = Result<Self::Guard, Error>> + Send;
 
     /// Acquires the lock, runs `work` while the lock is held, and releases.
     ///
@@ -94,14 +93,11 @@ macro_rules! impl_lock {
                 self.$lock()
             }
 
-            fn try_lock(&self) -> impl Future<Output = Result<Option<$guard>, Error>> + Send {
+            fn try_lock(&self) -> impl Future<Output = Result<$guard, Error>> + Send {
                 self.$try_lock()
             }
 
-            fn try_lock_for(
-                &self,
-                timeout: Duration,
-            ) -> impl Future<Output = Result<Option<$guard>, Error>> + Send {
+            fn try_lock_for(&self, timeout: Duration) -> impl Future<Output = Result<$guard, Error>> + Send {
                 self.$try_lock_for(timeout)
             }
         }

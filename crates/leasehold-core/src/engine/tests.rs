@@ -52,7 +52,7 @@ fn assert_all_calls_return<T, F: Future>(prepare: impl AsyncFn() -> T, ask: impl
 async fn join(coordinator: Coordinator) -> HeldGuard {
     let resource = Resource::new(coordinator, KeyKind::Group, "one");
     let join = AcquireOptions::new("join", &AlwaysGranted, Mode::Shared, AcquireTimeout::Never);
-    resource.acquire_without_timeout(join).await.unwrap()
+    resource.acquire(join).await.unwrap()
 }
 
 async fn held() -> HeldGuard {

@@ -149,6 +149,9 @@ fn reason_name(reason: LossReason) -> &'static str {
 #[cfg_attr(not(feature = "tracing"), allow(dead_code))]
 fn error_name(kind: ErrorKind) -> &'static str {
     match kind {
+        ErrorKind::Busy => "busy",
+        ErrorKind::Conflict => "conflict",
+        ErrorKind::TimedOut => "timed_out",
         ErrorKind::InvalidName => "invalid_name",
         ErrorKind::InvalidConfig => "invalid_config",
         ErrorKind::InvalidArgument => "invalid_argument",

@@ -123,19 +123,19 @@ impl Barrier {
     /// # Cancel safety
     /// Dropping the future has no effect.
     pub async fn wait(&self) -> Result<(), Error> {
-        self.wait_until_lifted("wait", AcquireTimeout::Never).await.map(drop)
+        self.wait_until_lifted("wait", AcquireTimeout::Never).await
     }
 
-    /// Waits like [`Barrier::wait`], for at most `timeout`. Returns `true` if the barrier was
-    /// lifted. A zero timeout checks once.
+    /// Waits like [`Barrier::wait`], for at most `timeout`. A zero timeout checks once.
     ///
     /// # Errors
-    /// Same as [`Barrier::wait`], and [`ErrorKind::Unavailable`] if the service did not reply
-    /// within `timeout`.
+    /// - [`ErrorKind::TimedOut`] if the barrier is still set.
+    /// - [`ErrorKind::Unavailable`] if the service did not reply within `timeout`.
+    /// - The errors of [`Barrier::wait`].
     ///
     /// # Cancel safety
     /// Same as [`Barrier::wait`].
-    pub async fn wait_for(&self, timeout: Duration) -> Result<bool, Error> {
+    pub async fn wait_for(&self, timeout: Duration) -> Result<(), Error> {
         self.wait_until_lifted("wait_for", timeout.into()).await
     }
 
@@ -160,11 +160,7 @@ impl Barrier {
         self.resource.delete_record(OPERATION, check).await
     }
 
-    async fn wait_until_lifted(
-        &self,
-        operation: &'static str,
-        timeout: AcquireTimeout,
-    ) -> Result<bool, Error> {
+    async fn wait_until_lifted(&self, operation: &'static str, timeout: AcquireTimeout) -> Result<(), Error> {
         let path = self.resource.path(operation)?;
         let mut last_set = None::<VersionedValue>;
         let check = move |stored: Option<&VersionedValue>| {
@@ -182,13 +178,13 @@ impl Barrier {
             }
         };
         match self.resource.wait_for_register_within(operation, &path, timeout, check).await? {
-            Some(WaitEnd::Lifted) => Ok(true),
+            Some(WaitEnd::Lifted) => Ok(()),
             Some(WaitEnd::Corrupt) => Err(self.resource.corrupt_register(operation)),
             Some(WaitEnd::Vanished) => {
                 let detail = "the barrier has vanished, so it is unknown whether the barrier was lifted";
                 Err(self.resource.error(ErrorKind::Indeterminate, operation, detail))
             }
-            None => Ok(false),
+            None => Err(self.resource.error(ErrorKind::TimedOut, operation, "the barrier is still set")),
         }
     }
 

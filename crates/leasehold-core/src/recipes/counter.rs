@@ -94,25 +94,29 @@ impl Counter {
             .await
     }
 
-    /// Replaces the number with `new` if it equals `expected`. Returns `true` on a match.
+    /// Replaces the number with `new` if it equals `expected`.
     ///
     /// # Errors
-    /// Same as [`Counter::add`].
+    /// Same as [`Counter::add`], and [`ErrorKind::Conflict`] if the number differs.
     ///
     /// # Cancel safety
     /// Same as [`Counter::add`].
-    pub async fn compare_and_set(&self, expected: i64, new: i64) -> Result<bool, Error> {
+    pub async fn compare_and_set(&self, expected: i64, new: i64) -> Result<(), Error> {
         const OPERATION: &str = "compare_and_set";
-        self.resource
-            .update(OPERATION, None, |record| {
-                let number = self.number(OPERATION, record)?;
-                Ok(match number == expected {
-                    false => Update::Keep(false),
-                    true if new == number => Update::Keep(true),
-                    true => Update::Write(new.to_string().into(), true),
-                })
-            })
-            .await
+        let compute = |record: &RegisterRecord| {
+            let found = self.number(OPERATION, record)?;
+            if found != expected || found == new {
+                return Ok(Update::Keep(found));
+            }
+            Ok(Update::Write(new.to_string().into(), found))
+        };
+
+        let found = self.resource.update(OPERATION, None, compute).await?;
+        if found != expected {
+            let detail = format!("the counter is {found}, not {expected}");
+            return Err(self.resource.error(ErrorKind::Conflict, OPERATION, &detail));
+        }
+        Ok(())
     }
 
     /// Deletes the counter, which is then 0. Returns `false` if no number was stored. See

@@ -32,11 +32,9 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// // Waits for the lock, runs the work, and releases. A loss drops the work, and is an error.
 /// mutex.with(async |held| rebuild_index(held.fencing_token()).await).await?;
 ///
-/// // The same, but waits for at most a second.
-/// match mutex.try_lock_for(Duration::from_secs(1)).await? {
-///     Some(guard) => guard.with(async |held| rebuild_index(held.fencing_token()).await).await?,
-///     None => println!("the lock is busy"),
-/// }
+/// // The same, but fails with `Busy` after a wait of a second.
+/// let guard = mutex.try_lock_for(Duration::from_secs(1)).await?;
+/// guard.with(async |held| rebuild_index(held.fencing_token()).await).await?;
 /// # Ok(()) }
 /// ```
 ///
@@ -163,14 +161,10 @@ impl Mutex {
     /// withdrawn in the background within about a round trip, at the latest when the session ends.
     /// This includes an entry created later by a request in flight.
     pub async fn lock(&self) -> Result<MutexGuard, Error> {
-        let inner = self
-            .resource
-            .acquire_without_timeout(self.acquire_options("lock", AcquireTimeout::Never))
-            .await?;
-        Ok(MutexGuard { inner })
+        self.acquire("lock", AcquireTimeout::Never).await
     }
 
-    /// Acquires the lock if there is no holder or waiter. Returns `Ok(None)` otherwise.
+    /// Acquires the lock if there is no holder or waiter.
     ///
     /// Never overtakes a waiter. Waits only for the service's reply, at most for the request
     /// timeout. A try on a busy lock writes nothing, except on ZooKeeper and Kubernetes if the lock
@@ -182,23 +176,30 @@ impl Mutex {
     /// The try first waits for the release of this coordinator's dropped guards of the lock.
     ///
     /// # Errors
-    /// Same as [`Mutex::lock`], and [`Unavailable`](crate::ErrorKind::Unavailable) if the service
-    /// did not reply within the request timeout.
+    /// - [`Busy`](crate::ErrorKind::Busy) if there is a holder or waiter.
+    ///   [`optional`](crate::OptionalExt::optional) converts this error into `None`.
+    /// - [`Unavailable`](crate::ErrorKind::Unavailable) if the service did not reply within the
+    ///   request timeout.
+    /// - The errors of [`Mutex::lock`].
     ///
     /// # Cancel safety
     /// Same as [`Mutex::lock`].
-    pub async fn try_lock(&self) -> Result<Option<MutexGuard>, Error> {
+    pub async fn try_lock(&self) -> Result<MutexGuard, Error> {
         self.acquire("try_lock", AcquireTimeout::Immediate).await
     }
 
-    /// Acquires the lock, waiting at most `timeout`, including the time for requests. Returns
-    /// `Ok(None)` if the lock stayed busy. A zero timeout acts like [`Mutex::try_lock`].
+    /// Acquires the lock, waiting at most `timeout`, including the time for requests. A zero
+    /// timeout acts like [`Mutex::try_lock`].
     ///
     /// ```
-    /// # use leasehold_core::{Coordinator, Error};
+    /// # extern crate leasehold_core as leasehold;
+    /// # use leasehold::{Coordinator, Error};
     /// # use std::time::Duration;
+    /// use leasehold::OptionalExt;
+    ///
     /// # async fn example(coordinator: Coordinator) -> Result<(), Error> {
-    /// match coordinator.mutex("user/7").try_lock_for(Duration::from_millis(500)).await? {
+    /// let mutex = coordinator.mutex("user/7");
+    /// match mutex.try_lock_for(Duration::from_millis(500)).await.optional()? {
     ///     Some(guard) => guard.with(async |held| println!("{}", held.fencing_token())).await?,
     ///     None => println!("the user is busy"),
     /// }
@@ -206,12 +207,15 @@ impl Mutex {
     /// ```
     ///
     /// # Errors
-    /// Same as [`Mutex::lock`], and [`Unavailable`](crate::ErrorKind::Unavailable) if the service
-    /// did not reply within `timeout`.
+    /// - [`Busy`](crate::ErrorKind::Busy) if the lock stayed busy, even if an outage began during
+    ///   the wait.
+    /// - [`Unavailable`](crate::ErrorKind::Unavailable) if the service did not reply within
+    ///   `timeout`.
+    /// - The errors of [`Mutex::lock`].
     ///
     /// # Cancel safety
     /// Same as [`Mutex::lock`].
-    pub async fn try_lock_for(&self, timeout: Duration) -> Result<Option<MutexGuard>, Error> {
+    pub async fn try_lock_for(&self, timeout: Duration) -> Result<MutexGuard, Error> {
         self.acquire("try_lock_for", AcquireTimeout::from(timeout)).await
     }
 
@@ -289,13 +293,9 @@ impl Mutex {
         self.resource.force_release_holders(Recipe::Mutex, requester.as_ref(), admin::DEFAULT_GRACE).await
     }
 
-    async fn acquire(
-        &self,
-        operation: &'static str,
-        timeout: AcquireTimeout,
-    ) -> Result<Option<MutexGuard>, Error> {
-        let acquired = self.resource.acquire_within(self.acquire_options(operation, timeout)).await?;
-        Ok(acquired.map(|inner| MutexGuard { inner }))
+    async fn acquire(&self, operation: &'static str, timeout: AcquireTimeout) -> Result<MutexGuard, Error> {
+        let inner = self.resource.acquire(self.acquire_options(operation, timeout)).await?;
+        Ok(MutexGuard { inner })
     }
 
     /// Acquires the mutex as a member of a multi-lock or quorum lock.

@@ -41,12 +41,13 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// The values are bytes by default. With the feature `serde`, `json` returns a typed register.
 ///
 /// ```
-/// # use leasehold_core::{Coordinator, Error};
+/// # use leasehold_core::{Coordinator, Error, ErrorKind};
 /// # async fn example(coordinator: Coordinator) -> Result<(), Error> {
 /// let settings = coordinator.register("settings");
 /// let version = settings.write("colour=red").await?;
-/// assert!(settings.compare_and_set(version, "colour=blue").await?.is_some());
-/// assert!(settings.compare_and_set(version, "colour=green").await?.is_none(), "outdated version");
+/// settings.compare_and_set(version, "colour=blue").await?;
+/// let outdated = settings.compare_and_set(version, "colour=green").await;
+/// assert_eq!(outdated.unwrap_err().kind(), ErrorKind::Conflict);
 /// settings.update(|seen| {
 ///     let mut text = seen.map(|seen| seen.value.to_vec()).unwrap_or_default();
 ///     text.extend_from_slice(b" size=5");
@@ -99,8 +100,6 @@ pub enum Updated<T = Bytes> {
     Written(VersionedValue<T>),
     /// The closure returned `None`. Nothing was written.
     Declined,
-    /// Every try until the timeout conflicted with another writer. Nothing was written.
-    TimedOut,
 }
 
 impl<T> Updated<T> {
@@ -108,7 +107,7 @@ impl<T> Updated<T> {
     pub fn written(self) -> Option<VersionedValue<T>> {
         match self {
             Updated::Written(written) => Some(written),
-            Updated::Declined | Updated::TimedOut => None,
+            Updated::Declined => None,
         }
     }
 }
@@ -216,21 +215,18 @@ impl<T> Register<T> {
         self.put("write_held", value.into_value(), Some(held)).await
     }
 
-    /// Writes `value` if the register has `version`. Returns the new version, or `None` if the
-    /// version differs. Version 0 means an unwritten or deleted register.
+    /// Writes `value` if the register has `version`, and returns the new version. Version 0 means
+    /// an unwritten or deleted register.
     ///
     /// # Errors
-    /// Same as [`Register::write`]. [`ErrorKind::Indeterminate`] if the reply was lost, and either
-    /// the service stays unreachable, or later writes or a deletion have removed the outcome from
-    /// the header.
+    /// - [`ErrorKind::Conflict`] if the version differs. Nothing was written.
+    /// - [`ErrorKind::Indeterminate`] if the reply was lost, and either the service stays
+    ///   unreachable, or later writes or a deletion have removed the outcome from the header.
+    /// - The errors of [`Register::write`].
     ///
     /// # Cancel safety
     /// Same as [`Register::write`].
-    pub async fn compare_and_set(
-        &self,
-        version: u64,
-        value: impl IntoValue<T>,
-    ) -> Result<Option<u64>, Error> {
+    pub async fn compare_and_set(&self, version: u64, value: impl IntoValue<T>) -> Result<u64, Error> {
         self.swap("compare_and_set", version, value.into_value(), None).await
     }
 
@@ -247,7 +243,7 @@ impl<T> Register<T> {
         held: &Held,
         version: u64,
         value: impl IntoValue<T>,
-    ) -> Result<Option<u64>, Error> {
+    ) -> Result<u64, Error> {
         self.swap("compare_and_set_held", version, value.into_value(), Some(held)).await
     }
 
@@ -262,7 +258,7 @@ impl<T> Register<T> {
     /// that blocks in `compute`, or is no longer polled, delays the others by 250 ms.
     ///
     /// # Errors
-    /// Same as [`Register::read`] and [`Register::compare_and_set`].
+    /// Same as [`Register::read`] and [`Register::compare_and_set`], but never a conflict.
     ///
     /// # Cancel safety
     /// Same as [`Register::write`].
@@ -280,7 +276,8 @@ impl<T> Register<T> {
     /// request timeout.
     ///
     /// # Errors
-    /// Same as [`Register::update`].
+    /// Same as [`Register::update`], and [`ErrorKind::Conflict`] if each try until the timeout
+    /// conflicted with another writer. Nothing was written then.
     ///
     /// # Cancel safety
     /// Same as [`Register::write`].
@@ -319,17 +316,24 @@ impl<T> Register<T> {
         self.resource.delete_record("delete", |_| ready(Ok(()))).await
     }
 
-    /// Deletes the register if its version is `version`. Returns `true` if this call made the
-    /// deletion, so only a single caller can get `true` per version. Version 0 never matches.
+    /// Deletes the register if its version is `version`. Succeeds only if this call made the
+    /// deletion, so at most once per version. Version 0 never matches.
     ///
     /// # Errors
-    /// Same as [`Register::delete`]. [`ErrorKind::Indeterminate`] also if the reply was lost and
-    /// the register is gone, because another caller may have made the deletion.
+    /// - [`ErrorKind::Conflict`] if the version differs, or the register has no value.
+    /// - [`ErrorKind::Indeterminate`] if the reply was lost and the register is gone, because
+    ///   another caller may have made the deletion.
+    /// - The errors of [`Register::delete`].
     ///
     /// # Cancel safety
     /// Same as [`Register::delete`].
-    pub async fn compare_and_delete(&self, version: u64) -> Result<bool, Error> {
-        self.resource.delete_version("compare_and_delete", version).await
+    pub async fn compare_and_delete(&self, version: u64) -> Result<(), Error> {
+        const OPERATION: &str = "compare_and_delete";
+        let has_deleted = self.resource.delete_version(OPERATION, version).await?;
+        if !has_deleted {
+            return Err(self.conflict_error(OPERATION, version));
+        }
+        Ok(())
     }
 
     /// Waits until the version differs from `version`, and returns the current value, or `None`
@@ -440,11 +444,11 @@ impl<T> Register<T> {
         version: u64,
         value: T,
         held: Option<&Held>,
-    ) -> Result<Option<u64>, Error> {
+    ) -> Result<u64, Error> {
         let value = self.encoded(operation, &value)?;
         match self.resource.write_record(operation, Precondition::Version(version), &value, held).await? {
-            WriteOutcome::Written { version } => Ok(Some(version)),
-            WriteOutcome::VersionDiffers => Ok(None),
+            WriteOutcome::Written { version } => Ok(version),
+            WriteOutcome::VersionDiffers => Err(self.conflict_error(operation, version)),
         }
     }
 
@@ -463,13 +467,22 @@ impl<T> Register<T> {
                 })
             })
             .await?;
-        Ok(match outcome {
+
+        match outcome {
             UpdateOutcome::Written(version, Some(value)) => {
-                Updated::Written(VersionedValue { value, version })
+                Ok(Updated::Written(VersionedValue { value, version }))
             }
-            UpdateOutcome::Written(_, None) | UpdateOutcome::Kept(_) => Updated::Declined,
-            UpdateOutcome::TimedOut => Updated::TimedOut,
-        })
+            UpdateOutcome::Written(_, None) | UpdateOutcome::Kept(_) => Ok(Updated::Declined),
+            UpdateOutcome::TimedOut => {
+                let detail = "each try until the timeout conflicted with another writer";
+                Err(self.resource.error(ErrorKind::Conflict, operation, detail))
+            }
+        }
+    }
+
+    fn conflict_error(&self, operation: &'static str, expected: u64) -> Error {
+        let detail = format!("the register does not match version {expected}; read it again");
+        self.resource.error(ErrorKind::Conflict, operation, &detail)
     }
 
     fn encoded(&self, operation: &'static str, value: &T) -> Result<Bytes, Error> {

@@ -32,12 +32,12 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// lock behind a waiting writer.
 ///
 /// ```
-/// # use leasehold_core::{Coordinator, Error};
+/// # use leasehold_core::{Coordinator, Error, ErrorKind};
 /// # async fn example(coordinator: Coordinator) -> Result<(), Error> {
 /// let lock = coordinator.rw_lock("routes");
 /// let one = lock.read().await?;
 /// let other = lock.read().await?;
-/// assert!(lock.try_write().await?.is_none(), "there are readers");
+/// assert_eq!(lock.try_write().await.unwrap_err().kind(), ErrorKind::Busy);
 /// one.release().await?;
 /// other.release().await?;
 ///
@@ -176,36 +176,39 @@ impl RwLock {
     /// withdrawn in the background within about a round trip, at the latest when the session ends.
     /// This includes an entry created later by a request in flight.
     pub async fn read(&self) -> Result<RwLockReadGuard, Error> {
-        let options = AcquireOptions::new("read", &RwLockRule, Mode::Shared, AcquireTimeout::Never);
-        Ok(RwLockReadGuard { inner: self.resource.acquire_without_timeout(options).await? })
+        self.acquire_read("read", AcquireTimeout::Never).await
     }
 
-    /// Acquires a read lock if no writer holds or waits. Returns `Ok(None)` otherwise.
+    /// Acquires a read lock if no writer holds or waits.
     ///
     /// Never overtakes a waiter. Waits only for the service's reply, at most for the request
     /// timeout.
     ///
     /// # Errors
-    /// Same as [`RwLock::read`], and [`Unavailable`](crate::ErrorKind::Unavailable) if the service
-    /// did not reply within the request timeout.
+    /// - [`Busy`](crate::ErrorKind::Busy) if a writer holds or waits.
+    /// - [`Unavailable`](crate::ErrorKind::Unavailable) if the service did not reply within the
+    ///   request timeout.
+    /// - The errors of [`RwLock::read`].
     ///
     /// # Cancel safety
     /// Same as [`RwLock::read`].
-    pub async fn try_read(&self) -> Result<Option<RwLockReadGuard>, Error> {
-        self.try_to_read("try_read", AcquireTimeout::Immediate).await
+    pub async fn try_read(&self) -> Result<RwLockReadGuard, Error> {
+        self.acquire_read("try_read", AcquireTimeout::Immediate).await
     }
 
-    /// Acquires a read lock, waiting at most `timeout`, including the time for requests. Returns
-    /// `Ok(None)` if a writer is still ahead. A zero timeout acts like [`RwLock::try_read`].
+    /// Acquires a read lock, waiting at most `timeout`, including the time for requests. A zero
+    /// timeout acts like [`RwLock::try_read`].
     ///
     /// # Errors
-    /// Same as [`RwLock::read`], and [`Unavailable`](crate::ErrorKind::Unavailable) if the service
-    /// did not reply within `timeout`.
+    /// - [`Busy`](crate::ErrorKind::Busy) if a writer is still ahead.
+    /// - [`Unavailable`](crate::ErrorKind::Unavailable) if the service did not reply within
+    ///   `timeout`.
+    /// - The errors of [`RwLock::read`].
     ///
     /// # Cancel safety
     /// Same as [`RwLock::read`].
-    pub async fn try_read_for(&self, timeout: Duration) -> Result<Option<RwLockReadGuard>, Error> {
-        self.try_to_read("try_read_for", timeout.into()).await
+    pub async fn try_read_for(&self, timeout: Duration) -> Result<RwLockReadGuard, Error> {
+        self.acquire_read("try_read_for", timeout.into()).await
     }
 
     /// Acquires the write lock, waiting without a timeout.
@@ -216,52 +219,59 @@ impl RwLock {
     /// # Cancel safety
     /// Same as [`RwLock::read`]. Later readers proceed as if the writer had never queued.
     pub async fn write(&self) -> Result<RwLockWriteGuard, Error> {
-        let options = AcquireOptions::new("write", &RwLockRule, Mode::Exclusive, AcquireTimeout::Never);
-        Ok(RwLockWriteGuard { inner: self.resource.acquire_without_timeout(options).await? })
+        self.acquire_write("write", AcquireTimeout::Never).await
     }
 
-    /// Acquires the write lock if there is no holder or waiter. Returns `Ok(None)` otherwise.
+    /// Acquires the write lock if there is no holder or waiter.
     ///
     /// Never overtakes a waiter. Waits only for the service's reply, at most for the request
     /// timeout.
     ///
     /// # Errors
-    /// Same as [`RwLock::try_read`].
+    /// - [`Busy`](crate::ErrorKind::Busy) if there is a holder or waiter.
+    /// - [`Unavailable`](crate::ErrorKind::Unavailable) if the service did not reply within the
+    ///   request timeout.
+    /// - The errors of [`RwLock::write`].
     ///
     /// # Cancel safety
     /// Same as [`RwLock::read`].
-    pub async fn try_write(&self) -> Result<Option<RwLockWriteGuard>, Error> {
-        self.try_to_write("try_write", AcquireTimeout::Immediate).await
+    pub async fn try_write(&self) -> Result<RwLockWriteGuard, Error> {
+        self.acquire_write("try_write", AcquireTimeout::Immediate).await
     }
 
-    /// Acquires the write lock, waiting at most `timeout`, including the time for requests. Returns
-    /// `Ok(None)` if the lock stayed busy. A zero timeout acts like [`RwLock::try_write`].
+    /// Acquires the write lock, waiting at most `timeout`, including the time for requests. A zero
+    /// timeout acts like [`RwLock::try_write`].
     ///
     /// # Errors
-    /// Same as [`RwLock::try_read_for`].
+    /// - [`Busy`](crate::ErrorKind::Busy) if the lock stayed busy.
+    /// - [`Unavailable`](crate::ErrorKind::Unavailable) if the service did not reply within
+    ///   `timeout`.
+    /// - The errors of [`RwLock::write`].
     ///
     /// # Cancel safety
     /// Same as [`RwLock::write`].
-    pub async fn try_write_for(&self, timeout: Duration) -> Result<Option<RwLockWriteGuard>, Error> {
-        self.try_to_write("try_write_for", timeout.into()).await
+    pub async fn try_write_for(&self, timeout: Duration) -> Result<RwLockWriteGuard, Error> {
+        self.acquire_write("try_write_for", timeout.into()).await
     }
 
-    async fn try_to_read(
+    async fn acquire_read(
         &self,
         operation: &'static str,
         timeout: AcquireTimeout,
-    ) -> Result<Option<RwLockReadGuard>, Error> {
+    ) -> Result<RwLockReadGuard, Error> {
         let options = AcquireOptions::new(operation, &RwLockRule, Mode::Shared, timeout);
-        Ok(self.resource.acquire_within(options).await?.map(|inner| RwLockReadGuard { inner }))
+        let inner = self.resource.acquire(options).await?;
+        Ok(RwLockReadGuard { inner })
     }
 
-    async fn try_to_write(
+    async fn acquire_write(
         &self,
         operation: &'static str,
         timeout: AcquireTimeout,
-    ) -> Result<Option<RwLockWriteGuard>, Error> {
+    ) -> Result<RwLockWriteGuard, Error> {
         let options = AcquireOptions::new(operation, &RwLockRule, Mode::Exclusive, timeout);
-        Ok(self.resource.acquire_within(options).await?.map(|inner| RwLockWriteGuard { inner }))
+        let inner = self.resource.acquire(options).await?;
+        Ok(RwLockWriteGuard { inner })
     }
 }
 

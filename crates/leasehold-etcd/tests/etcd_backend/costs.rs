@@ -13,6 +13,7 @@ use leasehold_core::backend::{
 use leasehold_fixtures::servers::{EtcdServer, Metrics, ServerOptions};
 use leasehold_fixtures::{patient_builder, until};
 use leasehold_testkit::conformance::record_behaviours;
+use leasehold_testkit::is_busy;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::fixture::*;
@@ -211,9 +212,9 @@ async fn a_busy_try_lists_the_queue_and_watches_nothing() {
     };
     let before = timeout(Duration::from_secs(30), settled).await.expect("three watches");
     for _ in 0..TRIES {
-        assert!(other.semaphore("a", 1).try_acquire().await.unwrap().is_none());
+        assert!(is_busy(other.semaphore("a", 1).try_acquire().await));
     }
-    assert!(other.semaphore("a", 2).try_acquire().await.unwrap().is_none());
+    assert!(is_busy(other.semaphore("a", 2).try_acquire().await));
     let after = server.metrics().await;
     for method in ["Watch", "Txn"] {
         assert_eq!(received(&after, method), received(&before, method), "{method}");

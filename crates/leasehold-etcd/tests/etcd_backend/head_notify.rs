@@ -9,7 +9,7 @@ use leasehold_core::backend::{
     AttemptId, AttemptIds, LockBackend, Mode, Queue, QueueScope, Session, UpdateEntry, UpdateEntryOutcome,
     WatchTarget,
 };
-use leasehold_core::{Coordinator, ErrorKind};
+use leasehold_core::{Coordinator, ErrorKind, OptionalExt};
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
 use leasehold_fixtures::servers::{EtcdServer, Metrics, ServerOptions};
 use leasehold_fixtures::{patient_builder, spawn_lock, until};
@@ -421,8 +421,8 @@ async fn mixed_contenders_exclude_each_other_and_none_starves() {
             for round in 0..ROUNDS {
                 let seed = client * 7 + round * 13;
                 let guard = match seed % 6 {
-                    0 => mutex.try_lock().await.unwrap(),
-                    1 => match mutex.try_lock_for(Duration::from_millis(seed % 40)).await {
+                    0 => mutex.try_lock().await.optional().unwrap(),
+                    1 => match mutex.try_lock_for(Duration::from_millis(seed % 40)).await.optional() {
                         Ok(guard) => guard,
                         // The service did not reply in time.
                         Err(error) if error.kind() == ErrorKind::Unavailable => None,

@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use leasehold_core::Coordinator;
 use leasehold_core::backend::{LockBackend, Severity};
 use leasehold_core::config::Resolver;
+use leasehold_core::{Coordinator, ErrorKind};
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
 use leasehold_fixtures::names::{HOST, Records};
 use leasehold_fixtures::servers::{EtcdCluster, EtcdServer, ServerOptions};
 use leasehold_fixtures::{patient_builder, spawn_lock, until_queued};
 use leasehold_testkit::proxy::Proxy;
-use leasehold_testkit::soon;
+use leasehold_testkit::{is_busy, soon};
 use tokio::time::sleep;
 
 use crate::fixture::*;
@@ -93,7 +93,8 @@ async fn a_member_of_another_cluster_grants_no_lock_while_the_rest_of_its_name_s
     }
     let records = Records::new(&[first.endpoint(), second.endpoint(), other.endpoint()]);
     if let Ok(late) = Coordinator::builder(by_name(&records)).ttl(TTL).connect().await {
-        assert!(!matches!(late.mutex("a").try_lock().await, Ok(Some(_))), "two holders");
+        let error = late.mutex("a").try_lock().await.expect_err("two holders");
+        assert!(matches!(error.kind(), ErrorKind::Busy | ErrorKind::Unavailable), "{error}");
     }
     assert!(guard.is_held());
 }
@@ -116,5 +117,5 @@ async fn a_member_of_another_cluster_grants_no_lock_while_the_other_names_are_sl
     });
     let backend = EtcdBackend::new(EtcdConfig::new(["a:1", "b:2", "c:3"]).resolver(resolver)).unwrap();
     let rival = patient_builder(backend).request_timeout(Duration::from_secs(60)).connect().await.unwrap();
-    assert!(rival.mutex("a").try_lock().await.unwrap().is_none());
+    assert!(is_busy(rival.mutex("a").try_lock().await));
 }

@@ -12,7 +12,7 @@ use leasehold_fixtures::names::{HOST, Records};
 use leasehold_fixtures::servers::{EtcdCluster, EtcdServer, ServerOptions, SyncFault};
 use leasehold_fixtures::{patient_builder, until};
 use leasehold_testkit::proxy::Proxy;
-use leasehold_testkit::soon;
+use leasehold_testkit::{is_busy, soon};
 use tokio::time::timeout;
 
 use crate::fixture::*;
@@ -159,7 +159,7 @@ async fn sessions_leave_a_member_that_defragments() {
         stream::iter(0..2_000).for_each_concurrent(200, put).await;
     }
     for (number, coordinator) in coordinators.iter().enumerate() {
-        assert!(coordinator.mutex(format!("{number}")).try_lock().await.unwrap().is_some());
+        assert!(!is_busy(coordinator.mutex(format!("{number}")).try_lock().await));
     }
     drop(slow);
 }

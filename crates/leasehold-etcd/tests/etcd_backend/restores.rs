@@ -10,7 +10,7 @@ use leasehold_core::{Coordinator, LossReason};
 use leasehold_fixtures::servers::{EtcdServer, ServerOptions};
 use leasehold_fixtures::{spawn_lock, until, until_queued};
 use leasehold_testkit::proxy::Proxy;
-use leasehold_testkit::soon;
+use leasehold_testkit::{is_busy, soon};
 use tokio::time::{sleep, timeout};
 
 use crate::fixture::*;
@@ -59,7 +59,7 @@ async fn a_semaphore_keeps_its_limit_although_the_proxy_skips_an_entry() {
     let second = direct.semaphore("s", 2).acquire().await.unwrap();
     write_elsewhere(&server, 60).await;
     sleep(WATCH_SETUP_TIME).await;
-    assert!(behind.semaphore("s", 2).try_acquire_for(TTL / 3).await.unwrap().is_none());
+    assert!(is_busy(behind.semaphore("s", 2).try_acquire_for(TTL / 3).await));
     assert!(first.is_held() && second.is_held());
 }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use etcd_client::{EventType, WatchOptions};
 use futures::future::join_all;
+use leasehold_core::OptionalExt;
 use leasehold_core::backend::{AttemptIds, Contender, Contenders, EnqueueOutcome, Mode, NewEntry};
 use leasehold_fixtures::patient_builder;
 use leasehold_fixtures::servers::{EtcdServer, ServerOptions};
@@ -42,7 +43,7 @@ async fn concurrent_tries_cost_a_few_commits_each() {
         let nodes = join_all((0..sessions).map(connect)).await;
         let node = |index: usize| &nodes[index % sessions];
         let permits = async |index, name: &str, count: usize, limit: usize| {
-            node(index).semaphore(name, limit as u32).try_acquire_many(count as u32).await.unwrap()
+            node(index).semaphore(name, limit as u32).try_acquire_many(count as u32).await.optional().unwrap()
         };
         check(&server, "spare permits", TRIES, async |i| permits(i, "a", 1, 1_000).await).await;
         check(&server, "no spare permit", TRIES, async |i| permits(i, "b", 1, TRIES).await).await;
@@ -56,8 +57,9 @@ async fn concurrent_tries_cost_a_few_commits_each() {
             _ => node(i).semaphore("g", 1_000).acquire().await.ok(),
         };
         check(&server, "tries among waiters", TRIES, try_or_wait).await;
-        check(&server, "readers", TRIES, async |i| node(i).rw_lock("h").try_read().await.unwrap()).await;
-        check(&server, "a mutex", 1, async |i| node(i).mutex("i").try_lock().await.unwrap()).await;
+        check(&server, "readers", TRIES, async |i| node(i).rw_lock("h").try_read().await.optional().unwrap())
+            .await;
+        check(&server, "a mutex", 1, async |i| node(i).mutex("i").try_lock().await.optional().unwrap()).await;
     }
 }
 

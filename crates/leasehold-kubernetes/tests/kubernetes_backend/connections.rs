@@ -8,6 +8,7 @@ use leasehold::Coordinator;
 use leasehold::admin::Recipe;
 use leasehold_fixtures::{spawn_lock, until};
 use leasehold_kubernetes::KubernetesBackend;
+use leasehold_testkit::is_busy;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -76,7 +77,7 @@ async fn a_creation_that_arrives_after_its_504_and_the_release_fails() {
     creation.answer("504 Gateway Timeout");
     granted(locking).await.release().await.unwrap();
     assert!(creation.deliver().await.contains("409"));
-    assert!(place.node().await.mutex("a").try_lock().await.unwrap().is_some());
+    assert!(!is_busy(place.node().await.mutex("a").try_lock().await));
 }
 
 /// A repeated compare-and-set would report a conflict, and the counter would add again.

@@ -2,6 +2,7 @@
 
 use leasehold::ErrorKind;
 use leasehold_fixtures::spawn_lock;
+use leasehold_testkit::is_busy;
 use serde_json::{Value, json};
 
 use crate::support::*;
@@ -119,7 +120,7 @@ async fn neither_a_late_renewal_nor_a_copy_brings_a_deleted_lease_back() {
     assert!(!renewal.deliver().await.contains("200"));
     drop(renewal);
     soon(guard.lost()).await;
-    assert!(place.node().await.mutex("a").try_lock().await.unwrap().is_some());
+    assert!(!is_busy(place.node().await.mutex("a").try_lock().await));
 }
 
 #[tokio::test]

@@ -8,6 +8,7 @@ use leasehold_core::backend::{LockBackend, SessionOptions, random_id};
 use leasehold_fixtures::servers::KubernetesServer;
 use leasehold_fixtures::{spawn_lock, until, until_queued};
 use leasehold_kubernetes::{KubernetesBackend, KubernetesConfig};
+use leasehold_testkit::is_busy;
 use serde_json::json;
 use tokio::time::sleep;
 
@@ -59,15 +60,15 @@ async fn the_first_try_of_a_new_session_outwaits_a_dead_holder() {
     place.proxy.cut();
     sleep(OVERDUE).await;
     let node = place.node().await;
-    assert!(node.mutex("free").try_lock().await.unwrap().is_some());
+    assert!(!is_busy(node.mutex("free").try_lock().await));
     assert_eq!(place.leases("session").await.len(), 2, "a free lock waits for no expiry");
     let granted = tokio::join!(
-        async { node.mutex("a").try_lock().await.unwrap().is_some() },
-        async { node.mutex("b").try_lock_for(TTL / 2).await.unwrap().is_some() },
-        async { node.mutex("c").cohort(Default::default()).try_lock().await.unwrap().is_some() },
-        async { node.rw_lock("a").try_read().await.unwrap().is_some() },
-        async { node.semaphore("a", 1).try_acquire().await.unwrap().is_some() },
-        async { node.election("a").try_campaign("").await.unwrap().is_some() },
+        async { !is_busy(node.mutex("a").try_lock().await) },
+        async { !is_busy(node.mutex("b").try_lock_for(TTL / 2).await) },
+        async { !is_busy(node.mutex("c").cohort(Default::default()).try_lock().await) },
+        async { !is_busy(node.rw_lock("a").try_read().await) },
+        async { !is_busy(node.semaphore("a", 1).try_acquire().await) },
+        async { !is_busy(node.election("a").try_campaign("").await) },
     );
     assert_eq!(<[bool; 6]>::from(granted), [true; 6]);
 }
@@ -86,7 +87,7 @@ async fn a_wrong_clock_of_the_server_ends_no_session() {
         place
             .edit(&session, json!({"managedFields": fields, "labels": {"edit": random_id().unwrap()}}))
             .await;
-        assert!(place.node().await.mutex("a").try_lock().await.unwrap().is_none());
+        assert!(is_busy(place.node().await.mutex("a").try_lock().await));
     }
     assert_kept(&guard, TTL).await;
 }
@@ -135,7 +136,7 @@ async fn an_idle_session_that_locks_during_its_removal_gives_no_second_holder() 
             place.proxy.black_hole();
             guard
         });
-        assert!(remover.mutex("a").try_lock().await.unwrap().is_none() && guard.is_held(), "{method}");
+        assert!(is_busy(remover.mutex("a").try_lock().await) && guard.is_held(), "{method}");
     }
 }
 
@@ -218,7 +219,7 @@ async fn a_try_outwaits_a_dead_holder_behind_a_waiter_that_gives_up() {
         sleep(TTL / 8).await;
         waiting.abort();
     });
-    assert!(tried.unwrap().is_some());
+    assert!(tried.unwrap().is_held());
 }
 
 #[tokio::test]

@@ -8,6 +8,7 @@ use leasehold::ErrorKind;
 use leasehold_fixtures::proxy_outage::{Outage, check_loops, check_requests};
 use leasehold_fixtures::servers::{Answer, NginxServer};
 use leasehold_kubernetes::{KubernetesBackend, KubernetesConfig};
+use leasehold_testkit::is_busy;
 use serde_json::json;
 
 use crate::support::*;
@@ -129,5 +130,5 @@ async fn a_page_with_a_success_status_releases_no_lock() {
     });
 
     released.unwrap();
-    assert!(place.node().await.mutex("a").try_lock().await.unwrap().is_some());
+    assert!(!is_busy(place.node().await.mutex("a").try_lock().await));
 }

@@ -46,7 +46,8 @@ static NAMED_SERVICES: LazyLock<Mutex<HashMap<String, MemoryService>>> = LazyLoc
 /// let there = service.backend().connect().await?;
 ///
 /// let guard = here.mutex("report").lock().await?;
-/// assert!(there.mutex("report").try_lock().await?.is_none());
+/// let tried = there.mutex("report").try_lock().await;
+/// assert_eq!(tried.unwrap_err().kind(), leasehold_core::ErrorKind::Busy);
 ///
 /// // Simulate the expiry of the holder's session.
 /// let session = here.status().borrow().session.clone().expect("it is connected");

@@ -76,8 +76,8 @@ async fn a_dead_session_with_20_000_locks_is_removed_and_blocks_no_later_expiry(
 
     let node = coordinator(server.endpoint(), SHORT_TTL).await;
     for name in ["small0".to_owned(), format!("big{}", MANY - 1)] {
-        let guard = soon(node.mutex(&name).try_lock()).await.unwrap();
-        guard.unwrap_or_else(|| panic!("{name} is still held")).release().await.unwrap();
+        let guard = soon(node.mutex(&name).try_lock()).await;
+        guard.unwrap_or_else(|error| panic!("{name} must be free: {error}")).release().await.unwrap();
     }
     admin.until_count("leasehold.entries", 0).await;
     admin.until_count("leasehold.sessions", 1).await;

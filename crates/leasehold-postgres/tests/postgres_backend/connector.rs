@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use leasehold::{ErrorKind, connect};
 use leasehold_fixtures::servers::{PostgresServer, ServerOptions};
+use leasehold_testkit::is_busy;
 use leasehold_testkit::proxy::Proxy;
 use tokio::time::timeout;
 
@@ -19,7 +20,7 @@ async fn a_lock_is_taken_by_url_on_a_server_without_a_layout() {
     let one = one.unwrap();
     let other = other.unwrap();
     let held = one.mutex("job").lock().await.unwrap();
-    assert!(other.mutex("job").try_lock().await.unwrap().is_none(), "the lock is held");
+    assert!(is_busy(other.mutex("job").try_lock().await), "the lock is held");
     let before = held.fencing_token();
     held.release().await.unwrap();
     let held = other.mutex("job").lock().await.unwrap();
@@ -64,7 +65,7 @@ async fn the_urls_of_hosted_services_name_the_same_lock() {
         "workaround=supabase-pooler.vercel&uselibpqcompat=true&search_path=app",
         "keepalives=1&keepalives_idle=30&gssencmode=disable&client_encoding=utf8",
     ] {
-        assert!(connect(options).await.unwrap().mutex("a").try_lock().await.unwrap().is_none(), "{options}");
+        assert!(is_busy(connect(options).await.unwrap().mutex("a").try_lock().await), "{options}");
     }
     for (options, words) in [("options=-c%20role%3Dpg_monitor", "permission denied"), ("ssl=true", "TLS")] {
         let refused = connect(options).await.unwrap_err();

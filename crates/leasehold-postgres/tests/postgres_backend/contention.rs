@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use leasehold_core::{Coordinator, FencingToken, Mutex};
+use leasehold_core::{Coordinator, FencingToken, Mutex, OptionalExt};
 use leasehold_fixtures::until;
 use tokio::sync::RwLock;
 use tokio::time::sleep;
@@ -35,8 +35,8 @@ impl Contended {
 
     async fn contend(&self, mutex: Mutex, only_tries: bool) {
         loop {
-            let outcome = if only_tries { mutex.try_lock().await } else { mutex.lock().await.map(Some) };
-            match outcome {
+            let outcome = if only_tries { mutex.try_lock().await } else { mutex.lock().await };
+            match outcome.optional() {
                 Ok(Some(guard)) => {
                     let token = guard.fencing_token();
                     assert!(!self.has_holder.replace(true), "{} has a second holder", self.name);
@@ -69,7 +69,7 @@ impl Contended {
         let _closed = self.exit.write().await;
         until(async || self.has_holder.get()).await;
         fault.await;
-        until(async || match rival.mutex(&self.name).try_lock().await {
+        until(async || match rival.mutex(&self.name).try_lock().await.optional() {
             Ok(Some(_)) => panic!("{} has a second holder after the fault", self.name),
             Ok(None) => true,
             Err(_) => false,

@@ -28,7 +28,7 @@ async fn no_notification_is_sent_without_a_waiter_or_a_watcher() {
     let admin = Admin::of(&server).await;
     let node = coordinator(server.endpoint(), LONG_TTL).await;
     cycle(&node.mutex("job"), 20).await;
-    node.mutex("job").try_lock().await.unwrap().unwrap().release().await.unwrap();
+    node.mutex("job").try_lock().await.unwrap().release().await.unwrap();
     node.election("leader").campaign("value").await.unwrap().release().await.unwrap();
     node.counter("count").add(1).await.unwrap();
     node.barrier("gate").set().await.unwrap();

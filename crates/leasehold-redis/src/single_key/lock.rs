@@ -122,27 +122,28 @@ impl SingleKeyLock {
     /// request in flight, is removed in the background within about a round trip. At the latest,
     /// the key expires.
     pub async fn lock(&self) -> Result<SingleKeyGuard, Error> {
-        const OPERATION: &str = "lock";
-        self.acquire(OPERATION, AcquireTimeout::Never).await?.ok_or_else(|| self.driver_gone_error(OPERATION))
+        self.acquire("lock", AcquireTimeout::Never).await
     }
 
-    /// Acquires the lock if it is free, or returns `Ok(None)`. May overtake waiters.
+    /// Acquires the lock if it is free. May overtake waiters.
     ///
     /// # Errors
-    /// As [`SingleKeyLock::lock`], and [`ErrorKind::Unavailable`] or [`ErrorKind::Indeterminate`]
-    /// if the server did not reply within the request timeout. The key is then cleaned up as after
-    /// a cancellation. [`ErrorKind::Unavailable`] also if too few [Redis
-    /// replicas](crate::RedisConfig::replicas) confirm the key.
+    /// [`ErrorKind::Busy`] if the lock was held at the server's last reply.
+    ///
+    /// Further errors are those of [`SingleKeyLock::lock`], and [`ErrorKind::Unavailable`] or
+    /// [`ErrorKind::Indeterminate`] if the server did not reply within the request timeout. The key
+    /// is then cleaned up as after a cancellation. [`ErrorKind::Unavailable`] also if too few
+    /// [Redis replicas](crate::RedisConfig::replicas) confirm the key.
     ///
     /// # Cancel safety
     /// As [`SingleKeyLock::lock`].
-    pub async fn try_lock(&self) -> Result<Option<SingleKeyGuard>, Error> {
+    pub async fn try_lock(&self) -> Result<SingleKeyGuard, Error> {
         self.acquire("try_lock", AcquireTimeout::Immediate).await
     }
 
     /// Acquires the lock, waiting at most `timeout` in total for the server and for other holders.
     ///
-    /// Returns `Ok(None)` if the lock was still held at the server's last reply. Does not wait for
+    /// Does not wait for
     /// a request in flight when the timeout expires. A zero timeout acts like
     /// [`SingleKeyLock::try_lock`].
     ///
@@ -151,7 +152,7 @@ impl SingleKeyLock {
     ///
     /// # Cancel safety
     /// As [`SingleKeyLock::lock`].
-    pub async fn try_lock_for(&self, timeout: Duration) -> Result<Option<SingleKeyGuard>, Error> {
+    pub async fn try_lock_for(&self, timeout: Duration) -> Result<SingleKeyGuard, Error> {
         self.acquire("try_lock_for", AcquireTimeout::after(timeout)).await
     }
 
@@ -159,7 +160,7 @@ impl SingleKeyLock {
         &self,
         operation: &'static str,
         timeout: AcquireTimeout,
-    ) -> Result<Option<SingleKeyGuard>, Error> {
+    ) -> Result<SingleKeyGuard, Error> {
         let invalid =
             |detail: &str| Err(self.add_context(Error::new(ErrorKind::InvalidArgument, operation, detail)));
         if !(MIN_TTL..=MAX_SESSION_TIME).contains(&self.ttl) {
@@ -172,7 +173,9 @@ impl SingleKeyLock {
         let acquisition = Acquisition { lock: self.clone(), timeout };
         self.client.driver.spawn(acquisition.run(reply));
         match answer.await {
-            Ok(answer) => answer.map_err(|error| self.backend_error(operation, error)),
+            Ok(Ok(Some(guard))) => Ok(guard),
+            Ok(Ok(None)) => Err(self.add_context(Error::new(ErrorKind::Busy, operation, "the lock is busy"))),
+            Ok(Err(error)) => Err(self.backend_error(operation, error)),
             Err(_) => Err(self.driver_gone_error(operation)),
         }
     }
@@ -198,14 +201,11 @@ impl Lock for SingleKeyLock {
         self.lock()
     }
 
-    fn try_lock(&self) -> impl Future<Output = Result<Option<SingleKeyGuard>, Error>> + Send {
+    fn try_lock(&self) -> impl Future<Output = Result<SingleKeyGuard, Error>> + Send {
         self.try_lock()
     }
 
-    fn try_lock_for(
-        &self,
-        timeout: Duration,
-    ) -> impl Future<Output = Result<Option<SingleKeyGuard>, Error>> + Send {
+    fn try_lock_for(&self, timeout: Duration) -> impl Future<Output = Result<SingleKeyGuard, Error>> + Send {
         self.try_lock_for(timeout)
     }
 }

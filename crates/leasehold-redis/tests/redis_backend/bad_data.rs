@@ -151,7 +151,7 @@ async fn flushdb_gives_two_holders_and_repeats_a_completed_job() {
 
     server.command(&["FLUSHDB"]).await;
     let new = coordinator(&server.endpoint(), LONG_TTL).await;
-    let new_guard = new.mutex("b").try_lock().await.unwrap().expect("the lock is free at once");
+    let new_guard = new.mutex("b").try_lock().await.expect("the lock is free at once");
     assert!(old_guard.is_held() && new_guard.fencing_token() > old_guard.fencing_token());
     assert_eq!(job(&new, "second").await, "second");
     link.heal();

@@ -5,6 +5,7 @@ use std::time::Duration;
 use leasehold_core::backend::{AttemptIds, BackendErrorKind, EnqueueStatus, QueueScope};
 use leasehold_fixtures::until;
 use leasehold_testkit::conformance::record_behaviours;
+use leasehold_testkit::is_busy;
 use leasehold_testkit::proxy::Proxy;
 use tokio::time::{sleep, timeout};
 
@@ -208,7 +209,7 @@ async fn an_entry_that_was_withdrawn_and_is_back_is_removed_again() {
         let restore = [b"RESTORE", key.as_bytes(), ttl.as_bytes(), &dump, b"REPLACE"];
         server.command(&restore).await;
     }
-    assert!(rival.mutex("a").try_lock().await.unwrap().is_none(), "the entry was restored");
+    assert!(is_busy(rival.mutex("a").try_lock().await), "the entry was restored");
     // With this TTL, only the reconnection can start a comparison in time.
     server.command(&["CLIENT", "KILL", "TYPE", "normal"]).await;
     leasehold_fixtures::until(async || node.register("r").read().await.is_ok()).await;

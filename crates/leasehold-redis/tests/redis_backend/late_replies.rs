@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_core::{Coordinator, Error, LossReason, MutexGuard};
+use leasehold_core::{Coordinator, Error, LossReason, MutexGuard, OptionalExt};
 use leasehold_fixtures::servers::RedisServer;
 use leasehold_fixtures::{spawn_lock, until};
 use tokio::net::{TcpListener, TcpStream};
@@ -85,7 +85,7 @@ async fn a_holder_granted_by_the_old_primary_is_notified() {
     let session = session_of(&node);
     let guard = soon(servers.lock_during_a_failover(&node).await).await.unwrap().unwrap();
     // If the enqueue timed out, it was repeated on the new primary, and the hold is valid.
-    if let Some(_next) = soon(rival.mutex("a").try_lock()).await.unwrap() {
+    if let Some(_next) = soon(rival.mutex("a").try_lock()).await.optional().unwrap() {
         assert_eq!(soon(guard.lost()).await, LossReason::EntryRemoved);
     }
     assert_eq!(session_of(&node), session, "the session survives");

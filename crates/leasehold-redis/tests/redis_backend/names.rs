@@ -4,9 +4,9 @@ use std::future::ready;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use leasehold_core::Coordinator;
 use leasehold_core::backend::{AttemptIds, BackendErrorKind, LockBackend};
 use leasehold_core::config::Resolver;
+use leasehold_core::{Coordinator, ErrorKind};
 use leasehold_fixtures::servers::{RedisCluster, RedisServer, ServerOptions};
 use leasehold_fixtures::{spawn_lock, until, until_queued};
 use leasehold_redis::{RedisBackend, RedisConfig};
@@ -144,7 +144,8 @@ async fn a_slow_primary_is_not_replaced_by_a_second_primary_of_its_name() {
     slow.delay(Duration::from_millis(400));
     let builder = Coordinator::builder(RedisBackend::new(config).unwrap());
     if let Ok(late) = builder.connect().await {
-        assert!(!matches!(late.mutex("a").try_lock().await, Ok(Some(_))), "two holders");
+        let error = late.mutex("a").try_lock().await.expect_err("two holders");
+        assert!(matches!(error.kind(), ErrorKind::Busy | ErrorKind::Unavailable), "{error}");
     }
     assert!(guard.is_held());
 }

@@ -6,6 +6,7 @@ use leasehold::redis::SingleKeyClient;
 use leasehold::{Coordinator, ErrorKind};
 use leasehold_fixtures::servers::{RedisServer, ServerOptions};
 use leasehold_fixtures::until_queued;
+use leasehold_testkit::is_busy;
 use leasehold_testkit::proxy::Proxy;
 use tokio::time::timeout;
 
@@ -25,7 +26,7 @@ async fn missing_channel_permission_leaves_no_entry() {
     let app = connect(&server, "app:pw@", "60s").await;
     let refused = app.mutex("x").lock().await.map(drop).unwrap_err();
     assert_eq!(refused.kind(), ErrorKind::PermissionDenied, "{refused}");
-    assert!(other.mutex("x").try_lock().await.unwrap().is_some(), "the refused acquisition left an entry");
+    assert!(!is_busy(other.mutex("x").try_lock().await), "the refused acquisition left an entry");
 }
 
 /// The deadline and the first renewal are both timed from the request that opened the session.
@@ -46,9 +47,9 @@ async fn single_key_lock_survives_a_dropped_idle_connection() {
     let builder =
         SingleKeyClient::from_url(format!("redis://{}?request_timeout=10s", proxy.endpoint())).unwrap();
     let lock = builder.connect().await.unwrap().lock("k").ttl(LONG_TTL);
-    lock.try_lock().await.unwrap().unwrap().release().await.unwrap();
+    lock.try_lock().await.unwrap().release().await.unwrap();
     proxy.hold_requests();
-    let guard = lock.try_lock().await.unwrap().expect("the key is free");
+    let guard = lock.try_lock().await.expect("the key is free");
     guard.release().await.unwrap();
     // The delayed request arrives and sets the key, although no caller is waiting.
     proxy.release();
@@ -86,8 +87,8 @@ async fn single_key_lock_accepts_the_longest_durations() {
     assert_eq!(refused.kind(), ErrorKind::InvalidArgument, "{refused}");
     server.command(&["SET", "k", "foreign", "PXAT", "9223372036854775807"]).await;
     let lock = client.lock("k").ttl(LONG_TTL).poll_interval(Duration::MAX);
-    assert!(lock.try_lock().await.unwrap().is_none());
+    assert!(is_busy(lock.try_lock().await));
     assert!(lock.holder().await.unwrap().unwrap().expires_in().is_some());
     server.command(&["PEXPIRE", "k", "100"]).await;
-    soon(lock.try_lock_for(Duration::MAX)).await.unwrap().unwrap().release().await.unwrap();
+    soon(lock.try_lock_for(Duration::MAX)).await.unwrap().release().await.unwrap();
 }

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
+use leasehold_core::ErrorKind;
 use leasehold_core::backend::{
     AttemptId, AttemptIds, KeyKind, LossReason, Mode, Queue, QueueScope, UpdateEntry,
 };
@@ -221,13 +222,14 @@ async fn a_forged_message_does_not_mislead_later_attempts_for_good() {
     let writer = holder.rw_lock("a").write().await.unwrap();
     let lock = waiter.rw_lock("a");
     let channel = key(&format!("queue:{}/a", KeyKind::RwLock.segment()));
-    let attempt = async || lock.try_write_for(Duration::from_secs(1)).await.map(|guard| guard.is_some());
+    let attempt =
+        async || lock.try_write_for(Duration::from_secs(1)).await.map(drop).map_err(|error| error.kind());
     until(async || {
         let now = UNIX_EPOCH.elapsed().unwrap().as_micros();
         let forgery = format!("+ {now} {} {} s", writer.attempt(), now * 2);
         server.command(&["PUBLISH", &channel, &forgery]).await;
-        matches!(attempt().await, Ok(true))
+        attempt().await == Ok(())
     })
     .await;
-    until(async || matches!(attempt().await, Ok(false))).await;
+    until(async || attempt().await == Err(ErrorKind::Busy)).await;
 }

@@ -13,12 +13,12 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use leasehold::composite::{CompositeHeld, QuorumLock};
-use leasehold::{Coordinator, ErrorKind, LossReason};
+use leasehold::{Coordinator, ErrorKind, LossReason, OptionalExt};
 use leasehold_fixtures::servers::{RedisServer, ServerOptions};
 use leasehold_fixtures::until;
 use leasehold_testkit::conformance::record_behaviours;
 use leasehold_testkit::proxy::Proxy;
-use leasehold_testkit::soon;
+use leasehold_testkit::{is_busy, soon};
 use tokio::time::{Instant, sleep, timeout};
 
 const TTL: Duration = Duration::from_secs(9);
@@ -87,7 +87,7 @@ async fn dead_minority_is_tolerated() {
         sleep(TTL + SLACK).await;
         assert!(guard.is_held(), "{:?}", guard.members());
         assert!(held(&guard).iter().filter(|held| **held).count() == alive.len());
-        assert!(other.try_lock().await.unwrap().is_none());
+        assert!(is_busy(other.try_lock().await));
         guard.release().await.unwrap();
         // The acquisition does not wait for members known to be down.
         let start = Instant::now();
@@ -110,7 +110,7 @@ async fn a_hung_minority_is_given_up_on() {
         let other = contender(&servers).await;
         hung.iter().for_each(RedisServer::pause);
         let guard = one.lock().await.unwrap();
-        assert!(other.try_lock().await.unwrap().is_none());
+        assert!(is_busy(other.try_lock().await));
         let waiting = tokio::spawn(async move { other.lock().await });
         sleep(MEMBER_TIMEOUT * 2).await;
         let start = Instant::now();
@@ -263,14 +263,14 @@ async fn a_holder_outlives_a_rolling_restart() {
         assert!(guard.is_held());
         // The holder must have this member back before the next restart.
         until(async || entries(server).await == 1 && held(&guard) == [true; 3]).await;
-        assert!(other.try_lock().await.unwrap().is_none());
+        assert!(is_busy(other.try_lock().await));
     }
     // The same with complete data loss on each server.
     for server in &servers {
         server.command(&["FLUSHALL"]).await;
         until(async || entries(server).await == 1 && held(&guard) == [true; 3]).await;
         assert!(guard.is_held());
-        assert!(other.try_lock().await.unwrap().is_none());
+        assert!(is_busy(other.try_lock().await));
     }
     guard.release().await.unwrap();
     assert_no_leftovers(&servers).await;
@@ -292,7 +292,7 @@ async fn a_member_that_forgets_votes_twice() {
     // `other` also lost its session on this member. Retry until it has a new session.
     let second = soon(async {
         loop {
-            if let Some(second) = other.try_lock().await.unwrap() {
+            if let Some(second) = other.try_lock().await.optional().unwrap() {
                 break second;
             }
         }

@@ -8,6 +8,7 @@ use leasehold_core::backend::{BackendErrorKind, KeyKind, Severity};
 use leasehold_fixtures::servers::{RedisCluster, RedisSentinels, RedisServer, ServerOptions};
 use leasehold_fixtures::{spawn_lock, until, until_queued};
 use leasehold_redis::RedisConfig;
+use leasehold_testkit::is_busy;
 use leasehold_testkit::proxy::Proxy;
 
 use crate::access::RIGHTS;
@@ -84,7 +85,7 @@ async fn a_failover_keeps_a_reported_grant_and_a_reported_write() {
     pair.primary.kill().await;
     pair.replica.command(&["REPLICAOF", "NO", "ONE"]).await;
     let next = connect(&pair.replica.endpoint(), "ttl=60s").await;
-    assert!(next.mutex("a").try_lock().await.unwrap().is_none(), "the lock has two holders");
+    assert!(is_busy(next.mutex("a").try_lock().await), "the lock has two holders");
     assert_eq!(next.register("r").read().await.unwrap().unwrap().value, "v");
 }
 

@@ -5,6 +5,7 @@ use std::os::unix::fs::{FileExt, symlink};
 use std::path::Path;
 
 use leasehold::ErrorKind::{Corrupt, InvalidConfig, Unsupported};
+use leasehold_testkit::is_busy;
 use rusqlite::config::DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE;
 
 use crate::support::{LONG_TTL, Place, assert_refused};
@@ -85,9 +86,9 @@ async fn an_empty_file_and_unusual_paths_work() {
     symlink(place.path("a?b #%é.db"), place.file()).unwrap();
     let url = format!("sqlite://{}/./a%3Fb %23%25é.db", place.0.path().display());
     let _guard = leasehold::connect(&url).await.unwrap().mutex("a").lock().await.unwrap();
-    assert!(place.connect().await.mutex("a").try_lock().await.unwrap().is_none(), "the link leads there too");
+    assert!(is_busy(place.connect().await.mutex("a").try_lock().await), "the link leads there too");
     let elsewhere = leasehold::connect(&format!("{url}?namespace=second")).await.unwrap();
-    assert!(elsewhere.mutex("a").try_lock().await.unwrap().is_some());
+    assert!(!is_busy(elsewhere.mutex("a").try_lock().await));
 }
 
 /// With a wrong key in the index, a completed job would run again.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use leasehold::ErrorKind::{InvalidConfig, PermissionDenied, Unavailable};
 use leasehold_fixtures::until;
-use leasehold_testkit::soon;
+use leasehold_testkit::{is_busy, soon};
 use tokio::time::timeout;
 
 use crate::support::{LONG_TTL, Place, assert_refused, run, start_worker};
@@ -148,7 +148,7 @@ async fn a_failed_removal_keeps_the_proof_of_death() {
     fill(&place);
     assert_refused(&place.file(), Unavailable, "free space").await;
     fs::remove_file(place.path("filler")).unwrap();
-    assert!(mutex.try_lock().await.unwrap().is_some());
+    assert!(!is_busy(mutex.try_lock().await));
 }
 
 #[tokio::test]

@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use leasehold::{ErrorKind, FencingToken};
 use leasehold_fixtures::servers::{ClockOffset, WallClock};
 use leasehold_fixtures::{spawn_lock, until, until_queued};
-use leasehold_testkit::{TEST_TIMEOUT, soon};
+use leasehold_testkit::{TEST_TIMEOUT, is_busy, soon};
 use tokio::time::timeout;
 
 use crate::support::{LONG_TTL, Place, start_worker};
@@ -39,7 +39,7 @@ async fn a_try_and_a_listing_see_the_death_at_once() {
     place.holder(LONG_TTL).await.0.kill().await;
     assert!(mutex.contenders().await.unwrap().is_empty());
     place.holder(LONG_TTL).await.0.kill().await;
-    assert!(mutex.try_lock().await.unwrap().is_some());
+    assert!(!is_busy(mutex.try_lock().await));
 }
 
 #[tokio::test]
@@ -48,7 +48,7 @@ async fn a_paused_process_loses_its_lock_only_after_the_ttl() {
     let mutex = place.connect().await.mutex("a");
     let (mut holder, token) = place.holder("6s").await;
     place.pause(&holder);
-    assert!(mutex.try_lock_for(A_WHILE).await.unwrap().is_none(), "a pause is no death");
+    assert!(is_busy(mutex.try_lock_for(A_WHILE).await), "a pause is no death");
     assert!(soon(mutex.lock()).await.unwrap().fencing_token() > token);
     holder.resume();
     holder.request("lost", "lost").await;
@@ -63,7 +63,7 @@ async fn a_missing_or_copied_lock_file_proves_no_death() {
     let files: Vec<_> =
         fs::read_dir(place.path("locks.db-sessions")).unwrap().map(|f| f.unwrap().path()).collect();
     fs::remove_dir_all(place.path("locks.db-sessions")).unwrap();
-    assert!(mutex.try_lock_for(A_WHILE).await.unwrap().is_none());
+    assert!(is_busy(mutex.try_lock_for(A_WHILE).await));
     fs::create_dir(place.path("locks.db-sessions")).unwrap();
     files.iter().for_each(|file| fs::write(file, "").unwrap());
     let mut waiting = spawn_lock(mutex.clone());
@@ -84,7 +84,7 @@ async fn a_reboot_ends_all_sessions_and_keeps_tokens_and_registers() {
     drop(admin);
     fs::remove_dir_all(place.path("locks.db-sessions")).unwrap();
     let coordinator = place.connect().await;
-    assert!(coordinator.mutex("a").try_lock().await.unwrap().expect("free").fencing_token() > token);
+    assert!(coordinator.mutex("a").try_lock().await.expect("free").fencing_token() > token);
     assert_eq!(coordinator.register("r").read().await.unwrap().unwrap().value, "value");
 }
 
@@ -112,7 +112,7 @@ async fn clocks_of_other_processes_have_no_effect() {
         guard.release().await.unwrap();
         assert!(waiter.expect("held").await.parse::<FencingToken>().unwrap() > before);
         clock.set(ClockOffset::Forward(DAY * 2));
-        assert!(mutex.try_lock_for(A_WHILE).await.unwrap().is_none(), "{wrapper:?}");
+        assert!(is_busy(mutex.try_lock_for(A_WHILE).await), "{wrapper:?}");
         waiter.request("release", "released").await;
     }
 }

@@ -4,7 +4,7 @@ use std::fs;
 
 use leasehold::LossReason;
 use leasehold_fixtures::until;
-use leasehold_testkit::{TEST_TIMEOUT, soon};
+use leasehold_testkit::{TEST_TIMEOUT, is_busy, soon};
 
 use crate::support::{LONG_TTL, Place, run, start_worker};
 
@@ -45,7 +45,7 @@ async fn a_replacement_ends_the_hold_and_the_next_session_works() {
         soon(watched.lost()).await;
         let next = soon(mutex.lock()).await.unwrap_or_else(|error| panic!("{script}: {error}"));
         assert!(next.fencing_token() > guard.fencing_token(), "{script}");
-        assert!(bystander.mutex("a").try_lock().await.unwrap().is_none(), "{script}");
+        assert!(is_busy(bystander.mutex("a").try_lock().await), "{script}");
     }
 }
 

@@ -104,31 +104,31 @@ impl Lock {
         })
     }
 
-    pub(super) fn try_lock(&self) -> Acquisition<Option<AdapterGuard>> {
+    pub(super) fn try_lock(&self) -> Acquisition<AdapterGuard> {
         let Self { adapter, node, name } = self.clone();
         Box::pin(async move {
-            Ok(match adapter {
-                Mutex => node.mutex(&name).try_lock().await?.map(erase),
-                Semaphore => node.semaphore(&name, 1).try_acquire().await?.map(erase),
-                WriteLock => node.rw_lock(&name).try_write().await?.map(erase),
-                Election => node.election(&name).try_campaign("candidate").await?.map(erase),
-                Cohort => node.mutex(&name).cohort(CohortConfig::new()).try_lock().await?.map(erase),
-            })
+            match adapter {
+                Mutex => node.mutex(&name).try_lock().await.map(erase),
+                Semaphore => node.semaphore(&name, 1).try_acquire().await.map(erase),
+                WriteLock => node.rw_lock(&name).try_write().await.map(erase),
+                Election => node.election(&name).try_campaign("candidate").await.map(erase),
+                Cohort => node.mutex(&name).cohort(CohortConfig::new()).try_lock().await.map(erase),
+            }
         })
     }
 
-    pub(super) fn try_lock_for(&self, timeout: Duration) -> Acquisition<Option<AdapterGuard>> {
+    pub(super) fn try_lock_for(&self, timeout: Duration) -> Acquisition<AdapterGuard> {
         let Self { adapter, node, name } = self.clone();
         Box::pin(async move {
-            Ok(match adapter {
-                Mutex => node.mutex(&name).try_lock_for(timeout).await?.map(erase),
-                Semaphore => node.semaphore(&name, 1).try_acquire_for(timeout).await?.map(erase),
-                WriteLock => node.rw_lock(&name).try_write_for(timeout).await?.map(erase),
-                Election => node.election(&name).try_campaign_for("candidate", timeout).await?.map(erase),
+            match adapter {
+                Mutex => node.mutex(&name).try_lock_for(timeout).await.map(erase),
+                Semaphore => node.semaphore(&name, 1).try_acquire_for(timeout).await.map(erase),
+                WriteLock => node.rw_lock(&name).try_write_for(timeout).await.map(erase),
+                Election => node.election(&name).try_campaign_for("candidate", timeout).await.map(erase),
                 Cohort => {
-                    node.mutex(&name).cohort(CohortConfig::new()).try_lock_for(timeout).await?.map(erase)
+                    node.mutex(&name).cohort(CohortConfig::new()).try_lock_for(timeout).await.map(erase)
                 }
-            })
+            }
         })
     }
 

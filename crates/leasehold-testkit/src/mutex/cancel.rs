@@ -2,10 +2,13 @@
 
 use std::time::{Duration, Instant};
 
+use leasehold_core::ErrorKind;
+
 use super::adapters::MutexFixture;
 use crate::fixture::{
     SHORT_TIMEOUT, acquire_and_release, assert_timed_out, joined, release_when_granted, soon, spawn,
 };
+use crate::is_busy;
 use crate::polls::poll_times;
 
 pub(super) async fn cancelled_while_waiting(fixture: MutexFixture) {
@@ -38,10 +41,10 @@ pub(super) async fn timeout_while_waiting(fixture: MutexFixture) {
     assert_timed_out(joined("the time runs out", waiting).await);
     assert!(start.elapsed() >= SHORT_TIMEOUT, "{:?}", start.elapsed());
     observer.wait_for_len("one", 1).await;
-    assert!(other.mutex("one").try_lock_for(Duration::ZERO).await.expect("answered").is_none());
+    assert!(is_busy(other.mutex("one").try_lock_for(Duration::ZERO).await));
     held.release().await.expect("released");
     fixture.wait_until_empty().await;
-    let free = other.mutex("one").try_lock_for(Duration::ZERO).await.expect("answered").expect("free");
+    let free = other.mutex("one").try_lock_for(Duration::ZERO).await.expect("free");
     free.release().await.expect("released");
 }
 
@@ -55,8 +58,8 @@ pub(super) async fn timeout_racing_the_grant(fixture: MutexFixture) {
         tokio::time::sleep(Duration::from_millis(8)).await;
         held.release().await.expect("released");
         match joined("an answer", racing).await {
-            Ok(Some(guard)) => guard.release().await.expect("a grant that wins the race is valid"),
-            Ok(None) => {}
+            Ok(guard) => guard.release().await.expect("a grant that wins the race is valid"),
+            Err(error) if error.kind() == ErrorKind::Busy => {}
             Err(error) => assert!(error.is_retryable(), "a slow service causes a retryable error: {error}"),
         }
     }

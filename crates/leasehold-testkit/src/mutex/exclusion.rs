@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use leasehold_core::{FencingToken, LossReason};
+use leasehold_core::{FencingToken, LossReason, OptionalExt};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::adapters::MutexFixture;
 use crate::fixture::{ExclusionChecker, WATCH_SETUP_TIME, release_when_granted, soon, spawn, wait_until};
+use crate::is_busy;
 
 pub(super) async fn many_contenders_one_holder(fixture: MutexFixture) {
     let checker = ExclusionChecker::default();
@@ -79,7 +80,7 @@ pub(super) async fn first_come_first_served(fixture: MutexFixture) {
 pub(super) async fn tasks_of_one_session_exclude_each_other(fixture: MutexFixture) {
     let node = fixture.node().await;
     let first = node.mutex("one").lock().await.expect("locked");
-    assert!(node.mutex("one").try_lock().await.expect("answered").is_none());
+    assert!(is_busy(node.mutex("one").try_lock().await));
     let second = spawn(node.clone().mutex("one").lock());
     fixture.observer().await.wait_for_len("one", 2).await;
     assert!(!second.is_finished());
@@ -111,18 +112,18 @@ pub(super) async fn try_lock_from_several_nodes(fixture: MutexFixture) {
         let name = format!("round {round}");
         let mut guards = Vec::new();
         for tried in nodes.each_ref().map(|node| spawn(node.mutex(&name).try_lock())) {
-            guards.extend(tried.await.expect("no panic").expect("answered"));
+            guards.extend(tried.await.expect("no panic").optional().expect("answered"));
         }
         assert_eq!(guards.len(), 1, "exactly one node gets the lock");
         let before = fixture.list_keys().await.len();
         for node in &nodes {
-            assert!(node.mutex(&name).try_lock().await.expect("answered").is_none(), "the lock is held");
+            assert!(is_busy(node.mutex(&name).try_lock().await), "the lock is held");
         }
         assert_eq!(fixture.list_keys().await.len(), before, "a busy try leaves nothing");
         for guard in guards {
             guard.release().await.expect("released");
         }
-        let again = nodes[0].mutex(&name).try_lock().await.expect("answered").expect("free again");
+        let again = nodes[0].mutex(&name).try_lock().await.expect("free again");
         again.release().await.expect("released");
     }
     fixture.wait_until_empty().await;
@@ -141,7 +142,7 @@ pub(super) async fn try_lock_does_not_overtake(fixture: MutexFixture) {
         // `try_lock` must not succeed at any moment of the handover.
         let (released, tried) = tokio::join!(first.release(), mutex.try_lock());
         released.expect("released");
-        assert!(tried.expect("answered").is_none(), "the try overtook the waiter");
+        assert!(is_busy(tried), "the try overtook the waiter");
         release_when_granted("the waiter is granted", waiting).await;
     }
     fixture.wait_until_empty().await;

@@ -159,7 +159,7 @@ pub(super) async fn foreign_data_is_ignored(fixture: MutexFixture) {
     let other = fixture.node().await;
     fixture.service.insert_foreign_data(&fixture.path("one")).await;
     let planted = fixture.list_keys().await;
-    let tried = node.mutex("one").try_lock().await.expect("answered").expect("foreign data holds no lock");
+    let tried = node.mutex("one").try_lock().await.expect("foreign data holds no lock");
     tried.release().await.expect("released");
     let checker = ExclusionChecker::default();
     let work = async |mutex: super::adapters::Lock| {

@@ -7,6 +7,7 @@ use leasehold_core::{ErrorKind, LossReason};
 
 use super::adapters::MutexFixture;
 use crate::fixture::{assert_fails, granted, join_thread, release_when_granted, soon, spawn};
+use crate::is_busy;
 
 pub(super) async fn a_shutdown_waits_for_the_work_and_hands_over(fixture: MutexFixture) {
     let node = fixture.node().await;
@@ -49,7 +50,7 @@ pub(super) async fn timed_out_shutdown_frees_locks_only_after_the_ttl(fixture: M
     assert!(error.detail().starts_with("1 acquisition(s)"));
     assert_eq!(soon("the loss is reported", stubborn.lost()).await, LossReason::ShutDown);
     assert!(!stubborn.is_held());
-    assert!(other.mutex("one").try_lock().await.expect("answered").is_none(), "not before the TTL");
+    assert!(is_busy(other.mutex("one").try_lock().await), "not before the TTL");
     let next = soon("free after the TTL", other.mutex("one").lock()).await.expect("locked");
     assert!(stubborn.release().await.expect_err("lost").loss_reason().is_some());
     next.release().await.expect("released");
@@ -149,7 +150,7 @@ pub(super) async fn another_ttl_is_another_session(fixture: MutexFixture) {
     assert_ne!(first.session, second.session);
     assert!(second.ttl > first.ttl, "{:?} > {:?}", second.ttl, first.ttl);
     let guard = longer.mutex("one").lock().await.expect("locked");
-    assert!(node.mutex("one").try_lock().await.expect("answered").is_none(), "the names are the same");
+    assert!(is_busy(node.mutex("one").try_lock().await), "the names are the same");
     guard.release().await.expect("released");
     fixture.wait_until_empty().await;
 }

@@ -11,6 +11,7 @@ use crate::fixture::{
     acquire_and_release, assert_fails, assert_lost_with_session, granted, join_thread, joined,
     release_when_granted, soon, spawn,
 };
+use crate::is_busy;
 
 pub(super) async fn a_lost_session_is_reported_and_hands_over(fixture: MutexFixture) {
     let fixture = fixture.with_session_kills();
@@ -55,8 +56,8 @@ pub(super) async fn a_stale_release_does_not_affect_the_next_holder(fixture: Mut
     let fresh = soon("the next is granted", other.mutex("one").lock()).await.expect("locked");
     let before = fixture.list_keys().await.len();
     assert_fails(stale.release().await, ErrorKind::Lost);
-    let third = soon("a new session opens", node.mutex("one").try_lock()).await.expect("answered");
-    assert!(third.is_none(), "the second still holds");
+    let third = soon("a new session opens", node.mutex("one").try_lock()).await;
+    assert!(is_busy(third), "the second still holds");
     assert_eq!(fixture.list_keys().await.len(), before);
     assert!(fresh.is_held());
     fresh.release().await.expect("the lock is still held");

@@ -3,6 +3,7 @@
 use leasehold_core::ErrorKind;
 
 use super::adapters::MutexFixture;
+use crate::is_busy;
 
 pub(super) async fn bad_names_are_refused(fixture: MutexFixture) {
     let node = fixture.node().await;
@@ -57,12 +58,12 @@ pub(super) async fn hostile_names_are_kept_apart(fixture: MutexFixture) {
     ];
     let mut guards = Vec::new();
     for name in names {
-        let guard = node.mutex(name).try_lock().await.expect(name);
-        guards.push(guard.unwrap_or_else(|| panic!("{name:?} collides with an earlier name")));
+        let guard = node.mutex(name).try_lock().await;
+        guards.push(guard.unwrap_or_else(|error| panic!("{name:?} must be free: {error}")));
     }
     let other = fixture.node().await;
     for name in names {
-        assert!(other.mutex(name).try_lock().await.expect(name).is_none(), "{name:?} is held");
+        assert!(is_busy(other.mutex(name).try_lock().await), "{name:?} is held");
     }
     for guard in guards {
         guard.release().await.expect("released");

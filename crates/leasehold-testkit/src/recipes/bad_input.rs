@@ -20,6 +20,7 @@ use crate::fixture::{
     Fixture, TEST_TIMEOUT, acquire_and_release, assert_fails, assert_timed_out, granted, new_attempt, soon,
     spawn,
 };
+use crate::is_busy;
 use crate::recipes::common::spawn_lock;
 
 table! {
@@ -121,10 +122,9 @@ async fn recipes_accept_the_longest_durations(fixture: Fixture) {
         let waiting = spawn(async move { cohort.try_lock_for(time).await });
         observer.wait_for_len(&name, 2).await;
         soon("the release", guard.release()).await.expect("released");
-        drop(granted("the cohort is granted", waiting).await.expect("in time"));
+        drop(granted("the cohort is granted", waiting).await);
         let all = MultiLock::new().member("only", node.mutex(&name));
-        let guard =
-            soon("the cohort yields", all.try_lock_for(time)).await.expect("answered").expect("in time");
+        let guard = soon("the cohort yields", all.try_lock_for(time)).await.expect("in time");
         soon("the release", guard.release()).await.expect("released");
 
         let guard = soon("free", node.mutex(&name).lock()).await.expect("locked");
@@ -137,18 +137,18 @@ async fn recipes_accept_the_longest_durations(fixture: Fixture) {
         soon("the holder yields", forced).await.0.expect("released");
 
         let permit = soon("free", node.semaphore(&name, 1).try_acquire_for(time)).await;
-        permit.expect("answered").expect("in time").release().await.expect("released");
+        permit.expect("in time").release().await.expect("released");
         let once = node.once(&name).retention(time).occurrence("today");
         let ran = soon("the run", once.run(async |_| Ok::<_, Infallible>(""))).await;
         assert!(ran.expect("recorded").is_ok());
-        assert!(soon("completed", once.wait_for(time)).await.expect("answered").is_some());
-        assert!(soon("lifted", node.barrier(&name).wait_for(time)).await.expect("answered"));
+        soon("completed", once.wait_for(time)).await.expect("answered");
+        soon("lifted", node.barrier(&name).wait_for(time)).await.expect("answered");
         let register = node.register(&name);
         let updated = soon("the update", register.update_for(time, |_| Some("x".into()))).await;
         assert!(updated.expect("answered").written().is_some());
 
         drop(soon("free", node.mutex(&name).min_hold(time).lock()).await.expect("locked"));
-        assert!(other.mutex(&name).try_lock().await.expect("answered").is_none(), "the minimum hold lasts");
+        assert!(is_busy(other.mutex(&name).try_lock().await), "the minimum hold lasts");
     }
 }
 
@@ -234,7 +234,7 @@ async fn edited_entries_do_not_end_the_session(fixture: Fixture) {
         assert_eq!(contenders.len(), 1);
         assert!(!contenders[0].to_string().is_empty());
         assert_no_task_failed(&soon("an answer", mutex.ask_to_release("test")).await);
-        assert!(mutex.try_lock().await.expect("answered").is_none(), "the edited entry holds the lock");
+        assert!(is_busy(mutex.try_lock().await), "the edited entry holds the lock");
         queue.withdraw(attempt, EnqueueStatus::Confirmed).await.expect("withdrawn");
         acquire_and_release("free", mutex.lock()).await;
     }

@@ -83,7 +83,7 @@ async fn a_barrier_that_was_never_set(fixture: Fixture) {
     let barrier = node.barrier("one");
     assert!(!barrier.is_set().await.expect("read"));
     soon("the barrier is open", barrier.wait()).await.expect("the wait succeeds");
-    assert!(barrier.wait_for(Duration::ZERO).await.expect("answered"));
+    barrier.wait_for(Duration::ZERO).await.expect("answered");
     barrier.lift().await.expect("there is nothing to lift");
     assert!(!is_written(&fixture, KeyKind::Barrier).await, "nothing is written");
 }
@@ -99,7 +99,7 @@ async fn a_barrier_is_set_and_lifted(fixture: Fixture) {
         soon("the barrier is seen as set", async { while !barrier.is_set().await.expect("read") {} }).await;
         let mut waiting = spawn_barrier_wait(&node);
         assert_pending("the barrier is set", barrier.wait()).await;
-        assert!(!barrier.wait_for(Duration::ZERO).await.expect("answered"));
+        assert_fails(barrier.wait_for(Duration::ZERO).await, ErrorKind::TimedOut);
         assert_still_waiting([&mut waiting]);
         theirs.lift().await.expect("lifted");
         expect_waits_end([waiting]).await;
@@ -108,7 +108,7 @@ async fn a_barrier_is_set_and_lifted(fixture: Fixture) {
     }
     theirs.set().await.expect("set");
     let start = Instant::now();
-    assert!(!theirs.wait_for(SHORT_TIMEOUT).await.expect("answered"));
+    assert_fails(theirs.wait_for(SHORT_TIMEOUT).await, ErrorKind::TimedOut);
     assert!(start.elapsed() >= SHORT_TIMEOUT);
     theirs.lift().await.expect("lifted");
 }
@@ -170,7 +170,7 @@ async fn an_unused_latch_starts_at_its_full_count(fixture: Fixture) {
     let latch = node.latch("one", 2);
     assert_eq!(latch.count().await.expect("read"), 2);
     assert!(!is_written(&fixture, KeyKind::Latch).await, "nothing is written");
-    assert!(!latch.wait_for(Duration::ZERO).await.expect("answered"));
+    assert_fails(latch.wait_for(Duration::ZERO).await, ErrorKind::TimedOut);
     let mut waiting = spawn_latch_wait(&node, 2);
     assert_pending("the count is full", latch.wait()).await;
     let theirs = other.latch("one", 2);
@@ -181,7 +181,7 @@ async fn an_unused_latch_starts_at_its_full_count(fixture: Fixture) {
     expect_waits_end([waiting]).await;
     assert_eq!(theirs.count_down().await.expect("counted"), 0, "the count stays at zero");
     soon("at once", latch.wait()).await.expect("the wait succeeds");
-    assert!(latch.wait_for(Duration::ZERO).await.expect("answered"));
+    latch.wait_for(Duration::ZERO).await.expect("answered");
     assert_eq!(latch.count().await.expect("read"), 0);
 }
 
@@ -221,7 +221,7 @@ async fn spurious_wake_ups_at_a_latch(fixture: Fixture) {
     let node = fixture.node().await;
     let foreign_client = fixture.direct_session().await;
     let latch = node.latch("one", 1);
-    assert!(!latch.wait_for(Duration::ZERO).await.expect("the latch is created"));
+    assert_fails(latch.wait_for(Duration::ZERO).await, ErrorKind::TimedOut);
     let mut waiting = spawn_latch_wait(&node, 1);
     assert_pending("the count is 1", latch.wait()).await;
     touch_repeatedly(&foreign_client, &fixture.path_of(KeyKind::Latch, "one")).await;

@@ -26,6 +26,7 @@ use tokio::task::{JoinHandle, JoinSet};
 
 use super::table;
 use crate::fixture::{BlockableDriver, Fixture, assert_fails, joined, soon, spawn};
+use crate::is_busy;
 
 table! {
     every_guard_ends_at_its_deadline [108]
@@ -238,7 +239,7 @@ async fn a_shutdown_keeps_its_time_limit(fixture: Fixture) {
 
     drop(blocked);
     for _ in 0..10 {
-        let tried = rival.mutex("one").try_lock().await.expect("answered");
-        assert!(tried.is_none(), "the lock is free under running work");
+        let tried = rival.mutex("one").try_lock().await;
+        assert!(is_busy(tried), "the lock is free under running work");
     }
 }

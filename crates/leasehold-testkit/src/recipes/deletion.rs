@@ -16,7 +16,7 @@ use futures::future::join_all;
 use futures::{StreamExt, stream};
 use leasehold_core::admin::Stored;
 use leasehold_core::backend::KeyKind;
-use leasehold_core::{Coordinator, Error, ErrorKind};
+use leasehold_core::{Coordinator, Error, ErrorKind, OptionalExt};
 
 use super::table;
 use crate::fixture::{
@@ -99,11 +99,11 @@ async fn a_deletion_ends_waits_and_outdates_versions(fixture: Fixture) {
     let mut watch = pin!(mine.watch());
     let mut versions = Vec::new();
     for is_conditional in [false, true, false] {
-        let version = theirs.compare_and_set(0, "value").await.expect("answered").expect("no value");
+        let version = theirs.compare_and_set(0, "value").await.expect("no value");
         assert!(versions.iter().all(|old| *old < version), "{version} after {versions:?}");
         for old in versions.iter().chain(&[0]) {
-            assert_eq!(mine.compare_and_set(*old, "stale").await.expect("answered"), None);
-            assert!(!mine.compare_and_delete(*old).await.expect("answered"));
+            assert_fails(mine.compare_and_set(*old, "stale").await, ErrorKind::Conflict);
+            assert_fails(mine.compare_and_delete(*old).await, ErrorKind::Conflict);
         }
         versions.push(version);
         let _ = next_matching(&mut watch, "the value", |seen| matches!(seen, Ok(Some(_)))).await;
@@ -111,13 +111,15 @@ async fn a_deletion_ends_waits_and_outdates_versions(fixture: Fixture) {
         let register = mine.clone();
         let changed = spawn(async move { register.changed(version).await });
         wait_until("the wait has begun", async || calls.register_waits() > waits).await;
-        let deleted =
-            if is_conditional { theirs.compare_and_delete(version).await } else { theirs.delete().await };
-        assert!(deleted.expect("deleted"));
+        if is_conditional {
+            theirs.compare_and_delete(version).await.expect("deleted");
+        } else {
+            assert!(theirs.delete().await.expect("deleted"));
+        }
         assert_eq!(granted("the deletion is reported", changed).await, None);
         assert_eq!(soon("the next item", watch.next()).await.expect("goes on").expect("read"), None);
-        assert_eq!(mine.compare_and_set(version, "stale").await.expect("answered"), None);
-        assert!(!mine.compare_and_delete(version).await.expect("answered"));
+        assert_fails(mine.compare_and_set(version, "stale").await, ErrorKind::Conflict);
+        assert_fails(mine.compare_and_delete(version).await, ErrorKind::Conflict);
         assert_nothing_stored(&fixture, &node).await;
     }
 }
@@ -131,7 +133,8 @@ async fn deletions_under_contention_lose_no_increment(fixture: Fixture) {
         for _ in 0..INCREMENTS {
             node.counter("one").add(1).await.expect("added");
             let Some(seen) = register.read().await.expect("read") else { continue };
-            if register.compare_and_delete(seen.version).await.expect("answered") {
+            let deleted = register.compare_and_delete(seen.version).await.optional().expect("answered");
+            if deleted.is_some() {
                 taken += String::from_utf8_lossy(&seen.value).parse::<i64>().expect("a number");
             }
         }
@@ -156,7 +159,7 @@ async fn a_deletion_is_not_fenced(fixture: Fixture) {
     guard.release().await.expect("released");
     let next = other.mutex("one").lock().await.expect("locked");
     other.register("one").write_held(&next, "second").await.expect("written");
-    assert!(!register.compare_and_delete(version).await.expect("answered"));
+    assert_fails(register.compare_and_delete(version).await, ErrorKind::Conflict);
     assert!(register.delete().await.expect("deleted"));
     assert_fails(register.write_held(&stale, "late").await, ErrorKind::Lost);
     assert_fails(register.compare_and_set_held(&stale, 0, "late").await, ErrorKind::Lost);
@@ -172,7 +175,7 @@ async fn refused_first_writes_leave_no_key(fixture: Fixture) {
     assert_nothing_stored(&fixture, &node).await;
     assert_fails(register.update(|_| Some(large().into())).await, ErrorKind::TooLarge);
     assert_eq!(register.update(|_| None).await.expect("answered").written(), None);
-    assert!(!node.counter("one").compare_and_set(1, 2).await.expect("answered"));
+    assert_fails(node.counter("one").compare_and_set(1, 2).await, ErrorKind::Conflict);
     assert_eq!(node.counter("one").add(0).await.expect("answered"), 0);
     assert!(!node.latch("one", 1).reset().await.expect("answered"));
     assert_nothing_stored(&fixture, &node).await;
@@ -277,5 +280,5 @@ async fn damaged_values_and_placeholders_are_deleted(fixture: Fixture) {
     write_raw(&editor, &fixture.path_of(KeyKind::Register, "one"), placeholder).await;
     let register = node.register("one");
     assert_eq!(register.read().await.expect("read"), None);
-    assert!(register.compare_and_set(0, "first").await.expect("answered").is_some());
+    register.compare_and_set(0, "first").await.expect("answered");
 }

@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::table;
 use crate::fixture::{Fixture, TEST_TIMEOUT, acquire_and_release, assert_lost_with_session, soon, spawn};
+use crate::is_busy;
 
 table! {
     every_guard_runs_work_and_releases
@@ -140,7 +141,7 @@ async fn use_guard<G: Guard>(
 /// Returns a trial with every guard that a single coordinator can have.
 async fn trial_of_every_guard(node: &Coordinator, disturbance: Disturbance) -> GuardTrial {
     async fn try_lock<L: Lock>(lock: L) -> Result<L::Guard, Error> {
-        Ok(lock.try_lock_for(TEST_TIMEOUT).await?.expect("free"))
+        lock.try_lock_for(TEST_TIMEOUT).await
     }
     let both = |name: &str| {
         MultiLock::new().member("a", node.mutex(name)).member("b", node.mutex(format!("{name}b")))
@@ -189,9 +190,9 @@ async fn every_guard_reports_an_unconfirmed_release(fixture: Fixture) {
 ///
 /// # Panics
 /// If a try fails or finds the lock busy.
-pub async fn assert_free_after_each_drop<G>(try_acquire: impl AsyncFn() -> Result<Option<G>, Error>) {
+pub async fn assert_free_after_each_drop<G>(try_acquire: impl AsyncFn() -> Result<G, Error>) {
     for round in 0..10 {
-        assert!(try_acquire().await.expect("answered").is_some(), "{} in round {round}", type_name::<G>());
+        assert!(!is_busy(try_acquire().await), "{} in round {round}", type_name::<G>());
     }
 }
 
@@ -211,10 +212,10 @@ async fn a_try_succeeds_after_a_drop(fixture: Fixture) {
 
 async fn kinds_of_locks_with_the_same_name_are_independent(fixture: Fixture) {
     let node = fixture.node().await;
-    let mutex = node.mutex("one").try_lock().await.expect("answered");
-    let writer = node.rw_lock("one").try_write().await.expect("answered");
-    let permit = node.semaphore("one", 1).try_acquire().await.expect("answered");
-    assert!(mutex.is_some() && writer.is_some() && permit.is_some());
+    let mutex = node.mutex("one").try_lock().await.expect("free");
+    let writer = node.rw_lock("one").try_write().await.expect("free");
+    let permit = node.semaphore("one", 1).try_acquire().await.expect("free");
+    assert!(mutex.is_held() && writer.is_held() && permit.is_held());
     drop((mutex, writer, permit));
     fixture.wait_until_empty().await;
 }

@@ -15,6 +15,7 @@ use leasehold_core::LossReason;
 
 use super::table;
 use crate::fixture::{Fixture, acquire_and_release, granted, joined, soon, spawn};
+use crate::is_busy;
 use crate::recipes::common::spawn_lock;
 
 table! {
@@ -77,7 +78,7 @@ async fn a_minimum_hold_dies_with_its_session(fixture: Fixture) {
     let node = fixture.node().await;
     let other = fixture.node().await;
     let releasing = spawn(node.mutex("one").min_hold(LONG).lock().await.expect("locked").release());
-    assert!(other.mutex("one").try_lock().await.expect("answered").is_none(), "the minimum hold lasts");
+    assert!(is_busy(other.mutex("one").try_lock().await), "the minimum hold lasts");
     fixture.expire(&node).await;
     let next = soon("the service frees the lock", other.mutex("one").lock()).await.expect("locked");
     let released = joined("the release is answered", releasing).await;
@@ -94,10 +95,7 @@ async fn a_shutdown_cuts_a_minimum_hold(fixture: Fixture) {
     let error =
         soon("the shutdown ends after its grace period", node.shutdown(Duration::from_millis(100))).await;
     assert!(error.expect_err("the minimum hold lasts").detail().starts_with("1 acquisition(s)"));
-    assert!(
-        other.mutex("one").try_lock().await.expect("answered").is_none(),
-        "the lock is held until the session expires"
-    );
+    assert!(is_busy(other.mutex("one").try_lock().await), "the lock is held until the session expires");
     acquire_and_release("the entry expires with the session", other.mutex("one").lock()).await;
     fixture.wait_until_empty().await;
 }

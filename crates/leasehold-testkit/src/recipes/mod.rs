@@ -26,6 +26,7 @@ mod loops;
 mod multi_lock;
 mod once;
 mod partition;
+mod question_mark;
 mod reconciliation;
 mod register;
 mod rw_lock;
@@ -39,7 +40,7 @@ use crate::conformance::Case;
 pub(crate) use table::table;
 
 /// The suites by name.
-pub(crate) static SUITES: [(&str, &[Case]); 23] = [
+pub(crate) static SUITES: [(&str, &[Case]); 24] = [
     ("admin", admin::CASES),
     ("application", application::CASES),
     ("bad_input", bad_input::CASES),
@@ -56,6 +57,7 @@ pub(crate) static SUITES: [(&str, &[Case]); 23] = [
     ("multi_lock", multi_lock::CASES),
     ("once", once::CASES),
     ("partition", partition::CASES),
+    ("question_mark", question_mark::CASES),
     ("reconciliation", reconciliation::CASES),
     ("register", register::CASES),
     ("rw_lock", rw_lock::CASES),

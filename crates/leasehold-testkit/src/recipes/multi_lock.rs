@@ -25,6 +25,7 @@ use crate::fixture::{
     ExclusionChecker, Fixture, SHORT_TIMEOUT, TEST_TIMEOUT, acquire_and_release, assert_fails,
     assert_lost_with_session, assert_timed_out, granted, joined, soon, spawn,
 };
+use crate::is_busy;
 use crate::polls::{poll_counts, poll_times};
 use crate::recipes::common::spawn_lock;
 
@@ -133,7 +134,7 @@ async fn members_are_identified_by_label_namespace_and_name(fixture: Fixture) {
         assert_eq!(guard.member_fencing_token(label, name), None, "{label} {name} is unknown or ambiguous");
     }
     guard.release().await.expect("released");
-    let again = multi.try_lock().await.expect("answered").expect("free");
+    let again = multi.try_lock().await.expect("free");
     assert!(
         members.iter().zip(again.members()).all(|(first, then)| then.fencing_token() > first.fencing_token())
     );
@@ -147,9 +148,9 @@ async fn all_or_nothing(fixture: Fixture) {
     let multi = multi_lock_of(&node, &["a", "b", "c"]);
     for busy in ["a", "b", "c"] {
         let held = other.mutex(busy).lock().await.expect("locked");
-        assert!(multi.try_lock().await.expect("answered").is_none(), "{busy} is busy");
+        assert!(is_busy(multi.try_lock().await), "{busy} is busy");
         assert_eq!(fixture.list_keys().await.len(), 1, "all members are released before the call returns");
-        assert!(multi.try_lock_for(Duration::ZERO).await.expect("answered").is_none());
+        assert!(is_busy(multi.try_lock_for(Duration::ZERO).await));
         assert_eq!(fixture.list_keys().await.len(), 1);
         if busy == "c" {
             assert_timed_out(multi.try_lock_for(SHORT_TIMEOUT).await);
@@ -160,7 +161,7 @@ async fn all_or_nothing(fixture: Fixture) {
         held.release().await.expect("released");
         fixture.wait_until_empty().await;
     }
-    let guard = multi.try_lock().await.expect("answered").expect("free");
+    let guard = multi.try_lock().await.expect("free");
     drop(guard);
     fixture.wait_until_empty().await;
 }
@@ -215,8 +216,7 @@ async fn one_timeout_covers_all_members(fixture: Fixture) {
     let (outcome, ()) = futures::join!(multi.try_lock_for(SHORT_TIMEOUT), release_slowly);
     assert_timed_out(outcome);
     fixture.wait_until_empty().await;
-    let guard =
-        multi_lock_of(&node, &["b", "a"]).try_lock_for(Duration::MAX).await.expect("answered").expect("free");
+    let guard = multi_lock_of(&node, &["b", "a"]).try_lock_for(Duration::MAX).await.expect("free");
     guard.release().await.expect("released");
     fixture.wait_until_empty().await;
 }
@@ -247,7 +247,7 @@ async fn dropped_at_every_poll(fixture: Fixture) {
             drop(soon("the acquired members are released", mutex.lock()).await.expect("locked"));
         }
         if let Some(tried) = tried {
-            assert!(tried.expect("answered").is_none(), "granted while another holds");
+            assert!(is_busy(tried), "granted while another holds");
             break;
         }
     }
@@ -286,7 +286,7 @@ async fn losing_one_member_loses_the_multi_lock(fixture: Fixture) {
     assert!(!guard.is_held() && !held.is_held());
     soon("the work is asked to stop", stop.cancelled()).await;
     assert!(held.member("one", "a").expect("a member").is_held(), "the remaining member is still held");
-    assert!(other.mutex("a").try_lock().await.expect("answered").is_none());
+    assert!(is_busy(other.mutex("a").try_lock().await));
     let worked = guard.run_ignoring_stop(async { panic!("no work is begun after a loss") }).await;
     let error = worked.expect_err("lost");
     assert_eq!((error.kind(), error.loss_reason()), (ErrorKind::Lost, Some(loss)));
@@ -295,8 +295,7 @@ async fn losing_one_member_loses_the_multi_lock(fixture: Fixture) {
     assert_eq!((error.loss_reason(), error.name()), (Some(loss), Some("b")), "{error}");
     assert!(error.detail().starts_with("member \"two\"") && !error.detail().contains("\"one\""), "{error}");
     assert_eq!(soon("the first loss is kept", held.lost()).await, loss);
-    let next =
-        other.mutex("a").try_lock().await.expect("answered").expect("the remaining member was released");
+    let next = other.mutex("a").try_lock().await.expect("the remaining member was released");
     next.release().await.expect("released");
     fixture.wait_until_empty().await;
     // Without a loss, the reason is `Released`.
@@ -410,6 +409,6 @@ async fn bad_sets_are_refused(fixture: Fixture) {
         }
     }
     assert!(fixture.list_keys().await.is_empty(), "no request was sent");
-    assert!(twice("service", node.mutex("two")).try_lock().await.expect("answered").is_some());
+    assert!(!is_busy(twice("service", node.mutex("two")).try_lock().await));
     fixture.wait_until_empty().await;
 }

@@ -16,6 +16,7 @@ use leasehold_core::{Guard, MutexGuard, SharedGuard};
 
 use super::table;
 use crate::fixture::{Fixture, soon, spawn};
+use crate::is_busy;
 
 table! {
     the_last_share_releases
@@ -38,13 +39,10 @@ async fn the_last_share_releases(fixture: Fixture) {
     first.release().await.expect("two shares remain");
     third.with(async |_| ()).await.expect("a share remains");
     assert!(second.is_held() && held.is_held());
-    assert!(other.mutex("one").try_lock().await.expect("answered").is_none());
+    assert!(is_busy(other.mutex("one").try_lock().await));
     second.release().await.expect("released");
     assert!(!held.is_held());
-    assert!(
-        other.mutex("one").try_lock().await.expect("answered").is_some(),
-        "the lock is free after the release"
-    );
+    assert!(!is_busy(other.mutex("one").try_lock().await), "the lock is free after the release");
     fixture.wait_until_empty().await;
 }
 
@@ -117,7 +115,7 @@ async fn a_share_does_not_make_the_lock_reentrant(fixture: Fixture) {
     let mutex = fixture.node().await.mutex("one");
     let shared = mutex.lock().await.expect("locked").share();
     let share = shared.clone();
-    assert!(mutex.try_lock().await.expect("answered").is_none(), "the lock is not reentrant");
+    assert!(is_busy(mutex.try_lock().await), "the lock is not reentrant");
     drop((shared, share));
     fixture.wait_until_empty().await;
 }

@@ -27,6 +27,7 @@ use crate::fixture::{
     ExclusionChecker, Fixture, QUIET_PERIOD, Release, assert_fails, assert_fails_for, assert_pending,
     assert_timed_out, joined, soon, spawn, wait_until,
 };
+use crate::is_busy;
 
 table! {
     a_hit_needs_no_service
@@ -297,9 +298,9 @@ async fn a_holder_of_the_mutex_delays_the_load(fixture: Fixture) {
     let guard = soon("granted", node.mutex("page").lock()).await.expect("granted");
     let flight = node.single_flight("page");
     let get = |timeout| flight.try_get_or_load_for(timeout, cache.lookup(), async |_| Ok(1));
-    assert_eq!(soon("a try ends", get(Duration::ZERO)).await.expect("answered"), None);
+    assert!(is_busy(soon("a try ends", get(Duration::ZERO)).await));
     assert_timed_out(soon("the wait ends", get(QUIET_PERIOD)).await);
     guard.expect_released().await;
-    assert_eq!(soon("a try ends", get(Duration::ZERO)).await.expect("answered"), Some(Ok(1)));
+    assert_eq!(soon("a try ends", get(Duration::ZERO)).await.expect("answered"), Ok(1));
     fixture.wait_until_empty().await;
 }

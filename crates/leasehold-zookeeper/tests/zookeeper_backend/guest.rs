@@ -10,6 +10,7 @@ use leasehold_fixtures::names::{HOST, Records};
 use leasehold_fixtures::servers::{ServerOptions, ZooKeeperCluster, ZooKeeperServer};
 use leasehold_fixtures::zookeeper_wire::digest_id;
 use leasehold_fixtures::{patient_builder, until};
+use leasehold_testkit::is_busy;
 use leasehold_testkit::proxy::Proxy;
 use leasehold_zookeeper::{ZooKeeperBackend, ZooKeeperConfig};
 use zookeeper_client::{Acl, Acls, AuthId, Client, CreateMode, Permission};
@@ -123,7 +124,7 @@ async fn a_login_inherits_named_users_and_keeps_its_own_rights() {
         app.register("a").write("value").await.unwrap();
         assert_acl_below(&client_of("ops").await, &path, &named).await;
         let ops = connect("ops", &format!("{path}{below}")).await.unwrap();
-        assert!(ops.mutex("a").try_lock().await.unwrap().is_none());
+        assert!(is_busy(ops.mutex("a").try_lock().await));
         assert_eq!(warnings(&app), []);
     }
 }

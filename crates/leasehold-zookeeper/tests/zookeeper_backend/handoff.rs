@@ -310,7 +310,8 @@ async fn an_ensemble_under_attack_has_one_holder() {
             if is_over.load(Ordering::Relaxed) {
                 return;
             }
-            let Ok(Some(guard)) = node.mutex("a").try_lock_for(timeout).await else { continue };
+            // The test kills servers, so an outage is as expected as a busy lock.
+            let Ok(guard) = node.mutex("a").try_lock_for(timeout).await else { continue };
             if grants.lock().unwrap().record(guard.held()) % 4 == 0 {
                 let removed = remove_successor(&operator, &queue, guard.held().attempt()).await;
                 grants.lock().unwrap().removed.extend(removed);

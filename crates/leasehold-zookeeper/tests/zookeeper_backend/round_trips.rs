@@ -14,8 +14,8 @@ use leasehold_core::config::Namespace;
 use leasehold_core::{Coordinator, ErrorKind, MutexGuard};
 use leasehold_fixtures::servers::{ServerOptions, ZooKeeperServer};
 use leasehold_fixtures::services::ZooKeeperFraming;
-use leasehold_testkit::TEST_TIMEOUT;
 use leasehold_testkit::proxy::Proxy;
+use leasehold_testkit::{TEST_TIMEOUT, is_busy};
 use tokio::time::{Instant, sleep, timeout};
 use zookeeper_client::{Acl, Acls, AuthId, CreateMode, Permission};
 
@@ -142,7 +142,7 @@ async fn a_wrong_guess_grants_no_busy_lock() {
         scenario.lock(&scenario.new_name()).await;
     }
 
-    assert!(scenario.node.mutex("busy").try_lock().await.unwrap().is_none());
+    assert!(is_busy(scenario.node.mutex("busy").try_lock().await));
     assert!(held.is_held());
 }
 

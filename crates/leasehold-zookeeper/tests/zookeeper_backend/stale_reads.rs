@@ -58,6 +58,13 @@ impl Change {
         Self::DeleteCompletion,
     ];
 
+    fn outcome_if_skipped(self) -> Result<(), ErrorKind> {
+        match self {
+            Self::CompareNumber | Self::CompareAndSet | Self::CompareAndDelete => Err(ErrorKind::Conflict),
+            _ => Ok(()),
+        }
+    }
+
     /// Makes the call. A comparison of the register expects `version`.
     async fn call(self, node: &Coordinator, version: u64) -> Result<(), Error> {
         match self {
@@ -65,10 +72,10 @@ impl Change {
             Self::Set => node.barrier("set").set().await,
             Self::CountDown => node.latch("open", 1).count_down().await.map(drop),
             Self::Reset => node.latch("closed", 1).reset().await.map(drop),
-            Self::CompareNumber => node.counter("zero").compare_and_set(1, 2).await.map(drop),
+            Self::CompareNumber => node.counter("zero").compare_and_set(1, 2).await,
             Self::Update => node.register("absent").update(|seen| Some(seen?.value)).await.map(drop),
             Self::CompareAndSet => node.register("old").compare_and_set(version, "").await.map(drop),
-            Self::CompareAndDelete => node.register("absent").compare_and_delete(version).await.map(drop),
+            Self::CompareAndDelete => node.register("absent").compare_and_delete(version).await,
             Self::Delete => node.register("absent").delete().await.map(drop),
             Self::DeleteCompletion => node.once("due").delete().await.map(drop),
         }
@@ -102,14 +109,18 @@ async fn a_skipped_change_sends_a_transaction_and_a_read_does_not() {
 
     for change in Change::ALL {
         log.take();
-        change.call(&node, version + 1).await.unwrap();
+        let outcome = change.call(&node, version + 1).await;
+        assert_eq!(outcome.map_err(|error| error.kind()), change.outcome_if_skipped(), "{change:?}");
         assert!(log.take().contains(&Transaction), "{change:?}");
     }
 
     assert!(node.barrier("set").is_set().await.unwrap());
     node.barrier("lifted").wait().await.unwrap();
     // An outdated version never returns.
-    assert_eq!(node.register("old").compare_and_set(version - 1, "").await.unwrap(), None);
+    assert_eq!(
+        node.register("old").compare_and_set(version - 1, "").await.unwrap_err().kind(),
+        ErrorKind::Conflict
+    );
     assert!(!log.take().contains(&Transaction));
 }
 

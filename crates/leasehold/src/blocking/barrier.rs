@@ -36,8 +36,8 @@ impl Barrier {
     }
 
     twin::waits! {
-        /// Waits until the barrier is lifted. Returns `false` if `timeout` expires first.
-        wait_for(timeout: Duration) => bool
+        /// Waits until the barrier is lifted. Fails with `TimedOut` if `timeout` expires first.
+        wait_for(timeout: Duration) => ()
     }
 
     twin::waits! {

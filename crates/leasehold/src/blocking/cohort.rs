@@ -34,12 +34,12 @@ impl CohortMutex {
     }
 
     twin::waits! {
-        /// Acquires the lock. Returns `Ok(None)` if there is a holder or waiter, in any process.
-        try_lock() -> Option<CohortMutexGuard>
+        /// Acquires the lock. Fails with `Busy` if there is a holder or waiter, in any process.
+        try_lock() -> CohortMutexGuard
     }
 
     twin::waits! {
-        /// Acquires the lock. Returns `Ok(None)` if the lock is still busy after `timeout`.
-        try_lock_for(timeout: Duration) -> Option<CohortMutexGuard>
+        /// Acquires the lock. Fails with `Busy` if the lock is still busy after `timeout`.
+        try_lock_for(timeout: Duration) -> CohortMutexGuard
     }
 }

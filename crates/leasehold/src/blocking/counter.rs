@@ -24,8 +24,8 @@ impl Counter {
     }
 
     twin::waits! {
-        /// Sets the value to `new` if it equals `expected`. Returns `true` on success.
-        compare_and_set(expected: i64, new: i64) => bool
+        /// Sets the value to `new` if it equals `expected`. Otherwise fails with `Conflict`.
+        compare_and_set(expected: i64, new: i64) => ()
     }
 
     twin::waits! {

@@ -71,14 +71,14 @@ impl Election {
     }
 
     twin::waits! {
-        /// Becomes the leader if there is no candidate. Otherwise returns `Ok(None)`.
-        try_campaign(value: impl IntoValue) -> Option<Leadership>
+        /// Becomes the leader if there is no candidate. Otherwise fails with `Busy`.
+        try_campaign(value: impl IntoValue) -> Leadership
     }
 
     twin::waits! {
-        /// Campaigns with `value`. Returns `Ok(None)` if another candidate still leads after
+        /// Campaigns with `value`. Fails with `Busy` if another candidate still leads after
         /// `timeout`.
-        try_campaign_for(value: impl IntoValue, timeout: Duration) -> Option<Leadership>
+        try_campaign_for(value: impl IntoValue, timeout: Duration) -> Leadership
     }
 
     twin::waits! {

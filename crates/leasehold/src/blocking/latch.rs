@@ -31,8 +31,8 @@ impl CountDownLatch {
     }
 
     twin::waits! {
-        /// Waits until the count reaches zero. Returns `false` if `timeout` expires first.
-        wait_for(timeout: Duration) => bool
+        /// Waits until the count reaches zero. Fails with `TimedOut` if `timeout` expires first.
+        wait_for(timeout: Duration) => ()
     }
 
     twin::waits! {

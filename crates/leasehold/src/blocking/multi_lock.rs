@@ -42,12 +42,12 @@ impl MultiLock {
     }
 
     twin::waits! {
-        /// Acquires all members. Returns `Ok(None)` if any member has a holder or waiter.
-        try_lock() -> Option<CompositeGuard>
+        /// Acquires all members. Fails with `Busy` if any member has a holder or waiter.
+        try_lock() -> CompositeGuard
     }
 
     twin::waits! {
-        /// Acquires all members. Returns `Ok(None)` if any member is still busy after `timeout`.
-        try_lock_for(timeout: Duration) -> Option<CompositeGuard>
+        /// Acquires all members. Fails with `Busy` if any member is still busy after `timeout`.
+        try_lock_for(timeout: Duration) -> CompositeGuard
     }
 }

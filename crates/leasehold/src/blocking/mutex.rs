@@ -52,13 +52,13 @@ impl Mutex {
     }
 
     twin::waits! {
-        /// Acquires the lock. Returns `Ok(None)` if there is a holder or waiter.
-        try_lock() -> Option<MutexGuard>
+        /// Acquires the lock. Fails with `Busy` if there is a holder or waiter.
+        try_lock() -> MutexGuard
     }
 
     twin::waits! {
-        /// Acquires the lock. Returns `Ok(None)` if the lock is still busy after `timeout`.
-        try_lock_for(timeout: Duration) -> Option<MutexGuard>
+        /// Acquires the lock. Fails with `Busy` if the lock is still busy after `timeout`.
+        try_lock_for(timeout: Duration) -> MutexGuard
     }
 
     twin::waits! {

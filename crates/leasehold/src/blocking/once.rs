@@ -50,7 +50,7 @@ impl Once {
         wait(self.inner.run(|held| ready(work(held))))
     }
 
-    /// Runs like [`Once::run`], but returns `Ok(Ok(None))` instead of waiting for another runner.
+    /// Runs like [`Once::run`], but fails with `Busy` instead of waiting for another runner.
     ///
     /// # Errors
     /// Same as the async method.
@@ -61,7 +61,7 @@ impl Once {
     pub fn try_run<R: JobResult, E>(
         &self,
         work: impl FnOnce(Held) -> Result<R, E>,
-    ) -> Result<Result<Option<Completion>, E>, Error> {
+    ) -> Result<Result<Completion, E>, Error> {
         wait(self.inner.try_run(|held| ready(work(held))))
     }
 
@@ -86,7 +86,7 @@ impl Once {
     }
 
     twin::waits! {
-        /// Waits until the job is complete. Returns `Ok(None)` if `timeout` expires first.
-        wait_for(timeout: Duration) => Option<Completion>
+        /// Waits until the job is complete. Fails with `TimedOut` if `timeout` expires first.
+        wait_for(timeout: Duration) => Completion
     }
 }

@@ -67,13 +67,13 @@ impl QuorumLock {
     }
 
     twin::waits! {
-        /// Acquires the lock if a majority is free. Returns `Ok(None)` if too many members are
+        /// Acquires the lock if a majority is free. Fails with `Busy` if too many members are
         /// busy.
-        try_lock() -> Option<CompositeGuard>
+        try_lock() -> CompositeGuard
     }
 
     twin::waits! {
-        /// Acquires the lock. Returns `Ok(None)` if the lock is still busy after `timeout`.
-        try_lock_for(timeout: Duration) -> Option<CompositeGuard>
+        /// Acquires the lock. Fails with `Busy` if the lock is still busy after `timeout`.
+        try_lock_for(timeout: Duration) -> CompositeGuard
     }
 }

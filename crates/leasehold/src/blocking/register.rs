@@ -49,13 +49,13 @@ impl<T> Register<T> {
     }
 
     twin::waits! {
-        /// Writes if the current version is `version`. Otherwise returns `None`.
-        compare_and_set(version: u64, value: impl IntoValue<T>) => Option<u64>
+        /// Writes if the current version is `version`. Otherwise fails with `Conflict`.
+        compare_and_set(version: u64, value: impl IntoValue<T>) => u64
     }
 
     twin::waits! {
         /// Writes if the current version is `version` and `held` is still held.
-        compare_and_set_held(held: &Held, version: u64, value: impl IntoValue<T>) => Option<u64>
+        compare_and_set_held(held: &Held, version: u64, value: impl IntoValue<T>) => u64
     }
 
     twin::waits! {
@@ -64,7 +64,7 @@ impl<T> Register<T> {
     }
 
     twin::waits! {
-        /// Updates like [`Register::update`], but stops retrying after `timeout`.
+        /// Updates like [`Register::update`], but fails with `Conflict` after `timeout`.
         update_for(timeout: Duration, compute: impl FnMut(Option<VersionedValue<T>>) -> Option<T>) => Updated<T>
     }
 
@@ -79,8 +79,8 @@ impl<T> Register<T> {
     }
 
     twin::waits! {
-        /// Deletes the register if its version is `version`. Returns `true` on success.
-        compare_and_delete(version: u64) => bool
+        /// Deletes the register if its version is `version`. Otherwise fails with `Conflict`.
+        compare_and_delete(version: u64) => ()
     }
 }
 

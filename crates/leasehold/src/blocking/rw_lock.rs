@@ -44,13 +44,13 @@ impl RwLock {
     }
 
     twin::waits! {
-        /// Locks for reading. Returns `Ok(None)` instead of waiting.
-        try_read() -> Option<RwLockReadGuard>
+        /// Locks for reading. Fails with `Busy` instead of waiting.
+        try_read() -> RwLockReadGuard
     }
 
     twin::waits! {
-        /// Locks for reading. Returns `Ok(None)` if a writer is still ahead after `timeout`.
-        try_read_for(timeout: Duration) -> Option<RwLockReadGuard>
+        /// Locks for reading. Fails with `Busy` if a writer is still ahead after `timeout`.
+        try_read_for(timeout: Duration) -> RwLockReadGuard
     }
 
     twin::waits! {
@@ -59,13 +59,13 @@ impl RwLock {
     }
 
     twin::waits! {
-        /// Locks for writing. Returns `Ok(None)` instead of waiting.
-        try_write() -> Option<RwLockWriteGuard>
+        /// Locks for writing. Fails with `Busy` instead of waiting.
+        try_write() -> RwLockWriteGuard
     }
 
     twin::waits! {
-        /// Locks for writing. Returns `Ok(None)` if the lock is still busy after `timeout`.
-        try_write_for(timeout: Duration) -> Option<RwLockWriteGuard>
+        /// Locks for writing. Fails with `Busy` if the lock is still busy after `timeout`.
+        try_write_for(timeout: Duration) -> RwLockWriteGuard
     }
 }
 

@@ -50,22 +50,22 @@ impl Semaphore {
     }
 
     twin::waits! {
-        /// Acquires a permit. Returns `Ok(None)` if none is free or there is a waiter.
-        try_acquire() -> Option<SemaphorePermit>
+        /// Acquires a permit. Fails with `Busy` if none is free or there is a waiter.
+        try_acquire() -> SemaphorePermit
     }
 
     twin::waits! {
-        /// Acquires `count` permits. Returns `Ok(None)` if too few are free or there is a waiter.
-        try_acquire_many(count: u32) -> Option<SemaphorePermit>
+        /// Acquires `count` permits. Fails with `Busy` if too few are free or there is a waiter.
+        try_acquire_many(count: u32) -> SemaphorePermit
     }
 
     twin::waits! {
-        /// Acquires a permit. Returns `Ok(None)` if none is available within `timeout`.
-        try_acquire_for(timeout: Duration) -> Option<SemaphorePermit>
+        /// Acquires a permit. Fails with `Busy` if none is available within `timeout`.
+        try_acquire_for(timeout: Duration) -> SemaphorePermit
     }
 
     twin::waits! {
-        /// Acquires `count` permits. Returns `Ok(None)` if they are not available within `timeout`.
-        try_acquire_many_for(count: u32, timeout: Duration) -> Option<SemaphorePermit>
+        /// Acquires `count` permits. Fails with `Busy` if they are not available within `timeout`.
+        try_acquire_many_for(count: u32, timeout: Duration) -> SemaphorePermit
     }
 }

@@ -35,12 +35,10 @@ impl SingleFlight {
         mut lookup: impl FnMut() -> Result<Option<T>, E>,
         load: impl FnOnce(Held) -> Result<T, E>,
     ) -> Result<Result<T, E>, Error> {
-        let value =
-            wait(self.inner.get_or_load_in_place(None, || ready(lookup()), |held| ready(load(held))))?;
-        Ok(value.expect("only a timeout gives no value"))
+        wait(self.inner.get_or_load_in_place(None, || ready(lookup()), |held| ready(load(held))))
     }
 
-    /// Works like [`SingleFlight::get_or_load`], but returns `Ok(None)` if a different caller is
+    /// Works like [`SingleFlight::get_or_load`], but fails with `Busy` if a different caller is
     /// still loading after `timeout`.
     ///
     /// # Errors
@@ -54,7 +52,7 @@ impl SingleFlight {
         timeout: Duration,
         mut lookup: impl FnMut() -> Result<Option<T>, E>,
         load: impl FnOnce(Held) -> Result<T, E>,
-    ) -> Result<Option<Result<T, E>>, Error> {
+    ) -> Result<Result<T, E>, Error> {
         wait(self.inner.get_or_load_in_place(Some(timeout), || ready(lookup()), |held| ready(load(held))))
     }
 }

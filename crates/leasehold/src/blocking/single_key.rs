@@ -80,13 +80,13 @@ impl SingleKeyLock {
     }
 
     twin::waits! {
-        /// Acquires the lock if it is free. Otherwise returns `Ok(None)`.
-        try_lock() -> Option<SingleKeyGuard>
+        /// Acquires the lock if it is free. Otherwise fails with `Busy`.
+        try_lock() -> SingleKeyGuard
     }
 
     twin::waits! {
-        /// Acquires the lock. Returns `Ok(None)` if the lock is still busy after `timeout`.
-        try_lock_for(timeout: Duration) -> Option<SingleKeyGuard>
+        /// Acquires the lock. Fails with `Busy` if the lock is still busy after `timeout`.
+        try_lock_for(timeout: Duration) -> SingleKeyGuard
     }
 }
 

@@ -107,8 +107,8 @@ macro_rules! guard {
     };
 }
 
-/// Defines a method that blocks on the async method of the same name. `-> Guard` and
-/// `-> Option<Guard>` wrap the guard. `=> Type` returns the output unchanged.
+/// Defines a method that blocks on the async method of the same name. `-> Guard` wraps the guard.
+/// `=> Type` returns the output unchanged.
 macro_rules! waits {
     ($(#[$attribute:meta])* $method:ident($($argument:ident: $type:ty),*) -> $guard:ident) => {
         $(#[$attribute])*
@@ -121,20 +121,6 @@ macro_rules! waits {
         #[track_caller]
         pub fn $method(&self, $($argument: $type),*) -> Result<$guard, leasehold_core::Error> {
             $crate::blocking::wait(self.inner.$method($($argument),*)).map(From::from)
-        }
-    };
-    ($(#[$attribute:meta])* $method:ident($($argument:ident: $type:ty),*) -> Option<$guard:ident>) => {
-        $(#[$attribute])*
-        ///
-        /// # Errors
-        /// Same as the async method.
-        ///
-        /// # Panics
-        /// Panics in async code; see [the module](crate::blocking#panics).
-        #[track_caller]
-        pub fn $method(&self, $($argument: $type),*) -> Result<Option<$guard>, leasehold_core::Error> {
-            let guard = $crate::blocking::wait(self.inner.$method($($argument),*))?;
-            Ok(guard.map(From::from))
         }
     };
     ($(#[$attribute:meta])* $method:ident($($argument:ident: $type:ty),*) => $output:ty) => {

@@ -232,7 +232,7 @@ async fn the_closures_of_a_single_flight_move_and_use_the_question_mark() -> Res
         };
         assert_eq!(flight.get_or_load(lookup.clone(), load).await??, 7);
         let again = flight.try_get_or_load_for(std::time::Duration::ZERO, lookup, async |_| Ok(0));
-        again.await?.expect("a hit")
+        again.await?
     }
     let node = leasehold::connect("memory://closures").await?;
     let task = tokio::spawn(async move { handler(&node, Arc::default(), "c").await });
@@ -274,7 +274,7 @@ async fn generic_code_needs_no_further_bounds() -> Result<(), Error> {
             let mut log = String::new();
             let text = String::from("x");
             lock.with(async |held| held.run_ignoring_stop(append(&mut log, &text)).await).await??;
-            lock.try_lock().await?.unwrap().with(async move |_| log + &text).await
+            lock.try_lock().await?.with(async move |_| log + &text).await
         });
         task.await.unwrap()
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use leasehold::memory::MemoryService;
 use leasehold::{Connector, Error, ErrorKind};
 use leasehold_core::backend::{BackendError, BackendErrorKind, LockBackend, Scheme, ServiceUrl};
+use leasehold_testkit::is_busy;
 
 /// The URL parts that the scheme received.
 type RecordedOptions = Arc<Mutex<Vec<(Option<String>, Option<Duration>)>>>;
@@ -54,14 +55,14 @@ async fn custom_scheme_connects_by_each_name_and_gets_its_options() {
     let b = connector.connect("MY+OWN://host/team").await.unwrap();
     assert_eq!(a.status().borrow().ttl, Some(Duration::from_secs(7)), "the coordinator applies the TTL");
     let held = a.mutex("one").lock().await.unwrap();
-    assert!(b.mutex("one").try_lock().await.unwrap().is_none(), "one service, one namespace");
+    assert!(is_busy(b.mutex("one").try_lock().await), "one service, one namespace");
     held.release().await.unwrap();
     let seen = scheme.recorded.lock().unwrap().clone();
     assert_eq!(seen, [(Some("me".to_owned()), Some(Duration::from_secs(2))), (None, None)]);
     // The built-in schemes still work.
     connector.connect("memory://").await.unwrap();
     let lazy = connector.connect_lazy("mine://host/team").unwrap();
-    assert!(lazy.mutex("one").try_lock().await.unwrap().is_some());
+    assert!(!is_busy(lazy.mutex("one").try_lock().await));
 }
 
 #[test]

@@ -30,7 +30,7 @@ macro_rules! pass_everywhere {
 
         let register = coordinator.register($text);
         let version = register.write($text).await?;
-        assert!(register.compare_and_set(version, $text).await?.is_some());
+        assert!(register.compare_and_set(version, $text).await? > version);
         assert_eq!(register.read().await?.unwrap().value, $owned);
 
         let guard = MultiLock::new().member($text, coordinator.mutex($text)).lock().await?;

@@ -22,7 +22,7 @@ fn typed_values_are_stored_as_json_with_tokens_as_text() {
     let typed = bytes.clone().json::<Position>();
     assert_eq!(typed.read().unwrap(), None);
     let version = typed.clone().write(at(1)).unwrap();
-    assert!(typed.compare_and_set(version, at(2)).unwrap().is_some());
+    typed.compare_and_set(version, at(2)).unwrap();
     assert_eq!(typed.changed(version).unwrap().unwrap().value, at(2));
     let updated = typed.update(|seen| Some(at(seen?.value.row + 1))).unwrap();
     assert_eq!(typed.update(|_| None).unwrap(), Updated::Declined);

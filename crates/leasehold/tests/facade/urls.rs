@@ -1,6 +1,7 @@
 //! Tests of URLs and their error messages.
 
 use leasehold::{Error, ErrorKind};
+use leasehold_testkit::is_busy;
 
 fn fails(url: &str) -> Error {
     leasehold::builder(url).expect_err(url)
@@ -80,9 +81,9 @@ async fn equal_memory_urls_share_locks() {
     let stranger = leasehold::connect("memory://elsewhere").await.unwrap();
     let apart = leasehold::connect("memory://meet/another/namespace").await.unwrap();
     let held = a.mutex("one").lock().await.unwrap();
-    assert!(b.mutex("one").try_lock().await.unwrap().is_none());
-    assert!(stranger.mutex("one").try_lock().await.unwrap().is_some());
-    assert!(apart.mutex("one").try_lock().await.unwrap().is_some());
+    assert!(is_busy(b.mutex("one").try_lock().await));
+    assert!(!is_busy(stranger.mutex("one").try_lock().await));
+    assert!(!is_busy(apart.mutex("one").try_lock().await));
     held.release().await.unwrap();
 }
 

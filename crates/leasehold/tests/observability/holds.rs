@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use leasehold::admin::Recipe;
 use leasehold::memory::{Fault, Operation};
+use leasehold_testkit::is_busy;
 use tracing::{Instrument, Level};
 
 use crate::test_service::{TestService, run_until_idle};
@@ -68,11 +69,11 @@ async fn busy_timed_out_and_cancelled() {
     let test_service = TestService::new();
     let node = test_service.node().await;
     let guard = node.mutex("a").lock().await.unwrap();
-    assert!(node.mutex("a").try_lock().await.unwrap().is_none());
+    assert!(is_busy(node.mutex("a").try_lock().await));
     assert_eq!(test_service.trace.event("busy").fields["lock"], "a");
     assert_eq!(test_service.metrics.value(&acquisitions("contended")), 1.0);
 
-    assert!(node.mutex("a").try_lock_for(Duration::from_secs(2)).await.unwrap().is_none());
+    assert!(is_busy(node.mutex("a").try_lock_for(Duration::from_secs(2)).await));
     assert!((2.0..2.1).contains(&test_service.trace.event("timed out").seconds("waited")));
     assert_eq!(test_service.metrics.value(&acquisitions("timed_out")), 1.0);
 
@@ -158,7 +159,7 @@ async fn the_metrics_count_all_handles() {
     let other = node.mutex("a");
     for _ in 0..3 {
         let guard = one.lock().await.unwrap();
-        assert!(other.try_lock().await.unwrap().is_none());
+        assert!(is_busy(other.try_lock().await));
         guard.release().await.unwrap();
     }
     assert_eq!(test_service.metrics.value(&acquisitions("acquired")), 3.0);

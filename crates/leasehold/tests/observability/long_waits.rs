@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use leasehold::config::HolderInfo;
 use leasehold::memory::{Fault, Operation};
+use leasehold_testkit::is_busy;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -81,9 +82,9 @@ async fn a_short_wait_costs_no_further_read_and_a_candidate_no_warning() {
     });
     let _guard = remote.mutex("a").lock().await.unwrap();
     let _leadership = remote.election("b").campaign("").await.unwrap();
-    assert!(node.mutex("a").try_lock_for(SECOND * 9).await.unwrap().is_none());
+    assert!(is_busy(node.mutex("a").try_lock_for(SECOND * 9).await));
     assert_eq!(reads.load(Ordering::Relaxed), 2, "only the comparisons, three times per TTL");
-    assert!(node.election("b").try_campaign_for("", SECOND * 15).await.unwrap().is_none());
+    assert!(is_busy(node.election("b").try_campaign_for("", SECOND * 15).await));
     assert_eq!(test_service.trace.event("standing by").fields["lock"], "b");
     assert!(test_service.trace.events(WARNING).is_empty());
 }
@@ -94,6 +95,6 @@ async fn the_waiter_of_a_single_flight_is_reported_like_any_waiter() {
     let _guard = test_service.node().await.mutex("a").lock().await.unwrap();
     let flight = test_service.node().await.single_flight("a");
     let wait = flight.try_get_or_load_for(SECOND * 11, async || Ok::<_, ()>(None), async |_| Ok(()));
-    assert_eq!(wait.await.unwrap(), None);
+    assert!(is_busy(wait.await));
     assert_eq!(test_service.trace.event(WARNING).seconds("waited").round(), 10.0);
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use leasehold::composite::QuorumLock;
 use leasehold::memory::MemoryService;
 use leasehold::{Coordinator, Held};
+use leasehold_testkit::is_busy;
 use tokio::runtime::Handle;
 use tracing::Instrument;
 
@@ -44,7 +45,7 @@ async fn the_wait_of_a_flight_does_not_keep_the_span_of_a_finished_call_open() {
     let _guard = node.mutex("a").lock().await.unwrap();
     let first = async {
         let call = flight.try_get_or_load_for(Duration::from_secs(1), lookup, load);
-        assert_eq!(call.instrument(caller()).await.unwrap(), None);
+        assert!(is_busy(call.instrument(caller()).await));
         run_until_idle().await;
     };
     tokio::select! {

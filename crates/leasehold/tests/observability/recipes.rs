@@ -8,6 +8,7 @@ use leasehold::backend::{KeyKind, LockBackend};
 use leasehold::cohort::CohortConfig;
 use leasehold::interop::ClientLayout;
 use leasehold_testkit::hooks::HookedBackend;
+use leasehold_testkit::is_busy;
 use tokio::runtime::Handle;
 use tokio::time::{sleep, timeout};
 
@@ -65,7 +66,7 @@ async fn waits_holds_and_their_ends_are_counted() {
     let (counts, node) = Counts::start("locks").await;
     let mutex = node.mutex("one");
     let guard = mutex.clone().min_hold(secs(30)).lock().await.unwrap();
-    assert!(mutex.try_lock_for(Duration::ZERO).await.unwrap().is_none());
+    assert!(is_busy(mutex.try_lock_for(Duration::ZERO).await));
     sleep(secs(10)).await;
     drop(guard);
     let guard = mutex.clone().max_hold(secs(7)).lock().await.unwrap();
@@ -97,8 +98,8 @@ async fn a_semaphore_counts_acquisitions_not_permits() {
     let two = semaphore.acquire_many(2).await.unwrap();
     let one = semaphore.acquire().await.unwrap();
     assert_eq!(counts.holds(), [2, 0, 0]);
-    assert!(semaphore.try_acquire().await.unwrap().is_none());
-    assert!(semaphore.try_acquire_many_for(2, secs(3)).await.unwrap().is_none());
+    assert!(is_busy(semaphore.try_acquire().await));
+    assert!(is_busy(semaphore.try_acquire_many_for(2, secs(3)).await));
     assert!(timeout(secs(2), semaphore.acquire()).await.is_err());
     semaphore.acquire_many(4).await.unwrap_err();
     two.release().await.unwrap();
@@ -117,8 +118,8 @@ async fn curators_semaphore_counts_acquisitions_not_steps() {
     let builder = Coordinator::builder(HookedBackend::new(backend, promised)).runtime(Handle::current());
     let semaphore = builder.connect().await.unwrap().at(ClientLayout::Curator, "/one").semaphore(1).unwrap();
     let permit = semaphore.acquire().await.unwrap();
-    assert!(semaphore.try_acquire().await.unwrap().is_none());
-    assert!(semaphore.try_acquire_for(secs(3)).await.unwrap().is_none());
+    assert!(is_busy(semaphore.try_acquire().await));
+    assert!(is_busy(semaphore.try_acquire_for(secs(3)).await));
     assert!(timeout(secs(2), semaphore.acquire()).await.is_err());
     run_until_idle().await;
     permit.release().await.unwrap();
@@ -131,8 +132,8 @@ async fn an_election_counts_candidacies() {
     let election = counts.test_service.node().await.election("one");
     let rival = node.election("one");
     let leadership = election.campaign("a").await.unwrap();
-    assert!(rival.try_campaign("b").await.unwrap().is_none());
-    assert!(rival.try_campaign_for("b", secs(3)).await.unwrap().is_none());
+    assert!(is_busy(rival.try_campaign("b").await));
+    assert!(is_busy(rival.try_campaign_for("b", secs(3)).await));
     sleep(secs(4)).await;
     leadership.release().await.unwrap();
     assert_eq!(counts.histogram("hold"), (7, 1));
@@ -172,7 +173,7 @@ async fn once_counts_queue_entries() {
     };
     let running = tokio::spawn(async move { one.run(work).await.unwrap().unwrap() });
     run_until_idle().await;
-    assert!(other.try_run(work).await.unwrap().unwrap().is_none());
+    assert!(is_busy(other.try_run(work).await));
     assert_eq!((counts.holds(), counts.refusals()), ([1, 0, 0], [1, 0, 0, 0]));
     assert!(!other.run(work).await.unwrap().unwrap().ran_here() && running.await.unwrap().ran_here());
     run_until_idle().await;

@@ -196,7 +196,7 @@ async fn a_stream_of_timed_waits_recovers_from_a_hiccup() {
         node.barrier("a").wait_for(secs(1)).await
     };
     let outcomes = join_all((0..500).map(wait)).await;
-    assert!(outcomes[100..].iter().all(|outcome| matches!(outcome, Ok(true))));
+    assert!(outcomes[100..].iter().all(Result::is_ok));
 }
 
 #[tokio::test(start_paused = true)]

@@ -15,6 +15,7 @@ use leasehold::memory::{Fault, MemoryService, Operation};
 use leasehold::{Coordinator, ErrorKind, LossReason};
 use leasehold_core::backend::{BackendError, BackendErrorKind, Session};
 use leasehold_testkit::hooks::{BackendHooks, HookedBackend};
+use leasehold_testkit::is_busy;
 use tokio::time::{Instant, sleep};
 
 use crate::fixture::*;
@@ -93,7 +94,7 @@ async fn timeout_covers_an_unanswered_removal() {
         remove_entry(&service, 1);
         sleep(secs(1)).await;
         if max_wait.is_some() {
-            assert!(waiting.await.unwrap().unwrap().is_none());
+            assert!(is_busy(waiting.await.unwrap()));
             assert_about(start.elapsed(), secs(3));
         } else {
             let stopping = tokio::spawn({
@@ -122,7 +123,7 @@ async fn try_timeout_covers_the_holder_lookup() {
         _ => Fault::None,
     });
     let start = Instant::now();
-    assert!(node.semaphore("one", 1).try_acquire().await.unwrap().is_none());
+    assert!(is_busy(node.semaphore("one", 1).try_acquire().await));
     assert!(start.elapsed() <= REQUEST_TIMEOUT + TICK, "{:?}", start.elapsed());
 }
 
@@ -233,13 +234,13 @@ async fn a_duration_to_the_end_of_the_clock_means_no_limit() {
         }
     }
     let mutex = node.mutex("one").max_hold(time);
-    let guard = mutex.try_lock_for(time).await.unwrap().unwrap();
+    let guard = mutex.try_lock_for(time).await.unwrap();
     let releasing = async {
         sleep(secs(1)).await;
         guard.release().await.unwrap();
     };
     let (next, ()) = tokio::join!(mutex.try_lock_for(time), releasing);
-    next.unwrap().unwrap().release().await.unwrap();
+    next.unwrap().release().await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -254,7 +255,7 @@ async fn a_quorum_lock_accepts_extreme_durations() {
         let outcome = lock.clone().member_timeout(time).try_lock_for(time).await;
         assert!(outcome.err().is_none_or(|error| error.kind() != ErrorKind::DriverGone));
     }
-    let guard = lock.member_timeout(Duration::MAX).try_lock_for(Duration::MAX).await.unwrap().unwrap();
+    let guard = lock.member_timeout(Duration::MAX).try_lock_for(Duration::MAX).await.unwrap();
     guard.release().await.unwrap();
 }
 
@@ -265,7 +266,7 @@ async fn huge_durations_mean_no_limit() {
     let forever = builder_for(service.backend()).ttl(secs(366 * 24 * 3600)).request_timeout(Duration::MAX);
     let forever = forever.connect_timeout(Duration::MAX).connect().await.unwrap();
     let mutex = forever.mutex("one");
-    let guard = mutex.try_lock_for(Duration::MAX).await.unwrap().unwrap();
+    let guard = mutex.try_lock_for(Duration::MAX).await.unwrap();
     assert!(mutex.ask_to_release("a test").await.unwrap());
     assert_eq!(mutex.contenders().await.unwrap().len(), 1);
     let admin = forever.admin().grace(Duration::MAX);
@@ -323,10 +324,10 @@ async fn minimum_hold_skips_members_of_a_failed_multi_lock() {
         .member("a", node.mutex("one").min_hold(secs(3600)))
         .member("b", node.mutex("two").min_hold(secs(3600)));
     let start = Instant::now();
-    assert!(both.try_lock().await.unwrap().is_none());
+    assert!(is_busy(both.try_lock().await));
     assert_about(start.elapsed(), Duration::ZERO);
     assert_eq!(entries(&service), 0);
-    assert!(both.try_lock_for(secs(1)).await.unwrap().is_none());
+    assert!(is_busy(both.try_lock_for(secs(1)).await));
     assert_about(start.elapsed(), secs(1));
     wait_until_idle().await;
     assert_eq!(entries(&service), 0);

@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use leasehold::interop::ClientLayout;
 use leasehold::memory::{Fault, MemoryService, Operation};
-use leasehold::{Coordinator, ErrorKind, Semaphore, SemaphorePermit};
+use leasehold::{Coordinator, ErrorKind, OptionalExt, Semaphore, SemaphorePermit};
 use leasehold_core::backend::{ForeignQueueLayout, KeyKind, KeyPath, LockBackend};
 use leasehold_core::config::Namespace;
 use leasehold_testkit::hooks::HookedBackend;
+use leasehold_testkit::is_busy;
 use leasehold_testkit::polls::drop_at_every_poll;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
@@ -63,9 +64,9 @@ async fn limit_is_kept_and_reached_despite_cancellations() {
                     let max_wait = millis((session * 7 + task * 13 + turn * 5) % 60);
                     let permit = match task {
                         0 | 1 => Some(semaphore.acquire().await.unwrap()),
-                        2 => semaphore.try_acquire_for(max_wait).await.unwrap(),
+                        2 => semaphore.try_acquire_for(max_wait).await.optional().unwrap(),
                         3 => timeout(max_wait, semaphore.acquire()).await.ok().map(Result::unwrap),
-                        _ => semaphore.try_acquire().await.unwrap(),
+                        _ => semaphore.try_acquire().await.optional().unwrap(),
                     };
                     if let Some(permit) = permit {
                         assert!(permit.is_held());
@@ -141,13 +142,13 @@ async fn one_timeout_covers_both_steps() {
         wait_until_idle().await;
         let start = Instant::now();
         let semaphore = semaphore(&second, 1);
-        assert!(semaphore.try_acquire_for(max_wait).await.unwrap().is_none());
+        assert!(is_busy(semaphore.try_acquire_for(max_wait).await));
         let took = start.elapsed();
         assert!(took >= max_wait && took <= max_wait + millis(1), "{took:?}");
         wait_until_idle().await;
         assert_eq!(entries(&service, 1), (usize::from(in_line), 1));
         let start = Instant::now();
-        assert!(semaphore.try_acquire().await.unwrap().is_none());
+        assert!(is_busy(semaphore.try_acquire().await));
         assert!(start.elapsed() < millis(5), "a try does not wait");
         assert_eq!(entries(&service, 1), (usize::from(in_line), 1));
         if let Some(waiting) = waiting {

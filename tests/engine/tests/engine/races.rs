@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures::poll;
 use leasehold::memory::{Fault, MemoryService, Operation};
 use leasehold::{Coordinator, ErrorKind, LossReason};
+use leasehold_testkit::is_busy;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::fixture::*;
@@ -58,12 +59,12 @@ async fn contended_try_returns_immediately() {
     let _taken = holder.semaphore("one", 2).acquire_many(2).await.unwrap();
     let _led = holder.election("one").campaign("leader").await.unwrap();
     let start = Instant::now();
-    assert!(node.mutex("one").try_lock().await.unwrap().is_none());
-    assert!(node.mutex("one").try_lock_for(Duration::ZERO).await.unwrap().is_none());
-    assert!(node.rw_lock("one").try_read().await.unwrap().is_none());
-    assert!(node.rw_lock("one").try_write().await.unwrap().is_none());
-    assert!(node.semaphore("one", 2).try_acquire().await.unwrap().is_none());
-    assert!(node.election("one").try_campaign("candidate").await.unwrap().is_none());
+    assert!(is_busy(node.mutex("one").try_lock().await));
+    assert!(is_busy(node.mutex("one").try_lock_for(Duration::ZERO).await));
+    assert!(is_busy(node.rw_lock("one").try_read().await));
+    assert!(is_busy(node.rw_lock("one").try_write().await));
+    assert!(is_busy(node.semaphore("one", 2).try_acquire().await));
+    assert!(is_busy(node.election("one").try_campaign("candidate").await));
     assert_eq!(start.elapsed(), Duration::ZERO);
 }
 
@@ -133,7 +134,7 @@ async fn caller_cancelled_at_the_grant_holds_nothing() {
         sleep(millis(200)).await;
         assert!(caller.lock().unwrap().is_none(), "cancelled at {moment}");
         assert_eq!(entries(&service), 0, "cancelled at {moment}");
-        assert!(holder.mutex("one").try_lock().await.unwrap().is_some());
+        assert!(!is_busy(holder.mutex("one").try_lock().await));
     }
 }
 
@@ -153,7 +154,7 @@ async fn a_cancelled_try_keeps_nothing() {
         sleep(TTL * 3).await;
         assert!(node.status().borrow().is_healthy());
         assert_eq!(entries(&service), 0, "{fault:?}");
-        assert!(other.mutex("one").try_lock().await.unwrap().is_some(), "{fault:?}");
+        assert!(!is_busy(other.mutex("one").try_lock().await), "{fault:?}");
     }
 }
 

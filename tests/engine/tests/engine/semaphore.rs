@@ -10,6 +10,7 @@ use leasehold::memory::{Fault, MemoryService, Operation};
 use leasehold::{Coordinator, Error, ErrorKind, SemaphorePermit};
 use leasehold_core::backend::{KeyKind, KeyPath};
 use leasehold_core::config::Namespace;
+use leasehold_testkit::is_busy;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -128,7 +129,7 @@ async fn the_next_waiter_takes_over_after_a_timeout() {
     wait_until_idle().await;
     let waiters = [spawn_waiter(&node).await, spawn_waiter(&node).await];
 
-    assert!(impatient.await.unwrap().unwrap().is_none());
+    assert!(is_busy(impatient.await.unwrap()));
     wait_until_idle().await;
     assert_granted_in_order(held, waiters).await;
 }

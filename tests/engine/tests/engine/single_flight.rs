@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use futures::{FutureExt, StreamExt, stream};
 use leasehold::memory::{Fault, Operation};
-use leasehold::{Coordinator, Error, ErrorKind};
+use leasehold::{Coordinator, Error, ErrorKind, OptionalExt};
 use leasehold_testkit::polls::poll_times;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -51,7 +51,11 @@ impl Cache {
 
     async fn get_within(&'static self, node: &Coordinator, limit: Duration) -> Result<Option<u32>, Error> {
         let flight = node.single_flight("one");
-        Ok(flight.try_get_or_load_for(limit, || self.lookup(), |_| self.load()).await?.map(Result::unwrap))
+        Ok(flight
+            .try_get_or_load_for(limit, || self.lookup(), |_| self.load())
+            .await
+            .optional()?
+            .map(Result::unwrap))
     }
 }
 

@@ -103,9 +103,13 @@ impl Run {
         let flight = node.single_flight("one");
         let failed_before = process.failed_loads.get();
         let outcome = flight.get_or_load_in_place(limit, &lookup, load).await;
-        if let Err(error) = outcome {
-            assert_eq!(error.kind(), ErrorKind::LoadFailed, "seed {seed}");
-            assert!(process.failed_loads.get() >= failed_before + 2, "seed {seed}");
+        match outcome {
+            Ok(_) => {}
+            Err(error) if error.kind() == ErrorKind::Busy => assert!(limit.is_some(), "seed {seed}"),
+            Err(error) => {
+                assert_eq!(error.kind(), ErrorKind::LoadFailed, "seed {seed}");
+                assert!(process.failed_loads.get() >= failed_before + 2, "seed {seed}");
+            }
         }
         let waited = start.elapsed().saturating_sub(in_closures.get());
         assert!(limit.is_none_or(|limit| waited <= limit + SLACK), "seed {seed}: {waited:?} for {limit:?}");

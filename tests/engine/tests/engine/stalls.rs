@@ -10,6 +10,7 @@ use leasehold::memory::{Fault, Operation};
 use leasehold::{Coordinator, ErrorKind};
 use leasehold_core::backend::{BackendError, BackendErrorKind, Session};
 use leasehold_testkit::hooks::{BackendHooks, HookedBackend};
+use leasehold_testkit::is_busy;
 use tokio::time::{sleep, timeout};
 
 use crate::fixture::*;
@@ -122,7 +123,7 @@ async fn a_follower_without_rights_does_not_block_the_election() {
         if call.session == session && call.operation != Operation::Renew { Fault::Deny } else { Fault::None }
     });
     drop(leadership);
-    assert!(healthy.election("one").try_campaign_for("", TTL * 3).await.unwrap().is_some());
+    assert!(!is_busy(healthy.election("one").try_campaign_for("", TTL * 3).await));
 }
 
 #[tokio::test(start_paused = true)]
@@ -140,7 +141,7 @@ async fn a_denied_release_ends_further_holds_only_at_their_deadline() {
             continue;
         }
         kept.expiring(secs(2)).await;
-        assert!(rival.mutex("kept").try_lock_for(secs(2) - TICK).await.unwrap().is_none());
-        assert!(rival.mutex("one").try_lock_for(secs(1)).await.unwrap().is_some() && !kept.is_held());
+        assert!(is_busy(rival.mutex("kept").try_lock_for(secs(2) - TICK).await));
+        assert!(!is_busy(rival.mutex("one").try_lock_for(secs(1)).await) && !kept.is_held());
     }
 }

@@ -10,6 +10,7 @@ use leasehold::memory::{Fault, MemoryService, Operation};
 use leasehold::{ErrorKind, LossReason};
 use leasehold_core::backend::{Mode, UpdateEntry};
 use leasehold_fixtures::spawn_lock;
+use leasehold_testkit::is_busy;
 use tokio::time::{Instant, sleep};
 
 use crate::fixture::*;
@@ -20,7 +21,7 @@ async fn one_timeout_covers_the_whole_acquisition() {
     let held = holder.mutex("one").lock().await.unwrap();
     let max_wait = millis(1234);
     let start = Instant::now();
-    assert!(waiter.mutex("one").try_lock_for(max_wait).await.unwrap().is_none());
+    assert!(is_busy(waiter.mutex("one").try_lock_for(max_wait).await));
     let took = start.elapsed();
     assert!(took >= max_wait && took <= max_wait + millis(1), "{took:?}");
     wait_until_idle().await;
@@ -49,9 +50,9 @@ async fn timeout_does_not_restart() {
             let two = waiter.mutex("two");
             if multi {
                 let both = MultiLock::new().member("service", one).member("service", two);
-                assert!(both.try_lock_for(max_wait).await.unwrap().is_none());
+                assert!(is_busy(both.try_lock_for(max_wait).await));
             } else {
-                assert!(two.try_lock_for(max_wait).await.unwrap().is_none());
+                assert!(is_busy(two.try_lock_for(max_wait).await));
             }
             start.elapsed()
         };
@@ -234,7 +235,7 @@ async fn an_entry_removed_while_its_enqueue_was_ambiguous_stays_away() {
     assert_eq!(guard.lost().await, LossReason::EntryRemoved);
     sleep(secs(8)).await;
     assert!(service.entries(&path("one")).is_empty(), "the delayed enqueue had no effect");
-    assert!(node.mutex("one").try_lock().await.unwrap().is_some());
+    assert!(!is_busy(node.mutex("one").try_lock().await));
 }
 
 /// If another client changes the mode of a waiter's entry, the entry can never be granted.

@@ -6,6 +6,7 @@ use leasehold::Coordinator;
 use leasehold::admin::Recipe;
 use leasehold::config::HolderInfo;
 use leasehold::memory::MemoryService;
+use leasehold_testkit::is_busy;
 use tokio::time::sleep;
 
 use crate::fixture::{SeededRng, TICK, builder_for};
@@ -112,10 +113,7 @@ async fn holders_that_retry_each_others_locks_are_a_deadlock() {
     let [one, two] = processes().await;
     let _guards = (one.mutex("a").lock().await.unwrap(), two.mutex("b").lock().await.unwrap());
     for mutex in [one.mutex("b"), two.mutex("a")] {
-        start(
-            async move { while mutex.try_lock_for(Duration::from_millis(700)).await.unwrap().is_none() {} },
-        )
-        .await;
+        start(async move { while is_busy(mutex.try_lock_for(Duration::from_millis(700)).await) {} }).await;
     }
     assert_eq!(deadlock(&one, Recipe::Mutex, "b").await, ["b", "a"]);
 }

@@ -7,6 +7,7 @@ use leasehold::{Coordinator, Error, ErrorKind, LossReason, Register};
 use leasehold_fixtures::certificates::{Authority, Flaw, Identity, LOCAL_HOSTS};
 use leasehold_fixtures::servers::ServerTls;
 use leasehold_fixtures::spawn_lock;
+use leasehold_testkit::is_busy;
 pub(crate) use leasehold_testkit::soon;
 use tempfile::TempDir;
 
@@ -78,7 +79,7 @@ pub(crate) async fn run_lock_lifecycle(url: &str, end: impl AsyncFnOnce(&str)) {
     let their_mutex = theirs.mutex("a");
     let guard = soon(mutex.lock()).await.unwrap();
     let first = guard.fencing_token();
-    assert!(soon(their_mutex.try_lock()).await.unwrap().is_none(), "the lock is exclusive");
+    assert!(is_busy(soon(their_mutex.try_lock()).await), "the lock is exclusive");
     let waiting = spawn_lock(their_mutex.clone());
     let ttl = ours.status().borrow().ttl.unwrap();
     tokio::time::sleep(ttl + ttl / 8).await;

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use leasehold::admin::Recipe;
 use leasehold_fixtures::servers::{EtcdServer, RedisClient, RedisServer, ServerOptions, ZooKeeperServer};
 use leasehold_fixtures::{spawn_lock, until_queued};
+use leasehold_testkit::is_busy;
 use zookeeper_client::{Acls, CreateMode};
 
 use crate::fixture::*;
@@ -41,7 +42,7 @@ async fn assert_lock_works(service: &str, url: &str, plant: impl AsyncFn(usize))
     until_queued(&mutex, 2).await;
     plant(1).await;
     assert!(guard.is_held() && !waiting.is_finished(), "hostile data affected the holder or waiter");
-    assert!(soon(mutex.try_lock()).await.unwrap().is_none());
+    assert!(is_busy(soon(mutex.try_lock()).await));
     let mut token = guard.fencing_token();
     let began = Instant::now();
     guard.release().await.unwrap();
@@ -57,7 +58,7 @@ async fn assert_lock_works(service: &str, url: &str, plant: impl AsyncFn(usize))
         assert!(guard.fencing_token() > token);
         guard.release().await.unwrap();
         alone.push(began.elapsed());
-        let guard = soon(their_mutex.try_lock()).await.unwrap().expect("the lock is free");
+        let guard = soon(their_mutex.try_lock()).await.expect("the lock is free");
         let waiting = spawn_lock(mutex.clone());
         until_queued(&mutex, 2).await;
         let began = Instant::now();

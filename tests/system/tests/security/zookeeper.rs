@@ -8,6 +8,7 @@ use leasehold::tls::Tls;
 use leasehold_core::backend::BackendErrorKind;
 use leasehold_fixtures::certificates::{Authority, Flaw};
 use leasehold_fixtures::servers::{ServerOptions, ServerTls, ZooKeeperServer};
+use leasehold_testkit::is_busy;
 use leasehold_tls::TlsClient;
 use tempfile::TempDir;
 use zookeeper_client::{Acl, Acls, Client, CreateMode, Error, Permission};
@@ -173,7 +174,7 @@ async fn nodes_are_shared_with_users_named_in_the_url() {
     let ours = connect(&url("app", &format!("digest:{}", id(&eves_name)))).await;
     let guard = ours.mutex("a").lock().await.unwrap();
     let theirs = connect(&url("eve", "digest:app:x")).await;
-    assert!(theirs.mutex("a").try_lock().await.unwrap().is_none());
+    assert!(is_busy(theirs.mutex("a").try_lock().await));
     guard.release().await.unwrap();
     theirs.mutex("a").lock().await.unwrap().release().await.unwrap();
     let anonymous = refused(&format!("zookeeper://{}/both?tick=500ms", server.endpoint())).await;

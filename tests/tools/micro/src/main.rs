@@ -5,8 +5,8 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::Coordinator;
 use leasehold_core::cohort::CohortConfig;
+use leasehold_core::{Coordinator, OptionalExt};
 use leasehold_memory::MemoryService;
 use tokio::runtime::{Builder, Handle};
 use tokio::task::yield_now;
@@ -55,13 +55,13 @@ async fn run(scenario: &str, rounds: usize) -> Result<(), Failure> {
         }
         "try" => {
             for _ in 0..rounds {
-                mutex.try_lock().await?.ok_or("the lock is held")?.release().await?;
+                mutex.try_lock().await?.release().await?;
             }
         }
         "busy" => {
             let held = mutex.lock().await?;
             for _ in 0..rounds {
-                if mutex.try_lock().await?.is_some() {
+                if mutex.try_lock().await.optional()?.is_some() {
                     return Err("the lock is free".into());
                 }
             }

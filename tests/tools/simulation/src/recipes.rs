@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold_core::backend::{KeyKind, Mode};
-use leasehold_core::{Coordinator, Error, ErrorKind};
+use leasehold_core::{Coordinator, Error, ErrorKind, OptionalExt};
 use leasehold_history::{CANCELLED, Call, Outcome};
 use leasehold_testkit::polls::poll_times;
 use tokio::time::{sleep, timeout};
@@ -52,7 +52,7 @@ impl Actor {
         let call = Call::RegisterWrite { register: name.to_owned(), value: value.clone(), if_version };
         let op = self.recorder().invoke(call);
         let written = match if_version {
-            Some(version) => register.compare_and_set(version, value).await,
+            Some(version) => register.compare_and_set(version, value).await.optional(),
             None => register.write(value).await.map(Some),
         };
         match written {
@@ -107,11 +107,11 @@ impl Actor {
             self.simulation.tallies().perhaps_taken -= number;
         }
         match outcome {
-            Ok(true) => {
+            Ok(()) => {
                 self.simulation.tallies().taken += number;
                 self.simulation.log.count("counter_deleted");
             }
-            Ok(false) => {}
+            Err(error) if error.kind() == ErrorKind::Conflict => {}
             Err(error) => self.check_error(&error, &REQUEST_ERRORS),
         }
     }
@@ -124,7 +124,7 @@ impl Actor {
             BarrierStep::Wait(time) => {
                 let path = path(KeyKind::Barrier, "b");
                 let _wait = self.waits(Wait::Register { path, open: "lifted", is_open_if_absent: true });
-                barrier.wait_for(Duration::from_millis(time)).await.map(drop)
+                barrier.wait_for(Duration::from_millis(time)).await.optional().map(drop)
             }
         };
         if let Err(error) = done {
@@ -144,14 +144,15 @@ impl Actor {
             let path = path(KeyKind::Latch, "l");
             let _wait = self.waits(Wait::Register { path, open: "left=0", is_open_if_absent: false });
             match poll_at_most(polls, latch.wait_for(Duration::from_millis(time))).await {
-                Some(Ok(true)) => {
+                Some(Ok(())) => {
                     let counted = self.simulation.tallies().counted_down;
                     if counted < COUNT.into() && !self.simulation.is_forgotten(KeyKind::Latch, "l") {
                         self.violated("Latch", format_args!("passed after {counted}"));
                     }
                     self.simulation.log.count("latch_passed");
                 }
-                Some(Ok(false)) | None => {}
+                None => {}
+                Some(Err(error)) if error.kind() == ErrorKind::TimedOut => {}
                 Some(Err(error)) => self.check_error(&error, &REQUEST_ERRORS),
             }
             return;

@@ -14,7 +14,7 @@ use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use leasehold::admin::Recipe;
-use leasehold::{Coordinator, ErrorKind, Mutex, MutexGuard};
+use leasehold::{Coordinator, ErrorKind, Mutex, MutexGuard, OptionalExt};
 use tokio::time::{sleep, timeout};
 
 use super::failure::{Failure, Step, notification_remedy};
@@ -114,7 +114,7 @@ impl Trial {
     async fn lock(&self) -> Result<MutexGuard, Failure> {
         // Longer than a request, so the error of a slow request names the server.
         let locked = self.mutex.try_lock_for(self.request_timeout.saturating_mul(2)).await;
-        locked.map_err(|error| Step::Lock.failed(error))?.ok_or_else(|| {
+        locked.optional().map_err(|error| Step::Lock.failed(error))?.ok_or_else(|| {
             Step::Lock.problem(
                 "a released entry still blocks the lock",
                 "check whether the servers have the same data, and whether a proxy caches reads",

@@ -24,7 +24,7 @@ async fn hold(fake: &FakeBackend, mode: Mode, limits: HoldLimits) -> HeldGuard {
     let resource = Resource::new(fake.coordinator().await, KeyKind::Mutex, "one");
     let options =
         AcquireOptions { limits, ..AcquireOptions::new("lock", &FifoRule, mode, AcquireTimeout::Never) };
-    resource.acquire_without_timeout(options).await.unwrap()
+    resource.acquire(options).await.unwrap()
 }
 
 async fn held(fake: &FakeBackend) -> HeldGuard {

@@ -62,7 +62,7 @@ use self::guard::Turn;
 use self::shared::CohortShared;
 use crate::client::lock::impl_lock;
 use crate::engine::held::Held;
-use crate::error::{Error, ErrorKind};
+use crate::error::Error;
 use crate::recipes::mutex::Mutex;
 use crate::util::acquire_timeout::AcquireTimeout;
 
@@ -172,8 +172,8 @@ impl CohortMutex {
     /// Acquires the lock, runs `work` while the lock is held, and releases. See [`Mutex::with`].
     ///
     /// # Errors
-    /// Same as [`CohortMutex::lock`], and [`Lost`](ErrorKind::Lost) if the lock was lost during
-    /// `work` or before the release.
+    /// Same as [`CohortMutex::lock`], and [`Lost`](crate::ErrorKind::Lost) if the lock was lost
+    /// during `work` or before the release.
     ///
     /// # Cancel safety
     /// Dropping the future drops `work`, and releases the lock or stops waiting as in
@@ -189,47 +189,42 @@ impl CohortMutex {
     /// Acquires the lock, waiting without a timeout.
     ///
     /// # Errors
-    /// Same as [`Mutex::lock`], and [`InvalidArgument`](ErrorKind::InvalidArgument) if the
+    /// Same as [`Mutex::lock`], and [`InvalidArgument`](crate::ErrorKind::InvalidArgument) if the
     /// [`CohortConfig`] is invalid or conflicts with the mutex's hold limits.
     ///
     /// # Cancel safety
     /// Dropping the future gives up only the caller's position. Dropping the last waiter also
     /// withdraws the cohort's waiting entry, as in [`Mutex::lock`].
     pub async fn lock(&self) -> Result<CohortMutexGuard, Error> {
-        match self.acquire("lock", AcquireTimeout::Never).await? {
-            Some(guard) => Ok(guard),
-            // Only a try or a timeout ends without a guard.
-            None => Err(self.shared.mutex.resource().error(
-                ErrorKind::Closed,
-                "lock",
-                "the acquisition was given up",
-            )),
-        }
+        self.acquire("lock", AcquireTimeout::Never).await
     }
 
-    /// Acquires the lock if there is no holder or waiter, inside or outside the cohort. Returns
-    /// `Ok(None)` otherwise.
+    /// Acquires the lock if there is no holder or waiter, inside or outside the cohort.
     ///
     /// # Errors
-    /// Same as [`CohortMutex::lock`], and [`Unavailable`](ErrorKind::Unavailable) if a request was
-    /// needed and got no reply within the request timeout.
+    /// - [`Busy`](crate::ErrorKind::Busy) if there is a holder or waiter.
+    /// - [`Unavailable`](crate::ErrorKind::Unavailable) if a request was needed and got no reply
+    ///   within the request timeout.
+    /// - The errors of [`CohortMutex::lock`].
     ///
     /// # Cancel safety
     /// Same as [`CohortMutex::lock`].
-    pub async fn try_lock(&self) -> Result<Option<CohortMutexGuard>, Error> {
+    pub async fn try_lock(&self) -> Result<CohortMutexGuard, Error> {
         self.acquire("try_lock", AcquireTimeout::Immediate).await
     }
 
-    /// Acquires the lock, waiting at most `timeout` in total. Returns `Ok(None)` if the lock stayed
-    /// busy. A zero timeout acts like [`CohortMutex::try_lock`].
+    /// Acquires the lock, waiting at most `timeout` in total. A zero timeout acts like
+    /// [`CohortMutex::try_lock`].
     ///
     /// # Errors
-    /// Same as [`CohortMutex::lock`], and [`Unavailable`](ErrorKind::Unavailable) if a request was
-    /// needed and got no reply within `timeout`.
+    /// - [`Busy`](crate::ErrorKind::Busy) if the lock stayed busy.
+    /// - [`Unavailable`](crate::ErrorKind::Unavailable) if a request was needed and got no reply
+    ///   within `timeout`.
+    /// - The errors of [`CohortMutex::lock`].
     ///
     /// # Cancel safety
     /// Same as [`CohortMutex::lock`].
-    pub async fn try_lock_for(&self, timeout: Duration) -> Result<Option<CohortMutexGuard>, Error> {
+    pub async fn try_lock_for(&self, timeout: Duration) -> Result<CohortMutexGuard, Error> {
         self.acquire("try_lock_for", timeout.into()).await
     }
 
@@ -237,9 +232,10 @@ impl CohortMutex {
         &self,
         operation: &'static str,
         timeout: AcquireTimeout,
-    ) -> Result<Option<CohortMutexGuard>, Error> {
+    ) -> Result<CohortMutexGuard, Error> {
         let turn: Option<Turn> = self.shared.acquire(operation, timeout).await?;
-        Ok(turn.map(|inner| CohortMutexGuard { inner }))
+        let inner = turn.ok_or_else(|| self.shared.mutex.resource().busy_error(operation))?;
+        Ok(CohortMutexGuard { inner })
     }
 }
 

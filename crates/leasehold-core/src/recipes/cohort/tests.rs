@@ -167,7 +167,11 @@ async fn waiter_outside_the_cohort_ends_the_lingering() {
         assert!(before.elapsed() < Duration::from_millis(20), "{:?}", before.elapsed());
     }
     drop(mutex.lock().await.unwrap());
-    assert!(other.try_lock().await.unwrap().is_none(), "a try does not wait, and changes nothing");
+    assert_eq!(
+        other.try_lock().await.unwrap_err().kind(),
+        ErrorKind::Busy,
+        "a try does not wait, and changes nothing"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -183,7 +187,8 @@ async fn dropping_a_lost_guard_does_not_end_the_next_turn() {
     let next = next.await.unwrap();
     assert!(next.is_held() && next.fencing_token().order() > first.fencing_token().order());
     drop(first);
-    assert!(next.is_held() && mutex.try_lock().await.unwrap().is_none());
+    assert!(next.is_held());
+    assert_eq!(mutex.try_lock().await.unwrap_err().kind(), ErrorKind::Busy);
     next.release().await.unwrap();
 }
 
@@ -200,20 +205,20 @@ async fn dropping_a_lost_guard_does_not_end_a_later_turn_with_the_same_token() {
     drop(first);
     run_until_idle().await;
     assert!(next.is_held() && fake.first_entry().is_some());
-    assert!(mutex.try_lock().await.unwrap().is_none());
+    assert_eq!(mutex.try_lock().await.unwrap_err().kind(), ErrorKind::Busy);
 }
 
 #[tokio::test(start_paused = true)]
 async fn timeout_of_one_waiter_does_not_affect_other_waiters() {
     let (_fake, _, mutex) = setup(CohortConfig::new().max_time(Duration::from_secs(100))).await;
     let first = mutex.lock().await.unwrap();
-    assert!(mutex.try_lock().await.unwrap().is_none());
+    assert_eq!(mutex.try_lock().await.unwrap_err().kind(), ErrorKind::Busy);
     let waiting = tokio::spawn({
         let mutex = mutex.clone();
         async move { mutex.lock().await.unwrap().fencing_token() }
     });
     let before = Instant::now();
-    assert!(mutex.try_lock_for(Duration::from_secs(5)).await.unwrap().is_none());
+    assert_eq!(mutex.try_lock_for(Duration::from_secs(5)).await.unwrap_err().kind(), ErrorKind::Busy);
     assert_eq!(before.elapsed().as_secs(), 5);
     assert!(timeout(Duration::from_secs(1), mutex.lock()).await.is_err());
     let token = first.fencing_token();
@@ -228,10 +233,10 @@ async fn try_lock_does_not_inherit_a_cancelled_wait() {
     assert!(timeout(Duration::from_secs(1), mutex.lock()).await.is_err());
     // The maintenance task has not yet noticed the dropped waiter.
     let tried = timeout(Duration::from_secs(1), mutex.try_lock()).await;
-    assert!(tried.expect("try_lock does not wait").unwrap().is_none());
+    assert_eq!(tried.expect("try_lock does not wait").unwrap_err().kind(), ErrorKind::Busy);
     held.release().await.unwrap();
     run_until_idle().await;
-    assert!(mutex.try_lock().await.unwrap().is_some());
+    assert!(mutex.try_lock().await.unwrap().is_held());
 }
 
 #[tokio::test(start_paused = true)]

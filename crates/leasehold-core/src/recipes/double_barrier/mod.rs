@@ -230,7 +230,7 @@ impl DoubleBarrier {
         let register = self.rounds.path(ENTER)?;
         let options =
             AcquireOptions::new(ENTER, &AlwaysGranted, entering_mode(self.parties), AcquireTimeout::Never);
-        let guard = self.resource.acquire_without_timeout(options).await?;
+        let guard = self.resource.acquire(options).await?;
         let view = PartyView::new(self.resource.held_condition(ENTER, guard.held())?, register, self.parties);
         let entered = tokio::select! {
             biased;

@@ -130,6 +130,6 @@ impl Election {
     async fn campaign_in_loop(&self, policy: &StopPolicy) -> Result<Leadership, Error> {
         let options = AcquireOptions::persistent("lead", &FifoRule, Mode::Exclusive, self.value.clone());
         let options = AcquireOptions { stop_policy: Some(policy.clone()), ..options };
-        self.resource.acquire_without_timeout(options).await.map(Leadership::new)
+        self.resource.acquire(options).await.map(Leadership::new)
     }
 }

@@ -157,30 +157,34 @@ impl Election {
     /// This includes an entry created later by a request in flight.
     pub async fn campaign(&self, value: impl IntoValue) -> Result<Leadership, Error> {
         let options = self.candidacy("campaign", value.into_value(), AcquireTimeout::Never);
-        Ok(Leadership::new(self.resource.acquire_without_timeout(options).await?))
+        Ok(Leadership::new(self.resource.acquire(options).await?))
     }
 
-    /// Becomes the leader if there is no leader or candidate. Returns `Ok(None)` otherwise.
+    /// Becomes the leader if there is no leader or candidate.
     ///
     /// Waits only for the service's reply, at most for the request timeout.
     ///
     /// # Errors
-    /// Same as [`Election::campaign`], and [`Unavailable`](crate::ErrorKind::Unavailable) if the
-    /// service did not reply within the request timeout.
+    /// - [`Busy`](crate::ErrorKind::Busy) if there is a leader or candidate.
+    /// - [`Unavailable`](crate::ErrorKind::Unavailable) if the service did not reply within the
+    ///   request timeout.
+    /// - The errors of [`Election::campaign`].
     ///
     /// # Cancel safety
     /// Same as [`Election::campaign`].
-    pub async fn try_campaign(&self, value: impl IntoValue) -> Result<Option<Leadership>, Error> {
+    pub async fn try_campaign(&self, value: impl IntoValue) -> Result<Leadership, Error> {
         let options = self.candidacy("try_campaign", value.into_value(), AcquireTimeout::Immediate);
-        Ok(self.resource.acquire_within(options).await?.map(Leadership::new))
+        self.resource.acquire(options).await.map(Leadership::new)
     }
 
-    /// Campaigns for at most `timeout`, including the time for requests. Returns `Ok(None)` if not
-    /// elected by then. A zero timeout acts like [`Election::try_campaign`].
+    /// Campaigns for at most `timeout`, including the time for requests. A zero timeout acts like
+    /// [`Election::try_campaign`].
     ///
     /// # Errors
-    /// Same as [`Election::campaign`], and [`Unavailable`](crate::ErrorKind::Unavailable) if the
-    /// service did not reply within `timeout`.
+    /// - [`Busy`](crate::ErrorKind::Busy) if a candidate is still ahead.
+    /// - [`Unavailable`](crate::ErrorKind::Unavailable) if the service did not reply within
+    ///   `timeout`.
+    /// - The errors of [`Election::campaign`].
     ///
     /// # Cancel safety
     /// Same as [`Election::campaign`].
@@ -188,9 +192,9 @@ impl Election {
         &self,
         value: impl IntoValue,
         timeout: Duration,
-    ) -> Result<Option<Leadership>, Error> {
+    ) -> Result<Leadership, Error> {
         let options = self.candidacy("try_campaign_for", value.into_value(), timeout.into());
-        Ok(self.resource.acquire_within(options).await?.map(Leadership::new))
+        self.resource.acquire(options).await.map(Leadership::new)
     }
 
     fn candidacy(&self, operation: &'static str, value: Bytes, timeout: AcquireTimeout) -> AcquireOptions {

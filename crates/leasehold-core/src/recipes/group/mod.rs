@@ -101,7 +101,7 @@ impl Group {
         let options =
             AcquireOptions::new("join", &AlwaysGranted, member::PLAIN_MEMBER_MODE, AcquireTimeout::Never);
         let options = AcquireOptions { payload: value.into_value(), ..options };
-        Ok(Membership { inner: self.resource.acquire_without_timeout(options).await? })
+        Ok(Membership { inner: self.resource.acquire(options).await? })
     }
 
     /// Joins the group, and rejoins whenever the membership is lost.
@@ -184,7 +184,7 @@ impl Group {
         payload: Bytes,
     ) -> Result<Membership, Error> {
         let options = AcquireOptions::persistent(operation, &AlwaysGranted, mode, payload);
-        Ok(Membership { inner: self.resource.acquire_without_timeout(options).await? })
+        Ok(Membership { inner: self.resource.acquire(options).await? })
     }
 }
 

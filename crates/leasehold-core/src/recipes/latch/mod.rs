@@ -137,19 +137,19 @@ impl CountDownLatch {
     /// # Cancel safety
     /// Dropping the future has no effect, but the latch may have been created.
     pub async fn wait(&self) -> Result<(), Error> {
-        self.wait_until_open("wait", AcquireTimeout::Never).await.map(drop)
+        self.wait_until_open("wait", AcquireTimeout::Never).await
     }
 
-    /// Waits like [`CountDownLatch::wait`], for at most `timeout`. Returns `true` if the count
-    /// reached zero. A zero timeout checks once.
+    /// Waits like [`CountDownLatch::wait`], for at most `timeout`. A zero timeout checks once.
     ///
     /// # Errors
-    /// Same as [`CountDownLatch::wait`], and [`ErrorKind::Unavailable`] if the service did not
-    /// reply within `timeout`.
+    /// - [`ErrorKind::TimedOut`] if the count is still above zero.
+    /// - [`ErrorKind::Unavailable`] if the service did not reply within `timeout`.
+    /// - The errors of [`CountDownLatch::wait`].
     ///
     /// # Cancel safety
     /// Same as [`CountDownLatch::wait`].
-    pub async fn wait_for(&self, timeout: Duration) -> Result<bool, Error> {
+    pub async fn wait_for(&self, timeout: Duration) -> Result<(), Error> {
         self.wait_until_open("wait_for", timeout.into()).await
     }
 
@@ -206,18 +206,18 @@ impl CountDownLatch {
         self.resource.delete_record(OPERATION, check).await
     }
 
-    async fn wait_until_open(&self, operation: &'static str, timeout: AcquireTimeout) -> Result<bool, Error> {
+    async fn wait_until_open(&self, operation: &'static str, timeout: AcquireTimeout) -> Result<(), Error> {
         self.check_count(operation)?;
         let path = self.resource.path(operation)?;
         let waiter = LatchWaiter::new(self.count, self.resource.random_nonce(operation)?);
         match self.resource.wait_for_register_within(operation, &path, timeout, waiter).await? {
-            Some(LatchWaitOutcome::Opened) => Ok(true),
+            Some(LatchWaitOutcome::Opened) => Ok(()),
             Some(LatchWaitOutcome::Conflict(conflict)) => Err(self.error(operation, conflict)),
             Some(LatchWaitOutcome::Unknown) => {
                 let detail = "the latch has vanished, so it is unknown whether the count reached zero";
                 Err(self.resource.error(ErrorKind::Indeterminate, operation, detail))
             }
-            None => Ok(false),
+            None => Err(self.resource.error(ErrorKind::TimedOut, operation, "the count is still above zero")),
         }
     }
 

@@ -167,15 +167,10 @@ impl MultiLock {
     /// Dropping the future withdraws all entries in the background within about a round trip, at
     /// the latest when the sessions end. Nothing stays held.
     pub async fn lock(&self) -> Result<CompositeGuard, Error> {
-        match self.acquire("lock", AcquireTimeout::Never).await? {
-            Some(guard) => Ok(guard),
-            // Only a try or a timeout ends without a guard.
-            None => Err(Error::new(ErrorKind::Closed, "lock", "the acquisition was given up")),
-        }
+        self.acquire("lock", AcquireTimeout::Never).await
     }
 
-    /// Acquires all members if none has a holder or waiter. Otherwise returns `Ok(None)` and holds
-    /// nothing.
+    /// Acquires all members if none has a holder or waiter. Otherwise holds nothing.
     ///
     /// Waits only for the services' replies, in sequence. Of concurrent tries with the same
     /// members, one succeeds.
@@ -183,27 +178,29 @@ impl MultiLock {
     /// # Errors
     /// Same as [`MultiLock::lock`], and:
     ///
+    /// - [`ErrorKind::Busy`], naming the member, if a member has a holder or waiter.
     /// - [`ErrorKind::Unavailable`] if a service did not reply within its request timeout.
     /// - [`ErrorKind::Lost`] if a member was lost before the last member was acquired.
     ///
     /// # Cancel safety
     /// Same as [`MultiLock::lock`].
-    pub async fn try_lock(&self) -> Result<Option<CompositeGuard>, Error> {
+    pub async fn try_lock(&self) -> Result<CompositeGuard, Error> {
         self.acquire("try_lock", AcquireTimeout::Immediate).await
     }
 
     /// Acquires all members, waiting at most `timeout` in total.
     ///
-    /// On timeout, returns `Ok(None)` and releases the acquired members in the background. A zero
+    /// On timeout, releases the acquired members in the background. A zero
     /// timeout acts like [`MultiLock::try_lock`].
     ///
     /// # Errors
-    /// Same as [`MultiLock::lock`], and [`ErrorKind::Unavailable`] if a service did not reply
-    /// within the rest of `timeout`.
+    /// - [`ErrorKind::Busy`] if a member stayed busy. The error names the member.
+    /// - [`ErrorKind::Unavailable`] if a service did not reply within the rest of `timeout`.
+    /// - The errors of [`MultiLock::lock`].
     ///
     /// # Cancel safety
     /// Same as [`MultiLock::lock`].
-    pub async fn try_lock_for(&self, timeout: Duration) -> Result<Option<CompositeGuard>, Error> {
+    pub async fn try_lock_for(&self, timeout: Duration) -> Result<CompositeGuard, Error> {
         self.acquire("try_lock_for", timeout.into()).await
     }
 
@@ -211,7 +208,7 @@ impl MultiLock {
         &self,
         operation: &'static str,
         timeout: AcquireTimeout,
-    ) -> Result<Option<CompositeGuard>, Error> {
+    ) -> Result<CompositeGuard, Error> {
         let order = self.lock_order(operation)?;
         let deadline = Deadline::new(timeout);
         let mut acquired: Vec<AcquiredMember> = Vec::with_capacity(order.len());
@@ -226,11 +223,13 @@ impl MultiLock {
                 acquired.truncate(index);
             }
             let Some(next) = order.get(acquired.len()) else {
-                return Ok(Some(deliver(&order, acquired)));
+                return Ok(deliver(&order, acquired));
             };
+
+            let busy = || next.mutex.resource().busy_error(operation).with_member(next.label);
             let Some(remaining) = deadline.remaining() else {
                 roll_back(acquired, timeout).await;
-                return Ok(None);
+                return Err(busy());
             };
             let granted = tokio::select! {
                 biased;
@@ -241,7 +240,7 @@ impl MultiLock {
                 Ok(Some(guard)) => acquired.push((next.label.clone(), guard)),
                 Ok(None) => {
                     roll_back(acquired, timeout).await;
-                    return Ok(None);
+                    return Err(busy());
                 }
                 Err(error) => {
                     roll_back(acquired, timeout).await;

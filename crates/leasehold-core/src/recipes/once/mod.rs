@@ -49,7 +49,7 @@ use crate::contract::key_path::{KeyKind, KeyPath, join_names};
 use crate::contract::session::VersionedValue;
 use crate::engine::acquisition::AcquireOptions;
 use crate::engine::held::Held;
-use crate::error::{Error, ErrorKind};
+use crate::error::{Error, ErrorKind, OptionalExt};
 use crate::recipes::once::record::Record;
 use crate::rules::FifoRule;
 use crate::util::acquire_timeout::AcquireTimeout;
@@ -254,26 +254,19 @@ impl Once {
         if let Some(done) = self.read_completion(OPERATION).await? {
             return Ok(Ok(done));
         }
-        let guard = match self.acquire_run_lock(OPERATION, AcquireTimeout::Immediate).await? {
+
+        let guard = match self.acquire_run_lock(OPERATION, AcquireTimeout::Immediate).await.optional()? {
             Some(guard) => guard,
-            None => {
-                tokio::select! {
-                    biased;
-                    done = self.wait_until_done(OPERATION, AcquireTimeout::Never) => match done? {
-                        Some(done) => return Ok(Ok(done)),
-                        None => return Err(self.wait_aborted_error(OPERATION)),
-                    },
-                    guard = self.acquire_run_lock(OPERATION, AcquireTimeout::Never) => match guard? {
-                        Some(guard) => guard,
-                        None => return Err(self.wait_aborted_error(OPERATION)),
-                    },
-                }
-            }
+            None => tokio::select! {
+                biased;
+                done = self.wait_until_done(OPERATION, AcquireTimeout::Never) => return done.map(Ok),
+                guard = self.acquire_run_lock(OPERATION, AcquireTimeout::Never) => guard?,
+            },
         };
         self.run_and_release(OPERATION, guard, Box::new(work)).await
     }
 
-    /// Runs like [`Once::run`], but returns `Ok(Ok(None))` immediately if another runner is active.
+    /// Runs like [`Once::run`], but does not wait for another runner.
     ///
     /// The inner `Result` must be used, so the compiler warns of a dropped error of `work`:
     ///
@@ -285,11 +278,11 @@ impl Once {
     /// ```
     ///
     /// # Errors
-    /// Same as [`Once::run`].
+    /// Same as [`Once::run`], and [`ErrorKind::Busy`] if another runner is active.
     ///
     /// # Cancel safety
     /// Same as [`Once::run`].
-    pub async fn try_run<F, W, R, E>(&self, work: F) -> Result<Result<Option<Completion>, E>, Error>
+    pub async fn try_run<F, W, R, E>(&self, work: F) -> Result<Result<Completion, E>, Error>
     where
         F: FnOnce(Held) -> W,
         W: Future<Output = Result<R, E>>,
@@ -298,13 +291,20 @@ impl Once {
         const OPERATION: &str = "try_run";
         self.check(OPERATION)?;
         if let Some(done) = self.read_completion(OPERATION).await? {
-            return Ok(Ok(Some(done)));
+            return Ok(Ok(done));
         }
-        match self.acquire_run_lock(OPERATION, AcquireTimeout::Immediate).await? {
-            Some(guard) => Ok(self.run_and_release(OPERATION, guard, Box::new(work)).await?.map(Some)),
-            // The runner may have completed without having released yet.
-            None => Ok(Ok(self.read_completion(OPERATION).await?)),
+
+        let guard = self.acquire_run_lock(OPERATION, AcquireTimeout::Immediate).await.optional()?;
+        if let Some(guard) = guard {
+            return self.run_and_release(OPERATION, guard, Box::new(work)).await;
         }
+
+        // The runner may have completed without having released yet.
+        let Some(done) = self.read_completion(OPERATION).await? else {
+            let detail = format!("{} is already running", self.subject());
+            return Err(self.resource.error(ErrorKind::Busy, OPERATION, &detail));
+        };
+        Ok(Ok(done))
     }
 
     /// Reads the completion. Returns `None` if the job is not completed, or the record has expired.
@@ -330,21 +330,19 @@ impl Once {
     /// # Cancel safety
     /// Dropping the future has no effect.
     pub async fn wait(&self) -> Result<Completion, Error> {
-        const OPERATION: &str = "wait";
-        let done = self.wait_until_done(OPERATION, AcquireTimeout::Never).await?;
-        done.ok_or_else(|| self.wait_aborted_error(OPERATION))
+        self.wait_until_done("wait", AcquireTimeout::Never).await
     }
 
-    /// Waits like [`Once::wait`], for at most `timeout`. Returns `Ok(None)` if the job is not
-    /// completed by then. A zero timeout checks once.
+    /// Waits like [`Once::wait`], for at most `timeout`. A zero timeout checks once.
     ///
     /// # Errors
-    /// Same as [`Once::wait`], and [`ErrorKind::Unavailable`] if the service did not reply within
-    /// `timeout`.
+    /// - [`ErrorKind::TimedOut`] if the job is not completed in time.
+    /// - [`ErrorKind::Unavailable`] if the service did not reply within `timeout`.
+    /// - The errors of [`Once::wait`].
     ///
     /// # Cancel safety
     /// Same as [`Once::wait`].
-    pub async fn wait_for(&self, timeout: Duration) -> Result<Option<Completion>, Error> {
+    pub async fn wait_for(&self, timeout: Duration) -> Result<Completion, Error> {
         self.wait_until_done("wait_for", timeout.into()).await
     }
 
@@ -352,9 +350,9 @@ impl Once {
         &self,
         operation: &'static str,
         timeout: AcquireTimeout,
-    ) -> Result<Option<HeldGuard>, Error> {
+    ) -> Result<HeldGuard, Error> {
         let options = AcquireOptions::new(operation, &FifoRule, Mode::Exclusive, timeout);
-        self.runs.acquire_within(options).await.map_err(|error| self.resource.add_context(error))
+        self.runs.acquire(options).await.map_err(|error| self.resource.add_context(error))
     }
 
     async fn read_completion(&self, operation: &'static str) -> Result<Option<Completion>, Error> {
@@ -378,7 +376,7 @@ impl Once {
         &self,
         operation: &'static str,
         timeout: AcquireTimeout,
-    ) -> Result<Option<Completion>, Error> {
+    ) -> Result<Completion, Error> {
         let path = self.record_path(operation)?;
         let clock = self.resource.coordinator().engine().options.clock.clone();
         let mut first_read = None;
@@ -389,8 +387,13 @@ impl Once {
             let is_expired = Record::decode(value).is_some_and(|record| record.is_expired(clock.wall_time()));
             (!(is_old && is_expired)).then(|| value.clone())
         };
+
         let value = self.resource.wait_for_register_within(operation, &path, timeout, check).await?;
-        value.map(|value| self.decode(operation, &value).map(Completion::from)).transpose()
+        let Some(value) = value else {
+            let detail = format!("{} is not complete yet", self.subject());
+            return Err(self.resource.error(ErrorKind::TimedOut, operation, &detail));
+        };
+        self.decode(operation, &value).map(Completion::from)
     }
 
     fn decode(&self, operation: &'static str, value: &Bytes) -> Result<Record, Error> {
@@ -429,10 +432,6 @@ impl Once {
             path_of(occurrence, "its occurrence")?;
         }
         path_of(self.runs.name(), "together with its occurrence, and with slashes as %2F")
-    }
-
-    fn wait_aborted_error(&self, operation: &'static str) -> Error {
-        self.resource.error(ErrorKind::Closed, operation, "the wait was given up")
     }
 }
 

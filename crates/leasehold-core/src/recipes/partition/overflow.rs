@@ -62,7 +62,7 @@ impl Overflow {
     pub(super) async fn acquire(&self, lock: &Resource, policy: &StopPolicy) -> Result<HeldGuard, Error> {
         let acquire = || {
             let options = AcquireOptions::persistent("run", &FifoRule, Mode::Exclusive, Bytes::new());
-            lock.acquire_without_timeout(AcquireOptions { stop_policy: Some(policy.clone()), ..options })
+            lock.acquire(AcquireOptions { stop_policy: Some(policy.clone()), ..options })
         };
         let _excess = match acquire().await {
             Err(error) if error.kind() == ErrorKind::TooLarge => self.add(&error),

@@ -285,39 +285,38 @@ impl QuorumLock {
     /// takes about a round trip on reachable members. On unreachable members, the entry stays until
     /// they reply again or the session ends.
     pub async fn lock(&self) -> Result<CompositeGuard, Error> {
-        match self.acquire("lock", AcquireTimeout::Never).await? {
-            Some(guard) => Ok(guard),
-            // Only a try or a timeout ends without a guard.
-            None => Err(Error::new(ErrorKind::Closed, "lock", "the acquisition was given up")),
-        }
+        self.acquire("lock", AcquireTimeout::Never).await
     }
 
-    /// Acquires the lock if a majority is free. Returns `Ok(None)` if too many members are busy.
+    /// Acquires the lock if a majority is free.
     ///
     /// Waits only for the necessary replies, at most for the member timeout. Releasing after a
     /// failed try can take as long again. Concurrent tries may all fail.
     ///
     /// # Errors
-    /// Same as [`QuorumLock::lock`], and [`ErrorKind::Unavailable`] if no majority replied.
+    /// - [`ErrorKind::Busy`] if too many members are busy.
+    /// - [`ErrorKind::Unavailable`] if no majority replied.
+    /// - The errors of [`QuorumLock::lock`].
     ///
     /// # Cancel safety
     /// Same as [`QuorumLock::lock`].
-    pub async fn try_lock(&self) -> Result<Option<CompositeGuard>, Error> {
+    pub async fn try_lock(&self) -> Result<CompositeGuard, Error> {
         self.acquire("try_lock", AcquireTimeout::Immediate).await
     }
 
     /// Acquires the lock, waiting at most `timeout`, including the time for requests.
     ///
-    /// If the lock stayed busy, returns `Ok(None)` and releases the acquired members in the
+    /// If the lock stayed busy, releases the acquired members in the
     /// background. A zero timeout acts like [`QuorumLock::try_lock`].
     ///
     /// # Errors
-    /// Same as [`QuorumLock::lock`], and [`ErrorKind::Unavailable`] if no majority replied within
-    /// `timeout`.
+    /// - [`ErrorKind::Busy`] if the lock stayed busy.
+    /// - [`ErrorKind::Unavailable`] if no majority replied within `timeout`.
+    /// - The errors of [`QuorumLock::lock`].
     ///
     /// # Cancel safety
     /// Same as [`QuorumLock::lock`].
-    pub async fn try_lock_for(&self, timeout: Duration) -> Result<Option<CompositeGuard>, Error> {
+    pub async fn try_lock_for(&self, timeout: Duration) -> Result<CompositeGuard, Error> {
         self.acquire("try_lock_for", timeout.into()).await
     }
 
@@ -325,7 +324,7 @@ impl QuorumLock {
         &self,
         operation: &'static str,
         timeout: AcquireTimeout,
-    ) -> Result<Option<CompositeGuard>, Error> {
+    ) -> Result<CompositeGuard, Error> {
         for member in &*self.members {
             let (reply, answer) = oneshot::channel();
             let lock = self.clone();
@@ -335,7 +334,7 @@ impl QuorumLock {
                 parent.apply(acquire::acquire_and_reply(lock, operation, timeout, reply)).await;
             });
             if let Ok(answer) = answer.await {
-                return answer;
+                return answer?.ok_or_else(|| Error::busy(operation).with_name(self.name.clone()));
             }
         }
         let gone = LossReason::DriverGone.to_string();

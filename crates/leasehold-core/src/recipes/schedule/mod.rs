@@ -336,7 +336,7 @@ impl Schedule {
         let guard = tokio::select! {
             biased;
             () = stop.cancelled() => return Ok(()),
-            guard = self.queue.acquire_without_timeout(options) => guard?,
+            guard = self.queue.acquire(options) => guard?,
         };
 
         let ended = Term::new(self, &guard, &stop_policy).lead(work).await;

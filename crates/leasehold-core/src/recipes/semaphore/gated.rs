@@ -54,8 +54,10 @@ use crate::util::environment::sleep_until_deadline;
 
 type PermitResult = Result<Option<HeldGuard>, Error>;
 
-/// Acquires a permit for the application through the gate lock. Returns `None` if the semaphore
-/// stayed busy until the timeout.
+/// Acquires a permit for the application through the gate lock.
+///
+/// # Errors
+/// Same as [`Resource::acquire`].
 ///
 /// # Cancel safety
 /// Dropping the future withdraws the entries from both queues.
@@ -63,7 +65,7 @@ pub(crate) async fn acquire(
     gate_lock: &Resource,
     permits: &Resource,
     options: AcquireOptions,
-) -> PermitResult {
+) -> Result<HeldGuard, Error> {
     let AcquireOptions { operation, rule, mode, timeout, .. } = options;
     let gate_lock = gate_lock.clone();
     let deadline = Deadline::new(timeout);
@@ -81,10 +83,14 @@ pub(crate) async fn acquire(
     };
     let engine = permits.coordinator().engine();
     let parent = CallerSpan::current(engine.origin());
-    match AbortOnDropHandle::new(engine.spawn(async move { parent.apply(gated.run()).await })).await {
-        Ok(acquired) => acquired.map(|permit| permit.inspect(HeldGuard::mark_delivered)),
-        Err(_) => Err(permits.error(ErrorKind::DriverGone, operation, &LossReason::DriverGone.to_string())),
-    }
+    let task = AbortOnDropHandle::new(engine.spawn(async move { parent.apply(gated.run()).await }));
+
+    let Ok(acquired) = task.await else {
+        return Err(permits.error(ErrorKind::DriverGone, operation, &LossReason::DriverGone.to_string()));
+    };
+    let permit = acquired?.ok_or_else(|| permits.busy_error(operation))?;
+    permit.mark_delivered();
+    Ok(permit)
 }
 
 struct GatedAcquire {

@@ -31,12 +31,12 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// permits become free, and no permit is released twice.
 ///
 /// ```
-/// # use leasehold_core::{Coordinator, Error};
+/// # use leasehold_core::{Coordinator, Error, ErrorKind};
 /// # async fn example(coordinator: Coordinator) -> Result<(), Error> {
 /// let exports = coordinator.semaphore("exports", 3); // three permits across all processes
 /// let small = exports.acquire().await?;
 /// let large = exports.acquire_many(2).await?;
-/// assert!(exports.try_acquire().await?.is_none(), "all three are in use");
+/// assert_eq!(exports.try_acquire().await.unwrap_err().kind(), ErrorKind::Busy);
 /// large.release().await?;
 /// small.release().await?;
 /// # Ok(()) }
@@ -62,15 +62,15 @@ use crate::util::acquire_timeout::AcquireTimeout;
 ///   their permits, so the request waits until enough of them have released.
 ///
 /// ```
-/// # use leasehold_core::{Coordinator, Error};
+/// # use leasehold_core::{Coordinator, Error, ErrorKind};
 /// # async fn example(coordinator: Coordinator) -> Result<(), Error> {
 /// let old = coordinator.semaphore("exports", 3);
 /// let new = coordinator.semaphore("exports", 5);
 /// let one = old.acquire().await?;
 /// let _two = new.acquire_many(2).await?;
-/// assert!(new.try_acquire().await?.is_none(), "the limit is still 3");
+/// assert_eq!(new.try_acquire().await.unwrap_err().kind(), ErrorKind::Busy); // the limit is 3
 /// one.release().await?;
-/// assert!(new.try_acquire_many(3).await?.is_some(), "the limit is now 5");
+/// let _three = new.try_acquire_many(3).await?; // the limit is now 5
 /// # Ok(()) }
 /// ```
 ///
@@ -179,7 +179,7 @@ impl Semaphore {
     /// is withdrawn in the background within about a round trip, at the latest when the session
     /// ends. This includes an entry created later by a request in flight.
     pub async fn acquire(&self) -> Result<SemaphorePermit, Error> {
-        self.acquire_without_timeout("acquire", 1).await
+        self.acquire_within("acquire", 1, AcquireTimeout::Never).await
     }
 
     /// Acquires `count` permits atomically, waiting without a timeout.
@@ -194,46 +194,47 @@ impl Semaphore {
     /// # Cancel safety
     /// Same as [`Semaphore::acquire`].
     pub async fn acquire_many(&self, count: u32) -> Result<SemaphorePermit, Error> {
-        self.acquire_without_timeout("acquire_many", count).await
+        self.acquire_within("acquire_many", count, AcquireTimeout::Never).await
     }
 
-    /// Acquires a permit if one is free and there is no waiter. Returns `Ok(None)` otherwise.
+    /// Acquires a permit if one is free and there is no waiter.
     ///
     /// Never overtakes a waiter. Waits only for the service's reply, at most for the request
     /// timeout.
     ///
     /// # Errors
-    /// Same as [`Semaphore::acquire`], and [`ErrorKind::Unavailable`] if the service did not reply
-    /// within the request timeout.
+    /// - [`ErrorKind::Busy`] if too few permits are free, or there is a waiter.
+    /// - [`ErrorKind::Unavailable`] if the service did not reply within the request timeout.
+    /// - The errors of [`Semaphore::acquire`].
     ///
     /// # Cancel safety
     /// Same as [`Semaphore::acquire`].
-    pub async fn try_acquire(&self) -> Result<Option<SemaphorePermit>, Error> {
+    pub async fn try_acquire(&self) -> Result<SemaphorePermit, Error> {
         self.acquire_within("try_acquire", 1, AcquireTimeout::Immediate).await
     }
 
-    /// Acquires `count` permits if enough are free and there is no waiter. Returns `Ok(None)`
-    /// otherwise.
+    /// Acquires `count` permits if enough are free and there is no waiter.
     ///
     /// # Errors
     /// Same as [`Semaphore::try_acquire`] and [`Semaphore::acquire_many`].
     ///
     /// # Cancel safety
     /// Same as [`Semaphore::acquire`].
-    pub async fn try_acquire_many(&self, count: u32) -> Result<Option<SemaphorePermit>, Error> {
+    pub async fn try_acquire_many(&self, count: u32) -> Result<SemaphorePermit, Error> {
         self.acquire_within("try_acquire_many", count, AcquireTimeout::Immediate).await
     }
 
-    /// Acquires a permit, waiting at most `timeout`, including the time for requests. Returns
-    /// `Ok(None)` if none became available. A zero timeout acts like [`Semaphore::try_acquire`].
+    /// Acquires a permit, waiting at most `timeout`, including the time for requests. A zero
+    /// timeout acts like [`Semaphore::try_acquire`].
     ///
     /// # Errors
-    /// Same as [`Semaphore::acquire`], and [`ErrorKind::Unavailable`] if the service did not reply
-    /// within `timeout`.
+    /// - [`ErrorKind::Busy`] if too few permits became free in time.
+    /// - [`ErrorKind::Unavailable`] if the service did not reply within `timeout`.
+    /// - The errors of [`Semaphore::acquire`].
     ///
     /// # Cancel safety
     /// Same as [`Semaphore::acquire`].
-    pub async fn try_acquire_for(&self, timeout: Duration) -> Result<Option<SemaphorePermit>, Error> {
+    pub async fn try_acquire_for(&self, timeout: Duration) -> Result<SemaphorePermit, Error> {
         self.acquire_within("try_acquire_for", 1, timeout.into()).await
     }
 
@@ -249,20 +250,8 @@ impl Semaphore {
         &self,
         count: u32,
         timeout: Duration,
-    ) -> Result<Option<SemaphorePermit>, Error> {
-        self.acquire_within("try_acquire_many_for", count, timeout.into()).await
-    }
-
-    async fn acquire_without_timeout(
-        &self,
-        operation: &'static str,
-        count: u32,
     ) -> Result<SemaphorePermit, Error> {
-        match self.acquire_within(operation, count, AcquireTimeout::Never).await? {
-            Some(permit) => Ok(permit),
-            // Only a try, a timeout or a cancellation ends without a permit.
-            None => Err(self.resource.error(ErrorKind::Closed, operation, "the acquisition was given up")),
-        }
+        self.acquire_within("try_acquire_many_for", count, timeout.into()).await
     }
 
     async fn acquire_within(
@@ -270,13 +259,13 @@ impl Semaphore {
         operation: &'static str,
         count: u32,
         timeout: AcquireTimeout,
-    ) -> Result<Option<SemaphorePermit>, Error> {
+    ) -> Result<SemaphorePermit, Error> {
         let options = self.acquire_options(operation, count, timeout)?;
-        let acquired = match &self.gate_lock {
-            Some(lock) => gated::acquire(lock, &self.resource, options).await,
-            None => self.resource.acquire_within(options).await,
+        let inner = match &self.gate_lock {
+            Some(lock) => gated::acquire(lock, &self.resource, options).await?,
+            None => self.resource.acquire(options).await?,
         };
-        Ok(acquired?.map(|inner| SemaphorePermit { inner, count }))
+        Ok(SemaphorePermit { inner, count })
     }
 
     fn acquire_options(

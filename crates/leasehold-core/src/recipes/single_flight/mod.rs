@@ -200,14 +200,10 @@ impl SingleFlight {
         F: FnOnce(Held) -> W + Send + 'static,
         W: Future<Output = Result<T, E>> + Send + 'static,
     {
-        const OPERATION: &str = "get_or_load";
-        let value = self.run(OPERATION, AcquireTimeout::Never, lookup, load).await?;
-        // Only a timeout gives `None`.
-        value.ok_or_else(|| self.resource.error(ErrorKind::Closed, OPERATION, "the wait was given up"))
+        self.run("get_or_load", AcquireTimeout::Never, lookup, load).await
     }
 
     /// Works like [`SingleFlight::get_or_load`], but waits at most `timeout` after the first miss.
-    /// Returns `Ok(None)` if the load of a different caller has given no value by then.
     ///
     /// The timeout never interrupts this call's `lookup` or `load`. With a zero timeout, the call
     /// waits for no load, and for the service at most for the request timeout.
@@ -217,7 +213,9 @@ impl SingleFlight {
     /// # async fn lookup() -> io::Result<Option<u32>> { Ok(None) }
     /// # async fn load(_held: leasehold_core::Held) -> io::Result<u32> { Ok(1) }
     /// # async fn example(flight: leasehold_core::SingleFlight) -> Result<(), Box<dyn Error>> {
-    /// match flight.try_get_or_load_for(Duration::from_millis(500), lookup, load).await? {
+    /// # use leasehold_core::OptionalExt;
+    /// let timeout = Duration::from_millis(500);
+    /// match flight.try_get_or_load_for(timeout, lookup, load).await.optional()? {
     ///     Some(value) => println!("{}", value?),
     ///     None => println!("still loading"),
     /// }
@@ -225,8 +223,10 @@ impl SingleFlight {
     /// ```
     ///
     /// # Errors
-    /// Same as [`SingleFlight::get_or_load`], and [`ErrorKind::Unavailable`] if the service did not
-    /// reply within `timeout`. A reply in the 100 ms before the miss also counts.
+    /// - [`ErrorKind::Busy`] if the load of a different caller has given no value in time.
+    /// - [`ErrorKind::Unavailable`] if the service did not reply within `timeout`. A reply in the
+    ///   100 ms before the miss also counts.
+    /// - The errors of [`SingleFlight::get_or_load`].
     ///
     /// # Cancel safety
     /// Same as [`SingleFlight::get_or_load`].
@@ -235,7 +235,7 @@ impl SingleFlight {
         timeout: Duration,
         lookup: L,
         load: F,
-    ) -> Result<Option<Result<T, E>>, Error>
+    ) -> Result<Result<T, E>, Error>
     where
         T: Send + 'static,
         E: Send + 'static,
@@ -253,7 +253,7 @@ impl SingleFlight {
         timeout: AcquireTimeout,
         lookup: L,
         load: F,
-    ) -> Result<Option<Result<T, E>>, Error>
+    ) -> Result<Result<T, E>, Error>
     where
         T: Send + 'static,
         E: Send + 'static,
@@ -265,7 +265,7 @@ impl SingleFlight {
         let path = self.resource.path(operation)?;
         let begun = Instant::now();
         if let Some(found) = lookup.clone()().await.transpose() {
-            return Ok(Some(found));
+            return Ok(found);
         }
         let flight = self.clone();
         let patience = Arc::<Patience>::default();
@@ -282,7 +282,7 @@ impl SingleFlight {
         timeout: Option<Duration>,
         mut lookup: L,
         load: F,
-    ) -> Result<Option<Result<T, E>>, Error>
+    ) -> Result<Result<T, E>, Error>
     where
         L: FnMut() -> R,
         R: Future<Output = Result<Option<T>, E>>,
@@ -293,7 +293,7 @@ impl SingleFlight {
         let path = self.resource.path(OPERATION)?;
         let timeout = timeout.map_or(AcquireTimeout::Never, Into::into);
         if let Some(found) = lookup().await.transpose() {
-            return Ok(Some(found));
+            return Ok(found);
         }
         self.clone().after_miss(OPERATION, path, timeout, Arc::default(), lookup, load).await
     }
@@ -306,7 +306,7 @@ impl SingleFlight {
         patience: Arc<Patience>,
         mut lookup: L,
         load: F,
-    ) -> Result<Option<Result<T, E>>, Error>
+    ) -> Result<Result<T, E>, Error>
     where
         L: FnMut() -> R,
         R: Future<Output = Result<Option<T>, E>>,
@@ -315,22 +315,22 @@ impl SingleFlight {
     {
         let mut caller = Caller::join(&self.resource, operation, path, timeout, &patience);
         let guard = loop {
-            let end = match caller.next_step().await {
+            let failure = match caller.next_step().await {
                 Ok(Step::Load(guard)) => break guard,
                 Ok(Step::LookUp) => None,
-                Ok(Step::GiveUp) => Some(Ok(())),
-                Err(error) => Some(Err(error)),
+                Ok(Step::GiveUp) => Some(self.busy_error(operation)),
+                Err(error) => Some(error),
             };
             let found = tokio::select! {
                 biased;
-                _ = patience.wait() => return Ok(None),
+                _ = patience.wait() => return Err(self.busy_error(operation)),
                 found = async { lookup().await } => found,
             };
             if let Some(found) = found.transpose() {
-                return Ok(Some(found.inspect(|_| caller.record_hit())));
+                return Ok(found.inspect(|_| caller.record_hit()));
             }
-            if let Some(end) = end {
-                return end.map(|()| None);
+            if let Some(error) = failure {
+                return Err(error);
             }
         };
         let min_time = caller.waited().min(self.resource.coordinator().engine().options.ttl);
@@ -349,11 +349,16 @@ impl SingleFlight {
         let value = tokio::select! {
             biased;
             value = work_ignoring_stop(guard.held(), work) => value.map_err(|error| error.with_operation(operation))?,
-            () = exhausted => return Ok(None),
+            () = exhausted => return Err(self.busy_error(operation)),
         };
         // The value is valid even if the release fails.
         let _ = guard.release().await;
-        Ok(Some(value))
+        Ok(value)
+    }
+
+    /// Returns the error for a call that has stopped waiting.
+    fn busy_error(&self, operation: &'static str) -> Error {
+        self.resource.error(ErrorKind::Busy, operation, "the value is still loading")
     }
 }
 

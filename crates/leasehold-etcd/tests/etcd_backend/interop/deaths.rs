@@ -5,6 +5,7 @@ use std::time::Duration;
 use leasehold_fixtures::interop::record_interop;
 use leasehold_fixtures::process::Worker;
 use leasehold_fixtures::servers::EtcdServer;
+use leasehold_testkit::is_busy;
 use tokio::time::{sleep, timeout};
 
 use super::fixture::*;
@@ -68,7 +69,7 @@ async fn paused_peer_loses_its_lock() {
     stopped.close_input();
     assert!(!stopped.wait().await.success(), "its release fails");
     let mutex = foreign_path(&server).await.mutex().unwrap();
-    assert!(mutex.try_lock().await.unwrap().is_none());
+    assert!(is_busy(mutex.try_lock().await));
     assert_eq!(request(&mut go, &format!("owner {PATH}")).await, "true");
 
     // The reverse: Go is paused, and leasehold takes over.

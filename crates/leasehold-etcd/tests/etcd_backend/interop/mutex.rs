@@ -5,6 +5,7 @@ use std::time::Duration;
 use leasehold::LossReason;
 use leasehold::interop::ClientLayout;
 use leasehold_fixtures::interop::handover_rounds;
+use leasehold_testkit::is_busy;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -19,7 +20,7 @@ async fn clients_exclude_each_other_and_token_is_the_revision() {
     let mutex = foreign_path(&server).await.mutex().unwrap();
     let mut last = 0;
     for _ in 0..20 {
-        let guard = mutex.try_lock().await.unwrap().expect("Go has released the lock");
+        let guard = mutex.try_lock().await.expect("Go has released the lock");
         assert!(guard.fencing_token().order() > last);
         last = guard.fencing_token().order();
         assert_eq!(request(&mut go, &format!("try {PATH}")).await, "busy");
@@ -27,7 +28,7 @@ async fn clients_exclude_each_other_and_token_is_the_revision() {
         let revision: u64 = go.request(&format!("try {PATH}"), "locked ").await.parse().unwrap();
         assert!(revision > last);
         last = revision;
-        assert!(mutex.try_lock().await.unwrap().is_none());
+        assert!(is_busy(mutex.try_lock().await));
         let [holder] = &mutex.contenders().await.unwrap()[..] else { panic!("expected a single holder") };
         assert!(holder.holds() && holder.details.is_none());
         assert_eq!(holder.fencing_token.order(), revision);
@@ -84,7 +85,7 @@ async fn holds_of_both_clients_can_be_removed_by_force() {
     assert_eq!(request(&mut go, &format!("owner {PATH}")).await, "true");
     mutex.force_release("ops").await.unwrap();
     assert_eq!(request(&mut go, &format!("owner {PATH}")).await, "false");
-    let guard = mutex.try_lock().await.unwrap().expect("Go's entry was removed");
+    let guard = mutex.try_lock().await.expect("Go's entry was removed");
     let deleted = etcdctl(&server, &["del", "--prefix", PATH]).output().await.unwrap();
     assert!(deleted.status.success());
     let reason = timeout(SOON, guard.lost()).await.unwrap();
@@ -104,6 +105,6 @@ async fn a_root_is_the_prefix_of_the_package_namespace() {
         assert_eq!(request(&mut go, &format!("try {PATH}")).await, "busy");
         guard.release().await.unwrap();
         go.request(&format!("try {PATH}"), "locked ").await;
-        assert!(mutex.try_lock().await.unwrap().is_none());
+        assert!(is_busy(mutex.try_lock().await));
     }
 }

@@ -6,6 +6,7 @@ use etcd_client::{Client, LockOptions, ProclaimOptions, ResignOptions};
 use leasehold_fixtures::interop::{handover_rounds, record_interop};
 use leasehold_fixtures::process::Worker;
 use leasehold_fixtures::until_within;
+use leasehold_testkit::is_busy;
 use tokio::time::timeout;
 
 use super::fixture::*;
@@ -85,7 +86,7 @@ async fn etcdctl_and_leasehold_wait_for_each_other() {
     guard.release().await.unwrap();
     // `etcdctl` prints its key once granted.
     etcdctl.expect(&format!("{PATH}/")).await;
-    assert!(mutex.try_lock().await.unwrap().is_none());
+    assert!(is_busy(mutex.try_lock().await));
     etcdctl.terminate();
     timeout(SOON, mutex.lock()).await.unwrap().unwrap().release().await.unwrap();
     met.add_acquisitions(3);
@@ -98,7 +99,7 @@ async fn lock_alternates_with_etcdctl() {
     let server = server().await;
     let mutex = foreign_path(&server).await.mutex().unwrap();
     for _ in 0..handover_rounds() {
-        let guard = mutex.try_lock().await.unwrap().expect("etcdctl has released the lock");
+        let guard = mutex.try_lock().await.expect("etcdctl has released the lock");
         let mut command = etcdctl(&server, &["lock", PATH, "true"]);
         let theirs = tokio::spawn(async move { command.output().await.unwrap() });
         until_there_are_two(async || mutex.contenders().await.unwrap().len()).await;
@@ -117,12 +118,12 @@ async fn leadership_alternates_with_etcdctl() {
     let server = server().await;
     let election = foreign_path(&server).await.election().unwrap();
     for _ in 0..handover_rounds() {
-        let leadership = election.try_campaign("ours").await.unwrap().expect("etcdctl has resigned");
+        let leadership = election.try_campaign("ours").await.expect("etcdctl has resigned");
         let mut theirs = Worker::spawn(etcdctl(&server, &["elect", PATH, "theirs"]));
         until_there_are_two(async || election.candidates().await.unwrap().len()).await;
         leadership.release().await.unwrap();
         theirs.expect("theirs").await;
-        assert!(election.try_campaign("ours").await.unwrap().is_none());
+        assert!(is_busy(election.try_campaign("ours").await));
         // `etcdctl` resigns on SIGTERM.
         theirs.terminate();
         assert!(theirs.wait().await.success());
@@ -166,7 +167,7 @@ async fn lock_alternates_with_the_etcd_lock_api() {
         assert!(!theirs.is_finished());
         guard.release().await.unwrap();
         let theirs = timeout(SOON, theirs).await.unwrap().unwrap();
-        assert!(mutex.try_lock().await.unwrap().is_none());
+        assert!(is_busy(mutex.try_lock().await));
         client.unlock(theirs.key()).await.unwrap();
         met.add_acquisitions(2);
     }
@@ -204,7 +205,7 @@ async fn leadership_alternates_with_the_etcd_election_api() {
         let proclaims = ProclaimOptions::new().with_leader(key.clone());
         calls.proclaim("theirs-2", Some(proclaims)).await.unwrap();
         assert_eq!(election.leader().await.unwrap().expect("it leads").value(), "theirs-2");
-        assert!(election.try_campaign("ours").await.unwrap().is_none());
+        assert!(is_busy(election.try_campaign("ours").await));
         calls.resign(Some(ResignOptions::new().with_leader(key.clone()))).await.unwrap();
         met.add_acquisitions(2);
     }

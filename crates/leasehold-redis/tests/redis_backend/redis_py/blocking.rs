@@ -6,6 +6,7 @@ use leasehold::blocking::{SingleKeyClient, SingleKeyLock, wait_for};
 use leasehold::redis::{self, RedisConfig};
 use leasehold::{ErrorKind, LossReason};
 use leasehold_fixtures::servers::RedisServer;
+use leasehold_testkit::is_busy;
 
 use super::fixture::{KEY, TTL, python, request, server, soon, token, until_free};
 
@@ -34,12 +35,12 @@ async fn a_thread_and_python_keep_each_other_out() {
     soon(tokio::task::spawn_blocking(|| guard.release())).await.unwrap().unwrap();
     assert_eq!(request(&mut python, &format!("acquire {KEY} 10 0")).await, "got");
     on_a_thread(&server, |lock| {
-        assert!(lock.try_lock().unwrap().is_none());
-        assert!(lock.try_lock_for(Duration::from_secs(2)).unwrap().is_none());
+        assert!(is_busy(lock.try_lock()));
+        assert!(is_busy(lock.try_lock_for(Duration::from_secs(2))));
     })
     .await;
     assert_eq!(request(&mut python, "release").await, "released");
-    on_a_thread(&server, |lock| lock.try_lock().unwrap().expect("free").release().unwrap()).await;
+    on_a_thread(&server, |lock| lock.try_lock().expect("free").release().unwrap()).await;
 }
 
 #[tokio::test]

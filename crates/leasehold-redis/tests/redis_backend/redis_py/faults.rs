@@ -6,6 +6,7 @@ use std::time::Duration;
 use leasehold::{ErrorKind, Lock, LossReason};
 use leasehold_fixtures::servers::RedisServer;
 use leasehold_redis::SingleKeyLock;
+use leasehold_testkit::is_busy;
 use leasehold_testkit::polls::drop_at_every_poll;
 use leasehold_testkit::proxy::Proxy;
 use leasehold_testkit::recipes::guards::{Disturbance, GuardTrial, assert_free_after_each_drop};
@@ -39,10 +40,10 @@ async fn acquire_with_lost_reply_succeeds_on_retry() {
     until(async || server.command_calls("set").await != claims).await;
     assert_ne!(token(&server).await, "", "the claim has arrived");
     proxy.heal();
-    let guard = soon(claiming).await.unwrap().unwrap().expect("the key has no other holder");
+    let guard = soon(claiming).await.unwrap().expect("the key has no other holder");
     guard.release().await.unwrap();
     until_free(&server).await;
-    lock.try_lock().await.unwrap().expect("the key is free").release().await.unwrap();
+    lock.try_lock().await.expect("the key is free").release().await.unwrap();
 }
 
 /// The last attempt may be in flight when the timeout expires.
@@ -58,7 +59,7 @@ async fn timeout_after_a_busy_reply_reports_busy() {
     // A second attempt proves that the first got a reply.
     until(async || server.command_calls("evalsha").await >= asked + 2).await;
     proxy.hold_requests();
-    assert!(soon(waiting).await.unwrap().unwrap().is_none());
+    assert!(is_busy(soon(waiting).await.unwrap()));
     held.release().await.unwrap();
 }
 
@@ -199,7 +200,7 @@ async fn a_mutex_does_not_exclude_a_key_of_the_same_name() {
     let server = server().await;
     let coordinator = leasehold::connect(&format!("redis://{}", server.endpoint())).await.unwrap();
     let _mutex = coordinator.mutex(KEY).lock().await.unwrap();
-    assert!(lock(&server.endpoint()).await.try_lock().await.unwrap().is_some());
+    assert!(!is_busy(lock(&server.endpoint()).await.try_lock().await));
 }
 
 #[tokio::test]

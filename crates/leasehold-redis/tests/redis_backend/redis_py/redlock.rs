@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use leasehold_fixtures::interop::{self, handover_rounds};
 use leasehold_fixtures::process::Worker;
+use leasehold_testkit::is_busy;
 
 use super::fixture::{KEY, build_peer, lock, request, server};
 
@@ -32,12 +33,12 @@ async fn share_with(client: &str, version: &str, program: &str) {
     let mut peer = Worker::start(program, [server.endpoint(), KEY.to_owned()]);
     peer.expect("ready").await;
     for _ in 0..handover_rounds() {
-        let guard = lock.try_lock().await.unwrap().expect("the peer has released the lock");
+        let guard = lock.try_lock().await.expect("the peer has released the lock");
         assert_eq!(request(&mut peer, "acquire").await, "refused");
         guard.release().await.unwrap();
         for command in ["acquire", "extend"] {
             assert_eq!(request(&mut peer, command).await, "ok", "{command}");
-            assert!(lock.try_lock().await.unwrap().is_none());
+            assert!(is_busy(lock.try_lock().await));
         }
         assert_eq!(request(&mut peer, "release").await, "ok");
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use leasehold::{ErrorKind, LossReason};
 use leasehold_fixtures::interop::handover_rounds;
 use leasehold_redis::{RedisConfig, SingleKeyClient};
+use leasehold_testkit::is_busy;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
@@ -29,10 +30,10 @@ async fn clients_exclude_each_other() {
 
     assert_eq!(request(&mut python, &format!("acquire {KEY} 10 0")).await, "got");
     assert_eq!(request(&mut python, "owned").await, "True");
-    assert!(lock.try_lock().await.unwrap().is_none());
+    assert!(is_busy(lock.try_lock().await));
     let start = Instant::now();
     let max_wait = Duration::from_secs(2);
-    assert!(lock.try_lock_for(max_wait).await.unwrap().is_none());
+    assert!(is_busy(lock.try_lock_for(max_wait).await));
     assert!((max_wait..max_wait * 2).contains(&start.elapsed()), "{:?}", start.elapsed());
     let waiting = tokio::spawn(async move { lock.lock().await.unwrap() });
     sleep(Duration::from_millis(200)).await;
@@ -49,11 +50,11 @@ async fn lock_alternates_between_clients() {
     let lock = lock(&server.endpoint()).await;
     let mut python = python(&server, 0).await;
     for _ in 0..handover_rounds() {
-        let guard = lock.try_lock().await.unwrap().expect("Python has released the lock");
+        let guard = lock.try_lock().await.expect("Python has released the lock");
         assert_eq!(request(&mut python, &format!("acquire {KEY} 10 0")).await, "busy");
         guard.release().await.unwrap();
         assert_eq!(request(&mut python, &format!("acquire {KEY} 10 0")).await, "got");
-        assert!(lock.try_lock().await.unwrap().is_none());
+        assert!(is_busy(lock.try_lock().await));
         assert_eq!(request(&mut python, "release").await, "released");
     }
     met.add_acquisitions(2 * handover_rounds());
@@ -183,8 +184,8 @@ async fn databases_are_separate_and_unknown_database_is_refused() {
     let first = in_database(0).await.unwrap();
     let third = in_database(3).await.unwrap();
     assert_eq!(request(&mut python, &format!("acquire {KEY} 10 0")).await, "got");
-    assert!(third.lock(KEY).try_lock().await.unwrap().is_none());
-    assert!(first.lock(KEY).try_lock().await.unwrap().is_some());
+    assert!(is_busy(third.lock(KEY).try_lock().await));
+    assert!(!is_busy(first.lock(KEY).try_lock().await));
     let error = in_database(4_000).await.map(drop).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::InvalidConfig, "{error:?}");
 }

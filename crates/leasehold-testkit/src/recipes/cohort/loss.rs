@@ -10,6 +10,7 @@ use leasehold_core::{ErrorKind, LossReason};
 
 use super::{spawn_turn, unlimited_cohort};
 use crate::fixture::{ExclusionChecker, Fixture, assert_fails, granted, joined, soon, spawn};
+use crate::is_busy;
 
 pub(super) async fn a_loss_is_reported_to_the_task_that_has_the_turn(fixture: Fixture) {
     let node = fixture.node().await;
@@ -34,7 +35,7 @@ pub(super) async fn a_loss_is_reported_to_the_task_that_has_the_turn(fixture: Fi
         // Releasing the lost guard does not affect the next hold.
         let error = second.release().await.expect_err("lost");
         assert!(error.loss_reason() == Some(reason), "{error}");
-        assert!(third.is_held() && mutex.try_lock().await.expect("answered").is_none());
+        assert!(third.is_held() && is_busy(mutex.try_lock().await));
         drop(third);
     }
     drop(mutex);
@@ -120,7 +121,7 @@ pub(super) async fn a_shutdown_ends_the_lingering(fixture: Fixture) {
     drop(guard);
     joined("the shutdown ends", shutdown).await.expect("nothing is left");
     for name in ["one", "two"] {
-        let free = other.mutex(name).try_lock().await.expect("answered").expect("handed over");
+        let free = other.mutex(name).try_lock().await.expect("handed over");
         free.release().await.expect("released");
     }
     assert_fails(idle.try_lock().await, ErrorKind::Closed);

@@ -12,6 +12,7 @@ use crate::fixture::{
     Fixture, SHORT_TIMEOUT, TEST_TIMEOUT, assert_fails, assert_fails_for, assert_lost_with_session,
     assert_timed_out, soon, spawn,
 };
+use crate::is_busy;
 use crate::polls::poll_times;
 
 pub(super) async fn next_candidate_leads_after_crash_expiry_or_release(fixture: Fixture) {
@@ -85,7 +86,7 @@ pub(super) async fn a_campaign_that_fails_leaves_nothing(fixture: Fixture) {
     fixture.wait_until_empty().await;
 
     let leads = become_leader(&other, "leader").await;
-    assert!(election(&node).try_campaign("x").await.expect("answered").is_none());
+    assert!(is_busy(election(&node).try_campaign("x").await));
     assert_timed_out(election(&node).try_campaign_for("x", SHORT_TIMEOUT).await);
     wait_for_candidates(&observer, 1).await;
     let cancelled = spawn_campaign(&node, "x");

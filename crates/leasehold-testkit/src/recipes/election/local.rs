@@ -9,6 +9,7 @@ use leasehold_core::{Coordinator, ErrorKind, FencingToken, LossReason};
 
 use super::helpers::*;
 use crate::fixture::{Fixture, TEST_TIMEOUT, assert_fails, assert_pending, joined, soon, spawn};
+use crate::is_busy;
 
 /// Returns the token of the leadership of `node`, as a new handle reports it.
 fn own_token(node: &Coordinator) -> Option<FencingToken> {
@@ -24,17 +25,17 @@ pub(super) async fn every_handle_knows_the_leadership_of_its_coordinator(fixture
         let mut waiting = pin!(handle.wait_until_leader());
         assert!(poll!(&mut waiting).is_pending() && !handle.is_leader());
         let leadership = match way {
-            0 => handle.clone().campaign("").await.map(Some),
+            0 => handle.clone().campaign("").await,
             1 => election(&node).try_campaign("").await,
             _ => election(&node).try_campaign_for("", TEST_TIMEOUT).await,
         };
-        let leadership = leadership.expect("answered").expect("elected");
+        let leadership = leadership.expect("elected");
         assert!(handle.is_leader() && !unrelated.is_leader() && !election(&other).is_leader());
         assert_eq!(own_token(&node), Some(leadership.fencing_token()));
         let held = soon("the waiter is woken", waiting).await.expect("leads");
         assert_eq!(held.fencing_token(), leadership.fencing_token());
         // A failed campaign of the same coordinator changes nothing.
-        assert!(handle.try_campaign("").await.expect("answered").is_none() && handle.is_leader());
+        assert!(is_busy(handle.try_campaign("").await) && handle.is_leader());
         leadership.release().await.expect("released");
         assert_eq!(soon("the hold ends", held.lost()).await, LossReason::Released);
         fixture.wait_until_empty().await;

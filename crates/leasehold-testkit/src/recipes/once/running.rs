@@ -10,7 +10,7 @@ use leasehold_core::{ErrorKind, Once};
 use tokio::time::sleep;
 
 use super::helpers::{Runner, expect_completed, run};
-use crate::fixture::{Fixture, TEST_TIMEOUT, assert_fails_for, joined, soon, spawn};
+use crate::fixture::{Fixture, TEST_TIMEOUT, assert_fails, assert_fails_for, joined, soon, spawn};
 
 pub(super) async fn one_of_many_callers_runs_the_work(fixture: Fixture) {
     let nodes = [fixture.node().await, fixture.node().await, fixture.direct_node().await];
@@ -39,7 +39,7 @@ pub(super) async fn a_late_caller_gets_the_recorded_result(fixture: Fixture) {
     let other = fixture.direct_node().await;
     let today = node.once("billing").occurrence("2026-11-23");
     assert_eq!(today.completion().await.expect("read"), None);
-    assert!(today.wait_for(Duration::ZERO).await.expect("answered").is_none());
+    assert_fails(today.wait_for(Duration::ZERO).await, ErrorKind::TimedOut);
     let waiting = spawn({
         let theirs = other.once("billing").occurrence("2026-11-23");
         async move { theirs.wait().await }
@@ -55,7 +55,7 @@ pub(super) async fn a_late_caller_gets_the_recorded_result(fixture: Fixture) {
     assert_eq!(waited, theirs);
     let tried =
         today.try_run(|_held| async { Err::<Bytes, _>("it is done already") }).await.expect("answered");
-    assert_eq!(tried, Ok(Some(theirs)));
+    assert_eq!(tried, Ok(theirs));
     // The plain name, another occurrence and another name are all independent.
     for other in
         [node.once("billing"), node.once("billing").occurrence("2026-11-24"), node.once("2026-11-23")]
@@ -74,20 +74,19 @@ pub(super) async fn a_try_does_not_wait(fixture: Fixture) {
     for node in [&node, &other] {
         let once = node.once("billing");
         let tried = once.try_run(|_held| async { Err::<Bytes, _>("another one runs it") });
-        assert_eq!(soon("an answer", tried).await.expect("answered"), Ok(None));
+        assert_fails(soon("an answer", tried).await, ErrorKind::Busy);
     }
     assert!(runner.finish_with("done").await.expect("done").ran_here());
     let once = other.once("billing");
     let tried = once.try_run(|_held| async { Err::<Bytes, _>("it is done") });
-    let done =
-        tried.await.expect("answered").expect("the work does not run again").expect("no run is in progress");
+    let done = tried.await.expect("answered").expect("the work does not run again");
     assert_eq!(done.result(), "done");
     let failed =
         other.once("other").try_run(|_held| async { Err::<Bytes, _>("no luck") }).await.expect("answered");
     assert_eq!(failed, Err("no luck"));
     let ran =
         other.once("other").try_run(|_held| async { Ok::<_, Infallible>("luck") }).await.expect("answered");
-    assert!(ran.expect("it ran").expect("free").ran_here());
+    assert!(ran.expect("it ran").ran_here());
     fixture.wait_until_empty().await;
 }
 

@@ -62,12 +62,12 @@ pub(super) async fn a_counter_rejects_overflow_and_non_numeric_values(fixture: F
     assert_eq!(counter.read().await.expect("read"), 0);
     assert_eq!(counter.add(0).await.expect("added"), 0);
     assert_eq!(node.register("one").read().await.expect("read"), None, "nothing was to be written");
-    assert!(counter.compare_and_set(0, i64::MAX).await.expect("answered"));
-    assert!(!counter.compare_and_set(0, 5).await.expect("answered"));
-    assert!(counter.compare_and_set(i64::MAX, i64::MAX).await.expect("answered"));
+    counter.compare_and_set(0, i64::MAX).await.expect("answered");
+    assert_fails(counter.compare_and_set(0, 5).await, ErrorKind::Conflict);
+    counter.compare_and_set(i64::MAX, i64::MAX).await.expect("answered");
     assert_fails_for(counter.add(1).await, ErrorKind::InvalidArgument, "one");
     assert_eq!(counter.read().await.expect("read"), i64::MAX);
-    assert!(counter.compare_and_set(i64::MAX, i64::MIN).await.expect("answered"));
+    counter.compare_and_set(i64::MAX, i64::MIN).await.expect("answered");
     assert_fails(counter.add(-1).await, ErrorKind::InvalidArgument);
     assert_eq!(counter.add(i64::MAX).await.expect("added"), -1);
     assert_eq!(node.register("one").read().await.expect("read").expect("written").value, "-1");

@@ -16,12 +16,8 @@ pub(super) async fn a_write_depends_on_a_lock(fixture: Fixture) {
     let register = node.register("one");
     let guard = node.mutex("one").lock().await.expect("locked");
     let version = register.write_held(&guard, "held").await.expect("written");
-    let next = register
-        .compare_and_set_held(&guard, version, "still held")
-        .await
-        .expect("answered")
-        .expect("written");
-    assert_eq!(register.compare_and_set_held(&guard, version, "stale").await.expect("answered"), None);
+    let next = register.compare_and_set_held(&guard, version, "still held").await.expect("written");
+    assert_fails(register.compare_and_set_held(&guard, version, "stale").await, ErrorKind::Conflict);
     let expected = Some(VersionedValue { value: "still held".into(), version: next });
     // `before` lists the errors that are allowed until the holder learns of the loss.
     let refused = async |held: &leasehold_core::Held, before: &[ErrorKind]| {

@@ -6,9 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::join_all;
-use leasehold_core::ErrorKind;
 use leasehold_core::backend::KeyKind;
 use leasehold_core::register::{Updated, VersionedValue};
+use leasehold_core::{ErrorKind, OptionalExt};
 use tokio::time::sleep;
 
 use crate::fixture::{Fixture, SHORT_TIMEOUT, assert_fails, assert_fails_for, soon, write_raw};
@@ -20,19 +20,15 @@ pub(super) async fn versions_and_conditions(fixture: Fixture) {
     let mine = node.register("one");
     let theirs = other.register("one");
     assert_eq!(mine.read().await.expect("read"), None);
-    assert_eq!(mine.compare_and_set(7, "early").await.expect("answered"), None);
+    assert_fails(mine.compare_and_set(7, "early").await, ErrorKind::Conflict);
     let mut last = 0;
     let every_byte: Vec<u8> = (0..=255).collect();
     for value in [Bytes::from_static(b"first"), Bytes::new(), every_byte.into(), Bytes::from_static(b"\n\n")]
     {
-        let version = mine
-            .compare_and_set(last, value.clone())
-            .await
-            .expect("answered")
-            .expect("the version was right");
+        let version = mine.compare_and_set(last, value.clone()).await.expect("the version was right");
         assert!(version > last, "{version} after {last}");
         for stale in [last, 0, version + 1] {
-            assert_eq!(theirs.compare_and_set(stale, "stale").await.expect("answered"), None);
+            assert_fails(theirs.compare_and_set(stale, "stale").await, ErrorKind::Conflict);
         }
         assert_eq!(mine.read().await.expect("read"), Some(VersionedValue { value, version }));
         last = version;
@@ -52,7 +48,7 @@ pub(super) async fn one_of_many_writers_wins(fixture: Fixture) {
         let writes = nodes.iter().flat_map(|node| [node.register("one"), node.register("one")]);
         let writes = writes.enumerate().map(|(number, register)| async move {
             let value = number.to_string();
-            (value.clone(), register.compare_and_set(version, value).await.expect("answered"))
+            (value.clone(), register.compare_and_set(version, value).await.optional().expect("answered"))
         });
         let outcomes = soon("all are answered", join_all(writes)).await;
         let winners: Vec<_> = outcomes.into_iter().filter_map(|(value, won)| Some((value, won?))).collect();
@@ -126,7 +122,7 @@ pub(super) async fn an_update_retries_on_conflict_until_its_timeout(fixture: Fix
             last = Some(interfere());
             plus_one(seen)
         });
-        assert_eq!(soon("the update times out", outrun).await.expect("answered"), Updated::TimedOut);
+        assert_fails(soon("the update times out", outrun).await, ErrorKind::Conflict);
         assert!(runs == 1 || !acquire_timeout.is_zero(), "one try: {runs}");
         let last = last.expect("the closure ran");
         assert_eq!(rival.read().await.expect("read"), Some(last.clone()), "nothing was written");

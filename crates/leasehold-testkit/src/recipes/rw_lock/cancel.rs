@@ -47,7 +47,7 @@ pub(super) async fn timeout_while_waiting(fixture: Fixture) {
     observer.wait_for_len_of(KeyKind::RwLock, "one", 2).await;
     held.release().await.expect("released");
     release_when_granted("the lock is available", behind).await;
-    let free = other.rw_lock("one").try_write_for(Duration::from_secs(9)).await.expect("answered");
+    let free = other.rw_lock("one").try_write_for(Duration::from_secs(9)).await;
     free.expect("free").release().await.expect("released");
     fixture.wait_until_empty().await;
 }

@@ -7,6 +7,7 @@ use leasehold_core::fencing::Fence;
 use leasehold_core::{ErrorKind, LossReason};
 
 use crate::fixture::{Fixture, acquire_and_release, granted, joined, release_when_granted, soon, spawn};
+use crate::is_busy;
 use crate::recipes::common::{assert_still_waiting, spawn_read, spawn_write};
 
 pub(super) async fn a_downgrade_keeps_the_hold(fixture: Fixture) {
@@ -74,7 +75,7 @@ pub(super) async fn a_downgrade_with_a_lost_reply(fixture: Fixture) {
     assert!(held.is_held());
     let other = fixture.node().await;
     let beside = soon("readers come in", other.rw_lock("one").read()).await.expect("locked");
-    assert!(other.rw_lock("one").try_write().await.expect("answered").is_none());
+    assert!(is_busy(other.rw_lock("one").try_write().await));
     beside.release().await.expect("released");
     reader.release().await.expect("released");
     fixture.shut_down_and_wait_until_empty(&node).await;

@@ -4,6 +4,7 @@ use leasehold_core::ErrorKind;
 use leasehold_core::backend::{KeyKind, Mode};
 
 use crate::fixture::{Fixture, assert_fails_for, granted, release_when_granted};
+use crate::is_busy;
 use crate::recipes::common::{ForeignEntry, assert_still_waiting, spawn_read, spawn_write};
 
 pub(super) async fn entries_of_another_mode_are_waited_for(fixture: Fixture) {
@@ -13,8 +14,8 @@ pub(super) async fn entries_of_another_mode_are_waited_for(fixture: Fixture) {
     for announced in [false, true] {
         let mode = Mode::Permits { count: 1, limit: 9, granted: announced };
         let foreign = ForeignEntry::enqueue(observer.queue_of(KeyKind::RwLock, "one"), mode).await;
-        assert!(lock.try_read().await.expect("answered").is_none());
-        assert!(lock.try_write().await.expect("answered").is_none());
+        assert!(is_busy(lock.try_read().await));
+        assert!(is_busy(lock.try_write().await));
         let mut reader = spawn_read(lock.clone());
         observer.wait_for_len_of(KeyKind::RwLock, "one", 2).await;
         let mut writer = spawn_write(lock.clone());
@@ -34,9 +35,9 @@ pub(super) async fn foreign_data_is_ignored(fixture: Fixture) {
     let lock = fixture.node().await.rw_lock("one");
     fixture.service.insert_foreign_data(&fixture.path_of(KeyKind::RwLock, "one")).await;
     let foreign = fixture.list_keys().await;
-    let tried = lock.try_write().await.expect("answered").expect("foreign data holds no lock");
+    let tried = lock.try_write().await.expect("foreign data holds no lock");
     let reader = tried.downgrade().await.expect("still held");
-    let beside = lock.try_read().await.expect("answered").expect("foreign data does not block readers");
+    let beside = lock.try_read().await.expect("foreign data does not block readers");
     reader.release().await.expect("released");
     beside.release().await.expect("released");
     assert_eq!(fixture.list_keys().await, foreign, "foreign data is unchanged");
@@ -54,10 +55,9 @@ pub(super) async fn bad_names_are_refused(fixture: Fixture) {
         assert_fails_for(lock.with_write(|_held| async {}).await, ErrorKind::InvalidName, bad);
     }
     // Different recipes with the same name are independent.
-    let lock = node.rw_lock("one").try_write().await.expect("answered").expect("free");
-    let mutex = node.mutex("one").try_lock().await.expect("answered").expect("the mutex is free");
-    let permit =
-        node.semaphore("one", 1).try_acquire().await.expect("answered").expect("the semaphore is free");
+    let lock = node.rw_lock("one").try_write().await.expect("free");
+    let mutex = node.mutex("one").try_lock().await.expect("the mutex is free");
+    let permit = node.semaphore("one", 1).try_acquire().await.expect("the semaphore is free");
     lock.release().await.expect("released");
     mutex.release().await.expect("released");
     permit.release().await.expect("released");

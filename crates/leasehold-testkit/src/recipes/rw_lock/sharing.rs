@@ -11,6 +11,7 @@ use tokio::task::JoinSet;
 use crate::fixture::{
     ExclusionChecker, Fixture, WATCH_SETUP_TIME, granted, release_when_granted, soon, spawn,
 };
+use crate::is_busy;
 use crate::recipes::common::{ConcurrencyCounter, assert_still_waiting, spawn_read, spawn_write};
 
 pub(super) async fn many_nodes_read_and_write(fixture: Fixture) {
@@ -53,14 +54,14 @@ pub(super) async fn readers_share_and_writers_are_alone(fixture: Fixture) {
     let readers =
         [one.read().await, one.read().await, other.read().await].map(|guard| guard.expect("locked"));
     assert!(readers.iter().all(|guard| guard.is_held()));
-    assert!(other.try_write().await.expect("answered").is_none(), "readers are there");
+    assert!(is_busy(other.try_write().await), "readers are there");
     for guard in readers {
         guard.release().await.expect("released");
     }
     let writer = soon("the readers are gone", other.write()).await.expect("locked");
-    assert!(one.try_read().await.expect("answered").is_none(), "a writer is there");
-    assert!(other.try_read().await.expect("answered").is_none(), "a writer also excludes its own session");
-    assert!(one.try_write().await.expect("answered").is_none());
+    assert!(is_busy(one.try_read().await), "a writer is there");
+    assert!(is_busy(other.try_read().await), "a writer also excludes its own session");
+    assert!(is_busy(one.try_write().await));
     writer.release().await.expect("released");
     let sum = one.with_read(|held| async move { u32::from(held.is_held()) + 1 }).await.expect("done");
     assert_eq!(one.with_write(|_held| async { sum + 1 }).await.expect("done"), 3);
@@ -150,25 +151,25 @@ pub(super) async fn tries_neither_overtake_nor_wait(fixture: Fixture) {
     let one = fixture.node().await.rw_lock("one");
     let other = fixture.node().await.rw_lock("one");
     let observer = fixture.observer().await;
-    let reader = one.try_read().await.expect("answered").expect("free");
-    let beside = other.try_read().await.expect("answered").expect("free for readers");
+    let reader = one.try_read().await.expect("free");
+    let beside = other.try_read().await.expect("free for readers");
     beside.release().await.expect("released");
     let writer = spawn_write(other.clone());
     observer.wait_for_len_of(KeyKind::RwLock, "one", 2).await;
     let before = fixture.list_keys().await.len();
     for lock in [&one, &other] {
-        assert!(lock.try_read().await.expect("answered").is_none(), "it would overtake the writer");
-        assert!(lock.try_read_for(Duration::ZERO).await.expect("answered").is_none());
-        assert!(lock.try_write().await.expect("answered").is_none());
-        assert!(lock.try_write_for(Duration::ZERO).await.expect("answered").is_none());
+        assert!(is_busy(lock.try_read().await), "it would overtake the writer");
+        assert!(is_busy(lock.try_read_for(Duration::ZERO).await));
+        assert!(is_busy(lock.try_write().await));
+        assert!(is_busy(lock.try_write_for(Duration::ZERO).await));
     }
     assert_eq!(fixture.list_keys().await.len(), before, "a busy try leaves nothing");
     // `try_read` must not succeed at any moment of the handover.
     let (released, tried) = tokio::join!(reader.release(), one.try_read());
     released.expect("released");
-    assert!(tried.expect("answered").is_none(), "the try overtook the writer");
+    assert!(is_busy(tried), "the try overtook the writer");
     release_when_granted("the writer is granted", writer).await;
-    let again = other.try_write().await.expect("answered").expect("free again");
+    let again = other.try_write().await.expect("free again");
     again.release().await.expect("released");
     fixture.wait_until_empty().await;
 }
@@ -291,7 +292,7 @@ pub(super) async fn concurrent_tries_to_read_all_succeed(fixture: Fixture) {
     let mut tries = JoinSet::new();
     for node in nodes.iter().cycle().take(40) {
         let lock = node.rw_lock("one");
-        tries.spawn(async move { lock.try_read().await.expect("answered").expect("there is no writer") });
+        tries.spawn(async move { lock.try_read().await.expect("there is no writer") });
     }
     drop(soon("all tries answer", tries.join_all()).await);
     fixture.wait_until_empty().await;

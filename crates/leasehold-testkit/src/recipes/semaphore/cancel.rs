@@ -26,7 +26,7 @@ pub(super) async fn cancelled_while_waiting(service: Arc<dyn TestService>) {
         observer.wait_for_len_of(KeyKind::Semaphore, "one", 2).await;
         first.abort();
         observer.wait_for_len_of(KeyKind::Semaphore, "one", 1).await;
-        let one = semaphore.try_acquire().await.expect("answered").expect("no waiter remains");
+        let one = semaphore.try_acquire().await.expect("no waiter remains");
         one.release().await.expect("released");
         observer.wait_for_len_of(KeyKind::Semaphore, "one", 1).await;
     }
@@ -50,7 +50,7 @@ pub(super) async fn timeout_while_waiting(service: Arc<dyn TestService>) {
     assert!(held.is_held() && behind.is_held());
     observer.wait_for_len_of(KeyKind::Semaphore, "one", 2).await;
     drop((held, behind));
-    let free = other.semaphore("one", 3).try_acquire_for(Duration::from_secs(9)).await.expect("answered");
+    let free = other.semaphore("one", 3).try_acquire_for(Duration::from_secs(9)).await;
     free.expect("free").release().await.expect("released");
     fixture.wait_until_empty().await;
 }
@@ -80,7 +80,7 @@ pub(super) async fn nothing_is_left_behind(service: Arc<dyn TestService>) {
     }
     soon("all have ended", workers.join_all()).await;
     fixture.wait_until_empty().await;
-    let all = fixture.node().await.semaphore("one", 2).try_acquire_many(2).await.expect("answered");
+    let all = fixture.node().await.semaphore("one", 2).try_acquire_many(2).await;
     all.expect("everything is free").release().await.expect("released");
     fixture.wait_until_empty().await;
 }

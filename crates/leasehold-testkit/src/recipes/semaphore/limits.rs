@@ -9,6 +9,7 @@ use leasehold_core::backend::{KeyKind, Mode};
 use super::sharing::{expect_granted, spawn_acquire, spawn_waiter};
 use crate::contract::TestService;
 use crate::fixture::Fixture;
+use crate::is_busy;
 use crate::recipes::common::{ForeignEntry, assert_still_waiting};
 
 pub(super) async fn a_larger_limit_applies_after_the_last_old_holder(service: Arc<dyn TestService>) {
@@ -19,14 +20,14 @@ pub(super) async fn a_larger_limit_applies_after_the_last_old_holder(service: Ar
     // Use the new limit in another session and in the old holder's session.
     for new in [other.semaphore("one", 5), node.semaphore("one", 5)] {
         let old = node.semaphore("one", 3).acquire().await.expect("acquired");
-        let kept = new.try_acquire().await.expect("answered").expect("within both limits");
-        assert!(new.try_acquire_many(2).await.expect("answered").is_none());
+        let kept = new.try_acquire().await.expect("within both limits");
+        assert!(is_busy(new.try_acquire_many(2).await));
         // This request alone exceeds the old limit.
         let mut large = spawn_waiter(&observer, &new, 4, 3).await;
         assert_still_waiting("the old limit is exceeded", &mut large).await;
         old.release().await.expect("released");
         let large = expect_granted("the new limit is reached", large).await;
-        assert!(new.try_acquire().await.expect("answered").is_none());
+        assert!(is_busy(new.try_acquire().await));
         kept.release().await.expect("released");
         large.release().await.expect("released");
         fixture.wait_until_empty().await;
@@ -42,7 +43,7 @@ pub(super) async fn a_smaller_limit_applies_from_its_first_request(service: Arc<
     let new = other.semaphore("one", 3);
     let three = old.acquire_many(3).await.expect("acquired");
     let one = old.acquire().await.expect("acquired");
-    assert!(new.try_acquire().await.expect("answered").is_none());
+    assert!(is_busy(new.try_acquire().await));
     let cancelled = spawn_waiter(&observer, &new, 1, 3).await;
     let mut behind = spawn_waiter(&observer, &old, 1, 4).await;
     assert_still_waiting("the old limit overtook the new limit", &mut behind).await;
@@ -54,7 +55,7 @@ pub(super) async fn a_smaller_limit_applies_from_its_first_request(service: Arc<
     // This holder is not the waiter's predecessor.
     three.release().await.expect("a smaller limit revokes no permit");
     let granted = expect_granted("within the new limit", waiting).await;
-    assert!(old.try_acquire().await.expect("answered").is_none(), "the new limit binds old clients");
+    assert!(is_busy(old.try_acquire().await), "the new limit binds old clients");
     assert!(one.is_held() && behind.is_held());
     drop((one, behind, granted));
     fixture.wait_until_empty().await;
@@ -90,7 +91,7 @@ pub(super) async fn bad_arguments_are_refused(service: Arc<dyn TestService>) {
     assert_eq!((counts.enqueues(), counts.reads()), (0, 0), "no request was sent");
     assert_eq!(fixture.list_keys().await, Vec::<String>::new());
     let largest = node.semaphore("one", u32::MAX).acquire_many(u32::MAX).await.expect("acquired");
-    assert!(node.semaphore("one", u32::MAX).try_acquire().await.expect("answered").is_none());
+    assert!(is_busy(node.semaphore("one", u32::MAX).try_acquire().await));
     largest.release().await.expect("released");
     fixture.wait_until_empty().await;
 }
@@ -103,7 +104,7 @@ pub(super) async fn entries_of_another_mode_are_waited_for(service: Arc<dyn Test
     for mode in [Mode::Exclusive, Mode::Shared] {
         // Put the foreign entry at the head of the queue.
         let foreign = ForeignEntry::enqueue(observer.queue_of(KeyKind::Semaphore, "one"), mode).await;
-        assert!(semaphore.try_acquire().await.expect("answered").is_none());
+        assert!(is_busy(semaphore.try_acquire().await));
         let mut first = spawn_waiter(&observer, &semaphore, 1, 2).await;
         let mut second = spawn_waiter(&observer, &semaphore, 1, 3).await;
         assert_still_waiting("granted behind an entry of another mode", &mut first).await;
@@ -130,7 +131,7 @@ pub(super) async fn foreign_data_is_ignored(service: Arc<dyn TestService>) {
     let semaphore = fixture.node().await.semaphore("one", 2);
     service.insert_foreign_data(&fixture.path_of(KeyKind::Semaphore, "one")).await;
     let foreign = fixture.list_keys().await;
-    let first = semaphore.try_acquire().await.expect("answered").expect("foreign data takes no permits");
+    let first = semaphore.try_acquire().await.expect("foreign data takes no permits");
     let second = semaphore.acquire().await.expect("acquired");
     let third = spawn_acquire(semaphore.clone(), 2);
     first.release().await.expect("released");

@@ -8,6 +8,7 @@ use leasehold_core::{ErrorKind, LossReason};
 use super::sharing::{expect_granted, spawn_acquire, spawn_waiter};
 use crate::contract::TestService;
 use crate::fixture::{Fixture, TEST_TIMEOUT, soon, spawn};
+use crate::is_busy;
 use crate::recipes::common::{ConcurrencyCounter, assert_still_waiting};
 
 pub(super) async fn a_lost_session_returns_its_permits(service: Arc<dyn TestService>) {
@@ -147,10 +148,10 @@ pub(super) async fn a_permit_is_never_returned_twice(service: Arc<dyn TestServic
     soon("the loss is reported", dropped.lost()).await;
     drop(dropped);
     let again = soon("a permit is free", near.acquire()).await.expect("acquired");
-    assert!(far.try_acquire().await.expect("answered").is_none(), "no second permit is free");
+    assert!(is_busy(far.try_acquire().await), "no second permit is free");
     assert!(kept.is_held() && again.is_held());
     kept.release().await.expect("released");
-    assert!(far.try_acquire_many(3).await.expect("answered").is_none(), "two are free, and not three");
+    assert!(is_busy(far.try_acquire_many(3).await), "two are free, and not three");
     drop(again);
     drop(soon("all are free", far.acquire_many(3)).await.expect("acquired"));
     fixture.wait_until_empty().await;

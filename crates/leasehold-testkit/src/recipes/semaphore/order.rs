@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use leasehold_core::OptionalExt;
 use leasehold_core::backend::KeyKind;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -11,6 +12,7 @@ use tokio::task::JoinSet;
 use super::sharing::{expect_granted, spawn_waiter};
 use crate::contract::TestService;
 use crate::fixture::{Fixture, soon, spawn};
+use crate::is_busy;
 use crate::recipes::common::assert_still_waiting;
 
 pub(super) async fn first_come_first_served(service: Arc<dyn TestService>) {
@@ -51,7 +53,7 @@ pub(super) async fn a_large_request_is_not_overtaken(service: Arc<dyn TestServic
     let mut last = spawn_waiter(&observer, &far, 2, 4).await;
     // Two permits are free, but the large request is first in the queue.
     for semaphore in [&near, &far] {
-        assert!(semaphore.try_acquire().await.expect("answered").is_none());
+        assert!(is_busy(semaphore.try_acquire().await));
     }
     assert_still_waiting("a small request overtook a large one", &mut small).await;
     assert!(!large.is_finished());
@@ -118,22 +120,21 @@ pub(super) async fn tries_neither_overtake_nor_wait(service: Arc<dyn TestService
         });
         let mut permits = Vec::new();
         for tried in tries.collect::<Vec<_>>() {
-            permits.extend(soon("a try answers", tried).await.expect("no panic").expect("answered"));
+            permits
+                .extend(soon("a try answers", tried).await.expect("no panic").optional().expect("answered"));
         }
         assert_eq!(permits.len(), 2, "the limit is reached and not exceeded");
         let before = fixture.list_keys().await.len();
         for node in &nodes {
-            assert!(node.semaphore(&name, 4).try_acquire().await.expect("answered").is_none());
+            assert!(is_busy(node.semaphore(&name, 4).try_acquire().await));
             let acquire_timeout = Duration::ZERO;
-            assert!(
-                node.semaphore(&name, 4).try_acquire_for(acquire_timeout).await.expect("answered").is_none()
-            );
+            assert!(is_busy(node.semaphore(&name, 4).try_acquire_for(acquire_timeout).await));
         }
         assert_eq!(fixture.list_keys().await.len(), before, "a busy try leaves nothing");
         for permit in permits {
             permit.release().await.expect("released");
         }
-        let all = nodes[1].semaphore(&name, 4).try_acquire_many(4).await.expect("answered");
+        let all = nodes[1].semaphore(&name, 4).try_acquire_many(4).await;
         all.expect("everything is free again").release().await.expect("released");
     }
     fixture.wait_until_empty().await;

@@ -11,6 +11,7 @@ use tokio::task::{JoinHandle, JoinSet};
 
 use crate::contract::TestService;
 use crate::fixture::{Fixture, Observer, soon, spawn};
+use crate::is_busy;
 use crate::recipes::common::ConcurrencyCounter;
 
 pub(super) fn spawn_acquire(semaphore: Semaphore, count: u32) -> JoinHandle<SemaphorePermit> {
@@ -65,9 +66,9 @@ pub(super) async fn the_limit_is_reached_and_never_exceeded(service: Arc<dyn Tes
     let semaphore = fixture.node().await.semaphore("one", LIMIT);
     let mut permits = Vec::new();
     for _ in 0..LIMIT {
-        permits.push(semaphore.try_acquire().await.expect("answered").expect("free"));
+        permits.push(semaphore.try_acquire().await.expect("free"));
     }
-    assert!(semaphore.try_acquire().await.expect("answered").is_none());
+    assert!(is_busy(semaphore.try_acquire().await));
     let mut tokens: Vec<_> = permits.iter().map(|permit| permit.fencing_token()).collect();
     tokens.dedup();
     assert!(tokens.len() == permits.len() && tokens.is_sorted(), "{tokens:?}");
@@ -123,7 +124,7 @@ pub(super) async fn weighted_permits_keep_the_limit(service: Arc<dyn TestService
     let two = soon("free", one.acquire_many(2)).await.expect("acquired");
     let three = soon("the remaining permits are granted", other.acquire_many(3)).await.expect("acquired");
     assert!(two.is_held() && three.is_held());
-    assert!(one.try_acquire().await.expect("answered").is_none(), "the limit is reached");
+    assert!(is_busy(one.try_acquire().await), "the limit is reached");
     drop((two, three));
     fixture.wait_until_empty().await;
 }

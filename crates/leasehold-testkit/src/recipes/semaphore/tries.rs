@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use leasehold_core::{Coordinator, SemaphorePermit};
+use leasehold_core::{Coordinator, OptionalExt, SemaphorePermit};
 
 use crate::contract::TestService;
 use crate::fixture::{Fixture, joined, spawn};
@@ -17,7 +17,7 @@ async fn try_all(nodes: &[Coordinator], name: &str, limit: u32, counts: &[u32]) 
     });
     let mut permits = Vec::new();
     for tried in tries.collect::<Vec<_>>() {
-        permits.extend(joined("a try answers", tried).await.expect("answered"));
+        permits.extend(joined("a try answers", tried).await.optional().expect("answered"));
     }
     permits
 }

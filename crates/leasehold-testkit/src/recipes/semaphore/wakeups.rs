@@ -9,6 +9,7 @@ use tokio::sync::mpsc;
 use super::sharing::{expect_granted, spawn_waiter};
 use crate::contract::TestService;
 use crate::fixture::{Fixture, WATCH_SETUP_TIME, soon, spawn, wait_until};
+use crate::is_busy;
 use crate::recipes::common::{ForeignEntry, assert_still_waiting};
 
 pub(super) async fn a_release_wakes_two_at_most(service: Arc<dyn TestService>) {
@@ -209,13 +210,10 @@ pub(super) async fn a_frozen_predecessor_keeps_only_its_own_permits(service: Arc
     tokio::time::sleep(WATCH_SETUP_TIME).await;
     held.release().await.expect("released");
     let behind = expect_granted("the waiter needs no step of its predecessor", behind).await;
-    assert!(
-        semaphore.try_acquire().await.expect("answered").is_none(),
-        "the frozen contender also has a permit"
-    );
+    assert!(is_busy(semaphore.try_acquire().await), "the frozen contender also has a permit");
     behind.release().await.expect("released");
     frozen.remove().await;
-    drop(semaphore.try_acquire_many(2).await.expect("answered").expect("all permits are free"));
+    drop(semaphore.try_acquire_many(2).await.expect("all permits are free"));
     fixture.wait_until_empty().await;
 }
 

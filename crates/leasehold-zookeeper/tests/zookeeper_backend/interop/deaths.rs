@@ -5,6 +5,7 @@ use std::time::Duration;
 use leasehold::interop::ClientLayout;
 use leasehold_fixtures::process::Worker;
 use leasehold_fixtures::spawn_lock;
+use leasehold_testkit::is_busy;
 use tokio::time::sleep;
 
 use super::fixture::*;
@@ -101,7 +102,7 @@ async fn paused_peer_loses_its_lock(layout: ClientLayout) {
     assert!(!stopped.wait().await.success(), "its release fails");
     let ours = coordinator(&endpoint).await;
     let mutex = ours.at(layout, &path).mutex().unwrap();
-    assert!(mutex.try_lock().await.unwrap().is_none());
+    assert!(is_busy(mutex.try_lock().await));
 
     // The reverse: the peer is paused, and leasehold takes over.
     let waiting = spawn_lock(mutex.clone());

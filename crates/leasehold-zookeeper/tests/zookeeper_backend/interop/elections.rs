@@ -3,6 +3,7 @@
 use leasehold::ErrorKind;
 use leasehold::interop::ClientLayout;
 use leasehold_fixtures::interop::handover_rounds;
+use leasehold_testkit::is_busy;
 
 use super::fixture::*;
 use super::peer::start_sharing;
@@ -21,7 +22,7 @@ async fn both_clients_see_the_same_leader(layout: ClientLayout) {
     assert_eq!(peer.request("lead 10000").await, "leading");
     let theirs = soon(leaders.next()).await.unwrap().expect("it leads");
     assert_eq!((&theirs.value()[..], theirs.holder().pid), (&b"theirs"[..], 0));
-    assert!(election.try_campaign("ours").await.unwrap().is_none());
+    assert!(is_busy(election.try_campaign("ours").await));
 
     let standing = tokio::spawn({
         let election = election.clone();
@@ -76,7 +77,7 @@ async fn leadership_alternates_between_clients(layout: ClientLayout) {
         assert!(leadership.is_held());
         leadership.release().await.unwrap();
         assert_eq!(peer.request("lead 10000").await, "leading");
-        assert!(election.try_campaign("ours").await.unwrap().is_none());
+        assert!(is_busy(election.try_campaign("ours").await));
         let standing = tokio::spawn({
             let election = election.clone();
             async move { election.campaign("ours").await.unwrap() }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use leasehold::interop::ClientLayout;
 use leasehold_fixtures::interop::handover_rounds;
 use leasehold_fixtures::servers::{ServerOptions, ZooKeeperServer};
+use leasehold_testkit::is_busy;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -40,8 +41,8 @@ async fn clients_exclude_each_other(layout: ClientLayout) {
     guard.release().await.unwrap();
     assert_eq!(peer.line().await, "got");
 
-    assert!(mutex.try_lock().await.unwrap().is_none());
-    assert!(mutex.try_lock_for(Duration::from_secs(2)).await.unwrap().is_none());
+    assert!(is_busy(mutex.try_lock().await));
+    assert!(is_busy(mutex.try_lock_for(Duration::from_secs(2)).await));
     let seen = mutex.contenders().await.unwrap();
     assert!(seen.len() == 1 && seen[0].details.is_none(), "a foreign entry has no details: {seen:?}");
     let waiting = tokio::spawn(async move { mutex.lock().await.unwrap() });
@@ -63,13 +64,13 @@ async fn lock_alternates_between_clients(layout: ClientLayout) {
     let release = format!("release mutex {path}");
     let mut last = None;
     for _ in 0..handover_rounds() {
-        let guard = mutex.try_lock().await.unwrap().expect("the peer has released the lock");
+        let guard = mutex.try_lock().await.expect("the peer has released the lock");
         assert!(last < Some(guard.fencing_token()));
         last = Some(guard.fencing_token());
         assert_eq!(peer.request(&acquire).await, "busy");
         guard.release().await.unwrap();
         assert_eq!(peer.request(&acquire).await, "got");
-        assert!(mutex.try_lock().await.unwrap().is_none());
+        assert!(is_busy(mutex.try_lock().await));
         assert_eq!(peer.request(&release).await, "released");
         interop.add_acquisitions(2);
     }
@@ -129,7 +130,7 @@ async fn a_root_is_the_chroot_and_namespace_of_a_peer_without_a_login(layout: Cl
         let mut peer = Peer::start_in(layout, &format!("{endpoint}{chroot}"), namespace).await;
         assert_eq!(peer.request("acquire mutex /theirs 10000").await, "got");
         let ours = leasehold::connect(&format!("zookeeper://app:pw@{endpoint}?root={root}")).await.unwrap();
-        assert!(ours.at(layout, "/theirs").mutex().unwrap().try_lock().await.unwrap().is_none());
+        assert!(is_busy(ours.at(layout, "/theirs").mutex().unwrap().try_lock().await));
         let guard = ours.at(layout, "/locks/ours").mutex().unwrap().lock().await.unwrap();
         assert_eq!(peer.request("acquire mutex /locks/ours 300").await, "busy");
         guard.release().await.unwrap();

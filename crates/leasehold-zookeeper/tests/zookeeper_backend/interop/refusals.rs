@@ -5,6 +5,7 @@ use std::time::Duration;
 use leasehold::ErrorKind;
 use leasehold::interop::ClientLayout;
 use leasehold_fixtures::{spawn_lock, until};
+use leasehold_testkit::is_busy;
 use tokio::time::sleep;
 
 use super::fixture::*;
@@ -78,10 +79,10 @@ async fn real_programs_of_both_libraries_are_not_mixed() {
         // Different recipes cannot share a path either, if the library names their nodes
         // differently.
         let election = ours.at(other, &path).election().unwrap();
-        let stood = election.try_campaign("ours").await.map(|leadership| leadership.is_some());
+        let stood = election.try_campaign("ours").await.map(drop);
         match other {
             ClientLayout::Curator => assert_eq!(stood.unwrap_err().kind(), ErrorKind::Corrupt),
-            _ => assert!(!stood.unwrap(), "an election of kazoo is a lock"),
+            _ => assert!(is_busy(stood), "an election of kazoo is a lock"),
         }
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use leasehold::ErrorKind;
 use leasehold::interop::ClientLayout;
 use leasehold_fixtures::interop::handover_rounds;
+use leasehold_testkit::is_busy;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -46,14 +47,14 @@ async fn readers_share_and_writers_do_not(layout: ClientLayout) {
 
     assert_eq!(peer.request(&format!("acquire read {path} 0")).await, "got");
     lock.read().await.unwrap().release().await.unwrap();
-    assert!(lock.try_write().await.unwrap().is_none());
+    assert!(is_busy(lock.try_write().await));
     assert_eq!(peer.request(&format!("release read {path}")).await, "released");
 
     assert_eq!(peer.request(&format!("acquire write {path} 0")).await, "got");
-    assert!(lock.try_read().await.unwrap().is_none());
-    assert!(lock.try_write().await.unwrap().is_none());
+    assert!(is_busy(lock.try_read().await));
+    assert!(is_busy(lock.try_write().await));
     assert_eq!(peer.request(&format!("release write {path}")).await, "released");
-    lock.try_write().await.unwrap().expect("the lock is free").release().await.unwrap();
+    lock.try_write().await.expect("the lock is free").release().await.unwrap();
     interop.add_acquisitions(7);
 }
 
@@ -105,18 +106,18 @@ async fn lock_alternates_between_clients(layout: ClientLayout) {
     let [read_no_more, write_no_more] = ["read", "write"].map(|kind| format!("release {kind} {path}"));
     let mut last = None;
     for _ in 0..handover_rounds() / 2 {
-        let writer = lock.try_write().await.unwrap().expect("the peer has released the lock");
+        let writer = lock.try_write().await.expect("the peer has released the lock");
         assert!(last < Some(writer.fencing_token()));
         assert_eq!(peer.request(&read).await, "busy");
         writer.release().await.unwrap();
         assert_eq!(peer.request(&read).await, "got");
-        assert!(lock.try_write().await.unwrap().is_none());
-        let reader = lock.try_read().await.unwrap().expect("readers share the lock");
+        assert!(is_busy(lock.try_write().await));
+        let reader = lock.try_read().await.expect("readers share the lock");
         last = Some(reader.fencing_token());
         assert_eq!(peer.request(&read_no_more).await, "released");
         reader.release().await.unwrap();
         assert_eq!(peer.request(&write).await, "got");
-        assert!(lock.try_read().await.unwrap().is_none());
+        assert!(is_busy(lock.try_read().await));
         assert_eq!(peer.request(&write_no_more).await, "released");
         interop.add_acquisitions(4);
     }

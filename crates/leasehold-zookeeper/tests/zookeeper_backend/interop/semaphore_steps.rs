@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use leasehold::{ErrorKind, LossReason};
 use leasehold_fixtures::services::end_zookeeper_session;
+use leasehold_testkit::is_busy;
 use tokio::time::sleep;
 
 use super::fixture::*;
@@ -26,10 +27,10 @@ async fn cancellation_between_the_steps_leaves_nothing() {
             assert!(dropped.await.unwrap_err().is_cancelled());
         }
     }
-    assert!(semaphore.try_acquire_for(Duration::from_secs(2)).await.unwrap().is_none());
+    assert!(is_busy(semaphore.try_acquire_for(Duration::from_secs(2)).await));
     wait_for_semaphore_nodes(&outside, &path, 0, 1).await;
     assert_eq!(peer.request(&format!("release semaphore-1 {path}")).await, "released");
-    semaphore.try_acquire().await.unwrap().expect("the permit is free").release().await.unwrap();
+    semaphore.try_acquire().await.expect("the permit is free").release().await.unwrap();
     wait_for_semaphore_nodes(&outside, &path, 0, 0).await;
     interop.add_acquisitions(2);
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use leasehold::interop::ClientLayout;
 use leasehold::{ErrorKind, Semaphore, SemaphorePermit};
 use leasehold_fixtures::interop::{InteropRecorder, handover_rounds};
+use leasehold_testkit::is_busy;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::sleep;
 use zookeeper_client::Client;
@@ -60,8 +61,8 @@ async fn permit_holder_excludes_the_other_client() {
     permit.release().await.unwrap();
     assert_eq!(peer.line().await, "got");
 
-    assert!(semaphore.try_acquire().await.unwrap().is_none());
-    assert!(semaphore.try_acquire_for(Duration::from_secs(2)).await.unwrap().is_none());
+    assert!(is_busy(semaphore.try_acquire().await));
+    assert!(is_busy(semaphore.try_acquire_for(Duration::from_secs(2)).await));
     let waiting = waiting(&semaphore);
     sleep(Duration::from_millis(300)).await;
     assert!(!waiting.is_finished());
@@ -84,13 +85,13 @@ async fn permit_alternates_between_clients() {
     let release = format!("release semaphore-1 {path}");
     let mut last = None;
     for _ in 0..handover_rounds() {
-        let permit = semaphore.try_acquire().await.unwrap().expect("the peer has released the permit");
+        let permit = semaphore.try_acquire().await.expect("the peer has released the permit");
         assert!(last < Some(permit.fencing_token()));
         last = Some(permit.fencing_token());
         assert_eq!(peer.request(&acquire).await, "busy");
         permit.release().await.unwrap();
         assert_eq!(peer.request(&acquire).await, "got");
-        assert!(semaphore.try_acquire().await.unwrap().is_none());
+        assert!(is_busy(semaphore.try_acquire().await));
         assert_eq!(peer.request(&release).await, "released");
         interop.add_acquisitions(2);
     }
@@ -180,7 +181,7 @@ async fn first_come_first_served_across_clients() {
     wait_for_semaphore_nodes(&outside, &path, 2, 2).await;
     last.send(&format!("acquire semaphore-1 {path} 30000")).await;
     wait_for_semaphore_nodes(&outside, &path, 3, 2).await;
-    assert!(semaphore.try_acquire().await.unwrap().is_none());
+    assert!(is_busy(semaphore.try_acquire().await));
     held.release().await.unwrap();
     assert_eq!(first.line().await, "got");
     sleep(Duration::from_millis(200)).await;
@@ -200,12 +201,12 @@ async fn permits_are_acquired_only_singly() {
     let SharedSemaphore { semaphore, path, mut peer, mut interop, .. } = SharedSemaphore::new(3).await;
     let acquire = format!("acquire semaphore-3 {path} 0");
     assert_eq!(peer.request(&acquire).await, "got");
-    let ours = semaphore.try_acquire().await.unwrap().expect("two are free");
+    let ours = semaphore.try_acquire().await.expect("two are free");
     assert_eq!(peer.request(&acquire).await, "got");
     assert_eq!(peer.request(&acquire).await, "busy");
-    assert!(semaphore.try_acquire().await.unwrap().is_none());
+    assert!(is_busy(semaphore.try_acquire().await));
     assert_eq!(peer.request(&format!("release semaphore-3 {path}")).await, "released");
-    let more = semaphore.try_acquire().await.unwrap().expect("one is free");
+    let more = semaphore.try_acquire().await.expect("one is free");
     assert_eq!(peer.request(&acquire).await, "busy");
     ours.release().await.unwrap();
     assert_eq!(peer.request(&acquire).await, "got");
@@ -228,8 +229,8 @@ async fn permits_are_acquired_only_singly() {
 async fn each_client_applies_only_its_own_limit() {
     let SharedSemaphore { semaphore, path, mut peer, mut interop, .. } = SharedSemaphore::new(2).await;
     assert_eq!(peer.request(&format!("acquire semaphore-1 {path} 0")).await, "got");
-    let ours = semaphore.try_acquire().await.unwrap().expect("the peer's limit is not stored");
-    assert!(semaphore.try_acquire().await.unwrap().is_none());
+    let ours = semaphore.try_acquire().await.expect("the peer's limit is not stored");
+    assert!(is_busy(semaphore.try_acquire().await));
     for reply in ["got", "busy"] {
         assert_eq!(peer.request(&format!("acquire semaphore-3 {path} 0")).await, reply);
     }

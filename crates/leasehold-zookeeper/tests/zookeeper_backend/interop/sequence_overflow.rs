@@ -7,6 +7,7 @@ use leasehold::interop::ClientLayout;
 use leasehold::{Error, ErrorKind};
 use leasehold_fixtures::servers::{ServerOptions, ZooKeeperServer};
 use leasehold_fixtures::{PLAIN_SNAPSHOTS, set_counter, spawn_lock};
+use leasehold_testkit::is_busy;
 use tokio::time::sleep;
 
 use super::fixture::*;
@@ -51,7 +52,7 @@ async fn node_with_overflowed_sequence_blocks_the_lock(layout: ClientLayout) {
             _ => format!("0f8fad5bd9cb469fa16570867728950e__lock__{number}"),
         };
         create_foreign_node(&outside, &path, &name).await;
-        assert!(mutex.try_lock().await.unwrap().is_none(), "{name}");
+        assert!(is_busy(mutex.try_lock().await), "{name}");
         let waiting = spawn_lock(mutex.clone());
         sleep(Duration::from_millis(200)).await;
         assert!(!waiting.is_finished(), "{name}");
@@ -78,7 +79,7 @@ async fn own_entries_are_refused_near_sequence_overflow(layout: ClientLayout) {
     wait_for_children(&outside, &path, 2).await;
     guard.release().await.unwrap();
     assert_eq!(peer.line().await, "got");
-    assert!(mutex.try_lock().await.unwrap().is_none());
+    assert!(is_busy(mutex.try_lock().await));
     assert_eq!(peer.request(&format!("release mutex {path}")).await, "released");
     interop.add_acquisitions(2);
 
@@ -112,7 +113,7 @@ async fn only_peers_acquire_at_sequence_overflow(layout: ClientLayout) {
     assert_eq!(first.request(&acquire).await, "got");
     assert_eq!(second.request(&acquire).await, "busy");
     for holder in [1, 2] {
-        assert!(mutex.try_lock().await.unwrap().is_none(), "{holder}");
+        assert!(is_busy(mutex.try_lock().await), "{holder}");
         assert_refused(mutex.lock().await.map(drop).unwrap_err(), &path);
         assert_eq!(children(&outside, &path).await.len(), 1, "leasehold left a node");
         if holder == 1 {
@@ -125,7 +126,7 @@ async fn only_peers_acquire_at_sequence_overflow(layout: ClientLayout) {
     let both = first.request(&acquire).await == "got";
     assert!(both || layout == ClientLayout::Curator);
     assert_refused(mutex.lock().await.map(drop).unwrap_err(), &path);
-    assert!(mutex.try_lock().await.unwrap().is_none());
+    assert!(is_busy(mutex.try_lock().await));
     assert_eq!(second.request(&release).await, "released");
     if both {
         assert_eq!(first.request(&release).await, "released");
@@ -136,7 +137,7 @@ async fn only_peers_acquire_at_sequence_overflow(layout: ClientLayout) {
             assert_eq!(peer.request("lead 10000").await, "leading", "both peers lead at once");
         }
         let election = at.election().unwrap();
-        assert!(election.try_campaign("ours").await.unwrap().is_none());
+        assert!(is_busy(election.try_campaign("ours").await));
         for peer in [&mut first, &mut second] {
             assert_eq!(peer.request("resign").await, "resigned");
         }

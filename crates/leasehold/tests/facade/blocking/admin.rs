@@ -6,6 +6,7 @@ use leasehold::admin::{ContenderState, Recipe, Released};
 use leasehold::blocking::wait;
 use leasehold::memory::MemoryService;
 use leasehold::{ErrorKind, LossReason};
+use leasehold_testkit::is_busy;
 
 use super::{SHORT_TIMEOUT, open, wait_until_empty};
 
@@ -47,7 +48,7 @@ fn mutex_lists_contenders_and_asks_the_holder_to_release() {
     let owner = open(&service).mutex("one");
     let other = open(&service).mutex("one");
     let guard = owner.lock().unwrap();
-    assert!(other.try_lock_for(SHORT_TIMEOUT).unwrap().is_none());
+    assert!(is_busy(other.try_lock_for(SHORT_TIMEOUT)));
     let states: Vec<_> = owner.contenders().unwrap().iter().map(|contender| contender.state).collect();
     assert_eq!(states[0], ContenderState::Holding);
     assert!(other.ask_to_release("the other").unwrap());

@@ -8,6 +8,7 @@ use leasehold::admin::Recipe;
 use leasehold::blocking::{wait, wait_for};
 use leasehold::memory::MemoryService;
 use leasehold::{ErrorKind, blocking};
+use leasehold_testkit::is_busy;
 
 use super::{TIMEOUT, open, wait_until_empty};
 
@@ -17,7 +18,7 @@ fn blocking_and_async_handles_share_a_session() {
     let coordinator = open(&service);
     let asynchronous = coordinator.as_async().clone();
     let guard = wait(asynchronous.mutex("one").lock()).unwrap();
-    assert!(coordinator.mutex("one").try_lock().unwrap().is_none());
+    assert!(is_busy(coordinator.mutex("one").try_lock()));
     assert_eq!(service.sessions().len(), 1);
     let guard = blocking::MutexGuard::from(guard);
     wait(guard.into_async().release()).unwrap();
@@ -68,7 +69,7 @@ fn waiting_in_asynchronous_code_panics() {
         });
         assert!(service.keys("").is_empty(), "no request reached the service");
     }
-    assert!(coordinator.mutex("one").try_lock().unwrap().is_some(), "the coordinator still works");
+    assert!(!is_busy(coordinator.mutex("one").try_lock()), "the coordinator still works");
 }
 
 #[test]

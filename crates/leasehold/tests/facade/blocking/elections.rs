@@ -11,6 +11,7 @@ use leasehold::blocking::{Election, wait, wait_for};
 use leasehold::election::Candidate;
 use leasehold::memory::MemoryService;
 use leasehold::{CancellationToken, ErrorKind, LossReason};
+use leasehold_testkit::is_busy;
 use tokio::sync::oneshot;
 
 use super::{SHORT_TIMEOUT, TIMEOUT, expire, open, wait_until_empty};
@@ -26,8 +27,8 @@ fn next_candidate_leads_after_the_leader_releases() {
     let two = open(&service).election("one");
     assert_eq!(one.leader().unwrap(), None);
     let first = one.campaign("first").unwrap();
-    assert!(two.try_campaign("second").unwrap().is_none());
-    assert!(two.try_campaign_for("second", SHORT_TIMEOUT).unwrap().is_none());
+    assert!(is_busy(two.try_campaign("second")));
+    assert!(is_busy(two.try_campaign_for("second", SHORT_TIMEOUT)));
     let standing = thread::spawn({
         let two = two.clone();
         move || two.campaign("second").unwrap()
@@ -50,7 +51,7 @@ fn next_candidate_leads_after_the_leader_releases() {
     assert!(second.is_held() && second.fencing_token() > token);
     second.release().unwrap();
     wait_until_empty(&service);
-    let leadership = one.try_campaign_for("again", TIMEOUT).unwrap().unwrap();
+    let leadership = one.try_campaign_for("again", TIMEOUT).unwrap();
     drop(leadership);
     wait_until_empty(&service);
     assert_eq!(open(&service).election("\0").campaign("").unwrap_err().kind(), ErrorKind::InvalidName);

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use leasehold::blocking::{self, Coordinator, MultiLock, QuorumLock, wait};
 use leasehold::memory::MemoryService;
 use leasehold::{ErrorKind, FencingToken, LossReason};
+use leasehold_testkit::is_busy;
 
 use super::{SHORT_TIMEOUT, TIMEOUT, expire, open, wait_until_empty};
 
@@ -62,7 +63,7 @@ fn a_waiting_thread_is_granted_when_another_releases() {
     guard.release().unwrap();
     assert!(grants.recv_timeout(TIMEOUT).unwrap() > first);
     waiting.join().unwrap();
-    assert!(mutex.try_lock().unwrap().is_some(), "the lock is free after the release");
+    assert!(!is_busy(mutex.try_lock()), "the lock is free after the release");
 }
 
 #[test]
@@ -71,15 +72,15 @@ fn tries_and_time_outs_end_without_a_guard() {
     let one = open(&service);
     let two = open(&service);
     let guard = one.mutex("one").lock().unwrap();
-    assert!(two.mutex("one").try_lock().unwrap().is_none());
-    assert!(two.mutex("one").try_lock_for(Duration::ZERO).unwrap().is_none());
+    assert!(is_busy(two.mutex("one").try_lock()));
+    assert!(is_busy(two.mutex("one").try_lock_for(Duration::ZERO)));
     let timeout = Duration::from_millis(120);
     let start = Instant::now();
-    assert!(two.mutex("one").try_lock_for(timeout).unwrap().is_none());
+    assert!(is_busy(two.mutex("one").try_lock_for(timeout)));
     assert!(start.elapsed() >= timeout);
     guard.release().unwrap();
     wait_until_empty(&service);
-    let guard = two.mutex("one").try_lock_for(TIMEOUT).unwrap().unwrap();
+    let guard = two.mutex("one").try_lock_for(TIMEOUT).unwrap();
     assert!(guard.is_held());
     drop(guard);
     wait_until_empty(&service);
@@ -130,7 +131,7 @@ fn a_panic_in_the_work_gives_up_the_lock() {
     let mutex = open(&service).mutex("one");
     let panicked = catch_unwind(AssertUnwindSafe(|| mutex.with(|_| panic!("on purpose"))));
     assert!(panicked.is_err());
-    mutex.try_lock_for(TIMEOUT).unwrap().unwrap().release().unwrap();
+    mutex.try_lock_for(TIMEOUT).unwrap().release().unwrap();
 }
 
 #[test]
@@ -168,14 +169,14 @@ fn readers_share_and_writers_are_alone() {
     let two = open(&service).rw_lock("one");
     one.with_read(|_| {
         two.with_read(|held| assert!(held.is_held())).unwrap();
-        assert!(two.try_write().unwrap().is_none());
+        assert!(is_busy(two.try_write()));
     })
     .unwrap();
-    let writer = two.try_write_for(TIMEOUT).unwrap().unwrap();
-    assert!(one.try_read().unwrap().is_none());
+    let writer = two.try_write_for(TIMEOUT).unwrap();
+    assert!(is_busy(one.try_read()));
     assert!(writer.is_held() && writer.held().is_held());
     writer.release().unwrap();
-    one.with_write(|_| assert!(two.try_write().unwrap().is_none())).unwrap();
+    one.with_write(|_| assert!(is_busy(two.try_write()))).unwrap();
     assert!(service.keys("").is_empty());
 }
 
@@ -185,8 +186,8 @@ fn a_writer_becomes_a_reader() {
     let one = open(&service).rw_lock("one");
     let two = open(&service).rw_lock("one");
     let reader = one.write().unwrap().downgrade().unwrap();
-    two.try_read_for(TIMEOUT).unwrap().unwrap().release().unwrap();
-    assert!(two.try_write().unwrap().is_none());
+    two.try_read_for(TIMEOUT).unwrap().release().unwrap();
+    assert!(is_busy(two.try_write()));
     reader.release().unwrap();
 }
 
@@ -197,13 +198,13 @@ fn a_semaphore_has_its_permits() {
     let two = open(&service).semaphore("one", 3);
     let permits = one.acquire_many(2).unwrap();
     assert_eq!((permits.count(), one.limit(), one.name()), (2, 3, "one"));
-    let last = two.try_acquire().unwrap().unwrap();
-    assert!(two.try_acquire().unwrap().is_none());
-    assert!(two.try_acquire_many_for(2, SHORT_TIMEOUT).unwrap().is_none());
+    let last = two.try_acquire().unwrap();
+    assert!(is_busy(two.try_acquire()));
+    assert!(is_busy(two.try_acquire_many_for(2, SHORT_TIMEOUT)));
     permits.release().unwrap();
     assert!(two.with(|held| held.is_held()).unwrap());
     last.release().unwrap();
-    assert_eq!(two.try_acquire_many(3).unwrap().unwrap().count(), 3);
+    assert_eq!(two.try_acquire_many(3).unwrap().count(), 3);
     assert_eq!(two.acquire_many(4).unwrap_err().kind(), ErrorKind::InvalidArgument);
 }
 
@@ -218,9 +219,9 @@ fn a_multi_lock_of_two_services() {
         .unwrap();
     assert!(tokens.0.is_some() && tokens.1.is_some());
     let guard = both.lock().unwrap();
-    assert!(old.mutex("x").try_lock().unwrap().is_none() && new.mutex("x").try_lock().unwrap().is_none());
-    assert!(both.try_lock().unwrap().is_none());
-    assert!(both.try_lock_for(SHORT_TIMEOUT).unwrap().is_none());
+    assert!(is_busy(old.mutex("x").try_lock()) && is_busy(new.mutex("x").try_lock()));
+    assert!(is_busy(both.try_lock()));
+    assert!(is_busy(both.try_lock_for(SHORT_TIMEOUT)));
     guard.release().unwrap();
     services.iter().for_each(wait_until_empty);
     let error = MultiLock::new().lock().unwrap_err();
@@ -236,8 +237,8 @@ fn quorum_lock_holds_a_majority_of_three_services() {
     assert_eq!((one.name(), one.majority(), one.labels().collect::<Vec<_>>()), ("x", 2, vec!["0", "1", "2"]));
     assert!(one.with(|held| held.is_held()).unwrap());
     let guard = one.member_timeout(TIMEOUT).lock().unwrap();
-    assert!(other.try_lock().unwrap().is_none());
-    assert!(other.try_lock_for(SHORT_TIMEOUT).unwrap().is_none());
+    assert!(is_busy(other.try_lock()));
+    assert!(is_busy(other.try_lock_for(SHORT_TIMEOUT)));
     let held = guard.held();
     guard.release().unwrap();
     assert_eq!(wait(held.lost()), LossReason::Released);
@@ -258,7 +259,7 @@ fn a_guard_is_shared_by_threads() {
             scope.spawn(move || wait(shared.release()).unwrap());
         }
     });
-    assert!(shared.is_held() && mutex.try_lock().unwrap().is_none());
+    assert!(shared.is_held() && is_busy(mutex.try_lock()));
     wait(shared.release()).unwrap();
-    assert!(mutex.try_lock().unwrap().is_some());
+    assert!(!is_busy(mutex.try_lock()));
 }

@@ -16,12 +16,12 @@ fn registers_and_counters_of_several_threads() {
     let counter = open(&service).counter("two");
     assert_eq!(register.read().unwrap(), None);
     let version = register.write("a").unwrap();
-    assert_eq!(register.compare_and_set(version + 1, "b").unwrap(), None);
+    assert_eq!(register.compare_and_set(version + 1, "b").unwrap_err().kind(), ErrorKind::Conflict);
     let changed = thread::spawn({
         let register = register.clone();
         move || register.changed(version).unwrap().unwrap()
     });
-    assert!(register.compare_and_set(version, "b").unwrap().unwrap() > version);
+    assert!(register.compare_and_set(version, "b").unwrap() > version);
     assert_eq!(&changed.join().unwrap().value[..], b"b");
     thread::scope(|scope| {
         for _ in 0..4 {
@@ -29,7 +29,8 @@ fn registers_and_counters_of_several_threads() {
         }
     });
     assert_eq!(counter.read().unwrap(), 40);
-    assert!(counter.compare_and_set(40, 7).unwrap() && !counter.compare_and_set(40, 8).unwrap());
+    counter.compare_and_set(40, 7).unwrap();
+    assert_eq!(counter.compare_and_set(40, 8).unwrap_err().kind(), ErrorKind::Conflict);
     let coordinator = open(&service);
     let held = coordinator.mutex("one").lock().unwrap();
     coordinator.register("one").write_held(&held, "in time").unwrap();
@@ -46,8 +47,9 @@ fn threads_meet_at_barriers_and_latches() {
     let barrier = coordinator.barrier("one");
     let latch = coordinator.latch("two", 2);
     barrier.set().unwrap();
-    assert!(barrier.is_set().unwrap() && !barrier.wait_for(SHORT_TIMEOUT).unwrap());
-    assert!(!latch.wait_for(SHORT_TIMEOUT).unwrap());
+    assert!(barrier.is_set().unwrap());
+    assert_eq!(barrier.wait_for(SHORT_TIMEOUT).unwrap_err().kind(), ErrorKind::TimedOut);
+    assert_eq!(latch.wait_for(SHORT_TIMEOUT).unwrap_err().kind(), ErrorKind::TimedOut);
     thread::scope(|scope| {
         for _ in 0..2 {
             scope.spawn(|| {
@@ -80,7 +82,8 @@ fn stored_names_are_listed_and_deleted() {
     assert_eq!(coordinator.admin().stored(Stored::Register, "").unwrap(), ["one", "two"]);
     assert_eq!(barrier.delete().unwrap_err().kind(), ErrorKind::InUse);
     barrier.lift().unwrap();
-    assert!(register.compare_and_delete(version).unwrap() && !register.delete().unwrap());
+    register.compare_and_delete(version).unwrap();
+    assert!(!register.delete().unwrap());
     for deleted in [counter.delete(), barrier.delete(), latch.delete(), double_barrier.delete()] {
         assert!(deleted.unwrap());
     }
@@ -106,7 +109,11 @@ fn once_runs_the_work_on_only_one_thread() {
     });
     assert_eq!(runs.into_inner(), 1);
     let once = open(&service).once("one");
-    assert!(once.wait_for(SHORT_TIMEOUT).unwrap().is_none(), "a different occurrence was completed");
+    assert_eq!(
+        once.wait_for(SHORT_TIMEOUT).unwrap_err().kind(),
+        ErrorKind::TimedOut,
+        "a different occurrence was completed"
+    );
     assert_eq!(once.try_run(|_| Err::<&str, _>("failed")).unwrap().unwrap_err(), "failed");
     assert!(once.completion().unwrap().is_none());
     assert!(once.occurrence("today").wait().is_ok());

@@ -5,6 +5,7 @@ use std::thread;
 
 use leasehold::ErrorKind;
 use leasehold::memory::MemoryService;
+use leasehold_testkit::is_busy;
 
 use super::{SHORT_TIMEOUT, expire, open};
 
@@ -17,7 +18,7 @@ fn threads_share_a_load() {
     let load = |_held| cache.set(42).map(|()| 42);
     let guard = nodes[0].mutex("page").lock().unwrap();
     let flight = nodes[1].single_flight("page");
-    assert_eq!(flight.try_get_or_load_for(SHORT_TIMEOUT, lookup, load).unwrap(), None);
+    assert!(is_busy(flight.try_get_or_load_for(SHORT_TIMEOUT, lookup, load)));
     thread::scope(|scope| {
         for node in nodes.iter().cycle().take(8) {
             scope.spawn(move || {

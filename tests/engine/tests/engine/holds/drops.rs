@@ -4,6 +4,7 @@ use std::future::pending;
 
 use leasehold::composite::QuorumLock;
 use leasehold::memory::{Fault, Operation};
+use leasehold_testkit::is_busy;
 use leasehold_testkit::recipes::guards::assert_free_after_each_drop;
 use tokio::time::timeout;
 
@@ -24,7 +25,7 @@ async fn a_try_waits_for_the_withdrawal_of_a_dropped_guard_or_run() {
     let quorum = QuorumLock::new(["a", "b", "c"].into_iter().zip(nodes), "one").unwrap();
     assert_free_after_each_drop(async || quorum.try_lock().await).await;
     assert!(timeout(secs(1), job.run(|_| pending::<Result<(), ()>>())).await.is_err());
-    assert!(job.try_run(async |_| Ok::<_, ()>(())).await.unwrap().unwrap().is_some());
+    assert!(job.try_run(async |_| Ok::<_, ()>(())).await.unwrap().unwrap().ran_here());
 }
 
 #[tokio::test(start_paused = true)]
@@ -33,5 +34,5 @@ async fn an_unconfirmed_withdrawal_is_an_outage_and_a_minimum_hold_is_busy() {
     drop((node.mutex("one").lock().await, node.mutex("two").min_hold(TTL).lock().await));
     assert_eq!(node.mutex("one").try_lock().await.unwrap_err().kind(), ErrorKind::Unavailable);
     assert_eq!(node.mutex("one").try_lock_for(TICK).await.unwrap_err().kind(), ErrorKind::Unavailable);
-    assert!(node.mutex("two").try_lock().await.unwrap().is_none());
+    assert!(is_busy(node.mutex("two").try_lock().await));
 }

@@ -146,7 +146,7 @@ async fn expiry_removal_and_force_end_a_minimum_hold() {
             "removal" => assert_eq!(reason, Some(LossReason::EntryRemoved)),
             _ => assert_eq!(reason, Some(LossReason::ForceReleased)),
         }
-        let next = other.mutex("one").try_lock().await.unwrap().expect("free");
+        let next = other.mutex("one").try_lock().await.expect("free");
         next.release().await.unwrap();
         assert_eq!(entries(&service), 0);
     }
@@ -212,7 +212,7 @@ async fn limits_that_cannot_work_are_refused() {
         (mutex.clone().min_hold(secs(2)).max_hold(secs(1)), "shorter than the minimum"),
     ] {
         let errors = [
-            refused(limited.lock().await.map(Some)),
+            refused(limited.lock().await),
             refused(limited.try_lock().await),
             refused(limited.try_lock_for(secs(1)).await),
         ];

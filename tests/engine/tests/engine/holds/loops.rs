@@ -12,6 +12,7 @@ use leasehold::config::DEFAULT_GRACE;
 use leasehold::group::OwnedItem;
 use leasehold::memory::{Fault, Operation};
 use leasehold::{BoxError, Held};
+use leasehold_testkit::is_busy;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
@@ -153,12 +154,12 @@ async fn a_lock_is_busy_after_its_grace_period_until_a_forced_release() {
     let (_service, [node]) = service_with_nodes().await;
     let election = node.election("one").grace(Duration::ZERO);
     election.lead(sleep(secs(1)), |_| pending()).await.unwrap();
-    assert!(!election.is_leader() && election.try_campaign("").await.unwrap().is_none());
+    assert!(!election.is_leader() && is_busy(election.try_campaign("").await));
 
     let admin = node.admin().grace(Duration::ZERO);
     let (released, took) = timed(admin.force_release(Recipe::Election, "one", "ops")).await;
     assert!(released.is_ok() && took < secs(1), "{took:?}");
-    assert!(election.try_campaign("").await.unwrap().is_some());
+    assert!(!is_busy(election.try_campaign("").await));
 }
 
 #[tokio::test(start_paused = true)]
@@ -186,7 +187,7 @@ async fn a_passed_grace_period_frees_nested_guards_and_delays_the_coordinators_s
         pending().await
     };
     node.election("one").grace(secs(1)).lead(sleep(secs(1)), work).await.unwrap();
-    assert!(other.mutex("nested").try_lock_for(secs(1)).await.unwrap().is_some());
+    assert!(!is_busy(other.mutex("nested").try_lock_for(secs(1)).await));
 
     let (shut_down, took) = timed(node.shutdown(secs(2))).await;
     assert_eq!(shut_down.unwrap_err().kind(), ErrorKind::Unavailable);

@@ -7,6 +7,7 @@ use leasehold::memory::{Fault, MemoryService, Operation};
 use leasehold::{Coordinator, ErrorKind};
 use leasehold_core::backend::LockBackend;
 use leasehold_testkit::hooks::HookedBackend;
+use leasehold_testkit::is_busy;
 use tokio::time::Instant;
 
 use super::fixture::*;
@@ -72,10 +73,10 @@ async fn holder_acquires_and_releases_all_members() {
         let guard = one.lock_all().await;
         assert_eq!(held(&guard), vec![true; count], "members beyond the majority are acquired too");
         assert!(guard.is_held());
-        assert!(other.lock.try_lock().await.unwrap().is_none());
+        assert!(is_busy(other.lock.try_lock().await));
         let max_wait = millis(1234);
         let start = Instant::now();
-        assert!(other.lock.try_lock_for(max_wait).await.unwrap().is_none());
+        assert!(is_busy(other.lock.try_lock_for(max_wait).await));
         assert!(start.elapsed() >= max_wait && start.elapsed() <= max_wait + SLACK);
         guard.release().await.unwrap();
         members.assert_no_leftovers().await;
@@ -99,7 +100,7 @@ async fn a_hung_minority_is_given_up_on() {
         let alive: Vec<_> = (0..count).map(|at| !hung.contains(&at)).collect();
         assert_eq!(held(&guard), alive);
         // All responsive members are held, which is enough to report contention.
-        assert!(other.lock.try_lock().await.unwrap().is_none());
+        assert!(is_busy(other.lock.try_lock().await));
         assert!(start.elapsed() <= SLACK, "{hung:?} of {count}: {:?}", start.elapsed());
         let waiting = tokio::spawn(async move { other.lock.lock().await });
         tokio::time::sleep(MEMBER_TIMEOUT * 2).await;

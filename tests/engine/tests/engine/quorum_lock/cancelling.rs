@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use leasehold_testkit::is_busy;
 use leasehold_testkit::polls::{poll_counts, poll_times};
 
 use super::fixture::{Members, soon};
@@ -19,9 +20,7 @@ async fn cancelled_while_the_lock_is_free() {
             let granted = if patient {
                 poll_times(one.lock.lock(), polls, POLL_INTERVAL).await.map(Result::unwrap)
             } else {
-                poll_times(one.lock.try_lock(), polls, POLL_INTERVAL)
-                    .await
-                    .map(|tried| tried.unwrap().unwrap())
+                poll_times(one.lock.try_lock(), polls, POLL_INTERVAL).await.map(Result::unwrap)
             };
             let is_granted = granted.is_some();
             drop(granted);
@@ -85,7 +84,7 @@ async fn cancelled_during_rollback() {
         let tried = poll_times(one.lock.try_lock(), polls, POLL_INTERVAL).await;
         members.until_entries(&[0, 1, 1]).await;
         if let Some(tried) = tried {
-            assert!(tried.unwrap().is_none(), "granted without a majority");
+            assert!(is_busy(tried), "granted without a majority");
             break;
         }
     }

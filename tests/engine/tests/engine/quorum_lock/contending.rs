@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::future::try_join_all;
-use leasehold::LossReason;
 use leasehold::memory::{Fault, Operation};
+use leasehold::{LossReason, OptionalExt};
 use tokio::time::{Instant, sleep};
 
 use super::fixture::*;
@@ -107,7 +107,7 @@ async fn waiter_is_overtaken_a_bounded_number_of_times() {
             guard.release().await.unwrap();
             let mut passed = 0;
             while !waiting.is_finished() {
-                let Some(guard) = greedy.lock.try_lock().await.unwrap() else {
+                let Some(guard) = greedy.lock.try_lock().await.optional().unwrap() else {
                     sleep(millis(1)).await;
                     continue;
                 };

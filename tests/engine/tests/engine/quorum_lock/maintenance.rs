@@ -5,6 +5,7 @@ use std::time::Duration;
 use leasehold::LossReason;
 use leasehold::admin::{Recipe, Released};
 use leasehold_fixtures::until;
+use leasehold_testkit::is_busy;
 
 use super::fixture::{Members, SLACK, TTL, held, losses, soon, wait_until_idle};
 
@@ -19,7 +20,7 @@ async fn a_holder_outlives_a_rolling_restart() {
         for at in 0..count {
             members.0[at].expire_session(one.session(at));
             assert!(guard.is_held());
-            assert!(other.lock.try_lock().await.unwrap().is_none());
+            assert!(is_busy(other.lock.try_lock().await));
             until(async || held(&guard) == vec![true; count]).await;
         }
         // Long enough for any session to expire unless renewed.

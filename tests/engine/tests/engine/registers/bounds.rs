@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use leasehold::memory::{Fault, Operation};
-use leasehold::register::Updated;
 use leasehold::{Error, ErrorKind};
 use tokio::time::{Instant, sleep};
 
@@ -75,7 +74,7 @@ async fn update_respects_its_timeout() {
         runs += 1;
         Some("mine".into())
     });
-    assert_eq!(updated.await.unwrap(), Updated::TimedOut);
+    assert_eq!(updated.await.unwrap_err().kind(), ErrorKind::Conflict);
     assert!(start.elapsed() <= max_wait + Duration::from_millis(5), "{:?}", start.elapsed());
     assert!(runs > 3, "{runs}");
     service.clear_on_call();

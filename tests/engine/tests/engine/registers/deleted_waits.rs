@@ -3,8 +3,8 @@
 use std::pin::pin;
 
 use futures::StreamExt;
-use leasehold::ErrorKind;
 use leasehold::memory::{Fault, Operation};
+use leasehold::{ErrorKind, OptionalExt};
 use tokio::time::{sleep, timeout};
 
 use super::{Race, TTL};
@@ -27,16 +27,15 @@ async fn a_wait_ends_with_its_deleted_latch_whatever_is_lost() {
                 assert!(theirs.latch("one", 1).delete().await.unwrap());
                 match afterwards {
                     "a count-down" => drop(theirs.latch("one", 2).count_down().await.unwrap()),
-                    "a wait" => drop(theirs.latch("one", 1).wait_for(millis(0)).await.unwrap()),
+                    "a wait" => drop(theirs.latch("one", 1).wait_for(millis(0)).await.optional().unwrap()),
                     _ => {}
                 }
             };
             let latch = mine.latch("one", 1);
             let (passed, ()) = race.run(&service, &mine, latch.wait_for(secs(60)), rival).await;
             let context = format!("{race:?}, then {afterwards}: {passed:?}");
-            match passed {
-                Ok(passed) => assert!(passed, "{context}"),
-                Err(error) => assert_eq!(error.kind(), ErrorKind::Indeterminate, "{context}"),
+            if let Err(error) = passed {
+                assert_eq!(error.kind(), ErrorKind::Indeterminate, "{context}");
             }
             if afterwards == "nothing" {
                 assert!(!theirs.latch("one", 1).delete().await.unwrap(), "{context}");
@@ -57,9 +56,9 @@ async fn deleting_an_unused_latch_lets_no_waiter_pass() {
             matches!(deleted.as_ref().map_err(|error| error.kind()), Ok(false) | Err(ErrorKind::InUse)),
             "{context}"
         );
-        match passed {
-            Ok(passed) => assert!(!passed, "{context}"),
-            Err(error) => assert!(error.kind() == ErrorKind::Indeterminate && deleted.is_ok(), "{context}"),
+        match passed.expect_err(&context).kind() {
+            ErrorKind::TimedOut => {}
+            kind => assert!(kind == ErrorKind::Indeterminate && deleted.is_ok(), "{context}"),
         }
     }
 }
@@ -131,7 +130,7 @@ async fn a_waiter_without_a_session_passes_a_latch_that_was_reset() {
         backend.heal();
     };
     let latch = mine.latch("one", 1);
-    assert!(tokio::join!(latch.wait_for(4 * TTL), outage).0.unwrap());
+    tokio::join!(latch.wait_for(4 * TTL), outage).0.unwrap();
 }
 
 #[tokio::test(start_paused = true)]

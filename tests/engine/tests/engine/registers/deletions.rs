@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use leasehold::memory::{Fault, MemoryService, Operation};
-use leasehold::{Coordinator, Error, ErrorKind};
+use leasehold::{Coordinator, Error, ErrorKind, OptionalExt};
 use tokio::time::{sleep, timeout};
 
 use super::{Race, TTL};
@@ -13,7 +13,8 @@ use crate::fixture::{disturb, inject, millis, only_at, path, secs, service_with_
 async fn take(node: &Coordinator) -> i64 {
     let register = node.register("one");
     while let Some(seen) = register.read().await.unwrap() {
-        if register.compare_and_delete(seen.version).await.unwrap() {
+        let deleted = register.compare_and_delete(seen.version).await.optional().unwrap();
+        if deleted.is_some() {
             return String::from_utf8_lossy(&seen.value).parse().unwrap();
         }
     }
@@ -49,7 +50,7 @@ async fn a_write_is_applied_at_most_once_across_deletions() {
                 let write = async {
                     match writer {
                         "compare_and_set" => {
-                            Ok(mine.register("one").compare_and_set(0, "1").await?.is_some())
+                            Ok(mine.register("one").compare_and_set(0, "1").await.optional()?.is_some())
                         }
                         _ => mine.counter("one").add(1).await.map(|_| true),
                     }
@@ -80,7 +81,7 @@ async fn a_write_is_applied_at_most_once_across_deletions() {
 async fn delete_placeholder(service: &MemoryService, node: &Coordinator) {
     for (_, stored) in service.registers() {
         if stored.value.ends_with(b"reserved\n") {
-            node.register("one").compare_and_delete(stored.version).await.unwrap();
+            node.register("one").compare_and_delete(stored.version).await.optional().unwrap();
         }
     }
 }
@@ -97,7 +98,7 @@ async fn a_deletion_is_applied_at_most_once() {
                 let delete = async {
                     let register = mine.register("one");
                     if is_conditional {
-                        register.compare_and_delete(version).await
+                        Ok(register.compare_and_delete(version).await.optional()?.is_some())
                     } else {
                         register.delete().await
                     }
@@ -105,7 +106,9 @@ async fn a_deletion_is_applied_at_most_once() {
                 let finds_deletion = async {
                     match rival {
                         "update" => theirs.counter("one").add(1).await.unwrap() == 1,
-                        "write" if register.compare_and_set(version, "2").await.unwrap().is_some() => {
+                        "write"
+                            if register.compare_and_set(version, "2").await.optional().unwrap().is_some() =>
+                        {
                             register.write("3").await.is_err()
                         }
                         "write" => register.write("3").await.is_ok(),

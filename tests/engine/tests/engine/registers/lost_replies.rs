@@ -173,7 +173,7 @@ async fn blind_write_hides_earlier_writers() {
             seen.version
         });
         match outcome {
-            Ok(written) => assert_eq!((written, found), (Some(after), true), "{other}"),
+            Ok(written) => assert_eq!((written, found), (after, true), "{other}"),
             Err(error) => assert_eq!((error.kind(), found), (ErrorKind::Indeterminate, false), "{other}"),
         }
     }
@@ -204,7 +204,7 @@ async fn conditional_write_reports_true_outcome_after_lock_loss() {
             let context = format!("{fault:?}, removed: {removed}: {outcome:?}, then {seen:?}");
             match outcome {
                 Ok(written) => {
-                    assert_eq!((written, seen.value), (Some(seen.version), "mine".into()), "{context}")
+                    assert_eq!((written, seen.value), (seen.version, "mine".into()), "{context}")
                 }
                 Err(error) => {
                     assert!(removed && error.kind() == ErrorKind::Lost, "{context}");
@@ -223,7 +223,10 @@ async fn a_count_down_is_counted_once_whatever_is_lost() {
             for nth in 1.. {
                 let (service, [mine, theirs]) = service_with_ttl(TTL).await;
                 if created {
-                    assert!(!theirs.latch("one", 5).wait_for(Duration::ZERO).await.unwrap());
+                    assert_eq!(
+                        theirs.latch("one", 5).wait_for(Duration::ZERO).await.unwrap_err().kind(),
+                        ErrorKind::TimedOut
+                    );
                 }
                 let calls = disturb(&service, &mine, only_at(nth, fault, || {}));
                 let left = mine.latch("one", 5).count_down().await;

@@ -1,7 +1,7 @@
 //! Elections.
 
-use leasehold::Error;
 use leasehold::election::Candidate;
+use leasehold::{Error, OptionalExt};
 
 use crate::actor::Actor;
 use crate::holds::AnyGuard;
@@ -14,7 +14,8 @@ impl Actor {
                 self.hold(AnyGuard::Leader(leadership)).await
             }
             ["try", name, value] => {
-                let leadership = self.coordinator.election(name).try_campaign((*value).to_owned()).await?;
+                let leadership =
+                    self.coordinator.election(name).try_campaign((*value).to_owned()).await.optional()?;
                 self.hold_if(leadership.map(AnyGuard::Leader)).await
             }
             ["leader", name] => {

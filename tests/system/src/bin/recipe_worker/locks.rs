@@ -5,8 +5,8 @@ use std::path::Path;
 use std::pin::pin;
 use std::time::Duration;
 
-use leasehold::Error;
 use leasehold::composite::MultiLock;
+use leasehold::{Error, OptionalExt};
 use leasehold_system_tests::{FileConcurrencyCounter, FlockChecker, FlockGuard};
 use tokio::time::sleep;
 
@@ -25,7 +25,7 @@ impl Actor {
                 self.hold(AnyGuard::Mutex(guard)).await
             }
             ["try", name] => {
-                let guard = self.coordinator.mutex(name).try_lock().await?;
+                let guard = self.coordinator.mutex(name).try_lock().await.optional()?;
                 self.hold_if(guard.map(AnyGuard::Mutex)).await
             }
             _ => self.exit_on_bad_command(),
@@ -43,11 +43,11 @@ impl Actor {
                 self.hold(AnyGuard::Writer(guard)).await
             }
             ["try_read", name] => {
-                let guard = self.coordinator.rw_lock(name).try_read().await?;
+                let guard = self.coordinator.rw_lock(name).try_read().await.optional()?;
                 self.hold_if(guard.map(AnyGuard::Reader)).await
             }
             ["try_write", name] => {
-                let guard = self.coordinator.rw_lock(name).try_write().await?;
+                let guard = self.coordinator.rw_lock(name).try_write().await.optional()?;
                 self.hold_if(guard.map(AnyGuard::Writer)).await
             }
             ["stress", name, dir, times] => {
@@ -82,7 +82,7 @@ impl Actor {
                 self.hold(AnyGuard::Permit(permit)).await
             }
             ("try", []) => {
-                let permit = semaphore.try_acquire_many(count).await?;
+                let permit = semaphore.try_acquire_many(count).await.optional()?;
                 self.hold_if(permit.map(AnyGuard::Permit)).await
             }
             ("stress", [file, times]) => {

@@ -1,7 +1,7 @@
 //! Registers, counters, barriers and latches.
 
-use leasehold::Error;
 use leasehold::register::VersionedValue;
+use leasehold::{Error, OptionalExt};
 
 use crate::actor::Actor;
 
@@ -17,7 +17,7 @@ impl Actor {
                 self.report(format_args!("version {version}"));
             }
             ("compare_and_set", [version, value]) => {
-                match register.compare_and_set(self.parse(version), (*value).to_owned()).await? {
+                match register.compare_and_set(self.parse(version), (*value).to_owned()).await.optional()? {
                     Some(version) => self.report(format_args!("version {version}")),
                     None => self.report("other version"),
                 }

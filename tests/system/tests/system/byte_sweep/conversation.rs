@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use futures::FutureExt;
 use leasehold_core::admin::Recipe;
 use leasehold_core::{Coordinator, CoordinatorBuilder, ErrorKind};
+use leasehold_testkit::is_busy;
 use leasehold_testkit::proxy::{Proxy, ProxyCounts};
 use tokio::sync::Notify;
 use tokio::time::timeout;
@@ -110,8 +111,8 @@ async fn converse(
         "{name}: granted behind another entry: {entries:?}"
     );
     assert_eq!(entries.len(), 1, "{name}: {entries:?}");
-    let tried = direct.mutex(name).try_lock().await.unwrap();
-    assert!(tried.is_none(), "{name}: held twice");
+    let tried = direct.mutex(name).try_lock().await;
+    assert!(is_busy(tried), "{name}: held twice");
     let token = guard.fencing_token();
     let held = guard.held();
     // A release request makes even a short conversation include the holder's watch.

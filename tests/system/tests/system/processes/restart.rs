@@ -11,11 +11,11 @@ use std::time::Duration;
 use leasehold::admin::Recipe;
 use leasehold::interop::ClientLayout;
 use leasehold::memory::{Fault, MemoryService, Operation};
-use leasehold::{Coordinator, FencingToken};
+use leasehold::{Coordinator, ErrorKind, FencingToken};
 use leasehold_fixtures::process::{Worker, commands, test_arguments};
 use leasehold_fixtures::{spawn_lock, test_module};
 use leasehold_testkit::proxy::Proxy;
-use leasehold_testkit::soon;
+use leasehold_testkit::{is_busy, soon};
 use tempfile::TempDir;
 use tokio::time::sleep;
 
@@ -98,7 +98,7 @@ async fn a_restart_removes_the_dead_entries_of_every_recipe(service: Service) {
     old.kill().await;
 
     let node = leasehold::connect(&url).await.unwrap();
-    assert!(node.mutex("last").try_lock().await.unwrap().unwrap().fencing_token() > token);
+    assert!(node.mutex("last").try_lock().await.unwrap().fencing_token() > token);
     drop(soon(node.rw_lock("writer").read()).await.unwrap());
     drop(soon(node.semaphore("permit", 1).acquire()).await.unwrap());
     drop(soon(node.election("leader").campaign("new")).await.unwrap());
@@ -110,7 +110,7 @@ async fn a_restart_removes_the_dead_entries_of_every_recipe(service: Service) {
     // The restarted process does not overtake, and removes no living holder.
     let behind = ["next", "waiter"].map(|name| spawn_lock(node.mutex(name)));
     let next = soon(next).await.unwrap().unwrap();
-    assert!(node.mutex("minimum").try_lock_for(QUIET).await.unwrap().is_none());
+    assert!(is_busy(node.mutex("minimum").try_lock_for(QUIET).await));
     assert!(blocking.is_held() && next.is_held() && !behind.iter().any(|wait| wait.is_finished()));
     drop((next, blocking));
     for wait in behind {
@@ -155,9 +155,10 @@ async fn a_living_process_loses_nothing(service: Service) {
     let file = fs::read_dir(&directory).unwrap().next().unwrap().unwrap().path();
     let assert_kept = async |case: &str, directory: &Path| {
         let node = leasehold::connect(&url(&service, directory)).await.unwrap();
-        assert!(node.mutex("last").try_lock().await.unwrap().is_none(), "{case}");
+        assert!(is_busy(node.mutex("last").try_lock().await), "{case}");
         // A slow service gives an error.
-        assert!(!matches!(node.mutex("last").try_lock_for(QUIET).await, Ok(Some(_))), "{case}");
+        let error = node.mutex("last").try_lock_for(QUIET).await.expect_err(case);
+        assert!(matches!(error.kind(), ErrorKind::Busy | ErrorKind::Unavailable), "{error}");
     };
     assert_kept("a second start", &directory).await;
     holder.pause();
@@ -201,7 +202,7 @@ async fn included_children_keep_the_lock_and_a_foreign_value_is_no_proof() {
             kill_child();
         }
         let foreign = node.at(ClientLayout::EtcdV3, "/foreign").election().unwrap();
-        assert!(foreign.try_campaign("").await.unwrap().is_none());
+        assert!(is_busy(foreign.try_campaign("").await));
     }
 }
 
@@ -232,7 +233,7 @@ async fn after_a_death_free_locks_cost_nothing_and_a_busy_name_costs_a_read() {
         node.group("a").join("").await.unwrap(),
     );
     for _ in 0..3 {
-        assert!(node.mutex("a").try_lock().await.unwrap().is_none());
+        assert!(is_busy(node.mutex("a").try_lock().await));
     }
     assert_eq!((reads.load(Ordering::Relaxed), files()), (1, before));
 }

@@ -2,8 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use leasehold::{Error, ErrorKind, LossReason};
+use leasehold::{Error, ErrorKind, LossReason, OptionalExt};
 use leasehold_fixtures::servers::{EtcdServer, RedisServer, ServerOptions, ZooKeeperServer};
+use leasehold_testkit::is_busy;
 use leasehold_testkit::proxy::Proxy;
 use tokio::time::timeout;
 
@@ -65,7 +66,7 @@ async fn etcd_refuses_unauthorized_clients() {
         assert_eq!((error.kind(), error.backend()), (ErrorKind::PermissionDenied, Some("etcd")), "{error}");
     }
     held.release().await.unwrap();
-    assert!(ours.mutex("one").try_lock().await.unwrap().is_some(), "refused clients left no entry");
+    assert!(!is_busy(ours.mutex("one").try_lock().await), "refused clients left no entry");
 }
 
 #[tokio::test]
@@ -84,7 +85,7 @@ async fn zookeeper_refuses_unauthorized_clients() {
         );
     }
     held.release().await.unwrap();
-    assert!(ours.mutex("one").try_lock().await.unwrap().is_some(), "refused clients left no entry");
+    assert!(!is_busy(ours.mutex("one").try_lock().await), "refused clients left no entry");
 }
 
 #[tokio::test]
@@ -118,7 +119,7 @@ async fn a_busy_try_writes_nothing_on_etcd() {
         async || server.metrics().await.with("grpc_server_msg_received_total", &[("grpc_method", "Txn")]);
     let asked = requests().await;
     for _ in 0..10 {
-        assert!(b.mutex("one").try_lock().await.unwrap().is_none());
+        assert!(is_busy(b.mutex("one").try_lock().await));
     }
     assert_eq!(revision().await, before, "no commit");
     assert_eq!(requests().await - asked, 10.0, "one transaction each");
@@ -137,7 +138,7 @@ async fn a_lock_is_free_after_an_outage(url: &str, kill: impl AsyncFnOnce(), res
     tokio::time::sleep(Duration::from_secs(12)).await;
     restart().await;
     loop {
-        match mutex.try_lock().await {
+        match mutex.try_lock().await.optional() {
             Ok(Some(guard)) => return guard.release().await.unwrap(),
             Ok(None) => panic!("{url}: blocked by its own dead session"),
             Err(error) => assert_eq!(error.kind(), ErrorKind::Unavailable, "{error:?}"),

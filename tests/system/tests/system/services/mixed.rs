@@ -9,7 +9,7 @@ use leasehold::composite::{CompositeHeld, MultiLock, QuorumLock};
 use leasehold::fencing::FencedRegister;
 use leasehold_fixtures::servers::{EtcdServer, RedisServer, ServerOptions, ZooKeeperServer};
 use leasehold_fixtures::until;
-use leasehold_testkit::soon;
+use leasehold_testkit::{is_busy, soon};
 use tokio::time::sleep;
 
 #[tokio::test]
@@ -27,7 +27,7 @@ async fn a_fence_moves_from_zookeeper_to_etcd() {
         |held: &CompositeHeld| ["1 old", "2 new"].map(|label| held.member_fencing_token(label, "x").unwrap());
     let earlier = both.with(async |held| tokens(&held)).await.unwrap();
     let guard = both.lock().await.unwrap();
-    assert!(old.try_lock().await.unwrap().is_none() && new.try_lock().await.unwrap().is_none());
+    assert!(is_busy(old.try_lock().await) && is_busy(new.try_lock().await));
     let tokens = tokens(&guard);
     store.hand_over(tokens[0], tokens[1]).unwrap();
     guard.release().await.unwrap();

@@ -10,7 +10,7 @@ use leasehold::memory::MemoryService;
 use leasehold::{Coordinator, ErrorKind};
 use leasehold_fixtures::servers::{EtcdServer, ServerOptions, ZooKeeperServer};
 use leasehold_fixtures::until;
-use leasehold_testkit::soon;
+use leasehold_testkit::{is_busy, soon};
 use tokio::time::timeout;
 
 /// Runs tasks with separate connections that lock both members, listed in either order.
@@ -87,11 +87,11 @@ async fn the_second_service_is_down() {
     etcd.kill().await;
     soon(guard.lost()).await;
     assert!(!guard.member("2 new", "x").unwrap().is_held());
-    assert!(other.mutex("x").try_lock().await.unwrap().is_none(), "the other member stays");
+    assert!(is_busy(other.mutex("x").try_lock().await), "the other member stays");
     let error = guard.release().await.unwrap_err();
     assert_eq!((error.kind(), error.backend()), (ErrorKind::Lost, Some("etcd")), "{error}");
     assert!(error.to_string().contains("member \"2 new\""), "{error}");
-    let free = soon(other.mutex("x").try_lock()).await.unwrap().expect("the other member was released");
+    let free = soon(other.mutex("x").try_lock()).await.expect("the other member was released");
     free.release().await.unwrap();
 
     let start = Instant::now();
@@ -103,7 +103,7 @@ async fn the_second_service_is_down() {
         "expected a single request timeout: {:?}",
         start.elapsed()
     );
-    let free = other.mutex("x").try_lock().await.unwrap().expect("released before the call returned");
+    let free = other.mutex("x").try_lock().await.expect("released before the call returned");
     free.release().await.unwrap();
 
     let max_wait = Duration::from_secs(3);

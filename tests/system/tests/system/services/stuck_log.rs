@@ -8,6 +8,7 @@ use leasehold_core::admin::Recipe;
 use leasehold_core::backend::{Scheme, ServiceUrl};
 use leasehold_core::{Coordinator, LossReason};
 use leasehold_fixtures::servers::{EtcdServer, PostgresServer, RedisServer, ServerOptions, ZooKeeperServer};
+use leasehold_testkit::is_busy;
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
@@ -56,7 +57,7 @@ async fn locks_are_kept(scheme: impl Scheme, url: String) {
         assert!(matches!(broken.lost().await.reason(), LossReason::ForceReleased | LossReason::EntryRemoved));
 
         sleep(holder.status().borrow().ttl.unwrap() * 3 / 2).await;
-        assert!(kept.is_held() && rival.mutex("b").try_lock().await.unwrap().is_none());
+        assert!(kept.is_held() && is_busy(rival.mutex("b").try_lock().await));
         drop(kept);
         rival.mutex("b").lock().await.unwrap().release().await.unwrap();
     };

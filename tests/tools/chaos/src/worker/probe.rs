@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use leasehold_core::{Coordinator, Error};
+use leasehold_core::{Coordinator, Error, OptionalExt};
 
 use super::plan::{Recipe, WorkerPlan};
 use super::rounds::{LIMIT, lock_name};
@@ -50,12 +50,14 @@ pub(super) async fn acquire_alone(
         guard.map(|guard| Box::new(guard) as AnyGuard)
     }
     Ok(match recipe {
-        Recipe::Mutex => erase(coordinator.mutex(name).try_lock_for(limit).await?),
-        Recipe::RwLock => erase(coordinator.rw_lock(name).try_write_for(limit).await?),
+        Recipe::Mutex => erase(coordinator.mutex(name).try_lock_for(limit).await.optional()?),
+        Recipe::RwLock => erase(coordinator.rw_lock(name).try_write_for(limit).await.optional()?),
         Recipe::Semaphore => {
-            erase(coordinator.semaphore(name, LIMIT).try_acquire_many_for(LIMIT, limit).await?)
+            erase(coordinator.semaphore(name, LIMIT).try_acquire_many_for(LIMIT, limit).await.optional()?)
         }
-        Recipe::Election => erase(coordinator.election(name).try_campaign_for("candidate", limit).await?),
+        Recipe::Election => {
+            erase(coordinator.election(name).try_campaign_for("candidate", limit).await.optional()?)
+        }
     })
 }
 

@@ -5,7 +5,9 @@ use std::time::Duration;
 use leasehold_core::admin::{Admin, Recipe};
 use leasehold_core::cohort::{CohortConfig, CohortMutex};
 use leasehold_core::composite::MultiLock;
-use leasehold_core::{BoxError, CancellationToken, Coordinator, Error, Held, Schedule, Semaphore, Timetable};
+use leasehold_core::{
+    BoxError, CancellationToken, Coordinator, Error, Held, OptionalExt, Schedule, Semaphore, Timetable,
+};
 use tokio::time::{sleep, timeout};
 
 use super::{Action, Case, Obstacle};
@@ -112,7 +114,7 @@ fn mutexes() -> Vec<Case> {
             release_second_turn(cohort(node)),
         ],
         Some(action!(|other| obstacle(other.mutex("m0").lock().await?))),
-        action!(|other| other.mutex("m0").try_lock().await?.is_some()),
+        action!(|other| other.mutex("m0").try_lock().await.optional()?.is_some()),
     )
 }
 
@@ -130,7 +132,7 @@ fn rw_locks() -> Vec<Case> {
             node.rw_lock("rw").write().await?.downgrade().await?.release(),
         ],
         Some(action!(|other| obstacle(other.rw_lock("rw").write().await?))),
-        action!(|other| other.rw_lock("rw").try_write().await?.is_some()),
+        action!(|other| other.rw_lock("rw").try_write().await.optional()?.is_some()),
     )
 }
 
@@ -148,7 +150,7 @@ fn semaphores() -> Vec<Case> {
         ],
         Some(action!(|other| obstacle(semaphore(other).acquire_many(LIMIT - 1).await?))),
         // Acquire all permits to show that none leaked.
-        action!(|other| semaphore(other).try_acquire_many(LIMIT).await?.is_some()),
+        action!(|other| semaphore(other).try_acquire_many(LIMIT).await.optional()?.is_some()),
     )
 }
 
@@ -163,7 +165,7 @@ fn elections() -> Vec<Case> {
             node.election("e").lead(sleep(WAIT), failing_work),
         ],
         Some(action!(|other| obstacle(other.election("e").campaign("other").await?))),
-        action!(|other| other.election("e").try_campaign("other").await?.is_some()),
+        action!(|other| other.election("e").try_campaign("other").await.optional()?.is_some()),
     )
 }
 
@@ -178,7 +180,7 @@ fn multi_locks() -> Vec<Case> {
         ],
         // Block the second mutex, so the first is held during the wait.
         Some(action!(|other| obstacle(other.mutex("m1").lock().await?))),
-        action!(|other| multi(other).try_lock().await?.is_some()),
+        action!(|other| multi(other).try_lock().await.optional()?.is_some()),
     )
 }
 
@@ -232,7 +234,7 @@ fn registers() -> Vec<Case> {
         sleep(Duration::from_secs(1)).await;
         let after = register.read().await?;
         let version = after.as_ref().map_or(0, |value| value.version);
-        before == after && register.compare_and_set(version, "next").await?.is_some()
+        before == after && register.compare_and_set(version, "next").await.optional()?.is_some()
     });
     let registers = cases!(
         |node| [
@@ -271,7 +273,7 @@ fn registers() -> Vec<Case> {
             let barrier = other.barrier("b");
             barrier.set().await?;
             barrier.lift().await?;
-            barrier.wait_for(Duration::ZERO).await?
+            barrier.wait_for(Duration::ZERO).await.optional()?.is_some()
         }),
     );
     let onces = cases!(
