@@ -222,7 +222,7 @@ nightly member-etcd 'etcd chaos' member_etcd 3.6.17
 nightly member-zookeeper 'zookeeper chaos' member zookeeper 3.9.6
 nightly versions 'etcd zookeeper redis postgres' ci/steps/versions.sh
 nightly features 'leasehold etcd zookeeper redis sqlite kubernetes' \
-    ci/steps/features.sh '' memory blocking cron tracing metrics serde etcd etcd-tls zookeeper zookeeper-sasl zookeeper-tls redis redis-tls \
+    ci/steps/features.sh '' memory blocking cron signal tracing metrics serde etcd etcd-tls zookeeper zookeeper-sasl zookeeper-tls redis redis-tls \
     postgres postgres-tls sqlite sqlite-bundled kubernetes redis-tls,ring redis-tls,aws-lc-rs
 nightly packages 'leasehold memory tls etcd zookeeper redis testkit postgres sqlite kubernetes cli' ci/steps/release.sh --build
 nightly platforms 'leasehold memory tls etcd zookeeper redis testkit postgres sqlite' ci/steps/platforms.sh

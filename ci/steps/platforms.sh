@@ -8,7 +8,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 . ci/lib/published.sh
 
 # All features but `zookeeper-tls` and `kubernetes`, which need a C compiler for the target.
-features=etcd-tls,zookeeper-sasl,redis-tls,postgres-tls,blocking,metrics,serde,tracing
+features=etcd-tls,zookeeper-sasl,redis-tls,postgres-tls,blocking,metrics,serde,signal,tracing
 arguments=()
 for crate in $published; do
     [[ $crate == leasehold-@(cli|sqlite|kubernetes) ]] || arguments+=(--package "$crate")

@@ -78,9 +78,9 @@ consumer() (
     cargo init --quiet --vcs none --name consumer "$dir"
     awk '/^```/ { inside = /rust/; next } inside' README.md >"$dir/src/main.rs"
     cat >>"$dir/Cargo.toml" <<MANIFEST
-leasehold = { version = "$version", features = ["cron", "etcd", "zookeeper", "redis", "postgres", "kubernetes", "sqlite-bundled"] }
+leasehold = { version = "$version", features = ["cron", "signal", "etcd", "zookeeper", "redis", "postgres", "kubernetes", "sqlite-bundled"] }
 k8s-openapi = { version = "0.29", features = ["latest"] }
-tokio = { version = "1", features = ["macros", "rt-multi-thread", "signal"] }
+tokio = { version = "1", features = ["macros", "rt-multi-thread"] }
 [profile.dev]
 debug = false
 [patch.crates-io]

@@ -16,7 +16,6 @@ use std::{env, fs, process};
 
 use leasehold::{BoxError, CancellationToken};
 use rusqlite::Connection;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;
 
 use crate::databases::Databases;
@@ -27,9 +26,9 @@ const TENANTS: usize = 50;
 async fn main() -> Result<(), BoxError> {
     let url = env::args().nth(1).unwrap_or("memory://data-sync".into());
     if let Some(directory) = env::args().nth(2) {
-        let mut terminate = signal(SignalKind::terminate())?;
+        let shutdown = leasehold::shutdown_signal();
         let databases = Databases::create(PathBuf::from(directory))?;
-        return replica::run(&url, databases, tenants(), terminate.recv()).await;
+        return replica::run(&url, databases, tenants(), shutdown).await;
     }
 
     let directory = env::temp_dir().join(format!("leasehold-data-sync-{}", process::id()));

@@ -29,7 +29,7 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
     }
 
     let shutdown = CancellationToken::new();
-    let signal = stop_signal()?;
+    let signal = leasehold::shutdown_signal();
     let mut replicas = JoinSet::new();
     for port in ports {
         let listener = TcpListener::bind(("127.0.0.1", port)).await?;
@@ -43,18 +43,4 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
         outcome??;
     }
     Ok(())
-}
-
-/// Returns a future that completes on Ctrl-C, or on SIGTERM, with which Kubernetes stops a pod.
-fn stop_signal() -> std::io::Result<impl Future<Output = ()>> {
-    use tokio::signal::unix::{SignalKind, signal};
-
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    let mut terminate = signal(SignalKind::terminate())?;
-    Ok(async move {
-        tokio::select! {
-            _ = interrupt.recv() => {}
-            _ = terminate.recv() => {}
-        }
-    })
 }

@@ -50,6 +50,8 @@ pub use client::builder::CoordinatorBuilder;
 pub use client::coordinator::Coordinator;
 pub use client::guard::{Guard, SharedGuard};
 pub use client::lock::Lock;
+#[cfg(feature = "signal")]
+pub use client::signal::shutdown_signal;
 pub use contract::fencing_token::FencingToken;
 pub use contract::loss::{Loss, LossCause, LossReason};
 pub use engine::held::Held;

@@ -8,7 +8,6 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use kube::runtime::controller::{Action, Controller};
 use kube::{Api, Client, ResourceExt};
 use leasehold::Held;
-use tokio::signal::unix::{SignalKind, signal};
 
 async fn reconcile(object: Arc<ConfigMap>, held: Arc<Held>) -> Result<Action, kube::Error> {
     // A paused leader can continue after its successor, so send the token with each write.
@@ -18,7 +17,7 @@ async fn reconcile(object: Arc<ConfigMap>, held: Arc<Held>) -> Result<Action, ku
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let mut terminate = signal(SignalKind::terminate())?;
+    let shutdown = leasehold::shutdown_signal();
     let url = std::env::var("LEASEHOLD_URL").unwrap_or("kubernetes://locks".into());
     let coordinator = leasehold::connect(&url).await?;
     let objects = Api::<ConfigMap>::default_namespaced(Client::try_default().await?);
@@ -26,7 +25,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     // After a loss, `lead` drops the controller with its running reconciliations, and campaigns
     // again. After SIGTERM, the reconciliations finish first.
     let election = coordinator.election("controller").value(std::env::var("HOSTNAME").unwrap_or_default());
-    let leading = election.lead(terminate.recv(), async |held| {
+    let leading = election.lead(shutdown, async |held| {
         Controller::new(objects.clone(), Default::default())
             .graceful_shutdown_on(held.cancellation_token().cancelled_owned())
             .run(reconcile, |_, _, _| Action::requeue(Duration::from_secs(5)), Arc::new(held.clone()))

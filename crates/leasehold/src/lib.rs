@@ -76,6 +76,8 @@ pub mod guide;
 
 pub use connect::{builder, connect, connect_lazy};
 pub use connector::Connector;
+#[cfg(feature = "signal")]
+pub use leasehold_core::shutdown_signal;
 pub use leasehold_core::{
     BoxError, Coordinator, CoordinatorBuilder, Election, Error, ErrorKind, FencingToken, Guard, Held, Hold,
     IntoValue, Leadership, Lock, Loss, LossCause, LossReason, Mutex, MutexGuard, Once, OptionalExt, Register,

@@ -16,6 +16,8 @@ mod register_requests;
 pub(crate) mod register_wait;
 pub(crate) mod register_write;
 pub(crate) mod requests;
+#[cfg(feature = "signal")]
+pub(crate) mod signal;
 mod update_turns;
 pub(crate) mod work;
 pub(crate) mod work_loop;

@@ -100,18 +100,18 @@ impl Driver {
 }
 
 /// A thread with a runtime. It starts on first use, and ends with the process.
-struct LibraryThread {
+pub(crate) struct LibraryThread {
     name: &'static str,
     enable: fn(&mut Builder) -> &mut Builder,
     started: Mutex<Option<Handle>>,
 }
 
 impl LibraryThread {
-    const fn new(name: &'static str, enable: fn(&mut Builder) -> &mut Builder) -> Self {
+    pub(crate) const fn new(name: &'static str, enable: fn(&mut Builder) -> &mut Builder) -> Self {
         Self { name, enable, started: Mutex::new(None) }
     }
 
-    fn runtime(&self) -> Result<Handle, Error> {
+    pub(crate) fn runtime(&self) -> Result<Handle, Error> {
         let mut started = self.started.lock();
         if let Some(handle) = &*started {
             return Ok(handle.clone());

@@ -308,3 +308,9 @@ pub(super) fn renewal_late(origin: Origin, session: &dyn Session, remaining: Dur
         warn!(target: TARGET, backend, session, remaining, "renewal late");
     });
 }
+
+#[cfg(feature = "signal")]
+pub(crate) fn signal_handler_failed(error: std::io::Error) {
+    // In place, because the system may also refuse the thread of the queue.
+    super::Delivery::InPlace.deliver(&EVENTS, move || warn!(target: TARGET, %error, "signal handler failed"));
+}

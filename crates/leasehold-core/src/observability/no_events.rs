@@ -101,3 +101,6 @@ pub(super) fn risky_setup(_: Origin, _: Finding) {}
 pub(super) fn session_closed(_: Origin, _: &dyn Session) {}
 
 pub(super) fn renewal_late(_: Origin, _: &dyn Session, _: Duration) {}
+
+#[cfg(feature = "signal")]
+pub(crate) fn signal_handler_failed(_: std::io::Error) {}

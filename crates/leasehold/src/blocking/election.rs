@@ -115,7 +115,7 @@ impl Election {
     ///
     /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// let coordinator = blocking::connect("memory://")?;
-    /// let shutdown = CancellationToken::new(); // a signal handler's thread cancels a clone
+    /// let shutdown = CancellationToken::new(); // or pass `leasehold::shutdown_signal()`
     /// let election = coordinator.election("scheduler").value("10.0.0.7:4000");
     /// election.lead(shutdown.cancelled(), |held| loop {
     ///     held.check_stop()?;

@@ -10,7 +10,6 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use leasehold::observability::{self, Alerts};
 use leasehold::{BoxError, FencingToken, Held};
 use metrics_exporter_prometheus::PrometheusBuilder;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;
 
 /// Seconds between runs.
@@ -21,7 +20,7 @@ async fn main() -> Result<(), BoxError> {
     let port = env::var("METRICS_PORT")?.parse::<u16>()?;
     PrometheusBuilder::new().with_http_listener(([127, 0, 0, 1], port)).install()?;
     observability::describe_metrics();
-    let mut sigterm = signal(SignalKind::terminate())?;
+    let shutdown = leasehold::shutdown_signal();
 
     let alerts = Alerts::new(|alert| println!("alert: {alert}"));
     let builder = leasehold::builder(&env::var("LEASEHOLD_URL")?)?;
@@ -30,7 +29,7 @@ async fn main() -> Result<(), BoxError> {
 
     // Campaigns again after an error or a loss. On SIGTERM, the current run finishes and the next
     // process takes over immediately.
-    coordinator.election("report").lead(sigterm.recv(), lead).await?;
+    coordinator.election("report").lead(shutdown, lead).await?;
     Ok(coordinator.shutdown(Duration::from_secs(10)).await?)
 }
 

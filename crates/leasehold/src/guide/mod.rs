@@ -5,6 +5,7 @@
 #![doc = include_str!("README.md")]
 
 // Start
+#[cfg(any(feature = "signal", not(doctest)))] // an example needs the feature
 pub mod starting {
     #![doc = include_str!("links.txt")]
     #![doc = include_str!("starting.md")]
@@ -24,11 +25,12 @@ pub mod locking {
     #![doc = include_str!("links.txt")]
     #![doc = include_str!("locking.md")]
 }
+#[cfg(any(feature = "signal", not(doctest)))] // an example needs the feature
 pub mod leading {
     #![doc = include_str!("links.txt")]
     #![doc = include_str!("leading.md")]
 }
-#[cfg(any(feature = "cron", not(doctest)))] // the examples need the feature
+#[cfg(any(all(feature = "cron", feature = "signal"), not(doctest)))] // the examples need both
 pub mod scheduling {
     #![doc = include_str!("links.txt")]
     #![doc = include_str!("scheduling.md")]
@@ -102,6 +104,7 @@ pub mod timeouts {
     #![doc = include_str!("links.txt")]
     #![doc = include_str!("timeouts.md")]
 }
+#[cfg(any(feature = "signal", not(doctest)))] // an example needs the feature
 pub mod shutdown {
     #![doc = include_str!("links.txt")]
     #![doc = include_str!("shutdown.md")]
@@ -173,6 +176,6 @@ pub mod conformance_table {
 }
 
 // The examples in the repository's README are doc tests.
-#[cfg(all(doctest, feature = "cron"))]
+#[cfg(all(doctest, feature = "cron", feature = "signal"))]
 #[doc = include_str!(concat!("../../", env!("CARGO_PKG_README")))]
 mod readme {}

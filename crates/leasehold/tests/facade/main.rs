@@ -6,6 +6,8 @@ mod blocking;
 mod closures;
 #[cfg(feature = "memory")]
 mod connector;
+#[cfg(all(unix, feature = "blocking", feature = "memory", feature = "signal"))]
+mod signals;
 #[cfg(all(feature = "cron", feature = "memory"))]
 mod summer_time;
 #[cfg(feature = "memory")]
