@@ -8,7 +8,10 @@
 
 use std::time::Duration;
 
+use leasehold::admin::Recipe;
 use leasehold_fixtures::servers::{EtcdServer, ServerOptions, ZooKeeperServer};
+use leasehold_fixtures::until;
+use leasehold_testkit::is_busy;
 use leasehold_testkit::proxy::Proxy;
 use tokio::task::JoinSet;
 
@@ -55,4 +58,56 @@ async fn a_thousand_tasks_share_one_connection_to_zookeeper() {
     let waiters = a_thousand_wait(&format!("zookeeper://{}", proxy.endpoint())).await;
     assert_eq!(proxy.connections(), 1);
     waiters.join_all().await;
+}
+
+/// Lets a task per item take one of four permits. Returns the bytes from the server per permit.
+async fn bytes_per_permit(url: &str, proxy: &Proxy, tasks: usize) -> usize {
+    const PERMITS: u32 = 4;
+    const PLACES: usize = 128;
+    let coordinator = leasehold::connect(url).await.unwrap();
+    let admin = coordinator.admin();
+    let semaphore = coordinator.semaphore("uploads", PERMITS);
+    let all = semaphore.acquire_many(PERMITS).await.unwrap();
+
+    let mut waiters = JoinSet::new();
+    for item in 0..tasks {
+        let semaphore = semaphore.clone();
+        let work = Duration::from_millis(5 + item as u64 % 20);
+        waiters.spawn(async move { semaphore.with(|_held| tokio::time::sleep(work)).await.unwrap() });
+    }
+    until(async || admin.contenders(Recipe::Semaphore, "uploads").await.unwrap().len() > tasks.min(PLACES))
+        .await;
+    assert!(!is_busy(coordinator.mutex("unrelated").try_lock().await));
+
+    let before = proxy.counts().reply_bytes;
+    drop(all);
+    waiters.join_all().await;
+    (proxy.counts().reply_bytes - before) / tasks
+}
+
+async fn check_a_task_per_item(scheme: &str, endpoint: &str) {
+    let proxy = Proxy::start(endpoint).await;
+    let url = format!("{scheme}://{}?connect_timeout=60s&request_timeout=60s", proxy.endpoint());
+
+    let few = bytes_per_permit(&url, &proxy, 100).await;
+    for tasks in [1_600, 4_000] {
+        let many = bytes_per_permit(&url, &proxy, tasks).await;
+
+        println!("{scheme}: {few} bytes per permit with 100 tasks, {many} with {tasks}");
+        assert!(many <= 4 * few);
+    }
+}
+
+#[tokio::test]
+#[ignore = "takes too long for the gate"]
+async fn a_task_per_item_costs_a_bounded_traffic_on_etcd() {
+    let server = EtcdServer::start(ServerOptions::default()).await;
+    check_a_task_per_item("etcd", &server.endpoint()).await;
+}
+
+#[tokio::test]
+#[ignore = "takes too long for the gate"]
+async fn a_task_per_item_costs_a_bounded_traffic_and_fills_no_session_on_zookeeper() {
+    let server = ZooKeeperServer::start(ServerOptions::default().tick_time(Duration::from_secs(2))).await;
+    check_a_task_per_item("zookeeper", &server.endpoint()).await;
 }

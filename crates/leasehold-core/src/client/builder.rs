@@ -464,6 +464,7 @@ impl CoordinatorBuilder {
             random_source: self.random_source,
             alerts: Arc::new(AlertSink { alerts: self.alerts, delivery, runtime: driver.handle().clone() }),
             long_waits: Default::default(),
+            queue_places: Default::default(),
             recovery_options: self.recovery,
             recovery,
             withdrawals: Default::default(),

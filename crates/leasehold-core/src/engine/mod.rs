@@ -11,6 +11,7 @@ pub(crate) mod hold_task;
 mod long_waits;
 mod open_holds;
 pub(crate) mod queue_entry;
+mod queue_places;
 pub(crate) mod reconciliation;
 pub(crate) mod recovery;
 pub(crate) mod register_view;
@@ -44,6 +45,7 @@ use crate::endpoints::connect_retry::ConnectLimit;
 use crate::engine::driver::Driver;
 use crate::engine::long_waits::LongWaits;
 use crate::engine::open_holds::OpenHolds;
+use crate::engine::queue_places::QueuePlaces;
 use crate::engine::reconciliation::Beliefs;
 use crate::engine::recovery::{Recovery, RecoveryOptions};
 use crate::engine::register_view::RegisterView;
@@ -74,6 +76,7 @@ pub(crate) struct Engine {
     pub(crate) random_source: RandomSource,
     pub(crate) alerts: Arc<AlertSink>,
     pub(crate) long_waits: LongWaits,
+    pub(crate) queue_places: PathCache<QueuePlaces>,
     pub(crate) recovery_options: RecoveryOptions,
     pub(crate) recovery: Option<Recovery>,
     pub(crate) withdrawals: Withdrawals,

@@ -42,6 +42,10 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// requests (FIFO), unless they give up or lose their session. Each acquisition has its own queue
 /// entry, so two tasks exclude each other like two machines.
 ///
+/// A coordinator has at most 128 waiting entries in the queue of any lock. Further tasks wait in
+/// the process, in their order. Until they have an entry, other processes and tries can overtake
+/// them.
+///
 /// A `Mutex` is a name and a [`Coordinator`]. Creating it performs no I/O. The lock is not
 /// reentrant: a task that locks a name twice deadlocks, and logs a
 /// [warning](crate::observability) after 10 s.

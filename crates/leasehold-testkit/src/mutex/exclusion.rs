@@ -7,7 +7,10 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::adapters::MutexFixture;
-use crate::fixture::{ExclusionChecker, WATCH_SETUP_TIME, release_when_granted, soon, spawn, wait_until};
+use crate::fixture::{
+    ExclusionChecker, WATCH_SETUP_TIME, acquire_and_release, granted, release_when_granted, soon, spawn,
+    wait_until,
+};
 use crate::is_busy;
 
 pub(super) async fn many_contenders_one_holder(fixture: MutexFixture) {
@@ -232,5 +235,25 @@ pub(super) async fn a_release_wakes_one_waiter(fixture: MutexFixture) {
     // some waiters slept through several releases.
     assert_eq!(counts.wake_ups() - before.0, WAITERS, "one wake-up per release");
     assert!(counts.reads() - before.1 <= WAITERS, "at most one read per wake-up");
+    fixture.wait_until_empty().await;
+}
+
+pub(super) async fn a_backlog_waits_in_the_process(fixture: MutexFixture) {
+    const PLACES: usize = 128;
+    let node = fixture.node().await;
+    let observer = fixture.observer().await;
+    let guard = node.mutex("one").lock().await.expect("free");
+    let queued: Vec<_> = (0..PLACES).map(|_| spawn(node.mutex("one").lock())).collect();
+    observer.wait_for_len("one", 1 + PLACES).await;
+
+    let local: Vec<_> = (0..5).map(|_| spawn(node.mutex("one").with(async |_held| ()))).collect();
+    acquire_and_release("another lock has its own places", node.mutex("two").lock()).await;
+    assert_eq!(observer.queue("one").entries().await.expect("listed").len(), 1 + PLACES);
+
+    queued.iter().for_each(|waiter| waiter.abort());
+    guard.release().await.expect("released");
+    for waiter in local {
+        granted("a local waiter gets a place", waiter).await;
+    }
     fixture.wait_until_empty().await;
 }

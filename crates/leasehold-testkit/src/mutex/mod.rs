@@ -7,9 +7,9 @@
 //! one permit, the write lock and the election.
 //!
 //! The table in [`conformance`](crate::conformance#behaviours) lists the proven behaviours. Further
-//! cases are `a_holder_outlives_its_ttl`, `a_release_wakes_one_waiter`,
-//! `a_removed_waiter_is_not_granted`, `a_blocked_application_keeps_its_locks`, and the group
-//! `lifecycle`, which tests the coordinator.
+//! cases are `a_holder_outlives_its_ttl`, `a_backlog_waits_in_the_process`,
+//! `a_release_wakes_one_waiter`, `a_removed_waiter_is_not_granted`,
+//! `a_blocked_application_keeps_its_locks`, and the group `lifecycle`, which tests the coordinator.
 
 pub(crate) mod adapters;
 mod cancel;
@@ -87,6 +87,7 @@ table! {
     exclusion::first_come_first_served [8]
     exclusion::tasks_of_one_session_exclude_each_other [6]
     exclusion::a_hundred_tasks [21]
+    exclusion::a_backlog_waits_in_the_process
     exclusion::a_release_wakes_one_waiter
     exclusion::try_lock_from_several_nodes [7]
     exclusion::try_lock_does_not_overtake [7]

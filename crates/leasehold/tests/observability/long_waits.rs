@@ -98,3 +98,23 @@ async fn the_waiter_of_a_single_flight_is_reported_like_any_waiter() {
     assert!(is_busy(wait.await));
     assert_eq!(test_service.trace.event(WARNING).seconds("waited").round(), 10.0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_gauge_and_the_events_include_the_wait_in_the_process() {
+    let test_service = TestService::new();
+    let node = test_service.node().await;
+    let _guard = node.mutex("a").lock().await.unwrap();
+    let mut tasks = JoinSet::new();
+    for _ in 0..300 {
+        let mutex = node.mutex("a");
+        tasks.spawn(async move { assert!(is_busy(mutex.try_lock_for(SECOND).await)) });
+    }
+
+    run_until_idle().await;
+    assert_eq!(gauges(&test_service), [300.0, 0.0]);
+
+    tasks.join_all().await;
+    assert_eq!(gauges(&test_service), [0.0, 0.0]);
+    assert_eq!(test_service.trace.events("timed out").len(), 300);
+    assert!(test_service.trace.events("failed").is_empty());
+}

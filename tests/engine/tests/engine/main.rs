@@ -1,6 +1,7 @@
 //! The engine and the recipes over the memory service with injected faults. Time is paused, except
 //! in tests of threads.
 
+mod backlog;
 mod costs;
 mod double_barrier;
 mod edges;

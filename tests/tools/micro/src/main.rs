@@ -24,6 +24,9 @@ leasehold-micro SCENARIO ROUNDS
   tokio-mutex      like mutex, with tokio's in-process mutex
   tokio-handoff    like handoff, with tokio's mutex";
 
+/// The most waiting entries of a coordinator in a queue.
+const PLACES_PER_QUEUE: usize = 128;
+
 /// Cohort limits that no run reaches.
 const ENDLESS: CohortConfig = CohortConfig::new()
     .max_turns(u32::MAX)
@@ -86,7 +89,7 @@ async fn run(scenario: &str, rounds: usize) -> Result<(), Failure> {
                 tokio::spawn(async move { mutex.lock().await });
                 yield_now().await;
             }
-            while mutex.contenders().await?.len() <= rounds {
+            while mutex.contenders().await?.len() <= rounds.min(PLACES_PER_QUEUE) {
                 yield_now().await;
             }
             // Exit without freeing the waiters' memory.

@@ -14,6 +14,9 @@
 //!    is a *refusal*, and becomes the result.
 //! 5. **A persistent acquisition [waits out refusals](crate::engine::stall).** It pauses before the
 //!    next attempt, and so after the withdrawal: a pausing task could not notice its grant.
+//! 6. **A caller without a [place](crate::engine::queue_places) is `Waiting`** once an entry ahead
+//!    waits for contenders. The phase lasts through its first enqueue. In a backlog with equal
+//!    timeouts, each caller gets its place just before its deadline, and this is no outage.
 
 use std::future::{Future, pending};
 use std::pin::{Pin, pin};
@@ -32,6 +35,7 @@ use crate::contract::key_path::KeyKind;
 use crate::contract::loss::LossReason;
 use crate::engine::hold_task::Grant;
 use crate::engine::queue_entry::QueueEntry;
+use crate::engine::queue_places::{QueuePlace, QueuePlaces};
 use crate::engine::stall::Stall;
 use crate::engine::{Engine, LiveSession, NoSession};
 use crate::error::{Error, ErrorKind};
@@ -53,6 +57,8 @@ pub(super) struct Caller<'a> {
     /// `None` once the caller has its result.
     reply: Option<oneshot::Sender<AcquireResult>>,
     phase: Phase,
+    /// Dropped at the grant, or with the task.
+    place: Option<QueuePlace>,
     /// The latest attempt.
     attempt: Option<AttemptId>,
     /// The latest transient error of this attempt.
@@ -94,6 +100,7 @@ impl<'a> Caller<'a> {
             deadline: Deadline::new(now, options.timeout, acquisition.engine.request_timeout),
             reply: Some(reply),
             phase: Phase::Enqueuing,
+            place: None,
             attempt: None,
             last_error: None,
             stall: options.is_persistent.then(|| Box::new(Stall::new(&acquisition.engine))),
@@ -114,6 +121,43 @@ impl<'a> Caller<'a> {
 
     pub(super) fn has_attempted(&self) -> bool {
         self.attempt.is_some()
+    }
+
+    /// Takes a place in the queue, if the acquisition needs one. A caller that stops meanwhile gets
+    /// its result instead.
+    pub(super) async fn wait_for_place(&mut self) {
+        let Acquisition { engine, request, .. } = self.acquisition;
+        if self.is_try() || !request.options.rule.excludes() {
+            return;
+        }
+
+        let places = engine.queue_places.get_or_insert_with(&request.path, QueuePlaces::new);
+        self.place = match places.try_take() {
+            Some(place) => Some(place),
+            // Boxed, because this rarely used future would enlarge every acquisition task.
+            None => Box::pin(self.wait_locally(&places)).await,
+        };
+    }
+
+    async fn wait_locally(&mut self, places: &Arc<QueuePlaces>) -> Option<QueuePlace> {
+        self.waiter = Some(self.reporter.track_waiter());
+
+        let mut place = pin!(places.take());
+        loop {
+            tokio::select! {
+                biased;
+                () = places.wait_blocked(), if self.phase != Phase::Waiting => self.begin_waiting(),
+                stop = self.wait_stopped() => {
+                    self.respond_to_stop(stop);
+                    return None;
+                }
+                place = &mut place => return Some(place),
+            }
+        }
+    }
+
+    pub(super) fn free_place(&mut self) {
+        self.place = None;
     }
 
     /// Waits for the session of the next attempt. Returns `None` if no attempt follows.
@@ -141,10 +185,22 @@ impl<'a> Caller<'a> {
     }
 
     pub(super) fn begin_attempt(&mut self, attempt: AttemptId) {
-        self.phase = Phase::Enqueuing;
+        // The first attempt keeps the phase of the wait for a place.
+        if self.has_attempted() {
+            self.phase = Phase::Enqueuing;
+            self.set_waiting_flag(false);
+        }
+
         self.attempt = Some(attempt);
         self.last_error = None;
-        self.set_waiting_flag(false);
+    }
+
+    /// Ends an attempt without a grant.
+    pub(super) fn end_attempt(&mut self) {
+        self.deadline.resume();
+        if let Some(place) = &mut self.place {
+            place.mark_unblocked();
+        }
     }
 
     pub(super) fn begin_waiting(&mut self) {
@@ -153,6 +209,9 @@ impl<'a> Caller<'a> {
         self.waiter.get_or_insert_with(|| self.reporter.track_waiter());
         if let Some(stall) = &mut self.stall {
             stall.end();
+        }
+        if let Some(place) = &mut self.place {
+            place.mark_blocked();
         }
         self.set_waiting_flag(true);
     }

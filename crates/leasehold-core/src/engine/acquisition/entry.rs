@@ -150,7 +150,7 @@ pub(super) async fn give_up(entry: &QueueEntry, caller: &mut Caller<'_>) -> Atte
 /// Ensures that the entry neither exists nor can appear later. A caller that stops meanwhile gets
 /// its result immediately.
 pub(super) async fn withdraw(entry: &QueueEntry, caller: &mut Caller<'_>) {
-    caller.deadline.resume();
+    caller.end_attempt();
     if !entry.may_exist() {
         return;
     }

@@ -35,6 +35,7 @@
 //! |---|---|
 //! | [`caller`] | cancellation, errors and the result |
 //! | [`deadline`] | the caller's timeout |
+//! | [`queue_places`](crate::engine::queue_places) | the bound on waiting entries |
 //! | [`entry`] | the enqueue and the withdrawal, with lost replies |
 //! | [`waiter`] | reads of the queue, and wake-ups |
 //! | [`waiting_line`](crate::engine::waiting_line) | the waiters of a semaphore |
@@ -71,6 +72,9 @@ use crate::rules::Decision;
 async fn run(acquisition: Acquisition, reply: oneshot::Sender<AcquireResult>) {
     let mut caller = Caller::new(&acquisition, reply);
 
+    // A coordinator has a limited number of places in each queue. A backlog waits here.
+    caller.wait_for_place().await;
+
     // 1. Get a session. The loop ends when the caller has its result, such as a timeout.
     while let Some(session) = caller.wait_for_session().await {
         let mut entry = acquisition.new_entry(session);
@@ -81,6 +85,7 @@ async fn run(acquisition: Acquisition, reply: oneshot::Sender<AcquireResult>) {
             Ok(granted) => {
                 let (grant, mut hold) = acquisition.begin_hold(entry, granted);
                 caller.respond(Ok(Some(grant)));
+                caller.free_place();
                 return hold.run().await;
             }
             // 6. Withdraw the entry, so that it blocks no contender.

@@ -24,7 +24,10 @@ use crate::util::acquire_timeout::AcquireTimeout;
 ///
 /// Contenders of all processes are granted in the order in which the service received their
 /// requests. Smaller requests never overtake a large request, so large requests do not starve. A
-/// try never overtakes a waiter.
+/// try never overtakes a waiter in the queue.
+///
+/// Any number of tasks can wait. As with a [`Mutex`](crate::Mutex), the first 128 of a coordinator
+/// wait in the queue, and the rest in the process.
 ///
 /// A `Semaphore` is a name, a limit and a [`Coordinator`]. Creating it performs no I/O. There is no
 /// stored permit counter: the permits in use are the entries in the queue. So a crashed process's

@@ -1,0 +1,178 @@
+//! Attacks on the argument of the places: more waiting tasks than a queue has places.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures::future::{join_all, try_join_all};
+use leasehold::cohort::CohortConfig;
+use leasehold::memory::{Fault, Operation};
+use leasehold::{Coordinator, Error, ErrorKind, FencingToken};
+use leasehold_testkit::{is_busy, soon};
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep};
+
+use crate::fixture::*;
+
+const PLACES: usize = 128;
+const TASKS: usize = 3 * PLACES;
+
+type Waiter = JoinHandle<Result<FencingToken, Error>>;
+
+/// Starts tasks that take the mutex `one` in turn, a millisecond apart.
+async fn spawn_waiters(node: &Coordinator, count: usize, timeout: Duration) -> Vec<Waiter> {
+    let mut waiters = Vec::new();
+    for _ in 0..count {
+        let mutex = node.mutex("one");
+        waiters.push(tokio::spawn(async move {
+            mutex.try_lock_for(timeout).await?.with(async |held| held.fencing_token()).await
+        }));
+        wait_until_idle().await;
+    }
+    waiters
+}
+
+async fn tokens(waiters: Vec<Waiter>) -> Vec<FencingToken> {
+    let outcomes = soon(try_join_all(waiters)).await.unwrap();
+    outcomes.into_iter().map(Result::unwrap).collect()
+}
+
+async fn assert_all_fail(waiters: Vec<Waiter>, kind: ErrorKind) {
+    for (index, waiter) in waiters.into_iter().enumerate() {
+        assert_eq!(soon(waiter).await.unwrap().unwrap_err().kind(), kind, "task {index}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backlog_is_served_in_order_and_lets_another_process_in() {
+    let (service, [node, other]) = service_with_nodes().await;
+    let guard = node.mutex("one").lock().await.unwrap();
+    let mut waiters = spawn_waiters(&node, TASKS, Duration::MAX).await;
+    assert_eq!(entries(&service), 1 + PLACES);
+
+    let latecomer = spawn_waiters(&other, 1, Duration::MAX).await.remove(0);
+    drop(guard);
+
+    waiters.insert(PLACES, latecomer);
+    assert!(tokens(waiters).await.is_sorted());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiter_keeps_its_place_in_the_next_session() {
+    let (service, [node, holder]) = service_with_nodes().await;
+    let guard = holder.mutex("one").lock().await.unwrap();
+    let waiters = spawn_waiters(&node, TASKS, Duration::MAX).await;
+
+    service.expire_session(session_of(&node).unwrap());
+    sleep(TTL).await;
+    assert_eq!(entries(&service), 1 + PLACES);
+    drop(guard);
+
+    let mut tokens = tokens(waiters).await;
+    tokens[..PLACES].sort();
+    assert!(tokens.is_sorted());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cancelled_waiter_frees_its_place_only_after_its_withdrawal() {
+    let (service, [node]) = service_with_nodes().await;
+    let guard = node.mutex("one").lock().await.unwrap();
+    let cancelled = spawn_waiters(&node, PLACES, Duration::MAX).await;
+    let remaining = spawn_waiters(&node, PLACES, Duration::MAX).await;
+
+    inject(&service, Operation::Withdraw, Fault::Refuse);
+    cancelled.iter().for_each(Waiter::abort);
+    sleep(secs(3)).await;
+    assert_eq!(entries(&service), 1 + PLACES);
+
+    service.clear_on_call();
+    drop(guard);
+    assert_eq!(tokens(remaining).await.len(), PLACES);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cancelled_local_wait_sends_nothing_and_loses_no_place() {
+    let (service, [node]) = service_with_nodes().await;
+    let _guard = node.mutex("one").lock().await.unwrap();
+    let cancelled = spawn_waiters(&node, TASKS, Duration::MAX).await;
+    let _remaining = spawn_waiters(&node, TASKS, Duration::MAX).await;
+    let enqueues = inject(&service, Operation::Enqueue, Fault::None);
+
+    cancelled.iter().rev().for_each(Waiter::abort);
+    wait_until_idle().await;
+
+    assert_eq!(enqueues.load(Ordering::SeqCst), PLACES as u64);
+    assert_eq!(entries(&service), 1 + PLACES);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shutdown_ends_the_local_waits() {
+    let (service, [node, holder]) = service_with_nodes().await;
+    let _guard = holder.mutex("one").lock().await.unwrap();
+    let waiters = spawn_waiters(&node, TASKS, Duration::MAX).await;
+
+    node.shutdown(secs(1)).await.unwrap();
+
+    assert_all_fail(waiters, ErrorKind::Closed).await;
+    assert_eq!(entries(&service), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_local_timeout_is_busy_while_an_entry_waits_and_unavailable_without_a_session() {
+    let (service, [holder]) = service_with_nodes().await;
+    let backend = service.backend();
+    let node = builder_for(backend.clone()).connect().await.unwrap();
+    let mutex = node.mutex("one");
+    let _guard = holder.mutex("one").lock().await.unwrap();
+    let _waiters = spawn_waiters(&node, PLACES, Duration::MAX).await;
+
+    let start = Instant::now();
+    assert!(is_busy(mutex.try_lock_for(secs(1)).await));
+    assert_about(start.elapsed(), secs(1));
+    assert!(is_busy(mutex.cohort(CohortConfig::new()).try_lock_for(secs(1)).await));
+
+    let before_the_outage = spawn_waiters(&node, 1, 2 * TTL).await;
+    backend.cut();
+    assert_all_fail(before_the_outage, ErrorKind::Busy).await;
+
+    assert_eq!(mutex.try_lock_for(secs(1)).await.unwrap_err().kind(), ErrorKind::Unavailable);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_local_timeout_behind_unanswered_enqueues_is_unavailable() {
+    let (service, [node]) = service_with_nodes().await;
+    inject(&service, Operation::Enqueue, Fault::LoseRequest);
+
+    let waiters = spawn_waiters(&node, TASKS, secs(1)).await;
+
+    assert_all_fail(waiters, ErrorKind::Unavailable).await;
+}
+
+/// The later tasks get their places too late for the reply to their enqueues.
+#[tokio::test(start_paused = true)]
+async fn a_backlog_with_equal_timeouts_sees_no_outage() {
+    let (service, [node]) = service_with_nodes().await;
+    let _guard = node.mutex("one").lock().await.unwrap();
+    inject(&service, Operation::Enqueue, Fault::Delay(millis(300)));
+
+    let waiters = spawn_waiters(&node, TASKS, secs(5)).await;
+
+    assert_all_fail(waiters, ErrorKind::Busy).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn holders_tries_and_members_need_no_place() {
+    const CALLS: u32 = 1_000;
+    let (service, [node]) = service_with_nodes().await;
+    inject(&service, Operation::Enqueue, Fault::Delay(millis(10)));
+    let semaphore = node.semaphore("one", CALLS);
+    let rw_lock = node.rw_lock("one");
+    let group = node.group("one");
+
+    let permits = soon(join_all((0..CALLS).map(|_| semaphore.try_acquire()))).await;
+    let readers = soon(join_all((0..TASKS).map(|_| rw_lock.read()))).await;
+    let members = soon(join_all((0..TASKS).map(|_| group.join("")))).await;
+
+    assert!(permits.iter().all(Result::is_ok));
+    assert!(readers.iter().all(Result::is_ok));
+    assert!(members.iter().all(Result::is_ok));
+}
