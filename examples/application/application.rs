@@ -43,11 +43,11 @@ async fn beside_etcd_client(host: &str) -> Result {
 
     let coordinator = leasehold::connect(&format!("etcd://{host}")).await?;
     let mutex = coordinator.at(ClientLayout::EtcdV3, "/app/lock").mutex()?;
-    let election = coordinator.at(ClientLayout::EtcdV3, "/app/leader").election()?;
-    assert!(mutex.try_lock().await.optional()?.is_none() && election.try_campaign("new").await.optional()?.is_none());
+    let election = coordinator.at(ClientLayout::EtcdV3, "/app/leader").election()?.value("new");
+    assert!(mutex.try_lock().await.optional()?.is_none() && election.try_campaign().await.optional()?.is_none());
     client.lease_revoke(lease).await?;
     let _guard = mutex.lock().await?;
-    let leadership = election.campaign("new").await?;
+    let leadership = election.campaign().await?;
     assert_eq!(client.leader("/app/leader").await?.kv().map(|kv| kv.value()), Some(&b"new"[..]));
 
     // In this layout, the condition has no bounds on the value.

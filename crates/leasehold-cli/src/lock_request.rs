@@ -121,12 +121,11 @@ impl LockRequest {
                 permit.map(AnyGuard::Permits)
             }
             LockRequest::Leadership { value } => {
-                let election = lock_target.election(coordinator)?;
-                let value = value.clone();
+                let election = lock_target.election(coordinator)?.value(value.clone());
                 let leadership = match acquire_timeout {
-                    AcquireTimeout::Never => election.campaign(value).await,
-                    AcquireTimeout::After(wait) => election.try_campaign_for(value, wait.remaining()).await,
-                    AcquireTimeout::Immediate => election.try_campaign(value).await,
+                    AcquireTimeout::Never => election.campaign().await,
+                    AcquireTimeout::After(wait) => election.try_campaign_for(wait.remaining()).await,
+                    AcquireTimeout::Immediate => election.try_campaign().await,
                 };
                 leadership.map(AnyGuard::Leadership)
             }

@@ -131,7 +131,7 @@ mod tests {
         let election = at.election().unwrap();
         // This payload looks like a native value marked for a forced release.
         let payload = "host=a&pid=1&since=1&purpose=&broken=b";
-        let leadership = election.campaign(payload).await.unwrap();
+        let leadership = election.clone().value(payload).campaign().await.unwrap();
         assert_eq!(fake.first_entry().unwrap().value, payload);
         let leader = election.leader().await.unwrap().unwrap();
         assert_eq!(leader.value(), payload.as_bytes());

@@ -98,7 +98,7 @@ mod tests {
         assert_eq!(slots(), 0);
         let mut waiting = election.wait_until_leader().boxed();
         assert!((&mut waiting).now_or_never().is_none());
-        let leadership = election.campaign("").await.unwrap();
+        let leadership = election.campaign().await.unwrap();
         drop(waiting);
         assert_eq!(slots(), 1);
         drop(leadership);

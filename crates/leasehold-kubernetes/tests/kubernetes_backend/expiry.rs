@@ -55,7 +55,7 @@ async fn the_first_try_of_a_new_session_outwaits_a_dead_holder() {
         join_all(["a", "b", "c"].map(async |name| dead.mutex(name).lock().await.unwrap())).await,
         dead.rw_lock("a").write().await.unwrap(),
         dead.semaphore("a", 1).acquire().await.unwrap(),
-        dead.election("a").campaign("").await.unwrap(),
+        dead.election("a").campaign().await.unwrap(),
     );
     place.proxy.cut();
     sleep(OVERDUE).await;
@@ -68,7 +68,7 @@ async fn the_first_try_of_a_new_session_outwaits_a_dead_holder() {
         async { !is_busy(node.mutex("c").cohort(Default::default()).try_lock().await) },
         async { !is_busy(node.rw_lock("a").try_read().await) },
         async { !is_busy(node.semaphore("a", 1).try_acquire().await) },
-        async { !is_busy(node.election("a").try_campaign("").await) },
+        async { !is_busy(node.election("a").try_campaign().await) },
     );
     assert_eq!(<[bool; 6]>::from(granted), [true; 6]);
 }

@@ -29,7 +29,7 @@ async fn no_notification_is_sent_without_a_waiter_or_a_watcher() {
     let node = coordinator(server.endpoint(), LONG_TTL).await;
     cycle(&node.mutex("job"), 20).await;
     node.mutex("job").try_lock().await.unwrap().release().await.unwrap();
-    node.election("leader").campaign("value").await.unwrap().release().await.unwrap();
+    node.election("leader").value("value").campaign().await.unwrap().release().await.unwrap();
     node.counter("count").add(1).await.unwrap();
     node.barrier("gate").set().await.unwrap();
     node.barrier("gate").lift().await.unwrap();
@@ -51,7 +51,7 @@ async fn notifications_end_when_the_waiter_and_the_watcher_have_left() {
     soon(waiter).await.unwrap().unwrap().release().await.unwrap();
     let mut leaders = rival.election("leader").watch().unwrap();
     assert!(soon(leaders.next()).await.unwrap().is_none());
-    let leadership = node.election("leader").campaign("value").await.unwrap();
+    let leadership = node.election("leader").value("value").campaign().await.unwrap();
     assert!(soon(leaders.next()).await.unwrap().is_some());
     drop(leaders);
     leadership.release().await.unwrap();
@@ -59,7 +59,7 @@ async fn notifications_end_when_the_waiter_and_the_watcher_have_left() {
 
     for _ in 0..CYCLES {
         cycle(&node.mutex("job"), 1).await;
-        node.election("leader").campaign("value").await.unwrap().release().await.unwrap();
+        node.election("leader").value("value").campaign().await.unwrap().release().await.unwrap();
     }
     admin.disconnect([node, rival]).await;
     let accesses = admin.number(NOTIFY_ACCESSES).await;

@@ -64,11 +64,11 @@ pub(super) async fn a_join_costs_each_member_the_same(fixture: Fixture) {
 pub(super) async fn a_candidate_costs_each_observer_the_same(fixture: Fixture) {
     let prepare = async |crowd: &Crowd| {
         let election = crowd.outsider().await.election("a");
-        let leader = election.campaign("").await.expect("elected");
+        let leader = election.campaign().await.expect("elected");
         let stand = |node: Coordinator| {
             let election = node.election("a");
             let observer = follow(election.watch().expect("a valid name"));
-            [observer, in_background(async move { election.campaign(large_value(0)).await })]
+            [observer, in_background(async move { election.clone().value(large_value(0)).campaign().await })]
         };
         let candidates: Vec<_> = crowd.nodes().await.into_iter().map(stand).collect();
         crowd.fixture.observer().await.wait_for_len_of(KeyKind::Election, "a", crowd.size + 1).await;
@@ -76,7 +76,7 @@ pub(super) async fn a_candidate_costs_each_observer_the_same(fixture: Fixture) {
     };
     assert_growth(&fixture, Growth::Linear, prepare, async |(election, leader, _), round| {
         leader.set_value(round.to_string()).await.expect("changed");
-        assert_timed_out(election.try_campaign_for("", super::QUIET_TIME).await);
+        assert_timed_out(election.try_campaign_for(super::QUIET_TIME).await);
     })
     .await;
 }
@@ -115,7 +115,7 @@ pub(super) async fn tasks_share_the_views_of_their_coordinator(fixture: Fixture)
         let writer = crowd.outsider().await;
         let node = crowd.node().await;
         change_registers(&writer, 0).await;
-        let leader = writer.election("a").campaign("").await.expect("elected");
+        let leader = writer.election("a").campaign().await.expect("elected");
         let follow_all = |_| {
             let members = follow(node.group("a").watch().expect("a valid name"));
             (members, follow(node.election("a").watch().expect("a valid name")), follow_registers(&node))

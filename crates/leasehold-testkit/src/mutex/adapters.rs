@@ -98,7 +98,7 @@ impl Lock {
                 Mutex => node.mutex(&name).lock().await.map(erase),
                 Semaphore => node.semaphore(&name, 1).acquire().await.map(erase),
                 WriteLock => node.rw_lock(&name).write().await.map(erase),
-                Election => node.election(&name).campaign("candidate").await.map(erase),
+                Election => node.election(&name).value("candidate").campaign().await.map(erase),
                 Cohort => node.mutex(&name).cohort(CohortConfig::new()).lock().await.map(erase),
             }
         })
@@ -111,7 +111,7 @@ impl Lock {
                 Mutex => node.mutex(&name).try_lock().await.map(erase),
                 Semaphore => node.semaphore(&name, 1).try_acquire().await.map(erase),
                 WriteLock => node.rw_lock(&name).try_write().await.map(erase),
-                Election => node.election(&name).try_campaign("candidate").await.map(erase),
+                Election => node.election(&name).value("candidate").try_campaign().await.map(erase),
                 Cohort => node.mutex(&name).cohort(CohortConfig::new()).try_lock().await.map(erase),
             }
         })
@@ -124,7 +124,9 @@ impl Lock {
                 Mutex => node.mutex(&name).try_lock_for(timeout).await.map(erase),
                 Semaphore => node.semaphore(&name, 1).try_acquire_for(timeout).await.map(erase),
                 WriteLock => node.rw_lock(&name).try_write_for(timeout).await.map(erase),
-                Election => node.election(&name).try_campaign_for("candidate", timeout).await.map(erase),
+                Election => {
+                    node.election(&name).value("candidate").try_campaign_for(timeout).await.map(erase)
+                }
                 Cohort => {
                     node.mutex(&name).cohort(CohortConfig::new()).try_lock_for(timeout).await.map(erase)
                 }
@@ -144,7 +146,7 @@ impl Lock {
                 Semaphore => node.semaphore(&name, 1).with(work).await,
                 WriteLock => node.rw_lock(&name).with_write(work).await,
                 Election => {
-                    let leadership = node.election(&name).campaign("candidate").await?;
+                    let leadership = node.election(&name).value("candidate").campaign().await?;
                     let output = leadership.run_ignoring_stop(work(leadership.held())).await?;
                     // Ignore errors like `Mutex::with`: the work is done, and the entry is
                     // withdrawn in the background.

@@ -18,7 +18,10 @@ async fn create_state(node: &Coordinator) -> (BusyLock, impl Release + use<>) {
     node.register(NAME).write("value").await.expect("written");
     node.once(NAME).occurrence("1").run(async |_| Ok::<_, Infallible>(())).await.expect("run").expect("done");
     deploy_schedule(node).await;
-    (BusyLock::new(NAME, node, node).await, node.election(NAME).campaign("first").await.expect("elected"))
+    (
+        BusyLock::new(NAME, node, node).await,
+        node.election(NAME).value("first").campaign().await.expect("elected"),
+    )
 }
 
 /// Runs a schedule until its state exists.

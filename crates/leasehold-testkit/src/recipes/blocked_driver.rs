@@ -111,7 +111,7 @@ async fn every_guard_ends_at_its_deadline(fixture: Fixture) {
     holders.add(node.rw_lock("read").read().await.expect("locked")).await;
     holders.add(node.rw_lock("write").write().await.expect("locked")).await;
     holders.add(node.semaphore("permit", 3).acquire().await.expect("acquired")).await;
-    holders.add(node.election("leader").campaign("").await.expect("elected")).await;
+    holders.add(node.election("leader").campaign().await.expect("elected")).await;
     holders.add(node.group("member").join("").await.expect("joined")).await;
     let released = node.mutex("released").lock().await.expect("locked");
 

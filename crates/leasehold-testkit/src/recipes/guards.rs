@@ -153,7 +153,7 @@ async fn trial_of_every_guard(node: &Coordinator, disturbance: Disturbance) -> G
     trial.add(async |name| try_lock(both(name)).await).await;
     trial.add(async |name| node.rw_lock(name).read().await).await;
     trial.add(async |name| node.semaphore(name, 3).acquire_many(2).await).await;
-    trial.add(async |name| node.election(name).campaign("value").await).await;
+    trial.add(async |name| node.election(name).value("value").campaign().await).await;
     trial.add(async |name| node.group(name).join("value").await).await;
     trial.add(async |name| Ok(node.mutex(name).lock().await?.share())).await;
     trial
@@ -206,7 +206,7 @@ async fn a_try_succeeds_after_a_drop(fixture: Fixture) {
     assert_free_after_each_drop(async || node.rw_lock("one").try_read().await).await;
     assert_free_after_each_drop(async || node.rw_lock("one").try_write().await).await;
     assert_free_after_each_drop(async || node.semaphore("one", 1).try_acquire().await).await;
-    assert_free_after_each_drop(async || node.election("one").try_campaign("").await).await;
+    assert_free_after_each_drop(async || node.election("one").try_campaign().await).await;
     fixture.wait_until_empty().await;
 }
 

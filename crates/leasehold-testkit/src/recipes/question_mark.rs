@@ -52,7 +52,7 @@ async fn a_busy_lock_stops_the_caller(fixture: Fixture) {
     let _guard = rival.mutex(NAME).lock().await.expect("locked");
     let _writer = rival.rw_lock(NAME).write().await.expect("locked");
     let _permits = rival.semaphore(NAME, 2).acquire_many(2).await.expect("acquired");
-    let _leadership = rival.election(NAME).campaign("").await.expect("elected");
+    let _leadership = rival.election(NAME).campaign().await.expect("elected");
     let node = fixture.node().await;
 
     assert_tries_stop(node.mutex(NAME)).await;
@@ -71,8 +71,8 @@ async fn a_busy_lock_stops_the_caller(fixture: Fixture) {
     assert_stops(answered(async |time| semaphore.try_acquire_many_for(2, time).await).await, Busy);
 
     let election = node.election(NAME);
-    assert_stops(election.try_campaign("").await, Busy);
-    assert_stops(answered(async |time| election.try_campaign_for("", time).await).await, Busy);
+    assert_stops(election.try_campaign().await, Busy);
+    assert_stops(answered(async |time| election.try_campaign_for(time).await).await, Busy);
 
     let flight = node.single_flight(NAME);
     let miss = async || Ok::<_, ()>(None);

@@ -83,10 +83,13 @@ async fn a_mutex_and_an_election_are_granted_without_a_request() {
     let ns = namespace();
     let proxy = Proxy::start(&endpoint).await;
     let (holder, waiter) = join!(coordinator([endpoint], &ns), coordinator([proxy.endpoint()], &ns));
-    let held = (holder.mutex("a").lock().await.unwrap(), holder.election("a").campaign("old").await.unwrap());
+    let held = (
+        holder.mutex("a").lock().await.unwrap(),
+        holder.election("a").value("old").campaign().await.unwrap(),
+    );
     let mutex = waiter.mutex("a");
-    let election = waiter.election("a");
-    let (guard, leadership, ()) = join!(soon(mutex.lock()), soon(election.campaign("new")), async {
+    let election = waiter.election("a").value("new");
+    let (guard, leadership, ()) = join!(soon(mutex.lock()), soon(election.campaign()), async {
         let session = waiter.status().borrow().session.clone().unwrap();
         wait_for_watches(&session, 4).await;
         proxy.hold_requests();

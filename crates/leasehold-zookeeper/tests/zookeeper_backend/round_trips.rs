@@ -323,7 +323,7 @@ async fn a_session_without_room_polls_no_large_value_and_returns_to_watches() {
     assert_eventually(false, async || observe(AddWatch).await).await;
     let last = wait(499);
 
-    let leadership = node.election(name(0)).campaign(vec![0; 100_000]).await.unwrap();
+    let leadership = node.election(name(0)).value(vec![0; 100_000]).campaign().await.unwrap();
     assert_eventually(true, async || observe(Exists).await).await;
     drop(leadership);
 
@@ -348,7 +348,7 @@ async fn a_watcher_needs_no_persistent_watch() {
     let mut next_value = async || soon(leaders.next()).await.unwrap().map(|leader| leader.value().to_vec());
     assert_eq!(next_value().await, None);
 
-    let leadership = leader.election("a").campaign("old").await.unwrap();
+    let leadership = leader.election("a").value("old").campaign().await.unwrap();
     assert_eq!(next_value().await.unwrap(), b"old");
 
     // Only the reconciliation finds this change.

@@ -17,8 +17,8 @@ twin::handle! {
     /// use leasehold::blocking;
     ///
     /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// let election = blocking::connect("memory://")?.election("scheduler");
-    /// let leadership = election.campaign("10.0.0.7:4000")?;
+    /// let election = blocking::connect("memory://")?.election("scheduler").value("10.0.0.7:4000");
+    /// let leadership = election.campaign()?;
     /// let leader = election.leader()?.expect("there is a leader");
     /// assert_eq!(leader.value(), "10.0.0.7:4000");
     /// leadership.release()?;
@@ -43,7 +43,7 @@ impl Election {
         self.inner.name()
     }
 
-    /// Sets the value that [`Election::lead`] publishes. The default is empty.
+    /// Sets the value that each campaign of this handle publishes. The default is empty.
     #[must_use]
     pub fn value(self, value: impl IntoValue) -> Self {
         self.inner.value(value).into()
@@ -66,19 +66,19 @@ impl Election {
     }
 
     twin::waits! {
-        /// Campaigns with `value` and waits until elected.
-        campaign(value: impl IntoValue) -> Leadership
+        /// Campaigns, and waits until elected.
+        campaign() -> Leadership
     }
 
     twin::waits! {
         /// Becomes the leader if there is no candidate. Otherwise fails with `Busy`.
-        try_campaign(value: impl IntoValue) -> Leadership
+        try_campaign() -> Leadership
     }
 
     twin::waits! {
-        /// Campaigns with `value`. Fails with `Busy` if another candidate still leads after
+        /// Campaigns. Fails with `Busy` if another candidate still leads after
         /// `timeout`.
-        try_campaign_for(value: impl IntoValue, timeout: Duration) -> Leadership
+        try_campaign_for(timeout: Duration) -> Leadership
     }
 
     twin::waits! {

@@ -12,7 +12,7 @@ macro_rules! pass_everywhere {
         let coordinator = leasehold::connect($text).await?;
 
         let election = coordinator.election($text).value($text);
-        let leadership = election.campaign($text).await?;
+        let leadership = election.clone().value($text).campaign().await?;
         leadership.set_value($text).await?;
         let leader = election.leader().await?.unwrap();
         assert_eq!(

@@ -305,9 +305,9 @@ fn futures_of_locks_are_send(lock: &RwLock, writer: RwLockWriteGuard, semaphore:
 
 #[allow(dead_code)]
 fn futures_of_elections_are_send(election: &Election, leadership: Leadership, mut stream: LeaderStream) {
-    send(&election.campaign("x"));
-    send(&election.try_campaign("x"));
-    send(&election.try_campaign_for("x", Duration::ZERO));
+    send(&election.campaign());
+    send(&election.try_campaign());
+    send(&election.try_campaign_for(Duration::ZERO));
     send(&election.leader());
     send(&election.candidates());
     send(&election.lead(async {}, async |held| Ok(held.check_stop()?)));

@@ -81,10 +81,10 @@ async fn a_short_wait_costs_no_further_read_and_a_candidate_no_warning() {
         Fault::None
     });
     let _guard = remote.mutex("a").lock().await.unwrap();
-    let _leadership = remote.election("b").campaign("").await.unwrap();
+    let _leadership = remote.election("b").campaign().await.unwrap();
     assert!(is_busy(node.mutex("a").try_lock_for(SECOND * 9).await));
     assert_eq!(reads.load(Ordering::Relaxed), 2, "only the comparisons, three times per TTL");
-    assert!(is_busy(node.election("b").try_campaign_for("", SECOND * 15).await));
+    assert!(is_busy(node.election("b").try_campaign_for(SECOND * 15).await));
     assert_eq!(test_service.trace.event("standing by").fields["lock"], "b");
     assert!(test_service.trace.events(WARNING).is_empty());
 }

@@ -64,8 +64,8 @@ fn every_metric_is_described_and_documented() {
 async fn no_field_and_no_label_has_the_value_of_an_entry() {
     let test_service = TestService::new();
     let node = test_service.node().await;
-    let election = node.election("boss");
-    let leadership = election.campaign("the value of an entry").await.unwrap();
+    let election = node.election("boss").value("the value of an entry");
+    let leadership = election.campaign().await.unwrap();
     leadership.set_value("another value").await.unwrap();
     run_until_idle().await;
     leadership.release().await.unwrap();

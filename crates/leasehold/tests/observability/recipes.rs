@@ -129,15 +129,15 @@ async fn curators_semaphore_counts_acquisitions_not_steps() {
 #[tokio::test(start_paused = true)]
 async fn an_election_counts_candidacies() {
     let (counts, node) = Counts::start("elections").await;
-    let election = counts.test_service.node().await.election("one");
-    let rival = node.election("one");
-    let leadership = election.campaign("a").await.unwrap();
-    assert!(is_busy(rival.try_campaign("b").await));
-    assert!(is_busy(rival.try_campaign_for("b", secs(3)).await));
+    let election = counts.test_service.node().await.election("one").value("a");
+    let rival = node.election("one").value("b");
+    let leadership = election.campaign().await.unwrap();
+    assert!(is_busy(rival.try_campaign().await));
+    assert!(is_busy(rival.try_campaign_for(secs(3)).await));
     sleep(secs(4)).await;
     leadership.release().await.unwrap();
     assert_eq!(counts.histogram("hold"), (7, 1));
-    let lost = rival.campaign("b").await.unwrap();
+    let lost = rival.campaign().await.unwrap();
     counts.expire(&node);
     lost.lost().await;
     rival.lead(sleep(secs(30)), async |held| held.unless_stopped(pending()).await?).await.unwrap();

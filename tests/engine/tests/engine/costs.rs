@@ -72,7 +72,7 @@ async fn calls_of_watchers(tasks: usize) -> [u64; 2] {
         tokio::spawn(stream.for_each(async |_| ()));
     }
     let (service, [node, other]) = service_with_nodes().await;
-    let leader = other.election("a").campaign("").await.unwrap();
+    let leader = other.election("a").campaign().await.unwrap();
     let member = other.group("a").join("").await.unwrap();
     for _ in 0..tasks {
         follow(node.register("a").watch());

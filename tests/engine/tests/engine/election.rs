@@ -16,9 +16,10 @@ use crate::fixture::*;
 async fn leader_leaving_between_two_reads_is_no_error() {
     for followed in [true, false] {
         let (service, [leader, next, reader]) = service_with_nodes().await;
-        let leads = leader.election("one").campaign("first").await.unwrap();
-        let standing = followed
-            .then(|| tokio::spawn(async move { next.election("one").campaign("second").await.unwrap() }));
+        let leads = leader.election("one").value("first").campaign().await.unwrap();
+        let standing = followed.then(|| {
+            tokio::spawn(async move { next.election("one").value("second").campaign().await.unwrap() })
+        });
         sleep(secs(1)).await;
         let session = session_of(&reader);
         let reads = AtomicU64::new(0);
@@ -44,14 +45,14 @@ async fn leader_leaving_between_two_reads_is_no_error() {
 #[tokio::test(start_paused = true)]
 async fn a_release_does_not_wait_for_set_value() {
     let (service, [node, other]) = service_with_nodes().await;
-    let leads = node.election("one").campaign("first").await.unwrap();
+    let leads = node.election("one").value("first").campaign().await.unwrap();
     inject(&service, Operation::UpdateEntry, Fault::DeliverLate(secs(1)));
     let hung = timeout(millis(100), leads.set_value("late")).await;
     assert!(hung.is_err(), "{hung:?}");
     let start = Instant::now();
     leads.release().await.unwrap();
     assert!(start.elapsed() <= millis(1), "{:?}", start.elapsed());
-    let next = other.election("one").campaign("next").await.unwrap();
+    let next = other.election("one").value("next").campaign().await.unwrap();
     sleep(secs(2)).await;
     let leader = other.election("one").leader().await.unwrap().unwrap();
     assert_eq!((&leader.value()[..], leader.fencing_token()), (&b"next"[..], next.fencing_token()));
@@ -71,7 +72,7 @@ fn a_paused_leader_and_its_successor_never_both_lead() {
     paused.block_on(first.wait_until_leader()).unwrap();
     running.block_on(async {
         let second = connect(secs(60)).await.election("one");
-        let _leadership = second.campaign("").await.unwrap();
+        let _leadership = second.campaign().await.unwrap();
         assert!(second.is_leader() && !first.is_leader());
         let mut waiting = Box::pin(first.wait_until_leader());
         assert!(futures::poll!(&mut waiting).is_pending());

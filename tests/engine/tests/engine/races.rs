@@ -57,14 +57,14 @@ async fn contended_try_returns_immediately() {
     let _held = holder.mutex("one").lock().await.unwrap();
     let _written = holder.rw_lock("one").write().await.unwrap();
     let _taken = holder.semaphore("one", 2).acquire_many(2).await.unwrap();
-    let _led = holder.election("one").campaign("leader").await.unwrap();
+    let _led = holder.election("one").value("leader").campaign().await.unwrap();
     let start = Instant::now();
     assert!(is_busy(node.mutex("one").try_lock().await));
     assert!(is_busy(node.mutex("one").try_lock_for(Duration::ZERO).await));
     assert!(is_busy(node.rw_lock("one").try_read().await));
     assert!(is_busy(node.rw_lock("one").try_write().await));
     assert!(is_busy(node.semaphore("one", 2).try_acquire().await));
-    assert!(is_busy(node.election("one").try_campaign("candidate").await));
+    assert!(is_busy(node.election("one").value("candidate").try_campaign().await));
     assert_eq!(start.elapsed(), Duration::ZERO);
 }
 

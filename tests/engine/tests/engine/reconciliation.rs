@@ -138,7 +138,7 @@ async fn a_barrier_that_is_lifted_under_a_repeated_version_ends_the_wait() {
 async fn a_watcher_sees_another_value_under_a_repeated_version() {
     let (service, [candidate]) = service_with_nodes().await;
     let observer = deaf_node(&service).await;
-    let leadership = candidate.election("one").campaign("first").await.unwrap();
+    let leadership = candidate.election("one").value("first").campaign().await.unwrap();
     let backup = service.backup();
     leadership.set_value("forgotten").await.unwrap();
     let mut leaders = observer.election("one").watch().unwrap();

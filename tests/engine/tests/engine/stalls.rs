@@ -45,7 +45,7 @@ async fn each_loop_waits_out_a_refusal_and_shows_it_in_the_status() {
         ("register", Operation::RegisterChanged, Fault::Deny),
     ] {
         let (service, [node, rival]) = service_with_nodes().await;
-        let _leadership = rival.election("one").campaign("").await.unwrap();
+        let _leadership = rival.election("one").campaign().await.unwrap();
         sleep(secs(1)).await;
         let context = format!("{kind}, {operation}, {fault:?}");
         let calls = inject(&service, operation, fault);
@@ -115,7 +115,7 @@ async fn a_refusal_of_the_first_session_ends_a_loop() {
 #[tokio::test(start_paused = true)]
 async fn a_follower_without_rights_does_not_block_the_election() {
     let (service, [leader, denied, healthy]) = service_with_nodes().await;
-    let leadership = leader.election("one").campaign("").await.unwrap();
+    let leadership = leader.election("one").campaign().await.unwrap();
     let session = session_of(&denied);
     let mut following = run_loop(&denied, "lead").boxed_local();
     assert!(timeout(TTL, &mut following).await.is_err());
@@ -123,7 +123,7 @@ async fn a_follower_without_rights_does_not_block_the_election() {
         if call.session == session && call.operation != Operation::Renew { Fault::Deny } else { Fault::None }
     });
     drop(leadership);
-    assert!(!is_busy(healthy.election("one").try_campaign_for("", TTL * 3).await));
+    assert!(!is_busy(healthy.election("one").try_campaign_for(TTL * 3).await));
 }
 
 #[tokio::test(start_paused = true)]

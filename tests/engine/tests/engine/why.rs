@@ -58,10 +58,9 @@ async fn a_busy_system_has_cycles_but_no_deadlock() {
 #[tokio::test(start_paused = true)]
 async fn leaders_that_stand_by_for_each_other_are_no_deadlock() {
     let [one, two] = processes().await;
-    let _leading =
-        (one.election("a").campaign("").await.unwrap(), two.election("b").campaign("").await.unwrap());
+    let _leading = (one.election("a").campaign().await.unwrap(), two.election("b").campaign().await.unwrap());
     for election in [one.election("b"), two.election("a")] {
-        start(async move { election.campaign("").await }).await;
+        start(async move { election.campaign().await }).await;
     }
     assert_eq!(one.admin().why(Recipe::Election, "a").await.unwrap().links.len(), 1);
 }

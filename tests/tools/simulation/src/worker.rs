@@ -99,9 +99,9 @@ impl Actor {
                 self.use_lock(lock_target(KeyKind::Semaphore, "s", mode), *ask, hold, acquire).await;
             }
             Step::Campaign { ask, hold, set_value } => {
-                let election = coordinator.election("e");
+                let election = coordinator.election("e").value("candidate");
                 let target = lock_target(KeyKind::Election, "e", Mode::Exclusive);
-                let acquire = acquiring!(election.campaign("candidate"), try_campaign, try_campaign_for);
+                let acquire = acquiring!(election.campaign(), try_campaign, try_campaign_for);
                 if let Some((op, leadership)) = self.acquire(&target, *ask, acquire).await {
                     if *set_value && let Err(error) = leadership.set_value("leader").await {
                         self.check_error(&error, &[ErrorKind::Lost]);

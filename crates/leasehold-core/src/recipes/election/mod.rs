@@ -70,8 +70,8 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// ```
 /// # use leasehold_core::{Coordinator, Error};
 /// # async fn example(coordinator: Coordinator) -> Result<(), Error> {
-/// let election = coordinator.election("scheduler");
-/// let leadership = election.campaign("10.0.0.7:4000").await?;
+/// let election = coordinator.election("scheduler").value("10.0.0.7:4000");
+/// let leadership = election.campaign().await?;
 /// println!("leading under token {}", leadership.fencing_token());
 /// leadership.set_value("10.0.0.7:4001").await?;
 /// let leader = election.leader().await?.expect("there is a leader");
@@ -126,14 +126,16 @@ impl Election {
         self.resource.name()
     }
 
-    /// Sets the value published by [`Election::lead`] on this handle. The default is empty.
+    /// Sets the value that each campaign of this handle publishes, also in [`Election::lead`]. The
+    /// default is empty.
     #[must_use]
     pub fn value(mut self, value: impl IntoValue) -> Self {
         self.value = value.into_value();
         self
     }
 
-    /// Campaigns with `value`, and waits without a timeout until elected.
+    /// Campaigns with the handle's [value](Election::value), and waits without a timeout until
+    /// elected.
     ///
     /// Before the election, the value is visible among the [candidates](Election::candidates). If a
     /// *waiter* loses its session, it rejoins the end of the queue with a new session.
@@ -155,8 +157,8 @@ impl Election {
     /// Dropping the future gives up the candidacy and its position in the queue. The entry is
     /// withdrawn in the background within about a round trip, at the latest when the session ends.
     /// This includes an entry created later by a request in flight.
-    pub async fn campaign(&self, value: impl IntoValue) -> Result<Leadership, Error> {
-        let options = self.candidacy("campaign", value.into_value(), AcquireTimeout::Never);
+    pub async fn campaign(&self) -> Result<Leadership, Error> {
+        let options = self.candidacy("campaign", AcquireTimeout::Never);
         Ok(Leadership::new(self.resource.acquire(options).await?))
     }
 
@@ -172,8 +174,8 @@ impl Election {
     ///
     /// # Cancel safety
     /// Same as [`Election::campaign`].
-    pub async fn try_campaign(&self, value: impl IntoValue) -> Result<Leadership, Error> {
-        let options = self.candidacy("try_campaign", value.into_value(), AcquireTimeout::Immediate);
+    pub async fn try_campaign(&self) -> Result<Leadership, Error> {
+        let options = self.candidacy("try_campaign", AcquireTimeout::Immediate);
         self.resource.acquire(options).await.map(Leadership::new)
     }
 
@@ -188,18 +190,14 @@ impl Election {
     ///
     /// # Cancel safety
     /// Same as [`Election::campaign`].
-    pub async fn try_campaign_for(
-        &self,
-        value: impl IntoValue,
-        timeout: Duration,
-    ) -> Result<Leadership, Error> {
-        let options = self.candidacy("try_campaign_for", value.into_value(), timeout.into());
+    pub async fn try_campaign_for(&self, timeout: Duration) -> Result<Leadership, Error> {
+        let options = self.candidacy("try_campaign_for", timeout.into());
         self.resource.acquire(options).await.map(Leadership::new)
     }
 
-    fn candidacy(&self, operation: &'static str, value: Bytes, timeout: AcquireTimeout) -> AcquireOptions {
+    fn candidacy(&self, operation: &'static str, timeout: AcquireTimeout) -> AcquireOptions {
         AcquireOptions {
-            payload: value,
+            payload: self.value.clone(),
             ..AcquireOptions::new(operation, &FifoRule, Mode::Exclusive, timeout)
         }
     }

@@ -91,8 +91,8 @@ async fn leadership_passes_from_killed_go_client_to_leasehold() {
     let election = foreign_path(&server).await.election().unwrap();
     let revision: u64 = go.request(&format!("campaign {PATH} theirs"), "leading ").await.parse().unwrap();
     let standing = tokio::spawn({
-        let election = election.clone();
-        async move { election.campaign("ours").await.unwrap() }
+        let election = election.clone().value("ours");
+        async move { election.campaign().await.unwrap() }
     });
     go.kill().await;
     let leadership = timeout(SOON, standing).await.unwrap().unwrap();
@@ -158,12 +158,12 @@ async fn lock_passes_from_killed_leasehold_to_etcdctl() {
 async fn leadership_passes_from_killed_etcdctl_to_leasehold() {
     let mut met = record_interop("etcdctl", &etcdctl_version().await, "election");
     let server = server().await;
-    let election = foreign_path(&server).await.election().unwrap();
+    let election = foreign_path(&server).await.election().unwrap().value("ours");
     let mut leads = Worker::spawn(etcdctl(&server, &["elect", PATH, "theirs"]));
     leads.expect("theirs").await;
     let theirs = election.leader().await.unwrap().expect("it leads").fencing_token();
     leads.kill().await;
-    let leadership = timeout(TTL_OF_ETCDCTL * 2, election.campaign("ours")).await.unwrap().unwrap();
+    let leadership = timeout(TTL_OF_ETCDCTL * 2, election.campaign()).await.unwrap().unwrap();
     assert!(leadership.fencing_token() > theirs);
     leadership.release().await.unwrap();
     met.add_acquisitions(2);

@@ -19,7 +19,7 @@ async fn leaders_are_seen_by_both_sides() {
     let (mut met, server, mut go) = start_sharing_with_go("election").await;
     let election = foreign_path(&server).await.election().unwrap();
     assert_eq!(request(&mut go, &format!("leader {PATH}")).await, "nobody");
-    let leadership = election.campaign("ours").await.unwrap();
+    let leadership = election.clone().value("ours").campaign().await.unwrap();
     let order = leadership.fencing_token().order();
     assert_eq!(request(&mut go, &format!("leader {PATH}")).await, format!("leader ours {order}"));
     leadership.set_value("ours-2").await.unwrap();
@@ -36,7 +36,7 @@ async fn leaders_are_seen_by_both_sides() {
     let seen =
         async { while leaders.next().await.unwrap().is_none_or(|leader| leader.value() != "theirs-2") {} };
     timeout(SOON, seen).await.unwrap();
-    let standing = tokio::spawn(async move { election.campaign("ours-3").await.unwrap() });
+    let standing = tokio::spawn(async move { election.clone().value("ours-3").campaign().await.unwrap() });
     assert_eq!(request(&mut go, &format!("resign {PATH}")).await, "resigned");
     let leadership = timeout(SOON, standing).await.unwrap().unwrap();
     assert!(leadership.fencing_token().order() > revision);
@@ -47,8 +47,8 @@ async fn leaders_are_seen_by_both_sides() {
 #[ignore = "needs Go's client"]
 async fn leadership_alternates_with_go() {
     let (mut met, server, mut go) = start_sharing_with_go("election").await;
-    let election = foreign_path(&server).await.election().unwrap();
-    let mut leadership = election.campaign("ours").await.unwrap();
+    let election = foreign_path(&server).await.election().unwrap().value("ours");
+    let mut leadership = election.campaign().await.unwrap();
     for _ in 0..handover_rounds() {
         let last = leadership.fencing_token().order();
         go.send(&format!("campaign {PATH} theirs")).await;
@@ -57,8 +57,8 @@ async fn leadership_alternates_with_go() {
         let revision: u64 = go.expect("leading ").await.parse().unwrap();
         assert!(last < revision);
         let standing = tokio::spawn({
-            let election = election.clone();
-            async move { election.campaign("ours").await.unwrap() }
+            let election = election.clone().value("ours");
+            async move { election.campaign().await.unwrap() }
         });
         until_there_are_two(async || election.candidates().await.unwrap().len()).await;
         assert!(!standing.is_finished());
@@ -116,14 +116,14 @@ async fn lock_alternates_with_etcdctl() {
 async fn leadership_alternates_with_etcdctl() {
     let mut met = record_interop("etcdctl", &etcdctl_version().await, "election");
     let server = server().await;
-    let election = foreign_path(&server).await.election().unwrap();
+    let election = foreign_path(&server).await.election().unwrap().value("ours");
     for _ in 0..handover_rounds() {
-        let leadership = election.try_campaign("ours").await.expect("etcdctl has resigned");
+        let leadership = election.try_campaign().await.expect("etcdctl has resigned");
         let mut theirs = Worker::spawn(etcdctl(&server, &["elect", PATH, "theirs"]));
         until_there_are_two(async || election.candidates().await.unwrap().len()).await;
         leadership.release().await.unwrap();
         theirs.expect("theirs").await;
-        assert!(is_busy(election.try_campaign("ours").await));
+        assert!(is_busy(election.try_campaign().await));
         // `etcdctl` resigns on SIGTERM.
         theirs.terminate();
         assert!(theirs.wait().await.success());
@@ -136,8 +136,8 @@ async fn leadership_alternates_with_etcdctl() {
 async fn etcdctl_observes_and_succeeds_a_leasehold_leader() {
     let mut met = record_interop("etcdctl", &etcdctl_version().await, "election");
     let server = server().await;
-    let election = foreign_path(&server).await.election().unwrap();
-    let leadership = election.campaign("ours").await.unwrap();
+    let election = foreign_path(&server).await.election().unwrap().value("ours");
+    let leadership = election.campaign().await.unwrap();
     let mut listener = Worker::spawn(etcdctl(&server, &["elect", "--listen", PATH]));
     listener.expect("ours").await;
     let mut candidate = Worker::spawn(etcdctl(&server, &["elect", PATH, "theirs"]));
@@ -185,7 +185,7 @@ async fn leadership_alternates_with_the_etcd_election_api() {
     let mut calls = client.election_client();
     for turn in 0..handover_rounds() {
         let value = format!("ours-{turn}");
-        let leadership = election.campaign(value.clone()).await.unwrap();
+        let leadership = election.clone().value(value.clone()).campaign().await.unwrap();
         let seen = calls.leader(PATH).await.unwrap();
         let seen = seen.kv().expect("ours leads");
         assert_eq!(seen.value(), value.as_bytes());
@@ -205,7 +205,7 @@ async fn leadership_alternates_with_the_etcd_election_api() {
         let proclaims = ProclaimOptions::new().with_leader(key.clone());
         calls.proclaim("theirs-2", Some(proclaims)).await.unwrap();
         assert_eq!(election.leader().await.unwrap().expect("it leads").value(), "theirs-2");
-        assert!(is_busy(election.try_campaign("ours").await));
+        assert!(is_busy(election.clone().value("ours").try_campaign().await));
         calls.resign(Some(ResignOptions::new().with_leader(key.clone()))).await.unwrap();
         met.add_acquisitions(2);
     }

@@ -77,17 +77,17 @@ pub(super) async fn a_campaign_that_fails_leaves_nothing(fixture: Fixture) {
     let other = fixture.node().await;
     let observer = fixture.observer().await;
     let too_large = vec![b'x'; node.capabilities().max_value_bytes + 1];
-    assert_fails_for(election(&node).campaign(too_large.clone()).await, ErrorKind::TooLarge, NAME);
-    assert_fails_for(election(&node).try_campaign(too_large).await, ErrorKind::TooLarge, NAME);
-    let unnamed = node.election("");
-    assert_fails(unnamed.campaign("x").await, ErrorKind::InvalidName);
+    assert_fails_for(election(&node).value(too_large.clone()).campaign().await, ErrorKind::TooLarge, NAME);
+    assert_fails_for(election(&node).value(too_large).try_campaign().await, ErrorKind::TooLarge, NAME);
+    let unnamed = node.election("").value("x");
+    assert_fails(unnamed.campaign().await, ErrorKind::InvalidName);
     assert_fails(unnamed.leader().await, ErrorKind::InvalidName);
     assert_fails(unnamed.watch(), ErrorKind::InvalidName);
     fixture.wait_until_empty().await;
 
     let leads = become_leader(&other, "leader").await;
-    assert!(is_busy(election(&node).try_campaign("x").await));
-    assert_timed_out(election(&node).try_campaign_for("x", SHORT_TIMEOUT).await);
+    assert!(is_busy(election(&node).value("x").try_campaign().await));
+    assert_timed_out(election(&node).value("x").try_campaign_for(SHORT_TIMEOUT).await);
     wait_for_candidates(&observer, 1).await;
     let cancelled = spawn_campaign(&node, "x");
     wait_for_candidates(&observer, 2).await;
@@ -108,12 +108,12 @@ pub(super) async fn campaigns_dropped_at_every_poll(fixture: Fixture) {
     let node = fixture.node().await;
     let other = fixture.node().await;
     let pace = Duration::from_micros(150);
-    let campaign = async || election(&node).campaign("dropped").await.expect("elected");
+    let campaign = async || election(&node).value("dropped").campaign().await.expect("elected");
     let probe = async || become_leader(&other, "next").await.release().await.expect("released");
     fixture.drop_acquisition_at_every_poll(pace, campaign, probe).await;
     for polls in (1..30).chain([60, 120, 240, 480]) {
         let leads = become_leader(&other, "leader").await;
-        let dropped = poll_times(election(&node).campaign("dropped"), polls, pace).await;
+        let dropped = poll_times(election(&node).value("dropped").campaign(), polls, pace).await;
         assert!(dropped.is_none(), "elected while another leads");
         let next = spawn_campaign(&node, "next");
         leads.release().await.expect("released");
@@ -183,10 +183,10 @@ pub(super) async fn never_two_leaders_at_once_across_cuts(fixture: Fixture) {
         let leaders = leaders.clone();
         let stop = stop.clone();
         candidates.push(spawn(async move {
-            let election = election(&node);
+            let election = election(&node).value("candidate");
             while !stop.is_cancelled() {
                 let leadership = tokio::select! {
-                    leadership = election.campaign("candidate") => leadership.expect("elected"),
+                    leadership = election.campaign() => leadership.expect("elected"),
                     () = stop.cancelled() => break,
                 };
                 leaders.record(&leadership);

@@ -18,7 +18,7 @@ pub(super) fn election(node: &Coordinator) -> Election {
 }
 
 pub(super) async fn become_leader(node: &Coordinator, value: &'static str) -> Leadership {
-    soon("the candidate is elected", election(node).campaign(value)).await.expect("elected")
+    soon("the candidate is elected", election(node).value(value).campaign()).await.expect("elected")
 }
 
 pub(super) fn spawn_campaign(
@@ -26,7 +26,7 @@ pub(super) fn spawn_campaign(
     value: &'static str,
 ) -> JoinHandle<Result<Leadership, Error>> {
     let election = election(node);
-    spawn(async move { election.campaign(value).await })
+    spawn(async move { election.clone().value(value).campaign().await })
 }
 
 pub(super) async fn wait_until_elected(standing: JoinHandle<Result<Leadership, Error>>) -> Leadership {

@@ -25,9 +25,9 @@ pub(super) async fn every_handle_knows_the_leadership_of_its_coordinator(fixture
         let mut waiting = pin!(handle.wait_until_leader());
         assert!(poll!(&mut waiting).is_pending() && !handle.is_leader());
         let leadership = match way {
-            0 => handle.clone().campaign("").await,
-            1 => election(&node).try_campaign("").await,
-            _ => election(&node).try_campaign_for("", TEST_TIMEOUT).await,
+            0 => handle.clone().campaign().await,
+            1 => election(&node).try_campaign().await,
+            _ => election(&node).try_campaign_for(TEST_TIMEOUT).await,
         };
         let leadership = leadership.expect("elected");
         assert!(handle.is_leader() && !unrelated.is_leader() && !election(&other).is_leader());
@@ -35,7 +35,7 @@ pub(super) async fn every_handle_knows_the_leadership_of_its_coordinator(fixture
         let held = soon("the waiter is woken", waiting).await.expect("leads");
         assert_eq!(held.fencing_token(), leadership.fencing_token());
         // A failed campaign of the same coordinator changes nothing.
-        assert!(is_busy(handle.try_campaign("").await) && handle.is_leader());
+        assert!(is_busy(handle.try_campaign().await) && handle.is_leader());
         leadership.release().await.expect("released");
         assert_eq!(soon("the hold ends", held.lost()).await, LossReason::Released);
         fixture.wait_until_empty().await;
@@ -73,10 +73,10 @@ pub(super) async fn an_unfinished_campaign_does_not_lead(fixture: Fixture) {
     let node = fixture.node().await;
     let other = fixture.node().await;
     let observer = fixture.observer().await;
-    let handle = election(&node);
+    let handle = election(&node).value("dropped");
     let first = become_leader(&other, "first").await;
     let mut waiting = pin!(handle.wait_until_leader());
-    let mut campaign = Box::pin(handle.campaign("dropped"));
+    let mut campaign = Box::pin(handle.campaign());
     assert!(poll!(&mut campaign).is_pending());
     wait_for_candidates(&observer, 2).await;
     // The driver receives the grant, but the campaign is never polled again.

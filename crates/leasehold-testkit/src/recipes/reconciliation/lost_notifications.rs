@@ -76,7 +76,7 @@ async fn a_cohort_notices_the_removal_of_its_entry(scenario: &Scenario) {
 }
 
 async fn a_leader_notices_the_removal_of_its_entry(scenario: &Scenario) {
-    let leadership = scenario.node().await.election(NAME).campaign("leader").await.expect("elected");
+    let leadership = scenario.node().await.election(NAME).value("leader").campaign().await.expect("elected");
     scenario.drop_notifications().await;
     scenario.service.remove_queue(&scenario.path_of(KeyKind::Election, NAME)).await;
     expect_entry_removed(&leadership).await;
@@ -145,9 +145,10 @@ async fn all_waiters_get_their_permits(scenario: &Scenario) {
 }
 
 async fn the_next_candidate_leads(scenario: &Scenario) {
-    let leadership = scenario.direct_node().await.election(NAME).campaign("first").await.expect("elected");
-    let election = scenario.node().await.election(NAME);
-    let waiting = spawn(async move { election.campaign("next").await });
+    let leadership =
+        scenario.direct_node().await.election(NAME).value("first").campaign().await.expect("elected");
+    let election = scenario.node().await.election(NAME).value("next");
+    let waiting = spawn(async move { election.campaign().await });
     scenario.wait_for_entries(2).await;
     scenario.drop_notifications().await;
     leadership.release().await.expect("released");
@@ -208,10 +209,10 @@ async fn parties_enter_and_leave_a_double_barrier(scenario: &Scenario) {
 
 async fn an_observer_follows_the_leader(scenario: &Scenario) {
     let mut stream = scenario.node().await.election(NAME).watch().expect("a valid name");
-    let election = scenario.direct_node().await.election(NAME);
+    let election = scenario.direct_node().await.election(NAME).value("old");
     wait_for_leader(&mut stream, None).await;
     scenario.drop_notifications().await;
-    let leadership = election.campaign("old").await.expect("elected");
+    let leadership = election.campaign().await.expect("elected");
     wait_for_leader(&mut stream, Some("old")).await;
     leadership.set_value("new").await.expect("published");
     wait_for_leader(&mut stream, Some("new")).await;

@@ -42,7 +42,7 @@ async fn entries_of_all_recipes_stay(scenario: &Scenario) {
     let node = scenario.node().await;
     let reader = node.rw_lock(NAME).write().await.expect("locked").downgrade().await.expect("downgraded");
     let permit = node.semaphore(NAME, 3).acquire_many(2).await.expect("acquired");
-    let leadership = node.election(NAME).campaign("old").await.expect("elected");
+    let leadership = node.election(NAME).value("old").campaign().await.expect("elected");
     leadership.set_value("new").await.expect("published");
     let member = node.group(NAME).join("member").await.expect("joined");
     let barrier = node.double_barrier(NAME, 2);

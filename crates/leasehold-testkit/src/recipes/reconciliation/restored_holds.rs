@@ -118,7 +118,7 @@ async fn released_entries_of_all_recipes_are_removed(scenario: &Scenario) {
     let guards = (
         node.rw_lock(NAME).read().await.expect("locked"),
         node.semaphore(NAME, 2).acquire().await.expect("acquired"),
-        node.election(NAME).campaign("leader").await.expect("elected"),
+        node.election(NAME).value("leader").campaign().await.expect("elected"),
         node.group(NAME).join("member").await.expect("joined"),
         node.double_barrier(NAME, 1).enter().await.expect("entered"),
     );

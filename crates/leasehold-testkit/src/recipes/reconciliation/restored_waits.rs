@@ -123,7 +123,7 @@ async fn a_watcher_sees_the_older_value(scenario: &Scenario) {
     let node = scenario.node().await;
     let leader = scenario.direct_node().await;
     let mut stream = node.election(NAME).watch().expect("a valid name");
-    let leadership = leader.election(NAME).campaign("old").await.expect("elected");
+    let leadership = leader.election(NAME).value("old").campaign().await.expect("elected");
     scenario.back_up().await;
     leadership.set_value("new").await.expect("published");
     wait_for_leader(&mut stream, Some("new")).await;

@@ -67,7 +67,7 @@ pub(super) async fn no_recipe_writes_under_a_recreated_entry(fixture: Fixture) {
     conditions.push(write(&node.mutex("mutex").lock().await.expect("locked")).await);
     conditions.push(write(&node.rw_lock("reader").read().await.expect("locked")).await);
     conditions.push(write(&node.semaphore("permits", 3).acquire().await.expect("acquired")).await);
-    conditions.push(write(&node.election("leader").campaign("value").await.expect("elected")).await);
+    conditions.push(write(&node.election("leader").value("value").campaign().await.expect("elected")).await);
     let cohort = node.mutex("cohort").cohort(CohortConfig::new());
     drop(cohort.lock().await.expect("locked"));
     conditions.push(write(&cohort.lock().await.expect("locked")).await);

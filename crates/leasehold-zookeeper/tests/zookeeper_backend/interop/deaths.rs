@@ -66,11 +66,11 @@ async fn lock_passes_from_killed_leasehold_to_peer(layout: ClientLayout) {
 async fn leadership_passes_from_killed_peer_to_leasehold(layout: ClientLayout) {
     let (endpoint, path, mut peer, mut interop) = start_sharing(layout, "election").await;
     let ours = coordinator(&endpoint).await;
-    let election = ours.at(layout, &path).election().unwrap();
+    let election = ours.at(layout, &path).election().unwrap().value("ours");
     assert_eq!(peer.request(&format!("stand {path} theirs")).await, "standing");
     assert_eq!(peer.request("lead 10000").await, "leading");
     let theirs = election.leader().await.unwrap().expect("it leads").fencing_token();
-    let standing = tokio::spawn(async move { election.campaign("ours").await.unwrap() });
+    let standing = tokio::spawn(async move { election.campaign().await.unwrap() });
     peer.worker.kill().await;
     let leadership = soon(standing).await.unwrap();
     assert!(leadership.fencing_token() > theirs);

@@ -14,7 +14,7 @@ async fn both_clients_see_the_same_leader(layout: ClientLayout) {
     let (endpoint, path, mut peer, mut interop) = start_sharing(layout, "election").await;
     let ours = coordinator(&endpoint).await;
     let outside = raw_client(&endpoint).await;
-    let election = ours.at(layout, &path).election().unwrap();
+    let election = ours.at(layout, &path).election().unwrap().value("ours");
     let mut leaders = election.watch().unwrap();
     assert!(soon(leaders.next()).await.unwrap().is_none());
 
@@ -22,11 +22,11 @@ async fn both_clients_see_the_same_leader(layout: ClientLayout) {
     assert_eq!(peer.request("lead 10000").await, "leading");
     let theirs = soon(leaders.next()).await.unwrap().expect("it leads");
     assert_eq!((&theirs.value()[..], theirs.holder().pid), (&b"theirs"[..], 0));
-    assert!(is_busy(election.try_campaign("ours").await));
+    assert!(is_busy(election.try_campaign().await));
 
     let standing = tokio::spawn({
-        let election = election.clone();
-        async move { election.campaign("ours").await.unwrap() }
+        let election = election.clone().value("ours");
+        async move { election.campaign().await.unwrap() }
     });
     wait_for_children(&outside, &path, 2).await;
     assert!(!standing.is_finished());
@@ -67,9 +67,9 @@ async fn both_clients_see_the_same_leader(layout: ClientLayout) {
 
 async fn leadership_alternates_between_clients(layout: ClientLayout) {
     let (endpoint, path, mut peer, mut interop) = start_sharing(layout, "election").await;
-    let election = coordinator(&endpoint).await.at(layout, &path).election().unwrap();
+    let election = coordinator(&endpoint).await.at(layout, &path).election().unwrap().value("ours");
     let stand = format!("stand {path} theirs");
-    let mut leadership = election.campaign("ours").await.unwrap();
+    let mut leadership = election.campaign().await.unwrap();
     for _ in 0..handover_rounds() {
         let last = leadership.fencing_token();
         assert_eq!(peer.request(&stand).await, "standing");
@@ -77,10 +77,10 @@ async fn leadership_alternates_between_clients(layout: ClientLayout) {
         assert!(leadership.is_held());
         leadership.release().await.unwrap();
         assert_eq!(peer.request("lead 10000").await, "leading");
-        assert!(is_busy(election.try_campaign("ours").await));
+        assert!(is_busy(election.try_campaign().await));
         let standing = tokio::spawn({
-            let election = election.clone();
-            async move { election.campaign("ours").await.unwrap() }
+            let election = election.clone().value("ours");
+            async move { election.campaign().await.unwrap() }
         });
         assert_eq!(peer.request("resign").await, "resigned");
         leadership = soon(standing).await.unwrap();

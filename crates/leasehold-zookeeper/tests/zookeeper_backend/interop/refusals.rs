@@ -78,8 +78,8 @@ async fn real_programs_of_both_libraries_are_not_mixed() {
         assert_eq!(error.kind(), ErrorKind::Corrupt, "{error:?}");
         // Different recipes cannot share a path either, if the library names their nodes
         // differently.
-        let election = ours.at(other, &path).election().unwrap();
-        let stood = election.try_campaign("ours").await.map(drop);
+        let election = ours.at(other, &path).election().unwrap().value("ours");
+        let stood = election.try_campaign().await.map(drop);
         match other {
             ClientLayout::Curator => assert_eq!(stood.unwrap_err().kind(), ErrorKind::Corrupt),
             _ => assert!(is_busy(stood), "an election of kazoo is a lock"),

@@ -83,11 +83,11 @@ async fn own_entries_are_refused_near_sequence_overflow(layout: ClientLayout) {
     assert_eq!(peer.request(&format!("release mutex {path}")).await, "released");
     interop.add_acquisitions(2);
 
-    let election = at.election().unwrap();
+    let election = at.election().unwrap().value("ours");
     for error in [
         mutex.lock().await.map(drop).unwrap_err(),
         mutex.try_lock().await.map(drop).unwrap_err(),
-        election.campaign("ours").await.map(drop).unwrap_err(),
+        election.campaign().await.map(drop).unwrap_err(),
     ] {
         assert_refused(error, &path);
     }
@@ -136,12 +136,12 @@ async fn only_peers_acquire_at_sequence_overflow(layout: ClientLayout) {
             assert_eq!(peer.request(&format!("stand {path} theirs")).await, "standing");
             assert_eq!(peer.request("lead 10000").await, "leading", "both peers lead at once");
         }
-        let election = at.election().unwrap();
-        assert!(is_busy(election.try_campaign("ours").await));
+        let election = at.election().unwrap().value("ours");
+        assert!(is_busy(election.try_campaign().await));
         for peer in [&mut first, &mut second] {
             assert_eq!(peer.request("resign").await, "resigned");
         }
     }
     wait_for_children(&outside, &path, 0).await;
-    assert_refused(at.election().unwrap().campaign("ours").await.map(drop).unwrap_err(), &path);
+    assert_refused(at.election().unwrap().value("ours").campaign().await.map(drop).unwrap_err(), &path);
 }

@@ -53,7 +53,7 @@ fn waiting_in_asynchronous_code_panics() {
             refused(&|| drop(coordinator.mutex("one").with(|_| unreachable!())));
             refused(&|| drop(coordinator.rw_lock("one").read()));
             refused(&|| drop(coordinator.semaphore("one", 1).acquire()));
-            refused(&|| drop(coordinator.election("one").campaign("")));
+            refused(&|| drop(coordinator.election("one").campaign()));
             refused(&|| drop(coordinator.election("one").lead(pending::<()>(), |_| unreachable!())));
             refused(&|| drop(coordinator.election("one").watch().unwrap().next()));
             refused(&|| drop(coordinator.group("one").join_persistent("")));
@@ -82,15 +82,11 @@ fn guard_is_released_in_async_code_too() {
     let other = open(&service);
     let election = other.election("one");
     let group = other.group("one");
-    let dropped = (
-        dropped,
-        election.campaign("").unwrap(),
-        group.join("").unwrap(),
-        group.join_persistent("").unwrap(),
-    );
+    let dropped =
+        (dropped, election.campaign().unwrap(), group.join("").unwrap(), group.join_persistent("").unwrap());
     let streams = (election.watch().unwrap(), group.watch().unwrap(), group.events().unwrap());
     let persistent = group.join_persistent("").unwrap();
-    let leadership = other.election("two").campaign("").unwrap();
+    let leadership = other.election("two").campaign().unwrap();
     runtime.block_on(async {
         drop((dropped, streams));
         catch_unwind(AssertUnwindSafe(|| released.release())).unwrap_err();

@@ -24,14 +24,14 @@ fn values(candidates: &[Candidate]) -> Vec<&[u8]> {
 fn next_candidate_leads_after_the_leader_releases() {
     let service = MemoryService::new();
     let one = open(&service).election("one");
-    let two = open(&service).election("one");
+    let two = open(&service).election("one").value("second");
     assert_eq!(one.leader().unwrap(), None);
-    let first = one.campaign("first").unwrap();
-    assert!(is_busy(two.try_campaign("second")));
-    assert!(is_busy(two.try_campaign_for("second", SHORT_TIMEOUT)));
+    let first = one.clone().value("first").campaign().unwrap();
+    assert!(is_busy(two.try_campaign()));
+    assert!(is_busy(two.try_campaign_for(SHORT_TIMEOUT)));
     let standing = thread::spawn({
-        let two = two.clone();
-        move || two.campaign("second").unwrap()
+        let two = two.clone().value("second");
+        move || two.campaign().unwrap()
     });
     while values(&one.candidates().unwrap()) != [&b"first"[..], b"second"] {
         thread::yield_now();
@@ -51,23 +51,23 @@ fn next_candidate_leads_after_the_leader_releases() {
     assert!(second.is_held() && second.fencing_token() > token);
     second.release().unwrap();
     wait_until_empty(&service);
-    let leadership = one.try_campaign_for("again", TIMEOUT).unwrap();
+    let leadership = one.clone().value("again").try_campaign_for(TIMEOUT).unwrap();
     drop(leadership);
     wait_until_empty(&service);
-    assert_eq!(open(&service).election("\0").campaign("").unwrap_err().kind(), ErrorKind::InvalidName);
+    assert_eq!(open(&service).election("\0").campaign().unwrap_err().kind(), ErrorKind::InvalidName);
 }
 
 #[test]
 fn leader_stream_reports_changes_until_shutdown() {
     let service = MemoryService::new();
     let watching = open(&service);
-    let candidate = open(&service).election("one");
+    let candidate = open(&service).election("one").value("a");
     let mut leaders = watching.election("one").watch().unwrap();
     assert_eq!(leaders.name(), "one");
     assert_eq!(leaders.next(), Some(None), "no leader yet");
     assert_eq!(leaders.next_for(SHORT_TIMEOUT).unwrap(), None, "nothing has changed");
     assert_eq!(leaders.next_for(Duration::ZERO).unwrap(), None);
-    let leadership = candidate.campaign("a").unwrap();
+    let leadership = candidate.campaign().unwrap();
     let leader = leaders.next_for(TIMEOUT).unwrap().expect("in time").expect("a leader");
     assert_eq!((&leader.value()[..], leader.fencing_token()), (&b"a"[..], leadership.fencing_token()));
     leadership.set_value("b").unwrap();
@@ -129,9 +129,9 @@ fn lead_keeps_the_leadership_until_the_work_returns() {
 #[test]
 fn lead_ends_on_its_signal_or_on_coordinator_shutdown() {
     let service = MemoryService::new();
-    let leader = open(&service).election("one");
+    let leader = open(&service).election("one").value("leader");
     let standing = open(&service);
-    let leadership = leader.campaign("leader").unwrap();
+    let leadership = leader.campaign().unwrap();
     let (stop, stopped) = oneshot::channel::<()>();
     let led = thread::spawn({
         let election = standing.election("one");

@@ -18,7 +18,7 @@ macro_rules! for_every_guard {
             node.rw_lock("x").read(),
             node.rw_lock("x").write(),
             node.semaphore("x", 3).acquire_many(2),
-            node.election("x").campaign("value"),
+            node.election("x").value("value").campaign(),
             node.group("x").join("value"),
             MultiLock::new().member("a", node.mutex("x")).member("a", node.mutex("y")).lock()
         ])

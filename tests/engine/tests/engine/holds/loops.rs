@@ -143,7 +143,7 @@ async fn the_grace_period_passes_even_if_the_loop_is_not_polled() {
     assert!(timeout(secs(1) + TICK, &mut leading).await.is_err());
     let held = election.held().unwrap();
 
-    let (_leadership, took) = timed(other.election("one").campaign("")).await;
+    let (_leadership, took) = timed(other.election("one").campaign()).await;
     assert_about(took + TICK, secs(2) + TTL);
     assert_eq!(held.lost().await, LossReason::GracePassed);
     leading.await.unwrap();
@@ -154,12 +154,12 @@ async fn a_lock_is_busy_after_its_grace_period_until_a_forced_release() {
     let (_service, [node]) = service_with_nodes().await;
     let election = node.election("one").grace(Duration::ZERO);
     election.lead(sleep(secs(1)), |_| pending()).await.unwrap();
-    assert!(!election.is_leader() && is_busy(election.try_campaign("").await));
+    assert!(!election.is_leader() && is_busy(election.try_campaign().await));
 
     let admin = node.admin().grace(Duration::ZERO);
     let (released, took) = timed(admin.force_release(Recipe::Election, "one", "ops")).await;
     assert!(released.is_ok() && took < secs(1), "{took:?}");
-    assert!(!is_busy(election.try_campaign("").await));
+    assert!(!is_busy(election.try_campaign().await));
 }
 
 #[tokio::test(start_paused = true)]
@@ -170,7 +170,7 @@ async fn the_shorter_of_both_grace_periods_wins_and_neither_frees_the_lock_early
         let successor = other.election("one");
         let ((led, leading), (_leadership, waiting), _) = tokio::join!(
             timed(election.lead(pending::<()>(), |_| pending())),
-            timed(sleep(secs(1)).then(|()| successor.campaign(""))),
+            timed(sleep(secs(1)).then(|()| successor.campaign())),
             sleep(secs(1)).then(|()| node.shutdown(of_coordinator)),
         );
         led.unwrap();

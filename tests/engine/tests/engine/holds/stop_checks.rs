@@ -21,7 +21,7 @@ async fn handover(check: impl AsyncFn(&Held) -> Result<(), Error>) -> Duration {
     });
     let succeeding = async {
         sleep(signal_after).await;
-        let (elected, took) = timed(successor.election("one").campaign("")).await;
+        let (elected, took) = timed(successor.election("one").campaign()).await;
         elected.map(|_leadership| took)
     };
 

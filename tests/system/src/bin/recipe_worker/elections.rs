@@ -10,12 +10,18 @@ impl Actor {
     pub(crate) async fn election(&mut self, words: &[&str]) -> Result<(), Error> {
         match words {
             ["campaign", name, value] => {
-                let leadership = self.coordinator.election(name).campaign((*value).to_owned()).await?;
+                let leadership =
+                    self.coordinator.election(name).value((*value).to_owned()).campaign().await?;
                 self.hold(AnyGuard::Leader(leadership)).await
             }
             ["try", name, value] => {
-                let leadership =
-                    self.coordinator.election(name).try_campaign((*value).to_owned()).await.optional()?;
+                let leadership = self
+                    .coordinator
+                    .election(name)
+                    .value((*value).to_owned())
+                    .try_campaign()
+                    .await
+                    .optional()?;
                 self.hold_if(leadership.map(AnyGuard::Leader)).await
             }
             ["leader", name] => {

@@ -147,7 +147,7 @@ async fn only_the_holder_writes<C: OwnClient>() {
     assert!(!client.passes(&writing).await);
     assert!(client.passes(&C::condition(&reader).unwrap()).await);
 
-    let leader = node.election("c").campaign("first").await.unwrap();
+    let leader = node.election("c").value("first").campaign().await.unwrap();
     let leading = C::condition(&leader).unwrap();
     leader.set_value("second").await.unwrap();
     assert!(client.passes(&leading).await);

@@ -53,7 +53,7 @@ async fn holder() {
             "writer" => Box::new(node.rw_lock(word).write().await.unwrap()),
             "reader" => Box::new(node.rw_lock(word).read().await.unwrap()),
             "permit" => Box::new(node.semaphore(word, 1).acquire().await.unwrap()),
-            "leader" => Box::new(node.election(word).campaign("old").await.unwrap()),
+            "leader" => Box::new(node.election(word).value("old").campaign().await.unwrap()),
             "member" => Box::new(node.group(word).join("old").await.unwrap()),
             "waiter" => Box::new(spawn_lock(node.mutex(word))),
             "minimum" => Box::new(node.mutex(word).min_hold(Duration::from_secs(TTL)).lock().await.unwrap()),
@@ -61,7 +61,7 @@ async fn holder() {
                 // The value of an own entry, which has the id of this process.
                 let value = node.mutex("plain").contenders().await.unwrap().remove(0).raw_value;
                 let election = node.at(ClientLayout::EtcdV3, word).election().unwrap();
-                Box::new(election.campaign(value).await.unwrap())
+                Box::new(election.clone().value(value).campaign().await.unwrap())
             }
             "child" => {
                 let mut child = Command::new("sleep");
@@ -101,7 +101,7 @@ async fn a_restart_removes_the_dead_entries_of_every_recipe(service: Service) {
     assert!(node.mutex("last").try_lock().await.unwrap().fencing_token() > token);
     drop(soon(node.rw_lock("writer").read()).await.unwrap());
     drop(soon(node.semaphore("permit", 1).acquire()).await.unwrap());
-    drop(soon(node.election("leader").campaign("new")).await.unwrap());
+    drop(soon(node.election("leader").value("new").campaign()).await.unwrap());
     let _shared =
         (node.rw_lock("reader").read().await.unwrap(), node.group("member").join("new").await.unwrap());
     wait_for_len(&other, Recipe::RwLock, "reader", 1).await;
@@ -202,7 +202,7 @@ async fn included_children_keep_the_lock_and_a_foreign_value_is_no_proof() {
             kill_child();
         }
         let foreign = node.at(ClientLayout::EtcdV3, "/foreign").election().unwrap();
-        assert!(is_busy(foreign.try_campaign("").await));
+        assert!(is_busy(foreign.try_campaign().await));
     }
 }
 

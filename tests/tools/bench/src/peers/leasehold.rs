@@ -30,7 +30,7 @@ impl Client for Coordinator {
             Recipe::Semaphore => boxed(self.semaphore(name, contest.permits).acquire().await?.release()),
             Recipe::RwLock if is_writer(task) => boxed(self.rw_lock(name).write().await?.release()),
             Recipe::RwLock => boxed(self.rw_lock(name).read().await?.release()),
-            Recipe::Election => boxed(self.election(name).campaign(ADDRESS).await?.release()),
+            Recipe::Election => boxed(self.election(name).value(ADDRESS).campaign().await?.release()),
         })
     }
 

@@ -56,7 +56,7 @@ pub(super) async fn acquire_alone(
             erase(coordinator.semaphore(name, LIMIT).try_acquire_many_for(LIMIT, limit).await.optional()?)
         }
         Recipe::Election => {
-            erase(coordinator.election(name).try_campaign_for("candidate", limit).await.optional()?)
+            erase(coordinator.election(name).value("candidate").try_campaign_for(limit).await.optional()?)
         }
     })
 }

@@ -68,8 +68,8 @@ impl Actor {
                 self.use_lock(self.lock_target(KeyKind::Semaphore, &name, mode), style, acquire).await
             }
             Recipe::Election => {
-                let lock = self.coordinator.election(&name);
-                let acquire = acquiring!(lock.campaign("candidate"), try_campaign, try_campaign_for);
+                let lock = self.coordinator.election(&name).value("candidate");
+                let acquire = acquiring!(lock.campaign(), try_campaign, try_campaign_for);
                 self.use_lock(self.lock_target(KeyKind::Election, &name, Mode::Exclusive), style, acquire)
                     .await
             }

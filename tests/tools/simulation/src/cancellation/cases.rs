@@ -157,15 +157,15 @@ fn semaphores() -> Vec<Case> {
 fn elections() -> Vec<Case> {
     cases!(
         |node| [
-            node.election("e").campaign("node"),
-            node.election("e").try_campaign("node"),
-            node.election("e").try_campaign_for("node", WAIT),
-            node.election("e").campaign("node").await?.set_value("leader"),
-            node.election("e").campaign("node").await?.release(),
+            node.election("e").value("node").campaign(),
+            node.election("e").value("node").try_campaign(),
+            node.election("e").value("node").try_campaign_for(WAIT),
+            node.election("e").value("node").campaign().await?.set_value("leader"),
+            node.election("e").value("node").campaign().await?.release(),
             node.election("e").lead(sleep(WAIT), failing_work),
         ],
-        Some(action!(|other| obstacle(other.election("e").campaign("other").await?))),
-        action!(|other| other.election("e").try_campaign("other").await.optional()?.is_some()),
+        Some(action!(|other| obstacle(other.election("e").value("other").campaign().await?))),
+        action!(|other| other.election("e").value("other").try_campaign().await.optional()?.is_some()),
     )
 }
 
