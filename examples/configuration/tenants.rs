@@ -8,9 +8,7 @@
 //! 3. Both loops run in the future of [`serve`]. Dropping it ends the watch and the work.
 
 use std::collections::BTreeMap;
-use std::pin::pin;
 
-use futures::StreamExt;
 use leasehold::group::{OwnedItem, Partition};
 use leasehold::{BoxError, Coordinator, Error, ErrorKind};
 use serde::{Deserialize, Serialize};
@@ -79,7 +77,7 @@ async fn follow(
     current: &watch::Sender<Tenants>,
 ) -> Result<(), Error> {
     // The watch of a typed register would end at an invalid value.
-    let mut changes = pin!(coordinator.register(NAME).watch());
+    let mut changes = coordinator.register(NAME).watch()?;
     while let Some(change) = changes.next().await {
         let stored = match change {
             // At the coordinator's shutdown, the partition still waits for its work.

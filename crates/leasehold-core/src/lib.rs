@@ -126,7 +126,7 @@ pub mod once {
 pub mod register {
     pub use crate::contract::session::VersionedValue;
     pub use crate::recipes::counter::Counter;
-    pub use crate::recipes::register::Updated;
+    pub use crate::recipes::register::{RegisterStream, Updated};
 }
 
 /// The runs of a [`Schedule`], and its description for operators.

@@ -30,7 +30,7 @@ fn follow_registers(node: &Coordinator) -> [Task; 3] {
     let latch = node.latch("a", u32::MAX);
     let barrier = node.barrier("a");
     [
-        follow(node.register("a").watch()),
+        follow(node.register("a").watch().expect("a valid name")),
         in_background(async move { latch.wait().await }),
         in_background(async move { barrier.wait().await }),
     ]

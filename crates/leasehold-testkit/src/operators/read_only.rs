@@ -109,7 +109,7 @@ pub(super) async fn a_reader_follows_changes_across_an_outage(fixture: Fixture) 
     let node = fixture.direct_node().await;
     let reader = reader(&fixture).await;
     let mut members = reader.group(NAME).watch().expect("a valid name");
-    let mut values = Box::pin(reader.register(NAME).watch());
+    let mut values = reader.register(NAME).watch().expect("a valid name");
     next_matching(&mut members, "the group is empty", |members| members.is_empty()).await;
     let member = node.group(NAME).join("").await.expect("joined");
     for value in ["first", "second", "after a cut"] {

@@ -145,7 +145,7 @@ impl Application {
     pub async fn run(self, replica: usize, node: Coordinator) -> String {
         self.update(replica, |progress| *progress = Progress::default());
         let grace = self.request_timeout * 2;
-        let settings = node.register("settings").watch();
+        let settings = node.register("settings").watch().expect("a valid name");
 
         let election = node.election(LEADER).grace(grace);
         let led = election.lead(pending::<()>(), async |held| self.work(&node, LEADER, &held).await);

@@ -10,8 +10,6 @@
 //! * A slow waiter fails at a latch or barrier that was deleted, or deleted and created again.
 //! * Damaged values and interrupted first writes can be deleted.
 
-use std::pin::pin;
-
 use futures::future::join_all;
 use futures::{StreamExt, stream};
 use leasehold_core::admin::Stored;
@@ -96,7 +94,7 @@ async fn a_deletion_ends_waits_and_outdates_versions(fixture: Fixture) {
     let other = fixture.direct_node().await;
     let mine = node.register("one");
     let theirs = other.register("one");
-    let mut watch = pin!(mine.watch());
+    let mut watch = mine.watch().expect("a valid name");
     let mut versions = Vec::new();
     for is_conditional in [false, true, false] {
         let version = theirs.compare_and_set(0, "value").await.expect("no value");

@@ -240,7 +240,7 @@ fn futures_on_registers_are_send(held: &Held, register: &Register, counter: &Cou
     send(&register.delete());
     send(&register.compare_and_delete(1));
     send(&register.changed(0));
-    independent(register.watch());
+    independent(register.watch().unwrap());
     send(&counter.read());
     send(&counter.add(1));
     send(&counter.delete());

@@ -75,7 +75,7 @@ async fn calls_of_watchers(tasks: usize) -> [u64; 2] {
     let leader = other.election("a").campaign().await.unwrap();
     let member = other.group("a").join("").await.unwrap();
     for _ in 0..tasks {
-        follow(node.register("a").watch());
+        follow(node.register("a").watch().unwrap());
         follow(node.group("a").watch().unwrap());
         follow(node.election("a").watch().unwrap());
     }
@@ -169,7 +169,7 @@ async fn a_backlog_of_reads_does_not_hide_the_loss_of_a_lock() {
     let (service, [node, other]) = service_with_nodes().await;
     let guard = node.mutex("one").lock().await.unwrap();
     for index in 0..1_000 {
-        tokio::spawn(node.register(format!("{index}")).watch().for_each(async |_| ()));
+        tokio::spawn(node.register(format!("{index}")).watch().unwrap().for_each(async |_| ()));
     }
     sleep(secs(1)).await;
     let session = session_of(&node);
@@ -217,7 +217,7 @@ async fn an_acquire_timeout_covers_the_wait_for_the_window_and_sends_nothing() {
 async fn a_lone_watch_reads_each_change_once() {
     let (service, [writer, watcher]) = service_with_ttl(secs(3_600)).await;
     let register = writer.register("one");
-    let mut values = std::pin::pin!(watcher.register("one").watch());
+    let mut values = watcher.register("one").watch().unwrap();
     assert_eq!(values.next().await.unwrap().unwrap(), None);
 
     let reads = inject(&service, Operation::Read, Fault::None);
@@ -240,7 +240,7 @@ async fn a_lone_watch_reads_each_change_once() {
 #[tokio::test(start_paused = true)]
 async fn an_idle_watch_skips_a_value_that_is_long_overwritten() {
     let (_service, [writer, watcher]) = service_with_nodes().await;
-    let mut values = std::pin::pin!(watcher.register("one").watch());
+    let mut values = watcher.register("one").watch().unwrap();
     assert_eq!(values.next().await.unwrap().unwrap(), None);
 
     writer.register("one").write("old").await.unwrap();

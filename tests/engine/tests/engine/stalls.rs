@@ -27,7 +27,7 @@ async fn run_loop(node: &Coordinator, kind: &str) {
             member.ended().await;
         }
         "leaders" => drop(election.watch().unwrap().count().await),
-        _ => drop(node.register("one").watch().count().await),
+        _ => drop(node.register("one").watch().unwrap().count().await),
     }
 }
 

@@ -1,6 +1,5 @@
 //! Scenarios in which a restore brings back the state that a waiter waits for.
 
-use std::pin::pin;
 use std::sync::Arc;
 
 use leasehold_core::ErrorKind;
@@ -61,7 +60,7 @@ async fn a_forgotten_reader_enqueues_again(scenario: &Scenario) {
 /// The version repeats on a service that counts the writes of each register.
 async fn a_register_watch_shows_a_new_value_with_a_repeated_version(scenario: &Scenario) {
     let register = scenario.node().await.register(NAME);
-    let mut watch = pin!(register.watch());
+    let mut watch = register.watch().expect("a valid name");
     register.write("old").await.expect("written");
     scenario.back_up().await;
     register.write("forgotten").await.expect("written");
@@ -76,7 +75,7 @@ async fn a_register_watch_shows_a_new_value_with_a_repeated_version(scenario: &S
 
 async fn a_register_watch_shows_the_older_value(scenario: &Scenario) {
     let register = scenario.node().await.register(NAME);
-    let mut watch = pin!(register.watch());
+    let mut watch = register.watch().expect("a valid name");
     let mut wait_for = async |value: &str| {
         next_matching(&mut watch, &format!("the register is {value:?}"), |seen| {
             seen.as_ref().expect("read").as_ref().is_some_and(|seen| seen.value == value)

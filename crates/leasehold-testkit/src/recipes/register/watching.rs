@@ -1,6 +1,5 @@
 //! Cases for watching a register.
 
-use futures::StreamExt;
 use leasehold_core::ErrorKind;
 use leasehold_core::register::VersionedValue;
 
@@ -12,7 +11,7 @@ pub(super) async fn watch_continues_across_cuts_restarts_and_lost_sessions(fixtu
     let other = fixture.direct_node().await;
     let register = node.register("one");
     let theirs = other.register("one");
-    let mut watch = std::pin::pin!(register.watch());
+    let mut watch = register.watch().expect("a valid name");
     assert_eq!(soon("the current value", watch.next()).await.expect("goes on").expect("read"), None);
     assert_pending("nothing has changed", watch.next()).await;
     assert_pending("nothing has changed", register.changed(0)).await;

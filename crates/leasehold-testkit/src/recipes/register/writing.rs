@@ -4,7 +4,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::StreamExt;
 use futures::future::join_all;
 use leasehold_core::backend::KeyKind;
 use leasehold_core::register::{Updated, VersionedValue};
@@ -203,7 +202,7 @@ pub(super) async fn foreign_data_is_reported_as_corrupt(fixture: Fixture) {
         assert_fails_for(register.update(plus_one).await, ErrorKind::Corrupt, "one");
         assert_fails_for(register.changed(0).await, ErrorKind::Corrupt, "one");
         assert_fails_for(node.counter("one").read().await, ErrorKind::Corrupt, "one");
-        let mut watch = std::pin::pin!(register.watch());
+        let mut watch = register.watch().expect("a valid name");
         assert!(soon("the error is reported", watch.next()).await.expect("an item").is_err());
         assert!(soon("the end", watch.next()).await.is_none());
         register.write("ours").await.expect("an unconditional write ignores the old value");

@@ -1,8 +1,5 @@
 //! Waits on registers, latches and barriers that are deleted or restored meanwhile.
 
-use std::pin::pin;
-
-use futures::StreamExt;
 use leasehold::memory::{Fault, Operation};
 use leasehold::{ErrorKind, OptionalExt};
 use tokio::time::{sleep, timeout};
@@ -138,7 +135,7 @@ async fn waits_do_not_report_a_placeholder() {
     let (service, [mine, theirs]) = service_with_ttl(TTL).await;
     let register = mine.register("one");
     let counter = theirs.counter("one");
-    let mut watch = pin!(register.watch());
+    let mut watch = register.watch().unwrap();
     assert_eq!(watch.next().await.unwrap().unwrap(), None);
     inject(&service, Operation::Write, Fault::Delay(secs(1)));
     let (watched, changed, _) = tokio::join!(watch.next(), register.changed(0), counter.add(1));

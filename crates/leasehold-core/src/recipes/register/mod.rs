@@ -7,12 +7,16 @@
 //! [`crate::client::register_delete`] deletions, and [`crate::client::register_wait`] waits. They
 //! also handle dropped futures.
 
+mod stream;
+
 use std::future::ready;
 use std::time::Duration;
 use std::{fmt, io};
 
 use bytes::Bytes;
 use futures_util::Stream;
+
+pub use stream::RegisterStream;
 
 use crate::client::coordinator::{Coordinator, Resource};
 use crate::client::register_record::{RegisterRecord, without_placeholder};
@@ -363,15 +367,25 @@ impl<T> Register<T> {
     /// a further stream.
     ///
     /// # Errors
-    /// The stream waits out refusals like [`Election::lead`](crate::Election::lead). It yields any
-    /// further error of [`Register::changed`], and then ends. The stream retries only while
-    /// it is polled, so until then the status shows the last refusal.
+    /// [`ErrorKind::InvalidName`].
+    ///
+    /// Unlike the items of an election or a group, each item is a `Result`, because a stored value
+    /// can be [`Corrupt`](ErrorKind::Corrupt) or of another type. The stream waits out refusals
+    /// like [`Election::lead`](crate::Election::lead). It yields any further error of
+    /// [`Register::changed`], and then ends. The stream retries only while it is polled, so until
+    /// then the status shows the last refusal.
     ///
     /// # Cancel safety
     /// Dropping the stream, or the future of its next item, has no effect and loses no item.
-    pub fn watch(
-        &self,
-    ) -> impl Stream<Item = Result<Option<VersionedValue<T>>, Error>> + Send + 'static + use<T>
+    pub fn watch(&self) -> Result<RegisterStream<T>, Error>
+    where
+        T: Send + 'static,
+    {
+        self.resource.path("watch")?;
+        Ok(RegisterStream::new(self.resource.name().clone(), self.values()))
+    }
+
+    fn values(&self) -> impl Stream<Item = Result<Option<VersionedValue<T>>, Error>> + Send + 'static + use<T>
     where
         T: Send + 'static,
     {
