@@ -3,7 +3,7 @@
 use etcd_client::{Client, Compare, CompareOp, Txn, TxnOp};
 use leasehold::fencing::EtcdCondition;
 
-fn if_held(EtcdCondition { key, create_revision, value_bounds }: &EtcdCondition) -> Vec<Compare> {
+fn if_held(EtcdCondition { key, create_revision, value_bounds, .. }: &EtcdCondition) -> Vec<Compare> {
     let mut all = vec![Compare::create_revision(key.as_str(), CompareOp::Equal, *create_revision)];
     if let Some((lower, upper)) = value_bounds {
         all.push(Compare::value(key.as_str(), CompareOp::Greater, lower.as_str()));

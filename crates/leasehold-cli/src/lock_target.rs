@@ -209,7 +209,7 @@ mod tests {
 
     #[test]
     fn every_layout_can_be_written() {
-        let queues = ClientLayout::ALL.map(|layout| layout.to_string());
+        let queues: Vec<_> = ClientLayout::ALL.iter().map(ClientLayout::to_string).collect();
         assert_eq!(&LAYOUTS[..queues.len()], &queues);
         assert!(LAYOUTS[queues.len()..].iter().all(|word| *word == REDIS_PY));
     }

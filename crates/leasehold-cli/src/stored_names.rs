@@ -16,7 +16,7 @@ impl StoredNames {
     /// Reads the names that start with `prefix`, of the chosen recipe or of all kinds.
     pub(crate) async fn read(admin: &Admin, recipe: Option<RecipeArg>, prefix: &str) -> Result<Self, Error> {
         let kinds: &[Stored] = match recipe {
-            None => &Stored::ALL,
+            None => Stored::ALL,
             Some(RecipeArg::Once) => &[Stored::Record],
             Some(RecipeArg::Schedule) => &[Stored::Schedule],
             Some(RecipeArg::DoubleBarrier) => &[Stored::DoubleBarrier],

@@ -116,6 +116,8 @@ impl Error {
     }
 
     /// Wraps a backend error and maps its kind to an [`ErrorKind`].
+    ///
+    /// Belongs to the unstable [API for backends](crate::backend#stability).
     pub fn from_backend(operation: &'static str, error: Arc<BackendError>) -> Self {
         let kind = match error.kind() {
             BackendErrorKind::Unavailable => ErrorKind::Unavailable,

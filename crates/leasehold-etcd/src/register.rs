@@ -116,11 +116,10 @@ async fn write_if_held(
 /// Returns the conditions of [`write_if_held`] for an own entry.
 pub(crate) fn hold_condition(context: &SessionContext, held: &HeldEntry) -> Option<EtcdCondition> {
     let layout = Layout::of(&context.keyspace, &held.queue);
-    Some(EtcdCondition {
-        key: String::from_utf8(own_entry_key(context, &layout, held.attempt)?.key).ok()?,
-        create_revision: held.order.try_into().ok()?,
-        value_bounds: (!layout.is_foreign()).then(|| keys::value_bounds(held.attempt, held.mode)),
-    })
+    let key = String::from_utf8(own_entry_key(context, &layout, held.attempt)?.key).ok()?;
+    let create_revision = held.order.try_into().ok()?;
+    let value_bounds = (!layout.is_foreign()).then(|| keys::value_bounds(held.attempt, held.mode));
+    Some(EtcdCondition::new(key, create_revision, value_bounds))
 }
 
 /// Sends the write, with further conditions and the operations for a refusal.

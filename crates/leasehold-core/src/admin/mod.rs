@@ -17,6 +17,7 @@ pub use queue_stream::QueueStream;
 pub use stored::Stored;
 pub use wait_chain::{WaitChain, WaitLink};
 
+pub use crate::contract::contenders::Mode;
 pub use crate::contract::recipe::Recipe;
 
 use crate::client::coordinator::{Coordinator, Resource};

@@ -31,7 +31,7 @@ pub enum Stored {
 
 impl Stored {
     /// All kinds of stored data.
-    pub const ALL: [Stored; 6] = [
+    pub const ALL: &[Stored] = &[
         Stored::Register,
         Stored::Barrier,
         Stored::Latch,

@@ -23,6 +23,12 @@
 //! | Reports for `leasehold doctor` | [`ServerReport`] |
 //! | Tests | [`ManualClock`], [`WallClock`] |
 //!
+//! # Stability
+//!
+//! The items of this module may change in any version, and so may the methods elsewhere that link
+//! here. [`Capabilities`] and the re-exports from other modules are stable. [`BackendError`] is
+//! stable as an error type: an application can print it, and pass it on.
+//!
 //! # Reconciliation
 //!
 //! A session can outlive a failover, a restore or a silent watch. So the engine compares what it
@@ -86,7 +92,7 @@ pub use crate::contract::backend::{Capabilities, LockBackend, MAX_SESSION_TIME, 
 pub use crate::contract::backend_error::{BackendError, BackendErrorKind, Idempotency};
 pub use crate::contract::client_layout::ForeignQueueLayout;
 pub use crate::contract::contenders::{
-    AttemptId, AttemptIds, Contender, Contenders, Mode, ParseAttemptIdError, ParseModeError,
+    AttemptId, AttemptIds, Contender, Contenders, ParseAttemptIdError, ParseModeError,
 };
 pub use crate::contract::format::{check_deletable, check_format};
 pub use crate::contract::hold_condition::HoldCondition;
@@ -97,7 +103,6 @@ pub use crate::contract::queue::{
 };
 pub use crate::contract::register_scan::{KeyPage, scan_registers};
 pub use crate::contract::renewal::{Renewal, keep_renewed, renewal_timeout};
-pub use crate::contract::server_report::{ClockSkew, Finding, ServerReport, Severity};
 pub use crate::contract::session::{
     DeleteOutcome, HeldEntry, OwnEntry, RegisterWrite, RegisterWriteOutcome, Session,
 };
@@ -129,7 +134,9 @@ pub use crate::{
 #[doc(no_inline)]
 pub use crate::{
     LossReason,
+    admin::Mode,
     config::{Host, Namespace, Resolver, Secret},
     interop::ClientLayout,
+    observability::{ClockSkew, Finding, ServerReport, Severity},
     register::VersionedValue,
 };

@@ -233,6 +233,8 @@ impl CoordinatorBuilder {
 
     /// Applies the namespace and the options of the coordinator that `url` specifies.
     ///
+    /// Belongs to the unstable [API for backends](crate::backend#stability).
+    ///
     /// # Errors
     /// As [`ServiceUrl::namespace`].
     pub fn apply_url(mut self, url: &ServiceUrl) -> Result<Self, BackendError> {

@@ -75,7 +75,7 @@ impl Coordinator {
     /// recipe. So is a ZooKeeper URL with a path and without `root`
     /// ([`InvalidConfig`](ErrorKind::InvalidConfig)).
     ///
-    /// [`Capabilities::client_layouts`](crate::backend::Capabilities::client_layouts) lists the
+    /// [`Capabilities::supports_layout`](crate::backend::Capabilities::supports_layout) tells the
     /// supported layouts.
     ///
     /// ```

@@ -193,6 +193,9 @@ pub struct Capabilities {
     pub max_concurrent_requests: usize,
     /// The supported layouts of third-party clients. See
     /// [`Coordinator::at`](crate::Coordinator::at).
+    ///
+    /// Belongs to the unstable [API for backends](crate::backend#stability). An application calls
+    /// [`Capabilities::supports_layout`].
     pub client_layouts: &'static [(ClientLayout, KeyKind)],
     /// `true` if the URL has a path that third-party clients would take for their root, and does
     /// not name the root. Their locks are then refused, because two nodes may be meant.
@@ -203,6 +206,8 @@ impl Capabilities {
     /// Returns capabilities with all guarantees, the [`DEFAULT_TTL`], and no client layouts.
     ///
     /// A backend clears the guarantees it cannot give.
+    ///
+    /// Belongs to the unstable [API for backends](crate::backend#stability).
     pub const fn full(min_ttl: Duration, max_value_bytes: usize) -> Self {
         Self {
             durable_tokens: true,

@@ -30,7 +30,7 @@ pub enum ClientLayout {
 
 impl ClientLayout {
     /// All layouts.
-    pub const ALL: [ClientLayout; 3] = [ClientLayout::EtcdV3, ClientLayout::Curator, ClientLayout::Kazoo];
+    pub const ALL: &[ClientLayout] = &[ClientLayout::EtcdV3, ClientLayout::Curator, ClientLayout::Kazoo];
 
     fn text(self) -> &'static str {
         match self {
@@ -82,7 +82,7 @@ impl FromStr for ClientLayout {
     type Err = ParseClientLayoutError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        Self::ALL.into_iter().find(|client| client.text() == text).ok_or(ParseClientLayoutError)
+        Self::ALL.iter().copied().find(|client| client.text() == text).ok_or(ParseClientLayoutError)
     }
 }
 
@@ -128,7 +128,7 @@ mod tests {
 
     #[test]
     fn text_reads_back_and_nothing_else_is_accepted() {
-        for client in ClientLayout::ALL {
+        for &client in ClientLayout::ALL {
             assert_eq!(client.to_string().parse(), Ok(client));
         }
         for bad in ["", "etcd", "Curator", "kazoo "] {

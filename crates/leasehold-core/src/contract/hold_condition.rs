@@ -3,9 +3,10 @@
 /// The comparisons that make an etcd transaction fail once a hold's entry is gone.
 ///
 /// [`Held::etcd_condition`](crate::Held::etcd_condition) returns the condition. A transaction needs
-/// all comparisons, because keys are reused and a restore repeats revisions. So the struct is
-/// exhaustive on purpose: a pattern without `..` fails to compile if a version adds a comparison.
+/// all comparisons, because keys are reused and a restore repeats revisions. A compatible version
+/// may add a field, but never a comparison that safety depends on.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct EtcdCondition {
     /// The whole key of the entry, including the URL's `root`.
     pub key: String,
@@ -16,11 +17,19 @@ pub struct EtcdCondition {
     pub value_bounds: Option<(String, String)>,
 }
 
+impl EtcdCondition {
+    /// Creates a condition. Belongs to the unstable [API for backends](crate::backend#stability).
+    pub fn new(key: String, create_revision: i64, value_bounds: Option<(String, String)>) -> Self {
+        Self { key, create_revision, value_bounds }
+    }
+}
+
 /// The check that makes a ZooKeeper transaction fail once a hold's entry is gone.
 ///
 /// [`Held::zookeeper_condition`](crate::Held::zookeeper_condition) returns the condition. Check the
 /// node with the version -1, which needs the right `read` on the node.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct ZooKeeperCondition {
     /// The coordinator's chroot, such as `/team`. Empty without a chroot.
     pub root: String,
@@ -29,6 +38,11 @@ pub struct ZooKeeperCondition {
 }
 
 impl ZooKeeperCondition {
+    /// Creates a condition. Belongs to the unstable [API for backends](crate::backend#stability).
+    pub fn new(root: String, path: String) -> Self {
+        Self { root, path }
+    }
+
     /// Returns the path of the entry's node, for a client without a chroot.
     pub fn full_path(&self) -> String {
         format!("{}{}", self.root, self.path)

@@ -32,7 +32,7 @@ pub enum Recipe {
 
 impl Recipe {
     /// All recipes with contenders.
-    pub const ALL: [Recipe; 9] = [
+    pub const ALL: &[Recipe] = &[
         Recipe::Mutex,
         Recipe::RwLock,
         Recipe::Semaphore,
@@ -81,6 +81,7 @@ mod tests {
 
     #[test]
     fn every_queue_belongs_to_one_recipe() {
-        assert_eq!(Recipe::ALL.map(Recipe::kind), KeyKind::QUEUES);
+        let kinds: Vec<_> = Recipe::ALL.iter().map(|recipe| recipe.kind()).collect();
+        assert_eq!(kinds, KeyKind::QUEUES);
     }
 }

@@ -79,6 +79,8 @@ impl Finding {
     }
 
     /// Creates a finding, with a remedy, for a server that could not be queried.
+    ///
+    /// Belongs to the unstable [API for backends](crate::backend#stability).
     pub fn from_error(error: BackendError) -> Self {
         let error = error.with_connect_remedy();
         if let Some(remedy) = error.remedy() {

@@ -65,6 +65,7 @@ use crate::error::{Error, ErrorKind};
 pub(crate) use self::metrics::Tracked;
 #[cfg(feature = "metrics")]
 pub use self::metrics::describe_metrics;
+pub use crate::contract::server_report::{ClockSkew, Finding, ServerReport, Severity};
 pub(crate) use alerts::AlertSink;
 pub use alerts::{Alert, Alerts};
 pub(crate) use delivery::{Delivery, Origin, mark_library_thread};

@@ -162,7 +162,7 @@ const LOST_ENQUEUE_REPLY_CASES: [&str; 3] = [
 /// Plans the mutex cases for each client layout that the backend supports. Semaphores are left out,
 /// because they consist of more than a queue in these layouts.
 fn plan_layout_cases(service: &str, capabilities: Capabilities) -> Vec<PlannedCase> {
-    let profiles = ClientLayout::ALL.into_iter().flat_map(|profile| {
+    let profiles = ClientLayout::ALL.iter().copied().flat_map(|profile| {
         let spoken = move |exclusive: &MutexAdapter| {
             exclusive.name() != "semaphore"
                 && capabilities.client_layouts.contains(&(profile, exclusive.kind()))

@@ -81,7 +81,7 @@ impl Session for ZooKeeperSession {
         }
         let root = self.connection.root.clone();
         let path = Directory::of(&held.queue).path_of(&name);
-        Some(HoldCondition::ZooKeeper(ZooKeeperCondition { root, path }))
+        Some(HoldCondition::ZooKeeper(ZooKeeperCondition::new(root, path)))
     }
 
     fn queue(&self, path: &KeyPath) -> Arc<dyn Queue> {

@@ -24,8 +24,9 @@ impl Admin {
     /// The call reads the state and the queue of each schedule.
     ///
     /// ```
-    /// # async fn example(coordinator: leasehold_core::Coordinator) -> Result<(),
-    /// leasehold_core::Error> { for job in coordinator.admin().schedules("").await? {
+    /// # use leasehold_core::{Coordinator, Error};
+    /// # async fn example(coordinator: Coordinator) -> Result<(), Error> {
+    /// for job in coordinator.admin().schedules("").await? {
     ///     if job.is_overdue() || job.is_failing() {
     ///         println!("{} is {}, after {} failures", job.name, job.state, job.failures);
     ///     }

@@ -154,7 +154,9 @@ pub(super) async fn names_are_listed_by_recipe_and_prefix(fixture: Fixture) {
     assert_eq!(admin.names(Recipe::Mutex, "cachet").await.expect("listed"), ["cachet"]);
     assert_eq!(admin.names(Recipe::Mutex, "/").await.expect("listed"), ["/"]);
     assert_eq!(admin.names(Recipe::RwLock, "").await.expect("listed"), ["cache/read"]);
-    for recipe in Recipe::ALL.into_iter().filter(|recipe| ![Recipe::Mutex, Recipe::RwLock].contains(recipe)) {
+    for recipe in
+        Recipe::ALL.iter().copied().filter(|recipe| ![Recipe::Mutex, Recipe::RwLock].contains(recipe))
+    {
         assert_eq!(admin.names(recipe, "").await.expect("listed"), Vec::<String>::new(), "{recipe}");
     }
     drop((guards, reader));

@@ -62,7 +62,7 @@ impl OwnClient for etcd_client::Client {
 
     async fn write(&mut self, condition: Option<&EtcdCondition>, number: u64) -> bool {
         let mut when = Vec::new();
-        if let Some(EtcdCondition { key, create_revision, value_bounds }) = condition.cloned() {
+        if let Some(EtcdCondition { key, create_revision, value_bounds, .. }) = condition.cloned() {
             when.push(Compare::create_revision(&*key, CompareOp::Equal, create_revision));
             if let Some((lower, upper)) = value_bounds {
                 when.push(Compare::value(&*key, CompareOp::Greater, lower));
@@ -190,7 +190,8 @@ async fn etcd_refuses_a_former_holder_after_a_restore() {
     let mut client = etcd_client::Client::open(&server.endpoint()).await;
     let fresh = guard.etcd_condition().unwrap();
     // A retry can shift the key or the revision.
-    let repeated = EtcdCondition { value_bounds: stale.value_bounds.clone(), ..fresh.clone() };
+    let mut repeated = fresh.clone();
+    repeated.value_bounds = stale.value_bounds.clone();
     assert!(!client.passes(&stale).await && !client.passes(&repeated).await && client.passes(&fresh).await);
 }
 
