@@ -7,7 +7,7 @@ use axum::Router;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::routing::{get, post};
-use leasehold::{CancellationToken, Coordinator, OptionalExt, Timetable};
+use leasehold::{CancellationToken, Coordinator, ErrorKind, OptionalExt, Timetable};
 use tokio::net::TcpListener;
 use tokio::time::{interval, sleep};
 
@@ -100,6 +100,9 @@ async fn run_nightly_job(
 
 /// Starts the nightly job at once, on the replica that leads the job.
 async fn report_now(State(coordinator): State<Coordinator>) -> Result<StatusCode, Refusal> {
-    let exists = coordinator.admin().run_now("nightly report").await.map_err(unavailable)?;
-    Ok(if exists { StatusCode::ACCEPTED } else { StatusCode::NOT_FOUND })
+    match coordinator.admin().run_now("nightly report").await {
+        Ok(()) => Ok(StatusCode::ACCEPTED),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(StatusCode::NOT_FOUND),
+        Err(error) => Err(unavailable(error)),
+    }
 }

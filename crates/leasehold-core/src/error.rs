@@ -45,6 +45,8 @@ pub enum ErrorKind {
     /// The object cannot be deleted now: a barrier is set, a latch is above zero, a double barrier
     /// has parties, an occurrence is running, or a schedule has replicas. Nothing was deleted.
     InUse,
+    /// There is no schedule to pause, resume or run. Nothing was changed.
+    NotFound,
     /// The work was asked to stop, or its hold has ended. See
     /// [`Hold::check_stop`](crate::Hold::check_stop).
     Stopped,

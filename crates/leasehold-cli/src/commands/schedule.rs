@@ -3,6 +3,7 @@
 use clap::{Args, Subcommand};
 use leasehold::admin::Admin;
 use leasehold::schedule::ScheduleInfo;
+use leasehold::{Error, ErrorKind};
 use serde_json::json;
 
 use crate::connection::{ConnectionArgs, close_session};
@@ -74,10 +75,19 @@ pub(crate) async fn run(connection: &ConnectionArgs, Arguments { action }: Argum
 async fn act(admin: &Admin, action: Action) -> CliResult {
     match action {
         Action::Ls { name, format } => list(admin, name.as_deref(), format).await,
-        Action::RunNow(target) => target.report("requested", admin.run_now(&target.name).await?),
-        Action::Pause(target) => target.report("paused", admin.pause(&target.name).await?),
-        Action::Resume(target) => target.report("resumed", admin.resume(&target.name).await?),
+        Action::RunNow(target) => target.report("requested", was_found(admin.run_now(&target.name).await)?),
+        Action::Pause(target) => target.report("paused", was_found(admin.pause(&target.name).await)?),
+        Action::Resume(target) => target.report("resumed", was_found(admin.resume(&target.name).await)?),
         Action::Delete(target) => target.report("deleted", admin.delete_schedule(&target.name).await?),
+    }
+}
+
+/// Returns `false` for an unknown schedule, which has an exit status of its own.
+fn was_found(changed: Result<(), Error>) -> Result<bool, Error> {
+    match changed {
+        Ok(()) => Ok(true),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
+        Err(error) => Err(error),
     }
 }
 

@@ -479,6 +479,7 @@ impl Held {
     ///
     /// The process may be paused between this check and its next action, and lose the lock. Only a
     /// fencing token checked by the resource closes this gap.
+    #[must_use]
     pub fn is_held(&self) -> bool {
         self.state.end_reason().is_none()
     }

@@ -41,6 +41,7 @@ pub(crate) type WorkFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>
 pub trait Hold: Clone + fmt::Debug + Send + Sync + 'static {
     /// Returns `true` if the lock is still held, according to the local deadline. See
     /// [`Held::is_held`](crate::Held::is_held) for the limits of this check.
+    #[must_use]
     fn is_held(&self) -> bool;
 
     /// Checks that the lock is still held, like [`Hold::is_held`].

@@ -161,6 +161,7 @@ fn error_name(kind: ErrorKind) -> &'static str {
         ErrorKind::Mismatch => "mismatch",
         ErrorKind::PeerLost => "peer_lost",
         ErrorKind::InUse => "in_use",
+        ErrorKind::NotFound => "not_found",
         ErrorKind::Stopped => "stopped",
         ErrorKind::LoadFailed => "load_failed",
         ErrorKind::Indeterminate => "indeterminate",

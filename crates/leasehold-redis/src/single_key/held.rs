@@ -47,6 +47,7 @@ impl SingleKeyHeld {
     ///
     /// The lock may be lost before the caller *acts* on the result. There is no fencing token to
     /// close this gap.
+    #[must_use]
     pub fn is_held(&self) -> bool {
         self.liveness.is_alive()
     }

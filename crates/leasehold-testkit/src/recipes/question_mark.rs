@@ -17,6 +17,7 @@ table! {
     a_busy_lock_stops_the_caller
     a_running_job_stops_the_caller {if conditional_writes}
     a_failed_comparison_stops_the_caller
+    a_reset_within_a_round_stops_the_caller
     a_wait_that_runs_out_stops_the_caller
 }
 
@@ -105,6 +106,15 @@ async fn a_failed_comparison_stops_the_caller(fixture: Fixture) {
     assert_stops(node.counter(NAME).compare_and_set(1, 3).await, Conflict);
 
     assert_eq!(node.counter(NAME).read().await.expect("read"), 2);
+}
+
+async fn a_reset_within_a_round_stops_the_caller(fixture: Fixture) {
+    let latch = fixture.node().await.latch(NAME, 3);
+    latch.count_down().await.expect("counted");
+
+    assert_stops(latch.reset().await, Conflict);
+
+    assert_eq!(latch.count().await.expect("read"), 2);
 }
 
 async fn a_wait_that_runs_out_stops_the_caller(fixture: Fixture) {

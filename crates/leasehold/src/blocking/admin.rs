@@ -87,17 +87,17 @@ impl Admin {
 
     twin::waits! {
         /// Requests a run of a schedule; see [`Admin::run_now`](crate::admin::Admin::run_now).
-        run_now(name: impl AsRef<str>) => bool
+        run_now(name: impl AsRef<str>) => ()
     }
 
     twin::waits! {
-        /// Pauses a schedule. Returns `false` if there is no such schedule.
-        pause(name: impl AsRef<str>) => bool
+        /// Pauses a schedule. Fails with `NotFound` if there is no such schedule.
+        pause(name: impl AsRef<str>) => ()
     }
 
     twin::waits! {
-        /// Ends the pause of a schedule. Returns `false` if there is no such schedule.
-        resume(name: impl AsRef<str>) => bool
+        /// Ends the pause of a schedule. Fails with `NotFound` if there is no such schedule.
+        resume(name: impl AsRef<str>) => ()
     }
 
     twin::waits! {

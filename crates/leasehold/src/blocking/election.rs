@@ -51,6 +51,7 @@ impl Election {
 
     /// Returns `true` if this coordinator leads; see
     /// [`Election::is_leader`](crate::Election::is_leader). Never blocks.
+    #[must_use]
     pub fn is_leader(&self) -> bool {
         self.inner.is_leader()
     }

@@ -19,6 +19,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
+use leasehold_core::{Error, ErrorKind};
 use tokio::sync::oneshot;
 
 /// Blocks on a future of this crate and returns its output.
@@ -50,7 +51,7 @@ pub fn wait<F: Future>(future: F) -> F::Output {
     }
 }
 
-/// Blocks like [`wait`], but drops the future and returns `None` after `timeout`.
+/// Blocks like [`wait`], but drops the future after `timeout`.
 ///
 /// See each future's "Cancel safety" section for the effect of the drop. Methods with their own
 /// timeout, such as `try_lock_for`, return more precise results.
@@ -63,14 +64,17 @@ pub fn wait<F: Future>(future: F) -> F::Output {
 /// let coordinator = blocking::connect("memory://")?;
 /// let barrier = coordinator.double_barrier("handover", 2);
 /// let entered = wait_for(barrier.as_async().enter(), Duration::from_millis(10));
-/// assert!(entered.is_none(), "the second party has not arrived");
+/// assert_eq!(entered.unwrap_err().kind(), leasehold::ErrorKind::TimedOut);
 /// # Ok(()) }
 /// ```
+///
+/// # Errors
+/// [`ErrorKind::TimedOut`] after `timeout`, whatever has delayed the future.
 ///
 /// # Panics
 /// Panics in async code; see [the module](crate::blocking#panics).
 #[track_caller]
-pub fn wait_for<F: Future>(future: F, timeout: Duration) -> Option<F::Output> {
+pub fn wait_for<F: Future>(future: F, timeout: Duration) -> Result<F::Output, Error> {
     let parking = Parker::new();
     let mut future = pin!(future);
     // A timeout that overflows the clock never expires.
@@ -78,10 +82,10 @@ pub fn wait_for<F: Future>(future: F, timeout: Duration) -> Option<F::Output> {
     let mut timed_out = false;
     loop {
         if let Poll::Ready(output) = parking.poll(future.as_mut()) {
-            return Some(output);
+            return Ok(output);
         }
         if timed_out {
-            return None;
+            return Err(Error::new(ErrorKind::TimedOut, "wait_for", "the future did not complete in time"));
         }
         match deadline {
             Some(deadline) => timed_out = parking.park_until(deadline),
@@ -182,10 +186,10 @@ mod tests {
                 Poll::Pending
             });
             let output = match timeout {
-                None => Some(wait(future)),
-                Some(timeout) => wait_for(future, timeout),
+                None => wait(future),
+                Some(timeout) => wait_for(future, timeout).unwrap(),
             };
-            assert_eq!(output, Some("done"));
+            assert_eq!(output, "done");
         }
     }
 
@@ -196,7 +200,7 @@ mod tests {
             let sending = thread::spawn(move || sender.send(round));
             match round % 2 {
                 0 => assert_eq!(wait(receiver), Ok(round)),
-                _ => assert_eq!(wait_for(receiver, Duration::MAX), Some(Ok(round))),
+                _ => assert_eq!(wait_for(receiver, Duration::MAX).unwrap(), Ok(round)),
             }
             sending.join().unwrap().unwrap();
         }
@@ -212,10 +216,10 @@ mod tests {
         };
         for timeout in [Duration::ZERO, Duration::from_millis(30)] {
             let start = Instant::now();
-            assert_eq!(wait_for(pending::<()>(), timeout), None);
-            assert_eq!(wait_for(restless(), timeout), None);
+            assert_eq!(wait_for(pending::<()>(), timeout).unwrap_err().kind(), ErrorKind::TimedOut);
+            assert_eq!(wait_for(restless(), timeout).unwrap_err().kind(), ErrorKind::TimedOut);
             assert!(start.elapsed() >= 2 * timeout);
-            assert_eq!(wait_for(ready(7), timeout), Some(7), "a ready future returns without waiting");
+            assert_eq!(wait_for(ready(7), timeout).unwrap(), 7, "a ready future returns without waiting");
         }
     }
 }

@@ -12,7 +12,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use leasehold_core::admin::{Admin, Recipe};
 use leasehold_core::backend::sync::Mutex;
 use leasehold_core::schedule::{Run, Skipped};
-use leasehold_core::{BoxError, CancellationToken, Coordinator, Error, Schedule, Timetable};
+use leasehold_core::{BoxError, CancellationToken, Coordinator, Error, ErrorKind, Schedule, Timetable};
 use leasehold_memory::{Fault, MemoryBackend, MemoryService, Operation};
 use leasehold_testkit::SeededRng;
 use tokio::runtime::Handle;
@@ -263,7 +263,9 @@ impl Deployment {
         self.service.resume();
         self.service.clear_on_call();
         self.skew(&link);
-        while trouble == Trouble::Pause && self.admin.resume(JOB).await.is_err() {}
+        if trouble == Trouble::Pause {
+            while self.admin.resume(JOB).await.is_err_and(|error| error.kind() != ErrorKind::NotFound) {}
+        }
     }
 
     fn lose_requests(&self) {

@@ -44,7 +44,7 @@ impl CohortMaintenance {
                 MaintenanceAction::Release(entry, turn) => {
                     if let Some(turn) = turn {
                         // Makes the turn adopt the entry's loss reason.
-                        turn.is_held();
+                        let _ = turn.is_held();
                     }
                     // Wait, so the next try does not find this entry. An unconfirmed release
                     // continues in the background.

@@ -70,6 +70,7 @@ impl CompositeHeld {
 
     /// Returns `true` if enough members are held, each by its local deadline. See
     /// [`Held::is_held`](crate::Held::is_held) for the limits of this check.
+    #[must_use]
     pub fn is_held(&self) -> bool {
         self.state.check_members().is_none()
     }

@@ -48,6 +48,7 @@ impl CompositeMember {
     }
 
     /// Returns `true` if the member is held. See [`Held::is_held`] for the limits of this check.
+    #[must_use]
     pub fn is_held(&self) -> bool {
         self.hold.as_ref().is_some_and(Held::is_held)
     }

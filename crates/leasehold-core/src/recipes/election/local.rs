@@ -21,6 +21,7 @@ impl Election {
     ///     if coordinator.election("scheduler").is_leader() { "leader" } else { "follower" }
     /// }
     /// ```
+    #[must_use]
     pub fn is_leader(&self) -> bool {
         self.held().is_some()
     }

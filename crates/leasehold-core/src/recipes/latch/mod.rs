@@ -153,30 +153,37 @@ impl CountDownLatch {
         self.wait_until_open("wait_for", timeout.into()).await
     }
 
-    /// Starts a new round with the full count if the count is zero. Returns `true` if a round was
-    /// started.
+    /// Starts a new round with the full count if the count is zero. Returns `false` if the latch
+    /// has its full count already.
     ///
     /// All waiters of the old round continue, even if they have not yet read the zero. Later waits
     /// and count-downs belong to the new round. This includes a surplus count-down meant for the
     /// old round.
     ///
     /// # Errors
-    /// Same as [`CountDownLatch::count_down`].
+    /// Same as [`CountDownLatch::count_down`], and [`ErrorKind::Conflict`] if the round is partly
+    /// counted down. The count then stays.
     ///
     /// # Cancel safety
     /// Once polled, the write may be applied even if the future is dropped.
     pub async fn reset(&self) -> Result<bool, Error> {
         const OPERATION: &str = "reset";
         self.check_count(OPERATION)?;
-        self.resource
-            .update(OPERATION, None, |record| {
-                let round = self.round(OPERATION, record)?;
-                if round.remaining > 0 {
-                    return Ok(Update::Keep(false));
-                }
-                Ok(Update::Write(round.next().encode().into(), true))
-            })
-            .await
+
+        let compute = |record: &RegisterRecord| {
+            let round = self.round(OPERATION, record)?;
+            if round.remaining > 0 {
+                return Ok(Update::Keep(round.remaining));
+            }
+            Ok(Update::Write(round.next().encode().into(), 0))
+        };
+        let found = self.resource.update(OPERATION, None, compute).await?;
+
+        if found > 0 && found < self.count {
+            let detail = format!("the count is {found} of {}; finish the round first", self.count);
+            return Err(self.resource.error(ErrorKind::Conflict, OPERATION, &detail));
+        }
+        Ok(found == 0)
     }
 
     /// Deletes a latch at zero, or a damaged latch, from the service. Returns `false` if nothing

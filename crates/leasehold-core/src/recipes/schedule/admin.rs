@@ -83,27 +83,27 @@ impl Admin {
         }
     }
 
-    /// Requests a run of the schedule `name`, and returns without waiting for the run. Returns
-    /// `false` if there is no such schedule.
+    /// Requests a run of the schedule `name`, and returns without waiting for the run.
     ///
     /// The leader starts an extra occurrence at once, also during a pause. If an occurrence waits
     /// for a retry, this retry starts instead. A run in progress finishes first. The request is
     /// stored, so it also waits for a replica. Several requests before the start give a single run.
     ///
     /// # Errors
-    /// Same as [`Register::update`](crate::Register::update). [`ErrorKind::Corrupt`] if the state
-    /// is damaged, or has a newer format.
+    /// - [`ErrorKind::NotFound`] if no replica has ever led the schedule, or after its deletion.
+    /// - [`ErrorKind::Corrupt`] if the state is damaged, or has a newer format.
+    /// - The errors of [`Register::update`](crate::Register::update).
     ///
     /// # Cancel safety
     /// Once polled, the change may be applied even if the future is dropped.
-    pub async fn run_now(&self, name: impl AsRef<str>) -> Result<bool, Error> {
+    pub async fn run_now(&self, name: impl AsRef<str>) -> Result<(), Error> {
         self.change_schedule("run_now", name.as_ref(), |state, now| {
             state.requested_at.get_or_insert(now);
         })
         .await
     }
 
-    /// Pauses the schedule `name`. Returns `false` if there is no such schedule.
+    /// Pauses the schedule `name`.
     ///
     /// A run in progress finishes. Then no occurrence and no retry starts, except by
     /// [`Admin::run_now`]. The pause outlives all replicas.
@@ -113,11 +113,11 @@ impl Admin {
     ///
     /// # Cancel safety
     /// Same as [`Admin::run_now`].
-    pub async fn pause(&self, name: impl AsRef<str>) -> Result<bool, Error> {
+    pub async fn pause(&self, name: impl AsRef<str>) -> Result<(), Error> {
         self.change_schedule("pause", name.as_ref(), |state, _| state.is_paused = true).await
     }
 
-    /// Ends the pause of the schedule `name`. Returns `false` if there is no such schedule.
+    /// Ends the pause of the schedule `name`.
     ///
     /// The leader then [catches up](crate::Schedule::catch_up), as after an outage.
     ///
@@ -126,7 +126,7 @@ impl Admin {
     ///
     /// # Cancel safety
     /// Same as [`Admin::run_now`].
-    pub async fn resume(&self, name: impl AsRef<str>) -> Result<bool, Error> {
+    pub async fn resume(&self, name: impl AsRef<str>) -> Result<(), Error> {
         self.change_schedule("resume", name.as_ref(), |state, now| {
             if state.is_paused {
                 state.is_paused = false;
@@ -169,7 +169,7 @@ impl Admin {
         operation: &'static str,
         name: &str,
         change: impl Fn(&mut State, WallTime),
-    ) -> Result<bool, Error> {
+    ) -> Result<(), Error> {
         let register = self.schedule_register(name);
         let compute = |stored: &RegisterRecord| {
             let Some(mut state) = decode_state(&register, operation, stored)? else {
@@ -180,7 +180,13 @@ impl Admin {
             change(&mut state, WallTime::now(&register));
             Ok(Update::Write(state.encode(), true))
         };
-        register.update(operation, None, compute).await
+
+        let exists = register.update(operation, None, compute).await?;
+        if !exists {
+            let detail = "there is no such schedule; check the name, or start a replica first";
+            return Err(register.error(ErrorKind::NotFound, operation, detail));
+        }
+        Ok(())
     }
 
     fn schedule_register(&self, name: &str) -> Resource {

@@ -39,7 +39,9 @@ pub(super) async fn the_listing_follows_a_job(fixture: Fixture) {
 
 pub(super) async fn run_now_waits_for_the_running_run(fixture: Fixture) {
     let mut deployment = Deployment::new(fixture).await;
-    assert!(!deployment.admin.run_now(JOB).await.expect("answered"), "there is no such job");
+    assert_fails_for(deployment.admin.run_now(JOB).await, ErrorKind::NotFound, JOB);
+    assert_fails_for(deployment.admin.pause(JOB).await, ErrorKind::NotFound, JOB);
+    assert_fails_for(deployment.admin.resume(JOB).await, ErrorKind::NotFound, JOB);
     let patient = |schedule: Schedule| schedule.backoff(30 * MINUTE);
     let _replicas = [deployment.start_with("a", patient).await, deployment.start_with("b", patient).await];
     deployment.set_time(hour(1));
@@ -47,7 +49,7 @@ pub(super) async fn run_now_waits_for_the_running_run(fixture: Fixture) {
     assert!(!regular.run.is_requested());
 
     for _ in 0..2 {
-        assert!(deployment.admin.run_now(JOB).await.expect("requested"));
+        deployment.admin.run_now(JOB).await.expect("requested");
     }
     deployment.assert_no_run().await;
     regular.end(Ending::Success);
@@ -71,7 +73,7 @@ pub(super) async fn a_pause_lets_the_run_finish_and_resume_catches_up(fixture: F
     deployment.set_time(hour(1));
     let started = deployment.expect_run("a", hour(1), 1).await;
 
-    assert!(deployment.admin.pause(JOB).await.expect("paused"));
+    deployment.admin.pause(JOB).await.expect("paused");
     started.run.check_stop().expect("a pause is no stop request");
     deployment.complete(started).await;
 
@@ -87,7 +89,7 @@ pub(super) async fn a_pause_lets_the_run_finish_and_resume_catches_up(fixture: F
 
     let _second = deployment.start_with("b", |schedule| schedule.catch_up(2)).await;
     deployment.assert_no_run().await;
-    assert!(deployment.admin.resume(JOB).await.expect("resumed"));
+    deployment.admin.resume(JOB).await.expect("resumed");
     deployment.expect_skip(hour(2), hour(3)).await;
     deployment.expect_run("b", hour(4), 1).await.end(Ending::Success);
     deployment.expect_run("b", hour(5), 1).await.end(Ending::Success);

@@ -292,7 +292,9 @@ fn registers() -> Vec<Case> {
         None,
         action!(|other| {
             let ran = CancellationToken::new();
-            other.admin().resume("s").await?;
+            if other.admin().schedule("s").await?.is_some() {
+                other.admin().resume("s").await?;
+            }
             let work = async |_| {
                 ran.cancel();
                 Ok(())
