@@ -25,7 +25,7 @@ use crate::contract::client_layout::ClientLayout;
 use crate::error::{Error, ErrorKind};
 
 /// The default time for which [`Admin::force_release`] waits for the holder to release.
-pub(crate) const DEFAULT_GRACE: Duration = Duration::from_secs(10);
+const DEFAULT_GRACE: Duration = Duration::from_secs(10);
 
 /// A handle for inspecting a namespace's queues, requesting or forcing releases, and steering
 /// [schedules](Admin::schedules).

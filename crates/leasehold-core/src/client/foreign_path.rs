@@ -15,7 +15,7 @@ const OPERATION: &str = "at";
 /// Its methods return the usual recipes, with the same guarantees for guards, tokens, deadlines and
 /// losses. The other client reads and writes the same entries, so features it lacks are
 /// unavailable: entries do not identify their process, and a holder cannot be [asked to
-/// release](crate::Mutex::ask_to_release).
+/// release](crate::admin::Admin::ask_to_release).
 ///
 /// You must ensure that all users of a path use the same layout and recipe.
 #[derive(Debug, Clone)]
@@ -158,10 +158,10 @@ mod tests {
         let [contender] = &admin.contenders(Recipe::Mutex, "/app/lock").await.unwrap()[..] else { panic!() };
         assert!(contender.holds() && contender.details.is_none());
         let unsupported = |error: Error| assert_eq!(error.kind(), ErrorKind::Unsupported, "{error}");
-        unsupported(mutex.ask_to_release("ops").await.unwrap_err());
+        unsupported(admin.ask_to_release(Recipe::Mutex, "/app/lock", "ops").await.unwrap_err());
         unsupported(admin.names(Recipe::Mutex, "").await.unwrap_err());
         unsupported(admin.contenders(Recipe::Semaphore, "/app/lock").await.unwrap_err());
-        assert_eq!(mutex.force_release("ops").await.unwrap(), Released::ByForce);
+        assert_eq!(admin.force_release(Recipe::Mutex, "/app/lock", "ops").await.unwrap(), Released::ByForce);
         assert!(fake.first_entry().is_none());
         drop(guard);
     }

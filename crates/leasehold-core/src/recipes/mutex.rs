@@ -6,7 +6,6 @@ use std::fmt;
 use std::future::Future;
 use std::time::Duration;
 
-use crate::admin::{self, ContenderInfo, Released};
 use crate::client::coordinator::{Coordinator, HeldGuard, Resource};
 use crate::client::foreign_path::ForeignPath;
 use crate::client::guard::guard_methods;
@@ -49,6 +48,8 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// A `Mutex` is a name and a [`Coordinator`]. Creating it performs no I/O. The lock is not
 /// reentrant: a task that locks a name twice deadlocks, and logs a
 /// [warning](crate::observability) after 10 s.
+///
+/// [`Admin`](crate::admin::Admin) lists the contenders, and asks for a release or forces it.
 ///
 /// # Guarantees and limits
 ///
@@ -260,41 +261,6 @@ impl Mutex {
     /// Returns the name as given.
     pub fn name(&self) -> &str {
         self.resource.name()
-    }
-
-    /// Lists the holder and the waiters in queue order.
-    ///
-    /// # Errors
-    /// Same as [`Admin::contenders`](crate::admin::Admin::contenders).
-    ///
-    /// # Cancel safety
-    /// Dropping the future has no effect.
-    pub async fn contenders(&self) -> Result<Vec<ContenderInfo>, Error> {
-        self.resource.contenders(Recipe::Mutex).await
-    }
-
-    /// Asks the current holder to release, on behalf of `requester`. Returns `true` if there was a
-    /// holder.
-    ///
-    /// # Errors
-    /// Same as [`Admin::ask_to_release`](crate::admin::Admin::ask_to_release).
-    ///
-    /// # Cancel safety
-    /// Once polled, the operation continues even if the future is dropped.
-    pub async fn ask_to_release(&self, requester: impl AsRef<str>) -> Result<bool, Error> {
-        Ok(self.resource.ask_holders_to_release(Recipe::Mutex, requester.as_ref()).await? > 0)
-    }
-
-    /// Asks the current holder to release the lock, and forces the release after 10 s.
-    ///
-    /// # Errors
-    /// Same as [`Admin::force_release`](crate::admin::Admin::force_release), which also describes
-    /// the steps.
-    ///
-    /// # Cancel safety
-    /// Once polled, the operation continues even if the future is dropped.
-    pub async fn force_release(&self, requester: impl AsRef<str>) -> Result<Released, Error> {
-        self.resource.force_release_holders(Recipe::Mutex, requester.as_ref(), admin::DEFAULT_GRACE).await
     }
 
     async fn acquire(&self, operation: &'static str, timeout: AcquireTimeout) -> Result<MutexGuard, Error> {

@@ -11,7 +11,7 @@ use leasehold::interop::ClientLayout;
 use leasehold::{CoordinatorBuilder, ErrorKind};
 use leasehold_core::backend::{AttemptIds, KeyKind, LockBackend, OwnEntry};
 use leasehold_fixtures::servers::{EtcdCluster, EtcdServer, ServerOptions};
-use leasehold_fixtures::{spawn_lock, until, until_queued};
+use leasehold_fixtures::{spawn_lock, until, until_listed};
 use leasehold_testkit::proxy::Proxy;
 use leasehold_testkit::{TEST_TIMEOUT, soon};
 
@@ -53,12 +53,13 @@ async fn a_root_precedes_every_key_verbatim() {
     let first = at("/a?root=/prod/").connect().await.unwrap();
     let second = at("/prod/a?root=/").connect().await.unwrap();
     let foreign = |node: &leasehold::Coordinator, path| node.at(ClientLayout::EtcdV3, path).mutex().unwrap();
-    for (held, awaited) in
-        [(first.mutex("x"), second.mutex("x")), (foreign(&first, "x"), foreign(&second, "prod/x"))]
-    {
+    for (admin, held, awaited) in [
+        (first.admin(), first.mutex("x"), second.mutex("x")),
+        (first.admin().layout(ClientLayout::EtcdV3), foreign(&first, "x"), foreign(&second, "prod/x")),
+    ] {
         let guard = held.lock().await.unwrap();
         let waiting = spawn_lock(awaited);
-        until_queued(&held, 2).await;
+        until_listed(admin, "x", 2).await;
         first.register("r").write_held(&guard, "v").await.unwrap();
         guard.release().await.unwrap();
         soon(waiting).await.unwrap().unwrap().release().await.unwrap();

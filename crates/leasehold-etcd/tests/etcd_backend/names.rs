@@ -59,7 +59,7 @@ async fn a_session_follows_a_member_to_a_new_address() {
         let held = ours.mutex("held").lock().await.unwrap();
         let awaited = theirs.mutex("awaited").lock().await.unwrap();
         let waiting = spawn_lock(ours.mutex("awaited"));
-        until_queued(&theirs.mutex("awaited"), 2).await;
+        until_queued(&theirs, "awaited", 2).await;
 
         records.set(&[server.endpoint()]);
         leave(&old);

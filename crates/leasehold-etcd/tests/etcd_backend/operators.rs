@@ -134,7 +134,7 @@ async fn a_waiter_behind_etcds_own_proxy_gets_the_lock() {
     let waiter = coordinator(&proxy.endpoint).await;
     let guard = holder.mutex("a").lock().await.unwrap();
     let waiting = tokio::spawn(async move { waiter.mutex("a").try_lock_for(Duration::from_secs(60)).await });
-    until_queued(&holder.mutex("a"), 2).await;
+    until_queued(&holder, "a", 2).await;
     guard.release().await.unwrap();
     let got = waiting.await.unwrap();
     assert!(got.is_ok(), "{got:?}");
@@ -195,7 +195,7 @@ async fn restored_backup_ends_holds_granted_after_it() {
     }
     let guard = holder.mutex("a").lock().await.unwrap();
     let waiting = tokio::spawn(async move { waiter.mutex("a").lock().await });
-    until_queued(&holder.mutex("a"), 2).await;
+    until_queued(&holder, "a", 2).await;
     restore(&server).await;
     let reason = timeout(Duration::from_secs(60), guard.held().lost()).await;
     assert_eq!(reason.expect("the holder is notified"), LossReason::EntryRemoved);
@@ -216,7 +216,7 @@ async fn full_server_allows_handoffs_and_delays_new_acquisitions() {
         let waiter = coordinator(&server.endpoint()).await;
         waiting.push(tokio::spawn(async move { waiter.mutex("a").lock().await.unwrap().release().await }));
     }
-    until_queued(&holder.mutex("a"), 9).await;
+    until_queued(&holder, "a", 9).await;
     let mut admin = admin(&server).await;
     while admin.put("elsewhere", vec![b'x'; 1_000_000], None).await.is_ok() {}
     guard.release().await.unwrap();

@@ -213,8 +213,9 @@ async fn a_try_outwaits_a_dead_holder_behind_a_waiter_that_gives_up() {
     place.proxy.cut();
     sleep(OVERDUE).await;
     let waiting = spawn_lock(place.node().await.mutex("a"));
-    let mutex = place.node().await.mutex("a");
-    until_queued(&mutex, 2).await;
+    let node = place.node().await;
+    let mutex = node.mutex("a");
+    until_queued(&node, "a", 2).await;
     let (tried, ()) = tokio::join!(mutex.try_lock_for(TTL / 4), async {
         sleep(TTL / 8).await;
         waiting.abort();

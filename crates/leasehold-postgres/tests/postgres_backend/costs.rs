@@ -46,7 +46,7 @@ async fn notifications_end_when_the_waiter_and_the_watcher_have_left() {
     let rival = coordinator(server.endpoint(), LONG_TTL).await;
     let guard = node.mutex("job").lock().await.unwrap();
     let waiter = spawn_lock(rival.mutex("job"));
-    until_queued(&node.mutex("job"), 2).await;
+    until_queued(&node, "job", 2).await;
     guard.release().await.unwrap();
     soon(waiter).await.unwrap().unwrap().release().await.unwrap();
     let mut leaders = rival.election("leader").watch().unwrap();

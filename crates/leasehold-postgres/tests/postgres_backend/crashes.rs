@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use leasehold_core::Coordinator;
+use leasehold_core::admin::Recipe;
 use leasehold_fixtures::servers::{PgBouncerServer, PoolMode, PostgresServer};
 use leasehold_fixtures::{spawn_lock, until, until_queued};
 use leasehold_testkit::proxy::Proxy;
@@ -103,7 +104,7 @@ async fn a_lost_release_only_delays(mode: Option<PoolMode>) {
         proxy.heal();
         let guard = owner.mutex("job").lock().await.unwrap();
         let waiter = spawn_lock(mutex.clone());
-        until_queued(&mutex, 2).await;
+        until_queued(&node, "job", 2).await;
         guard.release().await.unwrap();
         successor = Some(waiter.await.unwrap().unwrap());
         // Behind a pooler, the owner's connection survives the crash.
@@ -123,7 +124,10 @@ async fn a_lost_release_only_delays(mode: Option<PoolMode>) {
     Admin::of(&server).await.until_count(&behind, 1).await;
 
     proxy.heal();
-    until(async || mutex.contenders().await.is_ok_and(|contenders| contenders.len() == 2)).await;
+    until(async || {
+        node.admin().contenders(Recipe::Mutex, "job").await.is_ok_and(|contenders| contenders.len() == 2)
+    })
+    .await;
     assert!(successor.is_held() && !waiter.is_finished());
     successor.release().await.unwrap();
     assert!(soon(waiter).await.unwrap().unwrap().fencing_token() > token);
@@ -145,11 +149,12 @@ async fn a_release_lost_in_a_crash_behind_a_pooler_only_delays() {
 async fn a_release_during_the_check_of_a_grant_does_not_block_the_session() {
     let server = server_with(&[]).await;
     let proxy = Proxy::start(&server.endpoint()).await;
-    let direct = coordinator(server.endpoint(), LONG_TTL).await.mutex("a");
+    let direct_node = coordinator(server.endpoint(), LONG_TTL).await;
+    let direct = direct_node.mutex("a");
     let cut_off = coordinator(proxy.endpoint(), LONG_TTL).await.mutex("a");
     let guard = direct.lock().await.unwrap();
     let waiting = spawn_lock(cut_off.clone());
-    until_queued(&direct, 2).await;
+    until_queued(&direct_node, "a", 2).await;
     drop(guard);
     let guard = soon(waiting).await.unwrap().unwrap();
     proxy.black_hole();

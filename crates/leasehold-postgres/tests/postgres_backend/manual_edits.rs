@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::service::{client, connect};
+use leasehold_core::admin::Recipe;
 use leasehold_core::{Coordinator, ErrorKind, LossReason};
 use leasehold_fixtures::patient_builder;
 use leasehold_fixtures::servers::{PostgresServer, ServerOptions};
@@ -88,13 +89,14 @@ async fn sessions_continue_after_edits_of_numbers() {
             let guard = holder.mutex(&name).lock().await.unwrap();
             let mutex = node.mutex(&name);
             let waiting = tokio::spawn(async move { mutex.lock().await });
-            soon(async { while node.mutex(&name).contenders().await.unwrap().len() < 2 {} }).await;
+            soon(async { while node.admin().contenders(Recipe::Mutex, &name).await.unwrap().len() < 2 {} })
+                .await;
             let edit = format!(
                 "UPDATE leasehold.entries SET {column} = $1 WHERE entry_order =
                     (SELECT min(entry_order) FROM leasehold.entries WHERE queue LIKE '%/{name}')"
             );
             assert_eq!(admin.execute(&edit, &[&number]).await.unwrap(), 1);
-            if let Err(error) = node.mutex(&name).contenders().await {
+            if let Err(error) = node.admin().contenders(Recipe::Mutex, &name).await {
                 assert_eq!(error.kind(), ErrorKind::Corrupt, "{error}");
             }
             drop(guard);

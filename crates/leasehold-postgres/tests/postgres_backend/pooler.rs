@@ -69,7 +69,7 @@ async fn no_state_is_left_on_a_pooled_connection() {
         node.counter("count").add(1).await.unwrap();
         let guard = node.mutex("job").lock().await.unwrap();
         let waiter = spawn_lock(node.mutex("job"));
-        until_queued(&node.mutex("job"), 2).await;
+        until_queued(&node, "job", 2).await;
         if mode == PoolMode::Transaction {
             assert_eq!(state().await, before, "while the session lives");
         }
@@ -91,7 +91,7 @@ async fn requests_reach_the_primary_behind_pgpool() {
     let second = coordinator(pgpool.endpoint(), LONG_TTL).await;
     let guard = soon(first.mutex("a").lock()).await.unwrap();
     let waiting = spawn_lock(second.mutex("a"));
-    until_queued(&first.mutex("a"), 2).await;
+    until_queued(&first, "a", 2).await;
     first.register("r").write_held(&guard, "v").await.unwrap();
     guard.release().await.unwrap();
     soon(waiting).await.unwrap().unwrap().release().await.unwrap();

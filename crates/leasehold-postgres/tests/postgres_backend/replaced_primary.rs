@@ -18,9 +18,10 @@ async fn a_removal_that_the_standby_lacks_gives_no_grant() {
     let admin = Admin::of(&primary).await;
     let holder = coordinator(primary.endpoint(), LONG_TTL).await;
     let _guard = holder.mutex("job").lock().await.unwrap();
-    let mutex = coordinator(primary.endpoint(), LONG_TTL).await.mutex("job");
+    let node = coordinator(primary.endpoint(), LONG_TTL).await;
+    let mutex = node.mutex("job");
     let waiter = spawn_lock(mutex.clone());
-    until_queued(&mutex, 2).await;
+    until_queued(&node, "job", 2).await;
     Admin::of(&standby).await.run("SELECT pg_promote()").await;
 
     let close = format!("SELECT leasehold.close_session('{}')", session_of(&holder));

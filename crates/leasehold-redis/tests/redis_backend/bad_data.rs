@@ -237,7 +237,7 @@ async fn a_lock_is_handed_over_after_an_edit_of_the_expiry_times() {
         server.command(&["ZADD", &key("sessions"), time, &id]).await;
         server.command(&["PEXPIREAT", &key(&format!("session:{id}")), "9223372036854775807"]).await;
         let waiting = spawn_lock(node.mutex("a"));
-        until_queued(&holder.mutex("a"), 2).await;
+        until_queued(&holder, "a", 2).await;
         guard.release().await.unwrap();
         soon(waiting).await.unwrap().unwrap().release().await.unwrap();
     }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use leasehold_core::admin::Recipe;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -35,7 +36,7 @@ async fn shares(endpoint: &str, nodes: usize, contenders: usize) -> Vec<usize> {
                     guard.release().await.unwrap();
                     return share;
                 }
-                while mutex.contenders().await.unwrap().len() < contenders {
+                while node.admin().contenders(Recipe::Mutex, mutex.name()).await.unwrap().len() < contenders {
                     sleep(Duration::from_millis(2)).await;
                 }
                 share += 1;

@@ -21,7 +21,7 @@ const NAME: &str = "redis.test:6379";
 async fn hand_over(node: &Coordinator) {
     let guard = soon(node.mutex("handed").lock()).await.unwrap();
     let waiting = spawn_lock(node.mutex("handed"));
-    until_queued(&node.mutex("handed"), 2).await;
+    until_queued(&node, "handed", 2).await;
     guard.release().await.unwrap();
     soon(waiting).await.unwrap().unwrap().release().await.unwrap();
 }

@@ -61,17 +61,17 @@ async fn single_key_lock_survives_a_dropped_idle_connection() {
 async fn a_path_that_begins_with_a_number_names_a_database() {
     let server = RedisServer::start(ServerOptions::default()).await;
     let at = async |path: &str| {
-        leasehold::connect(&format!("redis://{}/{path}", server.endpoint())).await.unwrap().mutex("one")
+        leasehold::connect(&format!("redis://{}/{path}", server.endpoint())).await.unwrap()
     };
-    let first = at("prod").await;
+    let first = at("prod").await.mutex("one");
     let third = at("3/prod").await;
-    let other = at("3/prod").await;
+    let other = at("3/prod").await.mutex("one");
     let _held = first.lock().await.unwrap();
-    let guard = third.lock().await.unwrap();
+    let guard = third.mutex("one").lock().await.unwrap();
     let keys = server.command(&["INFO", "keyspace"]).await.text();
     assert!(keys.contains("db0:") && keys.contains("db3:"), "{keys}");
     let mut waiting = tokio::spawn(async move { other.lock().await });
-    until_queued(&third, 2).await;
+    until_queued(&third, "one", 2).await;
     assert!(!waiting.is_finished());
     guard.release().await.unwrap();
     soon(&mut waiting).await.unwrap().unwrap().release().await.unwrap();

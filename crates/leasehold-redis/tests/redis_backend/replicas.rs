@@ -163,9 +163,9 @@ async fn a_waiter_outlasts_missing_replicas_and_keeps_its_place() {
     let waiter = pair.connect(IMPATIENT).await;
     let guard = holder.mutex("a").lock().await.unwrap();
     let first = spawn_lock(waiter.mutex("a"));
-    until_queued(&holder.mutex("a"), 2).await;
+    until_queued(&holder, "a", 2).await;
     let second = spawn_lock(holder.mutex("a"));
-    until_queued(&holder.mutex("a"), 3).await;
+    until_queued(&holder, "a", 3).await;
     pair.cut().await;
     let waits = pair.primary.command_calls("wait").await;
     guard.release().await.unwrap();
@@ -187,16 +187,16 @@ async fn a_handoff_at_a_replaced_primary_is_no_grant() {
     let waiter = coordinator_over(config, LONG_TTL).await;
     let _guard = holder.mutex("a").lock().await.unwrap();
     let waiting = spawn_lock(waiter.mutex("a"));
-    until_queued(&holder.mutex("a"), 2).await;
+    until_queued(&holder, "a", 2).await;
     holder.register("replicated").write("?").await.unwrap();
     pair.replica.command(&["REPLICAOF", "NO", "ONE"]).await;
     let _spare = replica_of(&pair.replica).await;
     pair.primary.command(&["DEL", &key(&format!("session:{}", session_of(&holder).unwrap()))]).await;
-    until_queued(&waiter.mutex("a"), 1).await;
+    until_queued(&waiter, "a", 1).await;
     pair.until_blocked().await;
     route.cut();
     soon(waiter.mutex("b").lock()).await.unwrap().release().await.unwrap();
-    until_queued(&waiter.mutex("a"), 2).await;
+    until_queued(&waiter, "a", 2).await;
     assert!(!waiting.is_finished(), "the lock has two holders");
 }
 
@@ -287,7 +287,7 @@ async fn a_full_server_still_confirms_a_handoff() {
     let node = pair.connect(PATIENT).await;
     let guard = node.mutex("a").lock().await.unwrap();
     let waiting = spawn_lock(node.mutex("a"));
-    until_queued(&node.mutex("a"), 2).await;
+    until_queued(&node, "a", 2).await;
     pair.primary.command(&["CONFIG", "SET", "maxmemory", "1"]).await;
     guard.release().await.unwrap();
     drop(soon(waiting).await.unwrap().unwrap());

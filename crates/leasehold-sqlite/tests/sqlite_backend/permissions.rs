@@ -67,8 +67,8 @@ async fn the_users_of_a_group_directory_share_their_locks() {
     first.request("lock", "held").await;
     let mut second = start_as(&place, 60_002);
     second.send("lock").await;
-    let mutex = place.connect().await.mutex("a");
-    until_queued(&mutex, 2).await;
+    let node = place.connect().await;
+    until_queued(&node, "a", 2).await;
     assert_files(&place, None, 0o660, 0o770);
     first.kill().await;
     second.expect("held").await;

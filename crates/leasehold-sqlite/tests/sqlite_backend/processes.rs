@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use leasehold::{ErrorKind, FencingToken};
+use leasehold_core::admin::Recipe;
 use leasehold_fixtures::servers::{ClockOffset, WallClock};
 use leasehold_fixtures::{spawn_lock, until, until_queued};
 use leasehold_testkit::{TEST_TIMEOUT, is_busy, soon};
@@ -21,12 +22,13 @@ const A_WHILE: Duration = Duration::from_millis(500);
 async fn the_lock_of_a_dead_process_is_free_before_the_ttl() {
     let place = Place::new();
     let (mut holder, token) = place.holder(LONG_TTL).await;
-    let mutex = place.connect().await.mutex("a");
+    let node = place.connect().await;
+    let mutex = node.mutex("a");
     let mut dead_waiter = start_worker(&place.url(LONG_TTL), &[]);
     dead_waiter.send("lock").await;
-    until_queued(&mutex, 2).await;
+    until_queued(&node, "a", 2).await;
     let waiting = spawn_lock(mutex.clone());
-    until_queued(&mutex, 3).await;
+    until_queued(&node, "a", 3).await;
     dead_waiter.kill().await;
     holder.kill().await;
     assert!(soon(waiting).await.unwrap().unwrap().fencing_token() > token);
@@ -35,9 +37,10 @@ async fn the_lock_of_a_dead_process_is_free_before_the_ttl() {
 #[tokio::test]
 async fn a_try_and_a_listing_see_the_death_at_once() {
     let place = Place::new();
-    let mutex = place.connect().await.mutex("a");
+    let node = place.connect().await;
+    let mutex = node.mutex("a");
     place.holder(LONG_TTL).await.0.kill().await;
-    assert!(mutex.contenders().await.unwrap().is_empty());
+    assert!(node.admin().contenders(Recipe::Mutex, "a").await.unwrap().is_empty());
     place.holder(LONG_TTL).await.0.kill().await;
     assert!(!is_busy(mutex.try_lock().await));
 }
@@ -96,7 +99,8 @@ async fn clocks_of_other_processes_have_no_effect() {
     let variables = clock.env().map(|(name, value)| format!("{}={}", name.display(), value.display()));
     let with_wall_clock = ["env", &variables[0], &variables[1]];
     let in_time_namespace = ["unshare", "--time", "--boottime=86400", "--fork", "--kill-child"];
-    let mutex = place.connect().await.mutex("a");
+    let node = place.connect().await;
+    let mutex = node.mutex("a");
     for (wrapper, offset) in [
         (&with_wall_clock[..], ClockOffset::Forward(DAY)),
         (&with_wall_clock, ClockOffset::Back(DAY)),
@@ -106,7 +110,7 @@ async fn clocks_of_other_processes_have_no_effect() {
         clock.set(offset);
         let mut waiter = start_worker(&place.url(LONG_TTL), wrapper);
         waiter.send("lock").await;
-        until_queued(&mutex, 2).await;
+        until_queued(&node, "a", 2).await;
         assert!(timeout(A_WHILE, waiter.expect("held")).await.is_err(), "{wrapper:?}");
         let before = guard.fencing_token();
         guard.release().await.unwrap();
@@ -150,12 +154,13 @@ async fn many_processes_create_the_file_at_once_and_leave_no_files() {
 #[tokio::test]
 async fn a_release_marks_only_its_own_session_and_the_next_waiter() {
     let place = Place::new();
-    let mutex = place.connect().await.mutex("a");
+    let node = place.connect().await;
+    let mutex = node.mutex("a");
     let guard = mutex.lock().await.unwrap();
     let mut waiters = Vec::new();
     for queued in 2..=6 {
         waiters.push(spawn_lock(place.connect().await.mutex("a")));
-        until_queued(&mutex, queued).await;
+        until_queued(&node, "a", queued).await;
     }
     let admin = place.admin();
     let number = |sql: &str| admin.query_row(sql, [], |row| row.get::<_, i64>(0)).unwrap();

@@ -3,6 +3,7 @@
 use std::fs;
 
 use leasehold::LossReason;
+use leasehold::admin::Recipe;
 use leasehold_fixtures::until;
 use leasehold_testkit::{TEST_TIMEOUT, is_busy, soon};
 
@@ -72,7 +73,7 @@ async fn a_paused_user_of_the_old_file_does_not_damage_the_new_file() {
         old.resume();
         old.request("lost", "lost").await;
         old.send("lock").await;
-        until(async || coordinator.mutex("a").contenders().await.unwrap().len() == 2).await;
+        until(async || coordinator.admin().contenders(Recipe::Mutex, "a").await.unwrap().len() == 2).await;
         guard.release().await.unwrap();
         old.expect("held").await;
     }

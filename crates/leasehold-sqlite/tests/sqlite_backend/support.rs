@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use leasehold::admin::Recipe;
 use leasehold::{Coordinator, Error, ErrorKind, FencingToken};
 use leasehold_fixtures::process::{Worker, commands, test_arguments};
 use leasehold_testkit::TEST_TIMEOUT;
@@ -119,7 +120,9 @@ async fn obey(url: &str) -> Result<(), Error> {
                 }
                 println!("cycled");
             }
-            "who" => println!("contenders {}", coordinator.mutex("a").contenders().await?.len()),
+            "who" => {
+                println!("contenders {}", coordinator.admin().contenders(Recipe::Mutex, "a").await?.len())
+            }
             "write" => coordinator.register("r").write("value").await.map(|_| println!("written"))?,
             _ => panic!("unknown command {command}"),
         }

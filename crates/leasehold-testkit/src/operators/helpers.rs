@@ -1,5 +1,6 @@
 //! The helpers of the operators' suite.
 
+use leasehold_core::admin::Recipe;
 use leasehold_core::{Coordinator, CoordinatorBuilder, Error, ErrorKind, MutexGuard};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -46,7 +47,12 @@ impl BusyLock {
         let guard = soon("the holder locks", held.lock()).await.expect("the holder locks");
         let mut waiting = spawn(async move { awaited.lock().await });
         let queued = async {
-            while !held.contenders().await.is_ok_and(|contenders| contenders.len() == 2) {
+            while !holder
+                .admin()
+                .contenders(Recipe::Mutex, name)
+                .await
+                .is_ok_and(|contenders| contenders.len() == 2)
+            {
                 if let Ok(ended) = timeout(QUIET_PERIOD / 10, &mut waiting).await {
                     panic!("the waiter stopped: {ended:?}");
                 }

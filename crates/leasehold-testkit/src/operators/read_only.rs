@@ -35,7 +35,7 @@ async fn deploy_schedule(node: &Coordinator) {
 /// Asserts that `reader` sees all of the state, or nothing.
 async fn assert_state(reader: &Coordinator, exists: bool) {
     let count = usize::from(exists);
-    let contenders = reader.mutex(NAME).contenders().await.expect("read");
+    let contenders = reader.admin().contenders(Recipe::Mutex, NAME).await.expect("read");
     assert!(
         contenders.iter().map(|contender| contender.holds()).eq([true, false].repeat(count)),
         "{contenders:?}"
@@ -75,8 +75,8 @@ pub(super) async fn looking_changes_nothing(fixture: Fixture) {
     let register = second.register(NAME);
     let kinds = &[ErrorKind::ReadOnly];
     assert_short_error(soon("refused", mutex.lock()).await, kinds);
-    assert_short_error(mutex.ask_to_release("test").await, kinds);
-    assert_short_error(mutex.force_release("test").await, kinds);
+    assert_short_error(second.admin().ask_to_release(Recipe::Mutex, NAME, "test").await, kinds);
+    assert_short_error(second.admin().force_release(Recipe::Mutex, NAME, "test").await, kinds);
     assert_short_error(register.write("other").await, kinds);
     assert_short_error(second.admin().pause(NAME).await, kinds);
     assert_short_error(second.once(NAME).occurrence("1").delete().await, kinds);
@@ -93,12 +93,12 @@ pub(super) async fn a_reader_sees_no_entry_of_an_ended_session(fixture: Fixture)
     let mut holder = fixture.killable_node().await;
     let reader = reader(&fixture).await;
     let _guard = holder.coordinator.mutex(NAME).lock().await.expect("locked");
-    assert_eq!(reader.mutex(NAME).contenders().await.expect("read").len(), 1);
+    assert_eq!(reader.admin().contenders(Recipe::Mutex, NAME).await.expect("read").len(), 1);
     let session = holder.coordinator.status().borrow().session.clone().expect("a session");
     holder.kill();
     fixture.service.expire_session(&session).await;
     wait_until("the entry is hidden", async || {
-        reader.mutex(NAME).contenders().await.expect("read").is_empty()
+        reader.admin().contenders(Recipe::Mutex, NAME).await.expect("read").is_empty()
     })
     .await;
     assert_state(&reader, false).await;

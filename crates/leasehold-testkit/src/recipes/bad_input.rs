@@ -230,10 +230,12 @@ async fn edited_entries_do_not_end_the_session(fixture: Fixture) {
         let value = format!("host=h&pid=1&since={number}&purpose=").into();
         let entry = NewEntry { attempt, mode: Mode::Exclusive, value, only_if_free: false };
         queue.enqueue(entry).await.expect("enqueued");
-        let contenders = mutex.contenders().await.expect("listed");
+        let contenders = node.admin().contenders(Recipe::Mutex, "one").await.expect("listed");
         assert_eq!(contenders.len(), 1);
         assert!(!contenders[0].to_string().is_empty());
-        assert_no_task_failed(&soon("an answer", mutex.ask_to_release("test")).await);
+        assert_no_task_failed(
+            &soon("an answer", node.admin().ask_to_release(Recipe::Mutex, "one", "test")).await,
+        );
         assert!(is_busy(mutex.try_lock().await), "the edited entry holds the lock");
         queue.withdraw(attempt, EnqueueStatus::Confirmed).await.expect("withdrawn");
         acquire_and_release("free", mutex.lock()).await;

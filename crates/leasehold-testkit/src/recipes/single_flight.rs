@@ -17,6 +17,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::future::join_all;
+use leasehold_core::admin::Recipe;
 use leasehold_core::{Coordinator, Error, ErrorKind};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -156,7 +157,7 @@ async fn processes_do_not_take_the_lock_in_turn(fixture: Fixture) {
     let node = fixture.node().await;
     let mut crowd = Crowd::gather(&fixture, &node, 8, 3).await;
     assert_pending("the load is running", &mut crowd.waiters).await;
-    assert_eq!(node.mutex("page").contenders().await.expect("listed").len(), 1);
+    assert_eq!(node.admin().contenders(Recipe::Mutex, "page").await.expect("listed").len(), 1);
     crowd.finish.send(Ok(1)).expect("the load is running");
     assert_all_get(1, crowd.waiters).await;
     for calls in crowd.counters {

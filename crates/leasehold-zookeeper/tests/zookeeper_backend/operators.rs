@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
+use leasehold::admin::Recipe;
 use leasehold::{Coordinator, Error, ErrorKind, MutexGuard};
 use leasehold_fixtures::servers::{ServerOptions, ZooKeeperServer};
 use tokio::time::sleep;
@@ -41,7 +42,7 @@ async fn a_session_with_many_locks_outlives_a_restart_of_the_server() {
     // The last lock's holder and waiter are still notified.
     let last = guards.pop().unwrap();
     let mutex = other.mutex(last.name());
-    assert!(mutex.ask_to_release("a test").await.unwrap());
+    assert_eq!(other.admin().ask_to_release(Recipe::Mutex, last.name(), "a test").await.unwrap(), 1);
     assert_eq!(soon(last.asked_to_release()).await, "a test");
     let (next, released) = soon(async { tokio::join!(mutex.lock(), last.release()) }).await;
     released.unwrap();

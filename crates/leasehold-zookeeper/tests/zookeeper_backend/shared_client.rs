@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasehold_core::backend::{AttemptIds, BackendErrorKind, Liveness, LockBackend, QueueScope};
 use leasehold_core::interop::ClientLayout;
 use leasehold_core::{Coordinator, LossReason};
-use leasehold_fixtures::{spawn_lock, until_queued};
+use leasehold_fixtures::{spawn_lock, until_listed, until_queued};
 use leasehold_testkit::proxy::Proxy;
 use leasehold_zookeeper::ZooKeeperBackend;
 use zookeeper_client::{Acls, Client, CreateMode, SessionState};
@@ -59,16 +59,17 @@ async fn coordinators_over_one_client_do_not_remove_each_others_entries() {
     let mutexes_of_a_new_coordinator = async || {
         let backend = ZooKeeperBackend::from_client(client.clone()).tick(TICK);
         let node = Coordinator::builder(backend).namespace(ns.clone()).connect().await.unwrap();
-        let foreign = |layout| node.at(layout, directory(layout)).mutex().unwrap();
-        [node.mutex("a"), foreign(ClientLayout::Curator), foreign(ClientLayout::Kazoo)]
+        let foreign =
+            |layout| (node.at(layout, directory(layout)).mutex().unwrap(), node.admin().layout(layout));
+        [(node.mutex("a"), node.admin()), foreign(ClientLayout::Curator), foreign(ClientLayout::Kazoo)]
     };
     let first = mutexes_of_a_new_coordinator().await;
     let second = mutexes_of_a_new_coordinator().await;
     let mut queues = Vec::new();
-    for (first, second) in first.iter().zip(second) {
+    for ((first, admin), (second, _)) in first.iter().zip(second) {
         let guard = first.lock().await.unwrap();
         let waiting = spawn_lock(second);
-        until_queued(first, 2).await;
+        until_listed(admin.clone(), first.name(), 2).await;
         queues.push((guard, waiting));
     }
     // The application also contends by itself, with a node in kazoo's format.
@@ -155,7 +156,7 @@ async fn a_client_without_its_runtime_does_not_block_the_driver() {
     let node = Coordinator::builder(backend).namespace(namespace()).connect().await.unwrap();
     let guard = node.mutex("a").lock().await.unwrap();
     let waiting = spawn_lock(node.mutex("a"));
-    until_queued(&node.mutex("a"), 2).await;
+    until_queued(&node, "a", 2).await;
     tokio::task::spawn_blocking(move || drop(runtime)).await.unwrap();
     soon(guard.lost()).await;
     let _ = soon(node.shutdown(Duration::ZERO)).await;

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use leasehold_core::Held;
-use leasehold_core::admin::{ContenderInfo, Released};
 use leasehold_core::cohort::CohortConfig;
 
 use super::{CohortMutex, twin};
@@ -59,21 +58,5 @@ impl Mutex {
     twin::waits! {
         /// Acquires the lock. Fails with `Busy` if the lock is still busy after `timeout`.
         try_lock_for(timeout: Duration) -> MutexGuard
-    }
-
-    twin::waits! {
-        /// Returns the holder and the waiters in queue order.
-        contenders() => Vec<ContenderInfo>
-    }
-
-    twin::waits! {
-        /// Asks the holder to release, on behalf of `requester`. Returns `true` if there is a
-        /// holder.
-        ask_to_release(requester: impl AsRef<str>) => bool
-    }
-
-    twin::waits! {
-        /// Asks the holder to release, and forces the release after 10 s.
-        force_release(requester: impl AsRef<str>) => Released
     }
 }

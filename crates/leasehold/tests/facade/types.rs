@@ -179,9 +179,8 @@ fn futures_are_send(coordinator: &Coordinator, mutex: &Mutex, guard: MutexGuard)
     send(&mutex.try_lock_for(Duration::ZERO));
     send(&mutex.with(|held| async move { held.fencing_token() }));
     send(&coordinator.shutdown(Duration::ZERO));
-    send(&mutex.contenders());
-    send(&mutex.ask_to_release("who"));
-    send(&mutex.force_release("who"));
+    send(&coordinator.admin().contenders(Recipe::Mutex, "name"));
+    send(&coordinator.admin().ask_to_release(Recipe::Mutex, "name", "who"));
     send(&coordinator.admin().names(Recipe::Mutex, ""));
     send(&coordinator.admin().force_release(Recipe::Mutex, "name", "who"));
     send(&guard.run_ignoring_stop(async {}));

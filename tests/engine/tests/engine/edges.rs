@@ -267,8 +267,8 @@ async fn huge_durations_mean_no_limit() {
     let forever = forever.connect_timeout(Duration::MAX).connect().await.unwrap();
     let mutex = forever.mutex("one");
     let guard = mutex.try_lock_for(Duration::MAX).await.unwrap();
-    assert!(mutex.ask_to_release("a test").await.unwrap());
-    assert_eq!(mutex.contenders().await.unwrap().len(), 1);
+    assert_eq!(forever.admin().ask_to_release(Recipe::Mutex, "one", "a test").await.unwrap(), 1);
+    assert_eq!(forever.admin().contenders(Recipe::Mutex, "one").await.unwrap().len(), 1);
     let admin = forever.admin().grace(Duration::MAX);
     let releasing = async {
         guard.asked_to_release().await;

@@ -39,7 +39,7 @@ async fn assert_lock_works(service: &str, url: &str, plant: impl AsyncFn(usize))
     let their_mutex = theirs.mutex("a");
     let guard = soon(mutex.lock()).await.unwrap();
     let waiting = spawn_lock(their_mutex.clone());
-    until_queued(&mutex, 2).await;
+    until_queued(&ours, "a", 2).await;
     plant(1).await;
     assert!(guard.is_held() && !waiting.is_finished(), "hostile data affected the holder or waiter");
     assert!(is_busy(soon(mutex.try_lock()).await));
@@ -60,7 +60,7 @@ async fn assert_lock_works(service: &str, url: &str, plant: impl AsyncFn(usize))
         alone.push(began.elapsed());
         let guard = soon(their_mutex.try_lock()).await.expect("the lock is free");
         let waiting = spawn_lock(mutex.clone());
-        until_queued(&mutex, 2).await;
+        until_queued(&ours, "a", 2).await;
         let began = Instant::now();
         guard.release().await.unwrap();
         let guard = soon(waiting).await.unwrap().unwrap();

@@ -7,6 +7,7 @@ use std::time::Duration;
 use etcd_client::{Client, ConnectOptions};
 use futures::future::join_all;
 use futures::{StreamExt, stream};
+use leasehold::admin::Recipe;
 use leasehold::backend::{Scheme, ServiceUrl};
 use leasehold::{Coordinator, Error, MutexGuard};
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
@@ -71,7 +72,7 @@ impl Scenario {
         let name = format!("{name}-{}", self.rounds);
         let holder = self.other.mutex(&name).lock().await.unwrap();
         let waiter = spawn_lock(self.ours.mutex(&name));
-        until_queued(&self.other.mutex(&name), 2).await;
+        until_queued(&self.other, &name, 2).await;
         Contended { holder, waiter }
     }
 
@@ -80,7 +81,10 @@ impl Scenario {
         self.rounds += 1;
         let sample = self.held.iter().enumerate().skip(self.rounds).step_by(100);
         let asked = sample.map(async |(lock, guard)| {
-            assert!(self.other.mutex(lock.to_string()).ask_to_release("test").await.unwrap());
+            assert_eq!(
+                self.other.admin().ask_to_release(Recipe::Mutex, lock.to_string(), "test").await.unwrap(),
+                1
+            );
             guard.asked_to_release().await
         });
         soon(join_all(asked)).await;
@@ -145,7 +149,7 @@ async fn etcd_serves_waiters_first_if_the_locks_come_from_long_queues() {
         let name = lock.to_string();
         let holder = mutex.lock().await.unwrap();
         let waiter = spawn_lock(scenario.ours.mutex(name));
-        until_queued(&mutex, 2).await;
+        until_queued(&scenario.other, mutex.name(), 2).await;
         holder.release().await.unwrap();
         waiter.await.unwrap().unwrap()
     });

@@ -5,6 +5,7 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
+use leasehold_core::admin::Recipe;
 use leasehold_core::cohort::CohortConfig;
 use leasehold_core::{Coordinator, OptionalExt};
 use leasehold_memory::MemoryService;
@@ -89,7 +90,9 @@ async fn run(scenario: &str, rounds: usize) -> Result<(), Failure> {
                 tokio::spawn(async move { mutex.lock().await });
                 yield_now().await;
             }
-            while mutex.contenders().await?.len() <= rounds.min(PLACES_PER_QUEUE) {
+            while coordinator.admin().contenders(Recipe::Mutex, mutex.name()).await?.len()
+                <= rounds.min(PLACES_PER_QUEUE)
+            {
                 yield_now().await;
             }
             // Exit without freeing the waiters' memory.

@@ -12,6 +12,7 @@ use crate::contract::contenders::Mode;
 use crate::contract::key_path::KeyKind;
 use crate::contract::loss::LossReason;
 use crate::contract::queue::Entry;
+use crate::contract::recipe::Recipe;
 use crate::engine::acquisition::AcquireOptions;
 use crate::engine::entry_value::EntryValue;
 use crate::engine::fake_backend::{FakeBackend, UpdateFault, set_raw_value};
@@ -238,7 +239,7 @@ async fn concurrent_writers_of_one_entry_lose_no_update() {
     for round in 0..200_u64 {
         let fake = FakeBackend::new();
         let guard = held(&fake).await;
-        let mutex = fake.coordinator().await.mutex("one");
+        let admin = fake.coordinator().await.admin();
         let pause = |step: u64| tokio::time::sleep(Duration::from_millis((round * 7 + step * 13) % 5));
         if round % 3 == 0 {
             fake.script([UpdateFault::LoseReply, UpdateFault::LoseReply]);
@@ -251,10 +252,10 @@ async fn concurrent_writers_of_one_entry_lose_no_update() {
         };
         let asker = async {
             pause(round / 5).await;
-            mutex.ask_to_release("somebody").await.unwrap()
+            admin.ask_to_release(Recipe::Mutex, "one", "somebody").await.unwrap()
         };
         let ((), asked) = tokio::join!(holder, asker);
-        assert!(asked);
+        assert_eq!(asked, 1);
         assert_eq!(
             (&stored_value(&fake).payload[..], stored_value(&fake).release_requested_by.as_deref()),
             (&b"9"[..], Some("somebody"))

@@ -45,7 +45,7 @@ impl CohortConfig {
     /// Sets how long the process keeps the lock while no task holds or wants it.
     ///
     /// The process watches the queue meanwhile. It releases the lock as soon as an outside
-    /// contender enqueues or [asks for a release](crate::Mutex::ask_to_release).
+    /// contender enqueues or [asks for a release](crate::admin::Admin::ask_to_release).
     ///
     /// After lingering for half of the remaining [`max_time`](CohortConfig::max_time), the process
     /// checks the service for contenders once, which costs a write. Without a reply before

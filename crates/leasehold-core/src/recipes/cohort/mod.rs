@@ -160,7 +160,7 @@ impl CohortMutex {
 
     /// Returns the underlying mutex.
     ///
-    /// Use it to list [contenders](Mutex::contenders) or ask for a release. A task that locks this
+    /// A task that locks this
     /// mutex directly is outside the cohort.
     ///
     /// Its [maximum hold](Mutex::max_hold) covers all turns of an entry together, and must exceed

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use leasehold_core::Coordinator;
+use leasehold_core::admin::Admin;
 use leasehold_core::interop::{ClientLayout, ForeignPath};
+use leasehold_core::{Coordinator, Mutex};
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
 use leasehold_fixtures::build_peer;
 use leasehold_fixtures::interop::{InteropRecorder, record_interop};
@@ -22,8 +23,19 @@ pub(crate) async fn server() -> EtcdServer {
 
 /// Connects a coordinator and returns its handle for `PATH`.
 pub(crate) async fn foreign_path(server: &EtcdServer) -> ForeignPath {
+    connect(server).await.at(ClientLayout::EtcdV3, PATH)
+}
+
+/// Returns the mutex at the shared path, and an administrator in the same session.
+pub(crate) async fn foreign_mutex_with_admin(server: &EtcdServer) -> (Mutex, Admin) {
+    let node = connect(server).await;
+    let mutex = node.at(ClientLayout::EtcdV3, PATH).mutex().unwrap();
+    (mutex, node.admin().layout(ClientLayout::EtcdV3))
+}
+
+async fn connect(server: &EtcdServer) -> Coordinator {
     let backend = EtcdBackend::new(EtcdConfig::new([server.endpoint()])).unwrap();
-    Coordinator::builder(backend).ttl(TTL).connect().await.unwrap().at(ClientLayout::EtcdV3, PATH)
+    Coordinator::builder(backend).ttl(TTL).connect().await.unwrap()
 }
 
 /// Starts the Go peer and waits until it is connected.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use leasehold::LossReason;
 use leasehold::interop::ClientLayout;
+use leasehold_core::admin::Recipe;
 use leasehold_fixtures::interop::handover_rounds;
 use leasehold_testkit::is_busy;
 use tokio::task::JoinSet;
@@ -17,7 +18,7 @@ const SOON: Duration = Duration::from_secs(20);
 #[ignore = "needs Go's client"]
 async fn clients_exclude_each_other_and_token_is_the_revision() {
     let (mut met, server, mut go) = start_sharing_with_go("mutex").await;
-    let mutex = foreign_path(&server).await.mutex().unwrap();
+    let (mutex, admin) = foreign_mutex_with_admin(&server).await;
     let mut last = 0;
     for _ in 0..20 {
         let guard = mutex.try_lock().await.expect("Go has released the lock");
@@ -29,7 +30,9 @@ async fn clients_exclude_each_other_and_token_is_the_revision() {
         assert!(revision > last);
         last = revision;
         assert!(is_busy(mutex.try_lock().await));
-        let [holder] = &mutex.contenders().await.unwrap()[..] else { panic!("expected a single holder") };
+        let [holder] = &admin.contenders(Recipe::Mutex, PATH).await.unwrap()[..] else {
+            panic!("expected a single holder")
+        };
         assert!(holder.holds() && holder.details.is_none());
         assert_eq!(holder.fencing_token.order(), revision);
         assert_eq!(request(&mut go, &format!("unlock {PATH}")).await, "unlocked");
@@ -80,10 +83,10 @@ async fn no_increment_is_lost_between_both() {
 #[ignore = "needs Go's client"]
 async fn holds_of_both_clients_can_be_removed_by_force() {
     let (mut met, server, mut go) = start_sharing_with_go("mutex").await;
-    let mutex = foreign_path(&server).await.mutex().unwrap();
+    let (mutex, admin) = foreign_mutex_with_admin(&server).await;
     go.request(&format!("lock {PATH}"), "locked ").await;
     assert_eq!(request(&mut go, &format!("owner {PATH}")).await, "true");
-    mutex.force_release("ops").await.unwrap();
+    admin.force_release(Recipe::Mutex, PATH, "ops").await.unwrap();
     assert_eq!(request(&mut go, &format!("owner {PATH}")).await, "false");
     let guard = mutex.try_lock().await.expect("Go's entry was removed");
     let deleted = etcdctl(&server, &["del", "--prefix", PATH]).output().await.unwrap();

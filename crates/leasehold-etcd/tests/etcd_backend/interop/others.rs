@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use etcd_client::{Client, LockOptions, ProclaimOptions, ResignOptions};
+use leasehold_core::admin::Recipe;
 use leasehold_fixtures::interop::{handover_rounds, record_interop};
 use leasehold_fixtures::process::Worker;
 use leasehold_fixtures::until_within;
@@ -97,12 +98,12 @@ async fn etcdctl_and_leasehold_wait_for_each_other() {
 async fn lock_alternates_with_etcdctl() {
     let mut met = record_interop("etcdctl", &etcdctl_version().await, "mutex");
     let server = server().await;
-    let mutex = foreign_path(&server).await.mutex().unwrap();
+    let (mutex, admin) = foreign_mutex_with_admin(&server).await;
     for _ in 0..handover_rounds() {
         let guard = mutex.try_lock().await.expect("etcdctl has released the lock");
         let mut command = etcdctl(&server, &["lock", PATH, "true"]);
         let theirs = tokio::spawn(async move { command.output().await.unwrap() });
-        until_there_are_two(async || mutex.contenders().await.unwrap().len()).await;
+        until_there_are_two(async || admin.contenders(Recipe::Mutex, PATH).await.unwrap().len()).await;
         assert!(!theirs.is_finished());
         guard.release().await.unwrap();
         let output = timeout(SOON, theirs).await.unwrap().unwrap();
@@ -154,7 +155,7 @@ async fn lock_alternates_with_the_etcd_lock_api() {
     let version = etcdctl_version().await;
     let mut met = record_interop("etcd's lock call", &version, "mutex");
     let server = server().await;
-    let mutex = foreign_path(&server).await.mutex().unwrap();
+    let (mutex, admin) = foreign_mutex_with_admin(&server).await;
     let mut client = Client::connect([server.endpoint()], None).await.unwrap();
     let lease = client.lease_grant(600, None).await.unwrap().id();
     for _ in 0..handover_rounds() {
@@ -163,7 +164,7 @@ async fn lock_alternates_with_the_etcd_lock_api() {
         let theirs = tokio::spawn(async move {
             locking.lock(PATH, Some(LockOptions::new().with_lease(lease))).await.unwrap()
         });
-        until_there_are_two(async || mutex.contenders().await.unwrap().len()).await;
+        until_there_are_two(async || admin.contenders(Recipe::Mutex, PATH).await.unwrap().len()).await;
         assert!(!theirs.is_finished());
         guard.release().await.unwrap();
         let theirs = timeout(SOON, theirs).await.unwrap().unwrap();

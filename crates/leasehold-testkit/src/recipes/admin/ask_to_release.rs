@@ -20,11 +20,11 @@ pub(super) async fn an_asked_holder_is_notified_once_and_keeps_the_lock(fixture:
     fixture.observer().await.wait_for_len("one", 2).await;
     assert!(!guard.is_asked_to_release());
     let who = "ops: deployment & more = %\n";
-    assert!(admin.mutex("one").ask_to_release(who).await.expect("asked"));
+    assert_eq!(admin.admin().ask_to_release(Recipe::Mutex, "one", who).await.expect("asked"), 1);
     assert_eq!(soon("the request arrives", guard.asked_to_release()).await, who);
     assert!(guard.is_asked_to_release() && guard.is_held() && !guard.cancellation_token().is_cancelled());
-    assert!(admin.mutex("one").ask_to_release("somebody else").await.expect("asked"));
-    let listed = admin.mutex("one").contenders().await.expect("listed");
+    assert_eq!(admin.admin().ask_to_release(Recipe::Mutex, "one", "somebody else").await.expect("asked"), 1);
+    let listed = admin.admin().contenders(Recipe::Mutex, "one").await.expect("listed");
     let asked = listed[0].details.as_ref().and_then(|details| details.asked_to_release.as_deref());
     assert_eq!(asked, Some(who), "the first requester is kept");
     assert_eq!(guard.run_ignoring_stop(async { 7 }).await.expect("the holder may continue"), 7);
@@ -41,7 +41,11 @@ pub(super) async fn release_request_right_after_the_grant_is_delivered(fixture: 
     let admin = fixture.node().await;
     for round in 0..5 {
         let guard = node.mutex("one").lock().await.expect("locked");
-        assert!(admin.mutex("one").ask_to_release("a test").await.expect("asked"), "{round}");
+        assert_eq!(
+            admin.admin().ask_to_release(Recipe::Mutex, "one", "a test").await.expect("asked"),
+            1,
+            "{round}"
+        );
         assert_eq!(soon("the request arrives", guard.asked_to_release()).await, "a test");
         guard.release().await.expect("released");
         let guard = node.mutex("one").lock().await.expect("locked");
@@ -105,10 +109,10 @@ pub(super) async fn release_request_merges_with_concurrent_entry_updates(fixture
                 tokio::task::yield_now().await;
             }
         };
-        let asking = async { admin.mutex("one").ask_to_release("a test").await };
+        let asking = async { admin.admin().ask_to_release(Recipe::Mutex, "one", "a test").await };
         let ((), asked) =
             soon("the updates and the request complete", async { futures::join!(writing, asking) }).await;
-        assert!(asked.expect("asked"));
+        assert_eq!(asked.expect("asked"), 1);
         let value = read().await.value;
         let text = std::str::from_utf8(&value).expect("text");
         let fields: BTreeSet<_> = text.split('&').map(str::to_owned).collect();
@@ -129,7 +133,7 @@ pub(super) async fn release_request_keeps_the_entry_in_its_owners_session(fixtur
     let other = fixture.node().await;
     let admin = fixture.node().await;
     let guard = node.mutex("one").lock().await.expect("locked");
-    assert!(admin.mutex("one").ask_to_release("a test").await.expect("asked"));
+    assert_eq!(admin.admin().ask_to_release(Recipe::Mutex, "one", "a test").await.expect("asked"), 1);
     soon("the request arrives", guard.asked_to_release()).await;
     let before = fixture.list_keys().await;
     admin.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
@@ -144,32 +148,33 @@ pub(super) async fn release_request_keeps_the_entry_in_its_owners_session(fixtur
 pub(super) async fn admin_reports_free_locks_and_rejects_bad_arguments(fixture: Fixture) {
     let node = fixture.node().await;
     let admin = node.admin();
-    let mutex = node.mutex("free");
-    assert_eq!(mutex.contenders().await.expect("listed"), []);
-    assert!(!mutex.ask_to_release("a test").await.expect("answered"));
-    assert_eq!(mutex.force_release("a test").await.expect("answered"), Released::WasFree);
+    assert_eq!(node.admin().contenders(Recipe::Mutex, "free").await.expect("listed"), []);
+    assert_eq!(node.admin().ask_to_release(Recipe::Mutex, "free", "a test").await.expect("answered"), 0);
+    assert_eq!(
+        node.admin().force_release(Recipe::Mutex, "free", "a test").await.expect("answered"),
+        Released::WasFree
+    );
     let gone: EntryId = new_attempt().to_string().parse().expect("an id");
     let asked = admin.ask_entry_to_release(Recipe::Mutex, "free", gone, "a test").await;
     assert!(!asked.expect("answered"));
     let released = admin.force_release_entry(Recipe::Mutex, "free", gone, "a test").await;
     assert_eq!(released.expect("answered"), Released::WasFree);
     for bad in ["", "a\0b", &"x".repeat(MAX_NAME_BYTES + 1)] {
-        let mutex = node.mutex(bad);
         let errors = [
-            mutex.contenders().await.map(drop).expect_err("refused"),
-            mutex.ask_to_release("a test").await.map(drop).expect_err("refused"),
-            mutex.force_release("a test").await.map(drop).expect_err("refused"),
+            node.admin().contenders(Recipe::Mutex, bad).await.map(drop).expect_err("refused"),
+            node.admin().ask_to_release(Recipe::Mutex, bad, "a test").await.map(drop).expect_err("refused"),
+            node.admin().force_release(Recipe::Mutex, bad, "a test").await.map(drop).expect_err("refused"),
         ];
         assert_eq!(errors.map(|error| error.kind()), [ErrorKind::InvalidName; 3]);
     }
     let guard = node.mutex("held").lock().await.expect("locked");
     let long = "x".repeat(MAX_NAME_BYTES + 1);
     let errors = [
-        node.mutex("held").ask_to_release(&long).await.map(drop).expect_err("refused"),
-        node.mutex("held").force_release(&long).await.map(drop).expect_err("refused"),
+        node.admin().ask_to_release(Recipe::Mutex, "held", &long).await.map(drop).expect_err("refused"),
+        node.admin().force_release(Recipe::Mutex, "held", &long).await.map(drop).expect_err("refused"),
     ];
     assert_eq!(errors.map(|error| error.kind()), [ErrorKind::InvalidArgument; 2]);
-    assert!(node.mutex("held").ask_to_release(&long[1..]).await.expect("asked"));
+    assert_eq!(node.admin().ask_to_release(Recipe::Mutex, "held", &long[1..]).await.expect("asked"), 1);
     assert_eq!(soon("the full requester name arrives", guard.asked_to_release()).await, long[1..]);
     guard.release().await.expect("released");
     fixture.wait_until_empty().await;

@@ -156,7 +156,7 @@ pub(super) async fn force_races_the_release(fixture: Fixture) {
         }
         let next = granted("the next is granted", waiting).await;
         assert!(next.fencing_token() > token);
-        let listed = other.mutex("one").contenders().await.expect("listed");
+        let listed = other.admin().contenders(Recipe::Mutex, "one").await.expect("listed");
         let details = listed[0].details.as_ref().expect("created by leasehold");
         assert_eq!((listed.len(), &details.released_by_force), (1, &None), "round {round}");
         assert!(next.is_held(), "round {round}: the next holder is not affected");

@@ -43,18 +43,18 @@ pub(super) async fn contenders_are_listed_with_their_details(fixture: Fixture) {
         assert!(details.value.is_empty());
     }
     assert_eq!(
-        holder.mutex("one").contenders().await.expect("listed").len(),
+        holder.admin().contenders(Recipe::Mutex, "one").await.expect("listed").len(),
         2,
         "the holder sees the same list"
     );
 
     guard.release().await.expect("released");
     let next = granted("the next is granted", waiting).await;
-    let listed = admin.mutex("one").contenders().await.expect("listed");
+    let listed = admin.admin().contenders(Recipe::Mutex, "one").await.expect("listed");
     assert_eq!((listed.len(), listed[0].entry, listed[0].state), (1, second.entry, ContenderState::Holding));
     assert_eq!(listed[0].fencing_token, next.fencing_token(), "the grant does not change the token");
     next.release().await.expect("released");
-    assert_eq!(admin.mutex("one").contenders().await.expect("listed"), []);
+    assert_eq!(admin.admin().contenders(Recipe::Mutex, "one").await.expect("listed"), []);
     fixture.wait_until_empty().await;
 }
 
@@ -175,7 +175,7 @@ pub(super) async fn foreign_entries_are_listed_as_foreign(fixture: Fixture) {
     observer.queue("one").enqueue(entry).await.expect("placed");
     let waiting = spawn_lock(node.mutex("one"));
     observer.wait_for_len("one", 2).await;
-    let listed = node.mutex("one").contenders().await.expect("listed");
+    let listed = node.admin().contenders(Recipe::Mutex, "one").await.expect("listed");
     let [foreign_client, ours] = &listed[..] else { panic!("two: {listed:?}") };
     assert_eq!(
         (foreign_client.state, &foreign_client.details, &foreign_client.raw_value),
@@ -183,9 +183,17 @@ pub(super) async fn foreign_entries_are_listed_as_foreign(fixture: Fixture) {
     );
     assert!(foreign_client.to_string().contains("not in leasehold's format"), "{foreign_client}");
     assert!(ours.details.is_some() && ours.state == ContenderState::Waiting);
-    assert_fails_for(node.mutex("one").ask_to_release("a test").await, ErrorKind::Corrupt, "one");
-    assert_eq!(node.mutex("one").contenders().await.expect("listed").len(), 2, "nothing was changed");
-    let released = node.mutex("one").force_release("a test").await.expect("broken");
+    assert_fails_for(
+        node.admin().ask_to_release(Recipe::Mutex, "one", "a test").await,
+        ErrorKind::Corrupt,
+        "one",
+    );
+    assert_eq!(
+        node.admin().contenders(Recipe::Mutex, "one").await.expect("listed").len(),
+        2,
+        "nothing was changed"
+    );
+    let released = node.admin().force_release(Recipe::Mutex, "one", "a test").await.expect("broken");
     assert_eq!(released, Released::ByForce);
     release_when_granted("the next is granted", waiting).await;
     assert_eq!(fixture.list_keys().await, foreign, "foreign data is unchanged");

@@ -26,7 +26,7 @@ mod listing;
 mod why;
 
 use leasehold_core::Coordinator;
-use leasehold_core::admin::EntryId;
+use leasehold_core::admin::{EntryId, Recipe};
 
 use super::table;
 
@@ -53,6 +53,6 @@ table! {
 
 /// Returns the entry ids of a lock, in queue order.
 async fn ids(node: &Coordinator, name: &str) -> Vec<EntryId> {
-    let contenders = node.mutex(name).contenders().await.expect("listed");
+    let contenders = node.admin().contenders(Recipe::Mutex, name).await.expect("listed");
     contenders.iter().map(|contender| contender.entry).collect()
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use leasehold_core::admin::Recipe;
 use leasehold_core::backend::{KeyKind, Mode};
 use leasehold_core::cohort::CohortConfig;
 use tokio::sync::watch;
@@ -88,15 +89,14 @@ pub(super) async fn lingering_ends_on_a_release_request(fixture: Fixture) {
     let node = fixture.node().await;
     let other = fixture.node().await;
     let mutex = node.mutex("one").cohort(unlimited_cohort());
-    let plain = other.mutex("one");
     drop(mutex.lock().await.expect("locked"));
-    assert!(plain.ask_to_release("a test").await.expect("answered"));
+    assert_eq!(other.admin().ask_to_release(Recipe::Mutex, "one", "a test").await.expect("answered"), 1);
     fixture.wait_until_empty().await;
     // The task with the turn receives the request. The hold ends with this turn, even if tasks
     // wait.
     let guard = mutex.lock().await.expect("locked");
     let waiting = spawn_turn(&mutex);
-    assert!(plain.ask_to_release("a test").await.expect("answered"));
+    assert_eq!(other.admin().ask_to_release(Recipe::Mutex, "one", "a test").await.expect("answered"), 1);
     assert_eq!(soon("the holder receives the request", guard.asked_to_release()).await, "a test");
     assert!(guard.is_held() && guard.is_asked_to_release());
     let asked = guard.fencing_token();

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use leasehold::interop::ClientLayout;
+use leasehold_core::admin::Recipe;
 use leasehold_fixtures::interop::handover_rounds;
 use leasehold_fixtures::servers::{ServerOptions, ZooKeeperServer};
 use leasehold_testkit::is_busy;
@@ -43,7 +44,7 @@ async fn clients_exclude_each_other(layout: ClientLayout) {
 
     assert!(is_busy(mutex.try_lock().await));
     assert!(is_busy(mutex.try_lock_for(Duration::from_secs(2)).await));
-    let seen = mutex.contenders().await.unwrap();
+    let seen = ours.admin().layout(layout).contenders(Recipe::Mutex, &path).await.unwrap();
     assert!(seen.len() == 1 && seen[0].details.is_none(), "a foreign entry has no details: {seen:?}");
     let waiting = tokio::spawn(async move { mutex.lock().await.unwrap() });
     sleep(Duration::from_millis(300)).await;

@@ -43,17 +43,20 @@ fn admin_lists_asks_and_force_releases_holders() {
 }
 
 #[test]
-fn mutex_lists_contenders_and_asks_the_holder_to_release() {
+fn admin_lists_contenders_and_asks_the_holder_to_release() {
     let service = MemoryService::new();
     let owner = open(&service).mutex("one");
-    let other = open(&service).mutex("one");
+    let node = open(&service);
+    let other = node.mutex("one");
+    let admin = node.admin();
     let guard = owner.lock().unwrap();
     assert!(is_busy(other.try_lock_for(SHORT_TIMEOUT)));
-    let states: Vec<_> = owner.contenders().unwrap().iter().map(|contender| contender.state).collect();
+    let states: Vec<_> =
+        admin.contenders(Recipe::Mutex, "one").unwrap().iter().map(|contender| contender.state).collect();
     assert_eq!(states[0], ContenderState::Holding);
-    assert!(other.ask_to_release("the other").unwrap());
+    assert_eq!(admin.ask_to_release(Recipe::Mutex, "one", "the other").unwrap(), 1);
     assert_eq!(wait(guard.asked_to_release()), "the other");
     guard.release().unwrap();
-    assert_eq!(other.force_release("the other").unwrap(), Released::WasFree);
-    assert!(!other.ask_to_release("the other").unwrap());
+    assert_eq!(admin.force_release(Recipe::Mutex, "one", "the other").unwrap(), Released::WasFree);
+    assert_eq!(admin.ask_to_release(Recipe::Mutex, "one", "the other").unwrap(), 0);
 }

@@ -160,7 +160,7 @@ async fn release_request_does_not_shorten_a_minimum_hold() {
     sleep(secs(1)).await;
     let releasing = tokio::spawn(guard.release());
     sleep(secs(1)).await;
-    assert!(mutex.ask_to_release("a test").await.unwrap());
+    assert_eq!(holder.admin().ask_to_release(Recipe::Mutex, "one", "a test").await.unwrap(), 1);
     let (outcome, took) = timed(releasing).await;
     outcome.unwrap().unwrap();
     assert_about(took, secs(28));

@@ -11,7 +11,7 @@ use leasehold::interop::ClientLayout;
 use leasehold::{Coordinator, Error, ErrorKind, Held};
 use leasehold_fixtures::backup::{back_up, restore};
 use leasehold_fixtures::servers::{Etcd, Server, ServerOptions, Service, ZooKeeper};
-use leasehold_fixtures::{spawn_lock, until_queued};
+use leasehold_fixtures::{spawn_lock, until_listed};
 use leasehold_testkit::TEST_TIMEOUT;
 use zookeeper_client::{Acls, CreateMode, MultiWriteError};
 
@@ -122,14 +122,15 @@ async fn connect<C: OwnClient>(endpoint: &str) -> (C, Coordinator) {
 async fn only_the_holder_writes<C: OwnClient>() {
     let server = Server::<C::Service>::start(ServerOptions::default()).await;
     let (mut client, node) = connect::<C>(&server.endpoint()).await;
-    for mutex in [node.mutex("a"), node.at(C::FOREIGN, "/locks/a").mutex().unwrap()] {
+    let foreign = node.at(C::FOREIGN, "/locks/a").mutex().unwrap();
+    for (mutex, admin) in [(node.mutex("a"), node.admin()), (foreign, node.admin().layout(C::FOREIGN))] {
         let mut guard = mutex.lock().await.unwrap();
         let mut former = Vec::new();
         // On etcd, the third holder reuses the key of the first.
         for _ in 0..3 {
             let condition = C::condition(&guard).unwrap();
             let waiting = spawn_lock(mutex.clone());
-            until_queued(&mutex, 2).await;
+            until_listed(admin.clone(), mutex.name(), 2).await;
             assert!(client.passes(&condition).await);
             for stale in &former {
                 assert!(!client.passes(stale).await);

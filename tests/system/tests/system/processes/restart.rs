@@ -59,7 +59,8 @@ async fn holder() {
             "minimum" => Box::new(node.mutex(word).min_hold(Duration::from_secs(TTL)).lock().await.unwrap()),
             "/foreign" => {
                 // The value of an own entry, which has the id of this process.
-                let value = node.mutex("plain").contenders().await.unwrap().remove(0).raw_value;
+                let value =
+                    node.admin().contenders(Recipe::Mutex, "plain").await.unwrap().remove(0).raw_value;
                 let election = node.at(ClientLayout::EtcdV3, word).election().unwrap();
                 Box::new(election.clone().value(value).campaign().await.unwrap())
             }

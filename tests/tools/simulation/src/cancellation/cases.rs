@@ -105,7 +105,7 @@ fn mutexes() -> Vec<Case> {
             node.mutex("m0").min_hold(WAIT).lock().await?.release(),
             node.single_flight("m0").get_or_load(miss, result),
             node.single_flight("m0").try_get_or_load_for(WAIT, miss, result),
-            node.mutex("m0").ask_to_release("the enumeration"),
+            node.admin().ask_to_release(Recipe::Mutex, "m0", "the enumeration"),
             node.admin().grace(Duration::from_millis(20)).force_release(Recipe::Mutex, "m0", "a test"),
             cohort(node).lock(),
             cohort(node).try_lock(),
