@@ -39,9 +39,17 @@ impl<T> PathCache<T> {
     /// Returns the value for `path`, creating it if needed.
     pub fn get_or_insert_with(&self, path: &KeyPath, make: impl FnOnce() -> T) -> Arc<T> {
         let mut table = self.0.lock();
-        if let Some(found) = table.entries.get(path).and_then(Weak::upgrade) {
-            return found;
+        if let Some(slot) = table.entries.get_mut(path) {
+            if let Some(found) = slot.upgrade() {
+                return found;
+            }
+
+            // A lock that is taken repeatedly saves the copy of its path, and a second lookup.
+            let made = Arc::new(make());
+            *slot = Arc::downgrade(&made);
+            return made;
         }
+
         let made = Arc::new(make());
         table.entries.insert(path.clone(), Arc::downgrade(&made));
         if table.entries.len() > table.sweep_at {
