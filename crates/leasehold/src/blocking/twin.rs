@@ -190,13 +190,13 @@ macro_rules! stream {
             #[track_caller]
             pub fn next_for(&mut self, timeout: std::time::Duration) -> Result<Option<$item>, leasehold_core::Error> {
                 match $crate::blocking::wait_for(self.inner.next(), timeout) {
-                    Ok(Some(item)) => Ok(Some(item)),
-                    Ok(None) => {
+                    Some(Some(item)) => Ok(Some(item)),
+                    Some(None) => {
                         let kind = leasehold_core::ErrorKind::Closed;
                         let error = leasehold_core::Error::new(kind, "next_for", "the coordinator is shut down");
                         Err(error.with_name(self.name()))
                     }
-                    Err(_timed_out) => Ok(None),
+                    None => Ok(None),
                 }
             }
 

@@ -19,7 +19,6 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
-use leasehold_core::{Error, ErrorKind};
 use tokio::sync::oneshot;
 
 /// Blocks on a future of this crate and returns its output.
@@ -51,7 +50,7 @@ pub fn wait<F: Future>(future: F) -> F::Output {
     }
 }
 
-/// Blocks like [`wait`], but drops the future after `timeout`.
+/// Blocks like [`wait`], but drops the future and returns `None` after `timeout`.
 ///
 /// See each future's "Cancel safety" section for the effect of the drop. Methods with their own
 /// timeout, such as `try_lock_for`, return more precise results.
@@ -64,17 +63,16 @@ pub fn wait<F: Future>(future: F) -> F::Output {
 /// let coordinator = blocking::connect("memory://")?;
 /// let barrier = coordinator.double_barrier("handover", 2);
 /// let entered = wait_for(barrier.as_async().enter(), Duration::from_millis(10));
-/// assert_eq!(entered.unwrap_err().kind(), leasehold::ErrorKind::TimedOut);
+/// assert!(entered.is_none(), "the second party has not arrived");
 /// # Ok(()) }
 /// ```
 ///
-/// # Errors
-/// [`ErrorKind::TimedOut`] after `timeout`, whatever has delayed the future.
-///
 /// # Panics
 /// Panics in async code; see [the module](crate::blocking#panics).
+// With a `Result`, a single `?` would compile, and would hide the error of the future itself.
+#[must_use = "`None` means that the future did not complete"]
 #[track_caller]
-pub fn wait_for<F: Future>(future: F, timeout: Duration) -> Result<F::Output, Error> {
+pub fn wait_for<F: Future>(future: F, timeout: Duration) -> Option<F::Output> {
     let parking = Parker::new();
     let mut future = pin!(future);
     // A timeout that overflows the clock never expires.
@@ -82,10 +80,10 @@ pub fn wait_for<F: Future>(future: F, timeout: Duration) -> Result<F::Output, Er
     let mut timed_out = false;
     loop {
         if let Poll::Ready(output) = parking.poll(future.as_mut()) {
-            return Ok(output);
+            return Some(output);
         }
         if timed_out {
-            return Err(Error::new(ErrorKind::TimedOut, "wait_for", "the future did not complete in time"));
+            return None;
         }
         match deadline {
             Some(deadline) => timed_out = parking.park_until(deadline),
@@ -186,10 +184,10 @@ mod tests {
                 Poll::Pending
             });
             let output = match timeout {
-                None => wait(future),
-                Some(timeout) => wait_for(future, timeout).unwrap(),
+                None => Some(wait(future)),
+                Some(timeout) => wait_for(future, timeout),
             };
-            assert_eq!(output, "done");
+            assert_eq!(output, Some("done"));
         }
     }
 
@@ -200,7 +198,7 @@ mod tests {
             let sending = thread::spawn(move || sender.send(round));
             match round % 2 {
                 0 => assert_eq!(wait(receiver), Ok(round)),
-                _ => assert_eq!(wait_for(receiver, Duration::MAX).unwrap(), Ok(round)),
+                _ => assert_eq!(wait_for(receiver, Duration::MAX), Some(Ok(round))),
             }
             sending.join().unwrap().unwrap();
         }
@@ -216,10 +214,10 @@ mod tests {
         };
         for timeout in [Duration::ZERO, Duration::from_millis(30)] {
             let start = Instant::now();
-            assert_eq!(wait_for(pending::<()>(), timeout).unwrap_err().kind(), ErrorKind::TimedOut);
-            assert_eq!(wait_for(restless(), timeout).unwrap_err().kind(), ErrorKind::TimedOut);
+            assert_eq!(wait_for(pending::<()>(), timeout), None);
+            assert_eq!(wait_for(restless(), timeout), None);
             assert!(start.elapsed() >= 2 * timeout);
-            assert_eq!(wait_for(ready(7), timeout).unwrap(), 7, "a ready future returns without waiting");
+            assert_eq!(wait_for(ready(7), timeout), Some(7), "a ready future returns without waiting");
         }
     }
 }

@@ -17,7 +17,7 @@ pub(super) fn wait_for_loop(
     running: impl Future<Output = Result<(), Error>>,
 ) -> Result<(), Error> {
     let mut shutdown = pin!(shutdown);
-    if wait_for(shutdown.as_mut(), Duration::ZERO).is_ok() {
+    if wait_for(shutdown.as_mut(), Duration::ZERO).is_some() {
         return Ok(());
     }
 

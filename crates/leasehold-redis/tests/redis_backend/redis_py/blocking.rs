@@ -92,10 +92,10 @@ async fn a_hold_is_awaited_without_a_runtime() {
     let guard = on_a_thread(&server, |lock| lock.lock().unwrap()).await;
     let held = guard.held();
     let waiting = std::thread::spawn(move || {
-        assert_eq!(wait_for(held.lost(), Duration::ZERO).unwrap_err().kind(), ErrorKind::TimedOut);
+        assert_eq!(wait_for(held.lost(), Duration::ZERO), None);
         drop(guard);
-        (wait_for(held.expiring(TTL), Duration::MAX).unwrap(), wait_for(held.lost(), Duration::ZERO).unwrap())
+        (wait_for(held.expiring(TTL), Duration::MAX), wait_for(held.lost(), Duration::ZERO))
     });
     let ended = soon(tokio::task::spawn_blocking(|| waiting.join())).await.unwrap().unwrap();
-    assert_eq!(ended, ((), LossReason::Released.into()));
+    assert_eq!(ended, (Some(()), Some(LossReason::Released.into())));
 }

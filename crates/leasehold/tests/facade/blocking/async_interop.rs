@@ -61,7 +61,7 @@ fn waiting_in_asynchronous_code_panics() {
             refused(&|| drop(coordinator.group("one").events().unwrap().next()));
             refused(&|| drop(coordinator.double_barrier("one", 1).enter()));
             refused(&|| drop(coordinator.admin().names(Recipe::Mutex, "")));
-            refused(&|| drop(wait_for(ready(()), TIMEOUT)));
+            refused(&|| assert!(wait_for(ready(()), TIMEOUT).is_none()));
             refused(&|| drop(coordinator.shutdown(TIMEOUT)));
             let mutex = coordinator.mutex("one");
             let task = tokio::spawn(async move { drop(mutex.lock()) });

@@ -54,7 +54,7 @@ fn dropped_guard_fails_other_parties_with_peer_lost() {
     assert_eq!(two.leave().unwrap_err().kind(), ErrorKind::PeerLost);
     let barrier = open(&service).double_barrier("two", 2);
     let waited = wait_for(barrier.as_async().enter(), SHORT_TIMEOUT);
-    assert_eq!(waited.unwrap_err().kind(), ErrorKind::TimedOut, "the second party has not arrived");
+    assert!(waited.is_none(), "the second party has not arrived");
     assert_eq!(
         open(&service).double_barrier("two", 0).enter().unwrap_err().kind(),
         ErrorKind::InvalidArgument

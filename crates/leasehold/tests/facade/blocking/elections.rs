@@ -119,7 +119,7 @@ fn lead_keeps_the_leadership_until_the_work_returns() {
     let led = election.lead(shutdown.cancelled(), |held| {
         coordinator.admin().ask_to_release(Recipe::Election, "one", "ops")?;
         wait(held.cancellation_token().cancelled());
-        was_held = wait_for(held.lost(), SHORT_TIMEOUT).is_err();
+        was_held = wait_for(held.lost(), SHORT_TIMEOUT).is_none();
         shutdown.cancel();
         Ok(())
     });

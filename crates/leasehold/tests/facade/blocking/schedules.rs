@@ -29,7 +29,7 @@ fn blocking_work_is_retried_and_sees_its_shutdown() {
             2 => Ok(()),
             _ => {
                 shutdown.cancel();
-                wait_for(run.cancellation_token().cancelled(), TIMEOUT)?;
+                wait_for(run.cancellation_token().cancelled(), TIMEOUT).ok_or("no stop request")?;
                 Ok(run.check_stop()?)
             }
         }
@@ -49,7 +49,7 @@ fn a_timeout_ends_the_hold_of_work_that_blocks() {
 
     let mut loss = None;
     let ended = schedule.run(shutdown.cancelled(), |run| {
-        loss = wait_for(run.lost(), TIMEOUT).ok();
+        loss = wait_for(run.lost(), TIMEOUT);
         shutdown.cancel();
         Ok(())
     });
