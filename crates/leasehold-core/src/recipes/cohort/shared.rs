@@ -107,7 +107,9 @@ impl CohortShared {
         let AcquireTimeout::After(timeout) = timeout else { return None };
         let deadline = deadline_after(since, timeout)?;
         let driver = &self.mutex.resource().coordinator().engine().driver;
-        Some(AbortOnDropHandle::new(driver.spawn(sleep_until(deadline))))
+        // Even the creation of a `Sleep` needs a runtime.
+        let timer = async move { sleep_until(deadline).await };
+        Some(AbortOnDropHandle::new(driver.spawn(timer)))
     }
 
     fn timeout_result(&self, operation: &'static str) -> Result<Option<Turn>, Error> {

@@ -8,6 +8,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use leasehold::blocking::{self, Coordinator, MultiLock, QuorumLock, wait};
+use leasehold::cohort::CohortConfig;
 use leasehold::memory::MemoryService;
 use leasehold::{ErrorKind, FencingToken, LossReason};
 use leasehold_testkit::is_busy;
@@ -262,4 +263,14 @@ fn a_guard_is_shared_by_threads() {
     assert!(shared.is_held() && is_busy(mutex.try_lock()));
     wait(shared.release()).unwrap();
     assert!(!is_busy(mutex.try_lock()));
+}
+
+#[test]
+fn a_cohort_limits_its_wait_without_a_runtime() {
+    let service = MemoryService::new();
+    let cohort = open(&service).mutex("one").cohort(CohortConfig::new());
+
+    let _guard = cohort.try_lock_for(TIMEOUT).unwrap();
+
+    assert!(is_busy(cohort.try_lock_for(SHORT_TIMEOUT)));
 }
