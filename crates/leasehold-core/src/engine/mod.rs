@@ -11,7 +11,7 @@ pub(crate) mod hold_task;
 mod long_waits;
 mod open_holds;
 pub(crate) mod queue_entry;
-mod queue_places;
+pub(crate) mod queue_places;
 pub(crate) mod reconciliation;
 pub(crate) mod recovery;
 pub(crate) mod register_view;

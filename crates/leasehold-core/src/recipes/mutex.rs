@@ -42,8 +42,8 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// entry, so two tasks exclude each other like two machines.
 ///
 /// A coordinator has at most 128 waiting entries in the queue of any lock. Further tasks wait in
-/// the process, in their order. Until they have an entry, other processes and tries can overtake
-/// them.
+/// the process, in their order unless many of them give up. Until they have an entry, other
+/// processes and tries can overtake them.
 ///
 /// A `Mutex` is a name and a [`Coordinator`]. Creating it performs no I/O. The lock is not
 /// reentrant: a task that locks a name twice deadlocks, and logs a
@@ -171,9 +171,9 @@ impl Mutex {
 
     /// Acquires the lock if there is no holder or waiter.
     ///
-    /// Never overtakes a waiter. Waits only for the service's reply, at most for the request
-    /// timeout. A try on a busy lock writes nothing, except on ZooKeeper and Kubernetes if the lock
-    /// becomes busy during the call.
+    /// Never overtakes a waiter in the queue. Waits only for the service's reply, at most for the
+    /// request timeout. A try on a busy lock writes nothing, except on ZooKeeper and Kubernetes if
+    /// the lock becomes busy during the call.
     ///
     /// On Kubernetes, a new session must observe a dead holder for the holder's TTL. So if the
     /// holder looks dead, this call and [`Mutex::try_lock_for`] take up to that TTL longer.

@@ -25,7 +25,8 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// Readers and writers of all processes share a queue, in the order in which the service received
 /// their requests. A writer waits for all earlier contenders. A reader waits for all earlier
 /// *writers*, including waiting writers, even while readers hold the lock. So neither readers nor
-/// writers starve.
+/// writers starve. As with a [`Mutex`](crate::Mutex), only the first 128 waiters of a coordinator
+/// wait in the queue.
 ///
 /// An `RwLock` is a name and a [`Coordinator`]. Creating it performs no I/O. The lock is not
 /// reentrant. A task with a read lock deadlocks if it requests the write lock, or a second read
@@ -181,8 +182,8 @@ impl RwLock {
 
     /// Acquires a read lock if no writer holds or waits.
     ///
-    /// Never overtakes a waiter. Waits only for the service's reply, at most for the request
-    /// timeout.
+    /// Never overtakes a waiter in the queue. Waits only for the service's reply, at most for the
+    /// request timeout.
     ///
     /// # Errors
     /// - [`Busy`](crate::ErrorKind::Busy) if a writer holds or waits.
@@ -224,8 +225,8 @@ impl RwLock {
 
     /// Acquires the write lock if there is no holder or waiter.
     ///
-    /// Never overtakes a waiter. Waits only for the service's reply, at most for the request
-    /// timeout.
+    /// Never overtakes a waiter in the queue. Waits only for the service's reply, at most for the
+    /// request timeout.
     ///
     /// # Errors
     /// - [`Busy`](crate::ErrorKind::Busy) if there is a holder or waiter.

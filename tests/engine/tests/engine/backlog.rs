@@ -6,10 +6,10 @@ use std::time::Duration;
 use futures::future::{join_all, try_join_all};
 use leasehold::cohort::CohortConfig;
 use leasehold::memory::{Fault, Operation};
-use leasehold::{Coordinator, Error, ErrorKind, FencingToken};
+use leasehold::{Coordinator, Error, ErrorKind, FencingToken, Mutex};
 use leasehold_testkit::{is_busy, soon};
-use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep};
+use tokio::task::{JoinHandle, JoinSet};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::fixture::*;
 
@@ -157,6 +157,69 @@ async fn a_backlog_with_equal_timeouts_sees_no_outage() {
     let waiters = spawn_waiters(&node, TASKS, secs(5)).await;
 
     assert_all_fail(waiters, ErrorKind::Busy).await;
+}
+
+/// Makes 100 calls per second, while another process keeps the queue 2 s long. So the places
+/// suffice for at most 64 grants per second. `call` returns `true` after a grant.
+async fn assert_progress_in_an_overload<F>(call: impl Fn(Mutex) -> F)
+where
+    F: Future<Output = bool> + Send + 'static,
+{
+    let (_service, [node, other]) = service_with_nodes().await;
+    let mut rivals = JoinSet::<()>::new();
+    for _ in 0..20 {
+        let mutex = other.mutex("one");
+        rivals.spawn(async move {
+            loop {
+                mutex.with(|_held| sleep(millis(100))).await.unwrap();
+            }
+        });
+    }
+
+    let mut calls = Vec::new();
+    let mut patient = Vec::new();
+    for index in 0..4_000 {
+        calls.push(tokio::spawn(call(node.mutex("one"))));
+        if index == 2_000 {
+            patient = spawn_waiters(&node, 10, Duration::MAX).await;
+        }
+        sleep(millis(10)).await;
+    }
+
+    assert!(patient.iter().all(Waiter::is_finished), "a call without a timeout starves");
+    for outcomes in try_join_all(calls).await.unwrap().chunks(1_000) {
+        let grants = outcomes.iter().filter(|is_granted| **is_granted).count();
+        assert!(grants >= 250, "{grants} of 1,000 calls");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lasting_backlog_of_calls_with_timeouts_does_not_starve() {
+    assert_progress_in_an_overload(async |mutex| !is_busy(mutex.try_lock_for(secs(5)).await)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lasting_backlog_of_calls_that_are_dropped_does_not_starve() {
+    assert_progress_in_an_overload(async |mutex| {
+        timeout(secs(5), mutex.lock()).await.map(Result::unwrap).is_ok()
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn occasional_cancellations_keep_the_order() {
+    let (_service, [node]) = service_with_nodes().await;
+    let guard = node.mutex("one").lock().await.unwrap();
+    let cancelled = spawn_waiters(&node, 2 * PLACES, Duration::MAX).await;
+    let remaining = spawn_waiters(&node, TASKS, Duration::MAX).await;
+
+    for waiter in cancelled {
+        waiter.abort();
+        wait_until_idle().await;
+    }
+    drop(guard);
+
+    assert!(tokens(remaining).await.is_sorted());
 }
 
 #[tokio::test(start_paused = true)]

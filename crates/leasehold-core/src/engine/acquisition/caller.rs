@@ -35,7 +35,7 @@ use crate::contract::key_path::KeyKind;
 use crate::contract::loss::LossReason;
 use crate::engine::hold_task::Grant;
 use crate::engine::queue_entry::QueueEntry;
-use crate::engine::queue_places::{QueuePlace, QueuePlaces};
+use crate::engine::queue_places::{Admission, QueuePlace, QueuePlaces, Ticket};
 use crate::engine::stall::Stall;
 use crate::engine::{Engine, LiveSession, NoSession};
 use crate::error::{Error, ErrorKind};
@@ -131,18 +131,17 @@ impl<'a> Caller<'a> {
             return;
         }
 
-        let places = engine.queue_places.get_or_insert_with(&request.path, QueuePlaces::new);
-        self.place = match places.try_take() {
-            Some(place) => Some(place),
+        let places = engine.queue_places.get_or_insert_with(&request.path, QueuePlaces::default);
+        self.place = match places.request() {
+            Admission::Placed(place) => Some(place),
             // Boxed, because this rarely used future would enlarge every acquisition task.
-            None => Box::pin(self.wait_locally(&places)).await,
+            Admission::Waiting(ticket) => Box::pin(self.wait_locally(&places, ticket)).await,
         };
     }
 
-    async fn wait_locally(&mut self, places: &Arc<QueuePlaces>) -> Option<QueuePlace> {
+    async fn wait_locally(&mut self, places: &QueuePlaces, mut ticket: Ticket) -> Option<QueuePlace> {
         self.waiter = Some(self.reporter.track_waiter());
 
-        let mut place = pin!(places.take());
         loop {
             tokio::select! {
                 biased;
@@ -151,13 +150,16 @@ impl<'a> Caller<'a> {
                     self.respond_to_stop(stop);
                     return None;
                 }
-                place = &mut place => return Some(place),
+                place = ticket.wait_for_place() => return Some(place),
             }
         }
     }
 
+    /// Frees the place of a granted entry.
     pub(super) fn free_place(&mut self) {
-        self.place = None;
+        if let Some(place) = self.place.take() {
+            place.free_after_grant();
+        }
     }
 
     /// Waits for the session of the next attempt. Returns `None` if no attempt follows.

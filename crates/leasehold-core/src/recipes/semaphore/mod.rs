@@ -202,8 +202,8 @@ impl Semaphore {
 
     /// Acquires a permit if one is free and there is no waiter.
     ///
-    /// Never overtakes a waiter. Waits only for the service's reply, at most for the request
-    /// timeout.
+    /// Never overtakes a waiter in the queue. Waits only for the service's reply, at most for the
+    /// request timeout.
     ///
     /// # Errors
     /// - [`ErrorKind::Busy`] if too few permits are free, or there is a waiter.
