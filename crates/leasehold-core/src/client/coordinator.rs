@@ -17,9 +17,11 @@ use crate::client::update_turns::{Active, Activity, Turn, UpdateTurns};
 use crate::contract::backend::Capabilities;
 use crate::contract::key_path::{KeyKind, KeyPath, NameError, Namespace};
 use crate::contract::loss::LossReason;
+use crate::contract::path_cache::PathCache;
 use crate::engine::acquisition::{self, AcquireOptions, AcquireRequest};
 use crate::engine::held::Held;
 use crate::engine::hold_task::{EntryPatch, Grant};
+use crate::engine::queue_places::QueuePlaces;
 use crate::engine::session_manager::ShutdownCommand;
 use crate::engine::{Engine, shutdown};
 use crate::error::{Error, ErrorKind};
@@ -47,6 +49,7 @@ struct CoordinatorShared {
     local_leaders: LocalLeaders,
     flights: Flights,
     queue_views: QueueViews,
+    quorum_places: PathCache<QueuePlaces>,
     update_turns: UpdateTurns,
 }
 
@@ -60,6 +63,7 @@ impl Coordinator {
                 local_leaders: LocalLeaders::default(),
                 flights: Flights::default(),
                 queue_views: QueueViews::default(),
+                quorum_places: PathCache::default(),
                 update_turns: UpdateTurns::default(),
             }),
         }
@@ -142,6 +146,11 @@ impl Coordinator {
 
     pub(crate) fn flights(&self) -> &Flights {
         &self.shared.flights
+    }
+
+    /// Returns the places of the quorum locks that have the mutex at `path` as their first member.
+    pub(crate) fn quorum_places(&self, path: &KeyPath) -> Arc<QueuePlaces> {
+        self.shared.quorum_places.get_or_insert_with(path, QueuePlaces::default)
     }
 
     /// Watches a queue until the returned value is dropped.

@@ -21,6 +21,7 @@ use super::QuorumLock;
 use super::maintenance::QuorumMaintenance;
 use crate::client::coordinator::HeldGuard;
 use crate::engine::held::any_lost;
+use crate::engine::queue_places::{Admission, QueuePlace};
 use crate::error::{Error, ErrorKind};
 use crate::recipes::composite::CompositeGuard;
 use crate::recipes::composite::guard::release_members;
@@ -94,12 +95,22 @@ struct QuorumAcquire<'a> {
     responses: Vec<MemberResponse>,
     acquired: Vec<(usize, HeldGuard)>,
     pending: FuturesUnordered<MemberRequest>,
+    /// `true` if an acquisition ahead in the process has found the lock busy. Decides the result of
+    /// a timeout until the first round has its own replies.
+    is_behind_waiters: bool,
 }
 
 impl<'a> QuorumAcquire<'a> {
     fn new(lock: &'a QuorumLock, operation: &'static str) -> Self {
         let responses = lock.members.iter().map(|_| MemberResponse::None).collect();
-        Self { lock, operation, responses, acquired: Vec::new(), pending: FuturesUnordered::new() }
+        Self {
+            lock,
+            operation,
+            responses,
+            acquired: Vec::new(),
+            pending: FuturesUnordered::new(),
+            is_behind_waiters: false,
+        }
     }
 
     async fn acquire(&mut self, acquire_timeout: AcquireTimeout) -> Result<Option<CompositeGuard>, Error> {
@@ -109,6 +120,7 @@ impl<'a> QuorumAcquire<'a> {
             AcquireTimeout::After(acquire_timeout) => {
                 match timeout(acquire_timeout, self.retry_until_acquired()).await {
                     Ok(locked) => locked.map(Some),
+                    Err(_) if self.is_behind_waiters => Ok(None),
                     Err(_) => self.check_availability().map(|()| None),
                 }
             }
@@ -125,21 +137,49 @@ impl<'a> QuorumAcquire<'a> {
     }
 
     async fn retry_until_acquired(&mut self) -> Result<CompositeGuard, Error> {
+        let mut place = self.wait_for_place().await?;
+        let guard = self.run_rounds(&mut place).await?;
+        place.free_after_grant();
+        Ok(guard)
+    }
+
+    async fn wait_for_place(&mut self) -> Result<QueuePlace, Error> {
+        let first = self.lock.members[0].mutex.resource();
+        let places = first.coordinator().quorum_places(&first.path(self.operation)?);
+        let mut ticket = match places.request() {
+            Admission::Placed(place) => return Ok(place),
+            Admission::Waiting(ticket) => ticket,
+        };
+
+        tokio::select! {
+            biased;
+            () = places.wait_blocked() => self.is_behind_waiters = true,
+            place = ticket.wait_for_place() => return Ok(place),
+        }
+        Ok(ticket.wait_for_place().await)
+    }
+
+    async fn run_rounds(&mut self, place: &mut QueuePlace) -> Result<CompositeGuard, Error> {
         let first = || Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
         let mut backoff = first();
         loop {
             self.try_all_members(false).await;
+            self.is_behind_waiters = false;
             if let Some(guard) = self.take_guard() {
                 return Ok(guard);
             }
+
             self.check_permanent_failures()?;
             if self.count(MemberResponse::is_reachable) >= self.lock.majority() {
+                place.mark_blocked();
                 self.acquire_in_order().await;
+                place.mark_unblocked();
                 if let Some(guard) = self.take_guard() {
                     return Ok(guard);
                 }
                 backoff = first();
             }
+
             self.roll_back_in_background();
             sleep(backoff.next_delay()).await;
         }

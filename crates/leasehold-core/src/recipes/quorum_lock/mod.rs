@@ -35,6 +35,10 @@
 //!    withdraws its entry as soon as the service is reachable, or the entry expires with the
 //!    session. If a member's runtime shuts down, its acquisitions restart on another member's
 //!    runtime.
+//! 9. **A backlog waits in the process.** The tries of thousands of tasks would outlast the member
+//!    timeout in each round. So an acquisition that may wait keeps a
+//!    [place](crate::engine::queue_places) over all its rounds. These places are separate from
+//!    those of the members, and a task that waits for one holds no member.
 
 mod acquire;
 mod maintenance;

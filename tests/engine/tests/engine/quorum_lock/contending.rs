@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use futures::future::try_join_all;
+use futures::future::{join_all, try_join_all};
 use leasehold::memory::{Fault, Operation};
-use leasehold::{LossReason, OptionalExt};
+use leasehold::{ErrorKind, LossReason, OptionalExt};
 use tokio::time::{Instant, sleep};
 
 use super::fixture::*;
@@ -279,4 +279,38 @@ async fn holder_survives_data_loss_on_two_of_five_members() {
     guard.release().await.unwrap();
     soon(waiting).await.unwrap().release().await.unwrap();
     members.assert_no_leftovers().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backlog_waits_in_the_process() {
+    const PLACES: u64 = 128;
+    let members = Members::paused(3);
+    let one = members.contender().await;
+    let guard = one.lock_all().await;
+    let tries = inject(&members.0[2], Operation::Enqueue, Fault::None);
+
+    let backlog = try_join_all((0..3 * PLACES).map(|_| one.lock.with(async |_held| ())));
+    let holder = async {
+        sleep(secs(1)).await;
+        assert_eq!(one.lock.try_lock_for(secs(1)).await.unwrap_err().kind(), ErrorKind::Busy);
+        assert_eq!(tries.load(Ordering::SeqCst), PLACES);
+        guard.release().await
+    };
+
+    tokio::try_join!(soon(backlog), holder).unwrap();
+    members.assert_no_leftovers().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backlog_without_a_majority_is_unavailable() {
+    let members = Members::paused(3);
+    let one = members.contender().await;
+    members.0[1].pause();
+    members.0[2].pause();
+
+    let outcomes = join_all((0..300).map(|_| one.lock.try_lock_for(secs(1)))).await;
+
+    for outcome in outcomes {
+        assert_eq!(outcome.unwrap_err().kind(), ErrorKind::Unavailable);
+    }
 }
