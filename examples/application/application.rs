@@ -6,7 +6,7 @@
 use std::env;
 
 use etcd_client::{Compare, CompareOp, LockOptions, Txn, TxnOp};
-use leasehold::{OptionalExt, ErrorKind};
+use leasehold::ErrorKind;
 use leasehold::interop::ClientLayout;
 
 type Result = std::result::Result<(), Box<dyn std::error::Error>>;
@@ -44,7 +44,8 @@ async fn beside_etcd_client(host: &str) -> Result {
     let coordinator = leasehold::connect(&format!("etcd://{host}")).await?;
     let mutex = coordinator.at(ClientLayout::EtcdV3, "/app/lock").mutex()?;
     let election = coordinator.at(ClientLayout::EtcdV3, "/app/leader").election()?.value("new");
-    assert!(mutex.try_lock().await.optional()?.is_none() && election.try_campaign().await.optional()?.is_none());
+    assert_eq!(mutex.try_lock().await.unwrap_err().kind(), ErrorKind::Busy);
+    assert_eq!(election.try_campaign().await.unwrap_err().kind(), ErrorKind::Busy);
     client.lease_revoke(lease).await?;
     let _guard = mutex.lock().await?;
     let leadership = election.campaign().await?;
