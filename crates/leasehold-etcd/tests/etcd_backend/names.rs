@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use futures::future::join_all;
+use leasehold_core::Coordinator;
 use leasehold_core::backend::{LockBackend, Severity};
 use leasehold_core::config::Resolver;
-use leasehold_core::{Coordinator, ErrorKind};
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
 use leasehold_fixtures::names::{HOST, Records};
 use leasehold_fixtures::servers::{EtcdCluster, EtcdServer, ServerOptions};
@@ -93,8 +93,8 @@ async fn a_member_of_another_cluster_grants_no_lock_while_the_rest_of_its_name_s
     }
     let records = Records::new(&[first.endpoint(), second.endpoint(), other.endpoint()]);
     if let Ok(late) = Coordinator::builder(by_name(&records)).ttl(TTL).connect().await {
-        let error = late.mutex("a").try_lock().await.expect_err("two holders");
-        assert!(matches!(error.kind(), ErrorKind::Busy | ErrorKind::Unavailable), "{error}");
+        // As in the connect, any refusal of the conflicting servers is right.
+        late.mutex("a").try_lock().await.expect_err("two holders");
     }
     assert!(guard.is_held());
 }

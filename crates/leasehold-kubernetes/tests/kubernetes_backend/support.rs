@@ -125,7 +125,7 @@ pub(crate) async fn busy_lock(
 ) -> (MutexGuard, Waiting) {
     let guard = soon(holder.mutex(name).lock()).await.unwrap();
     let waiting = spawn_lock(waiter.mutex(name));
-    until_queued(&holder, name, 2).await;
+    until_queued(holder, name, 2).await;
     (guard, waiting)
 }
 

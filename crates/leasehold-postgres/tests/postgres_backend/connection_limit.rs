@@ -23,7 +23,7 @@ async fn hold_beyond_the_ttl(admin: &Admin, node: &Coordinator) {
     let mutex = node.mutex(&session);
     let guard = soon(mutex.lock()).await.unwrap();
     let waiter = spawn_lock(mutex.clone());
-    until_queued(&node, &session, 2).await;
+    until_queued(node, &session, 2).await;
     guard.run_ignoring_stop(admin.until_outlives_ttl(&session)).await.unwrap();
     guard.release().await.unwrap();
     soon(waiter).await.unwrap().unwrap().release().await.unwrap();

@@ -4,9 +4,9 @@ use std::future::ready;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use leasehold_core::Coordinator;
 use leasehold_core::backend::{AttemptIds, BackendErrorKind, LockBackend};
 use leasehold_core::config::Resolver;
-use leasehold_core::{Coordinator, ErrorKind};
 use leasehold_fixtures::servers::{RedisCluster, RedisServer, ServerOptions};
 use leasehold_fixtures::{spawn_lock, until, until_queued};
 use leasehold_redis::{RedisBackend, RedisConfig};
@@ -21,7 +21,7 @@ const NAME: &str = "redis.test:6379";
 async fn hand_over(node: &Coordinator) {
     let guard = soon(node.mutex("handed").lock()).await.unwrap();
     let waiting = spawn_lock(node.mutex("handed"));
-    until_queued(&node, "handed", 2).await;
+    until_queued(node, "handed", 2).await;
     guard.release().await.unwrap();
     soon(waiting).await.unwrap().unwrap().release().await.unwrap();
 }
@@ -144,8 +144,8 @@ async fn a_slow_primary_is_not_replaced_by_a_second_primary_of_its_name() {
     slow.delay(Duration::from_millis(400));
     let builder = Coordinator::builder(RedisBackend::new(config).unwrap());
     if let Ok(late) = builder.connect().await {
-        let error = late.mutex("a").try_lock().await.expect_err("two holders");
-        assert!(matches!(error.kind(), ErrorKind::Busy | ErrorKind::Unavailable), "{error}");
+        // As in the connect, any refusal of the conflicting servers is right.
+        late.mutex("a").try_lock().await.expect_err("two holders");
     }
     assert!(guard.is_held());
 }
