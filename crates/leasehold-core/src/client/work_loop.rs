@@ -16,7 +16,7 @@
 //! 3. **The work ends before the release.** The loop's future owns both the guard and the work, and
 //!    a drop drops the work first.
 //! 4. **A pause follows the release**, so it blocks no contender. It also limits the rate of
-//!    acquisitions if the work returns at once.
+//!    acquisitions if the work returns at once. A long run does so itself, so its pause is short.
 //! 5. **The application's shutdown future is polled before the work**, so it gets its share of
 //!    Tokio's budget even if the work uses up the rest. It is exempt from the budget only if a
 //!    neighbour in its task has left none, because an exempt future with a backlog never yields.
@@ -42,6 +42,12 @@ pub const DEFAULT_GRACE: Duration = Duration::from_secs(20);
 
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
 const MAX_PAUSE: Duration = Duration::from_secs(30);
+
+/// The duration of a run up to which its pause has the full length.
+const SHORT_RUN: Duration = Duration::from_secs(1);
+
+/// The further duration of a run that halves its pause.
+const HALVING_TIME: Duration = Duration::from_secs(2);
 
 /// The duration of a run after which the pauses start afresh.
 const LONG_RUN: Duration = MAX_PAUSE;
@@ -160,6 +166,12 @@ impl Pauses {
 
         let previous = self.previous.replace(end);
         let is_first_loss = end == RunEnd::Loss && previous != Some(RunEnd::Loss);
-        (!is_first_loss).then(|| self.backoff.next_delay())
+        if is_first_loss {
+            return None;
+        }
+
+        let full = self.backoff.next_delay();
+        let halvings = duration.saturating_sub(SHORT_RUN).div_duration_f64(HALVING_TIME);
+        Some(full.mul_f64(0.5_f64.powf(halvings)).max(FIRST_PAUSE / 2))
     }
 }

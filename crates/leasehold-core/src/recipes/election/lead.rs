@@ -51,7 +51,8 @@ impl Election {
     ///
     /// A pause outside the queue precedes each campaign, so another candidate can lead. The pauses
     /// double from 200 ms to 30 s, and jitter shortens each by up to a half. They start afresh
-    /// after a run of 30 s. The first restart after a loss has no pause.
+    /// after a run of 30 s. A pause halves for each 2 s that its run has lasted beyond the first
+    /// second. The first restart after a loss has no pause.
     ///
     /// Each leadership calls a clone of `work`, so **changes to moved variables do not survive a
     /// restart**. Keep lasting state in a `tokio::sync::Mutex` or an atomic, which the closure

@@ -71,6 +71,23 @@ async fn work_that_returns_at_once_costs_an_acquisition_per_growing_pause() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_pause_shrinks_with_the_length_of_the_run() {
+    for (recipe, _) in LOOPS {
+        for (length, longest) in [(1, secs(30)), (3, secs(15)), (9, millis(1_875)), (29, millis(100))] {
+            let (_service, [node]) = service_with_nodes().await;
+            let work = async move |_, held: Held| {
+                held.unless_stopped(sleep(secs(length))).await?;
+                Err("connection reset".into())
+            };
+
+            let gaps = gaps(&starts(&node, recipe, sleep(secs(400)), work).await);
+            let pause = gaps[10] - secs(length);
+            assert!(pause >= longest / 2 && pause <= longest + TICK, "{recipe}: {pause:?} after {length} s");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn pauses_start_afresh_after_a_long_run() {
     for (recipe, _) in LOOPS {
         let (_service, [node]) = service_with_nodes().await;
