@@ -22,6 +22,18 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: The work of a leader or an item fails again and again. The event "work failed" has the error.
+      - alert: LeaseholdItemsUnclaimed
+        expr: max by (job) (leasehold_unclaimed_items) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: Items of a partition do not run, because no member claims them. Run leasehold who GROUP.
+      - alert: LeaseholdMemberOffering
+        expr: leasehold_offering_members > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The work of a partition fails in this process. The event "work failed" has the error.
       - alert: LeaseholdJobFailed
         expr: |
           increase(leasehold_work_failures_total{kind="once-runs"}[10m]) > 0

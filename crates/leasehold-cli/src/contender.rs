@@ -1,7 +1,7 @@
 //! Output formats for contenders.
 
 use clap::ValueEnum;
-use leasehold::admin::{ContenderInfo, Recipe};
+use leasehold::admin::{ClaimsInfo, ContenderInfo, Recipe};
 use leasehold::backend::Mode;
 use leasehold::config::HolderInfo;
 use serde_json::{Value, json};
@@ -61,13 +61,21 @@ pub(crate) fn describe(contender: &ContenderInfo) -> String {
 }
 
 /// Returns the column headers for [`row`].
-pub(crate) fn column_headers() -> Vec<String> {
-    ["#", "STANDING", "HOST", "PID", "WAIT+HOLD", "MODE", "TOKEN", "PURPOSE"].map(str::to_owned).into()
+fn column_headers(shows_claims: bool) -> Vec<String> {
+    let mut headers = vec!["#", "STANDING"];
+    if shows_claims {
+        headers.extend(["STATE", "CLAIMS"]);
+    }
+    headers.extend(["HOST", "PID", "WAIT+HOLD", "MODE", "TOKEN", "PURPOSE"]);
+    headers.into_iter().map(str::to_owned).collect()
 }
 
 /// Returns a contender's table row. `position` starts at 1.
-pub(crate) fn row(position: usize, contender: &ContenderInfo) -> Vec<String> {
+fn row(position: usize, contender: &ContenderInfo, shows_claims: bool) -> Vec<String> {
     let mut row = vec![position.to_string(), contender.state.to_string()];
+    if shows_claims {
+        row.extend(claims_cells(contender));
+    }
     match &contender.details {
         // Another process wrote the text, so escape line breaks.
         Some(details) => row.extend([
@@ -93,6 +101,18 @@ pub(crate) fn row(position: usize, contender: &ContenderInfo) -> Vec<String> {
         None => "(written by another program)".to_owned(),
     });
     row
+}
+
+fn claims(contender: &ContenderInfo) -> Option<ClaimsInfo> {
+    contender.details.as_ref()?.claims
+}
+
+/// Returns the state and the number of claims of a partition's member.
+fn claims_cells(contender: &ContenderInfo) -> [String; 2] {
+    let Some(claims) = claims(contender) else { return ["-", "-"].map(str::to_owned) };
+
+    let suffix = if claims.is_new { ",new" } else { "" };
+    [format!("{}{suffix}", claims.state), claims.count.to_string()]
 }
 
 fn mode(mode: Mode) -> String {
@@ -125,6 +145,10 @@ pub(crate) fn contender_json(position: Option<usize>, contender: &ContenderInfo)
             ("released_by_force_by".to_owned(), json!(details.released_by_force)),
         ]);
     }
+    if let Some(claims) = claims(contender) {
+        let state = claims.state.to_string();
+        document["claims"] = json!({ "state": state, "new": claims.is_new, "count": claims.count });
+    }
     document
 }
 
@@ -135,6 +159,11 @@ pub(crate) fn queue_json(kind: RecipeArg, name: &str, contenders: &[ContenderInf
 }
 
 pub(crate) fn table(contenders: &[ContenderInfo]) -> String {
-    let rows = contenders.iter().enumerate().map(|(index, contender)| row(index + 1, contender));
-    crate::output::table(&[column_headers()].into_iter().chain(rows).collect::<Vec<_>>())
+    let shows_claims = contenders.iter().any(|contender| claims(contender).is_some());
+
+    let mut rows = vec![column_headers(shows_claims)];
+    for (index, contender) in contenders.iter().enumerate() {
+        rows.push(row(index + 1, contender, shows_claims));
+    }
+    crate::output::table(&rows)
 }

@@ -10,6 +10,7 @@ use crate::client::register_record::check_record as record;
 use crate::contract::contenders::{AttemptId, Mode};
 use crate::contract::fencing_token::FencingToken;
 use crate::contract::key_path::{KeyKind, KeyPath, Namespace};
+use crate::engine::claims::check_claims as claims;
 use crate::engine::entry_value::check_entry_value as entry_value;
 use crate::fencing::Fence;
 use crate::recipes::double_barrier::check_double_barrier as double_barrier;
@@ -55,7 +56,9 @@ fn fence(bytes: &[u8]) -> bool {
 
 /// Passes the bytes to each decoder.
 pub fn check(bytes: &[u8]) {
-    for check in [completion, double_barrier, entry_value, latch, record, schedule, texts, segment, fence] {
+    for check in
+        [claims, completion, double_barrier, entry_value, latch, record, schedule, texts, segment, fence]
+    {
         check(bytes);
     }
 }
@@ -76,6 +79,7 @@ mod tests {
         /// Uses valid formats with arbitrary field values.
         #[test]
         fn decoders_handle_arbitrary_field_values(a in "[+0-9a-f%]{0,20}", b in "[+0-9]{0,4}", c in "[+0-9]{0,4}", value: Vec<u8>) {
+            claims(format!("healthy.new.{b}.{a}").as_bytes());
             latch(format!("first={b}&round={a}&count={b}&left={c}").as_bytes());
             double_barrier(format!("phase=open&round={b}&parties={a:0>32}").as_bytes());
             entry_value(format!("{a}&host={a}&pid={b}&since={c}&purpose={a}&{c}").as_bytes());

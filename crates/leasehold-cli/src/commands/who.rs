@@ -21,6 +21,8 @@ use crate::output::{self, Format};
 /// for a name. Empty queues are omitted. A redis-py key shows only the holder's token and the
 /// expiry. The exit status is 1 if there is no holder.
 ///
+/// For the group of a partition, also prints each member's state and its number of claimed items.
+///
 /// For a job of leasehold once, prints the queue of each running occurrence, and the latest 5
 /// records. NAME/OCCURRENCE selects a single occurrence.
 #[derive(Debug, Args)]

@@ -23,6 +23,7 @@ mod limits;
 mod login_burst;
 mod messages;
 mod outage;
+mod partitions;
 mod postgres_doctor;
 mod postgres_url;
 mod redis_py;

@@ -12,6 +12,7 @@ use crate::contract::contenders::{AttemptId, Mode};
 use crate::contract::fencing_token::FencingToken;
 use crate::contract::holder_info::HolderInfo;
 use crate::contract::queue::Entry;
+use crate::engine::claims::{Claims, MemberState};
 use crate::engine::entry_value::ValueFormat;
 use crate::util::job::job_ids;
 
@@ -90,7 +91,29 @@ pub struct EntryDetails {
     pub asked_to_release: Option<String>,
     /// The requester of a forced release in progress, if any.
     pub released_by_force: Option<String>,
+    /// The claims of a group member that runs a [`Partition`](crate::group::Partition). `None` for
+    /// any other entry, for a member of version 0.2, and for unreadable claims.
+    pub claims: Option<ClaimsInfo>,
     pub(super) job: Arc<str>,
+}
+
+/// The part that a group member takes in a [`Partition`](crate::group::Partition).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ClaimsInfo {
+    /// The member's state.
+    pub state: MemberState,
+    /// `true` during the member's [settling time](crate::group::Partition::settling_time).
+    pub is_new: bool,
+    /// The number of claimed items. During a move, two members claim the item.
+    pub count: usize,
+}
+
+impl ClaimsInfo {
+    fn decode(text: &str) -> Option<Self> {
+        let claims = Claims::decode(text)?;
+        Some(Self { state: claims.state, is_new: claims.is_new, count: claims.keys.len() })
+    }
 }
 
 impl ContenderInfo {
@@ -110,6 +133,7 @@ impl ContenderInfo {
             value: value.payload,
             asked_to_release: value.release_requested_by,
             released_by_force: value.force_released_by,
+            claims: value.claims.as_deref().and_then(ClaimsInfo::decode),
             job: value.job,
         });
         Self {
@@ -147,6 +171,9 @@ impl fmt::Display for ContenderInfo {
             write!(f, ", {purpose:?}")?;
         }
         write!(f, ", enqueued {:?} ago", Duration::from_millis(details.age.as_millis() as u64))?;
+        if let Some(claims) = &details.claims {
+            write!(f, ", {}, claims: {}", claims.state, claims.count)?;
+        }
         if let Some(requester) = &details.asked_to_release {
             write!(f, ", asked to release by {requester:?}")?;
         }

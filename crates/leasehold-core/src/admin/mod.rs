@@ -10,7 +10,7 @@ mod wait_chain;
 use std::fmt;
 use std::time::Duration;
 
-pub use contender_info::{ContenderInfo, EntryDetails, EntryId, ParseEntryIdError};
+pub use contender_info::{ClaimsInfo, ContenderInfo, EntryDetails, EntryId, ParseEntryIdError};
 pub use contender_state::ContenderState;
 pub use queue_admin::Released;
 pub use queue_stream::QueueStream;
@@ -19,6 +19,7 @@ pub use wait_chain::{WaitChain, WaitLink};
 
 pub use crate::contract::contenders::Mode;
 pub use crate::contract::recipe::Recipe;
+pub use crate::engine::claims::MemberState;
 
 use crate::client::coordinator::{Coordinator, Resource};
 use crate::contract::client_layout::ClientLayout;

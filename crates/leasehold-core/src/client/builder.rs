@@ -433,6 +433,8 @@ impl CoordinatorBuilder {
             requested_ttl: self.ttl,
             ttl: None,
             stalled_loops: 0,
+            unclaimed_items: 0,
+            offering_members: 0,
             last_error: None,
             last_loss: None,
             last_failure: None,

@@ -52,7 +52,8 @@ const HALVING_TIME: Duration = Duration::from_secs(2);
 /// The duration of a run after which the pauses start afresh.
 const LONG_RUN: Duration = MAX_PAUSE;
 
-/// Runs `work` under each guard from `acquire`, until `stop` is cancelled.
+/// Runs `work` under each guard from `acquire`, until `stop` is cancelled. Calls `on_end` after
+/// each run.
 ///
 /// The acquisitions must have `stop` in their [policy](crate::engine::hold_task::StopPolicy).
 ///
@@ -63,6 +64,7 @@ pub(crate) async fn run_until_stopped<A, G, F, W>(
     stop: &CancellationToken,
     acquire: impl Fn() -> A,
     work: F,
+    on_end: impl Fn(RunEnd),
 ) -> Result<(), Error>
 where
     A: Future<Output = Result<G, Error>>,
@@ -85,6 +87,7 @@ where
         let begun = Instant::now();
         let end = run_and_report(lock, &guard, work.clone()).await;
         let pause = pauses.after(end, begun.elapsed());
+        on_end(end);
 
         // A failed release only delays the next holder.
         let _ = guard.release().await;
@@ -104,7 +107,10 @@ where
     let work = async move |held| work(held).await.map_err(|error| describe_chain(&*error));
 
     let engine = lock.coordinator().engine();
-    match run_work(held, work).await {
+    let ending = run_work(held, work).await;
+    let end = RunEnd::of(&ending);
+
+    match ending {
         Ending::Returned(Ok(())) => held.state().reporter().work_returned_early(held.fencing_token()),
         Ending::Returned(Err(description)) => report_error(engine, held, description),
         Ending::Panicked(panic) => report_panic(engine, held, &*panic),
@@ -113,9 +119,9 @@ where
         }
         Ending::Stopped(Ok(())) => {}
         // The hold has reported its loss.
-        Ending::Lost(_) => return RunEnd::Loss,
+        Ending::Lost(_) => {}
     }
-    RunEnd::Return
+    end
 }
 
 /// Runs `running` to its end, and cancels `stop` when `shutdown` resolves.
@@ -136,12 +142,26 @@ pub(crate) async fn stop_on<T>(
     .await
 }
 
-/// The end of a run, as far as the next pause depends on it.
+/// The end of a run, without the work's result.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum RunEnd {
-    /// The work has returned or panicked.
-    Return,
+pub(crate) enum RunEnd {
+    /// The work has returned `Ok` without a stop request.
+    Success,
+    /// The work has panicked, or has returned an error without a stop request.
+    Failure,
+    Stop,
     Loss,
+}
+
+impl RunEnd {
+    fn of<E>(ending: &Ending<(), E>) -> Self {
+        match ending {
+            Ending::Returned(Ok(())) => Self::Success,
+            Ending::Returned(Err(_)) | Ending::Panicked(_) => Self::Failure,
+            Ending::Stopped(_) => Self::Stop,
+            Ending::Lost(_) => Self::Loss,
+        }
+    }
 }
 
 /// The pauses between the runs of a loop.

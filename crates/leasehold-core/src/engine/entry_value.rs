@@ -32,12 +32,14 @@ pub(crate) struct EntryValue {
     pub(crate) job: Arc<str>,
     /// The id of the creator's lock file for [recovery](super::recovery), stored as `recovery`.
     pub(crate) recovery_id: Option<Arc<str>>,
+    /// The encoded [claims](super::claims) of a partition's member, stored without escapes.
+    pub(crate) claims: Option<Arc<str>>,
     /// The pairs unknown to this version, kept verbatim.
     unknown_fields: String,
 }
 
-const KNOWN_FIELDS: [&str; 9] =
-    ["host", "pid", "since", "purpose", "value", "asked", "broken", "job", "recovery"];
+const KNOWN_FIELDS: [&str; 10] =
+    ["host", "pid", "since", "purpose", "value", "asked", "broken", "job", "recovery", "claims"];
 
 impl EntryValue {
     pub(crate) fn new(holder: Arc<HolderInfo>, since: SystemTime, payload: Bytes) -> Self {
@@ -49,6 +51,7 @@ impl EntryValue {
             force_released_by: None,
             job: job_ids(),
             recovery_id: None,
+            claims: None,
             unknown_fields: String::new(),
         }
     }
@@ -76,6 +79,10 @@ impl EntryValue {
             if let Some(value) = value {
                 add(&mut text, name, value.as_bytes());
             }
+        }
+        if let Some(claims) = &self.claims {
+            text.push_str("&claims=");
+            text.push_str(claims);
         }
         if !self.unknown_fields.is_empty() {
             text.push('&');
@@ -111,6 +118,7 @@ impl EntryValue {
             force_released_by: optional("broken")?,
             job: optional("job")?.unwrap_or_default().into(),
             recovery_id: optional("recovery")?.map(Arc::from),
+            claims: raw("claims").map(Arc::from),
             unknown_fields: others.join("&"),
         })
     }
@@ -151,7 +159,8 @@ impl ValueFormat {
 pub(crate) fn check_entry_value(bytes: &[u8]) -> bool {
     let Some(value) = EntryValue::decode(bytes) else { return false };
     let encoded = value.encode();
-    assert!(encoded.is_ascii() || !value.unknown_fields.is_ascii(), "{value:?}");
+    let verbatim = [&value.unknown_fields, value.claims.as_deref().unwrap_or_default()].concat();
+    assert!(encoded.is_ascii() || !verbatim.is_ascii(), "{value:?}");
     assert_eq!(EntryValue::decode(&encoded).as_ref(), Some(&value), "{encoded:?}");
     true
 }
@@ -170,6 +179,7 @@ mod tests {
             release_requested_by: Some("ops & co".into()),
             force_released_by: Some(String::new()),
             recovery_id: Some("0a".into()),
+            claims: Some("healthy.new.0.".into()),
             ..plain.clone()
         };
         for value in [plain, full] {

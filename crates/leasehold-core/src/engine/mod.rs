@@ -1,6 +1,7 @@
 //! The shared state of a coordinator's tasks.
 
 pub(crate) mod acquisition;
+pub(crate) mod claims;
 pub(crate) mod driver;
 pub(crate) mod entry_value;
 #[cfg(test)]

@@ -59,7 +59,12 @@ impl Stall {
             return Err(error);
         }
         self.record(&error);
-        Ok(self.backoff.next_delay())
+        Ok(self.next_pause())
+    }
+
+    /// Returns the pause before the next try.
+    pub(crate) fn next_pause(&mut self) -> Duration {
+        self.backoff.next_delay()
     }
 
     /// Records a failure that the caller retries in any case.

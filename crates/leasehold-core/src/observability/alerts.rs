@@ -43,10 +43,30 @@ pub enum Alert {
         /// The loss, with its cause.
         loss: Loss,
     },
-    /// The session has no room for all items of a [`Partition`](crate::group::Partition) member, so
-    /// some items have no owner. Raised when the first item is refused.
+    /// The session has no room for all items of a [`Partition`](crate::group::Partition) member,
+    /// which leaves the rest to other members. Raised when the first item is refused.
     #[non_exhaustive]
     PartitionFull {
+        /// The name of the group.
+        name: Arc<str>,
+        /// The backend name.
+        backend: &'static str,
+    },
+    /// No member of a [`Partition`](crate::group::Partition) has claimed some items of this
+    /// member's list for 15 s. Not raised again until all items are claimed.
+    #[non_exhaustive]
+    ItemsUnclaimed {
+        /// The name of the group.
+        name: Arc<str>,
+        /// The backend name.
+        backend: &'static str,
+        /// The number of these items.
+        count: usize,
+    },
+    /// This member of a [`Partition`](crate::group::Partition) offers its items to the other
+    /// members, because most items have failed three times in a row.
+    #[non_exhaustive]
+    ItemsOffered {
         /// The name of the group.
         name: Arc<str>,
         /// The backend name.
@@ -65,10 +85,13 @@ impl fmt::Display for Alert {
             }
             Alert::SessionLost { backend, loss } => write!(f, "the session on {backend} is lost: {loss}"),
             Alert::PartitionFull { name, backend } => {
-                write!(
-                    f,
-                    "items of {name:?} have no owner, because the session on {backend} is full; add members"
-                )
+                write!(f, "the session on {backend} has no room for further items of {name:?}; add members")
+            }
+            Alert::ItemsUnclaimed { name, backend, count } => {
+                write!(f, "no member of {name:?} on {backend} claims {count} listed items")
+            }
+            Alert::ItemsOffered { name, backend } => {
+                write!(f, "this member of {name:?} on {backend} offers its items, because their work fails")
             }
         }
     }

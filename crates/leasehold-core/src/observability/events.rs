@@ -12,7 +12,8 @@ use super::report_queue::EVENTS;
 use super::span::is_debug_enabled;
 pub(crate) use super::span::{CallerSpan, Scope, Span};
 use super::{
-    AcquireOutcome, LongWait, Origin, Reporter, ScheduleEvent, WorkFailure, error_name, reason_name,
+    AcquireOutcome, LongWait, Origin, PartitionEvent, Reporter, ScheduleEvent, WorkFailure, error_name,
+    reason_name,
 };
 use crate::contract::backend_error::BackendError;
 use crate::contract::contenders::AttemptId;
@@ -224,6 +225,19 @@ pub(super) fn schedule_event(reporter: &Reporter, token: FencingToken, event: Sc
         }
         ScheduleEvent::Late { due } => {
             warn!(target: TARGET, lock, kind, backend, due = time(due), "schedule late");
+        }
+    });
+}
+
+pub(super) fn partition_event(reporter: &Reporter, event: PartitionEvent) {
+    lock_event(reporter, move |lock, kind, backend| match event {
+        PartitionEvent::Full => warn!(target: TARGET, lock, kind, backend, "member full"),
+        PartitionEvent::Unclaimed { count } => {
+            warn!(target: TARGET, lock, kind, backend, count, "items unclaimed")
+        }
+        PartitionEvent::Offered => warn!(target: TARGET, lock, kind, backend, "items offered"),
+        PartitionEvent::UnreadableClaims { member } => {
+            warn!(target: TARGET, lock, kind, backend, attempt = %member, "claims unreadable");
         }
     });
 }

@@ -18,6 +18,8 @@ const WAITERS: &str = "leasehold_waiters";
 const LONG_WAITERS: &str = "leasehold_long_waiters";
 const LOSSES: &str = "leasehold_losses_total";
 const WORK_FAILURES: &str = "leasehold_work_failures_total";
+const UNCLAIMED_ITEMS: &str = "leasehold_unclaimed_items";
+const OFFERING_MEMBERS: &str = "leasehold_offering_members";
 const OCCURRENCES: &str = "leasehold_occurrences_total";
 const LATE_RUNS: &str = "leasehold_late_runs_total";
 const LATE_SCHEDULES: &str = "leasehold_late_schedules";
@@ -54,6 +56,8 @@ pub fn describe_metrics() {
     describe_gauge!(LONG_WAITERS, Unit::Count, "Acquisitions that have waited for more than 10 s.");
     describe_counter!(LOSSES, Unit::Count, "Holds that ended without a release, by reason.");
     describe_counter!(WORK_FAILURES, Unit::Count, "Runs of the application's work that failed, by cause.");
+    describe_gauge!(UNCLAIMED_ITEMS, Unit::Count, "Listed items that no member has claimed for 15 s.");
+    describe_gauge!(OFFERING_MEMBERS, Unit::Count, "Members that offer their items, because the work fails.");
     describe_counter!(OCCURRENCES, Unit::Count, "Settled occurrences of schedules, by outcome.");
     describe_counter!(LATE_RUNS, Unit::Count, "Occurrences that started more than a minute late.");
     describe_gauge!(LATE_SCHEDULES, Unit::Count, "Schedules with a run that is more than a minute late.");
@@ -94,6 +98,8 @@ pub(super) fn start_at_zero(origin: Origin) {
     start(Series::counter(LATE_RENEWALS, &[backend]));
     start(Series::counter(LATE_RUNS, &[backend]));
     start(Series::gauge(LATE_SCHEDULES, &[backend]));
+    start(Series::gauge(UNCLAIMED_ITEMS, &[backend]));
+    start(Series::gauge(OFFERING_MEMBERS, &[backend]));
     start(Series::gauge(WITHDRAWALS, &[backend]));
 }
 
@@ -196,6 +202,14 @@ pub(super) fn track_long_waiter(reporter: &Reporter) -> Tracked {
 
 pub(super) fn track_late_schedule(reporter: &Reporter) -> Tracked {
     Tracked::begin(LATE_SCHEDULES, reporter.origin, None)
+}
+
+pub(super) fn add_unclaimed_items(origin: Origin, change: i64) {
+    Series::gauge(UNCLAIMED_ITEMS, &[("backend", origin.backend)]).add(origin.delivery, change);
+}
+
+pub(super) fn add_offering_members(origin: Origin, change: i64) {
+    Series::gauge(OFFERING_MEMBERS, &[("backend", origin.backend)]).add(origin.delivery, change);
 }
 
 pub(super) fn session_changed(origin: Origin, change: &'static str) {

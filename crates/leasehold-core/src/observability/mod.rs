@@ -44,6 +44,7 @@ mod delivery;
 mod events;
 #[cfg_attr(not(feature = "metrics"), path = "no_metrics.rs")]
 mod metrics;
+mod partition;
 mod report_queue;
 #[cfg(feature = "metrics")]
 mod series;
@@ -73,6 +74,7 @@ use events::Scope;
 #[cfg(feature = "signal")]
 pub(crate) use events::signal_handler_failed;
 pub(crate) use events::{CallerSpan, Span, in_current_span, loop_stalled};
+pub(crate) use partition::PartitionEvent;
 pub use report_queue::dropped_reports;
 pub(crate) use session::{
     SessionObserver, risky_setup, session_closed, session_lost, session_refused, ttl_shortened,
@@ -82,11 +84,6 @@ pub use status::{SessionState, Status, StatusReceiver, WorkFailure};
 /// Counts a pending withdrawal until the returned value is dropped.
 pub(crate) fn track_withdrawal(origin: Origin) -> Tracked {
     metrics::track_withdrawal(origin)
-}
-
-pub(crate) fn partition_full(origin: Origin, alerts: &AlertSink, name: Arc<str>) {
-    metrics::alert(origin, "partition_full");
-    alerts.raise(Alert::PartitionFull { name, backend: origin.backend });
 }
 
 /// The long waiters of a coordinator for a lock, and the lock's first holder.

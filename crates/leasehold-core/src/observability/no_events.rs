@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{AcquireOutcome, LongWait, Origin, Reporter, ScheduleEvent, WorkFailure};
+use super::{AcquireOutcome, LongWait, Origin, PartitionEvent, Reporter, ScheduleEvent, WorkFailure};
 use crate::contract::backend_error::BackendError;
 use crate::contract::contenders::AttemptId;
 use crate::contract::fencing_token::FencingToken;
@@ -77,6 +77,8 @@ pub(super) fn work_stopped(_: &Reporter, _: FencingToken, _: String) {}
 pub(super) fn done_after_stop(_: &Reporter, _: FencingToken) {}
 
 pub(super) fn schedule_event(_: &Reporter, _: FencingToken, _: ScheduleEvent) {}
+
+pub(super) fn partition_event(_: &Reporter, _: PartitionEvent) {}
 
 pub(crate) fn in_current_span<F: Future>(work: F) -> impl Future<Output = F::Output> {
     work

@@ -35,6 +35,10 @@ pub(super) fn track_late_schedule(_: &Reporter) -> Tracked {
     Tracked
 }
 
+pub(super) fn add_unclaimed_items(_: Origin, _: i64) {}
+
+pub(super) fn add_offering_members(_: Origin, _: i64) {}
+
 pub(super) fn session_changed(_: Origin, _: &'static str) {}
 
 pub(super) fn renewal_late(_: Origin) {}

@@ -45,6 +45,12 @@ pub struct Status {
     /// The number of leader loops, items of partitions, schedules, persistent members and watchers
     /// that are waiting out an error, such as a refused login, missing rights or a full service.
     pub stalled_loops: usize,
+    /// The number of items that this coordinator's partitions list, and that no member has claimed
+    /// for 15 s. It does not affect the health.
+    pub unclaimed_items: usize,
+    /// The number of this coordinator's members of partitions that have offered their items, and
+    /// have not recovered. It does not affect the health.
+    pub offering_members: usize,
     /// The latest problem: failing renewals, a lost or refused session, or a stalled loop.
     pub last_error: Option<String>,
     /// The latest loss of a session, with its cause.
@@ -212,6 +218,8 @@ mod tests {
                 requested_ttl: Duration::from_micros(requested_micros),
                 ttl: Some(Duration::from_millis(granted_millis)),
                 stalled_loops: 0,
+                unclaimed_items: 0,
+                offering_members: 0,
                 last_error: None,
                 last_loss: None,
                 last_failure: None,

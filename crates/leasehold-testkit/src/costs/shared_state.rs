@@ -1,6 +1,7 @@
 //! The costs of groups, elections, partitions and registers.
 
 use std::future::pending;
+use std::time::Duration;
 
 use futures::future::join_all;
 use futures::{Stream, StreamExt};
@@ -93,12 +94,13 @@ pub(super) async fn a_write_costs_each_watcher_the_same(fixture: Fixture) {
     .await;
 }
 
-/// The newcomer takes no items, so that the random assignment does not change the cost.
+/// The newcomer takes no items, because all members read each change of claims.
 pub(super) async fn a_newcomer_costs_each_member_of_a_partition_the_same(fixture: Fixture) {
     let prepare = async |crowd: &Crowd| {
         let run = |node: Coordinator| {
             let items = (0..2 * crowd.size).map(|item| item.to_string());
-            let partition = node.group("a").partition(items).expect("valid items");
+            let partition =
+                node.group("a").partition(items).expect("valid items").settling_time(Duration::ZERO);
             let work = async |item: OwnedItem| item.unless_stopped(pending()).await?;
             in_background(async move { partition.run(pending::<()>(), work).await })
         };

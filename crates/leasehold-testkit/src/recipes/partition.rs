@@ -3,7 +3,10 @@
 //! The cases prove:
 //!
 //! * While members join, leave and die, an item never has two owners and eventually has an owner.
-//! * A new member takes about its share of the items, and no other items move.
+//! * A new member takes an even share of the items, and no other items move.
+//! * Each item that any member lists gets an owner.
+//! * The items of a member with failing work move to a healthy member, as the listing shows.
+//! * Unreadable claims count as none.
 //! * An item moves only after its work has ended.
 //! * The set of items can change during a run. Invalid items are refused.
 //! * A lost session drops the work, which restarts with a higher fencing token.
@@ -15,7 +18,8 @@ use std::collections::BTreeMap;
 use std::future::{pending, ready};
 use std::time::Duration;
 
-use leasehold_core::backend::KeyKind;
+use leasehold_core::admin::{MemberState, Recipe};
+use leasehold_core::backend::{KeyKind, UpdateEntry};
 use leasehold_core::group::{OwnedItem, Partition};
 use leasehold_core::{Coordinator, Error, ErrorKind, FencingToken};
 use tokio::sync::{oneshot, watch};
@@ -24,11 +28,14 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::table;
-use crate::fixture::{Fixture, TEST_TIMEOUT, assert_fails, joined, soon, spawn};
+use crate::fixture::{Fixture, TEST_TIMEOUT, assert_fails, joined, soon, spawn, wait_until};
 
 table! {
     every_item_has_one_owner [63]
     only_the_share_of_the_newcomer_moves
+    differing_lists_leave_no_item_without_an_owner
+    a_sick_member_hands_over_its_items
+    unreadable_claims_count_as_none
     a_handover_waits_for_the_work
     items_can_be_added_and_removed_during_a_run
     lost_items_are_acquired_again
@@ -89,22 +96,16 @@ impl OwnershipTracker {
         assert!(wrong.is_empty(), "{wrong:?}");
     }
 
-    /// Waits until all items are owned by members in `among`, each member has an item, and no item
-    /// is being given up.
-    ///
-    /// If a single member owned all items and a second member joined, this state is final:
-    ///
-    /// 1. The new member has an item, so the first member knows about the new member.
-    /// 2. The first member cancels the work on all moving items before releasing any item.
+    /// Waits until the members in `among` own even shares of all items, and give up none.
     async fn wait_until_divided(&self, items: usize, among: &[&'static str]) {
-        // Members have random ids, so a member may rightly get none of a few items.
-        let chance = (1.0 - 1.0 / among.len() as f64).powf(items as f64);
-        assert!(chance < 1e-7, "{items} items are too few for {among:?}");
+        let even = items / among.len()..=items.div_ceil(among.len());
         self.wait_for_state(&format!("{items} items are divided among {among:?}"), |owners| {
             let now = &owners.current;
             now.len() == items
                 && now.values().all(|owner| among.contains(owner))
-                && among.iter().all(|member| now.values().any(|owner| owner == member))
+                && among
+                    .iter()
+                    .all(|member| even.contains(&now.values().filter(|owner| *owner == member).count()))
                 && owners.stops.values().all(|stop| !stop.is_cancelled())
         })
         .await;
@@ -188,7 +189,7 @@ fn run_until(
                 Ok(())
             }
         };
-        partition.grace(Duration::MAX).run(shutdown, work).await
+        partition.grace(Duration::MAX).settling_time(Duration::ZERO).run(shutdown, work).await
     });
     PartitionTask { stop, task }
 }
@@ -231,25 +232,83 @@ async fn only_the_share_of_the_newcomer_moves(fixture: Fixture) {
     tracker.wait_until_divided(ITEMS, &["a"]).await;
     let _b = run(&nodes[1], "b", ITEMS, &tracker);
     tracker.wait_until_divided(ITEMS, &["a", "b"]).await;
-    let before = tracker.current_owners();
-    let taken = tracker.acquisitions();
-    let c = run(&nodes[2], "c", ITEMS, &tracker);
-    // Once c has an item from both a and b, both know about c. The probability that a member has
-    // no item for c is (5/6)^90.
-    let gave = |now: &BTreeMap<_, _>, one| {
-        before.iter().any(|(item, owner)| *owner == one && now.get(item) == Some(&"c"))
+
+    // On a busy machine, a member with an outdated view can adopt further items.
+    wait_until("a join restarts only the newcomer's items", async || {
+        let before = tracker.acquisitions();
+        let c = run(&nodes[2], "c", ITEMS, &tracker);
+        tracker.wait_until_divided(ITEMS, &["a", "b", "c"]).await;
+        let restarts = tracker.acquisitions() - before;
+
+        c.stop().await.expect("stopped");
+        tracker.wait_until_divided(ITEMS, &["a", "b"]).await;
+        restarts == ITEMS / 3
+    })
+    .await;
+}
+
+async fn differing_lists_leave_no_item_without_an_owner(fixture: Fixture) {
+    let tracker = OwnershipTracker::default();
+    let mut runs = Vec::new();
+    for (name, count) in [("empty", 0), ("old", 4), ("canary", 12)] {
+        runs.push(run(&fixture.node().await, name, count, &tracker));
+        tracker.wait_for_owners("each listed item has an owner", |now| now.len() == count).await;
+    }
+
+    for run in runs {
+        run.stop().await.expect("stopped");
+    }
+    fixture.wait_until_empty().await;
+}
+
+async fn a_sick_member_hands_over_its_items(fixture: Fixture) {
+    const ITEMS: usize = 4;
+    let node = fixture.node().await;
+    let wait_for_claims = async |expected: &[(MemberState, usize)]| {
+        wait_until(&format!("the listing shows {expected:?}"), async || {
+            let members = node.admin().contenders(Recipe::Group, "one").await.expect("answered");
+            let claims = members.into_iter().filter_map(|member| member.details?.claims);
+            claims.map(|claims| (claims.state, claims.count)).eq(expected.iter().copied())
+        })
+        .await;
     };
-    tracker.wait_for_owners("c has a share of both", |now| gave(now, "a") && gave(now, "b")).await;
-    tracker.wait_until_divided(ITEMS, &["a", "b", "c"]).await;
-    let settled = tracker.current_owners();
-    let moved: Vec<_> = before.iter().filter(|(item, owner)| settled[*item] != **owner).collect();
-    assert!(moved.iter().all(|(item, _)| settled[*item] == "c"), "between a and b nothing moves");
-    assert_eq!(tracker.acquisitions() - taken, moved.len(), "items that stay are not acquired again");
-    // A third of 90 is 30, its standard deviation 4.5.
-    assert!((6..=54).contains(&moved.len()), "{} of {ITEMS} moved", moved.len());
-    c.stop().await.expect("stopped");
-    tracker.wait_until_divided(ITEMS, &["a", "b"]).await;
-    tracker.wait_for_owners("the items return to their previous owners", |now| *now == before).await;
+
+    let partition = node.group("one").partition(items(ITEMS)).expect("valid names");
+    let sick =
+        spawn(async move { partition.run(pending::<()>(), async |_| Err("no database".into())).await });
+    wait_for_claims(&[(MemberState::Offering, ITEMS)]).await;
+
+    let tracker = OwnershipTracker::default();
+    let healthy = run(&fixture.node().await, "healthy", ITEMS, &tracker);
+    tracker.wait_until_divided(ITEMS, &["healthy"]).await;
+    wait_for_claims(&[(MemberState::Offering, 0), (MemberState::Healthy, ITEMS)]).await;
+
+    sick.abort();
+    healthy.stop().await.expect("stopped");
+    fixture.wait_until_empty().await;
+}
+
+async fn unreadable_claims_count_as_none(fixture: Fixture) {
+    const ITEMS: usize = 4;
+    let node = fixture.node().await;
+    let damaged = node.group("one").join("damaged").await.expect("joined");
+
+    let observer = fixture.observer().await;
+    observer.wait_for_len_of(KeyKind::Group, "one", 1).await;
+    let queue = observer.queue_of(KeyKind::Group, "one");
+    let entry = queue.entries().await.expect("answered").remove(0);
+    let value = [&entry.value[..], b"&claims=%FF"].concat().into();
+    let update = UpdateEntry { attempt: entry.attempt, mode: entry.mode, value, if_version: None };
+    queue.update_entry(update).await.expect("changed");
+
+    let tracker = OwnershipTracker::default();
+    let a = run(&node, "a", ITEMS, &tracker);
+    tracker.wait_until_divided(ITEMS, &["a"]).await;
+    assert_eq!(node.group("one").members().await.expect("answered")[0].value(), "damaged");
+
+    a.stop().await.expect("stopped");
+    drop(damaged);
+    fixture.wait_until_empty().await;
 }
 
 async fn a_handover_waits_for_the_work(fixture: Fixture) {

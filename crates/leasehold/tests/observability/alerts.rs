@@ -9,7 +9,7 @@ use leasehold::observability::{Alert, Alerts};
 use crate::test_service::{TTL, TestService, run_until_idle};
 
 /// Returns a hook that records all alerts.
-fn recording_alerts() -> (Alerts, Arc<Mutex<Vec<Alert>>>) {
+pub(crate) fn recording_alerts() -> (Alerts, Arc<Mutex<Vec<Alert>>>) {
     let recorded = Arc::new(Mutex::new(Vec::new()));
     let sink = recorded.clone();
     (Alerts::new(move |alert| sink.lock().unwrap().push(alert)), recorded)

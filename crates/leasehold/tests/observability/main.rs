@@ -8,6 +8,7 @@ mod holds;
 mod long_waits;
 mod names;
 mod parents;
+mod partitions;
 mod recipes;
 mod recording;
 mod reentrancy;

@@ -290,7 +290,7 @@ impl<'a> Caller<'a> {
 
     /// Responds with a refusal, unless the acquisition waits it out.
     fn refuse(&mut self, error: Arc<BackendError>) {
-        // The items of a partition wait for room together, in a line of their own.
+        // A partition leaves such an item to its other members.
         let is_excess_item = error.kind() == BackendErrorKind::SessionFull
             && self.acquisition.request.path.native_kind().is_some_and(KeyKind::fills_session);
 

@@ -102,6 +102,7 @@ fn new_value(acquisition: &Acquisition) -> EntryValue {
     let now = engine.options.clock.wall_time();
 
     let mut value = EntryValue::new(engine.holder.clone(), now, options.payload.clone());
+    value.claims = options.claims.clone();
     // A recovery would cut a minimum hold short.
     if options.limits.min.is_zero() {
         value.recovery_id = engine.recovery.as_ref().and_then(Recovery::own_id);

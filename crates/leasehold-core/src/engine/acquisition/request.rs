@@ -30,6 +30,8 @@ pub(crate) struct AcquireOptions {
     pub(crate) mode: Mode,
     /// The application's value in the entry.
     pub(crate) payload: Bytes,
+    /// The first [claims](crate::engine::claims) of a partition's member.
+    pub(crate) claims: Option<Arc<str>>,
     pub(crate) timeout: AcquireTimeout,
     /// `true` for a *try*, which gives up instead of waiting for contenders. `timeout` still limits
     /// the wait for the service.
@@ -60,6 +62,7 @@ impl AcquireOptions {
             rule,
             mode,
             payload: Bytes::new(),
+            claims: None,
             timeout,
             only_if_free: timeout == AcquireTimeout::Immediate,
             limits: HoldLimits::default(),

@@ -7,7 +7,7 @@
 //!    because the initial version is known: it equals the order. After each notification, the task
 //!    reads the entry. A different order means that the granted entry is gone (see
 //!    [`crate::engine::queue_entry`]).
-//! 2. **An entry has several writers.** The holder owns the mode and the payload. Clients that
+//! 2. **An entry has several writers.** The holder owns the mode, payload and claims. Clients that
 //!    request or force a release own the fields `asked` and `broken`. All writers use
 //!    compare-and-set, and read again and merge after a conflict. After a lost reply, a read shows
 //!    whether the change was applied.
@@ -42,6 +42,7 @@ pub(super) struct GrantedEntry {
 pub(crate) struct EntryPatch {
     pub(crate) mode: Option<Mode>,
     pub(crate) payload: Option<Bytes>,
+    pub(crate) claims: Option<Arc<str>>,
 }
 
 /// The reason why a change was given up.
@@ -96,6 +97,9 @@ impl GrantedEntry {
             let mut value = self.value.clone();
             if let Some(payload) = &patch.payload {
                 value.payload = payload.clone();
+            }
+            if let Some(claims) = &patch.claims {
+                value.claims = Some(claims.clone());
             }
             let encoded = self.value_format().encode(&value);
 

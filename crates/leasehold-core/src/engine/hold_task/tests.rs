@@ -95,14 +95,14 @@ async fn entry_change_with_a_lost_reply_is_applied_once() {
         (&b"b"[..], Some("somebody"))
     );
     fake.script([UpdateFault::LoseReply]);
-    let shared = EntryPatch { mode: Some(Mode::Shared), payload: Some("c".into()) };
+    let shared = EntryPatch { mode: Some(Mode::Shared), payload: Some("c".into()), claims: None };
     guard.change("downgrade", shared).await.unwrap();
     assert_eq!(
         (fake.first_entry().unwrap().mode, &stored_value(&fake).payload[..]),
         (Mode::Shared, &b"c"[..])
     );
     fake.script([UpdateFault::LoseReplyThen(edit_value(|value| value.payload = "not the holder's".into()))]);
-    let exclusive = EntryPatch { mode: Some(Mode::Exclusive), payload: None };
+    let exclusive = EntryPatch { mode: Some(Mode::Exclusive), ..EntryPatch::default() };
     guard.change("upgrade", exclusive).await.unwrap();
     assert_eq!(fake.first_entry().unwrap().mode, Mode::Exclusive);
     run_until_idle().await;

@@ -123,7 +123,8 @@ impl Election {
 
         let work = Box::new(work);
         let leading = async move {
-            run_until_stopped(&self.resource, &policy.request, || self.campaign_in_loop(&policy), work).await
+            let campaign = || self.campaign_in_loop(&policy);
+            run_until_stopped(&self.resource, &policy.request, campaign, work, |_end| {}).await
         };
         (stop, leading)
     }

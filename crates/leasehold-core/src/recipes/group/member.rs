@@ -34,8 +34,6 @@ impl fmt::Debug for MemberId {
 pub struct Member {
     id: MemberId,
     participant: Participant,
-    /// `true` if the member takes a share of the partition's items.
-    pub(crate) takes_items: bool,
 }
 
 impl Member {
@@ -52,14 +50,12 @@ impl fmt::Debug for Member {
         let mut output = f.debug_struct("Member");
         output.field("id", &self.id);
         self.participant.debug_fields(&mut output);
-        output.field("takes_items", &self.takes_items).finish()
+        output.finish()
     }
 }
 
-/// The entry mode of a member that takes items.
-pub(crate) const PARTITION_MEMBER_MODE: Mode = Mode::Exclusive;
-/// The entry mode of a member that takes no items.
-pub(super) const PLAIN_MEMBER_MODE: Mode = Mode::Shared;
+/// The mode of a member's entry. Version 0.2 would assign items to a member in the exclusive mode.
+pub(crate) const MEMBER_MODE: Mode = Mode::Shared;
 
 /// Returns the members in join order. Skips entries with a foreign value.
 pub(crate) fn members(entries: &[Entry], epoch: u32) -> Vec<Member> {
@@ -68,7 +64,6 @@ pub(crate) fn members(entries: &[Entry], epoch: u32) -> Vec<Member> {
         Some(Member {
             id: MemberId::from_attempt(entry.attempt),
             participant: Participant::new(entry, value, epoch),
-            takes_items: entry.mode == PARTITION_MEMBER_MODE,
         })
     };
     entries.iter().filter_map(member).collect()

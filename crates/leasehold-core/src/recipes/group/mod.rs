@@ -19,7 +19,6 @@ use bytes::Bytes;
 
 use crate::client::coordinator::{Coordinator, HeldGuard, Resource};
 use crate::client::guard::guard_methods;
-use crate::contract::contenders::Mode;
 use crate::contract::key_path::KeyKind;
 use crate::engine::acquisition::AcquireOptions;
 use crate::engine::hold_task::EntryPatch;
@@ -28,9 +27,8 @@ use crate::recipes::into_value::IntoValue;
 use crate::rules::AlwaysGranted;
 use crate::util::acquire_timeout::AcquireTimeout;
 
-pub(crate) use member::PARTITION_MEMBER_MODE;
+pub(crate) use member::MEMBER_MODE;
 pub use member::{Member, MemberId};
-pub(crate) use persistent::MembershipState;
 pub use persistent::PersistentMembership;
 pub use streams::{GroupEvent, GroupEventStream, MemberStream};
 
@@ -98,8 +96,7 @@ impl Group {
     /// a round trip, at the latest when the session ends. This includes an entry created later by a
     /// request in flight. Watchers may see the member until then.
     pub async fn join(&self, value: impl IntoValue) -> Result<Membership, Error> {
-        let options =
-            AcquireOptions::new("join", &AlwaysGranted, member::PLAIN_MEMBER_MODE, AcquireTimeout::Never);
+        let options = AcquireOptions::new("join", &AlwaysGranted, MEMBER_MODE, AcquireTimeout::Never);
         let options = AcquireOptions { payload: value.into_value(), ..options };
         Ok(Membership { inner: self.resource.acquire(options).await? })
     }
@@ -116,8 +113,7 @@ impl Group {
     /// # Cancel safety
     /// Same as [`Group::join`].
     pub async fn join_persistent(&self, value: impl IntoValue) -> Result<PersistentMembership, Error> {
-        PersistentMembership::join(self, "join_persistent", member::PLAIN_MEMBER_MODE, value.into_value())
-            .await
+        PersistentMembership::join(self, value.into_value()).await
     }
 
     /// Lists the members in join order.
@@ -167,23 +163,9 @@ impl Group {
         &self.resource
     }
 
-    /// Joins as a member that takes items.
-    pub(crate) async fn join_for_partition(
-        &self,
-        operation: &'static str,
-        value: Bytes,
-    ) -> Result<PersistentMembership, Error> {
-        PersistentMembership::join(self, operation, PARTITION_MEMBER_MODE, value).await
-    }
-
     /// Joins for a persistent membership.
-    async fn join_as(
-        &self,
-        operation: &'static str,
-        mode: Mode,
-        payload: Bytes,
-    ) -> Result<Membership, Error> {
-        let options = AcquireOptions::persistent(operation, &AlwaysGranted, mode, payload);
+    async fn join_patiently(&self, value: Bytes) -> Result<Membership, Error> {
+        let options = AcquireOptions::persistent("join_persistent", &AlwaysGranted, MEMBER_MODE, value);
         Ok(Membership { inner: self.resource.acquire(options).await? })
     }
 }

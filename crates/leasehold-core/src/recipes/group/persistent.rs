@@ -29,7 +29,6 @@ use tokio::time::sleep;
 
 use super::member::MemberId;
 use super::{Group, Membership};
-use crate::contract::contenders::Mode;
 use crate::contract::loss::LossReason;
 use crate::engine::stall::Stall;
 use crate::error::{Error, ErrorKind};
@@ -50,14 +49,14 @@ pub struct PersistentMembership {
 type LeaveReply = oneshot::Sender<Result<(), Error>>;
 
 #[derive(Clone)]
-pub(crate) enum MembershipState {
+enum MembershipState {
     Member(MemberId),
     Rejoining,
     Ended(Error),
 }
 
 impl MembershipState {
-    pub(crate) fn id(&self) -> Option<MemberId> {
+    fn id(&self) -> Option<MemberId> {
         match self {
             MembershipState::Member(id) => Some(*id),
             MembershipState::Rejoining | MembershipState::Ended(_) => None,
@@ -67,17 +66,12 @@ impl MembershipState {
 
 impl PersistentMembership {
     /// Joins the group and starts the rejoin task.
-    pub(super) async fn join(
-        group: &Group,
-        operation: &'static str,
-        mode: Mode,
-        value: Bytes,
-    ) -> Result<Self, Error> {
-        let membership = group.join_as(operation, mode, value.clone()).await?;
+    pub(super) async fn join(group: &Group, value: Bytes) -> Result<Self, Error> {
+        let membership = group.join_patiently(value.clone()).await?;
         let (value, values) = watch::channel(value);
         let (leave, leave_request) = oneshot::channel();
         let (sender, state) = watch::channel(MembershipState::Member(membership.id()));
-        let task = RejoinTask { group: group.clone(), operation, mode, values, state: sender };
+        let task = RejoinTask { group: group.clone(), values, state: sender };
         group.resource.coordinator().engine().driver.spawn(task.run(membership, leave_request));
         Ok(Self { group: group.clone(), value, state, leave })
     }
@@ -182,10 +176,6 @@ impl PersistentMembership {
             }
         }
     }
-
-    pub(crate) fn state(&self) -> watch::Receiver<MembershipState> {
-        self.state.clone()
-    }
 }
 
 impl fmt::Debug for PersistentMembership {
@@ -201,8 +191,6 @@ fn driver_gone_error(group: &Group) -> Error {
 
 struct RejoinTask {
     group: Group,
-    operation: &'static str,
-    mode: Mode,
     values: watch::Receiver<Bytes>,
     state: watch::Sender<MembershipState>,
 }
@@ -232,7 +220,7 @@ impl RejoinTask {
             let joined = tokio::select! {
                 biased;
                 reply = &mut leave_request => return self.report_left(reply.ok(), Ok(())),
-                joined = self.group.join_as(self.operation, self.mode, value) => joined,
+                joined = self.group.join_patiently(value) => joined,
             };
             membership = match joined {
                 Ok(membership) => membership,

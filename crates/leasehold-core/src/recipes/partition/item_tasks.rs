@@ -7,68 +7,99 @@
 //!    further item.
 //! 2. **Each task has a token**, which revokes the item. The token is a child of the run's token,
 //!    so a stop of the run revokes all items at once.
-//! 3. **An item has at most one task.** An item that is assigned again during its release gets its
+//! 3. **An item has at most one task.** An item that is claimed again during its release gets its
 //!    next task when the former task has ended.
 //! 4. **A drop aborts all tasks.** Each task owns its guard. So a lock is released only after the
 //!    last poll of its work, even if that poll runs on another thread.
+//! 5. **A task writes the record of its [runs](super::runs)**, and the member copies the record.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::sync::Arc;
-use std::time::Duration;
 
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 
-use super::overflow::Overflow;
+use super::item_list::lock_of;
 use super::owned_item::OwnedItem;
+use super::runs::Runs;
 use super::task_set::TaskSet;
 use crate::client::coordinator::Resource;
 use crate::client::work_loop::run_until_stopped;
-use crate::contract::key_path::{KeyKind, join_names};
+use crate::contract::contenders::Mode;
+use crate::engine::acquisition::AcquireOptions;
 use crate::engine::hold_task::StopPolicy;
-use crate::error::{BoxError, Error};
+use crate::error::{BoxError, Error, ErrorKind};
+use crate::rules::FifoRule;
+use crate::util::sync::Mutex;
 
 /// The tasks of a run of a partition.
-pub(super) struct ItemTasks<F> {
+pub(super) struct ItemTasks {
     group: Resource,
-    /// The token of the run.
-    stop: CancellationToken,
-    grace: Duration,
-    work: F,
-    overflow: Arc<Overflow>,
+    /// The token and the grace period of the run.
+    policy: StopPolicy,
+    run_loop: RunLoop,
     wanted: BTreeSet<Arc<str>>,
-    /// The items with a task, each with the token that revokes the item.
-    running: BTreeMap<Arc<str>, CancellationToken>,
+    /// The items with a task.
+    running: BTreeMap<Arc<str>, RunningItem>,
     tasks: TaskSet<(Arc<str>, Result<(), Error>)>,
 }
 
-impl<F, W> ItemTasks<F>
-where
-    F: FnOnce(OwnedItem) -> W + Clone + Send + 'static,
-    W: Future<Output = Result<(), BoxError>> + Send + 'static,
-{
+/// A function that runs a loop with a clone of the work. It hides the type of the work.
+type RunLoop = Box<dyn Fn(ItemLoop) -> BoxFuture<'static, Result<(), Error>> + Send>;
+
+struct RunningItem {
+    revoked: CancellationToken,
+    runs: Arc<Mutex<Runs>>,
+}
+
+/// An end of an item's task after which the run goes on.
+pub(super) enum TaskEnd {
+    Revoked,
+    /// The session has no room for the item's lock. The item is no longer wanted.
+    Refused {
+        item: Arc<str>,
+        error: Error,
+    },
+}
+
+impl ItemTasks {
     /// # Errors
     /// Same as [`TaskSet::new`].
-    pub(super) fn new(group: &Resource, policy: StopPolicy, work: F) -> Result<Self, Error> {
+    pub(super) fn new<F, W>(group: &Resource, policy: StopPolicy, work: F) -> Result<Self, Error>
+    where
+        F: FnOnce(OwnedItem) -> W + Clone + Send + 'static,
+        W: Future<Output = Result<(), BoxError>> + Send + 'static,
+    {
         Ok(Self {
             group: group.clone(),
-            stop: policy.request,
-            grace: policy.grace,
-            work,
-            overflow: Arc::new(Overflow::new(group.clone())),
+            policy,
+            run_loop: Box::new(move |item_loop| Box::pin(item_loop.run(work.clone()))),
             wanted: BTreeSet::new(),
             running: BTreeMap::new(),
             tasks: TaskSet::new(group)?,
         })
     }
 
+    pub(super) fn wanted_count(&self) -> usize {
+        self.wanted.len()
+    }
+
+    /// Returns the runs of each item that is not revoked.
+    pub(super) fn runs(&self) -> Vec<Runs> {
+        let kept = self.running.values().filter(|item| !item.revoked.is_cancelled());
+        kept.map(|item| *item.runs.lock()).collect()
+    }
+
     /// Revokes the items that are not in `wanted`, and starts the wanted items without a task.
     pub(super) fn reconcile(&mut self, wanted: BTreeSet<Arc<str>>) {
-        for (item, revoked) in &self.running {
+        for (item, running) in &self.running {
             if !wanted.contains(item) {
-                revoked.cancel();
+                running.revoked.cancel();
             }
         }
+
         for item in &wanted {
             if !self.running.contains_key(item) {
                 self.start(item.clone());
@@ -78,48 +109,80 @@ where
     }
 
     fn start(&mut self, item: Arc<str>) {
-        let policy = StopPolicy::new(self.stop.child_token(), self.grace);
-        self.running.insert(item.clone(), policy.request.clone());
+        let revoked = self.policy.request.child_token();
+        let runs = Arc::new(Mutex::new(Runs::default()));
 
-        let lock = lock_of(&self.group, &item);
-        let overflow = self.overflow.clone();
-        let work = self.work.clone();
-        self.tasks.spawn(async move {
-            let name = item.clone();
-            let work = move |held| work(OwnedItem { item: name, held });
-            let acquire = || overflow.acquire(&lock, &policy);
-            (item, run_until_stopped(&lock, &policy.request, acquire, work).await)
+        let item_loop = (self.run_loop)(ItemLoop {
+            item: item.clone(),
+            lock: lock_of(&self.group, &item),
+            policy: StopPolicy::new(revoked.clone(), self.policy.grace),
+            runs: runs.clone(),
         });
+        self.running.insert(item.clone(), RunningItem { revoked, runs });
+        self.tasks.spawn(async move { (item, item_loop.await) });
     }
 
     /// Waits until a task ends, and starts its item again if the item is wanted. Returns `None` if
     /// there is no task. Dropping the future has no effect.
-    pub(super) async fn join_next(&mut self) -> Option<Result<(), Error>> {
-        let (item, outcome) = match self.tasks.join_next().await? {
-            Ok(ended) => ended,
-            Err(closed) => return Some(Err(closed)),
-        };
+    pub(super) async fn join_next(&mut self) -> Option<Result<TaskEnd, Error>> {
+        let ended = self.tasks.join_next().await?;
+        Some(ended.and_then(|(item, outcome)| self.end_task(item, outcome)))
+    }
 
+    fn end_task(&mut self, item: Arc<str>, outcome: Result<(), Error>) -> Result<TaskEnd, Error> {
         self.running.remove(&item);
-        if outcome.is_ok() && self.wanted.contains(&item) && !self.stop.is_cancelled() {
-            self.start(item);
+        let is_wanted = self.wanted.contains(&item) && !self.policy.request.is_cancelled();
+
+        match outcome {
+            Err(error) if error.kind() != ErrorKind::TooLarge => Err(error),
+            _ if !is_wanted => Ok(TaskEnd::Revoked),
+            Err(error) => {
+                self.wanted.remove(&item);
+                Ok(TaskEnd::Refused { item, error })
+            }
+            Ok(()) => {
+                self.start(item);
+                Ok(TaskEnd::Revoked)
+            }
         }
-        Some(outcome)
     }
 
     /// Revokes all items, and waits until their tasks have ended. Returns the first error.
     pub(super) async fn stop(&mut self) -> Result<(), Error> {
-        self.stop.cancel();
+        self.policy.request.cancel();
 
         let mut first_error = Ok(());
         while let Some(outcome) = self.join_next().await {
-            first_error = first_error.and(outcome);
+            first_error = first_error.and(outcome.map(drop));
         }
         first_error
     }
 }
 
-/// Returns the lock of an item of `group`.
-pub(super) fn lock_of(group: &Resource, item: &str) -> Resource {
-    Resource::new(group.coordinator().clone(), KeyKind::Partition, &join_names(group.name(), item))
+/// The state of an item's task.
+struct ItemLoop {
+    item: Arc<str>,
+    lock: Resource,
+    policy: StopPolicy,
+    runs: Arc<Mutex<Runs>>,
+}
+
+impl ItemLoop {
+    async fn run<F, W>(self, work: F) -> Result<(), Error>
+    where
+        F: FnOnce(OwnedItem) -> W + Clone,
+        W: Future<Output = Result<(), BoxError>>,
+    {
+        let Self { item, lock, policy, runs } = &self;
+
+        let acquire = || {
+            let options = AcquireOptions::persistent("run", &FifoRule, Mode::Exclusive, Bytes::new());
+            lock.acquire(AcquireOptions { stop_policy: Some(policy.clone()), ..options })
+        };
+        let work = move |held| {
+            runs.lock().record_start();
+            work(OwnedItem { item: item.clone(), held })
+        };
+        run_until_stopped(lock, &policy.request, acquire, work, |end| runs.lock().record_end(end)).await
+    }
 }

@@ -2,32 +2,37 @@
 //!
 //! # Implementation
 //!
-//! 1. **Exclusion.** Each process computes the *intended* owners by [rendezvous
-//!    hashing](assignment), and processes may disagree for a while. A lock per item decides the
-//!    *actual* owner. So a process's view of the group only selects the locks to wait for, and
-//!    cannot cause two owners.
-//! 2. **Ownership.** The future of [`Partition::run`] owns the member's task. This task owns a
-//!    [`PersistentMembership`], and [a task](item_tasks) for each item that is owned, awaited or
-//!    being released. So items move however the application polls the future.
-//! 3. **Wake-ups.** The run assigns the items only when the members, the items or its own
-//!    membership change. It revokes the items that it has lost, and starts the new items. The
-//!    engine wakes the next owner of a released lock.
-//! 4. **Progress.** Once all views agree, each item is assigned to a single member. The rest have
-//!    revoked the item: they stop waiting, or release after their work ends. A lost member's locks
-//!    and membership end with the same session.
-//! 5. **Cancellation.** Dropping the future aborts the member's task, which aborts the items' tasks
-//!    and drops the membership. The engine withdraws their entries.
-//! 6. **Normal end.** The run revokes all items, and leaves the group at once, so the remaining
-//!    members queue for its items. It returns when all tasks have ended.
-//! 7. **A full session.** An item that does not fit waits in the [`overflow`], and the run goes on.
+//! 1. **Exclusion.** Each member publishes [claims](crate::engine::claims) in its group entry, and
+//!    members may disagree for a while. A lock per item decides the owner. So claims only select
+//!    the locks to wait for: a wrong [plan] costs time, and cannot cause two owners.
+//! 2. **Ownership.** The future of [`Partition::run`] owns the [member]'s task. This task owns the
+//!    membership, and [a task](item_tasks) for each item that is owned, awaited or being released.
+//!    So items move however the application polls the future.
+//! 3. **A move.** A member publishes a claim with a higher stamp, and queues for the item's lock.
+//!    The former owner's [claimant] sees the claim, and revokes the item. After the release, the
+//!    engine wakes the next owner.
+//! 4. **Progress.** Once all views agree, a single claim wins each item. The remaining members stop
+//!    waiting, or release after their work ends. A lost member's locks and claims end with the same
+//!    session, and an unclaimed item opens to every member.
+//! 5. **Cancellation.** Dropping the future aborts the member's task.
+//! 6. **Version 0.2** counts only members in the exclusive mode, and publishes no claims. So each
+//!    version divides all items among its own members, and the locks keep both apart.
 
-mod assignment;
+mod claimant;
+mod health;
+mod item_list;
 mod item_tasks;
-mod overflow;
+mod member;
+mod open_items;
 mod owned_item;
+mod peers;
+mod plan;
+mod publisher;
+mod report;
+mod room;
+mod runs;
 mod task_set;
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::future::Future;
 use std::pin::pin;
@@ -37,17 +42,21 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::watch;
 use tokio::task::coop::unconstrained;
-use tokio_util::sync::CancellationToken;
 
-use self::assignment::assigned;
-use self::item_tasks::{ItemTasks, lock_of};
+use self::claimant::RunState;
+use self::health::Health;
+use self::item_list::ItemList;
+use self::item_tasks::ItemTasks;
+use self::member::Member;
 pub use self::owned_item::OwnedItem;
 use self::task_set::TaskSet;
 use crate::client::work_loop::{DEFAULT_GRACE, stop_on};
 use crate::engine::hold_task::StopPolicy;
 use crate::error::{BoxError, Error, ErrorKind};
-use crate::recipes::group::{Group, MemberId, MemberStream, MembershipState, PersistentMembership};
+use crate::recipes::group::Group;
 use crate::recipes::into_value::IntoValue;
+
+const DEFAULT_SETTLING_TIME: Duration = Duration::from_secs(30);
 
 /// A set of items, such as shards, queues or tenants, divided among the members of a [`Group`].
 ///
@@ -75,33 +84,40 @@ use crate::recipes::into_value::IntoValue;
 /// token, held by a single process during the work. When one of *n* members joins or leaves, only
 /// about 1/*n* of the items move.
 ///
-/// All processes must use the same items. An item has no owner while its assigned member does not
-/// know the item. Each set of items needs its own group. Members that [join](Group::join) without
-/// running the partition get no items.
+/// Each member claims items from its own list, so the lists may differ, as during a deploy. Each
+/// set of items needs its own group. Members that [join](Group::join) without running the partition
+/// get no items.
 ///
 /// # Guarantees and limits
 ///
 /// No two processes own an item at once, within the limits of a [`Mutex`](crate::Mutex). Send the
 /// [fencing token](crate::Held::fencing_token) to the item's resource.
 ///
-/// Every item gets an owner once the group is stable and the former owners' work has ended. Shares
-/// are only statistically even. With many items, each member gets about 1/*n*. With few items, a
-/// member may get twice as many as another. If only one member loses its rights, it keeps its share
-/// until its session ends, and cannot acquire further items. An item with failing work stays with
-/// its member, even if the work would succeed on another host.
+/// - An unclaimed item is claimed within seconds by a member that lists the item and has room.
+/// - With equal lists and healthy members, the shares come to differ by at most one. Then nothing
+///   moves, and nothing is written.
+/// - A new member takes items from other members only after its
+///   [settling time](Partition::settling_time).
+/// - A member *offers* its items if most of them fail or panic three times in a row. It works on
+///   until healthy members take the items. After 1 to 32 minutes, it tries again with a single
+///   item. A stop or a loss does not count. `Ok` resets an item's count. So does a run of 70 s,
+///   unless the runs keep failing after the same time of less than five minutes, as by a timeout.
+/// - If the work keeps failing on all members, each item stays claimed, and the moves end.
+///
+/// Hung work is no failure, so give each step a timeout. A member that is stuck or has lost its
+/// rights keeps its items until its session ends.
 ///
 /// A ZooKeeper session has room for about 2,000 items. A member keeps the items that fit, raises
-/// [`Alert::PartitionFull`](crate::observability::Alert::PartitionFull), and retries the rest.
-/// These items have no owner until further members join, and the status is unhealthy meanwhile.
+/// [`Alert::PartitionFull`](crate::observability::Alert::PartitionFull), and leaves the rest to
+/// other members. While no member has room for these items, its status is unhealthy.
 #[derive(Clone)]
 pub struct Partition {
     group: Group,
-    items: watch::Sender<Items>,
+    items: watch::Sender<Arc<ItemList>>,
     value: Bytes,
     grace: Duration,
+    settling_time: Duration,
 }
-
-type Items = Arc<BTreeSet<Arc<str>>>;
 
 impl Group {
     /// Returns a [`Partition`] of `items` among the members that [run](Partition::run) it. Performs
@@ -115,20 +131,18 @@ impl Group {
         I: IntoIterator,
         I::Item: AsRef<str>,
     {
-        Partition::new(self.clone(), items)
+        let items = ItemList::new(self.resource(), items)?;
+        Ok(Partition {
+            group: self.clone(),
+            items: watch::Sender::new(Arc::new(items)),
+            value: Bytes::new(),
+            grace: DEFAULT_GRACE,
+            settling_time: DEFAULT_SETTLING_TIME,
+        })
     }
 }
 
 impl Partition {
-    pub(crate) fn new<I>(group: Group, items: I) -> Result<Self, Error>
-    where
-        I: IntoIterator,
-        I::Item: AsRef<str>,
-    {
-        let items = validate_items(&group, items)?;
-        Ok(Self { group, items: watch::Sender::new(items), value: Bytes::new(), grace: DEFAULT_GRACE })
-    }
-
     /// Sets the member value published by runs of this handle.
     #[must_use]
     pub fn value(mut self, value: impl IntoValue) -> Self {
@@ -144,7 +158,25 @@ impl Partition {
         self
     }
 
-    /// Replaces the items of this handle, its clones and their runs. Removed items are released.
+    /// Sets the time after each join in which the member takes only unclaimed items. The default is
+    /// 30 s.
+    ///
+    /// So a process that crashes within this time stops no running item. A deploy moves each item
+    /// once if each old process stops within this time after its replacement has started.
+    ///
+    /// If no member has settled yet, the members divide the
+    /// items at once. After a member has left within its settling time, unclaimed items go to the
+    /// settled members first, for the same time.
+    #[must_use]
+    pub fn settling_time(mut self, time: Duration) -> Self {
+        self.settling_time = time;
+        self
+    }
+
+    /// Replaces the items of this handle, its clones and their runs.
+    ///
+    /// This member releases a removed item. **The item then runs on any member that still lists
+    /// it**, so remove the item in every process.
     ///
     /// # Errors
     /// [`InvalidName`](crate::ErrorKind::InvalidName) if an item combined with the group's name is
@@ -154,7 +186,8 @@ impl Partition {
         I: IntoIterator,
         I::Item: AsRef<str>,
     {
-        self.items.send_replace(validate_items(&self.group, items)?);
+        let items = ItemList::new(self.group.resource(), items)?;
+        self.items.send_replace(Arc::new(items));
         Ok(())
     }
 
@@ -174,7 +207,7 @@ impl Partition {
     /// # Errors
     /// Same as [`Election::lead`](crate::Election::lead), and [`ErrorKind::InvalidConfig`] outside
     /// a Tokio runtime. An item that is [`TooLarge`](ErrorKind::TooLarge) for the session is
-    /// retried instead. All work has ended when an error is returned.
+    /// left to other members instead. All work has ended when an error is returned.
     ///
     /// # Cancel safety
     /// Dropping the future aborts the tasks of all items, and leaves the group in the background.
@@ -189,9 +222,14 @@ impl Partition {
         let stop = draining.child_token();
         let policy = StopPolicy::new(stop.clone(), self.grace);
 
+        let run = RunState {
+            list: self.items.subscribe(),
+            settling_time: self.settling_time,
+            tasks: ItemTasks::new(resource, policy, Box::new(work))?,
+            health: Health::new(),
+        };
         let mut member = TaskSet::new(resource)?;
-        let items = ItemTasks::new(resource, policy, Box::new(work))?;
-        member.spawn(self.clone().run_as_member(stop.clone(), items));
+        member.spawn(Member::new(resource.clone(), self.value.clone(), run).run(stop.clone()));
 
         // Busy work in the caller's task can use up Tokio's budget before each poll of this future.
         let ended = pin!(unconstrained(member.join_next()));
@@ -201,109 +239,13 @@ impl Partition {
             outcome => outcome,
         }
     }
-
-    async fn run_as_member<F, W>(self, stop: CancellationToken, mut tasks: ItemTasks<F>) -> Result<(), Error>
-    where
-        F: FnOnce(OwnedItem) -> W + Clone + Send + 'static,
-        W: Future<Output = Result<(), BoxError>> + Send + 'static,
-    {
-        let members = self.group.watch()?;
-        let membership = tokio::select! {
-            biased;
-            () = stop.cancelled() => return Ok(()),
-            joined = self.group.join_for_partition("run", self.value.clone()) => joined?,
-        };
-
-        let outcome = tokio::select! {
-            biased;
-            () = stop.cancelled() => Ok(()),
-            error = self.keep_assigning(members, &membership, &mut tasks) => Err(error),
-        };
-
-        // Ignore errors from leaving the group: only releasing the items matters. The entry also
-        // ends with its session, so a blocked driver does not keep this task waiting.
-        let leaving = async {
-            tokio::select! {
-                biased;
-                _ = membership.release() => {}
-                () = self.group.resource().coordinator().engine().wait_session_lost() => {}
-            }
-        };
-        let (stopped, ()) = tokio::join!(tasks.stop(), leaving);
-        outcome.and(stopped)
-    }
-
-    /// Keeps the tasks equal to this member's share of the items, until an error.
-    async fn keep_assigning<F, W>(
-        &self,
-        mut members: MemberStream,
-        membership: &PersistentMembership,
-        tasks: &mut ItemTasks<F>,
-    ) -> Error
-    where
-        F: FnOnce(OwnedItem) -> W + Clone + Send + 'static,
-        W: Future<Output = Result<(), BoxError>> + Send + 'static,
-    {
-        let closed = || self.group.resource().closed_error("run");
-        let mut items = self.items.subscribe();
-        let mut own_state = membership.state();
-        let mut eligible = Vec::<MemberId>::new();
-        loop {
-            let own = match &*own_state.borrow_and_update() {
-                MembershipState::Ended(error) => return error.clone(),
-                state => state.id(),
-            };
-            let all_items = items.borrow_and_update().clone();
-            tasks.reconcile(own.map(|own| assigned(&all_items, &eligible, own)).unwrap_or_default());
-
-            // Wait for a change that affects the assignment.
-            loop {
-                tokio::select! {
-                    biased;
-                    Some(ended) = tasks.join_next() => {
-                        if let Err(error) = ended {
-                            return error;
-                        }
-                    }
-                    seen = members.next() => {
-                        let Some(seen) = seen else { return closed() };
-                        let takers = seen.iter().filter(|member| member.takes_items);
-                        let now_eligible: Vec<_> = takers.map(|member| member.id()).collect();
-                        if now_eligible != eligible {
-                            eligible = now_eligible;
-                            break;
-                        }
-                    }
-                    changed = own_state.changed() => match changed {
-                        Ok(()) => break,
-                        Err(_) => return closed(),
-                    },
-                    // `self` has the sender, so this does not fail.
-                    Ok(()) = items.changed() => break,
-                }
-            }
-        }
-    }
 }
 
 impl fmt::Debug for Partition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Partition")
             .field("group", &self.group)
-            .field("items", &self.items.borrow().len())
+            .field("items", &self.items.borrow().keys().len())
             .finish_non_exhaustive()
     }
-}
-
-/// Collects the items. Each must form a valid name with the group's name.
-fn validate_items<I>(group: &Group, items: I) -> Result<Items, Error>
-where
-    I: IntoIterator,
-    I::Item: AsRef<str>,
-{
-    let items = items.into_iter().map(|item| {
-        lock_of(group.resource(), item.as_ref()).path("partition")?;
-        Ok(Arc::from(item.as_ref()))
-    });
-    Ok(Arc::new(items.collect::<Result<_, Error>>()?))
 }

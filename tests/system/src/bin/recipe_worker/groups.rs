@@ -1,6 +1,7 @@
 //! Groups, partitions and double barriers.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use leasehold::group::{GroupEvent, OwnedItem};
 use leasehold::{BoxError, Error};
@@ -42,7 +43,7 @@ impl Actor {
 
     pub(crate) async fn partition(&mut self, words: &[&str]) -> Result<(), Error> {
         let ["run", name, dir, items @ ..] = words else { self.exit_on_bad_command() };
-        let partition = self.coordinator.group(name).partition(items)?;
+        let partition = self.coordinator.group(name).partition(items)?.settling_time(Duration::ZERO);
         let reporter = self.reporter.clone();
         let dir = PathBuf::from(dir);
         let stopped = async {

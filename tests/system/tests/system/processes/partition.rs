@@ -55,7 +55,6 @@ async fn wait_until_assigned(sharing: &mut [Participant], items: usize) {
 
 /// The workers themselves check that no item has two owners.
 async fn every_item_has_one_owner(service: Service) {
-    // Enough items to make an empty share practically impossible.
     const ITEMS: usize = 40;
     let dir = tempfile::tempdir().expect("a directory");
     let items: Vec<_> = (0..ITEMS).map(|item| format!("item-{item}")).collect();

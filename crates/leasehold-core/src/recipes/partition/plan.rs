@@ -1,0 +1,270 @@
+//! The rule by which a member chooses its claims, as a pure function.
+//!
+//! 1. **A member plans only for itself, and only with the items that it lists.** So no item goes to
+//!    a member that is dead, or does not know the item.
+//! 2. **Of two claims on an item, the higher stamp wins**, and then the later member. The items
+//!    that a member wins are its *share*.
+//! 3. **Each member has a quota.** The quotas are as even as the members' [limits](Fleet::limit)
+//!    allow. Older members get the remainder, so a join raises no quota, and a leave lowers none.
+//! 4. **Members need not act at the same time.** All pair the same unclaimed and surplus items with
+//!    the same *vacancies* below the quotas. A member that takes its part changes no further pair.
+//! 5. **An item that is not taken opens to further members**: to one after a second, and to twice
+//!    as many after each further second. They *adopt* the item, whatever their quota.
+//! 6. **The moves end.** Between members without a limit, an item moves only to a smaller share. If
+//!    the two shares merely swap, the item moves to the member that is first for the remainder.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::engine::claims::{Claims, ItemKey, MemberState};
+
+/// The facts that only the planning member knows. They depend on time and on its health.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Conditions {
+    /// `true` if a new member has just left, which may be part of a crash loop.
+    pub(super) distrusts_newcomers: bool,
+    /// `true` to take offered items even beyond an even share.
+    pub(super) accepts_offers: bool,
+    /// The largest number of claims that the member has room for.
+    pub(super) room: usize,
+}
+
+/// The input of a plan.
+pub(super) struct Fleet<'a> {
+    /// The claims of all members, in join order.
+    pub(super) members: Vec<&'a Claims>,
+    /// The index of the planning member.
+    pub(super) own: usize,
+    /// The items of the planning member's list, sorted and distinct.
+    pub(super) listed: &'a [ItemKey],
+    pub(super) conditions: Conditions,
+}
+
+/// The result of a plan.
+#[derive(Debug)]
+pub(super) struct Plan {
+    /// The member's share.
+    pub(super) kept: Vec<ItemKey>,
+    /// The claims to publish: the share, and the items that the member takes.
+    pub(super) claims: Claims,
+    /// The listed items that no member claims.
+    pub(super) unclaimed: Vec<ItemKey>,
+    /// The offered items that the member would accept.
+    pub(super) offered: Vec<ItemKey>,
+}
+
+/// The listed items, by the member that wins them. Each list is sorted.
+struct Division {
+    shares: Vec<Vec<ItemKey>>,
+    unclaimed: Vec<ItemKey>,
+}
+
+/// The order in which members may adopt an item.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Preference {
+    Settled,
+    New,
+    Limited,
+    Distrusted,
+}
+
+impl Fleet<'_> {
+    /// Returns the plan. `open_for` returns the time for which an item was unclaimed or offered.
+    pub(super) fn plan(&self, open_for: impl Fn(ItemKey) -> Duration) -> Plan {
+        let division = self.divide();
+        let offered = self.acceptable_offers(&division);
+        let kept = division.shares[self.own].clone();
+
+        let paired = self.paired_items(&division);
+        let adopted = self.adopted_items(division.unclaimed.iter().chain(&offered), open_for);
+
+        let mut keys: BTreeSet<_> = kept.iter().copied().collect();
+        for key in paired.into_iter().chain(adopted) {
+            if keys.len() < self.conditions.room {
+                keys.insert(key);
+            }
+        }
+
+        let mut claims = Claims { keys, ..*self.members[self.own] };
+        if claims.keys.len() > kept.len() {
+            let highest = self.members.iter().map(|member| member.stamp).max();
+            claims.stamp = highest.unwrap_or_default().saturating_add(1);
+        }
+        if claims.state == MemberState::Healthy && claims.keys.len() >= self.conditions.room {
+            claims.state = MemberState::Full;
+        }
+        Plan { kept, claims, unclaimed: division.unclaimed, offered }
+    }
+
+    fn indices(&self) -> impl Iterator<Item = usize> {
+        0..self.members.len()
+    }
+
+    /// Returns `true` if no member has settled, so that there is no running fleet to protect.
+    fn is_cold_start(&self) -> bool {
+        self.members.iter().all(|member| member.is_new || member.state == MemberState::Empty)
+    }
+
+    fn is_settling(&self, member: usize) -> bool {
+        self.members[member].is_new && !self.is_cold_start()
+    }
+
+    fn is_distrusted(&self, member: usize) -> bool {
+        self.conditions.distrusts_newcomers && self.is_settling(member)
+    }
+
+    fn is_failing_everywhere(&self) -> bool {
+        self.indices().all(|member| !self.members[member].state.can_work() || self.is_distrusted(member))
+    }
+
+    fn divide(&self) -> Division {
+        let mut by_stamp: Vec<_> = self.indices().collect();
+        by_stamp.sort_by_key(|member| self.members[*member].stamp);
+
+        let mut winners = vec![None; self.listed.len()];
+        for member in by_stamp {
+            for key in &self.members[member].keys {
+                if let Ok(position) = self.listed.binary_search(key) {
+                    winners[position] = Some(member);
+                }
+            }
+        }
+
+        let mut division = Division { shares: vec![Vec::new(); self.members.len()], unclaimed: Vec::new() };
+        for (key, winner) in self.listed.iter().zip(winners) {
+            match winner {
+                Some(member) => division.shares[member].push(*key),
+                None => division.unclaimed.push(*key),
+            }
+        }
+        division
+    }
+
+    /// Returns the largest quota of a member that has `share` items.
+    fn limit(&self, member: usize, share: usize) -> usize {
+        let mut limit = match self.members[member].state {
+            MemberState::Healthy => usize::MAX,
+            MemberState::Probing => 1,
+            MemberState::Offering if self.is_failing_everywhere() => usize::MAX,
+            MemberState::Offering if self.conditions.accepts_offers => 0,
+            MemberState::Offering | MemberState::Full | MemberState::Empty => share,
+        };
+
+        if self.is_distrusted(member) {
+            limit = limit.min(share);
+        }
+        if member == self.own {
+            limit = limit.min(self.conditions.room);
+        }
+        limit
+    }
+
+    /// Deals the items out like cards, and skips each member that has reached its limit.
+    fn quotas(&self, division: &Division) -> Vec<usize> {
+        let limits: Vec<_> =
+            self.indices().map(|member| self.limit(member, division.shares[member].len())).collect();
+
+        let mut takers: Vec<_> = self.indices().collect();
+        takers.sort_by_key(|member| match self.members[*member].state {
+            MemberState::Offering => 2,
+            MemberState::Probing => 1,
+            _ => 0,
+        });
+
+        let mut quotas = vec![0; self.members.len()];
+        let mut remaining = self.listed.len();
+        while !takers.is_empty() {
+            takers.retain(|member| quotas[*member] < limits[*member]);
+            takers.truncate(remaining);
+
+            for member in &takers {
+                quotas[*member] += 1;
+            }
+            remaining -= takers.len();
+        }
+        quotas
+    }
+
+    /// Returns the items that are paired with this member's vacancies.
+    fn paired_items(&self, division: &Division) -> Vec<ItemKey> {
+        let quotas = self.quotas(division);
+        if division.shares[self.own].len() >= quotas[self.own] {
+            return Vec::new();
+        }
+
+        let mut items = division.unclaimed.clone();
+        if !self.is_settling(self.own) {
+            for member in self.indices() {
+                items.extend(self.surplus(member, &division.shares[member], quotas[member]));
+            }
+        }
+
+        // The smallest shares come first, so a newcomer gets the unclaimed items.
+        let mut vacancies = Vec::new();
+        for member in self.indices() {
+            let levels = division.shares[member].len()..quotas[member];
+            vacancies.extend(levels.map(|level| (level, member)));
+        }
+        vacancies.sort_unstable();
+
+        let pairs = items.into_iter().zip(vacancies);
+        pairs.filter(|(_, (_, member))| *member == self.own).map(|(key, _)| key).collect()
+    }
+
+    /// Returns the items of `share` above `quota`.
+    fn surplus(&self, member: usize, share: &[ItemKey], quota: usize) -> Vec<ItemKey> {
+        if share.len() <= quota {
+            return Vec::new();
+        }
+
+        // The stamp varies the choice. Otherwise each probe could get the same broken item.
+        let mut surplus = share.to_vec();
+        surplus.sort_by_cached_key(|key| key.shuffled(self.members[member].stamp));
+        surplus.split_off(quota)
+    }
+
+    fn acceptable_offers(&self, division: &Division) -> Vec<ItemKey> {
+        if !self.conditions.accepts_offers || self.is_settling(self.own) {
+            return Vec::new();
+        }
+
+        let offering = self.indices().filter(|member| self.members[*member].state == MemberState::Offering);
+        offering.flat_map(|member| &division.shares[member]).copied().collect()
+    }
+
+    /// Returns the `open` items that have opened to this member.
+    fn adopted_items<'k>(
+        &self,
+        open: impl Iterator<Item = &'k ItemKey>,
+        open_for: impl Fn(ItemKey) -> Duration,
+    ) -> Vec<ItemKey> {
+        let own = self.preference(self.own);
+        let preferred = self.indices().filter(|member| self.preference(*member) < own).count();
+        let equals: Vec<_> = self.indices().filter(|member| self.preference(*member) == own).collect();
+        let position = equals.partition_point(|member| *member < self.own);
+
+        let has_opened = |key: &ItemKey| {
+            let rotation = key.shuffled(0) as usize % equals.len();
+            let rank = preferred + (position + rotation) % equals.len();
+
+            let seconds = u32::try_from(open_for(*key).as_secs()).unwrap_or(u32::MAX);
+            rank < 2_usize.saturating_pow(seconds) / 2
+        };
+        open.copied().filter(has_opened).collect()
+    }
+
+    fn preference(&self, member: usize) -> Preference {
+        if self.is_distrusted(member) {
+            Preference::Distrusted
+        } else if self.members[member].state != MemberState::Healthy {
+            Preference::Limited
+        } else if self.members[member].is_new {
+            Preference::New
+        } else {
+            Preference::Settled
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

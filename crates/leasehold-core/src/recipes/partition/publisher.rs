@@ -1,0 +1,126 @@
+//! The writes of a member's claims.
+//!
+//! # Implementation
+//!
+//! ```text
+//! idle → writing → pausing → idle
+//! ```
+//!
+//! 1. At most one write is in flight. Only its confirmation changes the published claims.
+//! 2. A pause follows each write, and is longer after a refusal. Claims are never queued: after the
+//!    pause, the member makes a new plan.
+//! 3. The write and the pause are stored here, so a dropped [`Publisher::advance`] has no effect.
+//! 4. The service can lose a write, and an operator can damage the entry. So the claims are written
+//!    again if the member's own view of the group keeps showing different claims.
+
+use std::future::pending;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use tokio::time::Instant;
+
+use crate::client::coordinator::{HeldGuard, Resource};
+use crate::engine::claims::Claims;
+use crate::engine::hold_task::EntryPatch;
+use crate::engine::stall::Stall;
+use crate::error::{Error, ErrorKind};
+
+/// The time between two writes. Each write costs every member a read.
+const PACE: Duration = Duration::from_millis(50);
+
+/// The time after which the view of the group must show a write.
+const ECHO_TIME: Duration = Duration::from_secs(10);
+
+enum State<'a> {
+    Idle,
+    Writing(Claims, BoxFuture<'a, Result<(), Error>>),
+    Pausing(BoxFuture<'a, ()>),
+}
+
+/// A refusal of claims for their size, by a server with a lower limit than the backend's.
+pub(super) struct TooManyClaims {
+    pub(super) count: usize,
+    pub(super) error: Error,
+}
+
+pub(super) struct Publisher<'a> {
+    group: &'a Resource,
+    membership: &'a HeldGuard,
+    published: Claims,
+    published_at: Instant,
+    state: State<'a>,
+    stall: Stall,
+}
+
+impl<'a> Publisher<'a> {
+    /// `published` are the claims with which the member has joined.
+    pub(super) fn new(group: &'a Resource, membership: &'a HeldGuard, published: Claims) -> Self {
+        let stall = Stall::new(group.coordinator().engine());
+        Self { group, membership, published, published_at: Instant::now(), state: State::Idle, stall }
+    }
+
+    pub(super) fn published(&self) -> &Claims {
+        &self.published
+    }
+
+    /// Returns `true` if the claims must be written again. `seen` are those in the group's view.
+    pub(super) fn needs_repair(&self, seen: Option<&Claims>) -> bool {
+        self.published_at.elapsed() >= ECHO_TIME && seen != Some(&self.published)
+    }
+
+    /// Begins to write `claims` if this is necessary, and if the publisher is idle.
+    pub(super) fn propose(&mut self, claims: Claims, seen: Option<&Claims>) {
+        if !matches!(self.state, State::Idle) {
+            return;
+        }
+        if claims == self.published && !self.needs_repair(seen) {
+            self.stall.end();
+            return;
+        }
+
+        let patch = EntryPatch { claims: Some(claims.encode().into()), ..EntryPatch::default() };
+        self.state = State::Writing(claims, Box::pin(self.membership.change("run", patch)));
+    }
+
+    /// Waits until the write or the pause has ended.
+    pub(super) async fn advance(&mut self) -> Result<(), TooManyClaims> {
+        match &mut self.state {
+            State::Idle => pending().await,
+            State::Writing(claims, write) => {
+                let outcome = write.await;
+                let claims = claims.clone();
+                self.end_write(claims, outcome)
+            }
+            State::Pausing(pause) => {
+                pause.await;
+                self.state = State::Idle;
+                Ok(())
+            }
+        }
+    }
+
+    fn end_write(&mut self, claims: Claims, outcome: Result<(), Error>) -> Result<(), TooManyClaims> {
+        let Err(error) = outcome else {
+            self.published = claims;
+            self.published_at = Instant::now();
+            self.stall.end();
+            self.pause_for(PACE);
+            return Ok(());
+        };
+
+        let pause = self.stall.next_pause();
+        self.pause_for(pause);
+
+        match error.kind() {
+            ErrorKind::TooLarge => return Err(TooManyClaims { count: claims.keys.len(), error }),
+            // The member is about to join again.
+            ErrorKind::Lost => {}
+            _ => self.stall.record(&error),
+        }
+        Ok(())
+    }
+
+    fn pause_for(&mut self, time: Duration) {
+        self.state = State::Pausing(Box::pin(self.group.sleep(time)));
+    }
+}
