@@ -11,6 +11,7 @@ mod gated_semaphore;
 mod holds;
 mod negative_controls;
 mod once_records;
+mod partition;
 mod quorum_lock;
 mod races;
 mod reconciliation;

@@ -38,6 +38,7 @@ async fn each_loop_waits_out_a_refusal_and_shows_it_in_the_status() {
         ("lead", Operation::Enqueue, Fault::Refuse),
         ("lead", Operation::Changed, Fault::Deny),
         ("partition", Operation::Enqueue, Fault::Deny),
+        ("partition", Operation::UpdateEntry, Fault::Deny),
         ("member", Operation::Enqueue, Fault::Refuse),
         ("member", Operation::UpdateEntry, Fault::Deny),
         ("leaders", Operation::Contenders, Fault::Deny),

@@ -23,6 +23,7 @@ mod calls;
 mod cancellation;
 mod convergence;
 mod disturbance;
+mod fleets;
 mod hold_ends;
 mod holder;
 mod injector;
@@ -47,6 +48,7 @@ mod worker;
 
 pub use applications::run_application;
 pub use cancellation::{CancellationReport, enumerate_a_leak, enumerate_cancellations};
+pub use fleets::run_fleet;
 pub use log::{Counts, Violation};
 pub use minimise::{Minimised, minimise};
 pub use plan::Plan;

@@ -6,7 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use leasehold_core::backend::sync::Mutex;
-use leasehold_simulation::{Counts, Outcome, Plan, Violation, minimise, run, run_application, run_schedule};
+use leasehold_simulation::{
+    Counts, Outcome, Plan, Violation, minimise, run, run_application, run_fleet, run_schedule,
+};
 use lexopt::{Arg, Parser, ValueExt};
 
 /// Every n-th seed runs twice, to check determinism.
@@ -14,6 +16,9 @@ const RERUN_EVERY: u64 = 32;
 
 /// Every n-th seed also simulates a whole application, and the next seed a schedule.
 const APPLICATION_EVERY: u64 = 20;
+
+/// Every n-th seed also simulates a fleet with a partition.
+const FLEET_EVERY: u64 = 100;
 
 /// The maximum number of runs to minimise a plan.
 const MINIMISING_RUNS: usize = 3000;
@@ -46,7 +51,7 @@ fn main() -> ExitCode {
         violations.iter().for_each(|violation| eprintln!("seed {seed}: {violation}"));
     }
     if let Some((seed, violations)) = total.failed.first()
-        && ![REPEATABLE, PROGRESS].contains(&&*violations[0].promise)
+        && ![REPEATABLE, PROGRESS, SCHEDULE, PARTITION].contains(&&*violations[0].promise)
     {
         explain(*seed);
     }
@@ -114,6 +119,9 @@ const PROGRESS: &str = "progress";
 /// The promise that a faulty schedule breaks.
 const SCHEDULE: &str = "schedule";
 
+/// The promise that a faulty partition breaks.
+const PARTITION: &str = "partition";
+
 fn run_all(options: &Options) -> Total {
     let next = AtomicU64::new(options.from);
     let total = Mutex::new(Total::default());
@@ -162,6 +170,12 @@ fn run_seed(seed: u64, verbose: bool) -> Outcome {
         outcome.counts.insert("schedules", 1);
         if let Err(description) = run_schedule(seed) {
             outcome.violations.push(Violation { promise: SCHEDULE.to_owned(), description });
+        }
+    }
+    if seed % FLEET_EVERY == 2 {
+        outcome.counts.insert("fleets", 1);
+        if let Err(description) = run_fleet(seed) {
+            outcome.violations.push(Violation { promise: PARTITION.to_owned(), description });
         }
     }
     outcome

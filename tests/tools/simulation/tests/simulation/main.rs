@@ -3,12 +3,21 @@
 
 mod cancellation;
 
-use leasehold_simulation::{Counts, Plan, Violation, minimise, run, run_application, run_schedule};
+use leasehold_simulation::{
+    Counts, Plan, Violation, minimise, run, run_application, run_fleet, run_schedule,
+};
 
 #[test]
 fn applications_make_progress_after_the_last_fault() {
     for seed in 0..40 {
         assert_eq!(run_application(seed), Ok(()), "seed {seed}");
+    }
+}
+
+#[test]
+fn fleets_end_even_complete_and_quiet() {
+    for seed in 0..40 {
+        assert_eq!(run_fleet(seed), Ok(()), "seed {seed}");
     }
 }
 

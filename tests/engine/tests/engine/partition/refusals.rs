@@ -1,0 +1,153 @@
+//! Refused, lost and damaged claims, and members without room.
+
+use std::sync::atomic::Ordering;
+
+use leasehold::memory::{Fault, Operation};
+use leasehold_core::backend::{LockBackend, UpdateEntry};
+use leasehold_fixtures::fleet::{TTL, group_path};
+use leasehold_testkit::hooks::HookedBackend;
+
+use super::small_server::SmallServer;
+use super::*;
+use crate::fixture::{inject, raw_session};
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_write_of_claims_is_waited_out_and_stops_no_item() {
+    for fault in [Fault::Deny, Fault::Refuse, Fault::LoseRequest] {
+        let mut fleet = Fleet::settled(&[30; 3]).await;
+        let writes = inject(&fleet.service, Operation::UpdateEntry, fault);
+        fleet.stop(2);
+
+        assert_eq!(fleet.run_for(100).await.starts, 0, "{fault:?}");
+        assert_eq!(fleet.shares(), [10, 10], "{fault:?}");
+        assert_eq!(fleet.replica(0).status().unclaimed_items, 10, "{fault:?}");
+        assert!(writes.load(Ordering::SeqCst) < 500, "{fault:?}: {writes:?} writes");
+
+        fleet.service.clear_on_call();
+        fleet.run_for(20).await;
+        assert_eq!(fleet.shares(), [15, 15], "{fault:?}");
+
+        let status = fleet.replica(0).status();
+        assert!(status.is_healthy() && status.unclaimed_items == 0, "{fault:?}: {status:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_gives_up_items_while_its_writes_are_refused() {
+    for fault in [Fault::Deny, Fault::Refuse] {
+        let mut fleet = Fleet::settled(&[12]).await;
+        let session = fleet.replica(0).status().session.clone();
+        fleet.service.on_call(move |call| {
+            if call.operation == Operation::UpdateEntry && call.session == session {
+                fault
+            } else {
+                Fault::None
+            }
+        });
+
+        for _ in 0..2 {
+            fleet.start(12);
+            fleet.run_for(35).await;
+            assert_even(&fleet.shares(), 12);
+        }
+    }
+}
+
+/// Replaces the claims of the oldest member, as a tool of the service can.
+async fn overwrite_claims(fleet: &Fleet, claims: &str) {
+    let entry = fleet.service.entries(&group_path()).remove(0);
+    let (rest, _) = str::from_utf8(&entry.value).unwrap().split_once("&claims=").unwrap();
+    let value = format!("{rest}&claims={claims}").into();
+
+    let queue = raw_session(&fleet.service.backend(), TTL).await.queue(&group_path());
+    let update = UpdateEntry { attempt: entry.attempt, mode: entry.mode, value, if_version: None };
+    queue.update_entry(update).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_repairs_its_damaged_or_outdated_claims() {
+    for claims in ["%FF", "healthy.new.0.", "offering.settled.99.abcdef"] {
+        let fleet = Fleet::settled(&[30; 3]).await;
+        overwrite_claims(&fleet, claims).await;
+
+        fleet.run_for(15).await;
+        assert_eq!(claim_counts(&fleet).await, [10; 3], "{claims}");
+        assert_at_rest(&fleet).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn claims_never_outgrow_a_value() {
+    let mut fleet = Fleet::new(0);
+    fleet.start_over(200, |link| {
+        let mut capabilities = link.capabilities();
+        capabilities.max_value_bytes = 1_000;
+        HookedBackend::new(link, capabilities)
+    });
+    fleet.run_for(60).await;
+
+    assert!(fleet.service.entries(&group_path())[0].value.len() <= 1_000);
+    assert_eq!(members_in(&fleet, MemberState::Full).await, 1);
+    assert!(progressing(&fleet) > 0);
+    assert_eq!(fleet.replica(0).status().unclaimed_items, 200 - progressing(&fleet));
+
+    fleet.start(200);
+    fleet.run_for(1).await;
+    assert_eq!(progressing(&fleet), 200);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_finds_the_lower_value_limit_of_its_server() {
+    let mut fleet = Fleet::new(0);
+    fleet.start_over(400, |link| HookedBackend::new(link, SmallServer::new(usize::MAX)));
+    fleet.run_for(120).await;
+
+    let free_bytes = SmallServer::MAX_VALUE_BYTES - fleet.service.entries(&group_path())[0].value.len();
+    assert!(free_bytes < 60, "{free_bytes} free bytes");
+    assert_eq!(fleet.shares(), claim_counts(&fleet).await);
+    assert!(!fleet.replica(0).status().is_healthy());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_member_retries_with_a_pause_and_fills_new_room() {
+    for items in [11, 60] {
+        let server = SmallServer::new(10);
+        let mut fleet = Fleet::new(0);
+        fleet.start_over(items, |link| HookedBackend::new(link, server.clone()));
+        fleet.run_for(40).await;
+
+        let mut writes = 0;
+        for _ in 0..30 {
+            writes += fleet.run_for(1).await.writes;
+            let status = fleet.replica(0).status();
+            assert!(!status.is_healthy() && status.unclaimed_items == items - 10, "{status:?}");
+            assert_eq!(members_in(&fleet, MemberState::Full).await, 1);
+            assert_eq!(fleet.shares(), [10]);
+        }
+        assert!(writes <= 20, "{writes} writes");
+
+        server.set_room(usize::MAX);
+        fleet.run_for(20).await;
+        assert_eq!(fleet.shares(), [items]);
+        assert!(fleet.replica(0).status().is_healthy());
+        assert_eq!(members_in(&fleet, MemberState::Healthy).await, 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_other_members_divide_the_items_that_do_not_fit() {
+    let server = SmallServer::new(4);
+    let mut fleet = Fleet::settled(&[30; 2]).await;
+    let full = fleet.start_over(30, |link| HookedBackend::new(link, server.clone()));
+
+    fleet.run_for(40).await;
+    assert_eq!(fleet.shares(), [13, 13, 4]);
+    assert!(fleet.replica(full).status().is_healthy());
+
+    let figures = fleet.run_for(300).await;
+    assert!(figures.starts <= 5, "a try per minute: {figures:?}");
+
+    server.set_room(usize::MAX);
+    fleet.run_for(70).await;
+    assert_eq!(fleet.shares(), [10; 3]);
+}

@@ -1,0 +1,226 @@
+//! Work that fails on some members, or on all.
+
+use std::future::pending;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use leasehold::group::OwnedItem;
+use leasehold_fixtures::fleet::Work;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::*;
+use crate::fixture::{millis, secs, service_with_nodes};
+
+const FAILS: Work = Work::FailsAfter(0);
+
+#[tokio::test(start_paused = true)]
+async fn a_sick_member_costs_its_items_seconds_per_hour() {
+    let fleet = Fleet::settled(&[100; 5]).await;
+    fleet.replica(1).set_work(FAILS);
+
+    let figures = fleet.run_for(3_600).await;
+    println!("{figures:?}");
+    assert!(figures.worst_idle < secs(10), "{figures:?}");
+    assert_eq!(fleet.shares(), [25, 0, 25, 25, 25]);
+
+    // Each of five probes moves an item there and back.
+    assert_eq!(figures.moves, 20 + 2 * 5);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_offers_after_three_failures_and_returns_by_a_single_item() {
+    for (work, run_time) in [(FAILS, 0), (Work::Panics, 0), (Work::FailsAfter(30), 30)] {
+        let fleet = Fleet::settled(&[10; 2]).await;
+        let sick = fleet.replica(0);
+        sick.set_work(work);
+        assert_eq!(fleet.run_for(3 * run_time).await.moves, 0, "{work:?}");
+
+        fleet.run_for(3).await;
+        assert_eq!(fleet.shares(), [0, 10], "{work:?}");
+        assert!(sick.status().offering_members == 1 && sick.status().is_healthy());
+
+        sick.set_work(Work::Sound);
+        fleet.run_for(60).await;
+        assert_eq!(fleet.shares(), [1, 9], "{work:?}");
+        assert_eq!(members_in(&fleet, MemberState::Probing).await, 1);
+
+        fleet.run_for(2 * run_time + 7).await;
+        assert_eq!(fleet.shares(), [5, 5], "{work:?}");
+        assert_eq!(sick.status().offering_members, 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_standby_takes_over_a_single_item() {
+    let fleet = Fleet::settled(&[1; 3]).await;
+    for _ in 0..2 {
+        let owner = fleet.shares().iter().position(|share| *share == 1).unwrap();
+        fleet.replica(owner).set_work(FAILS);
+
+        assert_eq!(fleet.run_for(3).await.moves, 1);
+        assert_eq!(progressing(&fleet), 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sick_member_keeps_and_retries_the_items_that_only_it_lists() {
+    let fleet = Fleet::settled(&[30, 20, 1, 1]).await;
+    fleet.replica(0).set_work(FAILS);
+    fleet.run_for(10).await;
+    assert_eq!(progressing(&fleet), 20);
+
+    let figures = fleet.run_for(120).await;
+    assert!(figures.starts >= 40 && figures.claim_writes == 0, "{figures:?}");
+    assert_eq!(claim_counts(&fleet).await.iter().sum::<usize>(), 30);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_healthy_minority_takes_all_items_after_a_minute() {
+    let fleet = Fleet::settled(&[20; 5]).await;
+    for replica in 0..3 {
+        fleet.replica(replica).set_work(FAILS);
+    }
+
+    fleet.run_for(80).await;
+    assert_eq!(fleet.shares(), [0, 0, 0, 10, 10]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn moves_end_if_the_work_fails_everywhere_and_a_newcomer_gets_a_share() {
+    for work in [FAILS, Work::FailsAfter(31)] {
+        for (items, members) in [(6, 1), (6, 2), (12, 5), (1, 2), (2, 4)] {
+            let mut fleet = Fleet::settled(&vec![items; members]).await;
+            for _ in 0..2 {
+                fleet.set_work(work);
+                fleet.run_for(400).await;
+
+                let figures = fleet.run_for(400).await;
+                assert!(figures.starts >= 10 * items && figures.claim_writes == 0, "{work:?}: {figures:?}");
+                assert_even(&claim_counts(&fleet).await, items);
+                fleet.start(items);
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shared_outage_moves_little_and_overloads_no_member() {
+    for (delay, max_moves) in [(0, 0), (5, 100)] {
+        let fleet = Fleet::settled(&[100; 5]).await;
+        for replica in fleet.replicas.values() {
+            replica.set_work(FAILS);
+            sleep(secs(delay)).await;
+            assert!(claim_counts(&fleet).await.iter().all(|count| *count <= 40));
+        }
+        sleep(secs(60)).await;
+        fleet.set_work(Work::Sound);
+
+        let figures = fleet.run_for(40).await;
+        assert!(figures.moves <= max_moves, "noticed {delay} s apart: {figures:?}");
+        assert_even(&fleet.shares(), 100);
+        assert_at_rest(&fleet).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_outage_soon_after_a_connection_reset_moves_nothing() {
+    for gap in [45, 150] {
+        let mut fleet = Fleet::new(0);
+        for _ in 0..4 {
+            fleet.start(20);
+            sleep(millis(250)).await;
+        }
+        fleet.run_for(100).await;
+
+        for (work, seconds) in [(Work::ResetAt(Instant::now()), gap), (FAILS, 20), (Work::Sound, 40)] {
+            fleet.set_work(work);
+            assert_eq!(fleet.run_for(seconds).await.moves, 0, "{work:?}, with a gap of {gap} s");
+        }
+        assert_eq!(members_in(&fleet, MemberState::Healthy).await, 4);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_newcomer_takes_only_an_even_share_if_the_work_fails_slowly_everywhere() {
+    let mut fleet = Fleet::settled(&[9; 2]).await;
+    fleet.set_work(Work::FailsAfter(127));
+    fleet.run_for(600).await;
+    assert_eq!(members_in(&fleet, MemberState::Offering).await, 2);
+
+    fleet.start(9);
+    fleet.set_work(Work::FailsAfter(127));
+    assert_eq!(fleet.run_for(600).await.moves, 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn items_that_are_broken_everywhere_do_not_keep_the_fleet_moving() {
+    for broken in [1, 20, 30, 40] {
+        let fleet = Fleet::settled(&[60; 4]).await;
+        fleet.set_work(Work::BrokenItems(broken));
+        fleet.run_for(500).await;
+
+        assert_eq!(fleet.run_for(300).await.moves, 0, "{broken} broken items");
+        assert_eq!(progressing(&fleet), 60 - broken);
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Run {
+    Fails,
+    FailsAfter(u64),
+    Succeeds,
+    IsStopped,
+    IsLost,
+}
+
+/// Returns `true` if a member with one item offers. The item hangs after these `runs`.
+async fn offers_after(runs: &'static [Run]) -> bool {
+    let (_service, [node, operator]) = service_with_nodes().await;
+    let admin = operator.admin().grace(Duration::ZERO);
+    let started = Arc::new(AtomicUsize::new(0));
+
+    let work = async move |item: OwnedItem| {
+        match runs.get(started.fetch_add(1, Ordering::SeqCst)) {
+            Some(Run::Succeeds) => return Ok(()),
+            Some(Run::Fails) => return Err("broken".into()),
+            Some(Run::FailsAfter(seconds)) => return timeout(secs(*seconds), pending()).await?,
+            Some(Run::IsStopped) => {
+                admin.ask_to_release(Recipe::Partition, item.name(), "ops").await?;
+            }
+            Some(Run::IsLost) => {
+                tokio::spawn(async move { admin.force_release(Recipe::Partition, "one/a", "ops").await });
+            }
+            None => {}
+        }
+        item.unless_stopped(pending()).await?
+    };
+
+    let mut status = node.status();
+    let offered = status.wait_for(|status| status.offering_members == 1);
+    let partition = node.group("one").partition(["a"]).unwrap();
+    timeout(secs(1_000), partition.run(offered, work)).await.is_ok()
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_failures_count_and_only_a_success_resets_the_count() {
+    use Run::*;
+
+    assert!(offers_after(&[Fails, Fails, Fails]).await);
+    assert!(offers_after(&[Fails, IsStopped, Fails, IsLost, Fails]).await);
+
+    assert!(!offers_after(&[Fails, Fails, IsStopped, IsLost]).await);
+    assert!(!offers_after(&[Fails, Fails, Succeeds, Fails, Fails]).await);
+    assert!(!offers_after(&[Fails, Fails, FailsAfter(71), Fails]).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn long_runs_count_only_if_they_look_like_timeouts() {
+    use Run::*;
+
+    assert!(offers_after(&[FailsAfter(400), FailsAfter(60), FailsAfter(5)]).await);
+    assert!(offers_after(&[FailsAfter(127), FailsAfter(130), FailsAfter(127)]).await);
+
+    assert!(!offers_after(&[FailsAfter(200), FailsAfter(90), FailsAfter(150)]).await);
+    assert!(!offers_after(&[FailsAfter(301); 3]).await);
+}

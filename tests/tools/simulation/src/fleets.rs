@@ -1,0 +1,200 @@
+//! Simulation of a partition on a changing fleet.
+//!
+//! Replicas join, leave, die, lose their connections, change their lists and fall sick. No item may
+//! have two owners. After the last fault, the fleet must become complete and quiet, and then also
+//! even once the lists are equal.
+
+use std::collections::BTreeMap;
+use std::panic::catch_unwind;
+use std::time::Duration;
+
+use leasehold_fixtures::fleet::{Fleet, Work};
+use leasehold_memory::{Fault, Operation};
+use leasehold_testkit::SeededRng;
+use tokio::time::sleep;
+
+use crate::run::runtime_of_any_build;
+
+const MAX_REPLICAS: usize = 7;
+
+/// The minutes until a sick member is back: its longest rest, and its longest probe.
+const RECOVERY_MINUTES: usize = 32 + 5;
+
+#[derive(Debug, Clone, Copy)]
+enum Trouble {
+    Join,
+    Leave,
+    Kill,
+    Cut,
+    LostNotifications,
+    Heal,
+    Outage,
+    FaultyClaims,
+    SlowWrites,
+    List(usize),
+    Work(Work),
+    SharedWork(Work),
+}
+
+struct Deployment {
+    rng: SeededRng,
+    fleet: Fleet,
+    items: usize,
+    /// The lengths of the changed lists, by replica.
+    lists: BTreeMap<usize, usize>,
+}
+
+/// Simulates the fleet of `seed`.
+///
+/// # Errors
+/// A description of the broken promise, and of the faults before.
+pub fn run_fleet(seed: u64) -> Result<(), String> {
+    let run = || {
+        runtime_of_any_build(seed).block_on(async {
+            let mut deployment = Deployment::new(seed);
+            let troubles: Vec<_> = (0..deployment.rng.between(1, 25)).map(|_| deployment.draw()).collect();
+            for trouble in &troubles {
+                sleep(Duration::from_millis(deployment.rng.pick(&[10, 300, 3_000, 12_000, 40_000]))).await;
+                deployment.suffer(*trouble);
+            }
+
+            deployment.check().await.map_err(|problem| format!("{problem}, after {troubles:?}"))
+        })
+    };
+    catch_unwind(run).map_err(|_| "the fleet has panicked")?
+}
+
+impl Deployment {
+    fn new(seed: u64) -> Self {
+        let rng = SeededRng::for_purpose(seed, 1);
+        let items = rng.pick(&[1, 3, 8, 25]);
+
+        let mut fleet = Fleet::new(seed);
+        for _ in 0..rng.between(1, 5) {
+            fleet.start(items);
+        }
+        Self { rng, fleet, items, lists: BTreeMap::new() }
+    }
+
+    fn draw(&self) -> Trouble {
+        let work = self.rng.pick(&[
+            Work::Sound,
+            Work::FailsAfter(0),
+            Work::FailsAfter(10),
+            Work::Panics,
+            Work::BrokenItems(self.rng.index(self.items)),
+        ]);
+        self.rng.pick(&[
+            Trouble::Join,
+            Trouble::Join,
+            Trouble::Leave,
+            Trouble::Kill,
+            Trouble::Cut,
+            Trouble::LostNotifications,
+            Trouble::Heal,
+            Trouble::Outage,
+            Trouble::FaultyClaims,
+            Trouble::SlowWrites,
+            Trouble::List(self.rng.index(2 * self.items)),
+            Trouble::List(self.rng.index(2 * self.items)),
+            Trouble::Work(work),
+            Trouble::Work(work),
+            Trouble::SharedWork(work),
+        ])
+    }
+
+    fn suffer(&mut self, trouble: Trouble) {
+        let live: Vec<_> = self.fleet.replicas.keys().copied().collect();
+        let number = self.rng.pick(&live);
+        let replica = self.fleet.replica(number);
+
+        match trouble {
+            Trouble::Join if live.len() == MAX_REPLICAS => {}
+            Trouble::Leave | Trouble::Kill if live.len() == 1 => {}
+            Trouble::Join => {
+                self.fleet.start(self.items);
+            }
+            Trouble::Leave => self.fleet.stop(number),
+            Trouble::Kill => self.fleet.kill(number),
+            Trouble::Cut => replica.link.cut(),
+            Trouble::LostNotifications => replica.link.drop_notifications(),
+            Trouble::Heal => self.heal(),
+            Trouble::Outage => self.fleet.service.pause_for(self.rng.millis(30_000)),
+            Trouble::FaultyClaims => self.disturb_claims(),
+            Trouble::SlowWrites => self.fleet.delay_writes(1_500),
+            Trouble::List(items) => {
+                replica.set_items(items);
+                self.lists.insert(number, items);
+            }
+            Trouble::Work(work) => replica.set_work(work),
+            Trouble::SharedWork(work) => self.fleet.set_work(work),
+        }
+    }
+
+    fn disturb_claims(&self) {
+        let rng = self.rng.clone();
+        self.fleet.service.on_call(move |call| {
+            if call.operation != Operation::UpdateEntry {
+                return Fault::None;
+            }
+            let late = Fault::DeliverLate(rng.millis(20_000));
+            rng.pick(&[Fault::None, Fault::Deny, Fault::LoseRequest, Fault::LoseReply, late])
+        });
+    }
+
+    fn heal(&self) {
+        self.fleet.delay_writes(self.rng.pick(&[5, 300]));
+        for replica in self.fleet.replicas.values() {
+            replica.link.heal();
+        }
+    }
+
+    async fn check(&self) -> Result<(), String> {
+        self.heal();
+        self.fleet.set_work(Work::Sound);
+        let lengths = self.fleet.replicas.keys().map(|number| self.lists.get(number).unwrap_or(&self.items));
+        self.check_complete_and_quiet(*lengths.max().expect("a replica is left")).await?;
+
+        for replica in self.fleet.replicas.values() {
+            replica.set_items(self.items);
+        }
+        self.check_complete_and_quiet(self.items).await?;
+
+        let shares = self.fleet.shares();
+        let even = self.items / shares.len()..=self.items.div_ceil(shares.len());
+        if !shares.iter().all(|share| even.contains(share)) {
+            return Err(format!("the shares are uneven: {shares:?}"));
+        }
+        Ok(())
+    }
+
+    async fn check_complete_and_quiet(&self, items: usize) -> Result<(), String> {
+        let statuses = || self.fleet.replicas.values().map(|replica| replica.status());
+
+        self.fleet.run_for(60).await;
+        for _ in 0..RECOVERY_MINUTES {
+            let is_any_sick = statuses().any(|status| status.offering_members > 0);
+            self.fleet.run_for(60).await;
+            if !is_any_sick {
+                break;
+            }
+        }
+
+        let figures = self.fleet.run_for(40).await;
+        if figures.starts + figures.writes > 0 {
+            return Err(format!("the fleet is not quiet: {figures:?}"));
+        }
+
+        let shares = self.fleet.shares();
+        if shares.iter().sum::<usize>() != items {
+            return Err(format!("the shares of {items} items are {shares:?}"));
+        }
+
+        match statuses()
+            .find(|status| !status.is_healthy() || status.unclaimed_items + status.offering_members > 0)
+        {
+            Some(status) => Err(format!("a status still shows a problem: {status:?}")),
+            None => Ok(()),
+        }
+    }
+}
