@@ -72,10 +72,16 @@ behind_a_session_pool() {
 # The last two modules check times, so they get the machine for themselves.
 processes() {
     local status=0
-    tests_in tests/system --skip={application,byte_sweep,data_sync,recovery,cut_from_quorum}:: || status=$?
+    tests_in tests/system --skip={application,byte_sweep,data_sync,partition_traffic,recovery,cut_from_quorum}:: || status=$?
     all_tests --test system -- recovery:: || status=$?
     all_tests --test system -- cut_from_quorum:: || status=$?
     return "$status"
+}
+
+# Runs partitions with 100 members, and prints their figures.
+fleets() {
+    cargo test "${without_tools[@]}" --test={engine,system} -- --ignored --nocapture --test-threads=1 \
+        partition::shares:: work::partition_traffic::
 }
 
 # kubernetes VERSION
@@ -193,6 +199,7 @@ nightly kubernetes 'kubernetes testkit fixtures' kubernetes 1.34.3
 nightly kubernetes-oldest 'kubernetes testkit fixtures' kubernetes 1.29.4
 nightly clients 'etcd zookeeper redis' all_tests --test={etcd,zookeeper,redis}_backend -- interop:: redis_py::
 nightly processes 'leasehold memory etcd zookeeper redis postgres' processes
+nightly fleets 'etcd zookeeper' fleets
 nightly tables '' tables
 nightly cli 'leasehold etcd postgres sqlite kubernetes cli' tests_in crates/leasehold-cli --skip unfit_servers::
 nightly unfit-servers 'etcd zookeeper postgres cli' unfit_servers

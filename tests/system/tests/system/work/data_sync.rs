@@ -1,8 +1,9 @@
 //! The example `data_sync`: fifty tenants on three replicas, through a series of faults.
 
 use std::path::Path;
+use std::time::Duration;
 
-use leasehold::admin::Recipe;
+use leasehold::admin::{ClaimsInfo, MemberState, Recipe};
 use leasehold_fixtures::process::Worker;
 use leasehold_fixtures::servers::{Server, Service};
 use leasehold_fixtures::until;
@@ -65,10 +66,19 @@ async fn all_tenants_advance_after_each_fault<S: Service>((server, url): (Server
         })
         .await;
     };
-    let start = || {
-        let program = env!("CARGO_BIN_EXE_leasehold-test-data-sync");
-        Worker::start(program, [url.as_str(), directory.path().to_str().unwrap()])
+    let wait_for_claims = async |condition: fn(&[ClaimsInfo]) -> bool| {
+        until(async || {
+            let members = observer.admin().contenders(Recipe::Group, "order-sync").await.unwrap();
+            let claims: Vec<_> = members.into_iter().filter_map(|member| member.details?.claims).collect();
+            condition(&claims)
+        })
+        .await;
     };
+    let start_in = |directory: &Path| {
+        let program = env!("CARGO_BIN_EXE_leasehold-test-data-sync");
+        Worker::start(program, [url.as_str(), directory.to_str().unwrap()])
+    };
+    let start = || start_in(directory.path());
 
     // The first replica creates the files.
     let mut replicas = vec![start()];
@@ -106,6 +116,25 @@ async fn all_tenants_advance_after_each_fault<S: Service>((server, url): (Server
     until(async || databases.count("target.orders") > copied).await;
     replicas[1].kill().await;
     databases.assert_all_advance("SIGKILL").await;
+
+    wait_for_claims(|all| all.iter().all(|claims| !claims.is_new && claims.count == TENANTS / 2)).await;
+    databases.assert_all_advance("the settling time").await;
+    let before = databases.tokens();
+    for _ in 0..8 {
+        let mut crashing = start();
+        sleep(Duration::from_secs(2)).await;
+        crashing.kill().await;
+        databases.assert_all_advance("a round of a crash loop").await;
+    }
+    assert_eq!(databases.tokens(), before, "the crash loop has interrupted tenants");
+
+    // This replica has its own target, in which each claim fails.
+    let damaged = tempfile::tempdir().unwrap();
+    let target = Connection::open(damaged.path().join("target.db")).unwrap();
+    target.execute_batch("CREATE TABLE checkpoints (wrong TEXT)").unwrap();
+    let _sick = start_in(damaged.path());
+    wait_for_claims(|all| all.iter().any(|claims| claims.state == MemberState::Offering)).await;
+    databases.assert_all_advance("the join of a sick replica").await;
 }
 
 #[tokio::test]

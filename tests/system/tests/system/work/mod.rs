@@ -2,6 +2,7 @@
 
 mod data_sync;
 mod outage;
+mod partition_traffic;
 
 use std::time::Duration;
 
