@@ -8,7 +8,7 @@ use leasehold::CancellationToken;
 use leasehold::admin::Recipe;
 use leasehold::group::OwnedItem;
 use leasehold_fixtures::servers::{Server, Service};
-use leasehold_fixtures::until;
+use leasehold_fixtures::until_within;
 use leasehold_testkit::proxy::Proxy;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -17,6 +17,9 @@ use super::{etcd, zookeeper};
 
 const ITEMS_PER_MEMBER: usize = 20;
 const TTL_SECONDS: u64 = 30;
+
+/// The time for a start of all members at once. They share a single driver thread.
+const PATIENCE: Duration = Duration::from_secs(600);
 
 /// The period of a session's renewals and checks.
 const PERIOD: Duration = Duration::from_secs(TTL_SECONDS / 3);
@@ -32,13 +35,13 @@ async fn bytes_of_a_leave<S: Service>((server, url): (Server<S>, String), member
     let admin = leasehold::connect(&url).await.unwrap().admin();
     let wait_until_even = async |count: usize| {
         let even = items / count..=items.div_ceil(count);
-        until(async || {
+        until_within(PATIENCE, async || {
             let listed = admin.contenders(Recipe::Group, "a").await.unwrap();
             let shares: Vec<_> = listed.into_iter().filter_map(|member| member.details?.claims).collect();
             shares.len() == count && shares.iter().all(|share| even.contains(&share.count))
         })
         .await;
-        until(async || Arc::strong_count(&running) == items + 1).await;
+        until_within(PATIENCE, async || Arc::strong_count(&running) == items + 1).await;
     };
 
     let mut runs = JoinSet::new();
@@ -55,8 +58,8 @@ async fn bytes_of_a_leave<S: Service>((server, url): (Server<S>, String), member
             item.unless_stopped(pending()).await?
         };
         runs.spawn(async move { partition.settling_time(Duration::ZERO).run(stop.cancelled(), work).await });
-        wait_until_even(stops.len()).await;
     }
+    wait_until_even(members).await;
     sleep(2 * PERIOD).await;
 
     let before = bytes();
