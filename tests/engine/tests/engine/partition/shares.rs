@@ -1,5 +1,6 @@
 //! Joins, leaves, crashes and differing lists, with sound work.
 
+use leasehold::admin::Mode;
 use leasehold_fixtures::fleet::{TTL, Work, group_path};
 use tokio::time::{sleep, timeout};
 
@@ -189,4 +190,11 @@ async fn a_watcher_sees_no_event_for_changed_claims() {
     fleet.replica(1).set_items(0);
     timeout(secs(10), members.next()).await.unwrap_err();
     assert_eq!(fleet.shares(), [10, 0]);
+}
+
+/// Version 0.2 leaves a share to each member in the exclusive mode.
+#[tokio::test(start_paused = true)]
+async fn a_member_joins_in_the_mode_that_version_0_2_does_not_count() {
+    let fleet = Fleet::settled(&[1]).await;
+    assert_eq!(fleet.service.entries(&group_path())[0].mode, Mode::Shared);
 }
