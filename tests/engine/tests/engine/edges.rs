@@ -146,6 +146,31 @@ async fn shutdown_does_not_count_rejected_callers() {
     assert!(service.is_empty());
 }
 
+/// A shutdown wakes one task after the other. If its thread is preempted, a holder can release
+/// before the next waiter is woken. Here, the waiters likewise find both events at once.
+#[tokio::test(start_paused = true)]
+async fn no_waiter_is_granted_after_a_shutdown_has_begun() {
+    // Each waiter looks at the events in a random order.
+    const LOCKS: usize = 100;
+
+    let (service, [holder, node]) = service_with_nodes().await;
+    let mut guards = Vec::new();
+    let mut waiters = Vec::new();
+    for name in (0..LOCKS).map(|number| number.to_string()) {
+        guards.push(holder.mutex(&name).lock().await.unwrap());
+        let mutex = node.mutex(&name);
+        waiters.push(tokio::spawn(async move { mutex.lock().await }));
+    }
+    wait_until_idle().await;
+
+    assert!(service.expire_session(session_of(&holder).unwrap()));
+    node.shutdown(secs(5)).await.unwrap();
+
+    for waiter in waiters {
+        assert_eq!(waiter.await.unwrap().unwrap_err().kind(), ErrorKind::Closed);
+    }
+}
+
 /// The lock is lost after the grant, before the caller's task runs again.
 #[tokio::test(start_paused = true)]
 async fn work_is_not_begun_under_a_lock_that_is_lost() {

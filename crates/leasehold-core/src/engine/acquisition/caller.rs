@@ -115,6 +115,11 @@ impl<'a> Caller<'a> {
         self.acquisition.options().only_if_free
     }
 
+    /// Returns `true` once the coordinator has begun to shut down.
+    pub(super) fn is_shut_down(&self) -> bool {
+        self.acquisition.engine.draining.is_cancelled()
+    }
+
     pub(super) fn has_result(&self) -> bool {
         self.reply.is_none()
     }

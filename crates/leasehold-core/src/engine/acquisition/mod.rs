@@ -24,8 +24,10 @@
 //!    task starts before it creates the entry, so it can clean up after a cancellation at any time.
 //!    Dropping needs no runtime and never blocks.
 //! 3. **A wake-up proves nothing.** After each wait, the task asks the rule again.
-//! 4. **A grant has three conditions**, checked in this order:
+//! 4. **A grant has four conditions**, checked in this order:
 //!    - The rule grants the entry, in a state of the queue that contains the entry.
+//!    - No shutdown has begun. A shutdown wakes its tasks in turn, so a holder can release before
+//!      this task is woken.
 //!    - The session is alive: by the local clock, the service cannot have expired it yet.
 //!    - The caller is still waiting. Otherwise the grant is dropped, which withdraws the entry.
 //!
@@ -105,6 +107,7 @@ async fn wait_for_grant(entry: &mut QueueEntry, caller: &mut Caller<'_>) -> Resu
     loop {
         // 3. Ask the rule.
         match waiter.ask_rule(caller).await? {
+            Decision::Granted if caller.is_shut_down() => return Err(AttemptEnded),
             // Check the session after the rule, so that an expired session never gets a grant.
             Decision::Granted if entry.live.liveness().is_alive() => return Ok(waiter.accept_grant()),
             // The session or the entry is lost.
