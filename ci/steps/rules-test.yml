@@ -49,3 +49,15 @@ tests:
     promql_expr_test:
       - { expr: 'count(ALERTS{alertstate="firing",job="fast"})', eval_time: 10m, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",job="slow"})', eval_time: 60m, exp_samples: [{ value: 1 }] }
+  # An alert names its job, and only this job.
+  - interval: 1m
+    input_series:
+      - { series: 'leasehold_occurrences_total{schedule="report",outcome="failed"}', values: 0x20 1x10 }
+      - { series: 'leasehold_occurrences_total{schedule="cleanup",outcome="failed"}', values: 0x30 }
+    alert_rule_test:
+      - alertname: LeaseholdScheduleFailed
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: { schedule: report, outcome: failed, severity: warning }
+            exp_annotations:
+              summary: The scheduled job report has failed, and gets no further attempt. Run leasehold schedule ls.

@@ -49,7 +49,7 @@ groups:
               unless last_over_time(leasehold_occurrences_total[1d] offset 10m))
         labels: { severity: warning }
         annotations:
-          summary: A scheduled job has failed, and gets no further attempt. Run leasehold schedule ls.
+          summary: The scheduled job {{ $labels.schedule }} has failed, and gets no further attempt. Run leasehold schedule ls.
       - alert: LeaseholdScheduleLate # a job without replicas has no metrics; monitor leasehold schedule ls
         expr: |
           leasehold_late_schedules > 0
@@ -60,7 +60,7 @@ groups:
               unless last_over_time(leasehold_occurrences_total[1d] offset 10m))
         labels: { severity: warning }
         annotations:
-          summary: A scheduled job is more than a minute late, or was skipped. Run leasehold schedule ls.
+          summary: The scheduled job {{ $labels.schedule }} is more than a minute late, or was skipped. Run leasehold schedule ls.
       - alert: LeaseholdRenewalLate
         expr: |
           increase(leasehold_late_renewals_total[10m]) > 0

@@ -131,5 +131,7 @@ pub mod register {
 
 /// The runs of a [`Schedule`], and its description for operators.
 pub mod schedule {
-    pub use crate::recipes::schedule::{FinishedRun, Run, ScheduleInfo, ScheduleState, Skipped, StartedRun};
+    pub use crate::recipes::schedule::{
+        FinishedRun, ReplicaTimetable, Run, ScheduleInfo, ScheduleState, Skipped, StartedRun,
+    };
 }

@@ -25,6 +25,7 @@ pub mod hooks;
 pub mod mutex;
 #[cfg(target_os = "linux")]
 pub mod operators;
+mod poll_switch;
 pub mod polls;
 #[cfg(target_os = "linux")]
 mod ports;
@@ -37,6 +38,7 @@ pub mod store_faults;
 mod test_timeout;
 mod tries;
 
+pub use poll_switch::PollSwitch;
 #[cfg(target_os = "linux")]
 pub use ports::Port;
 pub use seeded_rng::SeededRng;

@@ -27,6 +27,9 @@ pub enum LossReason {
     /// The work of a leader or of an item did not return within its [grace
     /// period](crate::Election::grace) after a stop request. The lock becomes free a TTL later.
     GracePassed,
+    /// The application did not poll a [schedule](crate::Schedule::run) for a minute, after the
+    /// grant or while a run was due. No work was running, and a standby takes over at once.
+    NotPolled,
     /// The coordinator was shut down, or its last handle was dropped, during the hold.
     ShutDown,
     /// The guard was released or dropped.
@@ -46,6 +49,7 @@ impl LossReason {
             LossReason::GracePassed | LossReason::ShutDown => {
                 "stop the work at its cancellation token, or extend the grace period"
             }
+            LossReason::NotPolled => "look for blocking code or a deadlock on the application's runtime",
             LossReason::DriverGone => "let a custom runtime outlive the coordinator",
             LossReason::DeadlinePassed | LossReason::Released => return None,
         })
@@ -62,6 +66,7 @@ impl fmt::Display for LossReason {
             LossReason::FalseGrant => "the service does not confirm the grant: a notification was false",
             LossReason::MaxHoldPassed => "the maximum hold time has passed",
             LossReason::GracePassed => "the work did not stop within its grace period",
+            LossReason::NotPolled => "the application did not poll the schedule for a minute",
             LossReason::ShutDown => "the coordinator was shut down",
             LossReason::Released => "it was released",
             LossReason::DriverGone => "the session's driver is gone",

@@ -2,8 +2,9 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
+use humantime::format_rfc3339_seconds;
 use tokio::runtime::Handle;
 
 use super::Delivery;
@@ -72,6 +73,50 @@ pub enum Alert {
         /// The backend name.
         backend: &'static str,
     },
+    /// An occurrence of a [`Schedule`](crate::Schedule) has begun, has not succeeded, and gets no
+    /// further attempt.
+    #[non_exhaustive]
+    OccurrenceFailed {
+        /// The name of the job.
+        name: Arc<str>,
+        /// The backend name.
+        backend: &'static str,
+        /// The due time of the occurrence.
+        due: SystemTime,
+    },
+    /// A run of a [`Schedule`](crate::Schedule) has not started a minute after its time, for
+    /// example because the previous run hangs.
+    #[non_exhaustive]
+    ScheduleLate {
+        /// The name of the job.
+        name: Arc<str>,
+        /// The backend name.
+        backend: &'static str,
+        /// The time at which the run should have started.
+        due: SystemTime,
+    },
+    /// The leader of a [`Schedule`](crate::Schedule) has a different timetable than this replica.
+    /// This is normal during a deploy that changes the timetable.
+    #[non_exhaustive]
+    TimetableNotInForce {
+        /// The name of the job.
+        name: Arc<str>,
+        /// The backend name.
+        backend: &'static str,
+        /// This replica's timetable, as text.
+        own: String,
+        /// The leader's timetable, as text.
+        in_force: String,
+    },
+    /// The stored state of a [`Schedule`](crate::Schedule) is gone, with any pause and any due run.
+    /// The job starts afresh.
+    #[non_exhaustive]
+    ScheduleStateLost {
+        /// The name of the job.
+        name: Arc<str>,
+        /// The backend name.
+        backend: &'static str,
+    },
 }
 
 impl fmt::Display for Alert {
@@ -93,6 +138,26 @@ impl fmt::Display for Alert {
             Alert::ItemsOffered { name, backend } => {
                 write!(f, "this member of {name:?} on {backend} offers its items, because their work fails")
             }
+            Alert::OccurrenceFailed { name, backend, due } => {
+                write!(
+                    f,
+                    "{name:?} on {backend} has given up the occurrence of {}",
+                    format_rfc3339_seconds(*due)
+                )
+            }
+            Alert::ScheduleLate { name, backend, due } => {
+                write!(f, "the run of {name:?} on {backend} for {} is late", format_rfc3339_seconds(*due))
+            }
+            Alert::TimetableNotInForce { name, backend, own, in_force } => write!(
+                f,
+                "the timetable {own:?} of {name:?} on {backend} is not in force, because the leader has \
+                 {in_force:?}; deploy the change everywhere, or give each timetable its own name"
+            ),
+            Alert::ScheduleStateLost { name, backend } => write!(
+                f,
+                "the stored state of {name:?} on {backend} is gone, with any pause and any due run; \
+                 look for a deletion, or a restart without data"
+            ),
         }
     }
 }
@@ -117,7 +182,7 @@ pub struct Alerts {
 }
 
 impl Alerts {
-    /// Sends session alerts to `hook`. [`held_longer_than`](Alerts::held_longer_than) adds alerts
+    /// Sends the alerts to `hook`. [`held_longer_than`](Alerts::held_longer_than) adds alerts
     /// for long holds.
     ///
     /// The hooks of all coordinators run on a single thread, in the order of the alerts. A blocked

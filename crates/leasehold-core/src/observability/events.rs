@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tracing::field::display;
-use tracing::{Instrument, debug, debug_span, info, warn};
+use tracing::{Instrument, debug, debug_span, error, info, warn};
 
 use super::report_queue::EVENTS;
 use super::span::is_debug_enabled;
@@ -205,20 +205,26 @@ pub(super) fn done_after_stop(reporter: &Reporter, token: FencingToken) {
     });
 }
 
-pub(super) fn schedule_event(reporter: &Reporter, token: FencingToken, event: ScheduleEvent) {
+pub(super) fn schedule_event(reporter: &Reporter, event: ScheduleEvent) {
     let time = |time| display(humantime::format_rfc3339_millis(time));
     lock_event(reporter, move |lock, kind, backend| match event {
-        ScheduleEvent::Started { due, attempt, delay, .. } => {
+        ScheduleEvent::Joined { timetable, due } => {
+            info!(target: TARGET, lock, kind, backend, timetable, due = time(due), "schedule started");
+        }
+        ScheduleEvent::CountsSeconds { timetable } => {
+            warn!(target: TARGET, lock, kind, backend, timetable, "first field counts seconds");
+        }
+        ScheduleEvent::Started { token, due, attempt, delay, .. } => {
             let due = time(due);
             let delay = delay.as_secs_f64();
             info!(target: TARGET, lock, kind, backend, %token, due, number = attempt, delay, "run started");
         }
-        ScheduleEvent::Succeeded { due, attempt } => {
+        ScheduleEvent::Succeeded { token, due, attempt } => {
             let due = time(due);
             info!(target: TARGET, lock, kind, backend, %token, due, number = attempt, "occurrence succeeded");
         }
         ScheduleEvent::Failed { due, attempts } => {
-            warn!(target: TARGET, lock, kind, backend, due = time(due), attempts, "occurrence failed");
+            error!(target: TARGET, lock, kind, backend, due = time(due), attempts, "occurrence failed");
         }
         ScheduleEvent::Skipped { first, last } => {
             warn!(target: TARGET, lock, kind, backend, first = time(first), last = time(last), "occurrences skipped");
@@ -226,6 +232,10 @@ pub(super) fn schedule_event(reporter: &Reporter, token: FencingToken, event: Sc
         ScheduleEvent::Late { due } => {
             warn!(target: TARGET, lock, kind, backend, due = time(due), "schedule late");
         }
+        ScheduleEvent::TimetableNotInForce { own, in_force } => {
+            warn!(target: TARGET, lock, kind, backend, timetable = own, in_force, "timetable not in force");
+        }
+        ScheduleEvent::StateLost => warn!(target: TARGET, lock, kind, backend, "schedule state lost"),
     });
 }
 

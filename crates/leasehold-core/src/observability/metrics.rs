@@ -29,7 +29,7 @@ const SESSION_CHANGES: &str = "leasehold_session_changes_total";
 const ALERTS: &str = "leasehold_alerts_total";
 
 /// The values of the label `reason`.
-const LOSS_REASONS: [LossReason; 9] = [
+const LOSS_REASONS: [LossReason; 10] = [
     LossReason::DeadlinePassed,
     LossReason::SessionEnded,
     LossReason::EntryRemoved,
@@ -37,6 +37,7 @@ const LOSS_REASONS: [LossReason; 9] = [
     LossReason::FalseGrant,
     LossReason::MaxHoldPassed,
     LossReason::GracePassed,
+    LossReason::NotPolled,
     LossReason::ShutDown,
     LossReason::DriverGone,
 ];
@@ -91,13 +92,8 @@ pub(super) fn start_at_zero(origin: Origin) {
             start(Series::counter(WORK_FAILURES, &[backend, ("kind", kind.segment()), ("cause", cause)]));
         }
     }
-    for outcome in ["succeeded", "failed", "skipped"] {
-        start(Series::counter(OCCURRENCES, &[backend, ("outcome", outcome)]));
-    }
 
     start(Series::counter(LATE_RENEWALS, &[backend]));
-    start(Series::counter(LATE_RUNS, &[backend]));
-    start(Series::gauge(LATE_SCHEDULES, &[backend]));
     start(Series::gauge(UNCLAIMED_ITEMS, &[backend]));
     start(Series::gauge(OFFERING_MEMBERS, &[backend]));
     start(Series::gauge(WITHDRAWALS, &[backend]));
@@ -148,17 +144,28 @@ pub(super) fn work_failed(reporter: &Reporter, failure: &WorkFailure) {
     Series::counter(WORK_FAILURES, &labels).add(reporter.origin.delivery, 1);
 }
 
-pub(super) fn schedule_event(reporter: &Reporter, event: ScheduleEvent) {
+pub(super) fn schedule_event(reporter: &Reporter, event: &ScheduleEvent) {
     let backend = ("backend", reporter.backend());
     let settled = |outcome| Series::counter(OCCURRENCES, &[backend, ("outcome", outcome)]);
-    let series = match event {
-        ScheduleEvent::Started { is_late: true, .. } => Series::counter(LATE_RUNS, &[backend]),
-        ScheduleEvent::Succeeded { .. } => settled("succeeded"),
-        ScheduleEvent::Failed { .. } => settled("failed"),
-        ScheduleEvent::Skipped { .. } => settled("skipped"),
-        ScheduleEvent::Started { .. } | ScheduleEvent::Late { .. } => return,
-    };
-    series.add(reporter.origin.delivery, 1);
+    let late_runs = Series::counter(LATE_RUNS, &[backend]);
+    let add =
+        |series: Series, change| series.of_schedule(&reporter.name).add(reporter.origin.delivery, change);
+
+    match event {
+        // See `start_at_zero`.
+        ScheduleEvent::Joined { .. } => {
+            for outcome in ["succeeded", "failed", "skipped"] {
+                add(settled(outcome), 0);
+            }
+            add(late_runs, 0);
+            add_late_schedules(reporter, 0);
+        }
+        ScheduleEvent::Started { is_late: true, .. } => add(late_runs, 1),
+        ScheduleEvent::Succeeded { .. } => add(settled("succeeded"), 1),
+        ScheduleEvent::Failed { .. } => add(settled("failed"), 1),
+        ScheduleEvent::Skipped { .. } => add(settled("skipped"), 1),
+        _ => {}
+    }
 }
 
 /// A count in a gauge, until dropped.
@@ -200,8 +207,9 @@ pub(super) fn track_long_waiter(reporter: &Reporter) -> Tracked {
     Tracked::begin(LONG_WAITERS, reporter.origin, Some(reporter.kind))
 }
 
-pub(super) fn track_late_schedule(reporter: &Reporter) -> Tracked {
-    Tracked::begin(LATE_SCHEDULES, reporter.origin, None)
+pub(super) fn add_late_schedules(reporter: &Reporter, change: i64) {
+    let series = Series::gauge(LATE_SCHEDULES, &[("backend", reporter.backend())]);
+    series.of_schedule(&reporter.name).add(reporter.origin.delivery, change);
 }
 
 pub(super) fn add_unclaimed_items(origin: Origin, change: i64) {

@@ -5,7 +5,7 @@
 //! `leasehold` enables `tracing` by default. [`Alerts`] and [`Status`] are always available.
 //!
 //! Metrics count for the whole process. The lock name is not a label, to keep the number of series
-//! small. The events have the name.
+//! small. The events have the name. Only the three metrics of schedules have it too.
 //!
 //! Fields and labels never contain entry values or credentials. Error fields contain the errors
 //! that the application gets, which may name hosts but never passwords. The event `work failed` has
@@ -46,6 +46,7 @@ mod events;
 mod metrics;
 mod partition;
 mod report_queue;
+mod schedule;
 #[cfg(feature = "metrics")]
 mod series;
 mod session;
@@ -54,7 +55,7 @@ mod span;
 pub(crate) mod status;
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use crate::contract::contenders::AttemptId;
 use crate::contract::fencing_token::FencingToken;
@@ -76,6 +77,7 @@ pub(crate) use events::signal_handler_failed;
 pub(crate) use events::{CallerSpan, Span, in_current_span, loop_stalled};
 pub(crate) use partition::PartitionEvent;
 pub use report_queue::dropped_reports;
+pub(crate) use schedule::ScheduleEvent;
 pub(crate) use session::{
     SessionObserver, risky_setup, session_closed, session_lost, session_refused, ttl_shortened,
 };
@@ -99,35 +101,6 @@ pub(crate) struct LongWait {
     pub(crate) is_own_process: bool,
 }
 
-/// A step of a schedule.
-#[cfg_attr(not(feature = "tracing"), allow(dead_code))]
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ScheduleEvent {
-    Started {
-        due: SystemTime,
-        attempt: u32,
-        delay: Duration,
-        is_late: bool,
-    },
-    Succeeded {
-        due: SystemTime,
-        attempt: u32,
-    },
-    /// The occurrence has failed, and gets no further attempt.
-    Failed {
-        due: SystemTime,
-        attempts: u32,
-    },
-    Skipped {
-        first: SystemTime,
-        last: SystemTime,
-    },
-    /// The run of this time has not started.
-    Late {
-        due: SystemTime,
-    },
-}
-
 /// Returns the name of a loss reason, for fields and labels.
 #[cfg_attr(not(any(feature = "tracing", feature = "metrics")), allow(dead_code))]
 fn reason_name(reason: LossReason) -> &'static str {
@@ -139,6 +112,7 @@ fn reason_name(reason: LossReason) -> &'static str {
         LossReason::FalseGrant => "false_grant",
         LossReason::MaxHoldPassed => "max_hold_passed",
         LossReason::GracePassed => "grace_passed",
+        LossReason::NotPolled => "not_polled",
         LossReason::ShutDown => "shut_down",
         LossReason::Released => "released",
         LossReason::DriverGone => "driver_gone",
@@ -318,16 +292,6 @@ impl Reporter {
     /// Reports that a job has returned `Ok` after a stop request.
     pub(crate) fn done_after_stop(&self, token: FencingToken) {
         events::done_after_stop(self, token);
-    }
-
-    pub(crate) fn schedule_event(&self, token: FencingToken, event: ScheduleEvent) {
-        metrics::schedule_event(self, event);
-        events::schedule_event(self, token, event);
-    }
-
-    /// Counts a late schedule until the returned value is dropped.
-    pub(crate) fn track_late_schedule(&self) -> Tracked {
-        metrics::track_late_schedule(self)
     }
 
     /// Reports a hold that has passed the threshold of [`Alerts::held_longer_than`].

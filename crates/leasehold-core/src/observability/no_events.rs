@@ -76,7 +76,7 @@ pub(super) fn work_stopped(_: &Reporter, _: FencingToken, _: String) {}
 
 pub(super) fn done_after_stop(_: &Reporter, _: FencingToken) {}
 
-pub(super) fn schedule_event(_: &Reporter, _: FencingToken, _: ScheduleEvent) {}
+pub(super) fn schedule_event(_: &Reporter, _: ScheduleEvent) {}
 
 pub(super) fn partition_event(_: &Reporter, _: PartitionEvent) {}
 

@@ -15,7 +15,7 @@ pub(super) fn hold_ended(_: &Reporter, _: Duration, _: LossReason) {}
 
 pub(super) fn work_failed(_: &Reporter, _: &WorkFailure) {}
 
-pub(super) fn schedule_event(_: &Reporter, _: ScheduleEvent) {}
+pub(super) fn schedule_event(_: &Reporter, _: &ScheduleEvent) {}
 
 pub(crate) struct Tracked;
 
@@ -31,9 +31,7 @@ pub(super) fn track_long_waiter(_: &Reporter) -> Tracked {
     Tracked
 }
 
-pub(super) fn track_late_schedule(_: &Reporter) -> Tracked {
-    Tracked
-}
+pub(super) fn add_late_schedules(_: &Reporter, _: i64) {}
 
 pub(super) fn add_unclaimed_items(_: Origin, _: i64) {}
 

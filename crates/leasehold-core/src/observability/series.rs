@@ -8,6 +8,7 @@
 //!    then calls the recorder. The labels have few values, which bounds these reports.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use metrics::{counter, gauge};
 
@@ -22,21 +23,32 @@ static PENDING: Mutex<BTreeMap<Series, i64>> = Mutex::new(BTreeMap::new());
 
 type Label = (&'static str, &'static str);
 
-/// A counter or a gauge, with up to three labels.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+/// A counter or a gauge, with up to three constant labels.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Series {
     name: &'static str,
     labels: [Option<Label>; 3],
+    schedule: Option<Arc<str>>,
     is_gauge: bool,
 }
 
 impl Series {
     pub(super) fn counter(name: &'static str, labels: &[Label]) -> Self {
-        Self { name, labels: std::array::from_fn(|at| labels.get(at).copied()), is_gauge: false }
+        Self {
+            name,
+            labels: std::array::from_fn(|at| labels.get(at).copied()),
+            schedule: None,
+            is_gauge: false,
+        }
     }
 
     pub(super) fn gauge(name: &'static str, labels: &[Label]) -> Self {
         Self { is_gauge: true, ..Self::counter(name, labels) }
+    }
+
+    /// Adds the label `schedule`. Prometheus reserves the label `job`.
+    pub(super) fn of_schedule(self, name: &Arc<str>) -> Self {
+        Self { schedule: Some(name.clone()), ..self }
     }
 
     /// Adds `change`, which must not be negative for a counter.
@@ -45,7 +57,7 @@ impl Series {
             return contain_panic(|| self.record(change));
         }
         let mut pending = PENDING.lock();
-        let sum = pending.entry(self).or_insert_with(|| {
+        let sum = pending.entry(self.clone()).or_insert_with(|| {
             METRICS.push_always(move || {
                 let sum = PENDING.lock().remove(&self);
                 self.record(sum.unwrap_or(0));
@@ -57,8 +69,10 @@ impl Series {
 
     fn record(self, change: i64) {
         let labels = self.labels.iter().flatten();
-        let labels: Vec<_> =
+        let mut labels: Vec<_> =
             labels.map(|&(key, value)| metrics::Label::from_static_parts(key, value)).collect();
+        labels.extend(self.schedule.map(|name| metrics::Label::new("schedule", name)));
+
         if self.is_gauge {
             gauge!(self.name, labels).increment(change as f64);
         } else {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold_core::admin::{ContenderInfo, EntryId, Recipe, Released, Stored, WaitChain};
-use leasehold_core::schedule::ScheduleInfo;
+use leasehold_core::schedule::{ScheduleInfo, Skipped};
 
 use super::twin;
 
@@ -98,6 +98,12 @@ impl Admin {
     twin::waits! {
         /// Ends the pause of a schedule. Fails with `NotFound` if there is no such schedule.
         resume(name: impl AsRef<str>) => ()
+    }
+
+    twin::waits! {
+        /// Calls off the waiting runs of a schedule, and ends its pause; see
+        /// [`Admin::resume_skipping`](crate::admin::Admin::resume_skipping).
+        resume_skipping(name: impl AsRef<str>) => Option<Skipped>
     }
 
     twin::waits! {

@@ -256,6 +256,7 @@ fn futures_of_schedules_are_send(schedule: &leasehold::Schedule, admin: &Admin, 
     send(&admin.run_now("job"));
     send(&admin.pause("job"));
     send(&admin.resume("job"));
+    send(&admin.resume_skipping("job"));
     send(&admin.delete_schedule("job"));
 }
 

@@ -31,7 +31,7 @@ pub(crate) fn check(trace: &Trace, series: &[String]) {
         for label in labels.trim_end_matches('}').split(',') {
             let (label, value) = label.split_once('=').unwrap();
             assert_in_row(name, label);
-            if !matches!(label, "backend" | "kind" | "reason") {
+            if !matches!(label, "backend" | "kind" | "reason" | "schedule") {
                 assert_in_row(name, value.trim_matches('"'));
             }
         }

@@ -1,10 +1,13 @@
 //! The reports of a schedule, which runs each hour from 1970 on.
 
+use std::future::pending;
 use std::time::Duration;
 
 use leasehold::Timetable;
 use leasehold::schedule::Run;
+use leasehold_testkit::PollSwitch;
 use tokio::time::sleep;
+use tracing::Level;
 
 use crate::test_service::TestService;
 
@@ -16,9 +19,9 @@ fn hourly() -> Timetable {
 
 fn occurrences(test_service: &TestService) -> [f64; 3] {
     ["succeeded", "failed", "skipped"].map(|outcome| {
-        test_service
-            .metrics
-            .value(&format!(r#"leasehold_occurrences_total{{backend="memory",outcome="{outcome}"}}"#))
+        test_service.metrics.value(&format!(
+            r#"leasehold_occurrences_total{{backend="memory",outcome="{outcome}",schedule="report"}}"#
+        ))
     })
 }
 
@@ -29,6 +32,7 @@ async fn only_the_last_failed_attempt_fails_the_occurrence() {
     schedule.run(sleep(70 * MINUTE), async |_| Err("disk full".into())).await.unwrap();
 
     let failed = test_service.trace.event("occurrence failed");
+    assert_eq!(failed.level, Level::ERROR);
     let fields = ["lock", "kind", "due", "attempts"].map(|field| &*failed.fields[field]);
     assert_eq!(fields, ["report", "schedules", "1970-01-01T01:00:00.000Z", "2"]);
 
@@ -40,7 +44,8 @@ async fn only_the_last_failed_attempt_fails_the_occurrence() {
 #[tokio::test(start_paused = true)]
 async fn a_long_run_makes_the_schedule_late_and_skips_an_occurrence() {
     let test_service = TestService::new();
-    let late = || test_service.metrics.value(r#"leasehold_late_schedules{backend="memory"}"#);
+    let late =
+        || test_service.metrics.value(r#"leasehold_late_schedules{backend="memory",schedule="report"}"#);
     let schedule = test_service.node().await.schedule("report", hourly());
     let work = async |run: Run| {
         if run.due() == std::time::UNIX_EPOCH + 60 * MINUTE {
@@ -63,5 +68,64 @@ async fn a_long_run_makes_the_schedule_late_and_skips_an_occurrence() {
     let skipped = test_service.trace.event("occurrences skipped");
     assert_eq!([&skipped.fields["first"], &skipped.fields["last"]], ["1970-01-01T02:00:00.000Z"; 2]);
     assert_eq!(occurrences(&test_service), [2.0, 0.0, 1.0]);
-    assert_eq!(test_service.metrics.value(r#"leasehold_late_runs_total{backend="memory"}"#), 1.0);
+    assert_eq!(
+        test_service.metrics.value(r#"leasehold_late_runs_total{backend="memory",schedule="report"}"#),
+        1.0
+    );
+}
+
+/// Starts a replica of a job that always succeeds.
+async fn start_replica(test_service: &TestService, timetable: Timetable) -> PollSwitch {
+    let schedule = test_service.node().await.schedule("report", timetable);
+    let polls = PollSwitch::default();
+    tokio::spawn(polls.clone().run(async move { schedule.run(pending::<()>(), async |_| Ok(())).await }));
+
+    sleep(MINUTE).await;
+    polls
+}
+
+#[cfg(feature = "cron")]
+#[tokio::test(start_paused = true)]
+async fn the_start_names_the_next_due_time_and_a_field_of_seconds() {
+    let test_service = TestService::new();
+    start_replica(&test_service, Timetable::cron("30 2 * * * *", "UTC").unwrap()).await;
+
+    assert_eq!(test_service.trace.event("schedule started").fields["due"], "1970-01-01T00:02:30.000Z");
+    assert_eq!(test_service.trace.event("first field counts seconds").fields["lock"], "report");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_warns_once_whenever_its_timetable_is_not_in_force() {
+    let test_service = TestService::new();
+    let warnings = || {
+        let events = test_service.trace.events("timetable not in force");
+        events.iter().map(|event| event.fields["timetable"].clone()).collect::<Vec<_>>()
+    };
+
+    let leader = start_replica(&test_service, hourly()).await;
+    start_replica(&test_service, Timetable::every(120 * MINUTE).unwrap()).await;
+    start_replica(&test_service, hourly()).await;
+    assert_eq!(warnings(), ["every 2h"]);
+
+    leader.stop();
+    sleep(70 * MINUTE).await;
+    assert_eq!(test_service.trace.event("lost").fields["reason"], "not_polled");
+    assert_eq!(warnings(), ["every 2h", "every 1h"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_next_leader_warns_of_a_lost_state_even_if_it_was_a_standby() {
+    for has_standby in [false, true] {
+        let test_service = TestService::new();
+        let leader = start_replica(&test_service, hourly()).await;
+        if has_standby {
+            start_replica(&test_service, hourly()).await;
+            leader.stop();
+        }
+        assert!(test_service.trace.events("schedule state lost").is_empty());
+
+        test_service.service.restart_without_data();
+        sleep(5 * MINUTE).await;
+        assert_eq!(test_service.trace.events("schedule state lost").len(), 1);
+    }
 }

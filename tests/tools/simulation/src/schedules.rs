@@ -14,7 +14,7 @@ use leasehold_core::backend::sync::Mutex;
 use leasehold_core::schedule::{Run, Skipped};
 use leasehold_core::{BoxError, CancellationToken, Coordinator, Error, ErrorKind, Schedule, Timetable};
 use leasehold_memory::{Fault, MemoryBackend, MemoryService, Operation};
-use leasehold_testkit::SeededRng;
+use leasehold_testkit::{PollSwitch, SeededRng};
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
@@ -39,6 +39,8 @@ enum Trouble {
     Ask,
     Pause,
     RunNow,
+    Skip,
+    StuckRuntime,
     /// A clock is a year wrong, which is beyond the guarantee against repetitions.
     WrongClock,
 }
@@ -123,6 +125,7 @@ impl Ledger {
 struct Replica {
     link: MemoryBackend,
     node: Coordinator,
+    polls: PollSwitch,
     stop: CancellationToken,
     task: JoinHandle<Result<(), Error>>,
 }
@@ -142,7 +145,7 @@ struct Deployment {
 /// A description of the broken guarantee, and of the faults before.
 pub fn run_schedule(seed: u64) -> Result<(), String> {
     use Trouble::*;
-    const KINDS: [Trouble; 11] = [
+    const KINDS: [Trouble; 13] = [
         Cut,
         LostReplies,
         Outage,
@@ -153,6 +156,8 @@ pub fn run_schedule(seed: u64) -> Result<(), String> {
         Ask,
         Pause,
         RunNow,
+        Skip,
+        StuckRuntime,
         WrongClock,
     ];
 
@@ -214,8 +219,10 @@ impl Deployment {
         let worker = Worker { rng, options: self.options, ledger: self.ledger.clone() };
         let stop = CancellationToken::new();
         let shutdown = stop.clone().cancelled_owned();
-        let task = tokio::spawn(async move { schedule.run(shutdown, |run| worker.run(run)).await });
-        Replica { link, node, stop, task }
+        let polls = PollSwitch::default();
+        let running = async move { schedule.run(shutdown, |run| worker.run(run)).await };
+        let task = tokio::spawn(polls.clone().run(running));
+        Replica { link, node, polls, stop, task }
     }
 
     async fn note_success(&self) {
@@ -251,6 +258,15 @@ impl Deployment {
             Trouble::Ask => drop(self.admin.ask_to_release(Recipe::Schedule, JOB, "ops").await),
             Trouble::Pause => drop(self.admin.pause(JOB).await),
             Trouble::RunNow => drop(self.admin.run_now(JOB).await),
+            Trouble::Skip => {
+                let skipped = self.admin.resume_skipping(JOB).await;
+                self.ledger.lock().skips.extend(skipped.ok().flatten());
+            }
+            Trouble::StuckRuntime => {
+                replica.polls.stop();
+                sleep(self.rng.millis(150_000)).await;
+                replica.polls.resume();
+            }
             Trouble::WrongClock => {
                 self.ledger.lock().had_wrong_clock = true;
                 let now = self.service.wall_time();

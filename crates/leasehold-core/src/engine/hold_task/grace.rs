@@ -8,12 +8,15 @@
 //!    the period ends even if the application never polls its work again.
 //! 3. A dropped wait keeps its state, so further events of the hold do not restart the period.
 //! 4. A loop with a timer of its own can [end the period](StopPolicy::give_up) earlier.
+//! 5. A loop without running work needs no period, and can [end the hold](StopPolicy::not_polled)
+//!    without a request.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::contract::loss::LossReason;
 use crate::engine::held::HoldState;
 use crate::util::environment::{deadline_after, sleep_until_deadline};
 
@@ -26,11 +29,13 @@ pub(crate) struct StopPolicy {
     pub(crate) grace: Duration,
     /// Ends the grace period at once.
     pub(crate) give_up: CancellationToken,
+    /// Ends the hold, and frees the lock at once. No work may be running.
+    pub(crate) not_polled: CancellationToken,
 }
 
 impl StopPolicy {
     pub(crate) fn new(request: CancellationToken, grace: Duration) -> Self {
-        Self { request, grace, give_up: CancellationToken::new() }
+        Self { request, grace, give_up: CancellationToken::new(), not_polled: CancellationToken::new() }
     }
 }
 
@@ -38,6 +43,7 @@ impl StopPolicy {
 pub(super) struct Grace {
     period: Period,
     give_up: CancellationToken,
+    not_polled: CancellationToken,
 }
 
 enum Period {
@@ -49,11 +55,25 @@ enum Period {
 
 impl Grace {
     pub(super) fn new(policy: &StopPolicy) -> Self {
-        Self { period: Period::NotBegun(policy.grace), give_up: policy.give_up.clone() }
+        Self {
+            period: Period::NotBegun(policy.grace),
+            give_up: policy.give_up.clone(),
+            not_polled: policy.not_polled.clone(),
+        }
+    }
+
+    /// Waits until the policy ends the hold.
+    pub(super) async fn wait_loss(&mut self, state: &HoldState) -> LossReason {
+        let not_polled = self.not_polled.clone();
+        tokio::select! {
+            biased;
+            () = not_polled.cancelled() => LossReason::NotPolled,
+            () = self.wait_passed(state) => LossReason::GracePassed,
+        }
     }
 
     /// Waits for a stop request, and then until the period has passed.
-    pub(super) async fn wait_passed(&mut self, state: &HoldState) {
+    async fn wait_passed(&mut self, state: &HoldState) {
         let end = match self.period {
             Period::Until(end) => end,
             Period::NotBegun(period) => {

@@ -19,6 +19,7 @@
 //!    - Another client removes the entry, changes the access it requests, or marks it for a forced
 //!      release.
 //!    - The maximum hold time passes, or the [grace period](grace) of a loop's work.
+//!    - A loop gives up, because the application does not poll it.
 //!    - The service refutes a grant that rests on a notification. No command restarts this check.
 //!      The check runs beside the hold until the task ends. A request that is neither polled nor
 //!      dropped could keep a lock of the connection, which the withdrawal needs.
@@ -215,7 +216,7 @@ impl HoldTask {
 
     async fn next_event(&mut self) -> HoldEvent {
         // Boxed, because this future would enlarge the task of every plain lock.
-        let grace_passed = self.grace.as_mut().map(|grace| Box::pin(grace.wait_passed(&self.state)));
+        let loop_loss = self.grace.as_mut().map(|grace| Box::pin(grace.wait_loss(&self.state)));
         tokio::select! {
             biased;
             command = self.commands.next() => match command {
@@ -225,7 +226,7 @@ impl HoldTask {
             },
             reason = self.end_conditions.reached() => HoldEvent::End(HoldEnd::Lost(reason)),
             stored = self.entry.wait_modified() => HoldEvent::EntryChanged(stored),
-            Some(()) = OptionFuture::from(grace_passed) => HoldEvent::End(HoldEnd::Lost(LossReason::GracePassed)),
+            Some(reason) = OptionFuture::from(loop_loss) => HoldEvent::End(HoldEnd::Lost(reason)),
             () = sleep_until_deadline(self.alert_at) => HoldEvent::HeldLong,
         }
     }

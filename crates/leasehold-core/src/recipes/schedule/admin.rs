@@ -4,7 +4,9 @@ use futures_util::stream::{self, StreamExt, TryStreamExt};
 
 use super::encoding::{decode_state, is_unreadable_state};
 use super::info::{ScheduleInfo, has_lost_runner};
+use super::run::Skipped;
 use super::state::State;
+use super::timetable::Timetable;
 use super::wall_time::WallTime;
 use crate::admin::{Admin, Recipe, Stored};
 use crate::client::coordinator::Resource;
@@ -99,6 +101,7 @@ impl Admin {
     pub async fn run_now(&self, name: impl AsRef<str>) -> Result<(), Error> {
         self.change_schedule("run_now", name.as_ref(), |state, now| {
             state.requested_at.get_or_insert(now);
+            Ok(())
         })
         .await
     }
@@ -114,12 +117,17 @@ impl Admin {
     /// # Cancel safety
     /// Same as [`Admin::run_now`].
     pub async fn pause(&self, name: impl AsRef<str>) -> Result<(), Error> {
-        self.change_schedule("pause", name.as_ref(), |state, _| state.is_paused = true).await
+        self.change_schedule("pause", name.as_ref(), |state, _| {
+            state.is_paused = true;
+            Ok(())
+        })
+        .await
     }
 
     /// Ends the pause of the schedule `name`.
     ///
     /// The leader then [catches up](crate::Schedule::catch_up), as after an outage.
+    /// [`Admin::resume_skipping`] drops the missed runs instead.
     ///
     /// # Errors
     /// Same as [`Admin::run_now`].
@@ -128,10 +136,55 @@ impl Admin {
     /// Same as [`Admin::run_now`].
     pub async fn resume(&self, name: impl AsRef<str>) -> Result<(), Error> {
         self.change_schedule("resume", name.as_ref(), |state, now| {
-            if state.is_paused {
-                state.is_paused = false;
-                state.ready_since = now;
+            state.resume(now);
+            Ok(())
+        })
+        .await
+    }
+
+    /// Calls off the waiting runs of the schedule `name`, and ends its pause, if any. Returns the
+    /// range of the skipped due times, or `None` if no run was waiting.
+    ///
+    /// The call drops the occurrences that are due by the caller's clock, a waiting retry, and a
+    /// request of [`Admin::run_now`]. The [listing](ScheduleInfo::last_skip) shows the skip. The
+    /// job does not become failing, and no [hook](crate::Schedule::on_skip) is called.
+    ///
+    /// **A run in progress is not dropped**, and keeps its retries. To call it off, pause the job,
+    /// [ask](Admin::ask_to_release) its runner to stop, and wait until the state is
+    /// [`Paused`](crate::schedule::ScheduleState::Paused).
+    ///
+    /// # Errors
+    /// Same as [`Admin::run_now`]. [`ErrorKind::InvalidConfig`] if the caller cannot read the job's
+    /// timetable, because it lacks the feature `cron` or the time zone. The pause then stays.
+    ///
+    /// # Cancel safety
+    /// Same as [`Admin::run_now`].
+    pub async fn resume_skipping(&self, name: impl AsRef<str>) -> Result<Option<Skipped>, Error> {
+        const OPERATION: &str = "resume_skipping";
+        let name = name.as_ref();
+        let register = self.schedule_register(name);
+
+        // Only a successor records a lost runner, and there may be none.
+        let earlier = decode_state(&register, OPERATION, &register.read_record(OPERATION).await?)?;
+        let replicas = self.contenders(Recipe::Schedule, name).await?;
+        let with_lost_runner = earlier.filter(|state| has_lost_runner(state, &replicas));
+
+        self.change_schedule(OPERATION, name, |state, now| {
+            let Some(timetable) = Timetable::parse(&state.timetable) else {
+                let detail = format!(
+                    "nothing was changed, because this process cannot read the timetable {:?}; it needs \
+                     the package tzdata, and leasehold's feature cron",
+                    state.timetable
+                );
+                return Err(register.error(ErrorKind::InvalidConfig, OPERATION, &detail));
+            };
+
+            if with_lost_runner.as_ref().is_some_and(|earlier| earlier.current == state.current) {
+                state.lose_runner(now, now);
             }
+            let skipped = state.call_off(&timetable, now);
+            state.resume(now);
+            Ok(skipped.map(Skipped::from))
         })
         .await
     }
@@ -164,29 +217,28 @@ impl Admin {
         register.delete_record(OPERATION, check).await
     }
 
-    async fn change_schedule(
+    async fn change_schedule<T>(
         &self,
         operation: &'static str,
         name: &str,
-        change: impl Fn(&mut State, WallTime),
-    ) -> Result<(), Error> {
+        change: impl Fn(&mut State, WallTime) -> Result<T, Error>,
+    ) -> Result<T, Error> {
         let register = self.schedule_register(name);
         let compute = |stored: &RegisterRecord| {
             let Some(mut state) = decode_state(&register, operation, stored)? else {
-                return Ok(Update::Keep(false));
+                return Ok(Update::Keep(None));
             };
 
             // An unchanged state is written too: a read on ZooKeeper can miss the latest write.
-            change(&mut state, WallTime::now(&register));
-            Ok(Update::Write(state.encode(), true))
+            let output = change(&mut state, WallTime::now(&register))?;
+            Ok(Update::Write(state.encode(), Some(output)))
         };
 
-        let exists = register.update(operation, None, compute).await?;
-        if !exists {
+        let output = register.update(operation, None, compute).await?;
+        output.ok_or_else(|| {
             let detail = "there is no such schedule; check the name, or start a replica first";
-            return Err(register.error(ErrorKind::NotFound, operation, detail));
-        }
-        Ok(())
+            register.error(ErrorKind::NotFound, operation, detail)
+        })
     }
 
     fn schedule_register(&self, name: &str) -> Resource {

@@ -42,6 +42,34 @@ impl CronRule {
         Ok(rule)
     }
 
+    pub(super) fn counts_seconds(&self) -> bool {
+        self.expression.split(' ').count() == FIELDS.len()
+    }
+
+    /// Refuses the forms that the schedulers with six fields read differently.
+    pub(super) fn check_unambiguous(&self) -> Result<(), Error> {
+        let expression = &self.expression;
+        let fields: Vec<_> = expression.split(' ').collect();
+        let [_second, _minute, _hour, day, _month, weekday] = fields[..] else { return Ok(()) };
+
+        if has_numbered_weekday(weekday) {
+            return Err(invalid(format!(
+                "the weekday {weekday:?} of {expression:?} is ambiguous with six fields, because Sunday is 1 \
+                 in Quartz and 0 in a crontab; write names, such as MON-FRI"
+            )));
+        }
+
+        let is_restricted = |field| !matches!(field, "*" | "?");
+        if is_restricted(day) && is_restricted(weekday) && !weekday.starts_with('+') {
+            return Err(invalid(format!(
+                "the day of the month and the weekday of {expression:?} are ambiguous with six fields; write \
+                 +{weekday} if both must match, a weekday such as SAT#1 for the first Saturday, or five \
+                 fields for the rule of a crontab"
+            )));
+        }
+        Ok(())
+    }
+
     pub(super) fn after(&self, time: WallTime) -> Option<WallTime> {
         let next = self.cron.find_next_occurrence(&self.local(time)?, false).ok()?;
         Some(WallTime::from_millis(next.timestamp().as_millisecond())).filter(|next| *next > time)
@@ -69,10 +97,33 @@ fn parse(fields: &[&str]) -> Result<Cron, CronError> {
     let needs_both_days =
         matches!(fields, [.., day, _, weekday] if day.starts_with('*') || weekday.starts_with('*'));
 
-    // By default, croner would run `30 2,14 * * *` twice in a repeated hour.
-    let parser =
-        CronParser::builder().fixed_time_rule(FixedTimeRule::NoWildcard).dom_and_dow(needs_both_days);
+    // `0/5` is common. But croner would then accept `/5` too, which is `*/5` with a stray space.
+    let has_bare_step = list_items(fields).any(|item| item.starts_with('/'));
+
+    let parser = CronParser::builder()
+        .fixed_time_rule(summer_time_rule(fields))
+        .dom_and_dow(needs_both_days)
+        .sloppy_ranges(!has_bare_step);
     parser.build().parse(&fields.join(" "))
+}
+
+/// Selects the behaviour of cron(8). No single rule of croner takes `2-23/12` for fixed times.
+fn summer_time_rule(fields: &[&str]) -> FixedTimeRule {
+    let is_wildcard = |item: &str| item.starts_with('*') || item.starts_with("0/");
+    match fields {
+        [time @ .., _day, _month, _weekday] if !list_items(time).any(is_wildcard) => FixedTimeRule::All,
+        _ => FixedTimeRule::SingleValue,
+    }
+}
+
+fn list_items<'a>(fields: &[&'a str]) -> impl Iterator<Item = &'a str> {
+    fields.iter().flat_map(|field| field.split(','))
+}
+
+/// The numbers in `SAT#1` and `MON-FRI/2` are no weekdays.
+fn has_numbered_weekday(field: &str) -> bool {
+    let mut days = field.split(',').filter_map(|item| item.split(['#', '/']).next());
+    days.any(|days| days.contains(|character: char| character.is_ascii_digit()))
 }
 
 fn parse_fields(fields: &[&str]) -> Result<Cron, Error> {
@@ -141,6 +192,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::Timetable;
 
     const BERLIN: &str = "Europe/Berlin";
     const HOUR: Duration = Duration::from_secs(3600);
@@ -194,6 +246,57 @@ mod tests {
         assert_eq!(on("@hourly", BERLIN, "2027-10-31").len(), 25);
     }
 
+    #[test]
+    fn steps_mean_the_same_as_their_twins_when_the_clocks_change() {
+        for (expression, twin) in [
+            ("30 2-23/12 * * *", "30 2,14 * * *"),
+            ("30 2/12 * * *", "30 2,14 * * *"),
+            ("10-50/20 2 * * *", "10,30,50 2 * * *"),
+            ("0/5 * * * *", "*/5 * * * *"),
+            ("0 0 0/2 * * ?", "0 */2 * * *"),
+            ("0 0 0/1 1/1 * ?", "@hourly"),
+        ] {
+            for date in ["2027-03-28", "2027-10-31"] {
+                assert_eq!(on(expression, BERLIN, date), on(twin, BERLIN, date), "{expression} on {date}");
+            }
+        }
+    }
+
+    #[test]
+    fn an_ambiguous_expression_is_refused_unless_it_is_stored() {
+        for (expression, remedy) in [
+            ("0 0 9 ? * 2-6", "write names"),
+            ("0 0 9 * * MON,3", "write names"),
+            ("0 0 9 ? * 6#3", "write names"),
+            ("0 0 9 ? * 6L", "write names"),
+            ("0 0 8 1-7 * SAT", "write +SAT"),
+        ] {
+            let error = Timetable::cron(expression, "UTC").unwrap_err();
+            assert_eq!(error.kind(), ErrorKind::InvalidArgument);
+            assert!(error.detail().contains(remedy), "{error}");
+            assert!(Timetable::parse(&format!("{expression} UTC")).is_some());
+        }
+    }
+
+    #[test]
+    fn six_fields_without_a_doubt_mean_the_same_as_their_twins() {
+        let times = |expression| {
+            let timetable = Timetable::cron(expression, "UTC").unwrap();
+            let times = successors(Some(WallTime::EPOCH), |time| Some(timetable.after(*time)));
+            times.take(30).collect::<Vec<_>>()
+        };
+
+        for (expression, twin) in [
+            ("0 0 9 ? * MON-FRI", "0 9 * * 1-5"),
+            ("0 0 9 * * mon-fri/2", "0 9 * * 1,3,5"),
+            ("0 0 9 15 * ?", "0 9 15 * *"),
+            ("0 0 8 ? * SAT#1", "0 8 * * 6#1"),
+            ("0 0 8 1-7 * +SAT", "0 8 * * 6#1"),
+        ] {
+            assert_eq!(times(expression), times(twin), "{expression}");
+        }
+    }
+
     /// A replica can take over at any moment.
     #[test]
     fn the_next_time_does_not_depend_on_the_start_of_the_search() {
@@ -204,7 +307,14 @@ mod tests {
             ("Australia/Lord_Howe", "2027-04-04"),
         ];
         for (zone, date) in changes {
-            for expression in ["30 2 * * *", "0 0 * * *", "45 1,2 * * *", "*/15 * * * *", "0 */2 * * *"] {
+            for expression in [
+                "30 2 * * *",
+                "0 0 * * *",
+                "45 1,2 * * *",
+                "*/15 * * * *",
+                "0 */2 * * *",
+                "10-50/20 0-4/2 * * *",
+            ] {
                 let rule = CronRule::new(expression, zone).unwrap();
                 for pair in around(&rule, date).windows(2) {
                     let starts =
@@ -227,6 +337,7 @@ mod tests {
             ("0 0 * FRI *", "UTC", "the month \"FRI\""),
             ("0 0 * * 8", "UTC", "the weekday \"8\""),
             ("*/0 0 0 * * *", "UTC", "the second \"*/0\""),
+            ("* /5 * * * *", "UTC", "the minute \"/5\""),
             ("", "UTC", "needs 5 fields"),
             ("0 0 0 1 1 * 2027", "UTC", "needs 5 fields"),
             ("@reboot", "UTC", "is not @hourly"),

@@ -17,7 +17,7 @@
 //! | `claim ENTRY HOST START IS_REQUESTED` | while this occurrence runs |
 //! | `paused` | during a pause |
 //! | `requested TIME` | until a "run now" is served |
-//! | `missed` | from a skip of the latest occurrence until a success |
+//! | `missed` | from a skip of the latest or of a begun occurrence until a success |
 //! | `lost ENTRY` | from the loss of a runner until the next attempt |
 //! | `success DUE ATTEMPT HOST START END ERROR` | after a success |
 //! | `failure DUE ATTEMPT HOST START END ERROR` | after a failure |

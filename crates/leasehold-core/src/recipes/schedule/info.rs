@@ -1,11 +1,10 @@
 //! The description of a schedule for operators.
 
 use std::fmt;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
-use super::plan::CLOCK_TOLERANCE;
 use super::run::Skipped;
-use super::state::{RunRecord, State};
+use super::state::{Claim, RunRecord, State};
 use super::timers::LATE;
 use super::wall_time::WallTime;
 use crate::admin::ContenderInfo;
@@ -22,6 +21,9 @@ pub struct ScheduleInfo {
     pub state: ScheduleState,
     /// The latest leader's [timetable](crate::Timetable) as text. Empty if the state is unreadable.
     pub timetable: String,
+    /// The timetables of replicas that differ from [`timetable`](Self::timetable), and so are not
+    /// in force. Replicas of version 0.2 do not show their timetables.
+    pub other_timetables: Vec<ReplicaTimetable>,
     /// The time of the next run, which may have passed. `None` during a pause.
     pub next_run: Option<SystemTime>,
     /// `true` during a pause, also while the last run is finishing.
@@ -35,7 +37,7 @@ pub struct ScheduleInfo {
     /// The number of failed attempts since the last success.
     pub failures: u32,
     /// `true` if the latest due occurrence was skipped for its [delay](crate::Schedule::max_delay),
-    /// and no run has succeeded since.
+    /// or an occurrence was skipped after it had begun. The next success clears the flag.
     pub has_missed: bool,
     /// The last run that has succeeded.
     pub last_success: Option<FinishedRun>,
@@ -51,14 +53,27 @@ pub struct ScheduleInfo {
 pub enum ScheduleState {
     /// The job waits for its next due time, or for a retry.
     Waiting,
-    /// A run is in progress, however long it takes.
+    /// A run is in progress, and does not seem to hang.
     Running,
     /// The job is paused, and no run is in progress.
     Paused,
     /// A run is due, and the job has no living replica. Or the run has not started for a minute.
+    ///
+    /// A [run in progress](ScheduleInfo::running) excuses this delay until it has lasted a minute
+    /// longer than twice the last success, or a minute if there was no success.
     Overdue,
     /// The stored state is damaged, or has a newer format. The text has the problem and the remedy.
     Unreadable(String),
+}
+
+/// The timetable with which a replica runs a job.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ReplicaTimetable {
+    /// The replica's [host](crate::config::HolderInfo::host).
+    pub host: String,
+    /// The [timetable](crate::Timetable) as text.
+    pub timetable: String,
 }
 
 /// A run in progress.
@@ -121,6 +136,7 @@ impl ScheduleInfo {
             name: name.to_owned(),
             state: activity(&state, &replicas, now),
             next_run: next_run(&state, now).map(SystemTime::from),
+            other_timetables: other_timetables(&state, &replicas),
             timetable: state.timetable,
             is_paused: state.is_paused,
             is_requested: state.requested_at.is_some(),
@@ -139,6 +155,7 @@ impl ScheduleInfo {
             name: name.to_owned(),
             state: ScheduleState::Unreadable(problem.to_owned()),
             timetable: String::new(),
+            other_timetables: Vec::new(),
             next_run: None,
             is_paused: false,
             is_requested: false,
@@ -159,22 +176,36 @@ pub(super) fn has_lost_runner(state: &State, replicas: &[ContenderInfo]) -> bool
     state.running().is_some_and(|(_, claim)| Some(claim.entry) != leader)
 }
 
-fn activity(state: &State, replicas: &[ContenderInfo], now: WallTime) -> ScheduleState {
-    if state.running().is_some() {
-        return ScheduleState::Running;
-    }
-    let Some(start) = state.next_start().filter(|_| !state.is_paused) else {
-        return ScheduleState::Paused;
-    };
+fn other_timetables(state: &State, replicas: &[ContenderInfo]) -> Vec<ReplicaTimetable> {
+    replicas
+        .iter()
+        .filter_map(|replica| replica.details.as_ref())
+        .filter(|details| !details.value.is_empty() && details.value != state.timetable)
+        .map(|details| ReplicaTimetable {
+            host: details.holder.host.clone(),
+            timetable: String::from_utf8_lossy(&details.value).into_owned(),
+        })
+        .collect()
+}
 
-    let is_overdue = if replicas.is_empty() {
-        now >= start
-    } else if state.ready_since <= now + CLOCK_TOLERANCE {
-        now > start.max(state.ready_since) + LATE
-    } else {
-        now > start + LATE
-    };
-    if is_overdue { ScheduleState::Overdue } else { ScheduleState::Waiting }
+fn activity(state: &State, replicas: &[ContenderInfo], now: WallTime) -> ScheduleState {
+    let next_start = state.next_start().unwrap_or(WallTime::NEVER);
+    let is_late = now > state.late_after(next_start, now);
+    let is_abandoned = replicas.is_empty() && now >= next_start;
+
+    match state.running() {
+        Some((_, claim)) if is_late && is_unusually_long(state, claim, now) => ScheduleState::Overdue,
+        Some(_) => ScheduleState::Running,
+        None if state.is_paused => ScheduleState::Paused,
+        None if is_late || is_abandoned => ScheduleState::Overdue,
+        None => ScheduleState::Waiting,
+    }
+}
+
+/// A job may always take longer than its period, so only its own past shows that it hangs.
+fn is_unusually_long(state: &State, claim: &Claim, now: WallTime) -> bool {
+    let usual = state.last_success.as_ref().map_or(Duration::ZERO, |run| run.ended_at.since(run.started_at));
+    now.since(claim.started_at) > 2 * usual + LATE
 }
 
 fn next_run(state: &State, now: WallTime) -> Option<WallTime> {

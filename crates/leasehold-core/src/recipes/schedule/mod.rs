@@ -28,18 +28,22 @@
 //! 6. **A term ends after each run without success.** The next run has a new entry with a higher
 //!    token, and a waiting replica comes first. The pause before a retry is in the state.
 //! 7. **Wake-ups.** The leader waits for the wall clock, for a change of the register, and for its
-//!    hold's token. A standby waits only for the entry before its own.
+//!    hold's token. A standby waits for the entry before its own, and [reads the state](last_read)
+//!    once a minute.
 //! 8. **A state that cannot be read is never written.** The leader releases, so a newer build can
 //!    lead. It campaigns again once the state is readable or deleted.
 //! 9. **A dropped future** drops the work, and then releases in the background. The service may
 //!    still apply a write already sent. A claim that stays counts as a lost runner.
+//! 10. **A future that is not polled** [gives the job up](poll_watch), unless it has a claim.
 
 mod admin;
 #[cfg(feature = "cron")]
 mod cron;
 mod encoding;
 mod info;
+mod last_read;
 mod plan;
+mod poll_watch;
 mod run;
 mod state;
 mod term;
@@ -52,6 +56,7 @@ use std::fmt;
 use std::future::Future;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -60,12 +65,15 @@ use tokio_util::sync::CancellationToken;
 #[cfg(any(test, fuzzing))]
 pub(crate) use self::encoding::check_schedule;
 use self::encoding::{decode_state, is_unreadable_state};
-pub use self::info::{FinishedRun, ScheduleInfo, ScheduleState, StartedRun};
+pub use self::info::{FinishedRun, ReplicaTimetable, ScheduleInfo, ScheduleState, StartedRun};
+use self::last_read::LastRead;
 use self::plan::Policy;
+use self::poll_watch::PollWatch;
 pub use self::run::{Run, Skipped};
 use self::term::Term;
 pub use self::timetable::Timetable;
-use crate::client::coordinator::{Coordinator, Resource};
+use self::wall_time::WallTime;
+use crate::client::coordinator::{Coordinator, HeldGuard, Resource};
 use crate::client::work_loop::stop_on;
 use crate::contract::contenders::Mode;
 use crate::contract::key_path::KeyKind;
@@ -74,6 +82,7 @@ use crate::engine::acquisition::AcquireOptions;
 use crate::engine::hold_task::StopPolicy;
 use crate::engine::stall::Stall;
 use crate::error::{BoxError, Error, ErrorKind};
+use crate::observability::{Reporter, ScheduleEvent};
 use crate::rules::FifoRule;
 
 const OPERATION: &str = "schedule";
@@ -193,7 +202,7 @@ impl Schedule {
     }
 
     /// Sets the longest time of an attempt. The default is unlimited, so **hung work blocks all
-    /// later occurrences**.
+    /// later occurrences**. The listing then shows the job as [overdue](ScheduleState::Overdue).
     ///
     /// The timeout is a stop request that spends the attempt, unless the work still returns `Ok`.
     /// After the [grace period](Schedule::grace), or 20 s if this is unlimited, the work is
@@ -262,6 +271,10 @@ impl Schedule {
     /// [`check_stop`](crate::Held::check_stop) gives. After a shutdown, the call waits for the
     /// work, records its end, and returns `Ok`.
     ///
+    /// **Keep polling the future.** If the application does not poll it for a minute, after the
+    /// grant or while a run is due, the hold is [lost](crate::LossReason::NotPolled) and a standby
+    /// takes over. This never ends a run that has been claimed.
+    ///
     /// No failure of the work ends the call. It waits out faults of the service like
     /// [`Election::lead`](crate::Election::lead). It also waits while the stored state is damaged
     /// or has a newer format, until an operator [deletes](crate::admin::Admin::delete_schedule) the
@@ -309,8 +322,13 @@ impl Schedule {
         W: Future<Output = Result<(), BoxError>>,
     {
         self.check()?;
+        let reporter =
+            Reporter::new(self.name().into(), &self.queue.path(OPERATION)?, self.engine().origin());
+        self.report_joining(&reporter);
+
+        let mut last_read = LastRead::new(reporter);
         while !stop.is_cancelled() {
-            let ended = match self.run_term(&stop, work.clone()).await {
+            let ended = match self.run_term(&stop, &mut last_read, work.clone()).await {
                 Err(error) if is_unreadable_state(&error) => {
                     stop.run_until_cancelled(self.wait_until_readable(error)).await.unwrap_or(Ok(()))
                 }
@@ -325,25 +343,63 @@ impl Schedule {
     }
 
     /// Campaigns, leads, and releases.
-    async fn run_term<F, W>(&self, stop: &CancellationToken, work: F) -> Result<(), Error>
+    async fn run_term<F, W>(
+        &self,
+        stop: &CancellationToken,
+        last_read: &mut LastRead,
+        work: F,
+    ) -> Result<(), Error>
     where
         F: FnOnce(Run) -> W + Clone,
         W: Future<Output = Result<(), BoxError>>,
     {
         let stop_policy = StopPolicy::new(stop.clone(), self.grace);
-        let options = AcquireOptions::persistent(OPERATION, &FifoRule, Mode::Exclusive, Bytes::new());
-        let options = AcquireOptions { stop_policy: Some(stop_policy.clone()), ..options };
-        let guard = tokio::select! {
-            biased;
-            () = stop.cancelled() => return Ok(()),
-            guard = self.queue.acquire(options) => guard?,
-        };
+        let poll_watch = PollWatch::start(&self.register, stop_policy.not_polled.clone());
+        let Some(guard) = self.campaign(&stop_policy, &poll_watch, last_read).await? else { return Ok(()) };
 
-        let ended = Term::new(self, &guard, &stop_policy).lead(work).await;
+        let ended = {
+            let mut term = Term::new(self, &guard, &stop_policy, &poll_watch, last_read);
+            poll_watch.observe(pin!(term.lead(work))).await
+        };
 
         // A failed release only delays the next leader.
         let _ = guard.release().await;
         ended
+    }
+
+    /// Waits until this replica leads. Returns `None` after a shutdown.
+    async fn campaign(
+        &self,
+        stop_policy: &StopPolicy,
+        poll_watch: &PollWatch,
+        last_read: &mut LastRead,
+    ) -> Result<Option<HeldGuard>, Error> {
+        let is_standby = Arc::new(AtomicBool::new(false));
+        let timetable = Bytes::from(self.timetable().to_string());
+        let options = AcquireOptions {
+            stop_policy: Some(stop_policy.clone()),
+            waiting_flag: Some(is_standby.clone()),
+            ..AcquireOptions::persistent(OPERATION, &FifoRule, Mode::Exclusive, timetable)
+        };
+
+        let acquisition = pin!(self.queue.acquire(options));
+        tokio::select! {
+            biased;
+            () = stop_policy.request.cancelled() => Ok(None),
+            guard = poll_watch.observe(acquisition) => guard.map(Some),
+            never = last_read.keep_reading(self, &is_standby) => match never {},
+        }
+    }
+
+    fn report_joining(&self, reporter: &Reporter) {
+        let alerts = &self.engine().alerts;
+        let timetable = self.timetable().to_string();
+        if self.timetable().counts_seconds() {
+            reporter.schedule_event(alerts, ScheduleEvent::CountsSeconds { timetable: timetable.clone() });
+        }
+
+        let due = self.timetable().after(WallTime::now(&self.queue)).into();
+        reporter.schedule_event(alerts, ScheduleEvent::Joined { timetable, due });
     }
 
     async fn wait_until_readable(&self, mut error: Error) -> Result<(), Error> {

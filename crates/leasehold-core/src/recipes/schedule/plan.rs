@@ -54,7 +54,7 @@ pub(super) enum Report {
         due: WallTime,
         attempt: u32,
     },
-    /// A failed occurrence gets no further attempt.
+    /// An occurrence that has begun gets no further attempt. Stopped attempts do not count.
     Failed {
         due: WallTime,
         attempts: u32,
@@ -192,7 +192,7 @@ impl<'a> Plan<'a> {
 
     /// Settles the current occurrence without a success.
     fn give_up(&mut self) {
-        if let Some(Occurrence { due, attempts: attempts @ 1.., .. }) = self.state.current.take() {
+        if let Some(Occurrence { due, attempts, .. }) = self.state.current.take() {
             self.reports.push(Report::Failed { due, attempts });
         }
     }
@@ -302,6 +302,9 @@ impl<'a> Plan<'a> {
                 skipped = Some(SkippedRange { first: current.due, last });
             }
             self.give_up();
+
+            // Stops count as no failures, so a job that is stopped each time would look healthy.
+            self.state.has_missed = true;
         }
 
         self.state.has_missed |= skipped.is_some() && kept > self.now;

@@ -1,5 +1,9 @@
 //! The stored state of a schedule. [`super::encoding`] has its format.
 
+use super::plan::CLOCK_TOLERANCE;
+use super::timeline::Timeline;
+use super::timers::LATE;
+use super::timetable::Timetable;
 use super::wall_time::WallTime;
 use crate::contract::contenders::AttemptId;
 
@@ -28,7 +32,8 @@ pub(super) struct State {
     pub(super) ready_since: WallTime,
     /// The number of failed attempts since the last success.
     pub(super) failures: u32,
-    /// `true` from a skip of the latest due occurrence until the next success.
+    /// `true` from a skip of the latest due occurrence, or of an occurrence that has begun, until
+    /// the next success.
     pub(super) has_missed: bool,
     /// The entry of the last failure's runner, if it was lost and no attempt has followed. This
     /// runner may still record a success.
@@ -135,6 +140,46 @@ impl State {
     pub(super) fn next_start(&self) -> Option<WallTime> {
         let regular = (!self.is_paused).then(|| self.retry_at().unwrap_or(self.next));
         regular.into_iter().chain(self.requested_at).min()
+    }
+
+    /// Returns the time after which a run is late that should start at `start`.
+    pub(super) fn late_after(&self, start: WallTime, now: WallTime) -> WallTime {
+        let is_from_wrong_clock = self.ready_since > now + CLOCK_TOLERANCE;
+        if is_from_wrong_clock { start + LATE } else { start.max(self.ready_since) + LATE }
+    }
+
+    /// Ends a pause.
+    pub(super) fn resume(&mut self, now: WallTime) {
+        if self.is_paused {
+            self.is_paused = false;
+            self.ready_since = now;
+        }
+    }
+
+    /// Drops all that waits for a run: a retry, the due occurrences, and a "run now". Returns the
+    /// range of their times.
+    pub(super) fn call_off(&mut self, timetable: &Timetable, now: WallTime) -> Option<SkippedRange> {
+        let mut times = Vec::new();
+        if self.retry_at().is_some() {
+            let retried = self.current.take();
+            times.extend(retried.map(|retried| retried.due));
+        }
+
+        if self.next <= now {
+            let timeline = Timeline::new(timetable, &self.former);
+            times.extend([self.next, timeline.last(self.next, now)]);
+            self.next = timeline.after(now);
+        }
+
+        // A request has no due time. Its own time only shows that something was dropped.
+        let request = self.requested_at.take();
+        if times.is_empty() {
+            times.extend(request);
+        }
+
+        let skipped = SkippedRange { first: *times.iter().min()?, last: *times.iter().max()? };
+        self.last_skip = Some(skipped);
+        Some(skipped)
     }
 
     /// Records the end of the running attempt as a failure. The next attempt starts at `retry_at`.

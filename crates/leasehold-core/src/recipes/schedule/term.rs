@@ -10,7 +10,9 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::encoding::decode_state;
+use super::last_read::LastRead;
 use super::plan::{Outcome, Plan, Report};
+use super::poll_watch::{GivenUp, PollWatch};
 use super::run::Run;
 use super::state::State;
 use super::timers::{LATE, LateTimer, Timeout, sleep_until};
@@ -32,6 +34,8 @@ pub(super) struct Term<'a> {
     /// The hold of the entry. Each run gets a turn of this hold.
     held: &'a Held,
     stop_policy: &'a StopPolicy,
+    poll_watch: &'a PollWatch,
+    last_read: &'a mut LastRead,
     stall: Stall,
     late_timer: LateTimer,
     /// The last write, while its outcome is unknown.
@@ -52,9 +56,24 @@ struct Planned {
 }
 
 impl<'a> Term<'a> {
-    pub(super) fn new(schedule: &'a Schedule, held: &'a Held, stop_policy: &'a StopPolicy) -> Self {
+    pub(super) fn new(
+        schedule: &'a Schedule,
+        held: &'a Held,
+        stop_policy: &'a StopPolicy,
+        poll_watch: &'a PollWatch,
+        last_read: &'a mut LastRead,
+    ) -> Self {
         let stall = Stall::new(schedule.engine());
-        Self { schedule, held, stop_policy, stall, late_timer: LateTimer::default(), unconfirmed: None }
+        Self {
+            schedule,
+            held,
+            stop_policy,
+            poll_watch,
+            last_read,
+            stall,
+            late_timer: LateTimer::default(),
+            unconfirmed: None,
+        }
     }
 
     /// Runs the due occurrences, until a stop, a loss, or a run without success.
@@ -66,6 +85,8 @@ impl<'a> Term<'a> {
         F: FnOnce(Run) -> W + Clone,
         W: Future<Output = Result<(), BoxError>>,
     {
+        self.poll_watch.mark_idle(self.held.attempt());
+
         let stop = self.held.cancellation_token();
         while !stop.is_cancelled() {
             match self.step(work.clone()).await {
@@ -102,9 +123,14 @@ impl<'a> Term<'a> {
         };
 
         let turn = run.held.clone();
-        let outcome = self.attempt(run, work).await;
+        let outcome = match self.poll_watch.begin_work() {
+            Ok(()) => self.attempt(run, work).await,
+            Err(GivenUp) => Outcome::NotStarted,
+        };
+
         let has_no_pending_write = turn.state().end_writes();
         turn.state().end(turn.state().end_reason().unwrap_or(LossReason::Released));
+        self.poll_watch.mark_idle(self.held.attempt());
 
         let is_recorded = self.record(&outcome).await?;
         let may_go_on = outcome == Outcome::Succeeded && is_recorded && has_no_pending_write;
@@ -113,7 +139,10 @@ impl<'a> Term<'a> {
 
     async fn plan(&mut self) -> Result<Planned, Error> {
         let host = &self.schedule.engine().holder.host;
-        self.update(Some(self.held), |plan| plan.advance(host)).await
+        let planned = self.update(Some(self.held), |plan| plan.advance(host)).await?;
+
+        self.last_read.update(self.schedule, Some(&planned.state));
+        Ok(planned)
     }
 
     /// Waits until the plan's time has come, the state changes, or the term should end.
@@ -243,6 +272,10 @@ impl<'a> Term<'a> {
             }
 
             let state = decode_state(register, OPERATION, stored)?;
+            if state.is_none() {
+                self.last_read.update(self.schedule, None);
+            }
+
             let may_write = state.is_some() || held.is_some();
             let mut plan = Plan::new(policy, self.held.attempt(), state, WallTime::now(register));
             change(&mut plan);
@@ -270,14 +303,24 @@ impl<'a> Term<'a> {
     fn report_start(&self, run: &Run) {
         let delay = WallTime::now(&self.schedule.queue).since(run.due.into());
         let is_late = run.attempt == 1 && !run.is_requested && delay > LATE;
-        self.emit(ScheduleEvent::Started { due: run.due, attempt: run.attempt, delay, is_late });
+        self.emit(ScheduleEvent::Started {
+            token: run.fencing_token(),
+            due: run.due,
+            attempt: run.attempt,
+            delay,
+            is_late,
+        });
     }
 
     fn report(&self, reports: Vec<Report>) {
         for report in reports {
             match report {
                 Report::Succeeded { due, attempt } => {
-                    self.emit(ScheduleEvent::Succeeded { due: due.into(), attempt });
+                    self.emit(ScheduleEvent::Succeeded {
+                        token: self.held.fencing_token(),
+                        due: due.into(),
+                        attempt,
+                    });
                 }
                 Report::Failed { due, attempts } => {
                     self.emit(ScheduleEvent::Failed { due: due.into(), attempts });
@@ -295,6 +338,6 @@ impl<'a> Term<'a> {
     }
 
     fn emit(&self, event: ScheduleEvent) {
-        self.held.state().reporter().schedule_event(self.held.fencing_token(), event);
+        self.held.state().reporter().schedule_event(&self.schedule.engine().alerts, event);
     }
 }

@@ -7,6 +7,7 @@
 //!    timeout never counts as stopped.
 
 use std::future::pending;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -18,7 +19,7 @@ use crate::client::work_loop::DEFAULT_GRACE;
 use crate::engine::Engine;
 use crate::engine::held::Held;
 use crate::engine::hold_task::StopPolicy;
-use crate::observability::ScheduleEvent;
+use crate::observability::{AlertSink, ScheduleEvent};
 use crate::util::environment::{Clock, deadline_after, sleep_until_deadline};
 
 /// The delay from which a run counts as late. It covers a takeover, and small clock differences.
@@ -80,16 +81,18 @@ impl LateTimer {
         }
 
         let clock = engine.options.clock.clone();
-        let task = start.map(|start| engine.driver.spawn(report_when_late(clock, held.clone(), start)));
+        let alerts = engine.alerts.clone();
+        let task =
+            start.map(|start| engine.driver.spawn(report_when_late(clock, alerts, held.clone(), start)));
         *self = Self { start, _task: task.map(AbortOnDropHandle::new) };
     }
 }
 
-async fn report_when_late(clock: Clock, held: Held, start: WallTime) {
-    (start + LATE).wait(clock, WallTime::from_millis(0)).await;
+async fn report_when_late(clock: Clock, alerts: Arc<AlertSink>, held: Held, start: WallTime) {
+    (start + LATE).wait(clock, WallTime::EPOCH).await;
 
     let reporter = held.state().reporter();
     let _late = reporter.track_late_schedule();
-    reporter.schedule_event(held.fencing_token(), ScheduleEvent::Late { due: start.into() });
+    reporter.schedule_event(&alerts, ScheduleEvent::Late { due: start.into() });
     pending().await
 }

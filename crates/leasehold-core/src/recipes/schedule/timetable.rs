@@ -63,7 +63,7 @@ impl Timetable {
     /// Returns the times of a cron expression in a time zone. Needs the feature `cron`.
     ///
     /// `expression` has the fields of a crontab: minute, hour, day of the month, month and weekday.
-    /// A further first field names the second. `zone` is a name from the IANA database, such as
+    /// `zone` is a name from the IANA database, such as
     /// `Europe/Berlin` or `UTC`.
     ///
     /// | Expression | Due |
@@ -74,24 +74,47 @@ impl Timetable {
     /// | `0 18 L * *` | at 18:00 on the last day of each month |
     /// | `0 0 13 * FRI` | on each 13th, and on each Friday |
     ///
-    /// Sunday is 0 or 7. The crate [croner](https://docs.rs/croner) has the whole syntax.
+    /// Sunday is 0 or 7, and `0/5` means `*/5`. The crate [croner](https://docs.rs/croner) has the
+    /// whole syntax.
+    ///
+    /// # Six fields
+    ///
+    /// A further first field counts seconds, as in Quartz and Spring. These schedulers read two
+    /// forms differently than a crontab, so both forms are refused with six fields:
+    ///
+    /// - A weekday as a number, because Sunday is 1 in Quartz. Write its name.
+    /// - A day of the month together with a weekday, because Spring requires both to match. Write
+    ///   `SAT#1` for the first Saturday, or `+SAT` to require both.
     ///
     /// # Summer time
     ///
-    /// The rules are those of cron(8). A job without `*` in its time of day runs once on the day of
-    /// a change: directly after a skipped hour, and in the first pass of a repeated hour.
-    /// Any other job follows the clock, so an hourly job runs 23 or 25 times on that day.
+    /// The rules are those of cron(8). A job without `*` or `0/n` in its time of day, such as
+    /// `30 2-23/12 * * *`, runs once on the day of a change: directly after a skipped hour, and in
+    /// the first pass of a repeated hour. Any other job follows the clock, so an hourly job runs 23
+    /// or 25 times on that day.
     ///
     /// The zone's rules come from the system's database, and are read once, by this call.
     ///
     /// # Errors
-    /// [`ErrorKind::InvalidArgument`] for a wrong expression, a date that never comes, or an
-    /// unknown zone. [`ErrorKind::InvalidConfig`] if the system has no zone database. The message
-    /// names the field.
+    /// [`ErrorKind::InvalidArgument`] for a wrong or ambiguous expression, a date that never comes,
+    /// or an unknown zone. [`ErrorKind::InvalidConfig`] if the system has no zone database. The
+    /// message names the field.
     #[cfg(feature = "cron")]
     pub fn cron(expression: impl AsRef<str>, zone: impl AsRef<str>) -> Result<Self, Error> {
         let rule = CronRule::new(expression.as_ref(), zone.as_ref())?;
+        rule.check_unambiguous()?;
         Ok(Self(Rule::Cron(Arc::new(rule))))
+    }
+
+    /// Returns `true` for a cron expression with six fields, of which the first counts seconds.
+    ///
+    /// A schedule says so at its start, because a surplus `*` makes a daily job hourly.
+    pub fn counts_seconds(&self) -> bool {
+        match &self.0 {
+            Rule::Every { .. } => false,
+            #[cfg(feature = "cron")]
+            Rule::Cron(rule) => rule.counts_seconds(),
+        }
     }
 
     /// Returns the first due time after `time`. Returns `None` only thousands of years from now.
@@ -127,7 +150,9 @@ impl Timetable {
 
         #[cfg(feature = "cron")]
         if let Some((expression, zone)) = text.rsplit_once(' ') {
-            return Self::cron(expression, zone).ok();
+            // Version 0.2 has stored ambiguous expressions too.
+            let rule = CronRule::new(expression, zone).ok()?;
+            return Some(Self(Rule::Cron(Arc::new(rule))));
         }
         None
     }

@@ -20,6 +20,9 @@ const MAX_SLEEP: Duration = Duration::from_secs(10);
 pub(super) struct WallTime(u64);
 
 impl WallTime {
+    /// The start of 1970.
+    pub(super) const EPOCH: Self = Self(0);
+
     /// The last millisecond of the year 9999, with which RFC 3339 ends.
     pub(super) const NEVER: Self = Self(253_402_300_799_999);
 

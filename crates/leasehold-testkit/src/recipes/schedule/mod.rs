@@ -8,11 +8,14 @@
 //!   goes on, with a higher token. With one attempt, an occurrence starts at most once.
 //! * Skewed clocks repeat nothing, and a wrong clock does not stop the schedule.
 //! * A first deploy and a changed timetable add no run for the past.
-//! * An operator can list, start, pause, resume and delete a job.
+//! * An operator can list, start, pause, resume and delete a job, and call its runs off.
+//! * The listing shows a hung run, a run that only gets stopped, and a timetable that is not in
+//!   force.
 //! * An unreadable state is reported and never overwritten.
 //! * A run costs two writes, and a hundred schedules work in one process.
 
 mod attempts;
+mod calling_off;
 mod deployment;
 mod occurrences;
 mod operating;
@@ -36,9 +39,14 @@ super::table! {
     attempts::hung_work_is_dropped_after_its_timeout {if conditional_writes}
     attempts::a_success_during_an_outage_is_recorded {if conditional_writes}
     operating::the_listing_follows_a_job {if conditional_writes}
+    operating::a_replaced_occurrence_makes_the_job_failing {if conditional_writes}
+    operating::a_timetable_that_is_not_in_force_is_listed {if conditional_writes}
     operating::run_now_waits_for_the_running_run {if conditional_writes}
     operating::a_pause_lets_the_run_finish_and_resume_catches_up {if conditional_writes}
     operating::no_command_is_lost_beside_the_runners_writes {if conditional_writes}
     operating::only_a_job_without_replicas_can_be_deleted {if conditional_writes}
     operating::an_unreadable_state_is_reported_and_kept {if conditional_writes}
+    calling_off::a_skip_drops_the_due_runs_and_a_stopped_run {if conditional_writes}
+    calling_off::a_skip_keeps_the_run_in_progress {if conditional_writes}
+    calling_off::a_skip_with_an_unreadable_timetable_keeps_the_pause {if conditional_writes}
 }

@@ -22,9 +22,11 @@ pub(super) async fn the_listing_follows_a_job(fixture: Fixture) {
 
     deployment.set_time(hour(1));
     let started = deployment.expect_run("a", hour(1), 1).await;
+    deployment.wait_for("the job runs", |job| job.state == ScheduleState::Running).await;
+
     deployment.set_time(hour(3));
     let long = deployment.wait_for("the run is listed", |job| job.running.is_some()).await;
-    assert_eq!(long.state, ScheduleState::Running);
+    assert_eq!(long.state, ScheduleState::Overdue);
     assert_eq!(long.running.map(|run| (run.host, run.due, run.attempt)), Some(("a".to_owned(), hour(1), 1)));
 
     replica.stop.cancel();
@@ -35,6 +37,40 @@ pub(super) async fn the_listing_follows_a_job(fixture: Fixture) {
 
     deployment.set_time(hour(1) + 30 * MINUTE);
     deployment.wait_for("a job is not overdue before its time", |job| !job.is_overdue()).await;
+}
+
+pub(super) async fn a_replaced_occurrence_makes_the_job_failing(fixture: Fixture) {
+    let mut deployment = Deployment::new(fixture).await;
+    let first = deployment.start("a").await;
+    let _second = deployment.start("b").await;
+    deployment.set_time(hour(1));
+    let stopped = deployment.expect_run("a", hour(1), 1).await;
+
+    deployment.set_time(hour(2));
+    first.stop.cancel();
+    stopped.end_after_stop(Ending::Error).await;
+    let newer = deployment.expect_run("b", hour(2), 1).await;
+    let job = deployment.wait_for("the job is failing", ScheduleInfo::is_failing).await;
+    assert_eq!((job.has_missed, job.failures), (true, 0));
+
+    newer.end(Ending::Success);
+    deployment.wait_for("a success ends the failing", |job| !job.is_failing()).await;
+}
+
+pub(super) async fn a_timetable_that_is_not_in_force_is_listed(fixture: Fixture) {
+    let mut deployment = Deployment::new(fixture).await;
+    let leader = deployment.start("a").await;
+    deployment.timetable = every(120 * MINUTE);
+    let _changed = deployment.spawn("b", |schedule| schedule).await;
+
+    let job = deployment.wait_for("both replicas are listed", |job| job.replicas.len() == 2).await;
+    let others: Vec<_> = job.other_timetables.iter().map(|other| (&*other.host, &*other.timetable)).collect();
+    assert_eq!(others, [("b", "every 2h")]);
+    assert!(!job.is_failing() && !job.is_overdue(), "{job:?}");
+
+    leader.shut_down().await;
+    let job = deployment.wait_for("the change is in force", |job| job.timetable == "every 2h").await;
+    assert_eq!(job.other_timetables, []);
 }
 
 pub(super) async fn run_now_waits_for_the_running_run(fixture: Fixture) {

@@ -4,6 +4,8 @@
 //! feature `cron`, and are tests of the crate `leasehold` and of the core.
 
 mod changes;
+mod listing;
 mod races;
 mod situations;
+mod stuck;
 mod world;

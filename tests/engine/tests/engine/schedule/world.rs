@@ -8,6 +8,7 @@ use leasehold::admin::Admin;
 use leasehold::memory::{MemoryBackend, MemoryService};
 use leasehold::schedule::{Run, ScheduleInfo, Skipped};
 use leasehold::{BoxError, CancellationToken, Coordinator, Error, Schedule, Timetable};
+use leasehold_testkit::PollSwitch;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
@@ -67,6 +68,7 @@ pub(super) struct World {
 pub(super) struct Replica {
     pub(super) link: MemoryBackend,
     pub(super) node: Coordinator,
+    pub(super) polls: PollSwitch,
     stop: CancellationToken,
     task: JoinHandle<Result<(), Error>>,
 }
@@ -102,9 +104,11 @@ impl World {
 
         let stop = CancellationToken::new();
         let shutdown = stop.clone().cancelled_owned();
-        let task = tokio::spawn(async move { schedule.run(shutdown, |run| worker.run(run)).await });
+        let polls = PollSwitch::default();
+        let running = async move { schedule.run(shutdown, |run| worker.run(run)).await };
+        let task = tokio::spawn(polls.clone().run(running));
         sleep(Duration::from_millis(10)).await;
-        Replica { link, node, stop, task }
+        Replica { link, node, polls, stop, task }
     }
 
     /// Sets the clocks to a second before `time`, and lets `duration` pass after `time`.

@@ -1,0 +1,211 @@
+//! The end of a term whose future the application does not poll.
+//!
+//! The driver renews the session even if the application's runtime is stuck. So a stuck leader
+//! would keep its job for ever.
+//!
+//! # Implementation
+//!
+//! 1. **A term is *stuck* if it was woken a minute ago, and has not been polled since.** The grant,
+//!    the due time, a change of the state and each reply wake the term, all from the driver. A wait
+//!    for the service wakes nothing, and so does not count.
+//! 2. **A task on the driver watches the term**, and ends with the [`PollWatch`]. The task sends
+//!    requests only while the term is stuck. Each poll restarts the task's wait.
+//! 3. **A stuck candidate gives up at once**, because it has missed its grant. A stuck leader gives
+//!    up once the stored state has a run that is late, and no claim of this leader.
+//! 4. **Work and giving up exclude each other.** Both change the [`Role`] under its lock, and
+//!    `GivenUp` is final. So no work runs under the ended hold, and the entry can go at once.
+//! 5. A term that is polled again sees an ordinary loss, and the replica campaigns again.
+
+use std::future::{Future, poll_fn};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Wake, Waker};
+use std::time::Duration;
+
+use futures_util::task::AtomicWaker;
+use tokio::sync::watch;
+use tokio::task::coop::has_budget_remaining;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::OPERATION;
+use super::state::State;
+use super::timers::LATE;
+use super::wall_time::WallTime;
+use crate::client::coordinator::Resource;
+use crate::client::register_record::RegisterRecord;
+use crate::contract::contenders::AttemptId;
+use crate::contract::session::VersionedValue;
+use crate::engine::register_view::Freshness;
+use crate::error::Error;
+
+/// The pause after the service has refused a read of the state.
+const REFUSAL_PAUSE: Duration = Duration::from_secs(5);
+
+/// The watch over the polls of a campaign and its term.
+pub(super) struct PollWatch {
+    shared: Arc<Shared>,
+    _task: AbortOnDropHandle<()>,
+}
+
+struct Shared {
+    progress: watch::Sender<Progress>,
+    /// The waker of the application's task.
+    application: AtomicWaker,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Progress {
+    role: Role,
+    /// `true` from a wake-up until the next poll. The work's own wake-ups do not count.
+    is_woken: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Role {
+    Candidate,
+    /// The replica leads with this entry, and runs no work.
+    Leader(AttemptId),
+    Runner,
+    GivenUp,
+}
+
+/// The refusal of work in a term that was given up.
+pub(super) struct GivenUp;
+
+impl PollWatch {
+    /// Starts to watch a candidate. Cancels `end_hold` to give up.
+    pub(super) fn start(register: &Resource, end_hold: CancellationToken) -> Self {
+        let progress = watch::Sender::new(Progress { role: Role::Candidate, is_woken: false });
+        let shared = Arc::new(Shared { progress, application: AtomicWaker::new() });
+
+        let watching = give_up_when_stuck(shared.clone(), register.clone(), end_hold);
+        let task = register.coordinator().engine().driver.spawn(watching);
+        Self { shared, _task: AbortOnDropHandle::new(task) }
+    }
+
+    /// Runs `term`, and records its wake-ups and its polls.
+    pub(super) async fn observe<T>(&self, mut term: Pin<&mut impl Future<Output = T>>) -> T {
+        let waker = Waker::from(self.shared.clone());
+        poll_fn(|context| {
+            self.shared.application.register(context.waker());
+            self.shared.update(|progress| progress.is_woken = false);
+
+            let polled = term.as_mut().poll(&mut Context::from_waker(&waker));
+
+            // Tokio would leave this wake-up to the runtime, which may get stuck first.
+            if !has_budget_remaining() && self.shared.progress.borrow().role != Role::Runner {
+                waker.wake_by_ref();
+            }
+            polled
+        })
+        .await
+    }
+
+    /// Records that the replica leads with `entry`, and runs no work.
+    pub(super) fn mark_idle(&self, entry: AttemptId) {
+        self.shared.update(|progress| progress.role = Role::Leader(entry));
+    }
+
+    /// Suspends the watch until [`PollWatch::mark_idle`].
+    pub(super) fn begin_work(&self) -> Result<(), GivenUp> {
+        let role =
+            self.shared.update(|progress| *progress = Progress { role: Role::Runner, is_woken: false });
+        if role == Role::GivenUp { Err(GivenUp) } else { Ok(()) }
+    }
+}
+
+impl Shared {
+    /// Applies `change`, unless the term was given up. Returns the resulting role.
+    fn update(&self, change: impl FnOnce(&mut Progress)) -> Role {
+        self.progress.send_if_modified(|progress| {
+            let before = *progress;
+            if before.role != Role::GivenUp {
+                change(progress);
+            }
+            *progress != before
+        });
+        self.progress.borrow().role
+    }
+}
+
+impl Wake for Shared {
+    fn wake(self: Arc<Self>) {
+        self.update(|progress| progress.is_woken = progress.role != Role::Runner);
+        self.application.wake();
+    }
+}
+
+async fn give_up_when_stuck(shared: Arc<Shared>, register: Resource, end_hold: CancellationToken) {
+    let mut changes = shared.progress.subscribe();
+    loop {
+        let seen = *changes.borrow_and_update();
+        tokio::select! {
+            biased;
+            _ = changes.changed() => continue,
+            () = wait_until_in_the_way(&register, seen.role), if seen.is_woken => {}
+        }
+
+        let role = shared.update(|progress| {
+            if *progress == seen {
+                progress.role = Role::GivenUp;
+            }
+        });
+        if role == Role::GivenUp {
+            return end_hold.cancel();
+        }
+    }
+}
+
+/// Waits until a term that has just been woken must give up.
+async fn wait_until_in_the_way(register: &Resource, role: Role) {
+    sleep(LATE).await;
+
+    let Role::Leader(entry) = role else { return };
+    loop {
+        match wait_until_late(register, entry).await {
+            Ok(()) => return,
+            Err(_) => sleep(REFUSAL_PAUSE).await,
+        }
+    }
+}
+
+/// Follows the stored state until its [`time_to_give_up`] has come.
+async fn wait_until_late(register: &Resource, entry: AttemptId) -> Result<(), Error> {
+    let path = register.path(OPERATION)?;
+    let clock = &register.coordinator().engine().options.clock;
+
+    let mut time = WallTime::NEVER;
+    loop {
+        let check_clock = clock.clone();
+        let differs = move |stored: Option<&VersionedValue>| {
+            let new_time = time_to_give_up(stored, entry, check_clock.wall_time().into());
+            (new_time != time).then_some(new_time)
+        };
+
+        tokio::select! {
+            biased;
+            () = time.wait(clock.clone(), WallTime::EPOCH) => return Ok(()),
+            changed = register.wait_for_register(OPERATION, &path, Freshness::NewRead, differs) => time = changed?,
+        }
+    }
+}
+
+/// Returns the time at which the stuck leader with `entry` gives up.
+fn time_to_give_up(stored: Option<&VersionedValue>, entry: AttemptId, now: WallTime) -> WallTime {
+    const AT_ONCE: WallTime = WallTime::EPOCH;
+
+    let value = RegisterRecord::decode(stored).and_then(|record| record.value);
+    let Some(Ok(state)) = value.as_deref().map(State::decode) else { return AT_ONCE };
+
+    if let Some((_, claim)) = state.running() {
+        return if claim.entry == entry { WallTime::NEVER } else { AT_ONCE };
+    }
+    match state.next_start() {
+        None => WallTime::NEVER,
+        Some(requested) if state.is_paused => state.late_after(requested, now),
+        // A newer occurrence can replace a waiting retry.
+        Some(start) => state.late_after(start.min(state.next), now),
+    }
+}

@@ -1,0 +1,72 @@
+//! Runs that an operator calls off.
+
+use std::time::SystemTime;
+
+use leasehold_core::ErrorKind;
+use leasehold_core::admin::Recipe;
+use leasehold_core::backend::KeyKind;
+use leasehold_core::schedule::ScheduleState;
+
+use super::deployment::{Deployment, Ending, JOB, MINUTE, hour};
+use crate::fixture::{Fixture, assert_fails_for, write_raw};
+
+/// Resumes the job, and asserts that the result and the listing show this skip.
+async fn resume_skipping(deployment: &Deployment, first: SystemTime, last: SystemTime) {
+    let skipped = deployment.admin.resume_skipping(JOB).await.expect("resumed");
+    assert_eq!(skipped.map(|range| (range.first, range.last)), Some((first, last)));
+
+    let job = deployment.wait_for("the skip is listed", |job| job.last_skip == skipped).await;
+    assert!(!job.is_paused && !job.is_requested && !job.is_failing(), "{job:?}");
+}
+
+pub(super) async fn a_skip_drops_the_due_runs_and_a_stopped_run(fixture: Fixture) {
+    let mut deployment = Deployment::new(fixture).await;
+    assert_fails_for(deployment.admin.resume_skipping(JOB).await, ErrorKind::NotFound, JOB);
+    let _replica = deployment.start("a").await;
+    assert_eq!(deployment.admin.resume_skipping(JOB).await.expect("resumed"), None);
+
+    deployment.admin.pause(JOB).await.expect("paused");
+    deployment.set_time(hour(2) + MINUTE);
+    resume_skipping(&deployment, hour(1), hour(2)).await;
+    deployment.assert_no_run().await;
+
+    deployment.set_time(hour(3));
+    let harmful = deployment.expect_run("a", hour(3), 1).await;
+    deployment.admin.pause(JOB).await.expect("paused");
+    deployment.admin.ask_to_release(Recipe::Schedule, JOB, "ops").await.expect("asked");
+    harmful.end_after_stop(Ending::Error).await;
+    deployment.wait_for("the stop is recorded", |job| job.state == ScheduleState::Paused).await;
+
+    resume_skipping(&deployment, hour(3), hour(3)).await;
+    deployment.assert_no_run().await;
+    deployment.run_at("a", hour(4)).await;
+}
+
+pub(super) async fn a_skip_keeps_the_run_in_progress(fixture: Fixture) {
+    let mut deployment = Deployment::new(fixture).await;
+    let _replica = deployment.start("a").await;
+    deployment.set_time(hour(1));
+    let started = deployment.expect_run("a", hour(1), 1).await;
+
+    deployment.set_time(hour(2));
+    deployment.admin.run_now(JOB).await.expect("requested");
+    resume_skipping(&deployment, hour(2), hour(2)).await;
+
+    deployment.complete(started).await;
+    deployment.assert_no_run().await;
+    deployment.run_at("a", hour(3)).await;
+}
+
+pub(super) async fn a_skip_with_an_unreadable_timetable_keeps_the_pause(fixture: Fixture) {
+    const STATE: &[u8] =
+        b"leasehold/1\nschedule/1\ntimetable @daily%20Mars/Olympus\nnext 0\nready 0\nfailures 0\npaused\n";
+
+    let deployment = Deployment::new(fixture).await;
+    let editor = deployment.fixture.direct_session().await;
+    let path = deployment.fixture.path_of(KeyKind::ScheduleState, JOB);
+    write_raw(&editor, &path, STATE).await;
+    deployment.wait_for("the pause is listed", |job| job.is_paused).await;
+
+    assert_fails_for(deployment.admin.resume_skipping(JOB).await, ErrorKind::InvalidConfig, JOB);
+    assert_eq!(editor.read(&path).await.expect("read").expect("kept").value, STATE);
+}
